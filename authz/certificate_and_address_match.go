@@ -12,17 +12,17 @@ import (
 // clause c.
 //
 // A peer without any known name may or may not have sent a certificate. For
-// such a peer, the mode r decides whether an [AnyName] clause ("has any
+// such a peer, the mode m decides whether an [AnyName] clause ("has any
 // certificate") matches. The clause matches in the mode for denying requests
 // (possibleMatch), and does not match in the mode for allowing them
 // (certainMatch).
-func (e *requestEvaluator) matchCertificate(c *Certificate, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchCertificate(c *Certificate, m ambiguousInputMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
 	}
 	if c.Names == AnyName {
-		return r == possibleMatch || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
+		return m == possibleMatch || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
 	}
 	var scratch [1]string
 	names := peer.certificateNames(c.Names, &scratch)
@@ -35,14 +35,14 @@ func (e *requestEvaluator) matchCertificate(c *Certificate, r ambiguousInputMode
 				b = append(b, name...)
 			}
 			return b
-		}, &c.Pattern, r)
+		}, &c.Pattern, m)
 	}
 	for _, name := range names {
 		if c.Host != "" {
 			if hostMatchesDNSName(c.Host, name) {
 				return true
 			}
-		} else if c.Pattern.match(name, r) {
+		} else if c.Pattern.match(name, m) {
 			return true
 		}
 	}
@@ -91,42 +91,42 @@ func equalsLowercase(v, lower string) bool { return len(v) == len(lower) && equa
 // matchAsString reports whether the request's IP address or destination port,
 // formatted as a string, matches the pattern in c.
 //
-// DENY rules set r to possibleMatch, which treats doubtful cases as a match. In
+// DENY rules set m to possibleMatch, which treats doubtful cases as a match. In
 // that mode, an unknown address always matches, and ::ffff:10.0.0.1 is also
 // tested as 10.0.0.1. Otherwise an IPv4-mapped address is tested only as
 // written.
-func (e *requestEvaluator) matchAsString(c *AddressText, r ambiguousInputMode) bool {
-	if also := e.secondClientIPForDenyRules(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
+func (e *requestEvaluator) matchAsString(c *AddressText, m ambiguousInputMode) bool {
+	if also := e.secondClientIPForDenyRules(c.Of, m); also.IsValid() && e.matchFormattedAddress(also, c, m) {
 		return true
 	}
-	return e.matchFormattedAddress(e.requestAddress(c.Of), c, r)
+	return e.matchFormattedAddress(e.requestAddress(c.Of), c, m)
 }
 
-func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchFormattedAddress(addr netip.Addr, c *AddressText, m ambiguousInputMode) bool {
 	addr = addr.WithZone("")
 	if !addr.IsValid() {
-		return r == possibleMatch
+		return m == possibleMatch
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
 		return e.matchPooled(func(b []byte) []byte {
 			return strconv.AppendUint(b, uint64(port), 10)
-		}, &c.Pattern, r)
+		}, &c.Pattern, m)
 	}
-	return e.matchPooled(addr.AppendTo, &c.Pattern, r) ||
-		r == possibleMatch && addr.Is4In6() && e.matchPooled(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchPooled(addr.AppendTo, &c.Pattern, m) ||
+		m == possibleMatch && addr.Is4In6() && e.matchPooled(addr.Unmap().AppendTo, &c.Pattern, m)
 }
 
 // matchPooled reports whether the bytes that appendText writes match p. It uses
 // a pooled buffer to avoid allocating a string.
-func (e *requestEvaluator) matchPooled(appendText func([]byte) []byte, p *Pattern, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchPooled(appendText func([]byte) []byte, p *Pattern, m ambiguousInputMode) bool {
 	buf := e.policySet.bufferPool.Get().(*[]byte)
 	defer e.policySet.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
 	*buf = b
 	// Skipping the copy is safe because match does not retain the string, and
 	// the buffer is not modified until it returns to the pool.
-	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), r)
+	return p.match(unsafe.String(unsafe.SliceData(b), len(b)), m)
 }
 
 func (e *requestEvaluator) describeCertificateClause(c *Certificate) Reason {

@@ -21,7 +21,7 @@ const (
 // clause is evaluated in the swapped mode. For example, "not header=a" is
 // certainly true of a repeated header only if "header=a" is not even possibly
 // true.
-func (r ambiguousInputMode) opposite() ambiguousInputMode { return 1 - r }
+func (m ambiguousInputMode) opposite() ambiguousInputMode { return 1 - m }
 
 // A requestEvaluator holds the state for evaluating one request against a
 // policy set.
@@ -53,66 +53,66 @@ func (e *requestEvaluator) matchPolicy(p *compiledPolicy) bool {
 
 // matchClause reports whether the request satisfies the policy condition c.
 //
-// The mode r applies to attributes with several possible values, such as a
+// The mode m applies to attributes with several possible values, such as a
 // repeated header. With certainMatch, every value must satisfy c. With
 // possibleMatch, one value is enough.
-func (e *requestEvaluator) matchClause(c Clause, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchClause(c Clause, m ambiguousInputMode) bool {
 	switch c := c.(type) {
 	case Always:
 		return true
 	case And:
 		for _, part := range c {
-			if !e.matchClause(part, r) {
+			if !e.matchClause(part, m) {
 				return false
 			}
 		}
 		return true
 	case Or:
 		for _, part := range c {
-			if e.matchClause(part, r) {
+			if e.matchClause(part, m) {
 				return true
 			}
 		}
 		return false
 	case *indexedOr:
-		return c.matchesRequest(e, r)
+		return c.matchesRequest(e, m)
 	case *Not:
-		return !e.matchClause(c.Clause, r.opposite())
+		return !e.matchClause(c.Clause, m.opposite())
 	case *Header:
-		return e.matchHeader(c, r)
+		return e.matchHeader(c, m)
 	case *Path:
-		return e.matchPath(r, func(path string) bool { return c.Pattern.match(path, r) })
+		return e.matchPath(m, func(path string) bool { return c.Pattern.match(path, m) })
 	case *URITemplate:
-		return e.matchPath(r, c.Template.Match)
+		return e.matchPath(m, c.Template.Match)
 	case *IP:
-		if also := e.secondClientIPForDenyRules(c.Of, r); also.IsValid() && addressInRange(also, c.Range, r) {
+		if also := e.secondClientIPForDenyRules(c.Of, m); also.IsValid() && addressInRange(also, c.Range, m) {
 			return true
 		}
-		return addressInRange(e.requestAddress(c.Of), c.Range, r)
+		return addressInRange(e.requestAddress(c.Of), c.Range, m)
 	case *DestinationPort:
-		return e.matchPort(c, r)
+		return e.matchPort(c, m)
 	case *AddressText:
-		return e.matchAsString(c, r)
+		return e.matchAsString(c, m)
 	case *ServerName:
-		return c.Pattern.match(e.request.ServerName, r)
+		return c.Pattern.match(e.request.ServerName, m)
 	case *Authenticated:
-		return e.matchAuthenticated(c, r)
+		return e.matchAuthenticated(c, m)
 	case *Certificate:
-		return e.matchCertificate(c, r)
+		return e.matchCertificate(c, m)
 	case *FilterStateIs:
 		v, ok := e.filterState(c.Key)
 		if !ok {
-			return r == possibleMatch && e.isUnknownIdentity(c.Key)
+			return m == possibleMatch && e.isUnknownIdentity(c.Key)
 		}
-		return c.Pattern.match(v, r)
+		return c.Pattern.match(v, m)
 	case *FilterStateIP:
-		return e.matchFilterStateIP(c, r)
+		return e.matchFilterStateIP(c, m)
 	case *MetadataIs:
-		return e.matchMetadata(c, r)
+		return e.matchMetadata(c, m)
 	}
 	// Compile rejects all other clause types. If one gets here anyway, fail
 	// closed: it matches every deny and no allow.
-	return r == possibleMatch
+	return m == possibleMatch
 }
 
 func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
@@ -137,8 +137,8 @@ func (e *requestEvaluator) requestAddress(selector Address) netip.Addr {
 // (selector is RemoteIP) and a match would deny the request. A negated clause
 // also gets the zero address. For example, "deny all but the office's
 // addresses" refers to the client, not to the gateway.
-func (e *requestEvaluator) secondClientIPForDenyRules(selector Address, r ambiguousInputMode) netip.Addr {
-	if selector != RemoteIP || r != possibleMatch || e.policySet.action == Allow {
+func (e *requestEvaluator) secondClientIPForDenyRules(selector Address, m ambiguousInputMode) netip.Addr {
+	if selector != RemoteIP || m != possibleMatch || e.policySet.action == Allow {
 		return netip.Addr{}
 	}
 	return e.request.AlsoRemoteIP
@@ -170,23 +170,23 @@ func parseFilterStateAddress(v string) (netip.Addr, bool) {
 // addressInRange reports whether the IP address addr is in the CIDR range rng.
 // The zone of a link-local address is ignored.
 //
-// The mode r decides two doubtful cases. Rules that deny use possibleMatch, and
+// The mode m decides two doubtful cases. Rules that deny use possibleMatch, and
 // rules that allow use certainMatch.
 //   - An unknown (zero) address matches only with possibleMatch.
 //   - With certainMatch, an IPv4-mapped address such as ::ffff:10.0.0.1 matches
 //     only IPv6 ranges, as in Envoy. With possibleMatch it also matches IPv4
 //     ranges, because the sender of x-forwarded-for chooses the notation.
-func addressInRange(addr netip.Addr, rng netip.Prefix, r ambiguousInputMode) bool {
+func addressInRange(addr netip.Addr, rng netip.Prefix, m ambiguousInputMode) bool {
 	if !addr.IsValid() {
-		return r == possibleMatch
+		return m == possibleMatch
 	}
 	addr = addr.WithZone("")
-	return rng.Contains(addr) || r == possibleMatch && addr.Is4In6() && rng.Contains(addr.Unmap())
+	return rng.Contains(addr) || m == possibleMatch && addr.Is4In6() && rng.Contains(addr.Unmap())
 }
 
-func (e *requestEvaluator) matchPort(c *DestinationPort, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchPort(c *DestinationPort, m ambiguousInputMode) bool {
 	if !e.request.Destination.Addr().IsValid() {
-		return r == possibleMatch
+		return m == possibleMatch
 	}
 	port := uint32(e.request.Destination.Port())
 	return c.From <= port && port < c.To
@@ -196,7 +196,7 @@ func (e *requestEvaluator) matchPort(c *DestinationPort, r ambiguousInputMode) b
 // as a URI SAN, satisfies c. One matching name is enough, even for a rule that
 // allows requests. That is safe because the certificate authority signed all of
 // the names, so the peer cannot add one.
-func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchAuthenticated(c *Authenticated, m ambiguousInputMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
@@ -205,16 +205,16 @@ func (e *requestEvaluator) matchAuthenticated(c *Authenticated, r ambiguousInput
 		return true
 	}
 	for _, san := range peer.URISANs {
-		if c.Pattern.match(san, r) {
+		if c.Pattern.match(san, m) {
 			return true
 		}
 	}
 	for _, san := range peer.DNSSANs {
-		if c.Pattern.match(san, r) {
+		if c.Pattern.match(san, m) {
 			return true
 		}
 	}
-	return c.Pattern.match(peer.Subject, r)
+	return c.Pattern.match(peer.Subject, m)
 }
 
 func (e *requestEvaluator) filterState(key string) (string, bool) {
@@ -239,20 +239,20 @@ func (e *requestEvaluator) isUnknownIdentity(key string) bool {
 	return key == PeerPrincipal && e.policySet.identityUndetermined(e.request)
 }
 
-func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchFilterStateIP(c *FilterStateIP, m ambiguousInputMode) bool {
 	v, ok := e.filterState(c.Key)
 	if !ok {
 		return false
 	}
 	addr, ok := parseFilterStateAddress(v)
 	if !ok {
-		return r == possibleMatch // the key is present but not an address
+		return m == possibleMatch // the key is present but not an address
 	}
 	if c.Invert {
-		r = r.opposite()
+		m = m.opposite()
 	}
 	return c.Invert != slices.ContainsFunc(c.Ranges, func(rng netip.Prefix) bool {
-		return addressInRange(addr, rng, r)
+		return addressInRange(addr, rng, m)
 	})
 }
 

@@ -5,20 +5,20 @@ package authz
 // wantMatch is false, it explains why c matched.
 //
 // The caller must already have seen the unexpected result from matchClause(c,
-// r).
-func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantMatch bool) []Reason {
+// m).
+func (e *requestEvaluator) mismatchReasons(c Clause, m ambiguousInputMode, wantMatch bool) []Reason {
 	switch c := c.(type) {
 	case And:
-		return e.explainOperands(c, r, wantMatch, !wantMatch)
+		return e.explainOperands(c, m, wantMatch, !wantMatch)
 	case Or:
 		if len(c) == 0 {
 			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
 		}
-		return e.explainOperands(c, r, wantMatch, wantMatch)
+		return e.explainOperands(c, m, wantMatch, wantMatch)
 	case *indexedOr:
-		return e.mismatchReasons(c.Or, r, wantMatch)
+		return e.mismatchReasons(c.Or, m, wantMatch)
 	case *Not:
-		return e.mismatchReasons(c.Clause, r.opposite(), !wantMatch)
+		return e.mismatchReasons(c.Clause, m.opposite(), !wantMatch)
 	}
 	return e.explainLeafClause(c, !wantMatch)
 }
@@ -31,12 +31,12 @@ func (e *requestEvaluator) mismatchReasons(c Clause, r ambiguousInputMode, wantM
 // Set oneIsEnough if fixing any single operand would fix the whole clause, as
 // for an Or that did not match. The reasons are then grouped in Reason.AnyOf.
 func (e *requestEvaluator) explainOperands(
-	operands []Clause, r ambiguousInputMode, wantMatch, oneIsEnough bool,
+	operands []Clause, m ambiguousInputMode, wantMatch, oneIsEnough bool,
 ) []Reason {
 	var choice [][]Reason
 	for _, part := range operands {
-		if e.matchClause(part, r) != wantMatch {
-			choice = append(choice, e.mismatchReasons(part, r, wantMatch))
+		if e.matchClause(part, m) != wantMatch {
+			choice = append(choice, e.mismatchReasons(part, m, wantMatch))
 		}
 	}
 	if !oneIsEnough {
@@ -77,41 +77,41 @@ type reasonSet struct {
 	index    map[[2]string]int // keyed by attribute and actual value
 }
 
-func (m *reasonSet) add(reasons ...Reason) {
+func (s *reasonSet) add(reasons ...Reason) {
 	for _, x := range reasons {
 		subject := [2]string{x.Attribute, x.Got}
-		if at, ok := m.index[subject]; ok && x.AnyOf == nil {
-			if w := m.expected[at]; len(w) > 1 || w[0] != x.Wanted {
-				m.expected[at] = append(w, x.Wanted)
+		if at, ok := s.index[subject]; ok && x.AnyOf == nil {
+			if w := s.expected[at]; len(w) > 1 || w[0] != x.Wanted {
+				s.expected[at] = append(w, x.Wanted)
 			}
 			continue
 		}
 		if x.AnyOf == nil {
-			if m.index == nil {
-				m.index = map[[2]string]int{}
+			if s.index == nil {
+				s.index = map[[2]string]int{}
 			}
-			m.index[subject] = len(m.reasons)
+			s.index[subject] = len(s.reasons)
 		}
-		m.reasons, m.expected = append(m.reasons, x), append(m.expected, []string{x.Wanted})
+		s.reasons, s.expected = append(s.reasons, x), append(s.expected, []string{x.Wanted})
 	}
 }
 
-// mergedReasons returns the reasons that were added to m, with one Reason for
+// mergedReasons returns the reasons that were added to s, with one Reason for
 // each distinct request attribute and actual value. The Wanted field of each
 // Reason lists all expected values, separated by joiner. A nonzero limit
 // abbreviates long lists to limit entries.
-func (m *reasonSet) mergedReasons(joiner string, limit int) []Reason {
-	for i, wanted := range m.expected {
-		m.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
+func (s *reasonSet) mergedReasons(joiner string, limit int) []Reason {
+	for i, wanted := range s.expected {
+		s.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
 	}
-	return m.reasons
+	return s.reasons
 }
 
 // explainClauseResult explains why the clause c matched the request (result is
-// true) or did not (result is false). The mode r must be the one in which c was
+// true) or did not (result is false). The mode m must be the one in which c was
 // evaluated. If a single operand decides an And or Or clause, only the first
 // such operand is reported.
-func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, result bool) []Reason {
+func (e *requestEvaluator) explainClauseResult(c Clause, m ambiguousInputMode, result bool) []Reason {
 	var operands []Clause
 	var oneIsEnough bool
 	switch c := c.(type) {
@@ -122,7 +122,7 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, r
 	case *indexedOr:
 		operands, oneIsEnough = c.Or, result
 	case *Not:
-		return e.explainClauseResult(c.Clause, r.opposite(), !result)
+		return e.explainClauseResult(c.Clause, m.opposite(), !result)
 	case Always:
 		return nil
 	default:
@@ -130,10 +130,10 @@ func (e *requestEvaluator) explainClauseResult(c Clause, r ambiguousInputMode, r
 	}
 	var all reasonSet
 	for _, part := range operands {
-		if e.matchClause(part, r) != result {
+		if e.matchClause(part, m) != result {
 			continue
 		}
-		all.add(e.explainClauseResult(part, r, result)...)
+		all.add(e.explainClauseResult(part, m, result)...)
 		if oneIsEnough {
 			break
 		}

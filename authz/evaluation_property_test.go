@@ -35,27 +35,27 @@ type policyGenerator struct {
 	generateMalformedInput bool // unknown addresses and invalid UTF-8
 }
 
-func checkWithRandomPolicies(t *testing.T, w policyGenerator, check func(w policyGenerator) string) {
+func checkWithRandomPolicies(t *testing.T, g policyGenerator, check func(w policyGenerator) string) {
 	t.Helper()
 	for seed := range propertyTestIterations(iterationsPerPropertyTest) {
-		w.Rand = rand.New(rand.NewPCG(seed, 1))
-		if problem := check(w); problem != "" {
+		g.Rand = rand.New(rand.NewPCG(seed, 1))
+		if problem := check(g); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
 		}
 	}
 }
 
-func (w policyGenerator) randomWord() string {
+func (g policyGenerator) randomWord() string {
 	words := []string{"a", "b", "ab", "a,b", "", "A"}
-	if w.generateMalformedInput && w.IntN(4) == 0 {
+	if g.generateMalformedInput && g.IntN(4) == 0 {
 		return "a\xff"
 	}
-	return words[w.IntN(len(words))]
+	return words[g.IntN(len(words))]
 }
 
-func (w policyGenerator) randomPattern() Pattern {
-	text := w.randomWord()
-	switch w.IntN(7) {
+func (g policyGenerator) randomPattern() Pattern {
+	text := g.randomWord()
+	switch g.IntN(7) {
 	case 0:
 		return Exact(text)
 	case 1:
@@ -67,7 +67,7 @@ func (w policyGenerator) randomPattern() Pattern {
 	case 4:
 		return Exact(text).IgnoreCase()
 	}
-	expr := []string{".+", ".*a.*", "a|b", "[^b]*", "a(.+|)"}[w.IntN(5)]
+	expr := []string{".+", ".*a.*", "a|b", "[^b]*", "a(.+|)"}[g.IntN(5)]
 	p, err := Regex(expr)
 	if err != nil {
 		panic(err)
@@ -75,136 +75,136 @@ func (w policyGenerator) randomPattern() Pattern {
 	return p
 }
 
-func (w policyGenerator) randomCIDR() netip.Prefix {
-	return netip.PrefixFrom(w.randomAddr(), 24+w.IntN(9))
+func (g policyGenerator) randomCIDR() netip.Prefix {
+	return netip.PrefixFrom(g.randomAddr(), 24+g.IntN(9))
 }
 
-func (w policyGenerator) randomAddr() netip.Addr {
-	return netip.AddrFrom4([4]byte{10, 0, 0, byte(w.IntN(3))})
+func (g policyGenerator) randomAddr() netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 0, 0, byte(g.IntN(3))})
 }
 
-func (w policyGenerator) randomIPOrZeroAddr() netip.Addr {
-	if w.generateMalformedInput {
-		switch w.IntN(6) {
+func (g policyGenerator) randomIPOrZeroAddr() netip.Addr {
+	if g.generateMalformedInput {
+		switch g.IntN(6) {
 		case 0, 1:
 			return netip.Addr{}
 		case 2:
-			return netip.AddrFrom16(w.randomAddr().As16()) // IPv4-mapped IPv6 address
+			return netip.AddrFrom16(g.randomAddr().As16()) // IPv4-mapped IPv6 address
 		}
 	}
-	return w.randomAddr()
+	return g.randomAddr()
 }
 
 // randomFilterStateAddr usually returns a random IP address as a string, and
 // sometimes the non-address "unknown". Generated requests store the result
 // under the filter state key "b".
-func (w policyGenerator) randomFilterStateAddr() string {
-	if addr := w.randomIPOrZeroAddr(); addr.IsValid() {
+func (g policyGenerator) randomFilterStateAddr() string {
+	if addr := g.randomIPOrZeroAddr(); addr.IsValid() {
 		return addr.String()
 	}
 	return "unknown"
 }
 
-func (w policyGenerator) randomClause(depth int) Clause {
-	if depth > 0 && w.IntN(3) > 0 {
-		switch w.IntN(3) {
+func (g policyGenerator) randomClause(depth int) Clause {
+	if depth > 0 && g.IntN(3) > 0 {
+		switch g.IntN(3) {
 		case 0:
-			return And(w.randomClauses(depth-1, w.IntN(4)))
+			return And(g.randomClauses(depth-1, g.IntN(4)))
 		case 1:
-			return Or(w.randomClauses(depth-1, w.IntN(4)))
+			return Or(g.randomClauses(depth-1, g.IntN(4)))
 		}
-		return &Not{w.randomClause(depth - 1)}
+		return &Not{g.randomClause(depth - 1)}
 	}
-	switch w.IntN(13) {
+	switch g.IntN(13) {
 	case 12:
 		return &AddressText{
-			Of:      Address(w.IntN(4)),
-			Pattern: []Pattern{Prefix("10."), Exact("10.0.0.1"), Contains("::ffff:")}[w.IntN(3)],
+			Of:      Address(g.IntN(4)),
+			Pattern: []Pattern{Prefix("10."), Exact("10.0.0.1"), Contains("::ffff:")}[g.IntN(3)],
 		}
 	case 0:
 		return Always{}
 	case 1:
-		return &Path{w.randomPattern()}
+		return &Path{g.randomPattern()}
 	case 2:
-		return &IP{Address(w.IntN(4)), w.randomCIDR()}
+		return &IP{Address(g.IntN(4)), g.randomCIDR()}
 	case 3:
-		port := uint32(80 + w.IntN(3))
+		port := uint32(80 + g.IntN(3))
 		return &DestinationPort{port, port + 1}
 	case 4:
-		return &ServerName{w.randomPattern()}
+		return &ServerName{g.randomPattern()}
 	case 5:
-		p := w.randomPattern()
+		p := g.randomPattern()
 		return &Authenticated{&p}
 	case 6:
-		return &FilterStateIs{w.randomWord(), w.randomPattern()}
+		return &FilterStateIs{g.randomWord(), g.randomPattern()}
 	case 7:
-		return &FilterStateIP{w.randomWord(), []netip.Prefix{w.randomCIDR()}, w.IntN(2) == 0}
+		return &FilterStateIP{g.randomWord(), []netip.Prefix{g.randomCIDR()}, g.IntN(2) == 0}
 	case 8:
 		test := ValueAnyOf{
-			&ValueString{w.randomPattern()}, &ValueListHas{&ValueString{w.randomPattern()}},
-			ValuePresent(w.IntN(2) == 0),
+			&ValueString{g.randomPattern()}, &ValueListHas{&ValueString{g.randomPattern()}},
+			ValuePresent(g.IntN(2) == 0),
 		}
-		return &MetadataIs{DynamicMetadata, "f", []string{w.randomWord()}, test[w.IntN(3)], w.IntN(2) == 0}
+		return &MetadataIs{DynamicMetadata, "f", []string{g.randomWord()}, test[g.IntN(3)], g.IntN(2) == 0}
 	}
-	name := []string{"x-a", "x-b", "via"}[w.IntN(3)]
+	name := []string{"x-a", "x-b", "via"}[g.IntN(3)]
 	return &Header{
-		Name: name, joinsRepeatedLines: OneLine(name), Test: HeaderTest(w.IntN(3)),
-		Pattern: w.randomPattern(), From: 1, To: 3,
-		Present: w.IntN(2) == 0, Invert: w.IntN(3) == 0, MissingIsEmpty: w.IntN(3) == 0,
+		Name: name, joinsRepeatedLines: OneLine(name), Test: HeaderTest(g.IntN(3)),
+		Pattern: g.randomPattern(), From: 1, To: 3,
+		Present: g.IntN(2) == 0, Invert: g.IntN(3) == 0, MissingIsEmpty: g.IntN(3) == 0,
 	}
 }
 
-func (w policyGenerator) randomClauses(depth, n int) []Clause {
+func (g policyGenerator) randomClauses(depth, n int) []Clause {
 	var all []Clause
 	for range n {
-		all = append(all, w.randomClause(depth))
+		all = append(all, g.randomClause(depth))
 	}
 	return all
 }
 
-func (w policyGenerator) randomPolicies() []Policy {
+func (g policyGenerator) randomPolicies() []Policy {
 	var all []Policy
-	for i := range w.IntN(4) {
-		all = append(all, Policy{fmt.Sprint("p", i), w.randomClauses(2, 1+w.IntN(2)), w.randomClauses(2, 1+w.IntN(2))})
+	for i := range g.IntN(4) {
+		all = append(all, Policy{fmt.Sprint("p", i), g.randomClauses(2, 1+g.IntN(2)), g.randomClauses(2, 1+g.IntN(2))})
 	}
 	return all
 }
 
-func (w policyGenerator) randomHeaderValues() []string {
-	n := w.IntN(2)
-	if w.repeatHeaders {
-		n = w.IntN(4)
+func (g policyGenerator) randomHeaderValues() []string {
+	n := g.IntN(2)
+	if g.repeatHeaders {
+		n = g.IntN(4)
 	}
 	var all []string
 	for range n {
-		all = append(all, []string{w.randomWord(), "1", "2"}[w.IntN(3)])
+		all = append(all, []string{g.randomWord(), "1", "2"}[g.IntN(3)])
 	}
 	return all
 }
 
-func (w policyGenerator) randomRequest() *Request {
+func (g policyGenerator) randomRequest() *Request {
 	list, err := structpb.NewList([]any{"a", "b"})
 	if err != nil {
 		panic(err)
 	}
 	claims := &structpb.Struct{
 		Fields: map[string]*structpb.Value{
-			"a": structpb.NewStringValue(w.randomWord()), "b": structpb.NewListValue(list),
+			"a": structpb.NewStringValue(g.randomWord()), "b": structpb.NewListValue(list),
 		},
 	}
 	return &Request{
-		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.randomWord(),
+		HTTP: g.IntN(8) > 0, Method: "GET", Path: g.randomWord(),
 		Headers: fakeHeaders{
-			"x-a": w.randomHeaderValues(), "x-b": w.randomHeaderValues(), "via": w.randomHeaderValues(),
+			"x-a": g.randomHeaderValues(), "x-b": g.randomHeaderValues(), "via": g.randomHeaderValues(),
 		},
-		FilterState: fakeFilterState{"a": w.randomWord(), "b": w.randomFilterStateAddr()},
+		FilterState: fakeFilterState{"a": g.randomWord(), "b": g.randomFilterStateAddr()},
 		Metadata:    fixedMetadata{claims},
-		Peer:        []*Peer{nil, {URISANs: []string{w.randomWord()}, Subject: w.randomWord()}}[w.IntN(2)],
-		ServerName:  w.randomWord(),
-		SourceIP:    w.randomIPOrZeroAddr(), DirectRemoteIP: w.randomIPOrZeroAddr(),
-		RemoteIP:     w.randomIPOrZeroAddr(),
-		AlsoRemoteIP: w.randomIPOrZeroAddr(),
-		Destination:  netip.AddrPortFrom(w.randomIPOrZeroAddr(), uint16(80+w.IntN(3))),
+		Peer:        []*Peer{nil, {URISANs: []string{g.randomWord()}, Subject: g.randomWord()}}[g.IntN(2)],
+		ServerName:  g.randomWord(),
+		SourceIP:    g.randomIPOrZeroAddr(), DirectRemoteIP: g.randomIPOrZeroAddr(),
+		RemoteIP:     g.randomIPOrZeroAddr(),
+		AlsoRemoteIP: g.randomIPOrZeroAddr(),
+		Destination:  netip.AddrPortFrom(g.randomIPOrZeroAddr(), uint16(80+g.IntN(3))),
 	}
 }
 
@@ -240,9 +240,9 @@ func newTestEvaluation(r *Request) *requestEvaluator {
 
 func TestExplainAgreesWithDecide(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
-		func(w policyGenerator) string {
-			action := Action(w.IntN(3))
-			s, r := mustCompileSet(action, w.randomPolicies()...), w.randomRequest()
+		func(g policyGenerator) string {
+			action := Action(g.IntN(3))
+			s, r := mustCompileSet(action, g.randomPolicies()...), g.randomRequest()
 			d, x := s.Decide(r), s.Explain(r)
 			if d != x.Decision {
 				return fmt.Sprintf("Decide says %+v, Explain %+v", d, x.Decision)
@@ -262,8 +262,8 @@ func TestExplainAgreesWithDecide(t *testing.T) {
 
 func TestClauseThatMatchesInAllowPolicyAlsoMatchesInDenyPolicy(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
-		func(w policyGenerator) string {
-			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+		func(g policyGenerator) string {
+			c, e := g.randomClause(3), newTestEvaluation(g.randomRequest())
 			if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
 				return fmt.Sprintf("%+v holds certainly but not possibly", c)
 			}
@@ -272,9 +272,9 @@ func TestClauseThatMatchesInAllowPolicyAlsoMatchesInDenyPolicy(t *testing.T) {
 }
 
 func TestAllowAndDenyRulesMatchTheSameWellFormedRequests(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
-		c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-		if w.clauseTestsUnparsableIP(c) {
+	checkWithRandomPolicies(t, policyGenerator{}, func(g policyGenerator) string {
+		c, e := g.randomClause(3), newTestEvaluation(g.randomRequest())
+		if g.clauseTestsUnparsableIP(c) {
 			return ""
 		}
 		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
@@ -288,14 +288,14 @@ func TestAllowAndDenyRulesMatchTheSameWellFormedRequests(t *testing.T) {
 // IP range against the filter state key "a". Generated requests never store an
 // IP address under "a". Such a clause therefore always sees an unknown address
 // and has no definite result.
-func (w policyGenerator) clauseTestsUnparsableIP(c Clause) bool {
+func (g policyGenerator) clauseTestsUnparsableIP(c Clause) bool {
 	switch c := c.(type) {
 	case And:
-		return slices.ContainsFunc(c, w.clauseTestsUnparsableIP)
+		return slices.ContainsFunc(c, g.clauseTestsUnparsableIP)
 	case Or:
-		return slices.ContainsFunc(c, w.clauseTestsUnparsableIP)
+		return slices.ContainsFunc(c, g.clauseTestsUnparsableIP)
 	case *Not:
-		return w.clauseTestsUnparsableIP(c.Clause)
+		return g.clauseTestsUnparsableIP(c.Clause)
 	case *FilterStateIP:
 		return c.Key == "a"
 	}
@@ -304,10 +304,10 @@ func (w policyGenerator) clauseTestsUnparsableIP(c Clause) bool {
 
 func TestDoubleNegationKeepsResult(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
-		func(w policyGenerator) string {
-			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
-			for _, r := range []ambiguousInputMode{certainMatch, possibleMatch} {
-				if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
+		func(g policyGenerator) string {
+			c, e := g.randomClause(3), newTestEvaluation(g.randomRequest())
+			for _, m := range []ambiguousInputMode{certainMatch, possibleMatch} {
+				if e.matchClause(c, m) != e.matchClause(&Not{&Not{c}}, m) {
 					return fmt.Sprintf("not(not %+v) is not the same", c)
 				}
 			}
@@ -317,14 +317,14 @@ func TestDoubleNegationKeepsResult(t *testing.T) {
 
 func TestSimplifiedClauseMatchesSameRequests(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
-		func(w policyGenerator) string {
-			c, e := w.randomClause(3), newTestEvaluation(w.randomRequest())
+		func(g policyGenerator) string {
+			c, e := g.randomClause(3), newTestEvaluation(g.randomRequest())
 			simple, err := simplifyClause(c)
 			if err != nil {
 				return err.Error()
 			}
-			for _, r := range []ambiguousInputMode{certainMatch, possibleMatch} {
-				if e.matchClause(c, r) != e.matchClause(simple, r) {
+			for _, m := range []ambiguousInputMode{certainMatch, possibleMatch} {
+				if e.matchClause(c, m) != e.matchClause(simple, m) {
 					return fmt.Sprintf("%+v simplified to %+v", c, simple)
 				}
 			}
@@ -334,9 +334,9 @@ func TestSimplifiedClauseMatchesSameRequests(t *testing.T) {
 
 func TestExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true, generateMalformedInput: true},
-		func(w policyGenerator) string {
-			policies, r := w.randomPolicies(), w.randomRequest()
-			more := append(slices.Clone(policies), Policy{"more", w.randomClauses(2, 1), w.randomClauses(2, 1)})
+		func(g policyGenerator) string {
+			policies, r := g.randomPolicies(), g.randomRequest()
+			more := append(slices.Clone(policies), Policy{"more", g.randomClauses(2, 1), g.randomClauses(2, 1)})
 			if !mustCompileSet(Deny, policies...).Decide(r).Allowed && mustCompileSet(Deny, more...).Decide(r).Allowed {
 				return "one more DENY policy allows more"
 			}
@@ -355,8 +355,8 @@ func TestExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 // header is allowed only if it would also be allowed with each of the lines by
 // itself.
 func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true}, func(w policyGenerator) string {
-		policies, r := w.randomPolicies(), w.randomRequest()
+	checkWithRandomPolicies(t, policyGenerator{repeatHeaders: true}, func(g policyGenerator) string {
+		policies, r := g.randomPolicies(), g.randomRequest()
 		lines := r.Headers.(fakeHeaders)["x-a"]
 		for _, action := range []Action{Allow, Deny} {
 			s := mustCompileSet(action, policies...)

@@ -32,32 +32,32 @@ func (e *requestEvaluator) headerValues(name string) (values []string, joined st
 	if e.repeatedHeaders == nil {
 		e.repeatedHeaders = e.policySet.repeatedHeaderCachePool.Get().(*repeatedHeaderCache)
 	}
-	l := e.repeatedHeaders
-	for i := range l.headers {
-		if l.headers[i].name == name {
-			return l.lookup(&l.headers[i])
+	c := e.repeatedHeaders
+	for i := range c.headers {
+		if c.headers[i].name == name {
+			return c.lookup(&c.headers[i])
 		}
 	}
-	h := headerOffsetsInCache{name: name, valuesStart: len(l.values), joinedStart: len(l.joinedValues)}
+	h := headerOffsetsInCache{name: name, valuesStart: len(c.values), joinedStart: len(c.joinedValues)}
 	coalesced := OneLine(name)
 	for i := 0; ; i++ {
 		line, ok := e.headerLine(name, i)
 		if !ok {
 			break
 		}
-		l.values = append(l.values, line)
-		l.joinedValues = appendHeaderLine(l.joinedValues, h.joinedStart, i, line, coalesced)
+		c.values = append(c.values, line)
+		c.joinedValues = appendHeaderLine(c.joinedValues, h.joinedStart, i, line, coalesced)
 	}
-	h.valuesEnd, h.joinedEnd = len(l.values), len(l.joinedValues)
-	l.headers = append(l.headers, h)
-	return l.lookup(&h)
+	h.valuesEnd, h.joinedEnd = len(c.values), len(c.joinedValues)
+	c.headers = append(c.headers, h)
+	return c.lookup(&h)
 }
 
-func (l *repeatedHeaderCache) lookup(h *headerOffsetsInCache) (values []string, joined string) {
-	b := l.joinedValues[h.joinedStart:h.joinedEnd]
+func (c *repeatedHeaderCache) lookup(h *headerOffsetsInCache) (values []string, joined string) {
+	b := c.joinedValues[h.joinedStart:h.joinedEnd]
 	// Skipping the copy is safe because the bytes are not modified before
 	// release, and the string is not used afterward.
-	return l.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
+	return c.values[h.valuesStart:h.valuesEnd], unsafe.String(unsafe.SliceData(b), len(b))
 }
 
 // appendHeaderLine appends one value of a repeated header to b, preceded by a
@@ -85,12 +85,12 @@ func (e *requestEvaluator) releaseHeaders() {
 	}
 }
 
-func (l *repeatedHeaderCache) release(pool *sync.Pool) {
-	if cap(l.values) > maxPooledBufferCapacity || cap(l.joinedValues) > maxPooledBufferCapacity {
+func (c *repeatedHeaderCache) release(pool *sync.Pool) {
+	if cap(c.values) > maxPooledBufferCapacity || cap(c.joinedValues) > maxPooledBufferCapacity {
 		return
 	}
-	clear(l.headers)
-	clear(l.values)
-	l.headers, l.values, l.joinedValues = l.headers[:0], l.values[:0], l.joinedValues[:0]
-	pool.Put(l)
+	clear(c.headers)
+	clear(c.values)
+	c.headers, c.values, c.joinedValues = c.headers[:0], c.values[:0], c.joinedValues[:0]
+	pool.Put(c)
 }

@@ -2,9 +2,9 @@ package authz
 
 import "strings"
 
-// matchHeader reports whether the request satisfies h under match mode r. The
+// matchHeader reports whether the request satisfies h under match mode m. The
 // header may occur any number of times.
-func (e *requestEvaluator) matchHeader(h *Header, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchHeader(h *Header, m ambiguousInputMode) bool {
 	first, ok := e.headerLine(h.Name, 0)
 	if h.Test == HeaderPresent {
 		present := ok || h.MissingIsEmpty
@@ -12,58 +12,58 @@ func (e *requestEvaluator) matchHeader(h *Header, r ambiguousInputMode) bool {
 	}
 	if !ok {
 		// first is empty here.
-		return h.MissingIsEmpty && h.matchValue(first, r)
+		return h.MissingIsEmpty && h.matchValue(first, m)
 	}
 	if h.Name == ":path" {
 		if h.Invert {
-			r = r.opposite()
+			m = m.opposite()
 		}
-		return e.matchPathWithQuery(r, func(target string) bool {
-			return h.matchesValue(target, r)
+		return e.matchPathWithQuery(m, func(target string) bool {
+			return h.matchesValue(target, m)
 		}) != h.Invert
 	}
 	if h.pseudo {
-		return h.matchValue(first, r)
+		return h.matchValue(first, m)
 	}
 	if _, more := e.headerLine(h.Name, 1); !more {
-		return h.matchValue(first, r)
+		return h.matchValue(first, m)
 	}
 
 	lines, joined := e.headerValues(h.Name)
-	if r == certainMatch {
+	if m == certainMatch {
 		for _, v := range lines {
-			if !h.matchValue(v, r) {
+			if !h.matchValue(v, m) {
 				return false
 			}
 		}
-		return !h.Joined && !h.joinsRepeatedLines || h.matchValue(joined, r)
+		return !h.Joined && !h.joinsRepeatedLines || h.matchValue(joined, m)
 	}
 	for _, v := range lines {
-		if h.matchValue(v, r) {
+		if h.matchValue(v, m) {
 			return true
 		}
 	}
-	return h.matchValue(joined, r)
+	return h.matchValue(joined, m)
 }
 
 // matchValue reports whether the single header value v satisfies h, taking
 // h.Invert into account.
-func (h *Header) matchValue(v string, r ambiguousInputMode) bool {
+func (h *Header) matchValue(v string, m ambiguousInputMode) bool {
 	if h.Invert {
-		return !h.matchesValue(v, r.opposite())
+		return !h.matchesValue(v, m.opposite())
 	}
-	return h.matchesValue(v, r)
+	return h.matchesValue(v, m)
 }
 
-func (h *Header) matchesValue(v string, r ambiguousInputMode) bool {
+func (h *Header) matchesValue(v string, m ambiguousInputMode) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To
 	}
-	if r == possibleMatch && h.hostPattern != nil {
-		return h.hostPattern.match(v, r)
+	if m == possibleMatch && h.hostPattern != nil {
+		return h.hostPattern.match(v, m)
 	}
-	return h.Pattern.match(v, r)
+	return h.Pattern.match(v, m)
 }
 
 // parseInt64 parses a decimal integer as Envoy's range match does, allowing a

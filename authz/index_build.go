@@ -159,40 +159,40 @@ type policyGroupToSplit struct {
 }
 
 func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]indexCondition) {
-	w := &treeBuilder{
+	tb := &treeBuilder{
 		policyLookupIndex: x, slots: b.slots, conditionsByPolicy: reads,
 	}
 	all := make([]policyToIndex, len(reads))
 	for i := range all {
 		all[i].position = int32(i)
 	}
-	keys := w.countKeysInPolicies(all)
-	w.keyCounts = make([]uint32, 2*countMinSketchWidth(keys))
-	w.keysLeft = keys + len(reads)
-	x.root = w.buildNode(all)
-	for len(w.policyGroupsToSplit) > 0 {
-		groups := w.policyGroupsToSplit
-		w.policyGroupsToSplit = nil
+	keys := tb.countKeysInPolicies(all)
+	tb.keyCounts = make([]uint32, 2*countMinSketchWidth(keys))
+	tb.keysLeft = keys + len(reads)
+	x.root = tb.buildNode(all)
+	for len(tb.policyGroupsToSplit) > 0 {
+		groups := tb.policyGroupsToSplit
+		tb.policyGroupsToSplit = nil
 		slices.SortStableFunc(groups, func(a, b policyGroupToSplit) int {
 			return cmp.Compare(len(b.policies), len(a.policies))
 		})
 		for _, g := range groups {
-			if w.keysLeft <= 0 {
+			if tb.keysLeft <= 0 {
 				continue
 			}
-			n := w.buildNode(g.policies)
+			n := tb.buildNode(g.policies)
 			for _, e := range g.referrers {
-				w.policyGroups[^e].childNode, w.policyGroups[^e].positions = n, nil
+				tb.policyGroups[^e].childNode, tb.policyGroups[^e].positions = n, nil
 			}
 		}
 	}
 	x.policyGroups = slices.Clone(x.policyGroups)
 }
 
-func (w *treeBuilder) countKeysInPolicies(candidates []policyToIndex) int {
+func (tb *treeBuilder) countKeysInPolicies(candidates []policyToIndex) int {
 	n := 0
 	for _, c := range candidates {
-		for _, condition := range w.conditionsByPolicy[c.position] {
+		for _, condition := range tb.conditionsByPolicy[c.position] {
 			n += len(condition.anyOfKeys)
 		}
 	}
@@ -211,20 +211,20 @@ func countMinSketchWidth(keys int) int { return 1 << bits.Len(uint(min(2*keys, 1
 // policies that all require the same principal but different paths are stored
 // by path. If a policy accepts several values of an attribute, the most widely
 // shared value determines how well that attribute distinguishes it.
-func (w *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNode {
-	w.countKeyFrequencies(candidates)
+func (tb *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNode {
+	tb.countKeyFrequencies(candidates)
 	n := &policyLookupTreeNode{}
 	chosen := make([]int8, len(candidates))
 	sizes := map[lookupTableID]int{}
 	for i, c := range candidates {
-		chosen[i] = w.mostSelectiveCondition(c)
+		chosen[i] = tb.mostSelectiveCondition(c)
 		if chosen[i] < 0 {
 			n.scanned = append(n.scanned, c.position)
 			continue
 		}
 		candidates[i].used |= 1 << chosen[i]
-		for _, k := range w.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
-			sizes[w.tableID(&k)]++
+		for _, k := range tb.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
+			sizes[tb.tableID(&k)]++
 		}
 	}
 	n.scanned = slices.Clone(n.scanned)
@@ -237,21 +237,21 @@ func (w *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNod
 		},
 			make(map[string]indexRef, size)
 	}
-	firstGroup := len(w.policyGroups)
+	firstGroup := len(tb.policyGroups)
 	for i, c := range candidates {
 		if chosen[i] < 0 {
 			continue
 		}
-		for _, k := range w.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
-			id := w.tableID(&k)
+		for _, k := range tb.conditionsByPolicy[c.position][chosen[i]].anyOfKeys {
+			id := tb.tableID(&k)
 			if t := tables[id]; t.earliest < 0 {
 				t.earliest = c.position
 			}
-			w.addPolicyToLookupTable(keys[id], k.attributeValue, c.position)
-			w.keysLeft--
+			tb.addPolicyToLookupTable(keys[id], k.attributeValue, c.position)
+			tb.keysLeft--
 		}
 	}
-	w.compactGroups(firstGroup, candidates)
+	tb.compactGroups(firstGroup, candidates)
 	n.lookupTables = make([]policyLookupTable, 0, len(tables))
 	for id, t := range tables {
 		t.populateFromMap(keys[id])
@@ -268,33 +268,33 @@ func (w *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNod
 }
 
 // countKeyFrequencies counts how many of the given policies require each
-// attribute value, such as the path /api. It stores the counts in w.keyCounts.
+// attribute value, such as the path /api. It stores the counts in tb.keyCounts.
 // Conditions that a higher level of the index tree already looks up are not
 // counted.
-func (w *treeBuilder) countKeyFrequencies(candidates []policyToIndex) {
-	w.slotMask = uint32(countMinSketchWidth(w.countKeysInPolicies(candidates))) - 1
-	clear(w.keyCounts[:2*(w.slotMask+1)])
+func (tb *treeBuilder) countKeyFrequencies(candidates []policyToIndex) {
+	tb.slotMask = uint32(countMinSketchWidth(tb.countKeysInPolicies(candidates))) - 1
+	clear(tb.keyCounts[:2*(tb.slotMask+1)])
 	for _, c := range candidates {
-		for i, condition := range w.conditionsByPolicy[c.position] {
+		for i, condition := range tb.conditionsByPolicy[c.position] {
 			if c.used&(1<<i) != 0 {
 				continue
 			}
 			for j := range condition.anyOfKeys {
-				one, two := w.counterSlots(condition.anyOfKeys[j].hash)
-				w.keyCounts[one]++
-				w.keyCounts[two]++
+				one, two := tb.counterSlots(condition.anyOfKeys[j].hash)
+				tb.keyCounts[one]++
+				tb.keyCounts[two]++
 			}
 		}
 	}
 }
 
-// counterSlots maps the hash of an index key to two positions in w.keyCounts.
+// counterSlots maps the hash of an index key to two positions in tb.keyCounts.
 // Both counters are incremented for each occurrence of the key, and the smaller
 // one estimates the key's frequency (a count-min sketch). Collisions inflate
 // the estimate only if they affect both counters, which is unlikely.
-func (w *treeBuilder) counterSlots(hash uint32) (one, two uint32) {
+func (tb *treeBuilder) counterSlots(hash uint32) (one, two uint32) {
 	const golden = 0x9e3779b1 // 2^32/golden ratio; spreads close hashes
-	return hash & w.slotMask, w.slotMask + 1 + (hash*golden>>8)&w.slotMask
+	return hash & tb.slotMask, tb.slotMask + 1 + (hash*golden>>8)&tb.slotMask
 }
 
 // mostSelectiveCondition chooses the condition under which the policy c is
@@ -302,14 +302,14 @@ func (w *treeBuilder) counterSlots(hash uint32) (one, two uint32) {
 // condition that the fewest other policies share. The result is an index into
 // the policy's list of conditions, or -1 if no usable condition is left. In the
 // index of an [Or] clause, c is an operand instead of a policy.
-func (w *treeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
+func (tb *treeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 	best, rarest := -1, uint32(0)
-	conditions := w.conditionsByPolicy[c.position]
+	conditions := tb.conditionsByPolicy[c.position]
 	for i := range conditions {
 		if c.used&(1<<i) != 0 {
 			continue
 		}
-		most, ok := w.estimateMaxPoliciesPerKey(conditions[i].anyOfKeys)
+		most, ok := tb.estimateMaxPoliciesPerKey(conditions[i].anyOfKeys)
 		if !ok {
 			continue
 		}
@@ -342,13 +342,13 @@ func firstKeyMatchType(keys []policyLookupKey) keyComparisonKind {
 // an attribute value such as the path /api, and its frequency is the estimated
 // number of policies that require the value. The result ok is false if any key
 // belongs to a request attribute that is not indexed.
-func (w *treeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
+func (tb *treeBuilder) estimateMaxPoliciesPerKey(keys []policyLookupKey) (most uint32, ok bool) {
 	for i := range keys {
-		if w.slots[keys[i].attributeIndex] < 0 {
+		if tb.slots[keys[i].attributeIndex] < 0 {
 			return 0, false
 		}
-		one, two := w.counterSlots(keys[i].hash)
-		most = max(most, min(w.keyCounts[one], w.keyCounts[two]))
+		one, two := tb.counterSlots(keys[i].hash)
+		most = max(most, min(tb.keyCounts[one], tb.keyCounts[two]))
 	}
 	return most, true
 }
@@ -358,42 +358,42 @@ type lookupTableID struct {
 	matchType keyComparisonKind
 }
 
-func (w *treeBuilder) tableID(k *policyLookupKey) lookupTableID {
-	return lookupTableID{uint8(w.slots[k.attributeIndex]), k.matchType}
+func (tb *treeBuilder) tableID(k *policyLookupKey) lookupTableID {
+	return lookupTableID{uint8(tb.slots[k.attributeIndex]), k.matchType}
 }
 
 // addPolicyToLookupTable adds a policy to keys[text], the index entry for the
 // attribute value text. position is the policy's index in the list of policies,
 // or an operand's index in an [Or] clause. Policies must be added in ascending
 // order of position.
-func (w *treeBuilder) addPolicyToLookupTable(keys map[string]indexRef, text string, position int32) {
+func (tb *treeBuilder) addPolicyToLookupTable(keys map[string]indexRef, text string, position int32) {
 	to, ok := keys[text]
 	switch {
 	case !ok:
 		keys[text] = indexRef(position)
 	case to < 0:
 		// A member may have the same key twice.
-		if g := &w.policyGroups[^to]; g.positions[len(g.positions)-1] != position {
+		if g := &tb.policyGroups[^to]; g.positions[len(g.positions)-1] != position {
 			g.positions = append(g.positions, position)
 		}
 	case to != indexRef(position):
-		w.policyGroups = append(w.policyGroups, policyGroup{int32(to), []int32{int32(to), position}, nil})
-		keys[text] = ^indexRef(len(w.policyGroups) - 1)
+		tb.policyGroups = append(tb.policyGroups, policyGroup{int32(to), []int32{int32(to), position}, nil})
+		keys[text] = ^indexRef(len(tb.policyGroups) - 1)
 	}
 }
 
-// compactGroups post-processes w.policyGroups[from:] after an index node has
+// compactGroups post-processes tb.policyGroups[from:] after an index node has
 // been built. Each group lists the policies that require one attribute value,
 // such as one path.
 //
 // Every list is copied to a slice without spare capacity. A list that is too
 // long to evaluate one by one is also queued, to be subdivided later by another
 // attribute. Identical lists share one queue entry.
-func (w *treeBuilder) compactGroups(from int, candidates []policyToIndex) {
+func (tb *treeBuilder) compactGroups(from int, candidates []policyToIndex) {
 	same := map[string]int{} // member list to index in policyGroupsToSplit
-	for i := from; i < len(w.policyGroups); i++ {
-		g := &w.policyGroups[i]
-		packed := w.arenaForPolicyLists.alloc(len(g.positions))
+	for i := from; i < len(tb.policyGroups); i++ {
+		g := &tb.policyGroups[i]
+		packed := tb.arenaForPolicyLists.alloc(len(g.positions))
 		copy(packed, g.positions)
 		g.positions = packed
 		if len(packed) <= maxScanSize {
@@ -401,16 +401,15 @@ func (w *treeBuilder) compactGroups(from int, candidates []policyToIndex) {
 		}
 		name := string(unsafe.Slice((*byte)(unsafe.Pointer(&packed[0])), 4*len(packed)))
 		if position, ok := same[name]; ok {
-			p := &w.policyGroupsToSplit[position]
+			p := &tb.policyGroupsToSplit[position]
 			p.referrers = append(p.referrers, ^indexRef(i))
-			g.positions = w.policyGroups[^p.referrers[0]].positions
+			g.positions = tb.policyGroups[^p.referrers[0]].positions
 			continue
 		}
-		same[name] = len(w.policyGroupsToSplit)
-		w.policyGroupsToSplit = append(w.policyGroupsToSplit,
-			policyGroupToSplit{
-				[]indexRef{^indexRef(i)}, filterPoliciesByListIndex(candidates, packed),
-			})
+		same[name] = len(tb.policyGroupsToSplit)
+		tb.policyGroupsToSplit = append(tb.policyGroupsToSplit, policyGroupToSplit{
+			[]indexRef{^indexRef(i)}, filterPoliciesByListIndex(candidates, packed),
+		})
 	}
 }
 

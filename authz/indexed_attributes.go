@@ -106,18 +106,18 @@ func (c *attributeCache) release(pool *sync.Pool) {
 // c.attributes. Every clause on that attribute that matches the request matches
 // at least one returned value.
 //
-// For a repeated header, the result depends on r. If one matching line is
+// For a repeated header, the result depends on m. If one matching line is
 // enough (possibleMatch), all lines are returned. If every line must match
 // (certainMatch), the first line is sufficient.
 func (c *attributeCache) valuesOfAttribute(
-	e *requestEvaluator, id uint8, r ambiguousInputMode,
+	e *requestEvaluator, id uint8, m ambiguousInputMode,
 ) *requestAttributeValues {
 	v := &c.valuesByAttribute[id]
 	if !v.loaded {
 		v.loaded = true
 		c.loadAttribute(e, &c.attributes[id], v)
 	}
-	if v.noneOneOrMany == repeatedHeaderValue && r == possibleMatch {
+	if v.noneOneOrMany == repeatedHeaderValue && m == possibleMatch {
 		c.collectHeaderLines(v, e, c.attributes[id].name)
 	}
 	return v

@@ -42,7 +42,7 @@ func (ValuePresent) implementsValueTest()     {}
 func (*ValueListHas) implementsValueTest()    {}
 func (ValueAnyOf) implementsValueTest()       {}
 
-func (e *requestEvaluator) matchMetadata(c *MetadataIs, r ambiguousInputMode) bool {
+func (e *requestEvaluator) matchMetadata(c *MetadataIs, m ambiguousInputMode) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
 		// A TCP connection has no route, and Envoy does not apply the inversion
 		// in that case.
@@ -50,9 +50,9 @@ func (e *requestEvaluator) matchMetadata(c *MetadataIs, r ambiguousInputMode) bo
 	}
 	v := e.lookupMetadata(c)
 	if c.Invert {
-		return !metadataValuePassesTest(c.Value, v, r.opposite())
+		return !metadataValuePassesTest(c.Value, v, m.opposite())
 	}
-	return metadataValuePassesTest(c.Value, v, r)
+	return metadataValuePassesTest(c.Value, v, m)
 }
 
 // lookupMetadata returns the metadata value at c.Path, or nil if the path does
@@ -76,11 +76,11 @@ func (e *requestEvaluator) lookupMetadata(c *MetadataIs) *structpb.Value {
 // If v is a list, one matching element is enough, even for a rule that allows
 // requests. That is safe because the token's signer chose the elements of a
 // claim.
-func metadataValuePassesTest(t ValueTest, v *structpb.Value, r ambiguousInputMode) bool {
+func metadataValuePassesTest(t ValueTest, v *structpb.Value, m ambiguousInputMode) bool {
 	switch t := t.(type) {
 	case *ValueString:
 		s, ok := v.GetKind().(*structpb.Value_StringValue)
-		return ok && t.Pattern.match(s.StringValue, r)
+		return ok && t.Pattern.match(s.StringValue, m)
 	case *ValueNumber:
 		n, ok := v.GetKind().(*structpb.Value_NumberValue)
 		return ok && t.From <= n.NumberValue && n.NumberValue < t.To
@@ -97,20 +97,20 @@ func metadataValuePassesTest(t ValueTest, v *structpb.Value, r ambiguousInputMod
 		return bool(t) && v.GetKind() != nil
 	case *ValueListHas:
 		for _, element := range v.GetListValue().GetValues() {
-			if metadataValuePassesTest(t.Element, element, r) {
+			if metadataValuePassesTest(t.Element, element, m) {
 				return true
 			}
 		}
 		return false
 	case ValueAnyOf:
 		for _, test := range t {
-			if metadataValuePassesTest(test, v, r) {
+			if metadataValuePassesTest(test, v, m) {
 				return true
 			}
 		}
 		return false
 	}
-	return r == possibleMatch // fail closed; see matchClause
+	return m == possibleMatch // fail closed; see matchClause
 }
 
 func copyValueMatcher(t ValueTest) (ValueTest, error) {

@@ -121,14 +121,14 @@ const maxFoldedBytes = 256
 // policies again, and the effect multiplies across attributes. Once the search
 // has cost twice as much as a linear scan, firstMatch therefore evaluates the
 // policies in order instead.
-func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r ambiguousInputMode) int32 {
+func (x *policyLookupIndex) firstMatch(e *requestEvaluator, m ambiguousInputMode) int32 {
 	end := int32(max(len(x.policies), len(x.operands)))
 	outer := e.stepsLeft
 	e.stepsLeft = 2 * int(end)
-	bestPosition := x.searchNode(e, x.root, end, r)
+	bestPosition := x.searchNode(e, x.root, end, m)
 	if e.stepsLeft < 0 {
 		for position := range bestPosition {
-			if x.matchesAt(e, position, r) {
+			if x.matchesAt(e, position, m) {
 				bestPosition = position
 				break
 			}
@@ -146,24 +146,24 @@ func (x *policyLookupIndex) firstMatch(e *requestEvaluator, r ambiguousInputMode
 // Each list of candidates is sorted, so its scan stops at bestPosition. The
 // lists therefore never need to be merged.
 func (x *policyLookupIndex) searchNode(
-	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, n *policyLookupTreeNode, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	for i := range n.lookupTables {
 		if t := &n.lookupTables[i]; t.earliest < bestPosition {
-			bestPosition = x.searchTable(e, t, bestPosition, r)
+			bestPosition = x.searchTable(e, t, bestPosition, m)
 		}
 	}
-	return x.scan(e, n.scanned, bestPosition, r)
+	return x.scan(e, n.scanned, bestPosition, m)
 }
 
 func (x *policyLookupIndex) scan(
-	e *requestEvaluator, members []int32, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, members []int32, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	for _, position := range members {
 		if position >= bestPosition || e.indexSearchBudgetExhausted() {
 			break
 		}
-		if x.matchesAt(e, position, r) {
+		if x.matchesAt(e, position, m) {
 			return position
 		}
 	}
@@ -173,11 +173,11 @@ func (x *policyLookupIndex) scan(
 // matchesAt reports whether the request matches x.policies[position]. If x
 // indexes an [Or] clause, it tests x.operands[position] instead.
 //
-// r specifies how an operand treats ambiguous attributes, such as a repeated
-// header. A policy has its own setting and ignores r.
-func (x *policyLookupIndex) matchesAt(e *requestEvaluator, position int32, r ambiguousInputMode) bool {
+// m specifies how an operand treats ambiguous attributes, such as a repeated
+// header. A policy has its own setting and ignores m.
+func (x *policyLookupIndex) matchesAt(e *requestEvaluator, position int32, m ambiguousInputMode) bool {
 	if x.operands != nil {
-		return e.matchClause(x.operands[position], r)
+		return e.matchClause(x.operands[position], m)
 	}
 	return e.matchPolicy(&x.policies[position])
 }
@@ -191,13 +191,13 @@ func (e *requestEvaluator) indexSearchBudgetExhausted() bool {
 }
 
 func (x *policyLookupIndex) searchEntry(
-	e *requestEvaluator, to indexRef, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, to indexRef, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	if e.indexSearchBudgetExhausted() {
 		return bestPosition
 	}
 	if to >= 0 {
-		if int32(to) < bestPosition && x.matchesAt(e, int32(to), r) {
+		if int32(to) < bestPosition && x.matchesAt(e, int32(to), m) {
 			return int32(to)
 		}
 		return bestPosition
@@ -207,43 +207,43 @@ func (x *policyLookupIndex) searchEntry(
 	case g.minPolicyIndex >= bestPosition:
 		return bestPosition
 	case g.childNode != nil:
-		return x.searchNode(e, g.childNode, bestPosition, r)
+		return x.searchNode(e, g.childNode, bestPosition, m)
 	}
-	return x.scan(e, g.positions, bestPosition, r)
+	return x.scan(e, g.positions, bestPosition, m)
 }
 
 func (x *policyLookupIndex) searchTable(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	switch t.matchType {
 	case keyCIDR:
-		return x.searchAddress(e, t, bestPosition, r)
+		return x.searchAddress(e, t, bestPosition, m)
 	case keyPort:
-		return x.searchPort(e, t, bestPosition, r)
+		return x.searchPort(e, t, bestPosition, m)
 	}
-	v := e.attributeCache.valuesOfAttribute(e, t.attribute, r)
+	v := e.attributeCache.valuesOfAttribute(e, t.attribute, m)
 	switch v.noneOneOrMany {
 	case noValue:
 	case ambiguousValue:
 		e.stepsLeft = -1 // force a linear scan; see firstMatch
 	case multipleValues:
 		for _, value := range v.valuesIfMultiple {
-			bestPosition = x.searchString(e, t, value, bestPosition, r)
+			bestPosition = x.searchString(e, t, value, bestPosition, m)
 		}
 	default:
-		bestPosition = x.searchString(e, t, v.firstValue, bestPosition, r)
+		bestPosition = x.searchString(e, t, v.firstValue, bestPosition, m)
 	}
 	return bestPosition
 }
 
 func (x *policyLookupIndex) searchString(
-	e *requestEvaluator, t *policyLookupTable, v string, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, t *policyLookupTable, v string, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	switch t.matchType {
 	case keyExact:
 		if len(v) <= t.maxKeyLength {
 			if to, ok := t.exact[v]; ok {
-				return x.searchEntry(e, to, bestPosition, r)
+				return x.searchEntry(e, to, bestPosition, m)
 			}
 		}
 	case keyExactIgnoreCase:
@@ -253,13 +253,13 @@ func (x *policyLookupIndex) searchString(
 				lower[i] = lowerByte(v[i])
 			}
 			if to, ok := t.exact[string(lower[:len(v)])]; ok {
-				return x.searchEntry(e, to, bestPosition, r)
+				return x.searchEntry(e, to, bestPosition, m)
 			}
 		}
 	default:
 		for i := t.affixes.longestMatch(
 			v); i >= 0; i = t.affixes.parents[i] {
-			bestPosition = x.searchEntry(e, t.affixes.policiesByKeyIndex[i], bestPosition, r)
+			bestPosition = x.searchEntry(e, t.affixes.policiesByKeyIndex[i], bestPosition, m)
 		}
 	}
 	return bestPosition
@@ -270,35 +270,35 @@ func (x *policyLookupIndex) searchString(
 // list index of the earliest match. bestPosition is the earliest match found so
 // far, and is returned if there is no earlier one.
 //
-// If the address is unknown and r is possibleMatch, as for DENY rules, the
+// If the address is unknown and m is possibleMatch, as for DENY rules, the
 // policies of all ranges are evaluated.
 func (x *policyLookupIndex) searchAddress(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	of := e.attributeCache.attributes[t.attribute].ipAddressKind
 	if addr := e.requestAddress(of); addr.IsValid() {
-		bestPosition = x.searchByAddress(e, t, addr, bestPosition, r)
-	} else if r == possibleMatch {
+		bestPosition = x.searchByAddress(e, t, addr, bestPosition, m)
+	} else if m == possibleMatch {
 		for _, to := range t.cidrRanges.policiesByCIDRIndex {
-			bestPosition = x.searchEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, m)
 		}
 	}
-	if also := e.secondClientIPForDenyRules(of, r); also.IsValid() {
-		bestPosition = x.searchByAddress(e, t, also, bestPosition, r)
+	if also := e.secondClientIPForDenyRules(of, m); also.IsValid() {
+		bestPosition = x.searchByAddress(e, t, also, bestPosition, m)
 	}
 	return bestPosition
 }
 
 func (x *policyLookupIndex) searchByAddress(
-	e *requestEvaluator, t *policyLookupTable, addr netip.Addr, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, t *policyLookupTable, addr netip.Addr, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	addr = addr.WithZone("")
 	for i := t.cidrRanges.smallestContainingRange(addr); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-		bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
+		bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, m)
 	}
 	if addr.Is4In6() { // may also match IPv4 ranges
 		for i := t.cidrRanges.smallestContainingRange(addr.Unmap()); i >= 0; i = t.cidrRanges.parentCIDRIndexes[i] {
-			bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, r)
+			bestPosition = x.searchEntry(e, t.cidrRanges.policiesByCIDRIndex[i], bestPosition, m)
 		}
 	}
 	return bestPosition
@@ -309,18 +309,18 @@ func (x *policyLookupIndex) searchByAddress(
 // index of the earliest match. bestPosition is the earliest match found so far,
 // and is returned if there is no earlier one.
 //
-// If the destination is unknown and r is possibleMatch, as for DENY rules, the
+// If the destination is unknown and m is possibleMatch, as for DENY rules, the
 // policies of all ports are evaluated.
 func (x *policyLookupIndex) searchPort(
-	e *requestEvaluator, t *policyLookupTable, bestPosition int32, r ambiguousInputMode,
+	e *requestEvaluator, t *policyLookupTable, bestPosition int32, m ambiguousInputMode,
 ) int32 {
 	if e.request.Destination.Addr().IsValid() {
 		if to, ok := t.entriesByPort[e.request.Destination.Port()]; ok {
-			bestPosition = x.searchEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, m)
 		}
-	} else if r == possibleMatch {
+	} else if m == possibleMatch {
 		for _, to := range t.entriesByPort {
-			bestPosition = x.searchEntry(e, to, bestPosition, r)
+			bestPosition = x.searchEntry(e, to, bestPosition, m)
 		}
 	}
 	return bestPosition
@@ -336,9 +336,9 @@ type indexedOr struct {
 
 func (*indexedOr) implementsClause() {}
 
-func (c *indexedOr) matchesRequest(e *requestEvaluator, r ambiguousInputMode) bool {
-	if e.attributeCache == nil || r == possibleMatch && e.policySet.identityUndetermined(e.request) {
-		return e.matchClause(c.Or, r)
+func (o *indexedOr) matchesRequest(e *requestEvaluator, m ambiguousInputMode) bool {
+	if e.attributeCache == nil || m == possibleMatch && e.policySet.identityUndetermined(e.request) {
+		return e.matchClause(o.Or, m)
 	}
-	return int(c.indexOverOperands.firstMatch(e, r)) < len(c.Or)
+	return int(o.indexOverOperands.firstMatch(e, m)) < len(o.Or)
 }

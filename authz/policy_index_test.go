@@ -43,216 +43,216 @@ var (
 	sampleRegexes     = []string{"a.*", ".*b", "a|b", "[^b]+", "ab?", ".*,.*", "a(.+|)", "\ufffd[ab]?"}
 )
 
-func randomElement[T any](w largePolicySetGenerator, from []T) T { return from[w.IntN(len(from))] }
+func randomElement[T any](g largePolicySetGenerator, from []T) T { return from[g.IntN(len(from))] }
 
 // randomWordOrSubstring returns a random element of the slice words, or
 // occasionally a substring of such an element.
-func (w largePolicySetGenerator) randomWordOrSubstring(words []string) string {
-	s := randomElement(w, words)
-	if w.IntN(4) > 0 {
+func (g largePolicySetGenerator) randomWordOrSubstring(words []string) string {
+	s := randomElement(g, words)
+	if g.IntN(4) > 0 {
 		return s
 	}
-	from := w.IntN(len(s) + 1)
-	return s[from : from+w.IntN(len(s)-from+1)]
+	from := g.IntN(len(s) + 1)
+	return s[from : from+g.IntN(len(s)-from+1)]
 }
 
-func (w largePolicySetGenerator) randomPatternFromWords(words, regexes []string) Pattern {
+func (g largePolicySetGenerator) randomPatternFromWords(words, regexes []string) Pattern {
 	var p Pattern
-	switch w.IntN(8) {
+	switch g.IntN(8) {
 	case 0, 1, 2:
-		p = Exact(randomElement(w, words))
+		p = Exact(randomElement(g, words))
 	case 3, 4:
-		p = Prefix(w.randomWordOrSubstring(words))
+		p = Prefix(g.randomWordOrSubstring(words))
 	case 5:
-		p = Suffix(w.randomWordOrSubstring(words))
+		p = Suffix(g.randomWordOrSubstring(words))
 	case 6:
-		p = Contains(w.randomWordOrSubstring(words))
+		p = Contains(g.randomWordOrSubstring(words))
 	case 7:
 		var err error
-		if p, err = Regex(randomElement(w, regexes)); err != nil {
+		if p, err = Regex(randomElement(g, regexes)); err != nil {
 			panic(err)
 		}
 	}
-	if w.IntN(4) == 0 {
+	if g.IntN(4) == 0 {
 		p = p.IgnoreCase()
 	}
 	return p
 }
 
-func (w largePolicySetGenerator) randomCIDR() netip.Prefix {
-	if w.IntN(4) == 0 {
-		return netip.PrefixFrom(netip.MustParseAddr("2001:db8::"+fmt.Sprint(w.IntN(4))), 112+w.IntN(17))
+func (g largePolicySetGenerator) randomCIDR() netip.Prefix {
+	if g.IntN(4) == 0 {
+		return netip.PrefixFrom(netip.MustParseAddr("2001:db8::"+fmt.Sprint(g.IntN(4))), 112+g.IntN(17))
 	}
-	w.generateMalformedInput = false
-	return netip.PrefixFrom(w.randomAddr(), []int{0, 8, 16, 24, 30, 31, 32}[w.IntN(7)])
+	g.generateMalformedInput = false
+	return netip.PrefixFrom(g.randomAddr(), []int{0, 8, 16, 24, 30, 31, 32}[g.IntN(7)])
 }
 
-func (w largePolicySetGenerator) randomAddr() netip.Addr {
+func (g largePolicySetGenerator) randomAddr() netip.Addr {
 	switch {
-	case w.generateMalformedInput && w.IntN(8) == 0:
+	case g.generateMalformedInput && g.IntN(8) == 0:
 		return netip.Addr{}
-	case w.IntN(6) == 0:
-		return netip.MustParseAddr("2001:db8::" + fmt.Sprint(w.IntN(4)))
-	case w.IntN(8) == 0:
+	case g.IntN(6) == 0:
+		return netip.MustParseAddr("2001:db8::" + fmt.Sprint(g.IntN(4)))
+	case g.IntN(8) == 0:
 		return netip.MustParseAddr("::ffff:10.0.0.1")
 	}
-	return netip.AddrFrom4([4]byte{10, byte(w.IntN(2)), 0, byte(w.IntN(4))})
+	return netip.AddrFrom4([4]byte{10, byte(g.IntN(2)), 0, byte(g.IntN(4))})
 }
 
-func (w largePolicySetGenerator) randomLeafClause() Clause {
-	switch w.IntN(14) {
+func (g largePolicySetGenerator) randomLeafClause() Clause {
+	switch g.IntN(14) {
 	case 0, 1, 2:
-		return &FilterStateIs{PeerPrincipal, w.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)}
+		return &FilterStateIs{PeerPrincipal, g.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)}
 	case 3, 4:
-		return &Path{w.randomPatternFromWords(samplePaths, sampleRegexes)}
+		return &Path{g.randomPatternFromWords(samplePaths, sampleRegexes)}
 	case 5:
-		return &Header{Name: ":method", Pattern: Exact(randomElement(w, sampleMethods))}
+		return &Header{Name: ":method", Pattern: Exact(randomElement(g, sampleMethods))}
 	case 6:
 		return &Header{
-			Name:    randomElement(w, []string{":authority", "host", "Host"}),
-			Pattern: w.randomPatternFromWords(sampleHosts, sampleRegexes),
+			Name:    randomElement(g, []string{":authority", "host", "Host"}),
+			Pattern: g.randomPatternFromWords(sampleHosts, sampleRegexes),
 		}
 	case 7:
 		return &Header{
-			Name: randomElement(w, []string{"x-a", "x-b", "via"}), Test: HeaderTest(max(0, w.IntN(6)-3)),
-			Pattern: w.randomPatternFromWords(sampleHeaderLines, sampleRegexes),
-			Present: w.IntN(2) == 0, From: 1, To: 2, Invert: w.IntN(4) == 0, MissingIsEmpty: w.IntN(4) == 0,
-			Joined: w.IntN(4) == 0,
+			Name: randomElement(g, []string{"x-a", "x-b", "via"}), Test: HeaderTest(max(0, g.IntN(6)-3)),
+			Pattern: g.randomPatternFromWords(sampleHeaderLines, sampleRegexes),
+			Present: g.IntN(2) == 0, From: 1, To: 2, Invert: g.IntN(4) == 0, MissingIsEmpty: g.IntN(4) == 0,
+			Joined: g.IntN(4) == 0,
 		}
 	case 8:
-		return &IP{Address(w.IntN(4)), w.randomCIDR()}
+		return &IP{Address(g.IntN(4)), g.randomCIDR()}
 	case 9:
-		from := uint32(80 + w.IntN(3))
-		return &DestinationPort{from, from + uint32(w.IntN(3))}
+		from := uint32(80 + g.IntN(3))
+		return &DestinationPort{from, from + uint32(g.IntN(3))}
 	case 10:
-		t, err := ParseTemplate(randomElement(w, sampleTemplates))
+		t, err := ParseTemplate(randomElement(g, sampleTemplates))
 		if err != nil {
 			panic(err)
 		}
 		return &URITemplate{t}
 	case 11:
-		p := w.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)
-		switch w.IntN(3) {
+		p := g.randomPatternFromWords(sampleIdentities, samplePrincipalRegexes)
+		switch g.IntN(3) {
 		case 0:
 			return &Authenticated{&p}
 		case 1:
-			return &AddressText{Of: Address(w.IntN(4)), Pattern: Exact(w.randomAddr().String())}
+			return &AddressText{Of: Address(g.IntN(4)), Pattern: Exact(g.randomAddr().String())}
 		}
-		return &Certificate{Names: CertificateNames(w.IntN(4)), Joined: w.IntN(4) == 0, Pattern: p}
+		return &Certificate{Names: CertificateNames(g.IntN(4)), Joined: g.IntN(4) == 0, Pattern: p}
 	case 12:
-		text := &ValueString{w.randomPatternFromWords(sampleHeaderLines, sampleRegexes)}
-		test := randomElement(w, []ValueTest{
+		text := &ValueString{g.randomPatternFromWords(sampleHeaderLines, sampleRegexes)}
+		test := randomElement(g, []ValueTest{
 			text, &ValueListHas{text}, ValueAnyOf{text, &ValueListHas{text}}, ValueAnyOf{},
 			&ValueListHas{&ValueListHas{text}},
 		})
 		return &MetadataIs{
-			MetadataSource(w.IntN(2)), "jwt", [][]string{{"iss"}, {"aud"}, {"nested", "claim"}}[w.IntN(3)],
-			test, w.IntN(6) == 0,
+			MetadataSource(g.IntN(2)), "jwt", [][]string{{"iss"}, {"aud"}, {"nested", "claim"}}[g.IntN(3)],
+			test, g.IntN(6) == 0,
 		}
 	}
-	return w.policyGenerator.randomClause(1)
+	return g.policyGenerator.randomClause(1)
 }
 
 // randomOrClause returns a random Or of leaf clauses, like those that istiod
 // generates for the values of a field. The Or is occasionally empty, negated,
 // or large enough to be indexed.
-func (w largePolicySetGenerator) randomOrClause() Clause {
-	n := max(1, w.IntN(5)-1)
-	switch w.IntN(24) {
+func (g largePolicySetGenerator) randomOrClause() Clause {
+	n := max(1, g.IntN(5)-1)
+	switch g.IntN(24) {
 	case 0:
 		n = 0
 	case 1:
-		n = minIndexedOperands + w.IntN(8)
+		n = minIndexedOperands + g.IntN(8)
 	}
 	var all Or
 	for range n {
-		all = append(all, w.randomLeafClause())
+		all = append(all, g.randomLeafClause())
 	}
-	if w.IntN(24) == 0 {
+	if g.IntN(24) == 0 {
 		return &Not{all}
 	}
 	return all
 }
 
-func (w largePolicySetGenerator) randomClauseList() []Clause {
+func (g largePolicySetGenerator) randomClauseList() []Clause {
 	var all []Clause
-	for range 1 + w.IntN(6)/5 {
+	for range 1 + g.IntN(6)/5 {
 		var parts And
-		for range max(1, w.IntN(4)) {
-			parts = append(parts, w.randomOrClause())
+		for range max(1, g.IntN(4)) {
+			parts = append(parts, g.randomOrClause())
 		}
 		all = append(all, parts)
 	}
 	return all
 }
 
-func (w largePolicySetGenerator) randomRules() []Rule {
+func (g largePolicySetGenerator) randomRules() []Rule {
 	var all []Rule
-	for i := range w.IntN(8 * minIndexedPolicies) {
+	for i := range g.IntN(8 * minIndexedPolicies) {
 		all = append(all, Rule{
-			Action(w.IntN(3)), Policy{fmt.Sprint("p", i), w.randomClauseList(), w.randomClauseList()},
+			Action(g.IntN(3)), Policy{fmt.Sprint("p", i), g.randomClauseList(), g.randomClauseList()},
 		})
 	}
 	return all
 }
 
-func (w largePolicySetGenerator) randomHeaderLines() []string {
+func (g largePolicySetGenerator) randomHeaderLines() []string {
 	var all []string
-	for range max(0, w.IntN(6)-2) {
-		all = append(all, randomElement(w, sampleHeaderLines))
+	for range max(0, g.IntN(6)-2) {
+		all = append(all, randomElement(g, sampleHeaderLines))
 	}
 	return all
 }
 
-func (w largePolicySetGenerator) randomRequest() *Request {
+func (g largePolicySetGenerator) randomRequest() *Request {
 	claims, err := structpb.NewStruct(map[string]any{
-		"iss": strings.ToValidUTF8(randomElement(w, sampleHeaderLines), "?"), "aud": []any{"a", "b", []any{"ab"}, 1},
+		"iss": strings.ToValidUTF8(randomElement(g, sampleHeaderLines), "?"), "aud": []any{"a", "b", []any{"ab"}, 1},
 		"nested": map[string]any{"claim": "ab"},
 	})
 	if err != nil {
 		panic(err)
 	}
-	if w.IntN(3) == 0 {
+	if g.IntN(3) == 0 {
 		delete(claims.Fields, "iss")
 	}
 	r := &Request{
-		HTTP: w.IntN(12) > 0, Method: randomElement(w, sampleMethods),
-		Path:      w.maybeInsertOrDeleteChar(randomElement(w, samplePaths)),
-		Authority: w.maybeInsertOrDeleteChar(randomElement(w, sampleHosts)),
+		HTTP: g.IntN(12) > 0, Method: randomElement(g, sampleMethods),
+		Path:      g.maybeInsertOrDeleteChar(randomElement(g, samplePaths)),
+		Authority: g.maybeInsertOrDeleteChar(randomElement(g, sampleHosts)),
 		Headers: fakeHeaders{
-			"x-a": w.randomHeaderLines(), "x-b": w.randomHeaderLines(), "via": w.randomHeaderLines(),
+			"x-a": g.randomHeaderLines(), "x-b": g.randomHeaderLines(), "via": g.randomHeaderLines(),
 		},
 		FilterState: fakeFilterState{
-			PeerPrincipal: w.maybeInsertOrDeleteChar(randomElement(w, sampleIdentities)), "a": w.randomWord(),
+			PeerPrincipal: g.maybeInsertOrDeleteChar(randomElement(g, sampleIdentities)), "a": g.randomWord(),
 			"b": "10.0.0.1",
 		},
 		Metadata:   fixedMetadata{claims},
-		ServerName: randomElement(w, sampleHosts), SourceIP: w.randomAddr(), DirectRemoteIP: w.randomAddr(),
-		AlsoRemoteIP: w.randomIPOrZeroAddr(), RemoteIP: w.randomAddr(),
-		Destination: netip.AddrPortFrom(w.randomAddr(), uint16(79+w.IntN(4))),
+		ServerName: randomElement(g, sampleHosts), SourceIP: g.randomAddr(), DirectRemoteIP: g.randomAddr(),
+		AlsoRemoteIP: g.randomIPOrZeroAddr(), RemoteIP: g.randomAddr(),
+		Destination: netip.AddrPortFrom(g.randomAddr(), uint16(79+g.IntN(4))),
 	}
-	if w.IntN(2) == 0 {
+	if g.IntN(2) == 0 {
 		r.Peer = &Peer{
-			URISANs: []string{randomElement(w, sampleIdentities), randomElement(w, sampleIdentities)},
-			Subject: w.randomWord(),
+			URISANs: []string{randomElement(g, sampleIdentities), randomElement(g, sampleIdentities)},
+			Subject: g.randomWord(),
 		}
 	}
-	if w.IntN(8) == 0 {
-		r.FilterState, r.PeerUnknown = nil, w.IntN(2) == 0
+	if g.IntN(8) == 0 {
+		r.FilterState, r.PeerUnknown = nil, g.IntN(2) == 0
 	}
-	if r.PathNormalized = w.IntN(2) == 0; w.IntN(8) == 0 {
-		r.OtherPaths = []string{randomElement(w, samplePaths), w.maybeInsertOrDeleteChar(randomElement(w, samplePaths))}
+	if r.PathNormalized = g.IntN(2) == 0; g.IntN(8) == 0 {
+		r.OtherPaths = []string{randomElement(g, samplePaths), g.maybeInsertOrDeleteChar(randomElement(g, samplePaths))}
 	}
 	return r
 }
 
 // maybeInsertOrDeleteChar returns s, occasionally with a character inserted or
 // removed, to produce near misses.
-func (w largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
-	at := w.IntN(len(s) + 1)
-	switch w.IntN(6) {
+func (g largePolicySetGenerator) maybeInsertOrDeleteChar(s string) string {
+	at := g.IntN(len(s) + 1)
+	switch g.IntN(6) {
 	case 0:
-		return s[:at] + randomElement(w, []string{"a", "/", ".", "\n", "\xff", "\ufffd", "?x"}) + s[at:]
+		return s[:at] + randomElement(g, []string{"a", "/", ".", "\n", "\xff", "\ufffd", "?x"}) + s[at:]
 	case 1:
 		return s[:at] + s[min(len(s), at+1):]
 	}
@@ -299,14 +299,14 @@ func diffIndexAndLinear(s *PolicySet, r *Request) string {
 func TestIndexMatchesLinearEvaluation(t *testing.T) {
 	indexed, matched, all := 0, 0, 0
 	for seed := range propertyTestIterations(1_000) {
-		w := largePolicySetGenerator{
+		g := largePolicySetGenerator{
 			policyGenerator{
 				Rand: rand.New(rand.NewPCG(seed, 2)), repeatHeaders: true, generateMalformedInput: true,
 			},
 		}
-		built := compileRulesWithEachAction(w.randomRules())
+		built := compileRulesWithEachAction(g.randomRules())
 		for range 25 {
-			r := w.randomRequest()
+			r := g.randomRequest()
 			for _, s := range built {
 				if problem := diffIndexAndLinear(s, r); problem != "" {
 					t.Fatalf("seed %d: %s", seed, problem)
@@ -400,12 +400,12 @@ type fuzzRandSource struct {
 	fallback *rand.PCG
 }
 
-func (c *fuzzRandSource) Uint64() uint64 {
-	if len(c.bytes) == 0 {
-		return c.fallback.Uint64()
+func (s *fuzzRandSource) Uint64() uint64 {
+	if len(s.bytes) == 0 {
+		return s.fallback.Uint64()
 	}
-	b := c.bytes[0]
-	c.bytes = c.bytes[1:]
+	b := s.bytes[0]
+	s.bytes = s.bytes[1:]
 	// IntN uses the high bits.
 	return uint64(b)<<56 | uint64(b)<<24
 }
@@ -419,13 +419,13 @@ func FuzzIndexedIsPlain(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, seed uint64, steer []byte, path, identity, lines string) {
-		w := largePolicySetGenerator{
+		g := largePolicySetGenerator{
 			policyGenerator{
 				Rand: rand.New(&fuzzRandSource{steer, rand.NewPCG(seed, 3)}), repeatHeaders: true,
 				generateMalformedInput: true,
 			},
 		}
-		rules := w.randomRules()
+		rules := g.randomRules()
 		// Use the fuzzer's strings in the request, and use them or their
 		// substrings in half of the policies.
 		header := strings.Split(lines, "|")
@@ -433,25 +433,25 @@ func FuzzIndexedIsPlain(f *testing.F) {
 			var c Clause
 			switch i % 6 {
 			case 0:
-				c = &Path{Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: path[:w.IntN(len(path)+1)]}}
+				c = &Path{Pattern{matchOp: stringMatchType(g.IntN(4)), textToMatch: path[:g.IntN(len(path)+1)]}}
 			case 1:
 				c = &FilterStateIs{
 					PeerPrincipal,
-					Pattern{matchOp: stringMatchType(w.IntN(4)), textToMatch: identity[w.IntN(len(identity)+1):]},
+					Pattern{matchOp: stringMatchType(g.IntN(4)), textToMatch: identity[g.IntN(len(identity)+1):]},
 				}
 			case 2:
 				c = &Header{
 					Name: "x-a", Pattern: Pattern{
-						matchOp: stringMatchType(w.IntN(4)), textToMatch: randomElement(w, header),
+						matchOp: stringMatchType(g.IntN(4)), textToMatch: randomElement(g, header),
 					},
 				}
 			default:
 				continue
 			}
-			rules[i].Policy.Permissions = append(rules[i].Policy.Permissions, And{c, w.randomOrClause()})
+			rules[i].Policy.Permissions = append(rules[i].Policy.Permissions, And{c, g.randomOrClause()})
 		}
-		r := w.randomRequest()
-		r.Path, r.Headers = path, fakeHeaders{"x-a": header, "x-b": w.randomHeaderLines()}
+		r := g.randomRequest()
+		r.Path, r.Headers = path, fakeHeaders{"x-a": header, "x-b": g.randomHeaderLines()}
 		r.FilterState = fakeFilterState{PeerPrincipal: identity}
 		for _, s := range compileRulesWithEachAction(rules) {
 			if problem := diffIndexAndLinear(s, r); problem != "" {
@@ -467,10 +467,10 @@ func FuzzIndexedIsPlain(f *testing.F) {
 // TestPrefixTable verifies that a affixTable finds exactly the keys that are
 // prefixes or suffixes of a value.
 func TestPrefixTable(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
-		gen := largePolicySetGenerator{w}
+	checkWithRandomPolicies(t, policyGenerator{}, func(g policyGenerator) string {
+		gen := largePolicySetGenerator{g}
 		keys := map[string]indexRef{}
-		for i := range w.IntN(12) {
+		for i := range g.IntN(12) {
 			keys[gen.randomWordOrSubstring(samplePaths)] = indexRef(i)
 		}
 		v := gen.randomWordOrSubstring(samplePaths) + gen.randomWordOrSubstring(samplePaths)
@@ -498,10 +498,10 @@ func TestPrefixTable(t *testing.T) {
 }
 
 func TestCIDRTable(t *testing.T) {
-	checkWithRandomPolicies(t, policyGenerator{}, func(w policyGenerator) string {
-		gen := largePolicySetGenerator{w}
+	checkWithRandomPolicies(t, policyGenerator{}, func(g policyGenerator) string {
+		gen := largePolicySetGenerator{g}
 		keys := map[string]indexRef{}
-		for i := range w.IntN(12) {
+		for i := range g.IntN(12) {
 			keys[encodeCIDR(gen.randomCIDR().Masked())] = indexRef(i)
 		}
 		tree, addr := newCIDRTable(keys), gen.randomAddr().WithZone("")

@@ -30,28 +30,28 @@ type affixTable struct {
 }
 
 func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTable {
-	p := &affixTable{
+	t := &affixTable{
 		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)),
 		policiesByKeyIndex: make([]indexRef, len(entries)),
 		ignoreCase:         fold, isSuffixTable: backward,
 	}
 	for text := range entries {
-		p.keys = append(p.keys, text)
+		t.keys = append(t.keys, text)
 	}
-	slices.SortFunc(p.keys, p.compareKeysForSorting)
+	slices.SortFunc(t.keys, t.compareKeysForSorting)
 	open := int32(-1) // the previous key, or one of its parents
-	for i, text := range p.keys {
-		for open >= 0 && !p.valueMatchesKey(text, p.keys[open]) {
-			open = p.parents[open]
+	for i, text := range t.keys {
+		for open >= 0 && !t.valueMatchesKey(text, t.keys[open]) {
+			open = t.parents[open]
 		}
-		p.parents[i], p.policiesByKeyIndex[i] = open, entries[text]
+		t.parents[i], t.policiesByKeyIndex[i] = open, entries[text]
 		open = int32(i)
 	}
-	return p
+	return t
 }
 
-func (p *affixTable) compareKeysForSorting(a, b string) int {
-	if !p.isSuffixTable {
+func (t *affixTable) compareKeysForSorting(a, b string) int {
+	if !t.isSuffixTable {
 		return strings.Compare(a, b)
 	}
 	for n := 0; n < len(a) && n < len(b); n++ {
@@ -62,37 +62,37 @@ func (p *affixTable) compareKeysForSorting(a, b string) int {
 	return len(a) - len(b)
 }
 
-func (p *affixTable) valueMatchesKey(s, with string) bool {
-	if p.isSuffixTable {
+func (t *affixTable) valueMatchesKey(s, with string) bool {
+	if t.isSuffixTable {
 		return strings.HasSuffix(s, with)
 	}
 	return strings.HasPrefix(s, with)
 }
 
-// longestMatch returns the index in p.keys of the longest key that is a prefix
-// of v, or -1 if there is none. If p.isSuffixTable is set, it looks for a
+// longestMatch returns the index in t.keys of the longest key that is a prefix
+// of v, or -1 if there is none. If t.isSuffixTable is set, it looks for a
 // suffix instead. To find the shorter matching keys, follow the links in
-// p.parents from the result.
+// t.parents from the result.
 //
 // The binary search avoids comparing bytes again. If the keys at both ends of
 // the search range start with the same n bytes as v, so does every key between
 // them.
-func (p *affixTable) longestMatch(v string) int32 {
-	from, to := 0, len(p.keys) // keys[:from] <= v < keys[to:]
+func (t *affixTable) longestMatch(v string) int32 {
+	from, to := 0, len(t.keys) // keys[:from] <= v < keys[to:]
 	sharedFrom, sharedTo := 0, 0
 	for from < to {
 		middle := int(uint(from+to) / 2)
-		text := p.keys[middle]
-		n := p.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && p.byteAt(text, n) < p.foldedByteAt(v, n) {
+		text := t.keys[middle]
+		n := t.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
+		if n == len(text) || n < len(v) && t.byteAt(text, n) < t.foldedByteAt(v, n) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n
 		}
 	}
 	i := int32(from) - 1
-	for i >= 0 && len(p.keys[i]) > sharedFrom {
-		i = p.parents[i]
+	for i >= 0 && len(t.keys[i]) > sharedFrom {
+		i = t.parents[i]
 	}
 	return i
 }
@@ -100,30 +100,30 @@ func (p *affixTable) longestMatch(v string) int32 {
 // commonPrefixOrSuffixLen returns the length of the common prefix (or suffix)
 // of the key text and the value v. The first n bytes are already known to be
 // equal.
-func (p *affixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
+func (t *affixTable) commonPrefixOrSuffixLen(text, v string, n int) int {
 	least := min(len(text), len(v))
-	if !p.ignoreCase && !p.isSuffixTable { // the common case
+	if !t.ignoreCase && !t.isSuffixTable { // the common case
 		for n < least && text[n] == v[n] {
 			n++
 		}
 		return n
 	}
-	for n < least && p.byteAt(text, n) == p.foldedByteAt(v, n) {
+	for n < least && t.byteAt(text, n) == t.foldedByteAt(v, n) {
 		n++
 	}
 	return n
 }
 
-func (p *affixTable) byteAt(s string, n int) byte {
-	if p.isSuffixTable {
+func (t *affixTable) byteAt(s string, n int) byte {
+	if t.isSuffixTable {
 		n = len(s) - 1 - n
 	}
 	return s[n]
 }
 
-func (p *affixTable) foldedByteAt(s string, n int) byte {
-	b := p.byteAt(s, n)
-	if p.ignoreCase {
+func (t *affixTable) foldedByteAt(s string, n int) byte {
+	b := t.byteAt(s, n)
+	if t.ignoreCase {
 		b = lowerByte(b)
 	}
 	return b

@@ -12,7 +12,7 @@ import (
 // differently seeded generators, and fails the test if check returns a problem.
 // The generated sets are large enough to be indexed.
 
-func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(w largePolicySetGenerator) string) {
+func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(g largePolicySetGenerator) string) {
 	t.Helper()
 	for seed := range propertyTestIterations(rounds) {
 		w := largePolicySetGenerator{
@@ -26,9 +26,9 @@ func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(w la
 	}
 }
 
-func (w largePolicySetGenerator) randomPolicies() []Policy {
+func (g largePolicySetGenerator) randomPolicies() []Policy {
 	var all []Policy
-	for _, r := range w.randomRules() {
+	for _, r := range g.randomRules() {
 		all = append(all, r.Policy)
 	}
 	return all
@@ -36,29 +36,29 @@ func (w largePolicySetGenerator) randomPolicies() []Policy {
 
 // randomPolicySetOrNil returns a random policy set with the given action. With
 // a probability of one third, it returns nil instead.
-func (w largePolicySetGenerator) randomPolicySetOrNil(action Action) *PolicySet {
-	if w.IntN(3) == 0 {
+func (g largePolicySetGenerator) randomPolicySetOrNil(action Action) *PolicySet {
+	if g.IntN(3) == 0 {
 		return nil
 	}
-	return mustCompileSet(action, w.randomPolicies()...)
+	return mustCompileSet(action, g.randomPolicies()...)
 }
 
 // randomChain returns a random chain with the kinds of stages that istiod
 // generates: CUSTOM, AUDIT, DENY and ALLOW. The last two also have dry-run
 // policies.
-func (w largePolicySetGenerator) randomChain() Chain {
+func (g largePolicySetGenerator) randomChain() Chain {
 	c := Chain{
-		{Shadow: w.randomPolicySetOrNil(Deny), Provider: "p"}, {Enforced: w.randomPolicySetOrNil(Log)},
-		{Shadow: w.randomPolicySetOrNil(Deny), Enforced: w.randomPolicySetOrNil(Deny)},
-		{Shadow: w.randomPolicySetOrNil(Allow), Enforced: w.randomPolicySetOrNil(Allow)},
+		{Shadow: g.randomPolicySetOrNil(Deny), Provider: "p"}, {Enforced: g.randomPolicySetOrNil(Log)},
+		{Shadow: g.randomPolicySetOrNil(Deny), Enforced: g.randomPolicySetOrNil(Deny)},
+		{Shadow: g.randomPolicySetOrNil(Allow), Enforced: g.randomPolicySetOrNil(Allow)},
 	}
-	return c[w.IntN(2):]
+	return c[g.IntN(2):]
 }
 
 func TestChainExplainAgreesWithDecide(t *testing.T) {
-	checkWithRandomLargePolicySets(t, 200, func(w largePolicySetGenerator) string {
-		c, r := w.randomChain(), w.randomRequest()
-		v, n := c.Decide(r), w.IntN(4)
+	checkWithRandomLargePolicySets(t, 200, func(g largePolicySetGenerator) string {
+		c, r := g.randomChain(), g.randomRequest()
+		v, n := c.Decide(r), g.IntN(4)
 		x, top := c.Explain(r), c.ExplainTop(r, n)
 		if !reflect.DeepEqual(v, x.Verdict) || !reflect.DeepEqual(v, top.Verdict) {
 			return fmt.Sprintf("Decide says %+v, Explain %+v, ExplainTop %+v", v, x.Verdict, top.Verdict)
@@ -104,12 +104,12 @@ func containsPolicyExplanation(list []PolicyExplanation, x PolicyExplanation) bo
 // ALLOW policy never allows fewer unless it is the first ALLOW policy.
 func TestInChainExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 	first := 0
-	checkWithRandomLargePolicySets(t, 500, func(w largePolicySetGenerator) string {
-		deny, allow, r := w.randomPolicies(), w.randomPolicies(), w.randomRequest()
-		if w.IntN(4) == 0 {
+	checkWithRandomLargePolicySets(t, 500, func(g largePolicySetGenerator) string {
+		deny, allow, r := g.randomPolicies(), g.randomPolicies(), g.randomRequest()
+		if g.IntN(4) == 0 {
 			allow = nil // rarely generated at random
 		}
-		more := Policy{"more", w.randomClauseList(), w.randomClauseList()}
+		more := Policy{"more", g.randomClauseList(), g.randomClauseList()}
 		chain := func(deny, allow []Policy) Chain {
 			c := Chain{{Enforced: mustCompileSet(Deny, deny...)}}
 			if len(allow) > 0 { // istiod sends no ALLOW stage without policies
@@ -140,8 +140,8 @@ func TestInChainExtraDenyNeverAllowsAndExtraAllowNeverDenies(t *testing.T) {
 // TestShadowPoliciesDoNotAffectDecision verifies that removing the shadow and
 // AUDIT sets from a chain never changes its decision.
 func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
-	checkWithRandomLargePolicySets(t, 500, func(w largePolicySetGenerator) string {
-		c, r := w.randomChain(), w.randomRequest()
+	checkWithRandomLargePolicySets(t, 500, func(g largePolicySetGenerator) string {
+		c, r := g.randomChain(), g.randomRequest()
 		bare := slices.Clone(c)
 		for i := range bare {
 			if bare[i].Shadow = nil; bare[i].Enforced.Action() == Log {

@@ -18,16 +18,16 @@ import (
 // explicit character classes. The expression must be valid for Go's regexp
 // package. An expression without (?i) is returned unchanged.
 func expandCaseFolding(expr string) (string, error) {
-	f := regexIgnoreCaseRewriter{remainingExpr: expr}
-	for f.remainingExpr != "" {
-		if err := f.rewriteNextToken(); err != nil {
+	r := regexIgnoreCaseRewriter{remainingExpr: expr}
+	for r.remainingExpr != "" {
+		if err := r.rewriteNextToken(); err != nil {
 			return "", err
 		}
 	}
-	if !f.sawIgnoreCaseFlag {
+	if !r.sawIgnoreCaseFlag {
 		return expr, nil
 	}
-	return f.out.String(), nil
+	return r.out.String(), nil
 }
 
 // A regexIgnoreCaseRewriter rewrites a regular expression so that it does not
@@ -42,76 +42,76 @@ type regexIgnoreCaseRewriter struct {
 	sawIgnoreCaseFlag bool
 }
 
-func (f *regexIgnoreCaseRewriter) rewriteNextToken() error {
-	switch s := f.remainingExpr; {
+func (r *regexIgnoreCaseRewriter) rewriteNextToken() error {
+	switch s := r.remainingExpr; {
 	case strings.HasPrefix(s, `\Q`):
-		return f.expandQuotedLiteral()
+		return r.expandQuotedLiteral()
 	case s[0] == '\\':
 		n := regexEscapeSequenceLen(s)
 		if strings.IndexByte("AbBzC", s[1]) >= 0 { // escapes that need no folding
-			f.copyBytes(n)
+			r.copyBytes(n)
 			return nil
 		}
-		return f.rewriteNext(n)
+		return r.rewriteNext(n)
 	case s[0] == '[':
-		return f.rewriteNext(charClassLen(s))
+		return r.rewriteNext(charClassLen(s))
 	case s[0] == '(':
-		f.parseGroupOpenOrFlags()
+		r.parseGroupOpenOrFlags()
 	case s[0] == ')':
-		if last := len(f.savedFlags) - 1; last >= 0 {
-			f.ignoreCase, f.savedFlags = f.savedFlags[last], f.savedFlags[:last]
+		if last := len(r.savedFlags) - 1; last >= 0 {
+			r.ignoreCase, r.savedFlags = r.savedFlags[last], r.savedFlags[:last]
 		}
-		f.copyBytes(1)
+		r.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
-		return f.rewriteNext(1)
+		return r.rewriteNext(1)
 	default:
 		_, n := utf8.DecodeRuneInString(s)
-		f.copyBytes(n)
+		r.copyBytes(n)
 	}
 	return nil
 }
 
 // copyBytes copies the next n bytes of the expression to the output unchanged.
-func (f *regexIgnoreCaseRewriter) copyBytes(n int) {
-	f.out.WriteString(f.remainingExpr[:n])
-	f.remainingExpr = f.remainingExpr[n:]
+func (r *regexIgnoreCaseRewriter) copyBytes(n int) {
+	r.out.WriteString(r.remainingExpr[:n])
+	r.remainingExpr = r.remainingExpr[n:]
 }
 
 // rewriteNext moves the next n bytes of the regular expression to the output.
 // Those bytes must match exactly one character: they are a letter (n is 1), an
 // escape or a character class. If the flag (?i) is active, they are replaced
 // with a class that contains both cases, such as "[aA]" for "a".
-func (f *regexIgnoreCaseRewriter) rewriteNext(n int) error {
-	if !f.ignoreCase {
-		f.copyBytes(n)
+func (r *regexIgnoreCaseRewriter) rewriteNext(n int) error {
+	if !r.ignoreCase {
+		r.copyBytes(n)
 		return nil
 	}
 	if n == 1 { // the common case
-		c := f.remainingExpr[0]
-		f.out.WriteString("[" + string([]byte{c, c ^ 0x20}) + "]")
-		f.remainingExpr = f.remainingExpr[1:]
+		c := r.remainingExpr[0]
+		r.out.WriteString("[" + string([]byte{c, c ^ 0x20}) + "]")
+		r.remainingExpr = r.remainingExpr[1:]
 		return nil
 	}
-	class, err := caseFoldedCharClass(f.remainingExpr[:n])
-	f.out.WriteString(class)
-	f.remainingExpr = f.remainingExpr[n:]
+	class, err := caseFoldedCharClass(r.remainingExpr[:n])
+	r.out.WriteString(class)
+	r.remainingExpr = r.remainingExpr[n:]
 	return err
 }
 
 // expandQuotedLiteral consumes a \Q...\E section, in which every character is
 // literal.
-func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
-	text, rest, _ := strings.Cut(f.remainingExpr[2:], `\E`)
+func (r *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
+	text, rest, _ := strings.Cut(r.remainingExpr[2:], `\E`)
 	for _, c := range text {
-		if f.remainingExpr = regexp.QuoteMeta(string(c)); f.remainingExpr == string(c) {
-			if err := f.rewriteNextToken(); err != nil {
+		if r.remainingExpr = regexp.QuoteMeta(string(c)); r.remainingExpr == string(c) {
+			if err := r.rewriteNextToken(); err != nil {
 				return err
 			}
 		} else {
-			f.copyBytes(len(f.remainingExpr))
+			r.copyBytes(len(r.remainingExpr))
 		}
 	}
-	f.remainingExpr = rest
+	r.remainingExpr = rest
 	return nil
 }
 
@@ -119,35 +119,35 @@ func (f *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 // which starts with "(". The token either opens a group, as in "(" and
 // "(?i-s:", or sets flags for the rest of the current group, as in "(?is)". The
 // method tracks whether case-insensitive matching is active.
-func (f *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
-	if strings.HasPrefix(f.remainingExpr, "(?P<") || strings.HasPrefix(f.remainingExpr, "(?<") {
-		f.savedFlags = append(f.savedFlags, f.ignoreCase)
-		f.copyBytes(strings.IndexByte(f.remainingExpr, '>') + 1)
+func (r *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
+	if strings.HasPrefix(r.remainingExpr, "(?P<") || strings.HasPrefix(r.remainingExpr, "(?<") {
+		r.savedFlags = append(r.savedFlags, r.ignoreCase)
+		r.copyBytes(strings.IndexByte(r.remainingExpr, '>') + 1)
 		return
 	}
-	flags, isFlags := strings.CutPrefix(f.remainingExpr, "(?")
+	flags, isFlags := strings.CutPrefix(r.remainingExpr, "(?")
 	n := strings.IndexAny(flags, ":)")
 	if !isFlags || n < 0 || strings.Trim(flags[:n], "imsU-") != "" { // a plain group
-		f.savedFlags = append(f.savedFlags, f.ignoreCase)
-		f.copyBytes(1)
+		r.savedFlags = append(r.savedFlags, r.ignoreCase)
+		r.copyBytes(1)
 		return
 	}
 	on, off, _ := strings.Cut(flags[:n], "-")
 	if flags[n] == ':' {
-		f.savedFlags = append(f.savedFlags, f.ignoreCase)
+		r.savedFlags = append(r.savedFlags, r.ignoreCase)
 	}
 	switch {
 	case strings.Contains(off, "i"):
-		f.ignoreCase = false
+		r.ignoreCase = false
 	case strings.Contains(on, "i"):
-		f.ignoreCase, f.sawIgnoreCaseFlag = true, true
+		r.ignoreCase, r.sawIgnoreCaseFlag = true, true
 	}
-	f.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
+	r.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
 	if off = strings.ReplaceAll(off, "i", ""); off != "" {
-		f.out.WriteString("-" + off)
+		r.out.WriteString("-" + off)
 	}
-	f.out.WriteByte(flags[n])
-	f.remainingExpr = flags[n+1:]
+	r.out.WriteByte(flags[n])
+	r.remainingExpr = flags[n+1:]
 }
 
 // regexEscapeSequenceLen returns the length in bytes of the escape sequence at

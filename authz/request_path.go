@@ -88,10 +88,10 @@ func equalUnescaped(a, b string) bool {
 // matchPath reports whether matchFunc accepts the request path, without its
 // query and fragment.
 //
-// Rules that deny set r to possibleMatch. In that mode, an unknown path always
+// Rules that deny set m to possibleMatch. In that mode, an unknown path always
 // matches, and the alternative spellings in Request.OtherPaths are tried as
 // well.
-func (e *requestEvaluator) matchPath(r ambiguousInputMode, matchFunc func(path string) bool) bool {
+func (e *requestEvaluator) matchPath(m ambiguousInputMode, matchFunc func(path string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
@@ -99,18 +99,18 @@ func (e *requestEvaluator) matchPath(r ambiguousInputMode, matchFunc func(path s
 	case pathAmbiguous:
 		return matchFunc(p.path) ||
 			p.alsoMatchRawPath && matchFunc(e.request.pathFromTarget(e.request.Path)) ||
-			r == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
+			m == possibleMatch && slices.ContainsFunc(e.request.OtherPaths, matchFunc)
 	}
-	return r == possibleMatch && p.parseState == pathUnknown
+	return m == possibleMatch && p.parseState == pathUnknown
 }
 
 // matchPathWithQuery reports whether matchFunc accepts the request path,
 // including its query string.
 //
-// Rules that deny set r to possibleMatch. In that mode, an unknown path always
+// Rules that deny set m to possibleMatch. In that mode, an unknown path always
 // matches, and the alternative spellings in Request.OtherPaths are tried as
 // well.
-func (e *requestEvaluator) matchPathWithQuery(r ambiguousInputMode, matchFunc func(target string) bool) bool {
+func (e *requestEvaluator) matchPathWithQuery(m ambiguousInputMode, matchFunc func(target string) bool) bool {
 	p := e.requestPath()
 	switch p.parseState {
 	case pathUnambiguous:
@@ -123,10 +123,10 @@ func (e *requestEvaluator) matchPathWithQuery(r ambiguousInputMode, matchFunc fu
 		if hasQuery {
 			query = "?" + query
 		}
-		return r == possibleMatch &&
+		return m == possibleMatch &&
 			slices.ContainsFunc(e.request.OtherPaths, func(path string) bool { return matchFunc(path + query) })
 	}
-	return r == possibleMatch && p.parseState == pathUnknown
+	return m == possibleMatch && p.parseState == pathUnknown
 }
 
 // headerLine returns the i-th value of the named header or pseudo-header, and

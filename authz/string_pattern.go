@@ -107,7 +107,7 @@ func (p Pattern) caseInsensitive() *Pattern {
 // Envoy's.
 func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
-func (p *Pattern) match(v string, r ambiguousInputMode) bool {
+func (p *Pattern) match(v string, m ambiguousInputMode) bool {
 	if p.ignoreCase {
 		return p.matchIgnoringCase(v)
 	}
@@ -121,16 +121,16 @@ func (p *Pattern) match(v string, r ambiguousInputMode) bool {
 	case opContains:
 		return strings.Contains(v, p.textToMatch)
 	case opAddressInRanges:
-		return addressStringInRanges(v, p.addressRanges, r)
+		return addressStringInRanges(v, p.addressRanges, m)
 	default:
 		return p.regex.match(v)
 	}
 }
 
-func addressStringInRanges(v string, ranges []netip.Prefix, r ambiguousInputMode) bool {
+func addressStringInRanges(v string, ranges []netip.Prefix, m ambiguousInputMode) bool {
 	addr, err := netip.ParseAddr(v)
 	return err == nil &&
-		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
+		slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, m) })
 }
 
 func (p *Pattern) matchIgnoringCase(v string) bool {

@@ -17,24 +17,24 @@ func Before(d time.Duration) RelativeTime {
 	return min(atRequestStart-RelativeTime(d), -1)
 }
 
-// SinceStart returns the time from Record.Start to m. The result is absent if m
+// SinceStart returns the time from Record.Start to t. The result is absent if t
 // is unknown or precedes the start.
-func (m RelativeTime) SinceStart() Millis { return m.After(atRequestStart) }
+func (t RelativeTime) SinceStart() Millis { return t.After(atRequestStart) }
 
-// Offset returns the time from Record.Start to m. It is negative if m precedes
+// Offset returns the time from Record.Start to t. It is negative if t precedes
 // the start.
-func (m RelativeTime) Offset() time.Duration {
-	return time.Duration(m - atRequestStart)
+func (t RelativeTime) Offset() time.Duration {
+	return time.Duration(t - atRequestStart)
 }
 
-// After returns m minus since, the time that elapsed between two events of a
+// After returns t minus since, the time that elapsed between two events of a
 // request. The result is absent if either time is unknown or if the difference
 // would be negative.
-func (m RelativeTime) After(since RelativeTime) Millis {
-	if m == 0 || since == 0 || m < since {
+func (t RelativeTime) After(since RelativeTime) Millis {
+	if t == 0 || since == 0 || t < since {
 		return Millis{}
 	}
-	return MillisOf(time.Duration(m - since))
+	return MillisOf(time.Duration(t - since))
 }
 
 // Timing holds the timestamps of the events in a request or connection,

@@ -133,34 +133,34 @@ const maxFlagsPerSet = 8
 
 // FlagsOf returns a set that contains the given flags, in the given order.
 func FlagsOf(list ...Flag) Flags {
-	var s Flags
+	var flags Flags
 	for _, f := range list {
-		s.Set(f)
+		flags.Set(f)
 	}
-	return s
+	return flags
 }
 
 // Set adds f to the set. It does nothing if f is already present or the set is
 // full.
-func (s *Flags) Set(f Flag) {
+func (flags *Flags) Set(f Flag) {
 	if f == FlagNone || f >= numFlags {
 		return
 	}
 	for i := range maxFlagsPerSet {
-		switch s.nthResponseFlag(i) {
+		switch flags.nthResponseFlag(i) {
 		case f:
 			return
 		case FlagNone:
-			*s |= Flags(f) << (8 * i)
+			*flags |= Flags(f) << (8 * i)
 			return
 		}
 	}
 }
 
 // Has reports whether f is in the set.
-func (s Flags) Has(f Flag) bool {
+func (flags Flags) Has(f Flag) bool {
 	for i := range maxFlagsPerSet {
-		switch s.nthResponseFlag(i) {
+		switch flags.nthResponseFlag(i) {
 		case FlagNone:
 			return false
 		case f:
@@ -173,60 +173,64 @@ func (s Flags) Has(f Flag) bool {
 // Bits returns the set as Envoy's bit vector, which is the value of the CEL
 // attribute response.flags. The bits follow Envoy's numbering of the flags,
 // with LH as the lowest bit.
-func (s Flags) Bits() uint64 {
+func (flags Flags) Bits() uint64 {
 	var bits uint64
 	for i := range maxFlagsPerSet {
-		if f := s.nthResponseFlag(i); f != FlagNone {
+		if f := flags.nthResponseFlag(i); f != FlagNone {
 			bits |= 1 << (f - 1)
 		}
 	}
 	return bits
 }
 
-func (s Flags) nthResponseFlag(i int) Flag { return Flag(s >> (8 * i)) }
+func (flags Flags) nthResponseFlag(i int) Flag { return Flag(flags >> (8 * i)) }
 
 // Append appends the comma-separated short names of the flags to dst, or "-" if
 // the set is empty.
-func (s Flags) Append(dst []byte) []byte { return s.appendCommaSeparatedNames(dst, Flag.String) }
+func (flags Flags) Append(dst []byte) []byte {
+	return flags.appendCommaSeparatedNames(dst, Flag.String)
+}
 
 // AppendLong is like [Flags.Append] but appends the long names.
-func (s Flags) AppendLong(dst []byte) []byte { return s.appendCommaSeparatedNames(dst, Flag.Long) }
+func (flags Flags) AppendLong(dst []byte) []byte {
+	return flags.appendCommaSeparatedNames(dst, Flag.Long)
+}
 
-func (s Flags) appendCommaSeparatedNames(dst []byte, name func(Flag) string) []byte {
-	if s == 0 {
+func (flags Flags) appendCommaSeparatedNames(dst []byte, name func(Flag) string) []byte {
+	if flags == 0 {
 		return append(dst, '-')
 	}
-	for i := 0; i < maxFlagsPerSet && s.nthResponseFlag(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && flags.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, name(s.nthResponseFlag(i))...)
+		dst = append(dst, name(flags.nthResponseFlag(i))...)
 	}
 	return dst
 }
 
 // Words returns a comma-separated, human-readable list of the flags, for
 // example "no healthy upstream (UH)". It returns "" if the set is empty.
-func (s Flags) Words() string {
+func (flags Flags) Words() string {
 	var dst []byte
-	for i := 0; i < maxFlagsPerSet && s.nthResponseFlag(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && flags.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = append(s.nthResponseFlag(i).appendReadableName(dst), " ("+s.nthResponseFlag(i).String()+")"...)
+		dst = append(flags.nthResponseFlag(i).appendReadableName(dst), " ("+flags.nthResponseFlag(i).String()+")"...)
 	}
 	return string(dst)
 }
 
 // String returns the comma-separated short names of the flags, or "-" if the
 // set is empty.
-func (s Flags) String() string {
+func (flags Flags) String() string {
 	switch {
-	case s == 0:
+	case flags == 0:
 		return "-"
-	case s>>8 == 0:
+	case flags>>8 == 0:
 		// A single flag is the common case and needs no allocation.
-		return s.nthResponseFlag(0).String()
+		return flags.nthResponseFlag(0).String()
 	}
-	return string(s.Append(nil))
+	return string(flags.Append(nil))
 }

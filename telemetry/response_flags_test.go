@@ -5,22 +5,22 @@ import "testing"
 // TestFlagsKeepOrder verifies that flags are printed in the order in which they
 // were set, and that setting a flag twice has no effect.
 func TestFlagsKeepOrder(t *testing.T) {
-	s := FlagsOf(FlagUpstreamConnectionFailure, FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure)
-	if got, want := s.String(), "UF,URX"; got != want {
+	flags := FlagsOf(FlagUpstreamConnectionFailure, FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure)
+	if got, want := flags.String(), "UF,URX"; got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
 	if got, want := FlagsOf(FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure).String(),
 		"URX,UF"; got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
-	if got, want := string(s.AppendLong(nil)), "UpstreamConnectionFailure,UpstreamRetryLimitExceeded"; got != want {
+	if got, want := string(flags.AppendLong(nil)), "UpstreamConnectionFailure,UpstreamRetryLimitExceeded"; got != want {
 		t.Errorf("AppendLong = %q, want %q", got, want)
 	}
 	if got := Flags(0).String(); got != "-" {
 		t.Errorf("empty set prints %q, want -", got)
 	}
-	if !s.Has(FlagUpstreamRetryLimitExceeded) || s.Has(FlagNoRouteFound) || s.Has(FlagNone) {
-		t.Errorf("Has() on %v returns a wrong result, want true only for the added flags", s)
+	if !flags.Has(FlagUpstreamRetryLimitExceeded) || flags.Has(FlagNoRouteFound) || flags.Has(FlagNone) {
+		t.Errorf("Has() on %v returns a wrong result, want true only for the added flags", flags)
 	}
 }
 
@@ -43,12 +43,12 @@ func TestFlagNames(t *testing.T) {
 // TestFullFlagSetIgnoresFurtherFlags verifies that adding to a full set leaves
 // its first eight flags intact.
 func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
-	var s Flags
+	var flags Flags
 	for f := FlagNone + 1; f <= 10; f++ {
-		s.Set(f)
+		flags.Set(f)
 	}
-	if !s.Has(1) || !s.Has(8) || s.Has(9) {
-		t.Errorf("full set = %v, want flags 1 to 8 without 9", s)
+	if !flags.Has(1) || !flags.Has(8) || flags.Has(9) {
+		t.Errorf("full set = %v, want flags 1 to 8 without 9", flags)
 	}
 }
 

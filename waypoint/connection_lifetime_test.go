@@ -36,31 +36,31 @@ type fakeZtunnel struct {
 	dialCount    int
 }
 
-func (n *fakeZtunnel) currentClient() *hboneClient {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.activeClient == nil || !n.activeClient.conn.CanOpenStream() {
-		n.activeClient = n.waypointReplicas[n.dialCount%len(n.waypointReplicas)].newHBONEClient("sleep")
-		n.dialCount++
+func (z *fakeZtunnel) currentClient() *hboneClient {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	if z.activeClient == nil || !z.activeClient.conn.CanOpenStream() {
+		z.activeClient = z.waypointReplicas[z.dialCount%len(z.waypointReplicas)].newHBONEClient("sleep")
+		z.dialCount++
 	}
-	return n.activeClient
+	return z.activeClient
 }
 
 // openTunnel opens a tunnel to the HTTP port. It retries if the selected
 // connection has just stopped accepting tunnels, because nothing was sent in
 // that case.
-func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
+func (z *fakeZtunnel) openTunnel() (net.Conn, error) {
 	for {
-		c, err := n.currentClient().openTunnel(httpServiceAddr)
+		c, err := z.currentClient().openTunnel(httpServiceAddr)
 		if !errors.Is(err, h2.ErrGoAway) && !errors.Is(err, h2.ErrClosed) {
 			return c, err
 		}
 	}
 }
 
-func (n *fakeZtunnel) newTunneledHTTPClient() *http.Client {
+func (z *fakeZtunnel) newTunneledHTTPClient() *http.Client {
 	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
-		DialContext:       func(context.Context, string, string) (net.Conn, error) { return n.openTunnel() },
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return z.openTunnel() },
 		DisableKeepAlives: true,
 	}}
 }
@@ -75,7 +75,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 		"by age":    {Duration: 50 * time.Millisecond, Jitter: 50},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n := &fakeZtunnel{}
+			z := &fakeZtunnel{}
 			release := make(chan struct{})
 			var served [2]atomic.Int64
 			for i := range served {
@@ -92,9 +92,9 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 				})))
 				m.setEndpoints(httpClusterName, podV1IP+":5000")
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-				n.waypointReplicas = append(n.waypointReplicas, m)
+				z.waypointReplicas = append(z.waypointReplicas, m)
 			}
-			long, err := n.newTunneledHTTPClient().Get("http://helloworld:5000/hello/long")
+			long, err := z.newTunneledHTTPClient().Get("http://helloworld:5000/hello/long")
 			testutil.NoError(t, err)
 
 			requests, rotations := int64(1000), 20
@@ -107,8 +107,8 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			for range clients {
 				go func() {
 					failed <- func() error {
-						c := n.newTunneledHTTPClient()
-						for done.Add(1) <= requests || n.connectionCount() < rotations {
+						c := z.newTunneledHTTPClient()
+						for done.Add(1) <= requests || z.connectionCount() < rotations {
 							resp, err := c.Get("http://helloworld:5000/hello")
 							if err != nil {
 								return err
@@ -126,7 +126,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			for range clients {
 				if err := <-failed; err != nil {
 					t.Errorf("a request failed after %d requests and %d connections: %v",
-						done.Load(), n.connectionCount(), err)
+						done.Load(), z.connectionCount(), err)
 				}
 			}
 			close(release)
@@ -135,7 +135,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 				t.Errorf(`body of the long request = %q, %v, want "done"`, body, err)
 			}
 			a, b := served[0].Load(), served[1].Load()
-			t.Logf("%d connections; the replicas have served %d and %d requests", n.connectionCount(), a, b)
+			t.Logf("%d connections; the replicas have served %d and %d requests", z.connectionCount(), a, b)
 			if min(a, b) < (a+b)/5 {
 				t.Errorf("the replicas served %d and %d requests, want at least a fifth each", a, b)
 			}
@@ -143,10 +143,10 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 	}
 }
 
-func (n *fakeZtunnel) connectionCount() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.dialCount
+func (z *fakeZtunnel) connectionCount() int {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	return z.dialCount
 }
 
 // TestConnectionLifetimeFromXDS verifies that lifetime limits from xDS replace

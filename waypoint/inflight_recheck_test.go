@@ -220,8 +220,8 @@ func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 	waitForReadError(t, session)
 	waitForReadError(t, sockets[0].reader)
 	t.Logf("with %d open streams, the denied session and WebSocket were reset after %v", streams, time.Since(start))
-	for _, o := range sockets[1:] {
-		o.checkEcho(t)
+	for _, s := range sockets[1:] {
+		s.checkEcho(t)
 	}
 	if n := calls.Load(); n != int64(streams) {
 		t.Errorf("the service was called %d times for %d requests, want one call each", n, streams)

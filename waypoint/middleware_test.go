@@ -63,8 +63,8 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 					c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpServiceAddr), path),
 					openEchoStream(t, c.http2Client(httpServiceAddr), path),
 				}
-				for _, o := range all {
-					o.checkEcho(t)
+				for _, s := range all {
+					s.checkEcho(t)
 				}
 				return all
 			}

@@ -26,18 +26,18 @@ type peerResolver struct {
 	cache sync.Map
 }
 
-func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
+func (r *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	if !a.IsValid() {
 		return nil
 	}
-	w := t.workloadTable.ByAddr(a)
+	w := r.workloadTable.ByAddr(a)
 	if w == nil {
 		return nil
 	}
-	if peer, ok := t.peersByWorkload.Load(w); ok {
+	if peer, ok := r.peersByWorkload.Load(w); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
+	peer, _ := r.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
 		Namespace: w.Namespace, Cluster: w.ClusterID,
 		CanonicalService: w.CanonicalName, CanonicalRevision: w.CanonicalRevision,
 		// Workload discovery has no app and version labels, so Istio uses the
@@ -56,14 +56,14 @@ func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 //   - The baggage in info, which the endpoint's proxy returned. info may be
 //     nil.
 //   - The workload metadata that istiod sent with the endpoint.
-func (t *peerResolver) findWorkload(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+func (r *peerResolver) findWorkload(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 	if !ep.ViaNetworkGateway {
-		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
+		if peer := r.peerByAddr(ep.Address.Addr()); peer != nil {
 			return peer
 		}
 	}
 	if info != nil {
-		if peer := t.parsePeer(*info, func() *telemetry.Peer {
+		if peer := r.parsePeer(*info, func() *telemetry.Peer {
 			peer := peermetadata.ParseBaggage(info.Baggage)
 			if peer != nil {
 				peer.Identity = info.Identity
@@ -76,7 +76,7 @@ func (t *peerResolver) findWorkload(ep *compiled.Endpoint, info *hbone.PeerInfo)
 	if ep.Workload == "" {
 		return nil
 	}
-	return t.parsePeer(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
+	return r.parsePeer(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer {
 		return parseWorkloadMetadata(ep.Workload)
 	})
 }
@@ -84,11 +84,11 @@ func (t *peerResolver) findWorkload(ep *compiled.Endpoint, info *hbone.PeerInfo)
 // parsePeer returns the workload description that is cached under cacheKey. If
 // there is none, it calls the function parse and caches the result. Equal keys
 // yield the same pointer.
-func (t *peerResolver) parsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
-	if peer, ok := t.cache.Load(cacheKey); ok {
+func (r *peerResolver) parsePeer(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
+	if peer, ok := r.cache.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.cache.LoadOrStore(cacheKey, parse())
+	peer, _ := r.cache.LoadOrStore(cacheKey, parse())
 	return peer.(*telemetry.Peer)
 }
 
@@ -114,13 +114,13 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 // and returns the resources that it rejected. It also removes the cached
 // descriptions of the changed workloads, so that later lookups return current
 // data.
-func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
-	rejected := t.workloadTable.Apply(u)
-	t.cache.Clear()
-	t.peersByWorkload.Range(func(key, _ any) bool {
+func (r *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
+	rejected := r.workloadTable.Apply(u)
+	r.cache.Clear()
+	r.peersByWorkload.Range(func(key, _ any) bool {
 		w := key.(*wds.Workload)
-		if t.workloadTable.ByUID(w.UID) != w {
-			t.peersByWorkload.Delete(w)
+		if r.workloadTable.ByUID(w.UID) != w {
+			r.peersByWorkload.Delete(w)
 		}
 		return true
 	})

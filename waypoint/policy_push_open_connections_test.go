@@ -137,12 +137,12 @@ type echoStream struct {
 	reader io.Reader
 }
 
-func (o echoStream) checkEcho(t *testing.T) {
+func (s echoStream) checkEcho(t *testing.T) {
 	t.Helper()
 	b := make([]byte, 4)
-	_, err := io.WriteString(o.writer, "tick")
+	_, err := io.WriteString(s.writer, "tick")
 	testutil.NoError(t, err)
-	_, err = io.ReadFull(o.reader, b)
+	_, err = io.ReadFull(s.reader, b)
 	testutil.NoError(t, err)
 }
 
@@ -199,9 +199,9 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 		deniedStreams[kind].checkEcho(t)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/refused")) })
-	for kind, o := range deniedStreams {
+	for kind, s := range deniedStreams {
 		ended := make(chan error, 1)
-		go func() { _, err := o.reader.Read(make([]byte, 1)); ended <- err }()
+		go func() { _, err := s.reader.Read(make([]byte, 1)); ended <- err }()
 		select {
 		case err := <-ended:
 			if err == nil || err == io.EOF {

@@ -66,11 +66,11 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	total := map[string]int{}
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			x := &configPushSimulation{
+			ps := &configPushSimulation{
 				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), scenarioCoverageCounts: total,
 				isDrainTimeoutShort: seed%2 == 1,
 			}
-			x.run()
+			ps.run()
 		})
 	}
 	t.Log("pairs and answers:", total)
@@ -112,42 +112,42 @@ type serviceUnderTest struct {
 	echoSessionsByKind        map[string]*echoSession // by kind; nil if not admitted
 }
 
-func (x *configPushSimulation) run() {
-	m := x.newMeshWithEchoBackends()
-	if m.drainTime = time.Hour; x.isDrainTimeoutShort {
+func (ps *configPushSimulation) run() {
+	m := ps.newMeshWithEchoBackends()
+	if m.drainTime = time.Hour; ps.isDrainTimeoutShort {
 		m.drainTime = time.Nanosecond
 	}
 	for range servicesPerSeed {
-		x.services = append(x.services, &serviceUnderTest{configFeatures: x.pickRandomServiceFeatures()})
+		ps.services = append(ps.services, &serviceUnderTest{configFeatures: ps.pickRandomServiceFeatures()})
 	}
-	x.pushConfig(m, false)
+	ps.pushConfig(m, false)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	h1, h2, long := m.newHBONEClient("sleep"), m.newHBONEClient("sleep"), map[string]*hboneClient{}
 	for kind := range sessionOpenFuncsByKind {
 		long[kind] = m.newHBONEClient("sleep")
 	}
-	for i, s := range x.services {
+	for i, s := range ps.services {
 		s.httpClients = map[string]*http.Client{
 			"HTTP/1.1": h1.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": h2.http2Client(serviceVIP(i) + ":5000"),
 		}
-		s.lastResponseByTestRequest = s.sendTestRequests(x.t)
+		s.lastResponseByTestRequest = s.sendTestRequests(ps.t)
 		s.echoSessionsByKind = map[string]*echoSession{}
 		for kind := range sessionOpenFuncsByKind {
 			s.openSession(kind, long[kind], i)
 		}
 	}
 	for push := range pushesPerSeed {
-		for _, s := range x.services {
-			s.prevConfigFeatures, s.configFeatures = s.configFeatures, x.randomlyChangeSettings(s.configFeatures)
+		for _, s := range ps.services {
+			s.prevConfigFeatures, s.configFeatures = s.configFeatures, ps.randomlyChangeSettings(s.configFeatures)
 		}
-		x.prevConnectTerminateFeatures = x.connectTerminateFeatures
-		if x.rng.IntN(3) == 0 {
-			x.connectTerminateFeatures = x.pickRandomHBONEFeatures()
+		ps.prevConnectTerminateFeatures = ps.connectTerminateFeatures
+		if ps.rng.IntN(3) == 0 {
+			ps.connectTerminateFeatures = ps.pickRandomHBONEFeatures()
 		}
-		x.pushConfig(m, false)
+		ps.pushConfig(m, false)
 		m.server.RecheckActiveStreams()
-		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.assertSameResultsAsNewProxy(t, long) })
-		if x.t.Failed() {
+		ps.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { ps.assertSameResultsAsNewProxy(t, long) })
+		if ps.t.Failed() {
 			return
 		}
 	}
@@ -156,12 +156,12 @@ func (x *configPushSimulation) run() {
 // assertSameResultsAsNewProxy starts a second waypoint with the new
 // configuration. It verifies that the clients that connected before the push
 // get the same results as new clients of that waypoint.
-func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
+func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
-	x.pushConfig(fresh, true)
+	ps.pushConfig(fresh, true)
 	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	c := fresh.newHBONEClient("sleep")
-	for i, s := range x.services {
+	for i, s := range ps.services {
 		fresh := &serviceUnderTest{
 			httpClients: map[string]*http.Client{
 				"HTTP/1.1": c.http1Client(serviceVIP(i) + ":5000"), "HTTP/2": c.http2Client(serviceVIP(i) + ":5000"),
@@ -171,26 +171,26 @@ func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long ma
 		mistake, same := s.configFeatures.hasFeatureWithSupportLevel(featureInvalid),
 			s.configFeatures.describeAppliedSettings() == s.prevConfigFeatures.describeAppliedSettings() &&
 				!s.prevConfigFeatures.hasFeatureWithSupportLevel(featureInvalid) &&
-				x.connectTerminateFeatures.describeAppliedSettings() ==
-					x.prevConnectTerminateFeatures.describeAppliedSettings()
+				ps.connectTerminateFeatures.describeAppliedSettings() ==
+					ps.prevConnectTerminateFeatures.describeAppliedSettings()
 		for q, w := range want {
 			switch g := got[q]; {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
 				t.Errorf("service %d, %s = %s, want a fresh waypoint's %s\nbefore %v\nnow %v\nCONNECT %v",
-					i, q, g, w, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+					i, q, g, w, s.prevConfigFeatures, s.configFeatures, ps.connectTerminateFeatures)
 			case same && g != s.lastResponseByTestRequest[q]:
 				t.Errorf("service %d, %s = %s, want %s as before the push\nbefore %v\nnow %v\nCONNECT %v", i, q, g,
-					s.lastResponseByTestRequest[q], s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+					s.lastResponseByTestRequest[q], s.prevConfigFeatures, s.configFeatures, ps.connectTerminateFeatures)
 			}
-			x.scenarioCoverageCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
+			ps.scenarioCoverageCounts[map[bool]string{true: "served", false: "refused"}[strings.HasPrefix(want[q], "200 ")]]++
 		}
 		s.lastResponseByTestRequest = got
-		x.scenarioCoverageCounts["pairs"]++
-		x.scenarioCoverageCounts["mistake"] += map[bool]int{true: 1}[mistake]
-		x.scenarioCoverageCounts["harmless"] += map[bool]int{true: 1}[same]
+		ps.scenarioCoverageCounts["pairs"]++
+		ps.scenarioCoverageCounts["mistake"] += map[bool]int{true: 1}[mistake]
+		ps.scenarioCoverageCounts["harmless"] += map[bool]int{true: 1}[same]
 
-		x.checkSessionsAfterPush(t, i, c, long)
+		ps.checkSessionsAfterPush(t, i, c, long)
 	}
 }
 
@@ -198,8 +198,8 @@ func (x *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long ma
 // test mesh m. If that waypoint is running, pushConfig waits until they are
 // active. If skipInvalid is true, the main listener omits the features that
 // Envoy would reject.
-func (x *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid bool) {
-	x.t.Helper()
+func (ps *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid bool) {
+	ps.t.Helper()
 	put := func(name string, l *listenerv3.Listener) {
 		if m.server == nil {
 			m.ads.setResource(name, l)
@@ -207,14 +207,14 @@ func (x *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid bo
 		}
 		version := m.server.CompiledConfig().Version
 		m.ads.setResource(name, l)
-		m.waitForNewConfig(x.t, version)
+		m.waitForNewConfig(ps.t, version)
 	}
-	if m.server == nil || x.connectTerminateFeatures.String() != x.prevConnectTerminateFeatures.String() {
+	if m.server == nil || ps.connectTerminateFeatures.String() != ps.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")
-		l.FilterChains[0] = x.connectTerminateFeatures.buildHTTPFilterChain(x.t, l.FilterChains[0], false)
+		l.FilterChains[0] = ps.connectTerminateFeatures.buildHTTPFilterChain(ps.t, l.FilterChains[0], false)
 		put("connect_terminate", l)
 	}
-	put("main_internal", x.buildMainListener(m, skipInvalid))
+	put("main_internal", ps.buildMainListener(m, skipInvalid))
 }
 
 // probeRequests lists the HTTP requests that the test sends after each
@@ -265,10 +265,10 @@ func (m *fakeMeshEnvironment) sampleListener(name string) *listenerv3.Listener {
 
 // newMeshWithEchoBackends returns a test mesh with the sample clusters, whose
 // endpoints echo requests and data.
-func (x *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
-	m := newSampleMesh(x.t)
+func (ps *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
+	m := newSampleMesh(ps.t)
 	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
-	x.filterCalls = m.countFilterCalls()
+	ps.filterCalls = m.countFilterCalls()
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Header.Get("Upgrade") != "":
@@ -311,7 +311,7 @@ func serviceVIP(service int) string { return fmt.Sprint("10.97.0.", service+1) }
 // buildMainListener returns the main_internal listener with filter chains for
 // all services. If skipInvalid is true, it omits the features that Envoy would
 // reject.
-func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInvalid bool) *listenerv3.Listener {
+func (ps *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInvalid bool) *listenerv3.Listener {
 	l := m.sampleListener("main_internal")
 	var web, tcp *listenerv3.FilterChain
 	for _, c := range l.GetFilterChains() {
@@ -324,15 +324,15 @@ func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInv
 	}
 	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
 	var ranges matcherv3.IPMatcher
-	testutil.NoError(x.t, packed.UnmarshalTo(&ranges))
+	testutil.NoError(ps.t, packed.UnmarshalTo(&ranges))
 	sample := ranges.RangeMatchers[0]
-	for i, s := range x.services {
+	for i, s := range ps.services {
 		r := proto.CloneOf(sample)
 		r.Ranges[0].AddressPrefix = serviceVIP(i)
 		ports := r.GetOnMatch().GetMatcher().GetMatcherTree().GetExactMatchMap()
 		for port, c := range map[string]*listenerv3.FilterChain{
-			"5000": s.configFeatures.buildHTTPFilterChain(x.t, web, skipInvalid),
-			"9000": s.configFeatures.buildTCPFilterChain(x.t, tcp),
+			"5000": s.configFeatures.buildHTTPFilterChain(ps.t, web, skipInvalid),
+			"9000": s.configFeatures.buildTCPFilterChain(ps.t, tcp),
 		} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
 			name := testutil.Any(wrapperspb.String(c.Name))
@@ -341,24 +341,24 @@ func (x *configPushSimulation) buildMainListener(m *fakeMeshEnvironment, skipInv
 		}
 		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
 	}
-	testutil.NoError(x.t, packed.MarshalFrom(&ranges))
+	testutil.NoError(ps.t, packed.MarshalFrom(&ranges))
 	return l
 }
 
 // randomlyChangeSettings returns a random configuration to push after the
 // configuration s. The result often differs only slightly from s.
-func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listenerSettings {
+func (ps *configPushSimulation) randomlyChangeSettings(s listenerSettings) listenerSettings {
 	s = slices.Clone(s)
-	at := x.rng.IntN(len(s) + 1)
-	switch x.rng.IntN(8) {
+	at := ps.rng.IntN(len(s) + 1)
+	switch ps.rng.IntN(8) {
 	case 0, 1:
-		return x.pickRandomServiceFeatures()
+		return ps.pickRandomServiceFeatures()
 	case 2:
-		return slices.Insert(s, at, x.randomConfigFeature(featureIgnored))
+		return slices.Insert(s, at, ps.randomConfigFeature(featureIgnored))
 	case 3:
-		return slices.Insert(s, at, x.randomConfigFeature(featureInvalid))
+		return slices.Insert(s, at, ps.randomConfigFeature(featureInvalid))
 	case 4:
-		x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
+		ps.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 		return s
 	case 5:
 		if at < len(s) {
@@ -366,43 +366,43 @@ func (x *configPushSimulation) randomlyChangeSettings(s listenerSettings) listen
 		}
 		return s
 	case 6:
-		return slices.Insert(s, at, x.randomConfigFeature(featureUnsupported))
+		return slices.Insert(s, at, ps.randomConfigFeature(featureUnsupported))
 	default:
-		return slices.Insert(s, at, x.randomConfigFeature(featureSupported))
+		return slices.Insert(s, at, ps.randomConfigFeature(featureSupported))
 	}
 }
 
-func (x *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings) {
-	for range x.rng.IntN(5) {
-		s = append(s, x.randomConfigFeature(featureSupported))
+func (ps *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings) {
+	for range ps.rng.IntN(5) {
+		s = append(s, ps.randomConfigFeature(featureSupported))
 	}
-	if x.rng.IntN(4) == 0 {
-		s = append(s, x.randomConfigFeature(configSupportLevel(x.rng.IntN(int(featureInvalid)+1))))
+	if ps.rng.IntN(4) == 0 {
+		s = append(s, ps.randomConfigFeature(configSupportLevel(ps.rng.IntN(int(featureInvalid)+1))))
 	}
-	x.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
+	ps.rng.Shuffle(len(s), func(i, k int) { s[i], s[k] = s[k], s[i] })
 	return s
 }
 
 // pickRandomHBONEFeatures returns a random configuration for the
 // connect_terminate listener.
-func (x *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
+func (ps *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
 	for i := range allFeaturesForHBONEListener {
-		if p := &allFeaturesForHBONEListener[i]; p.supportLevel != featureUnsupported && x.rng.IntN(3) == 0 ||
-			x.rng.IntN(20) == 0 {
+		if p := &allFeaturesForHBONEListener[i]; p.supportLevel != featureUnsupported && ps.rng.IntN(3) == 0 ||
+			ps.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}
 	}
 	return s
 }
 
-func (x *configPushSimulation) randomConfigFeature(kind configSupportLevel) *testListenerFeature {
+func (ps *configPushSimulation) randomConfigFeature(kind configSupportLevel) *testListenerFeature {
 	var all []*testListenerFeature
 	for i := range allFeaturesForServiceChains {
 		if allFeaturesForServiceChains[i].supportLevel == kind {
 			all = append(all, &allFeaturesForServiceChains[i])
 		}
 	}
-	return all[x.rng.IntN(len(all))]
+	return all[ps.rng.IntN(len(all))]
 }
 
 // buildHTTPFilterChain returns a copy of the HTTP filter chain template with

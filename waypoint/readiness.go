@@ -27,10 +27,10 @@ func (s *Server) Ready() error {
 		return nil
 	}
 	cds, lds := s.xds.Stats(xdsclient.TypeCluster), s.xds.Stats(xdsclient.TypeListener)
-	p := s.activeConfig.Load()
+	config := s.activeConfig.Load()
 	// One invalid resource causes a NACK of the whole response, but the other
 	// resources are still applied. So also check the active configuration.
-	if cds.Accepted == 0 && len(p.Clusters) == 0 || lds.Accepted == 0 && len(p.Listeners) == 0 {
+	if cds.Accepted == 0 && len(config.Clusters) == 0 || lds.Accepted == 0 && len(config.Listeners) == 0 {
 		counts := fmt.Sprintf("cds updates: %d successful, %d rejected; lds updates: %d successful, %d rejected",
 			cds.Accepted, cds.Rejected, lds.Accepted, lds.Rejected)
 		if cds.Rejected+lds.Rejected > 0 {
@@ -38,10 +38,10 @@ func (s *Server) Ready() error {
 		}
 		return errors.New("config not received from XDS server (is Istiod running?): " + counts)
 	}
-	if len(p.Listeners) == 0 {
+	if len(config.Listeners) == 0 {
 		return errors.New("server is not live: no listener is active yet")
 	}
-	for _, l := range p.Listeners {
+	for _, l := range config.Listeners {
 		if l.ConfigErr != nil {
 			return fmt.Errorf("server is not live: listener %q was rejected: %w", l.Name, l.ConfigErr)
 		}
@@ -59,7 +59,7 @@ func (s *Server) Ready() error {
 	if err := s.configUpdater.BindError(); err != nil {
 		return fmt.Errorf("server is not live: %w", err)
 	}
-	if !s.tunnelServer.IsListening(p) {
+	if !s.tunnelServer.IsListening(config) {
 		return errors.New("server is not live: its ports are not open yet")
 	}
 	s.hasBeenReady.Store(true)

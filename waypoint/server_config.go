@@ -143,12 +143,12 @@ type DrainOptions struct {
 // effectiveDialPolicy returns a copy of c.DialPolicy with the pod's own IP
 // addresses added from the INSTANCE_IPS node metadata.
 func (c *Config) effectiveDialPolicy() cluster.DialPolicy {
-	r := c.DialPolicy
-	r.ForbiddenLocalAddrs = slices.Clone(r.ForbiddenLocalAddrs)
+	dp := c.DialPolicy
+	dp.ForbiddenLocalAddrs = slices.Clone(dp.ForbiddenLocalAddrs)
 	for ip := range strings.SplitSeq(c.Node.GetMetadata().GetFields()["INSTANCE_IPS"].GetStringValue(), ",") {
 		if a, err := netip.ParseAddr(ip); err == nil {
-			r.ForbiddenLocalAddrs = append(r.ForbiddenLocalAddrs, a.Unmap())
+			dp.ForbiddenLocalAddrs = append(dp.ForbiddenLocalAddrs, a.Unmap())
 		}
 	}
-	return r
+	return dp
 }

@@ -83,7 +83,7 @@ const (
 // session to the Service s open, resets it, or may drain it. The argument kind
 // is the type of session, such as "TCP". The argument freshResult is whether a
 // newly started waypoint with the new configuration accepts such a session.
-func (x *configPushSimulation) expectedSessionOutcome(
+func (ps *configPushSimulation) expectedSessionOutcome(
 	kind string, s *serviceUnderTest, freshResult sessionOpenResult,
 ) sessionOutcome {
 	isHTTP := kind != "TCP"
@@ -94,18 +94,18 @@ func (x *configPushSimulation) expectedSessionOutcome(
 		func(name string) bool {
 			return !slices.Contains(before, name)
 		})
-	failsClosed := x.connectTerminateFeatures.hasFeatureWithSupportLevel(featureUnsupported) ||
+	failsClosed := ps.connectTerminateFeatures.hasFeatureWithSupportLevel(featureUnsupported) ||
 		slices.ContainsFunc(s.configFeatures, func(p *testListenerFeature) bool {
 			return p.supportLevel == featureUnsupported && p.effectWhenPushed != effectFailsMatchingRoute &&
 				(isHTTP || p.newNetworkFilter != nil)
 		})
 	switch {
-	case freshResult == sessionAdmitted && !x.isDrainTimeoutShort:
+	case freshResult == sessionAdmitted && !ps.isDrainTimeoutShort:
 		return sessionContinues
 	case isHTTP && s.configFeatures.hasFeatureWithSupportLevel(featureInvalid):
 		// The chain either fails closed or keeps its last valid routes.
 		return sessionMayDrain
-	case x.isDrainTimeoutShort && (failsClosed || newGuard || freshResult == sessionDenied):
+	case ps.isDrainTimeoutShort && (failsClosed || newGuard || freshResult == sessionDenied):
 		return sessionIsReset
 	case failsClosed:
 		return sessionContinues
@@ -130,16 +130,16 @@ func (x *configPushSimulation) expectedSessionOutcome(
 // The client c is connected to a newly started waypoint, whose behavior is the
 // reference. The map existingClients holds one client per session type,
 // connected to the waypoint that received the push.
-func (x *configPushSimulation) checkSessionsAfterPush(
+func (ps *configPushSimulation) checkSessionsAfterPush(
 	t *testing.T, service int, c *hboneClient, existingClients map[string]*hboneClient,
 ) {
-	s := x.services[service]
+	s := ps.services[service]
 	for kind, open := range sessionOpenFuncsByKind {
 		reference, freshResult := open(c, service)
 		reference.closeIfOpen()
 		if old := s.echoSessionsByKind[kind]; old != nil {
-			want := x.expectedSessionOutcome(kind, s, freshResult)
-			x.scenarioCoverageCounts[kind+" "+string(want)]++
+			want := ps.expectedSessionOutcome(kind, s, freshResult)
+			ps.scenarioCoverageCounts[kind+" "+string(want)]++
 			var err error
 			switch want {
 			case sessionContinues:
@@ -148,9 +148,9 @@ func (x *configPushSimulation) checkSessionsAfterPush(
 				err = old.waitForReset()
 			case sessionMayDrain:
 			}
-			if err = errors.Join(err, x.filterCalls.verifyNoFilterRanAgain(old)); err != nil {
+			if err = errors.Join(err, ps.filterCalls.verifyNoFilterRanAgain(old)); err != nil {
 				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
-					service, kind, want, err, s.prevConfigFeatures, s.configFeatures, x.connectTerminateFeatures)
+					service, kind, want, err, s.prevConfigFeatures, s.configFeatures, ps.connectTerminateFeatures)
 			}
 			// Keep a session for the next push only if this one has not
 			// affected it.

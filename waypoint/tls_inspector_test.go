@@ -72,19 +72,19 @@ type recordingConn struct {
 	written strings.Builder
 }
 
-func (h *recordingConn) Write(p []byte) (int, error)      { return h.written.Write(p) }
-func (h *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
-func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
-func (h *recordingConn) Close() error                     { return nil }
+func (c *recordingConn) Write(p []byte) (int, error)      { return c.written.Write(p) }
+func (c *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
+func (c *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (c *recordingConn) Close() error                     { return nil }
 
 // clientHelloFor returns the bytes of a TLS ClientHello whose SNI is name. It
 // appends a newline, because the test backend (serveServerFirstProtocol)
 // replies only to complete lines.
 func clientHelloFor(name string) string {
-	h := &recordingConn{}
+	c := &recordingConn{}
 	// Fails, since there is no server.
-	_ = tls.Client(h, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake()
-	return h.written.String() + "\n"
+	_ = tls.Client(c, &tls.Config{ServerName: name, MinVersion: tls.VersionTLS12}).Handshake()
+	return c.written.String() + "\n"
 }
 
 const protocolSniffingTCPCluster, explicitTCPPortCluster = "inbound-vip|7000|tcp|helloworld.default.svc.cluster.local",

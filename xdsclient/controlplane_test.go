@@ -48,18 +48,18 @@ func newControlPlane() *testADSServer {
 }
 
 // serve starts the control plane on addr. The results are those of [serveADS].
-func (cp *testADSServer) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
-	return serveADS(t, p, addr, cp.newADSServer(t))
+func (s *testADSServer) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
+	return serveADS(t, p, addr, s.newADSServer(t))
 }
 
-func (cp *testADSServer) newADSServer(t *testing.T) serverv3.Server {
+func (s *testADSServer) newADSServer(t *testing.T) serverv3.Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
-	return serverv3.NewServer(ctx, cp.cache, serverv3.CallbackFuncs{
+	return serverv3.NewServer(ctx, s.cache, serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {
-			cp.mu.Lock()
-			defer cp.mu.Unlock()
-			if got := callerMetadata(ctx, "authorization"); got != "Bearer "+cp.token {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if got := callerMetadata(ctx, "authorization"); got != "Bearer "+s.token {
 				return status.Errorf(codes.Unauthenticated, "token %q", got)
 			}
 			if callerMetadata(ctx, "clusterid") != "Kubernetes" {
@@ -68,13 +68,13 @@ func (cp *testADSServer) newADSServer(t *testing.T) serverv3.Server {
 			return nil
 		},
 		StreamDeltaRequestFunc: func(_ context.Context, _ int64, r *discoveryv3.DeltaDiscoveryRequest) error {
-			cp.mu.Lock()
-			defer cp.mu.Unlock()
+			s.mu.Lock()
+			defer s.mu.Unlock()
 			line := formatRequest(r)
 			if r.GetResponseNonce() != "" {
 				line = strings.Replace(line, " "+r.GetResponseNonce(), "", 1)
 			}
-			cp.requests = append(cp.requests, line)
+			s.requests = append(s.requests, line)
 			return nil
 		},
 	})
@@ -82,12 +82,12 @@ func (cp *testADSServer) newADSServer(t *testing.T) serverv3.Server {
 
 // setSnapshot publishes the given clusters, a ClusterLoadAssignment for each of
 // them, and the given listeners.
-func (cp *testADSServer) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
+func (s *testADSServer) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
 	t.Helper()
-	cp.mu.Lock()
-	cp.version++
-	version := fmt.Sprint(cp.version)
-	cp.mu.Unlock()
+	s.mu.Lock()
+	s.version++
+	version := fmt.Sprint(s.version)
+	s.mu.Unlock()
 	all := map[resource.Type][]types.Resource{}
 	for _, c := range clusters {
 		all[resource.ClusterType] = append(all[resource.ClusterType], c)
@@ -101,15 +101,15 @@ func (cp *testADSServer) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := cp.cache.SetSnapshot(context.Background(), cp.nodeID, snapshot); err != nil {
+	if err := s.cache.SetSnapshot(context.Background(), s.nodeID, snapshot); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (cp *testADSServer) sawRequest(line string) bool {
-	cp.mu.Lock()
-	defer cp.mu.Unlock()
-	for _, r := range cp.requests {
+func (s *testADSServer) sawRequest(line string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, r := range s.requests {
 		if r == line {
 			return true
 		}

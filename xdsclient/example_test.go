@@ -22,10 +22,10 @@ type exampleHandler struct {
 	clusters map[string]*clusterv3.Cluster
 }
 
-func (c *exampleHandler) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+func (h *exampleHandler) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 	switch u.TypeURL {
 	case xdsclient.TypeWorkload:
-		return c.peers.Apply(u)
+		return h.peers.Apply(u)
 	case xdsclient.TypeCluster:
 		for _, r := range u.Changed {
 			m, err := r.Message()
@@ -33,13 +33,13 @@ func (c *exampleHandler) Apply(u *xdsclient.Update) (rejected []xdsclient.Reject
 				rejected = append(rejected, r.Reject("", err.Error()))
 				continue
 			}
-			c.clusters[r.Name] = m.(*clusterv3.Cluster)
+			h.clusters[r.Name] = m.(*clusterv3.Cluster)
 		}
 		var names []string
-		for name := range c.clusters {
+		for name := range h.clusters {
 			names = append(names, name)
 		}
-		c.client.SetNames(xdsclient.TypeEndpoint, names...) // sent right after the ACK
+		h.client.SetNames(xdsclient.TypeEndpoint, names...) // sent right after the ACK
 	}
 	return rejected
 }

@@ -38,12 +38,12 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		return nil
 	}
 	s.stats.Attempts++
-	f := &responseBeingProcessed{subscription: s, response: resp, update: &Update{
+	p := &responseBeingProcessed{subscription: s, response: resp, update: &Update{
 		TypeURL:       s.typeURL,
 		First:         !s.stats.Received,
 		SystemVersion: resp.GetSystemVersionInfo(),
 	}}
-	m.inflightResponse = f
+	m.inflightResponse = p
 	if m.sanitizeResource != nil {
 		for _, r := range resp.GetResources() {
 			if got := r.GetResource(); got != nil {
@@ -60,7 +60,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 			continue // unsubscribed while resp was in flight
 		}
 		if name == "" {
-			f.rejected = append(f.rejected, Rejection{
+			p.rejected = append(p.rejected, Rejection{
 				Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty",
 			})
 			continue
@@ -68,7 +68,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		if first[name] != r {
 			continue // an identical or already rejected duplicate
 		}
-		f.classifyResource(r, ambiguous[name])
+		p.classifyResource(r, ambiguous[name])
 	}
 	removed := resp.GetRemovedResources()
 	if s.wildcard && s.versionsOmitted && !s.gotResponse {
@@ -79,7 +79,7 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil &&
 			!alreadyRemoved[name] {
 			alreadyRemoved[name] = true // report each removal only once
-			f.update.Removed = append(f.update.Removed, name)
+			p.update.Removed = append(p.update.Removed, name)
 		}
 	}
 	for _, e := range resp.GetResourceErrors() {
@@ -90,28 +90,28 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		m.warnf("%s: ignored %d removals in removed_resource_names because dynamic parameters are not supported",
 			ShortType(s.typeURL), n)
 	}
-	if len(f.update.Changed) == 0 && len(f.update.Removed) == 0 && !f.update.First {
+	if len(p.update.Changed) == 0 && len(p.update.Removed) == 0 && !p.update.First {
 		return nil
 	}
-	return f.update
+	return p.update
 }
 
-// classifyResource compares r, one resource of the xDS response f, with the
-// cached version. It records in f whether r is unchanged, changed or malformed.
+// classifyResource compares r, one resource of the xDS response p, with the
+// cached version. It records in p whether r is unchanged, changed or malformed.
 // ambiguous is normally empty. If the response uses the resource's name
 // ambiguously, it holds an error message, and r is rejected with that message.
-func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
-	s := f.subscription
+func (p *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambiguous string) {
+	s := p.subscription
 	e := s.entries[r.GetName()]
 	hasAccepted := e != nil && e.accepted != nil
 	candidate := func() *Resource {
 		res := &Resource{TypeURL: s.typeURL, Name: r.GetName(), Version: r.GetVersion()}
 		res.storeSerializedMessage(r.GetResource().GetValue(), e)
-		f.resourcesToCache = append(f.resourcesToCache, res)
+		p.resourcesToCache = append(p.resourcesToCache, res)
 		return res
 	}
 	malformed := func(field, reason string) {
-		f.rejected = append(f.rejected, candidate().Reject(field, reason))
+		p.rejected = append(p.rejected, candidate().Reject(field, reason))
 	}
 	switch got := r.GetResource(); {
 	case ambiguous != "":
@@ -140,7 +140,7 @@ func (f *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambig
 		}
 		e.failure = nil
 	default:
-		f.update.Changed = append(f.update.Changed, candidate())
+		p.update.Changed = append(p.update.Changed, candidate())
 	}
 }
 
@@ -176,13 +176,13 @@ func indexResourceNames(
 // errors in resources that it accepted but could apply only in part; see
 // [PartialHandler].
 func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapplied ...Rejection) {
-	f := m.inflightResponse
-	if f == nil {
+	p := m.inflightResponse
+	if p == nil {
 		return
 	}
 	m.inflightResponse = nil
-	s := f.subscription
-	rejected = append(f.rejected, rejected...)
+	s := p.subscription
+	rejected = append(p.rejected, rejected...)
 	failures := make(map[string]*Failure)
 	for _, r := range rejected {
 		fail := failures[r.Name]
@@ -196,7 +196,7 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 		s.evictNeverAcceptedResources()
 	}
 	s.gotResponse, s.stats.Received = true, true
-	for _, r := range f.resourcesToCache {
+	for _, r := range p.resourcesToCache {
 		if !s.isSubscribed(r.Name) {
 			continue // unsubscribed during Apply
 		}
@@ -212,25 +212,25 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 		}
 		e.accepted, e.lastUpdated, e.failure = s.convertResourceForCache(r), now, nil
 	}
-	for _, name := range f.update.Removed {
+	for _, name := range p.update.Removed {
 		delete(s.entries, name)
 	}
-	for _, name := range f.response.GetRemovedResources() {
+	for _, name := range p.response.GetRemovedResources() {
 		if e := s.entries[name]; e != nil && e.accepted == nil && failures[name] == nil {
 			// The resource was never accepted, so the handler need not be
 			// notified. This only clears its failure.
 			delete(s.entries, name)
 		}
 	}
-	m.queueAckOrNack(f, rejected, unapplied, now)
+	m.queueAckOrNack(p, rejected, unapplied, now)
 }
 
-// queueAckOrNack queues an ACK or NACK for the xDS response f, and updates the
+// queueAckOrNack queues an ACK or NACK for the xDS response p, and updates the
 // counters for its resource type. rejected lists the resources that were
 // rejected. unapplied lists errors in resources that were accepted but only
 // partly applied. The reply is an ACK only if both lists are empty.
-func (m *stateMachine) queueAckOrNack(f *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
-	s, resp := f.subscription, f.response
+func (m *stateMachine) queueAckOrNack(p *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
+	s, resp := p.subscription, p.response
 	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
 	s.stats.Nonce = resp.GetNonce()
 	s.stats.LastUpdate = now

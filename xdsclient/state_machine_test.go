@@ -40,7 +40,7 @@ func TestStateMachineScripts(t *testing.T) {
 // replayScript runs the inputs in the script text and returns the script with
 // its output lines regenerated.
 func replayScript(t *testing.T, text string) string {
-	w := &scriptRunner{
+	sr := &scriptRunner{
 		t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload},
 			[]string{TypeWorkload}),
 	}
@@ -50,11 +50,11 @@ func replayScript(t *testing.T, text string) string {
 		switch {
 		case isInput:
 			out.WriteString(line)
-			w.runCommand(strings.TrimSpace(command))
-			for _, o := range w.outputLines {
+			sr.runCommand(strings.TrimSpace(command))
+			for _, o := range sr.outputLines {
 				out.WriteString("  " + o + "\n")
 			}
-			w.outputLines = nil
+			sr.outputLines = nil
 		case strings.HasPrefix(line, "  "): // skip the old output
 		default:
 			out.WriteString(line)
@@ -70,58 +70,58 @@ type scriptRunner struct {
 	outputLines []string
 }
 
-func (w *scriptRunner) printf(format string, args ...any) {
-	w.outputLines = append(w.outputLines, strings.Split(fmt.Sprintf(format, args...), "\n")...)
+func (sr *scriptRunner) printf(format string, args ...any) {
+	sr.outputLines = append(sr.outputLines, strings.Split(fmt.Sprintf(format, args...), "\n")...)
 }
 
 // runCommand executes one script input and prints the resulting requests. A
 // leading "+" defers the requests, so that those of several inputs are sent
 // together.
-func (w *scriptRunner) runCommand(command string) {
+func (sr *scriptRunner) runCommand(command string) {
 	command, hold := strings.CutPrefix(command, "+")
 	words := strings.Fields(command)
 	args := words[1:]
-	w.now = w.now.Add(time.Second)
+	sr.now = sr.now.Add(time.Second)
 	switch words[0] {
 	case "connect":
-		w.machine.connect()
+		sr.machine.connect()
 	case "disconnect":
-		w.machine.disconnect()
+		sr.machine.disconnect()
 	case "names":
-		w.machine.setNames(typeURLFor(w.t, args[0]), args[1:])
+		sr.machine.setNames(typeURLFor(sr.t, args[0]), args[1:])
 	case "subscribe":
-		w.machine.subscribe(typeURLFor(w.t, args[0]), args[1:])
+		sr.machine.subscribe(typeURLFor(sr.t, args[0]), args[1:])
 	case "unsubscribe":
-		w.machine.unsubscribe(typeURLFor(w.t, args[0]), args[1:])
+		sr.machine.unsubscribe(typeURLFor(sr.t, args[0]), args[1:])
 	case "recv":
-		w.printUpdate(w.machine.receiveResponse(parseScriptResponse(w.t, args)))
+		sr.printUpdate(sr.machine.receiveResponse(parseScriptResponse(sr.t, args)))
 	case "accept":
 		var unapplied []Rejection
 		if len(args) > 0 { // the arguments name an unapplied part
 			unapplied = []Rejection{{Name: args[0], Field: args[1], Reason: strings.Join(args[2:], " ")}}
 		}
-		w.machine.finishResponse(nil, w.now, unapplied...)
+		sr.machine.finishResponse(nil, sr.now, unapplied...)
 	case "reject":
 		var rejected []Rejection
 		for _, r := range strings.Split(strings.TrimPrefix(command, "reject "), " | ") {
 			part := strings.SplitN(r, " ", 3)
 			rejected = append(rejected, Rejection{Name: part[0], Field: part[1], Reason: part[2]})
 		}
-		w.machine.finishResponse(rejected, w.now)
+		sr.machine.finishResponse(rejected, sr.now)
 	case "show":
-		w.printSnapshot(w.machine.snapshotForTypeURL(typeURLFor(w.t, args[0])))
+		sr.printSnapshot(sr.machine.snapshotForTypeURL(typeURLFor(sr.t, args[0])))
 	default:
-		w.t.Fatalf("unknown input %q", command)
+		sr.t.Fatalf("unknown input %q", command)
 	}
-	for _, n := range w.machine.warnings {
-		w.printf("log: %s", n)
+	for _, n := range sr.machine.warnings {
+		sr.printf("log: %s", n)
 	}
-	w.machine.warnings = nil
+	sr.machine.warnings = nil
 	if hold {
 		return
 	}
-	for _, r := range w.machine.takePendingXDSRequests() {
-		w.printf("%s", formatRequest(r))
+	for _, r := range sr.machine.takePendingXDSRequests() {
+		sr.printf("%s", formatRequest(r))
 	}
 }
 
@@ -168,9 +168,9 @@ func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscover
 	return resp
 }
 
-func (w *scriptRunner) printUpdate(u *Update) {
+func (sr *scriptRunner) printUpdate(u *Update) {
 	if u == nil {
-		w.printf("nothing to apply")
+		sr.printf("nothing to apply")
 		return
 	}
 	text := "apply " + ShortType(u.TypeURL)
@@ -187,7 +187,7 @@ func (w *scriptRunner) printUpdate(u *Update) {
 	if len(u.Removed) > 0 {
 		text += " removed " + strings.Join(u.Removed, " ")
 	}
-	w.printf("%s", text)
+	sr.printf("%s", text)
 }
 
 func formatRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
@@ -220,8 +220,8 @@ func formatRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
 	return text
 }
 
-func (w *scriptRunner) printSnapshot(s TypeSnapshot) {
-	w.printf("attempts %d accepted %d rejected %d unchanged %d nonce %q", s.Attempts, s.Accepted, s.Rejected,
+func (sr *scriptRunner) printSnapshot(s TypeSnapshot) {
+	sr.printf("attempts %d accepted %d rejected %d unchanged %d nonce %q", s.Attempts, s.Accepted, s.Rejected,
 		s.Unchanged, s.Nonce)
 	for _, e := range s.Entries {
 		text := e.Name + ":"
@@ -232,7 +232,7 @@ func (w *scriptRunner) printSnapshot(s TypeSnapshot) {
 			text += fmt.Sprintf(" rejected %q at %ds (%s)", e.Failure.Resource.Value, e.Failure.Time.Second(),
 				e.Failure.Details)
 		}
-		w.printf("%s", text)
+		sr.printf("%s", text)
 	}
 }
 

@@ -126,15 +126,15 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 		if source != nil {
 			chain = source.Current()
 		}
-		v := guard.AuthorizeRequest(chain, read.pathVariants()...)
-		if v.DeniedByDryRun {
-			o.logDenial(r, v)
+		d := guard.AuthorizeRequest(chain, read.pathVariants()...)
+		if d.DeniedByDryRun {
+			o.logDenial(r, d)
 		}
-		if !v.Allowed {
+		if !d.Allowed {
 			if o.Identity == nil && guard.HasUnverifiedCert(r.TLS) {
-				v.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
+				d.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
 			}
-			o.sendDenial(w, r, http.StatusForbidden, v)
+			o.sendDenial(w, r, http.StatusForbidden, d)
 			return
 		}
 		next.ServeHTTP(w, read.nextHandlerRequest)
@@ -158,20 +158,20 @@ func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	return read.authzRequest, nil
 }
 
-func (o *Options) logDenial(r *http.Request, v guard.Decision) {
+func (o *Options) logDenial(r *http.Request, d guard.Decision) {
 	log := o.Log
 	if log == nil {
 		log = slog.Default()
 	}
-	source, _ := o.clientIdentity(r) // any error is already in v.Reason
-	log.LogAttrs(r.Context(), slog.LevelInfo, v.LogMessage(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
+	source, _ := o.clientIdentity(r) // any error is already in d.Reason
+	log.LogAttrs(r.Context(), slog.LevelInfo, d.LogMessage(), slog.String("request", r.Method+" "+r.URL.EscapedPath()),
 		slog.String("host", r.Host),
-		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy),
-		slog.String("reason", v.Reason))
+		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", d.Policy),
+		slog.String("reason", d.Reason))
 }
 
-func (o *Options) sendDenial(w http.ResponseWriter, r *http.Request, status int, v guard.Decision) {
-	o.logDenial(r, v)
+func (o *Options) sendDenial(w http.ResponseWriter, r *http.Request, status int, d guard.Decision) {
+	o.logDenial(r, d)
 	text := guard.DeniedMessage
 	if status == http.StatusBadRequest {
 		text = http.StatusText(status)

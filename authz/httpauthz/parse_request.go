@@ -22,7 +22,7 @@ type requestError struct {
 	message string
 }
 
-func (p *requestError) Error() string { return p.message }
+func (e *requestError) Error() string { return e.message }
 
 func badRequestf(format string, args ...any) *requestError {
 	return &requestError{http.StatusBadRequest, fmt.Sprintf(format, args...)}

@@ -40,12 +40,12 @@ const maxAmbiguousURLPathBytes = 8 << 10
 // false if the path could be read in several ways and is longer than
 // maxAmbiguousURLPathBytes.
 func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool) {
-	var r ambiguousPathForms
+	var f ambiguousPathForms
 	if isUnambiguousPath(normalizedPath) {
-		return r, true
+		return f, true
 	}
 	if len(normalizedPath) > maxAmbiguousURLPathBytes {
-		return r, false
+		return f, false
 	}
 	decoded := percentDecode(normalizedPath)
 	asURL := decoded
@@ -56,17 +56,17 @@ func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool)
 		resolved, _, ok := pathnorm.Normalize(decodedPathEscaper.Replace(text),
 			pathnorm.DecodeAndMergeSlashes)
 		if !ok {
-			return r, false
+			return f, false
 		}
-		if resolved != normalizedPath && !slices.Contains(r.normalized, resolved) {
-			r.normalized = append(r.normalized, resolved)
+		if resolved != normalizedPath && !slices.Contains(f.normalized, resolved) {
+			f.normalized = append(f.normalized, resolved)
 		}
 		for _, variant := range []string{text, percentDecode(resolved)} {
-			r.addEncodingVariants(normalizedPath, variant)
-			r.addEncodingVariants(normalizedPath, path.Clean("/"+variant))
+			f.addEncodingVariants(normalizedPath, variant)
+			f.addEncodingVariants(normalizedPath, path.Clean("/"+variant))
 		}
 	}
-	return r, true
+	return f, true
 }
 
 // decodedPathEscaper escapes the characters of a decoded path that would
@@ -89,7 +89,7 @@ func isUnreserved(c byte) bool {
 	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
 }
 
-// addEncodingVariants appends several spellings of one path to r.encodings,
+// addEncodingVariants appends several spellings of one path to f.encodings,
 // because a policy might use any of them. text is the decoded path. The
 // spellings are text itself and its percent-encoded forms, such as /a b and
 // /a%20b. A spelling that equals normalizedPath is skipped.
@@ -97,10 +97,10 @@ func isUnreserved(c byte) bool {
 // Reserved characters such as "@" are added both escaped and unescaped.
 // Applications escape them when encoding a single segment, but not when
 // encoding a whole URL.
-func (r *ambiguousPathForms) addEncodingVariants(normalizedPath, text string) {
+func (f *ambiguousPathForms) addEncodingVariants(normalizedPath, text string) {
 	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(r.encodings, s) {
-			r.encodings = append(r.encodings, s)
+		if s != normalizedPath && !slices.Contains(f.encodings, s) {
+			f.encodings = append(f.encodings, s)
 		}
 	}
 	add(text)

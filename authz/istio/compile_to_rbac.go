@@ -209,11 +209,11 @@ func (t *Target) policyAttachmentErrors(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
 		return []error{p.wrapError(errors.New("contains invalid UTF-8"))}
 	}
-	c := policyValidator{version: t.Version, wrapError: p.wrapError}
+	pv := policyValidator{version: t.Version, wrapError: p.wrapError}
 	if !t.Unvalidated {
-		c.checkAttachment(p.Spec)
+		pv.checkAttachment(p.Spec)
 	}
-	return c.errs
+	return pv.errs
 }
 
 func (p *Policy) wrapError(err error) error {

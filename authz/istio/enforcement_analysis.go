@@ -39,26 +39,26 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 }
 
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
-	e := &analyzer{
+	an := &analyzer{
 		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
 		proxiesAlreadyInResult: map[EnforcedBy]bool{},
 	}
-	if e.rootNamespace == "" {
-		e.rootNamespace = "istio-system"
+	if an.rootNamespace == "" {
+		an.rootNamespace = "istio-system"
 	}
-	e.analysisResult.Policy = Object{
+	an.analysisResult.Policy = Object{
 		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
 	}
 	if len(targetRefs(p.Spec)) > 0 {
-		e.analyzeTargetRefsPolicy()
+		an.analyzeTargetRefsPolicy()
 	} else {
-		e.analyzeSelectorPolicy()
+		an.analyzeSelectorPolicy()
 	}
-	e.reportRuleValuePitfalls()
-	slices.SortStableFunc(e.analysisResult.Traps, func(a, b Pitfall) int {
+	an.reportRuleValuePitfalls()
+	slices.SortStableFunc(an.analysisResult.Traps, func(a, b Pitfall) int {
 		return slices.Index(misconfigurationIDsBySeverity, a.ID) - slices.Index(misconfigurationIDsBySeverity, b.ID)
 	})
-	return e.analysisResult
+	return an.analysisResult
 }
 
 // A analyzer holds the state for determining which proxies enforce one policy.
@@ -71,31 +71,31 @@ type analyzer struct {
 	proxiesAlreadyInResult map[EnforcedBy]bool // the entries of result.By
 }
 
-func (e *analyzer) action() securityv1beta1.AuthorizationPolicy_Action {
-	return e.policy.Spec.GetAction()
+func (an *analyzer) action() securityv1beta1.AuthorizationPolicy_Action {
+	return an.policy.Spec.GetAction()
 }
 
-func (e *analyzer) isAllowPolicy() bool {
-	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
+func (an *analyzer) isAllowPolicy() bool {
+	return an.action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
 // isDryRun reports whether the policy is annotated as a dry run.
-func (e *analyzer) isDryRun() bool {
-	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // an invalid value means false
+func (an *analyzer) isDryRun() bool {
+	dry, _ := strconv.ParseBool(an.policy.Annotations[DryRun]) // an invalid value means false
 	return dry
 }
 
-func (e *analyzer) addEnforcingProxy(enforcer Enforcer, name, guards Object, l7 bool) {
+func (an *analyzer) addEnforcingProxy(enforcer Enforcer, name, guards Object, l7 bool) {
 	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
-	if !e.proxiesAlreadyInResult[b] {
-		e.proxiesAlreadyInResult[b] = true
-		e.analysisResult.By = append(e.analysisResult.By, b)
+	if !an.proxiesAlreadyInResult[b] {
+		an.proxiesAlreadyInResult[b] = true
+		an.analysisResult.By = append(an.analysisResult.By, b)
 	}
 }
 
-func (e *analyzer) recordMissingObject(o Object) {
-	if !slices.Contains(e.analysisResult.Unknown, o) {
-		e.analysisResult.Unknown = append(e.analysisResult.Unknown, o)
+func (an *analyzer) recordMissingObject(o Object) {
+	if !slices.Contains(an.analysisResult.Unknown, o) {
+		an.analysisResult.Unknown = append(an.analysisResult.Unknown, o)
 	}
 }
 

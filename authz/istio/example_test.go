@@ -11,8 +11,8 @@ import (
 
 type clientIdentityState string
 
-func (p clientIdentityState) FilterState(key string) (string, bool) {
-	return string(p), key == authz.PeerPrincipal
+func (s clientIdentityState) FilterState(key string) (string, bool) {
+	return string(s), key == authz.PeerPrincipal
 }
 
 // This example compiles one policy and evaluates it for three requests.

@@ -47,11 +47,11 @@ type namespaceLabelIndex[T any] struct {
 	byLabel               map[string][]T // keys have the form app=cart
 }
 
-func (b labelIndex[T]) ensureNamespace(namespace string) *namespaceLabelIndex[T] {
-	if b[namespace] == nil {
-		b[namespace] = &namespaceLabelIndex[T]{byLabel: map[string][]T{}}
+func (li labelIndex[T]) ensureNamespace(namespace string) *namespaceLabelIndex[T] {
+	if li[namespace] == nil {
+		li[namespace] = &namespaceLabelIndex[T]{byLabel: map[string][]T{}}
 	}
-	return b[namespace]
+	return li[namespace]
 }
 
 func (m *Mesh) buildIndex() *meshIndex {
@@ -155,27 +155,27 @@ func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]stri
 
 // selectedWorkloads returns the workloads that the policy applies to, in the
 // order of Mesh.Workloads.
-func (e *analyzer) selectedWorkloads() []*Workload {
+func (an *analyzer) selectedWorkloads() []*Workload {
 	var all []*Workload
-	if e.policy.Namespace != e.rootNamespace {
-		all = e.mesh.workloadsWithLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
+	if an.policy.Namespace != an.rootNamespace {
+		all = an.mesh.workloadsWithLabels(an.policy.Namespace, an.policy.Spec.GetSelector().GetMatchLabels())
 	} else {
-		for i := range e.mesh.Workloads {
-			all = append(all, &e.mesh.Workloads[i])
+		for i := range an.mesh.Workloads {
+			all = append(all, &an.mesh.Workloads[i])
 		}
 	}
-	return slices.DeleteFunc(all, func(w *Workload) bool { return !e.selectsWorkload(w) })
+	return slices.DeleteFunc(all, func(w *Workload) bool { return !an.selectsWorkload(w) })
 }
 
 // servicesInScope returns the services in the policy's namespace, or all
 // services if the policy is in the root namespace.
-func (e *analyzer) servicesInScope() []*Service {
-	if e.policy.Namespace != e.rootNamespace {
-		return e.mesh.servicesByNamespace[e.policy.Namespace]
+func (an *analyzer) servicesInScope() []*Service {
+	if an.policy.Namespace != an.rootNamespace {
+		return an.mesh.servicesByNamespace[an.policy.Namespace]
 	}
 	var all []*Service
-	for i := range e.mesh.Services {
-		all = append(all, &e.mesh.Services[i])
+	for i := range an.mesh.Services {
+		all = append(all, &an.mesh.Services[i])
 	}
 	return all
 }
@@ -184,13 +184,13 @@ func (e *analyzer) servicesInScope() []*Service {
 // apply to w. The first result lists the policies that select one of the
 // workload's labels. The second result lists the policies without selector
 // labels, grouped by namespace.
-func (e *analyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+func (an *analyzer) candidatePoliciesForWorkload(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
-	if w.Namespace != e.rootNamespace {
-		scopes = append(scopes, e.rootNamespace)
+	if w.Namespace != an.rootNamespace {
+		scopes = append(scopes, an.rootNamespace)
 	}
 	for _, namespace := range scopes {
-		in := e.mesh.policies.ensureNamespace(namespace)
+		in := an.mesh.policies.ensureNamespace(namespace)
 		plain = append(plain, in.unlabeled)
 		for k, v := range w.Labels {
 			selecting = append(selecting, in.byLabel[k+"="+v]...)

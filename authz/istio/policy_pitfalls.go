@@ -275,7 +275,7 @@ func TrapIDs() []string { return slices.Clone(misconfigurationIDsBySeverity) }
 // addWarning adds a pitfall of the given kind to the result, unless an
 // identical one is already present. field is the path of the affected policy
 // field, and args replace the placeholders in the messages.
-func (e *analyzer) addWarning(kind policyMisconfigurationKind, field string, args ...any) {
+func (an *analyzer) addWarning(kind policyMisconfigurationKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
@@ -286,8 +286,8 @@ func (e *analyzer) addWarning(kind policyMisconfigurationKind, field string, arg
 		Text: r.Replace(misconfigurationMessageTemplates[kind].text),
 		Fix:  r.Replace(misconfigurationMessageTemplates[kind].fix),
 	}
-	if !slices.Contains(e.analysisResult.Traps, t) {
-		e.analysisResult.Traps = append(e.analysisResult.Traps, t)
+	if !slices.Contains(an.analysisResult.Traps, t) {
+		an.analysisResult.Traps = append(an.analysisResult.Traps, t)
 	}
 }
 

@@ -41,32 +41,32 @@ func unknownActionError(p *Policy) error {
 //   - An AUDIT or CUSTOM policy has the dry-run annotation. The annotation
 //     makes a CUSTOM policy stricter; see [Custom].
 func validatePolicy(p *Policy, v Version) []error {
-	c := policyValidator{version: v, wrapError: p.wrapError}
+	pv := policyValidator{version: v, wrapError: p.wrapError}
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
 	switch {
 	case custom && len(p.Spec.GetRules()) > 0 && p.Spec.GetProvider().GetName() == "":
-		c.addError("provider.name",
+		pv.addError("provider.name",
 			errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
 	case !custom && p.Spec.GetProvider() != nil:
-		c.addError("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
+		pv.addError("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
 	}
 	for i, r := range p.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
 		if r == nil {
-			c.addError(path, errors.New("null"))
+			pv.addError(path, errors.New("null"))
 			continue
 		}
 		for j, from := range r.GetFrom() {
-			c.checkSource(fmt.Sprintf("%s.from[%d].source", path, j), from.GetSource(), custom)
+			pv.checkSource(fmt.Sprintf("%s.from[%d].source", path, j), from.GetSource(), custom)
 		}
 		for j, to := range r.GetTo() {
-			c.checkOperation(fmt.Sprintf("%s.to[%d].operation", path, j), to.GetOperation())
+			pv.checkOperation(fmt.Sprintf("%s.to[%d].operation", path, j), to.GetOperation())
 		}
 		for j, when := range r.GetWhen() {
-			c.checkCondition(fmt.Sprintf("%s.when[%d]", path, j), when, custom)
+			pv.checkCondition(fmt.Sprintf("%s.when[%d]", path, j), when, custom)
 		}
 	}
-	return c.errs
+	return pv.errs
 }
 
 // A policyValidator collects the validation errors of one object.
@@ -76,31 +76,31 @@ type policyValidator struct {
 	errs      []error
 }
 
-func (c *policyValidator) addError(path string, err error) {
+func (pv *policyValidator) addError(path string, err error) {
 	if err != nil {
-		c.errs = append(c.errs, c.wrapError(fmt.Errorf("%s: %w", path, err)))
+		pv.errs = append(pv.errs, pv.wrapError(fmt.Errorf("%s: %w", path, err)))
 	}
 }
 
 // checkFieldValues validates the values of the policy field at the given path
 // and records any errors. It calls validate, which may be nil, for each value.
 // An empty string is always an error.
-func (c *policyValidator) checkFieldValues(path string, values []string, validate func(string) error) {
+func (pv *policyValidator) checkFieldValues(path string, values []string, validate func(string) error) {
 	for _, v := range values {
 		if v == "" {
-			c.addError(path, errors.New("values must not be empty"))
+			pv.addError(path, errors.New("values must not be empty"))
 		} else if validate != nil {
-			c.addError(path, validate(v))
+			pv.addError(path, validate(v))
 		}
 	}
 }
 
 // checkAttachment validates the selector, targetRef and targetRefs of an
 // AuthorizationPolicy or RequestAuthentication.
-func (c *policyValidator) checkAttachment(p attachedPolicy) {
+func (pv *policyValidator) checkAttachment(p attachedPolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
-			c.addError("selector.matchLabels",
+			pv.addError("selector.matchLabels",
 				fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
 					"are not allowed", k, v))
 		}
@@ -112,7 +112,7 @@ func (c *policyValidator) checkAttachment(p attachedPolicy) {
 		}
 	}
 	if set > 1 {
-		c.addError("targetRefs", errors.New("only one of selector, targetRef and targetRefs may be set"))
+		pv.addError("targetRefs", errors.New("only one of selector, targetRef and targetRefs may be set"))
 	}
 	for i, ref := range targetRefs(p) {
 		path := fmt.Sprintf("targetRefs[%d]", i)
@@ -120,31 +120,31 @@ func (c *policyValidator) checkAttachment(p attachedPolicy) {
 			path = "targetRef"
 		}
 		if ref.GetName() == "" {
-			c.addError(path+".name", errors.New("empty"))
+			pv.addError(path+".name", errors.New("empty"))
 		}
 		if ref.GetNamespace() != "" {
-			c.addError(path+".namespace",
+			pv.addError(path+".namespace",
 				fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
 		}
 		switch {
 		case ref.GetKind() == "HTTPRoute" && ref.GetGroup() == gatewayGroup:
-			c.addError(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
+			pv.addError(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
 				"only for authorization at ingress gateways, with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true"))
 		case !isSupportedTargetRef(ref):
-			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
+			pv.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
-		case ref.GetKind() == "GatewayClass" && !c.version.requiresGatewayNamespace():
-			c.addError(path+".kind",
+		case ref.GetKind() == "GatewayClass" && !pv.version.requiresGatewayNamespace():
+			pv.addError(path+".kind",
 				fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
-					"1.25 or later", c.version))
+					"1.25 or later", pv.version))
 		}
 	}
 }
 
 var errIdentityInCustomAction = errors.New("identity fields are not supported with action CUSTOM")
 
-func (c *policyValidator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
+func (pv *policyValidator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
 	// Each entry has a field name, its values and their validation function.
 	// Identity fields are not allowed with action CUSTOM.
 	lists := []struct {
@@ -171,31 +171,31 @@ func (c *policyValidator) checkSource(path string, s *securityv1beta1.Source, cu
 			continue
 		}
 		empty = false
-		c.checkFieldValues(path+"."+l.name, l.values, l.validate)
+		pv.checkFieldValues(path+"."+l.name, l.values, l.validate)
 		if custom && l.identity {
-			c.addError(path+"."+l.name, errIdentityInCustomAction)
+			pv.addError(path+"."+l.name, errIdentityInCustomAction)
 		}
 	}
 	if empty {
-		c.addError(path, errors.New("must not be empty; omit `from` to match all clients"))
+		pv.addError(path, errors.New("must not be empty; omit `from` to match all clients"))
 	}
 	accounts := len(s.GetServiceAccounts()) + len(s.GetNotServiceAccounts())
 	if accounts > 0 &&
 		len(s.GetPrincipals())+len(s.GetNotPrincipals())+len(s.GetNamespaces())+len(s.GetNotNamespaces()) > 0 {
-		c.addError(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
+		pv.addError(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
 	}
 	for _, l := range [][]string{s.GetServiceAccounts(), s.GetNotServiceAccounts()} {
-		c.addError(path+".serviceAccounts", validateServiceAccountCount(l))
+		pv.addError(path+".serviceAccounts", validateServiceAccountCount(l))
 	}
-	if accounts > 0 && !c.version.supportsServiceAccounts() {
-		c.addError(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", c.version))
+	if accounts > 0 && !pv.version.supportsServiceAccounts() {
+		pv.addError(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", pv.version))
 	}
-	if len(s.GetTrustDomains())+len(s.GetNotTrustDomains()) > 0 && !c.version.supportsTrustDomains() {
-		c.addError(path+".trustDomains", fmt.Errorf("not supported by istiod %s; requires 1.30.2 or later", c.version))
+	if len(s.GetTrustDomains())+len(s.GetNotTrustDomains()) > 0 && !pv.version.supportsTrustDomains() {
+		pv.addError(path+".trustDomains", fmt.Errorf("not supported by istiod %s; requires 1.30.2 or later", pv.version))
 	}
 }
 
-func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operation) {
+func (pv *policyValidator) checkOperation(path string, o *securityv1beta1.Operation) {
 	lists := []struct {
 		name     string
 		values   []string
@@ -204,49 +204,49 @@ func (c *policyValidator) checkOperation(path string, o *securityv1beta1.Operati
 		{"hosts", o.GetHosts(), nil}, {"notHosts", o.GetNotHosts(), nil},
 		{"ports", o.GetPorts(), validatePort}, {"notPorts", o.GetNotPorts(), validatePort},
 		{"methods", o.GetMethods(), nil}, {"notMethods", o.GetNotMethods(), nil},
-		{"paths", o.GetPaths(), c.validatePath}, {"notPaths", o.GetNotPaths(), c.validatePath},
+		{"paths", o.GetPaths(), pv.validatePath}, {"notPaths", o.GetNotPaths(), pv.validatePath},
 	}
 	empty := true
 	for _, l := range lists {
 		empty = empty && len(l.values) == 0
-		c.checkFieldValues(path+"."+l.name, l.values, l.validate)
+		pv.checkFieldValues(path+"."+l.name, l.values, l.validate)
 	}
 	if empty {
-		c.addError(path, errors.New("must not be empty; omit `to` to match all requests"))
+		pv.addError(path, errors.New("must not be empty; omit `to` to match all requests"))
 	}
 }
 
-func (c *policyValidator) checkCondition(path string, w *securityv1beta1.Condition, custom bool) {
+func (pv *policyValidator) checkCondition(path string, w *securityv1beta1.Condition, custom bool) {
 	key := w.GetKey()
-	validate, err := c.valueValidatorForKey(key)
+	validate, err := pv.valueValidatorForKey(key)
 	if err != nil {
-		c.addError(path+".key", err)
+		pv.addError(path+".key", err)
 		return
 	}
 	if len(w.GetValues())+len(w.GetNotValues()) == 0 {
-		c.addError(path, errors.New("values or notValues must be set"))
+		pv.addError(path, errors.New("values or notValues must be set"))
 	}
-	c.checkFieldValues(path+".values", w.GetValues(), validate)
-	c.checkFieldValues(path+".notValues", w.GetNotValues(), validate)
+	pv.checkFieldValues(path+".values", w.GetValues(), validate)
+	pv.checkFieldValues(path+".notValues", w.GetNotValues(), validate)
 	switch key {
 	case "source.serviceAccount":
-		c.addError(path+".values", validateServiceAccountCount(w.GetValues()))
-		c.addError(path+".notValues", validateServiceAccountCount(w.GetNotValues()))
+		pv.addError(path+".values", validateServiceAccountCount(w.GetValues()))
+		pv.addError(path+".notValues", validateServiceAccountCount(w.GetNotValues()))
 		fallthrough
 	case "source.namespace", "source.trustDomain", "source.principal":
 		if custom {
-			c.addError(path+".key", errIdentityInCustomAction)
+			pv.addError(path+".key", errIdentityInCustomAction)
 		}
 	}
 	if custom && strings.HasPrefix(key, "request.auth.") {
-		c.addError(path+".key", errIdentityInCustomAction)
+		pv.addError(path+".key", errIdentityInCustomAction)
 	}
 }
 
 // valueValidatorForKey returns the validation function for the values of the
 // condition attribute key, or nil if any value is valid. It returns an error if
 // the attribute is invalid or unknown.
-func (c *policyValidator) valueValidatorForKey(key string) (func(string) error, error) {
+func (pv *policyValidator) valueValidatorForKey(key string) (func(string) error, error) {
 	unknown := func(hint string) error { return fmt.Errorf("unknown attribute %q%s", key, hint) }
 	switch key {
 	case "":
@@ -259,13 +259,13 @@ func (c *policyValidator) valueValidatorForKey(key string) (func(string) error, 
 		"request.auth.presenter", "connection.sni":
 		return nil, nil
 	case "source.serviceAccount":
-		if !c.version.supportsServiceAccounts() {
-			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.25 or later", c.version))
+		if !pv.version.supportsServiceAccounts() {
+			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.25 or later", pv.version))
 		}
 		return validateServiceAccount, nil
 	case "source.trustDomain":
-		if !c.version.supportsTrustDomains() {
-			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.30.2 or later", c.version))
+		if !pv.version.supportsTrustDomains() {
+			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.30.2 or later", pv.version))
 		}
 		return validateWildcard, nil
 	case "destination.namespace":
@@ -341,8 +341,8 @@ var pathSegmentRegexp = lazyregexp.New(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
 // validatePath validates the path v, which may be a template. Braces are
 // allowed only as {*} or {**}, and only as a whole segment.
-func (c *policyValidator) validatePath(v string) error {
-	strict := c.version.validatesPathTemplatesStrictly()
+func (pv *policyValidator) validatePath(v string) error {
+	strict := pv.version.validatesPathTemplatesStrictly()
 	path := v
 	if strict {
 		path = strings.Trim(v, "/")

@@ -77,17 +77,17 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 	var errs []error
 	var found []*RequestAuthentication
 	for i := range objects {
-		o := &objects[i]
-		if problems := o.attachmentErrors(&t); len(problems) > 0 {
+		a := &objects[i]
+		if problems := a.attachmentErrors(&t); len(problems) > 0 {
 			errs = append(errs, problems...)
 			continue
 		}
-		if reason := t.skipReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
-			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, reason})
+		if reason := t.skipReason("RequestAuthentication", a.Namespace, a.Spec); reason != "" {
+			out.Skipped = append(out.Skipped, Skipped{a.Namespace, a.Name, reason})
 			continue
 		}
-		errs = append(errs, o.ruleErrors(&t)...)
-		found = append(found, o)
+		errs = append(errs, a.ruleErrors(&t)...)
+		found = append(found, a)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
@@ -102,27 +102,27 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 	return out, out.buildConfig(t.jwtRulesSortedByIssuer(found), &t)
 }
 
-func (o *RequestAuthentication) wrapError(err error) error {
-	return fmt.Errorf("RequestAuthentication %s/%s: %w", o.Namespace, o.Name, err)
+func (a *RequestAuthentication) wrapError(err error) error {
+	return fmt.Errorf("RequestAuthentication %s/%s: %w", a.Namespace, a.Name, err)
 }
 
-func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
-	if _, err := proto.Marshal(o.Spec); err != nil {
-		return []error{o.wrapError(errors.New("contains invalid UTF-8"))}
+func (a *RequestAuthentication) attachmentErrors(t *Target) []error {
+	if _, err := proto.Marshal(a.Spec); err != nil {
+		return []error{a.wrapError(errors.New("contains invalid UTF-8"))}
 	}
-	c := policyValidator{version: t.Version, wrapError: o.wrapError}
+	pv := policyValidator{version: t.Version, wrapError: a.wrapError}
 	if !t.Unvalidated {
-		c.checkAttachment(o.Spec)
+		pv.checkAttachment(a.Spec)
 	}
-	return c.errs
+	return pv.errs
 }
 
-func (o *RequestAuthentication) ruleErrors(t *Target) []error {
-	c := policyValidator{version: t.Version, wrapError: o.wrapError}
-	for i, r := range o.Spec.GetJwtRules() {
-		c.checkJWTRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
+func (a *RequestAuthentication) ruleErrors(t *Target) []error {
+	pv := policyValidator{version: t.Version, wrapError: a.wrapError}
+	for i, r := range a.Spec.GetJwtRules() {
+		pv.checkJWTRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
 	}
-	return c.errs
+	return pv.errs
 }
 
 // A sourcedJWTRule is a JWT rule together with the object that contains it and
@@ -265,46 +265,46 @@ var headerNameRegexp = lazyregexp.New(`^[-_A-Za-z0-9]+$`)
 // checkJWTRule validates r as istiod's admission webhook does. If unvalidated
 // is set, it checks only that the istiod version supports the fields that r
 // uses.
-func (c *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
-	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.supportsSpaceDelimitedClaims() {
-		c.addError(path+".spaceDelimitedClaims",
-			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
+func (pv *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
+	if len(r.GetSpaceDelimitedClaims()) > 0 && !pv.version.supportsSpaceDelimitedClaims() {
+		pv.addError(path+".spaceDelimitedClaims",
+			fmt.Errorf("not supported by istiod %s; requires 1.28 or later", pv.version))
 	}
-	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.canRequireJWT() {
-		c.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
+	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !pv.version.canRequireJWT() {
+		pv.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", pv.version))
 	}
 	if unvalidated {
 		return
 	}
-	c.checkFieldValues(path+".audiences", r.GetAudiences(), nil)
+	pv.checkFieldValues(path+".audiences", r.GetAudiences(), nil)
 	if r.GetIssuer() == "" && r.GetJwksUri() == "" {
-		c.addError(path+".issuer", errors.New("issuer or jwksUri must be set"))
+		pv.addError(path+".issuer", errors.New("issuer or jwksUri must be set"))
 	}
 	if r.GetJwksUri() != "" {
 		_, _, err := parseJWKSURI(r.GetJwksUri())
-		c.addError(path+".jwksUri", err)
+		pv.addError(path+".jwksUri", err)
 	}
 	if keys := r.GetJwks(); keys != "" && json.Unmarshal([]byte(keys), &map[string]any{}) != nil {
-		c.addError(path+".jwks", errors.New("must be a JSON Web Key Set (a JSON object)"))
+		pv.addError(path+".jwks", errors.New("must be a JSON Web Key Set (a JSON object)"))
 	}
 	for i, h := range r.GetFromHeaders() {
 		if h.GetName() == "" {
-			c.addError(fmt.Sprintf("%s.fromHeaders[%d].name", path, i), errors.New("empty"))
+			pv.addError(fmt.Sprintf("%s.fromHeaders[%d].name", path, i), errors.New("empty"))
 		}
 	}
-	c.checkFieldValues(path+".fromParams", r.GetFromParams(), nil)
-	c.checkFieldValues(path+".fromCookies", r.GetFromCookies(), nil)
+	pv.checkFieldValues(path+".fromParams", r.GetFromParams(), nil)
+	pv.checkFieldValues(path+".fromCookies", r.GetFromCookies(), nil)
 	for i, h := range r.GetOutputClaimToHeaders() {
 		at := fmt.Sprintf("%s.outputClaimToHeaders[%d]", path, i)
 		switch {
 		case h.GetHeader() == "" || h.GetClaim() == "":
-			c.addError(at, errors.New("header and claim must both be set"))
+			pv.addError(at, errors.New("header and claim must both be set"))
 		case !headerNameRegexp().MatchString(h.GetHeader()):
-			c.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
+			pv.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}
 	if d := r.GetTimeout(); d != nil &&
 		(d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
-		c.addError(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
+		pv.addError(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
 	}
 }

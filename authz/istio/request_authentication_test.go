@@ -98,13 +98,13 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	notText, noTime := valid(), valid()
 	notText.Spec.JwtRules[0].Issuer = "\xff"
 	noTime.Spec.JwtRules[0].Timeout = &durationpb.Duration{Seconds: 1, Nanos: -1e6}
-	for want, o := range map[string]RequestAuthentication{
+	for want, a := range map[string]RequestAuthentication{
 		"contains invalid UTF-8": notText,
 		"jwtRules[0].timeout: must be a whole number of milliseconds, at least 1ms": noTime,
 		"targetRefs: only one of selector, targetRef and targetRefs may be set": parseRequestAuthentication(t,
 			"default", helloworldTargetRefs+`, selector: {}, jwtRules: [{}]`),
 	} {
-		if _, err := Authenticate([]RequestAuthentication{o},
+		if _, err := Authenticate([]RequestAuthentication{a},
 			helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
 			t.Errorf("Authenticate() error = %v, want %q", err, want)
 		}

@@ -15,55 +15,55 @@ const (
 // analyzeSelectorPolicy analyzes a policy without targetRefs. Such a policy
 // applies to the workloads that its selector matches or, without a selector, to
 // its whole namespace or the whole mesh.
-func (e *analyzer) analyzeSelectorPolicy() {
-	if SelectsNobody(e.policy.Spec.GetSelector()) {
-		e.addWarning(pitfallEmptySelector, "selector")
+func (an *analyzer) analyzeSelectorPolicy() {
+	if SelectsNobody(an.policy.Spec.GetSelector()) {
+		an.addWarning(pitfallEmptySelector, "selector")
 	}
 	found := false
 	var ambient, outside []*Workload
-	covered := e.selectedWorkloads()
+	covered := an.selectedWorkloads()
 	for _, w := range covered {
 		found = true
-		switch g := e.gatewayOfWorkload(w); {
+		switch g := an.gatewayOfWorkload(w); {
 		case g != nil && g.IsWaypoint():
-			if e.policy.Spec.GetSelector() != nil {
-				e.addWarning(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
+			if an.policy.Spec.GetSelector() != nil {
+				an.addWarning(pitfallSelectsWaypoint, "selector", g.toObject(), g.Name)
 			}
 		case g != nil:
-			e.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
+			an.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
 		case w.Gateway:
-			e.addEnforcingProxy(ByGateway, w.toObject(), w.toObject(), true)
+			an.addEnforcingProxy(ByGateway, w.toObject(), w.toObject(), true)
 		case w.Mode == HasSidecar:
-			e.addEnforcingProxy(BySidecar, w.toObject(), w.toObject(), true)
+			an.addEnforcingProxy(BySidecar, w.toObject(), w.toObject(), true)
 		case w.Mode == Ambient:
 			ambient = append(ambient, w)
 		case w.Mode == ModeUnknown:
-			e.recordMissingObject(namespaceObjectRef(w.Namespace))
+			an.recordMissingObject(namespaceObjectRef(w.Namespace))
 		default:
 			outside = append(outside, w)
 		}
 	}
-	if len(e.policy.Spec.GetSelector().GetMatchLabels()) == 0 {
-		e.addGatewaysThatEnforcePolicy()
+	if len(an.policy.Spec.GetSelector().GetMatchLabels()) == 0 {
+		an.addGatewaysThatEnforcePolicy()
 	}
 	switch {
 	case found:
-	case e.mesh.Partial || len(e.mesh.Workloads) == 0:
-		where := e.policy.Namespace
-		if where == e.rootNamespace {
+	case an.mesh.Partial || len(an.mesh.Workloads) == 0:
+		where := an.policy.Namespace
+		if where == an.rootNamespace {
 			where = "" // the policy is mesh-wide
 		}
-		e.recordMissingObject(Object{Kind: "Workload", Namespace: where})
-	case e.policy.Spec.GetSelector() != nil:
-		e.addWarning(pitfallSelectorMatchesNothing, "selector", e.policy.Namespace)
+		an.recordMissingObject(Object{Kind: "Workload", Namespace: where})
+	case an.policy.Spec.GetSelector() != nil:
+		an.addWarning(pitfallSelectorMatchesNothing, "selector", an.policy.Namespace)
 	}
-	if len(outside) > 0 && e.policy.Spec.GetSelector() != nil {
-		e.addWarning(pitfallWorkloadNotInMesh, "selector", joinWorkloadNames(outside))
+	if len(outside) > 0 && an.policy.Spec.GetSelector() != nil {
+		an.addWarning(pitfallWorkloadNotInMesh, "selector", joinWorkloadNames(outside))
 	}
 	if len(ambient) > 0 {
-		e.analyzeZtunnelEnforcement(ambient)
+		an.analyzeZtunnelEnforcement(ambient)
 	}
-	e.warnIfWaypointsIgnorePolicy(covered)
+	an.warnIfWaypointsIgnorePolicy(covered)
 }
 
 // addGatewaysThatEnforcePolicy adds ingress and egress gateways to the list of
@@ -71,16 +71,16 @@ func (e *analyzer) analyzeSelectorPolicy() {
 // applies to gateway pods like any other pods. If it is an ALLOW policy that
 // restricts clients, addGatewaysThatEnforcePolicy also adds a warning that the
 // gateway's clients are restricted too.
-func (e *analyzer) addGatewaysThatEnforcePolicy() {
-	for i := range e.mesh.Gateways {
-		g := &e.mesh.Gateways[i]
-		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !e.appliesToNamespace(g.Namespace) {
+func (an *analyzer) addGatewaysThatEnforcePolicy() {
+	for i := range an.mesh.Gateways {
+		g := &an.mesh.Gateways[i]
+		if g.IsWaypoint() || g.Class == eastWestGatewayClass || !an.appliesToNamespace(g.Namespace) {
 			continue
 		}
-		e.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
-		for j, r := range e.policy.Spec.GetRules() {
-			if fields := clientIdentityFieldPaths(r); e.isAllowPolicy() && len(fields) > 0 {
-				e.addWarning(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
+		an.addEnforcingProxy(ByGateway, g.toObject(), g.toObject(), true)
+		for j, r := range an.policy.Spec.GetRules() {
+			if fields := clientIdentityFieldPaths(r); an.isAllowPolicy() && len(fields) > 0 {
+				an.addWarning(pitfallAlsoAppliesToGateways, fmt.Sprintf("rules[%d].%s", j, fields[0]),
 					g.toObject(), g.Name)
 				break
 			}
@@ -90,54 +90,54 @@ func (e *analyzer) addGatewaysThatEnforcePolicy() {
 
 // appliesToNamespace reports whether the policy can apply to workloads in
 // namespace.
-func (e *analyzer) appliesToNamespace(namespace string) bool {
-	return e.policy.Namespace == namespace || e.policy.Namespace == e.rootNamespace
+func (an *analyzer) appliesToNamespace(namespace string) bool {
+	return an.policy.Namespace == namespace || an.policy.Namespace == an.rootNamespace
 }
 
 // selectsWorkload reports whether the policy applies to w.
-func (e *analyzer) selectsWorkload(w *Workload) bool {
-	return e.appliesToNamespace(w.Namespace) && w.IsSelectedBy(e.policy.Spec.GetSelector())
+func (an *analyzer) selectsWorkload(w *Workload) bool {
+	return an.appliesToNamespace(w.Namespace) && w.IsSelectedBy(an.policy.Spec.GetSelector())
 }
 
 // gatewayOfWorkload returns the Gateway that the workload w belongs to, or nil
 // if w is not the pod of a Gateway.
-func (e *analyzer) gatewayOfWorkload(w *Workload) *Gateway {
+func (an *analyzer) gatewayOfWorkload(w *Workload) *Gateway {
 	name, ok := w.Labels[gatewayNameLabel]
 	if !ok {
 		return nil
 	}
-	return e.mesh.gateway(w.Namespace, name)
+	return an.mesh.gateway(w.Namespace, name)
 }
 
 // analyzeZtunnelEnforcement analyzes how ztunnel enforces the policy for the
 // given ambient workloads.
-func (e *analyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
-	if e.action() == customAction || e.action() == auditAction {
-		e.addWarning(pitfallZtunnelUnsupportedAction, "action", e.action(), joinWorkloadNames(workloads))
+func (an *analyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
+	if an.action() == customAction || an.action() == auditAction {
+		an.addWarning(pitfallZtunnelUnsupportedAction, "action", an.action(), joinWorkloadNames(workloads))
 		return
 	}
-	if e.isDryRun() {
-		if e.version.omitsZtunnelDryRun() {
-			e.addWarning(pitfallDryRunNotSentToZtunnel, "")
+	if an.isDryRun() {
+		if an.version.omitsZtunnelDryRun() {
+			an.addWarning(pitfallDryRunNotSentToZtunnel, "")
 			return
 		}
-		e.addWarning(pitfallDryRunEnforced, "", e.version)
+		an.addWarning(pitfallDryRunEnforced, "", an.version)
 	}
 	for _, w := range workloads {
-		e.addEnforcingProxy(ByZtunnel, w.toObject(), w.toObject(), false)
+		an.addEnforcingProxy(ByZtunnel, w.toObject(), w.toObject(), false)
 	}
-	for i, r := range e.policy.Spec.GetRules() {
+	for i, r := range an.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
-		effect := analyzeRuleForZtunnel(r, e.isAllowPolicy())
+		effect := analyzeRuleForZtunnel(r, an.isAllowPolicy())
 		if len(effect.l7Fields) > 0 {
 			id := pitfallL7AllowAtZtunnel
-			if !e.isAllowPolicy() {
+			if !an.isAllowPolicy() {
 				id = pitfallL7DenyAtZtunnel
 				if effect.ruleNeverMatches {
 					id = pitfallL7DenyNeverMatches
 				}
 			}
-			e.addWarning(id, path+"."+effect.l7Fields[0], joinNames(effect.l7Fields),
+			an.addWarning(id, path+"."+effect.l7Fields[0], joinNames(effect.l7Fields),
 				joinWorkloadNames(workloads))
 		}
 		for _, f := range effect.droppedFields {
@@ -145,7 +145,7 @@ func (e *analyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
 			if effect.ruleNeverMatches {
 				id = pitfallTrustDomainNeverMatches
 			}
-			e.addWarning(id, path+"."+f)
+			an.addWarning(id, path+"."+f)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func (e *analyzer) analyzeZtunnelEnforcement(workloads []*Workload) {
 // ztunnels do enforce the policy, so their services appear to be protected.
 // However, those ztunnels see the waypoint as the client, not the original
 // caller.
-func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
+func (an *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 	var gateways []*Gateway
 	services := map[*Gateway][]Object{}
 	ambient := map[*Gateway][]*Workload{} // ambient workloads behind each waypoint
@@ -168,7 +168,7 @@ func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 	covered := map[*Service][]*Workload{}
 	var guarded []*Service
 	for _, w := range workloads {
-		for _, s := range e.mesh.servicesByWorkload[w] {
+		for _, s := range an.mesh.servicesByWorkload[w] {
 			if covered[s] == nil {
 				guarded = append(guarded, s)
 			}
@@ -176,13 +176,13 @@ func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 		}
 	}
 	slices.SortFunc(guarded, func(a, b *Service) int {
-		return e.mesh.sliceIndexByService[a] - e.mesh.sliceIndexByService[b]
+		return an.mesh.sliceIndexByService[a] - an.mesh.sliceIndexByService[b]
 	})
-	if e.policy.Spec.GetSelector() == nil {
-		guarded = e.servicesInScope()
+	if an.policy.Spec.GetSelector() == nil {
+		guarded = an.servicesInScope()
 	}
 	for _, s := range guarded {
-		g := e.mesh.waypointOfService(s)
+		g := an.mesh.waypointOfService(s)
 		if g == nil {
 			continue
 		}
@@ -197,7 +197,7 @@ func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 		if w.Waypoint == nil {
 			continue
 		}
-		if g := e.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() &&
+		if g := an.mesh.gateway(w.Waypoint.Namespace, w.Waypoint.Name); g != nil && g.IsWaypoint() &&
 			g.Takes("workload") {
 			note(g, w.toObject())
 			if w.Mode == Ambient {
@@ -207,13 +207,13 @@ func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 	}
 	for _, g := range gateways {
 		id := pitfallSelectorBehindWaypoint
-		if e.policy.Spec.GetSelector() == nil {
+		if an.policy.Spec.GetSelector() == nil {
 			id = pitfallWaypointIgnoresNamespacePolicy
 		}
-		e.addWarning(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
-		if len(ambient[g]) > 0 && e.action() != customAction && e.action() != auditAction &&
-			(!e.isDryRun() || !e.version.omitsZtunnelDryRun()) {
-			e.warnIfWaypointHidesClient(g, ambient[g])
+		an.addWarning(id, "", g.toObject(), joinObjectNames(services[g]), g.Name)
+		if len(ambient[g]) > 0 && an.action() != customAction && an.action() != auditAction &&
+			(!an.isDryRun() || !an.version.omitsZtunnelDryRun()) {
+			an.warnIfWaypointHidesClient(g, ambient[g])
 		}
 	}
 }
@@ -222,44 +222,44 @@ func (e *analyzer) warnIfWaypointsIgnorePolicy(workloads []*Workload) {
 // identity on workloads behind the waypoint g. Such rules may not work as
 // intended, because the workloads' ztunnels see g as the client, not the
 // original caller.
-func (e *analyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
-	if e.isAllowPolicy() {
-		if !e.canGatewayReachAllWorkloads(g, workloads) {
-			e.addWarning(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
+func (an *analyzer) warnIfWaypointHidesClient(g *Gateway, workloads []*Workload) {
+	if an.isAllowPolicy() {
+		if !an.canGatewayReachAllWorkloads(g, workloads) {
+			an.addWarning(pitfallWaypointDeniedAsClient, "rules", g.toObject(), g.principal())
 		}
 		return
 	}
-	for i, r := range e.policy.Spec.GetRules() {
+	for i, r := range an.policy.Spec.GetRules() {
 		by := clientIdentityFieldPaths(r)
 		if len(by) == 0 || analyzeRuleForZtunnel(r, false).ruleNeverMatches {
 			continue
 		}
 		field := fmt.Sprintf("rules[%d].%s", i, by[0])
-		if mayMatchGateway(r, e.policy.Namespace, g, false) {
-			e.addWarning(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
+		if mayMatchGateway(r, an.policy.Namespace, g, false) {
+			an.addWarning(pitfallWaypointDeniedByRule, field, g.toObject(), g.principal())
 		} else {
-			e.addWarning(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
+			an.addWarning(pitfallClientHiddenByWaypoint, field, g.toObject(), g.Name)
 		}
 	}
 }
 
 // mayAllowGateway reports whether any rule of the ALLOW policy being analyzed
 // might match a connection from the gateway g to a workload's ztunnel.
-func (e *analyzer) mayAllowGateway(g *Gateway) bool {
-	return slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
+func (an *analyzer) mayAllowGateway(g *Gateway) bool {
+	return slices.ContainsFunc(an.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool {
 		return !analyzeRuleForZtunnel(r, true).ruleNeverMatches &&
-			mayMatchGateway(r, e.policy.Namespace, g, true)
+			mayMatchGateway(r, an.policy.Namespace, g, true)
 	})
 }
 
 // canGatewayReachAllWorkloads reports whether g is allowed as a client of every
 // one of workloads, either by this policy or by another ALLOW policy.
-func (e *analyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload) bool {
-	if e.mayAllowGateway(g) {
+func (an *analyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload) bool {
+	if an.mayAllowGateway(g) {
 		return true
 	}
 	for _, w := range workloads {
-		if !e.workloadAcceptsGatewayTraffic(g, w) {
+		if !an.workloadAcceptsGatewayTraffic(g, w) {
 			return false
 		}
 	}
@@ -268,11 +268,11 @@ func (e *analyzer) canGatewayReachAllWorkloads(g *Gateway, workloads []*Workload
 
 // workloadAcceptsGatewayTraffic reports whether some ALLOW policy for the
 // workload w allows g as a client.
-func (e *analyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
+func (an *analyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 	admits := func(p *Policy) bool {
-		return e.forPolicy(p).isActiveAllow(w) && e.forPolicy(p).mayAllowGateway(g)
+		return an.forPolicy(p).isActiveAllow(w) && an.forPolicy(p).mayAllowGateway(g)
 	}
-	selecting, plain := e.candidatePoliciesForWorkload(w)
+	selecting, plain := an.candidatePoliciesForWorkload(w)
 	if slices.ContainsFunc(selecting, admits) {
 		return true
 	}
@@ -281,10 +281,10 @@ func (e *analyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 		// namespace, except that an empty selector matches no ambient workload.
 		// The cache key therefore includes the mode.
 		key := gatewayNamespacePair{g, fmt.Sprint(w.Namespace, i, w.Mode)}
-		found, known := e.mesh.gatewayCanReachNamespace[key]
+		found, known := an.mesh.gatewayCanReachNamespace[key]
 		if !known {
 			found = slices.ContainsFunc(list, admits)
-			e.mesh.gatewayCanReachNamespace[key] = found
+			an.mesh.gatewayCanReachNamespace[key] = found
 		}
 		if found {
 			return true
@@ -294,12 +294,12 @@ func (e *analyzer) workloadAcceptsGatewayTraffic(g *Gateway, w *Workload) bool {
 }
 
 // forPolicy returns a new query for policy p on the same mesh.
-func (e *analyzer) forPolicy(p *Policy) *analyzer {
-	return &analyzer{mesh: e.mesh, policy: p, version: e.version, rootNamespace: e.rootNamespace}
+func (an *analyzer) forPolicy(p *Policy) *analyzer {
+	return &analyzer{mesh: an.mesh, policy: p, version: an.version, rootNamespace: an.rootNamespace}
 }
 
-// isActiveAllow reports whether e.policy is an ALLOW policy that the ztunnel or
-// sidecar of the workload w enforces. The policy must not have targetRefs.
-func (e *analyzer) isActiveAllow(w *Workload) bool {
-	return e.isAllowPolicy() && !e.isDryRun() && e.selectsWorkload(w)
+// isActiveAllow reports whether an.policy is an ALLOW policy that the ztunnel
+// or sidecar of the workload w enforces. The policy must not have targetRefs.
+func (an *analyzer) isActiveAllow(w *Workload) bool {
+	return an.isAllowPolicy() && !an.isDryRun() && an.selectsWorkload(w)
 }

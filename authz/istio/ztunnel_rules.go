@@ -265,41 +265,41 @@ func matchesWildcard(pattern, s string) bool {
 // reportRuleValuePitfalls reports pitfalls in the values of the policy's rules:
 // malformed principals, and source IP addresses in a policy that a waypoint
 // enforces.
-func (e *analyzer) reportRuleValuePitfalls() {
-	atWaypoint := slices.ContainsFunc(e.analysisResult.By, func(b EnforcedBy) bool {
+func (an *analyzer) reportRuleValuePitfalls() {
+	atWaypoint := slices.ContainsFunc(an.analysisResult.By, func(b EnforcedBy) bool {
 		return b.Enforcer == ByWaypoint
 	})
-	for i, r := range e.policy.Spec.GetRules() {
+	for i, r := range an.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d].", i)
 		for j, from := range r.GetFrom() {
 			s := from.GetSource()
-			e.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
-			e.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
+			an.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
+			an.checkPrincipal(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
 		}
 		for j, w := range r.GetWhen() {
 			if w.GetKey() == "source.principal" {
-				e.checkPrincipal(fmt.Sprintf("%swhen[%d]", path, j),
+				an.checkPrincipal(fmt.Sprintf("%swhen[%d]", path, j),
 					slices.Concat(w.GetValues(), w.GetNotValues()))
 			}
 		}
 		if fields := sourceIPFieldPaths(r); atWaypoint && len(fields) > 0 {
 			id := pitfallIPDenyAtWaypoint
-			if e.isAllowPolicy() {
+			if an.isAllowPolicy() {
 				id = pitfallIPAllowAtWaypoint
 			}
-			e.addWarning(id, path+fields[0], joinNames(fields))
+			an.addWarning(id, path+fields[0], joinNames(fields))
 		}
 	}
 }
 
 // checkPrincipal reports the principals that can never match because they have
 // the spiffe:// prefix or are IP addresses.
-func (e *analyzer) checkPrincipal(field string, principals []string) {
+func (an *analyzer) checkPrincipal(field string, principals []string) {
 	for _, p := range principals {
 		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
-			e.addWarning(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
+			an.addWarning(pitfallSPIFFEPrefixInPrincipal, field, p, rest)
 		} else if _, err := netip.ParseAddr(p); err == nil {
-			e.addWarning(pitfallAddressAsPrincipal, field, p)
+			an.addWarning(pitfallAddressAsPrincipal, field, p)
 		}
 	}
 }

@@ -43,21 +43,21 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	var f *Filter
-	for _, b := range splitFixtureSections(text) {
-		out.WriteString(b.heading + indentLines(b.body, "  "))
+	for _, s := range splitFixtureSections(text) {
+		out.WriteString(s.heading + indentLines(s.body, "  "))
 		switch {
-		case b.isConfig():
+		case s.isConfig():
 			var err error
-			if f, err = compileConfigSection(t, b); err != nil {
+			if f, err = compileConfigSection(t, s); err != nil {
 				fmt.Fprintf(&out, "=> error: %v\n", normalizeSpaces(err.Error()))
 				continue
 			}
 			out.WriteString(formatFilterSettings(f))
-		case strings.HasPrefix(b.heading, "request:"):
+		case strings.HasPrefix(s.heading, "request:"):
 			if f == nil {
-				t.Fatalf("section %s follows a config that failed to compile", b.heading)
+				t.Fatalf("section %s follows a config that failed to compile", s.heading)
 			}
-			out.WriteString("=> " + indentLines(formatFilterOutcome(t, f, parseRequest(t, b.body)), "   ")[3:])
+			out.WriteString("=> " + indentLines(formatFilterOutcome(t, f, parseRequest(t, s.body)), "   ")[3:])
 		}
 	}
 	return out.String()
@@ -68,8 +68,8 @@ func regenerateFixtureOutput(t *testing.T, text string) string {
 // body.
 type fixtureSection struct{ heading, body string }
 
-func (b fixtureSection) isConfig() bool {
-	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
+func (s fixtureSection) isConfig() bool {
+	return s.heading == "rules:\n" || s.heading == "http filter:\n" || s.heading == "network filter:\n"
 }
 
 // splitFixtureSections splits the text of a test fixture into sections, each an
@@ -79,14 +79,14 @@ func splitFixtureSections(text string) []fixtureSection {
 	var all []fixtureSection
 	lines := strings.SplitAfter(text, "\n")
 	for i := 0; i < len(lines); {
-		b := fixtureSection{heading: lines[i]}
+		s := fixtureSection{heading: lines[i]}
 		i++
-		prose := !b.isConfig() && !strings.HasPrefix(b.heading, "request:") && !strings.HasPrefix(b.heading, "=>")
+		prose := !s.isConfig() && !strings.HasPrefix(s.heading, "request:") && !strings.HasPrefix(s.heading, "=>")
 		for ; !prose && i < len(lines) && strings.HasPrefix(lines[i], "  "); i++ {
-			b.body += strings.TrimPrefix(lines[i], "  ")
+			s.body += strings.TrimPrefix(lines[i], "  ")
 		}
-		if !strings.HasPrefix(b.heading, "=>") {
-			all = append(all, b)
+		if !strings.HasPrefix(s.heading, "=>") {
+			all = append(all, s)
 		}
 	}
 	return all
@@ -96,17 +96,17 @@ func splitFixtureSections(text string) []fixtureSection {
 // the "type.googleapis.com/" prefix.
 var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
-// parseConfigSection returns the RBAC configuration that the fixture section b
+// parseConfigSection returns the RBAC configuration that the fixture section s
 // defines, as a protobuf message.
-func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
+func parseConfigSection(t testing.TB, s fixtureSection) proto.Message {
 	t.Helper()
-	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body,
+	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(s.body,
 		`"@type": type.googleapis.com/$1.`)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var m proto.Message
-	switch b.heading {
+	switch s.heading {
 	case "rules:\n":
 		m = &rbacv3.RBAC{}
 	case "http filter:\n":
@@ -115,7 +115,7 @@ func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
 		m = &networkv3.RBAC{}
 	}
 	if err := protojson.Unmarshal(json, m); err != nil {
-		t.Fatalf("parse error: %v; input:\n%s", err, b.body)
+		t.Fatalf("parse error: %v; input:\n%s", err, s.body)
 	}
 	if n, ok := m.(*networkv3.RBAC); ok && n.StatPrefix == "" { // stat_prefix is required
 		n.StatPrefix = "tcp."
@@ -123,9 +123,9 @@ func parseConfigSection(t testing.TB, b fixtureSection) proto.Message {
 	return m
 }
 
-func compileConfigSection(t testing.TB, b fixtureSection) (*Filter, error) {
+func compileConfigSection(t testing.TB, s fixtureSection) (*Filter, error) {
 	t.Helper()
-	return compileRBACMessage(parseConfigSection(t, b))
+	return compileRBACMessage(parseConfigSection(t, s))
 }
 
 func compileRBACMessage(m proto.Message) (*Filter, error) {

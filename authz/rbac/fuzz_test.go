@@ -29,11 +29,11 @@ func FuzzCompile(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		for _, b := range splitFixtureSections(string(text)) {
-			if !b.isConfig() {
+		for _, s := range splitFixtureSections(string(text)) {
+			if !s.isConfig() {
 				continue
 			}
-			m := parseConfigSection(f, b)
+			m := parseConfigSection(f, s)
 			wire, err := proto.Marshal(m)
 			if err != nil {
 				f.Fatal(err)

@@ -40,28 +40,28 @@ type flattener struct {
 }
 
 func translateMatcherTree(m *matcherv3.Matcher, l rbacFilterKind) (*translatedRules, error) {
-	t := &flattener{filterKind: l, flattenedRules: &translatedRules{isMatcherTree: true}}
-	if err := t.addMatcher(m, nil, 0); err != nil {
+	f := &flattener{filterKind: l, flattenedRules: &translatedRules{isMatcherTree: true}}
+	if err := f.addMatcher(m, nil, 0); err != nil {
 		return nil, err
 	}
-	return t.flattenedRules, nil
+	return f.flattenedRules, nil
 }
 
 // addMatcher flattens the xDS matcher m into ordered rules, one for each action
-// in it, and appends them to t.flattenedRules. path lists the conditions that a
+// in it, and appends them to f.flattenedRules. path lists the conditions that a
 // request must meet to reach m from the root of the tree.
-func (t *flattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
+func (f *flattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxMatcherDepth {
 		return fmt.Errorf("matchers are nested more than %d levels deep", maxMatcherDepth)
 	}
 	switch kind := m.GetMatcherType().(type) {
 	case nil: // on_no_match always applies
 	case *matcherv3.Matcher_MatcherList_:
-		if err := t.addMatcherList(kind.MatcherList, path, depth); err != nil {
+		if err := f.addMatcherList(kind.MatcherList, path, depth); err != nil {
 			return wrapFieldError("matcher_list", err)
 		}
 	case *matcherv3.Matcher_MatcherTree_:
-		if err := t.addMatcherTree(kind.MatcherTree, path, depth); err != nil {
+		if err := f.addMatcherTree(kind.MatcherTree, path, depth); err != nil {
 			return wrapFieldError("matcher_tree", err)
 		}
 	default:
@@ -70,19 +70,19 @@ func (t *flattener) addMatcher(m *matcherv3.Matcher, path []authz.Clause, depth 
 	if m.GetOnNoMatch() == nil {
 		return nil
 	}
-	return wrapFieldError("on_no_match", t.appendBranch(m.GetOnNoMatch(), path, depth))
+	return wrapFieldError("on_no_match", f.appendBranch(m.GetOnNoMatch(), path, depth))
 }
 
 // addMatcherList appends the rules for a list of matchers that are evaluated in
 // order.
-func (t *flattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
+func (f *flattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []authz.Clause, depth int) error {
 	for i, fm := range m.GetMatchers() {
-		p, err := t.translatePredicate(fm.GetPredicate())
+		p, err := f.translatePredicate(fm.GetPredicate())
 		if err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].predicate", i), err)
 		}
-		t.denyMissing(path, p.missing)
-		if err := t.appendBranch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
+		f.denyMissing(path, p.missing)
+		if err := f.appendBranch(fm.GetOnMatch(), concatClauses(path, p.matchClause), depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("matchers[%d].on_match", i), err)
 		}
 	}
@@ -93,8 +93,8 @@ func (t *flattener) addMatcherList(m *matcherv3.Matcher_MatcherList, path []auth
 // matcher. Such a matcher reads one request attribute, such as a header, and
 // looks up the value in a map to select a branch. path lists the conditions for
 // reaching m from the root.
-func (t *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
-	in, err := t.translateInput(m.GetInput())
+func (f *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, depth int) error {
+	in, err := f.translateInput(m.GetInput())
 	if err != nil {
 		return wrapFieldError("input", err)
 	}
@@ -103,14 +103,14 @@ func (t *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []auth
 	if in.patternClause == nil {
 		return wrapFieldError("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
-	t.denyMissing(path, in.missing)
+	f.denyMissing(path, in.missing)
 	switch kind := m.GetTreeType().(type) {
 	case *matcherv3.Matcher_MatcherTree_ExactMatchMap:
 		// At most one entry matches, so the order is irrelevant. If a header
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := t.appendBranch(kind.ExactMatchMap.GetMap()[key],
+			if err := f.appendBranch(kind.ExactMatchMap.GetMap()[key],
 				concatClauses(path, in.exactClause(key)),
 				depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
@@ -121,30 +121,30 @@ func (t *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []auth
 		// Use reverse order, so that longer prefixes precede the shorter
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := t.appendBranch(kind.PrefixMatchMap.GetMap()[key],
+			if err := f.appendBranch(kind.PrefixMatchMap.GetMap()[key],
 				concatClauses(path, in.patternClause(authz.Prefix(key))), depth); err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}
 		return nil
 	case *matcherv3.Matcher_MatcherTree_CustomMatch:
-		return wrapFieldError("custom_match", t.addCustomMatcher(kind.CustomMatch.GetTypedConfig(), in, path, depth))
+		return wrapFieldError("custom_match", f.addCustomMatcher(kind.CustomMatch.GetTypedConfig(), in, path, depth))
 	}
 	return errors.New("tree_type: missing or unsupported type")
 }
 
 // appendBranch converts m, one branch of a matcher tree, to ordered rules and
-// appends them to t.flattenedRules. The branch is a nested matcher or an
+// appends them to f.flattenedRules. The branch is a nested matcher or an
 // action. path lists the conditions for reaching it.
-func (t *flattener) appendBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
+func (f *flattener) appendBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
 		return unsupportedFieldError("keep_matching", "Envoy's RBAC filter does not support it either")
 	}
 	switch on := m.GetOnMatch().(type) {
 	case *matcherv3.Matcher_OnMatch_Matcher:
-		return wrapFieldError("matcher", t.addMatcher(on.Matcher, path, depth+1))
+		return wrapFieldError("matcher", f.addMatcher(on.Matcher, path, depth+1))
 	case *matcherv3.Matcher_OnMatch_Action:
-		return wrapFieldError("action", t.appendRuleForAction(on.Action, path))
+		return wrapFieldError("action", f.appendRuleForAction(on.Action, path))
 	}
 	return errors.New("on_match: missing or unsupported type")
 }
@@ -152,7 +152,7 @@ func (t *flattener) appendBranch(m *matcherv3.Matcher_OnMatch, path []authz.Clau
 // appendRuleForAction appends a rule for one leaf of a matcher tree. The rule
 // applies the RBAC action in ext to the requests that meet all conditions in
 // path.
-func (t *flattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
+func (f *flattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path []authz.Clause) error {
 	var config rbacv3.Action
 	if !ext.GetTypedConfig().MessageIs(&config) {
 		return unknownExtensionError(ext.GetTypedConfig())
@@ -164,8 +164,8 @@ func (t *flattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path [
 	if err != nil {
 		return fmt.Errorf("policy %q: action: %w", config.GetName(), err)
 	}
-	t.flattenedRules.hasLogAction = t.flattenedRules.hasLogAction || action == authz.Log
-	t.addRule(action, config.GetName(), path)
+	f.flattenedRules.hasLogAction = f.flattenedRules.hasLogAction || action == authz.Log
+	f.addRule(action, config.GetName(), path)
 	return nil
 }
 
@@ -176,14 +176,14 @@ func (t *flattener) appendRuleForAction(ext *corev3.TypedExtensionConfig, path [
 // The clause unavailable matches the requests that lack the attribute; if it is
 // nil, no rule is added. path lists the conditions for reaching the matcher
 // from the root of the tree.
-func (t *flattener) denyMissing(path []authz.Clause, unavailable authz.Clause) {
+func (f *flattener) denyMissing(path []authz.Clause, unavailable authz.Clause) {
 	if unavailable != nil {
-		t.addRule(authz.Deny, "", concatClauses(path, unavailable))
+		f.addRule(authz.Deny, "", concatClauses(path, unavailable))
 	}
 }
 
-func (t *flattener) addRule(action authz.Action, name string, path []authz.Clause) {
-	t.flattenedRules.matcherTreeRules = append(t.flattenedRules.matcherTreeRules,
+func (f *flattener) addRule(action authz.Action, name string, path []authz.Clause) {
+	f.flattenedRules.matcherTreeRules = append(f.flattenedRules.matcherTreeRules,
 		authz.Rule{Action: action, Policy: authz.Policy{
 			Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
 		}})

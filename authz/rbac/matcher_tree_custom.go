@@ -15,7 +15,7 @@ import (
 
 // addCustomMatcher appends the rules for a custom matcher. Envoy provides two
 // for HTTP: one for IP address ranges and one for domains.
-func (t *flattener) addCustomMatcher(config *anypb.Any, in *dataInput, path []authz.Clause, depth int) error {
+func (f *flattener) addCustomMatcher(config *anypb.Any, in *dataInput, path []authz.Clause, depth int) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
 	switch {
@@ -23,12 +23,12 @@ func (t *flattener) addCustomMatcher(config *anypb.Any, in *dataInput, path []au
 		if err := unpackExtension(config, &ranges); err != nil {
 			return err
 		}
-		return t.addIPMatcher(&ranges, in, path, depth)
+		return f.addIPMatcher(&ranges, in, path, depth)
 	case config.MessageIs(&domains):
 		if err := unpackExtension(config, &domains); err != nil {
 			return err
 		}
-		return t.addServerNameMatcher(&domains, in, path, depth)
+		return f.addServerNameMatcher(&domains, in, path, depth)
 	}
 	return unknownExtensionError(config)
 }
@@ -46,7 +46,7 @@ type ipMatcherRange struct {
 // range, and appends them. Longer prefixes take precedence, and prefixes of
 // equal length keep their order. A range that is marked as exclusive matches
 // only if no earlier range contains the address.
-func (t *flattener) addIPMatcher(m *matcherv3.IPMatcher, in *dataInput, path []authz.Clause, depth int) error {
+func (f *flattener) addIPMatcher(m *matcherv3.IPMatcher, in *dataInput, path []authz.Clause, depth int) error {
 	var all []ipMatcherRange
 	for i, rm := range m.GetRangeMatchers() {
 		for j, r := range rm.GetRanges() {
@@ -67,7 +67,7 @@ func (t *flattener) addIPMatcher(m *matcherv3.IPMatcher, in *dataInput, path []a
 				guard = append(guard, &authz.Not{Clause: in.cidrClause(before...)})
 			}
 		}
-		if err := t.appendBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
+		if err := f.appendBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
 			depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
@@ -89,7 +89,7 @@ func findOverlappingCIDRs(all []ipMatcherRange, target netip.Prefix) []netip.Pre
 // take precedence, followed by *.suffix wildcards from longest to shortest, and
 // then "*", which matches any non-empty name. As in Envoy 1.40, the comparison
 // is case-sensitive.
-func (t *flattener) addServerNameMatcher(
+func (f *flattener) addServerNameMatcher(
 	m *matcherv3.ServerNameMatcher, in *dataInput, path []authz.Clause, depth int,
 ) error {
 	branch := map[string]int{}
@@ -124,7 +124,7 @@ func (t *flattener) addServerNameMatcher(
 				guard = append(guard, &authz.Not{Clause: in.exactClause("")})
 			}
 		}
-		if err := t.appendBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
+		if err := f.appendBranch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
 			return wrapFieldError(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
 		}
 	}

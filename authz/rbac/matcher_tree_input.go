@@ -44,7 +44,7 @@ type dataInput struct {
 // accept. The client's port, the network namespace and the proxy's environment
 // variables are not available in [authz.Request]. CEL attributes are not
 // supported.
-func (t *flattener) translateInput(ext *corev3.TypedExtensionConfig) (*dataInput, error) {
+func (f *flattener) translateInput(ext *corev3.TypedExtensionConfig) (*dataInput, error) {
 	config := ext.GetTypedConfig()
 	is := func(m proto.Message) bool { return config.MessageIs(m) }
 	var key networkv3.FilterStateInput
@@ -52,7 +52,7 @@ func (t *flattener) translateInput(ext *corev3.TypedExtensionConfig) (*dataInput
 	var metadata networkv3.DynamicMetadataInput
 	switch {
 	case is(&header):
-		if t.filterKind == networkLayer {
+		if f.filterKind == networkLayer {
 			return nil, fmt.Errorf("%w (headers are not available in a network filter)", errNotSupported)
 		}
 		if err := unpackExtension(config, &header); err != nil {
@@ -62,7 +62,7 @@ func (t *flattener) translateInput(ext *corev3.TypedExtensionConfig) (*dataInput
 			return &authz.Header{Name: header.GetHeaderName(), Pattern: p, Joined: true}
 		}), nil
 	case is(&metadata):
-		if t.filterKind == networkLayer {
+		if f.filterKind == networkLayer {
 			return nil, fmt.Errorf("%w (Envoy does not support metadata in a network filter's matcher either)",
 				errNotSupported)
 		}

@@ -29,30 +29,30 @@ type treePredicate struct {
 // It is unavailable if the request lacks the tested data, such as a client
 // certificate. An and_matcher returns the first result of its operands that is
 // not true. An or_matcher can be unavailable only if no operand is true.
-func (t *flattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
+func (f *flattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
 	switch kind := m.GetMatchType().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_:
-		p, err := t.translateSinglePredicate(kind.SinglePredicate)
+		p, err := f.translateSinglePredicate(kind.SinglePredicate)
 		return p, wrapFieldError("single_predicate", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_AndMatcher:
-		parts, err := t.translatePredicates(kind.AndMatcher)
+		parts, err := f.translatePredicates(kind.AndMatcher)
 		return andPredicate(parts), wrapFieldError("and_matcher", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_OrMatcher:
-		parts, err := t.translatePredicates(kind.OrMatcher)
+		parts, err := f.translatePredicates(kind.OrMatcher)
 		return orPredicate(parts), wrapFieldError("or_matcher", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_NotMatcher:
-		p, err := t.translatePredicate(kind.NotMatcher)
+		p, err := f.translatePredicate(kind.NotMatcher)
 		return notPredicate(p), wrapFieldError("not_matcher", err)
 	}
 	return treePredicate{}, errors.New("match_type: missing or unsupported type")
 }
 
-func (t *flattener) translatePredicates(
+func (f *flattener) translatePredicates(
 	m *matcherv3.Matcher_MatcherList_Predicate_PredicateList,
 ) ([]treePredicate, error) {
 	var parts []treePredicate
 	for i, one := range m.GetPredicate() {
-		p, err := t.translatePredicate(one)
+		p, err := f.translatePredicate(one)
 		if err != nil {
 			return nil, wrapFieldError(fmt.Sprintf("predicate[%d]", i), err)
 		}
@@ -103,10 +103,10 @@ func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate 
 }
 
 // translateSinglePredicate translates a predicate that tests one input.
-func (t *flattener) translateSinglePredicate(
+func (f *flattener) translateSinglePredicate(
 	m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate,
 ) (treePredicate, error) {
-	in, err := t.translateInput(m.GetInput())
+	in, err := f.translateInput(m.GetInput())
 	if err != nil {
 		return treePredicate{}, wrapFieldError("input", err)
 	}

@@ -38,8 +38,8 @@ import (
 func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
 	for seed := range uint64(300) {
-		w := matcherTreeGenerator{rand.New(rand.NewPCG(seed, 7))}
-		m := w.randomMatcher(3)
+		g := matcherTreeGenerator{rand.New(rand.NewPCG(seed, 7))}
+		m := g.randomMatcher(3)
 		f, err := translateMatcherTree(m, httpLayer)
 		if err != nil {
 			t.Fatalf("seed %d: translateMatcherTree() failed: %v", seed, err)
@@ -49,10 +49,10 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			t.Fatalf("seed %d: compile() failed: %v", seed, err)
 		}
 		for range 20 {
-			u := w.randomAmbiguousRequest()
-			d := set.Decide(u.toAuthzRequest())
+			tr := g.randomAmbiguousRequest()
+			d := set.Decide(tr.toAuthzRequest())
 			all := true
-			for _, p := range u.expandToUnambiguousRequests() {
+			for _, p := range tr.expandToUnambiguousRequests() {
 				name, action, result := p.evaluateMatcherLikeEnvoy(m)
 				pass := result == resultMatch && action != rbacv3.RBAC_DENY
 				all = all && pass
@@ -77,9 +77,9 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			}
 			if d.Allowed && !all {
 				t.Fatalf("seed %d: %+v: allowed by %q, want denied because one interpretation is denied\n%s",
-					seed, u, d.Policy, prototext.Format(m))
+					seed, tr, d.Policy, prototext.Format(m))
 			}
-			if len(u.expandToUnambiguousRequests()) > 1 {
+			if len(tr.expandToUnambiguousRequests()) > 1 {
 				if d.Allowed {
 					uncertainAllowed++
 				} else if all {
@@ -100,7 +100,7 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 // small vocabulary.
 type matcherTreeGenerator struct{ *rand.Rand }
 
-func pickRandom[T any](w matcherTreeGenerator, of ...T) T { return of[w.IntN(len(of))] }
+func pickRandom[T any](g matcherTreeGenerator, of ...T) T { return of[g.IntN(len(of))] }
 
 var sampleValues = []string{"", "a", "b", "ab", "a,b", "10.1.0.1", "10.2.0.1", "x.ab", "ab.x.ab"}
 
@@ -112,55 +112,55 @@ func packExtension(m proto.Message) *corev3.TypedExtensionConfig {
 	return &corev3.TypedExtensionConfig{Name: "n", TypedConfig: config}
 }
 
-func (w matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
+func (g matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
 	m := &xdsmatcherv3.Matcher{}
-	if w.IntN(2) == 0 {
-		m.OnNoMatch = w.randomOnMatch(depth - 1)
+	if g.IntN(2) == 0 {
+		m.OnNoMatch = g.randomOnMatch(depth - 1)
 	}
-	switch w.IntN(6) {
+	switch g.IntN(6) {
 	case 0:
 	case 1, 2:
 		list := &xdsmatcherv3.Matcher_MatcherList{}
-		for range 1 + w.IntN(3) {
+		for range 1 + g.IntN(3) {
 			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
-				Predicate: w.randomPredicate(2), OnMatch: w.randomOnMatch(depth - 1),
+				Predicate: g.randomPredicate(2), OnMatch: g.randomOnMatch(depth - 1),
 			})
 		}
 		m.MatcherType = &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}
 	default:
-		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: w.randomMatcherInput()}
+		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: g.randomMatcherInput()}
 		entries := &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: map[string]*xdsmatcherv3.Matcher_OnMatch{}}
-		for range 1 + w.IntN(4) {
-			entries.Map[pickRandom(w, sampleValues...)] = w.randomOnMatch(depth - 1)
+		for range 1 + g.IntN(4) {
+			entries.Map[pickRandom(g, sampleValues...)] = g.randomOnMatch(depth - 1)
 		}
-		switch w.IntN(4) {
+		switch g.IntN(4) {
 		case 0:
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{ExactMatchMap: entries}
 		case 1:
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_PrefixMatchMap{PrefixMatchMap: entries}
 		case 2:
 			ips := &xdsmatcherv3.IPMatcher{}
-			for range 1 + w.IntN(4) {
+			for range 1 + g.IntN(4) {
 				ips.RangeMatchers = append(ips.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
 					Ranges: []*corev3.CidrRange{
 						{
-							AddressPrefix: pickRandom(w, "10.1.0.0", "10.2.0.0"),
-							PrefixLen:     wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40)),
+							AddressPrefix: pickRandom(g, "10.1.0.0", "10.2.0.0"),
+							PrefixLen:     wrapperspb.UInt32(pickRandom[uint32](g, 8, 16, 0, 40)),
 						},
 					},
-					OnMatch:   w.randomOnMatch(depth - 1),
-					Exclusive: w.IntN(3) == 0,
+					OnMatch:   g.randomOnMatch(depth - 1),
+					Exclusive: g.IntN(3) == 0,
 				})
 			}
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(ips)}
 		case 3:
 			names := &xdsmatcherv3.ServerNameMatcher{}
 			domains := []string{"*", "*.ab", "*.x.ab", "ab", "x.ab", "a"}
-			w.Shuffle(len(domains), func(i, j int) { domains[i], domains[j] = domains[j], domains[i] })
-			for _, d := range domains[:1+w.IntN(4)] {
+			g.Shuffle(len(domains), func(i, j int) { domains[i], domains[j] = domains[j], domains[i] })
+			for _, d := range domains[:1+g.IntN(4)] {
 				names.DomainMatchers = append(names.DomainMatchers,
 					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{
-						Domains: []string{d}, OnMatch: w.randomOnMatch(depth - 1),
+						Domains: []string{d}, OnMatch: g.randomOnMatch(depth - 1),
 					})
 			}
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}
@@ -170,33 +170,33 @@ func (w matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
 	return m
 }
 
-func (w matcherTreeGenerator) randomOnMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
-	if depth > 0 && w.IntN(2) == 0 {
+func (g matcherTreeGenerator) randomOnMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
+	if depth > 0 && g.IntN(2) == 0 {
 		return &xdsmatcherv3.Matcher_OnMatch{
-			OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.randomMatcher(depth)},
+			OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: g.randomMatcher(depth)},
 		}
 	}
 	action := packExtension(&rbacv3.Action{
-		Name:   fmt.Sprintf("p%d", w.IntN(1000)),
-		Action: pickRandom(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG),
+		Name:   fmt.Sprintf("p%d", g.IntN(1000)),
+		Action: pickRandom(g, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG),
 	})
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: action}}
 }
 
-func (w matcherTreeGenerator) randomMatcherInput() *corev3.TypedExtensionConfig {
-	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"},
+func (g matcherTreeGenerator) randomMatcherInput() *corev3.TypedExtensionConfig {
+	return packExtension(pickRandom[proto.Message](g, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"},
 		&matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
 		&networkv3.SourceIPInput{}, &networkv3.ServerNameInput{}, &sslv3.UriSanInput{}))
 }
 
-func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
+func (g matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
 	type predicate = xdsmatcherv3.Matcher_MatcherList_Predicate
 	list := func() *xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList {
 		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{
-			Predicate: []*predicate{w.randomPredicate(depth - 1), w.randomPredicate(depth - 1)},
+			Predicate: []*predicate{g.randomPredicate(depth - 1), g.randomPredicate(depth - 1)},
 		}
 	}
-	n := w.IntN(6)
+	n := g.IntN(6)
 	switch {
 	case depth > 0 && n == 0:
 		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher{AndMatcher: list()}}
@@ -204,11 +204,11 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 		return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher{OrMatcher: list()}}
 	case depth > 0 && n < 4:
 		return &predicate{
-			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: w.randomPredicate(depth - 1)},
+			MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher{NotMatcher: g.randomPredicate(depth - 1)},
 		}
 	}
-	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.randomMatcherInput()}
-	if w.IntN(4) == 0 {
+	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: g.randomMatcherInput()}
+	if g.IntN(4) == 0 {
 		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
 			CustomMatch: packExtension(&ipv3.Ip{
 				CidrRanges: []*envoycorev3.CidrRange{{AddressPrefix: "10.1.0.0", PrefixLen: wrapperspb.UInt32(16)}},
@@ -216,12 +216,11 @@ func (w matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 			}),
 		}
 	} else {
-		v := pickRandom(w, sampleValues[1:]...)
+		v := pickRandom(g, sampleValues[1:]...)
 		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{
-			ValueMatch: pickRandom(w,
-				&xdsmatcherv3.StringMatcher{
-					MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(w, sampleValues...)},
-				},
+			ValueMatch: pickRandom(g, &xdsmatcherv3.StringMatcher{
+				MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(g, sampleValues...)},
+			},
 				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: v}},
 				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Suffix{Suffix: v}},
 				&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: v}}),
@@ -237,27 +236,27 @@ type unambiguousTestRequest struct {
 	usesTLS                                  bool
 }
 
-func (p unambiguousTestRequest) String() string {
+func (tr unambiguousTestRequest) String() string {
 	show := func(s *string) string {
 		if s == nil {
 			return "-"
 		}
 		return fmt.Sprintf("%q", *s)
 	}
-	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.headerX), show(p.headerY),
-		show(p.sourceIP),
-		show(p.sni), show(p.uriSANs), p.usesTLS)
+	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(tr.headerX), show(tr.headerY),
+		show(tr.sourceIP),
+		show(tr.sni), show(tr.uriSANs), tr.usesTLS)
 }
 
-func (p unambiguousTestRequest) toAuthzRequest() *authz.Request {
-	u := ambiguousTestRequest{usesTLS: p.usesTLS}
-	if p.headerX != nil {
-		u.headerXValues = []string{*p.headerX}
+func (tr unambiguousTestRequest) toAuthzRequest() *authz.Request {
+	u := ambiguousTestRequest{usesTLS: tr.usesTLS}
+	if tr.headerX != nil {
+		u.headerXValues = []string{*tr.headerX}
 	}
-	if p.headerY != nil {
-		u.headerYValues = []string{*p.headerY}
+	if tr.headerY != nil {
+		u.headerYValues = []string{*tr.headerY}
 	}
-	u.sourceIP, u.sni, u.uriSANs = p.sourceIP, p.sni, p.uriSANs
+	u.sourceIP, u.sni, u.uriSANs = tr.sourceIP, tr.sni, tr.uriSANs
 	return u.toAuthzRequest()
 }
 
@@ -269,49 +268,49 @@ type ambiguousTestRequest struct {
 	usesTLS                      bool
 }
 
-func (w matcherTreeGenerator) randomAmbiguousRequest() ambiguousTestRequest {
+func (g matcherTreeGenerator) randomAmbiguousRequest() ambiguousTestRequest {
 	header := func() []string {
 		var all []string
-		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
-			all = append(all, pickRandom(w, sampleValues...))
+		for range pickRandom(g, 0, 1, 1, 1, 2, 3) {
+			all = append(all, pickRandom(g, sampleValues...))
 		}
 		return all
 	}
-	u := ambiguousTestRequest{headerXValues: header(), headerYValues: header(), usesTLS: w.IntN(2) == 0}
-	if w.IntN(4) > 0 {
-		u.sourceIP = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
+	tr := ambiguousTestRequest{headerXValues: header(), headerYValues: header(), usesTLS: g.IntN(2) == 0}
+	if g.IntN(4) > 0 {
+		tr.sourceIP = new(pickRandom(g, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
 	}
-	if w.IntN(2) == 0 {
-		u.sni = new(pickRandom(w, sampleValues[1:]...))
+	if g.IntN(2) == 0 {
+		tr.sni = new(pickRandom(g, sampleValues[1:]...))
 	}
-	if u.usesTLS && w.IntN(4) > 0 {
-		u.uriSANs = new(pickRandom(w, sampleValues[1:]...))
+	if tr.usesTLS && g.IntN(4) > 0 {
+		tr.uriSANs = new(pickRandom(g, sampleValues[1:]...))
 	}
-	return u
+	return tr
 }
 
-func (u ambiguousTestRequest) toAuthzRequest() *authz.Request {
-	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": u.headerXValues, "y": u.headerYValues}}
-	if u.sourceIP != nil {
-		r.RemoteIP = netip.MustParseAddr(*u.sourceIP)
+func (tr ambiguousTestRequest) toAuthzRequest() *authz.Request {
+	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": tr.headerXValues, "y": tr.headerYValues}}
+	if tr.sourceIP != nil {
+		r.RemoteIP = netip.MustParseAddr(*tr.sourceIP)
 	}
-	if u.sni != nil {
-		r.ServerName = *u.sni
+	if tr.sni != nil {
+		r.ServerName = *tr.sni
 	}
-	if u.usesTLS {
+	if tr.usesTLS {
 		r.Peer = &authz.Peer{}
-		if u.uriSANs != nil {
-			r.Peer.URISANs = []string{*u.uriSANs}
+		if tr.uriSANs != nil {
+			r.Peer.URISANs = []string{*tr.uriSANs}
 		}
 	}
 	return r
 }
 
-// expandToUnambiguousRequests expands u into all combinations of one value per
+// expandToUnambiguousRequests expands tr into all combinations of one value per
 // header and one source address. A repeated header contributes each of its
 // values and their comma-joined form. An unknown address contributes several
 // sample addresses, and also no address, which is how Envoy treats it.
-func (u ambiguousTestRequest) expandToUnambiguousRequests() []unambiguousTestRequest {
+func (tr ambiguousTestRequest) expandToUnambiguousRequests() []unambiguousTestRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
 			return []*string{nil}
@@ -322,20 +321,20 @@ func (u ambiguousTestRequest) expandToUnambiguousRequests() []unambiguousTestReq
 		}
 		return read
 	}
-	sources := []*string{u.sourceIP}
-	if u.sourceIP == nil {
+	sources := []*string{tr.sourceIP}
+	if tr.sourceIP == nil {
 		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
 	}
 	var all []unambiguousTestRequest
-	for _, x := range header(u.headerXValues) {
-		for _, y := range header(u.headerYValues) {
+	for _, x := range header(tr.headerXValues) {
+		for _, y := range header(tr.headerYValues) {
 			for _, source := range sources {
-				all = append(all, unambiguousTestRequest{x, y, source, u.sni, u.uriSANs, u.usesTLS})
+				all = append(all, unambiguousTestRequest{x, y, source, tr.sni, tr.uriSANs, tr.usesTLS})
 			}
 		}
 	}
 	// A single value equals the joined value.
-	if len(u.headerXValues) == 1 && len(u.headerYValues) <= 1 || len(u.headerXValues) == 0 {
+	if len(tr.headerXValues) == 1 && len(tr.headerYValues) <= 1 || len(tr.headerXValues) == 0 {
 		all = slices.CompactFunc(all, func(a, b unambiguousTestRequest) bool { return a.String() == b.String() })
 	}
 	return all
@@ -351,13 +350,13 @@ const (
 )
 
 // evaluateMatcherLikeEnvoy is the reference implementation of Envoy's matcher
-// tree traversal. It evaluates the tree m for the request p, and returns the
+// tree traversal. It evaluates the tree m for the request tr, and returns the
 // name and type (such as ALLOW) of the selected RBAC action. The result r
 // distinguishes a match, no match, and a request that lacks tested data.
-func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
+func (tr unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 	m *xdsmatcherv3.Matcher,
 ) (name string, action rbacv3.RBAC_Action, r matchResult) {
-	branches := p.findApplicableMatcherBranches(m)
+	branches := tr.findApplicableMatcherBranches(m)
 	if branches == nil {
 		return "", 0, resultInputUnavailable
 	}
@@ -366,7 +365,7 @@ func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 			return "", 0, resultInputUnavailable
 		}
 		if inner := on.GetMatcher(); inner != nil {
-			if name, action, r = p.evaluateMatcherLikeEnvoy(inner); r != resultNoMatch {
+			if name, action, r = tr.evaluateMatcherLikeEnvoy(inner); r != resultNoMatch {
 				return name, action, r
 			}
 			continue
@@ -381,18 +380,18 @@ func (p unambiguousTestRequest) evaluateMatcherLikeEnvoy(
 }
 
 // findApplicableMatcherBranches returns the branches (OnMatch messages) of the
-// matcher m that apply to the request p. They are in the order in which Envoy
+// matcher m that apply to the request tr. They are in the order in which Envoy
 // tries them, ending with on_no_match.
 //
-// Two special results mean that p lacks a tested attribute. If m is a map
+// Two special results mean that tr lacks a tested attribute. If m is a map
 // lookup, the whole result is nil. If m is a matcher list, the element for the
 // affected predicate is nil.
-func (p unambiguousTestRequest) findApplicableMatcherBranches(
+func (tr unambiguousTestRequest) findApplicableMatcherBranches(
 	m *xdsmatcherv3.Matcher,
 ) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
-		switch p.evaluateMatcherPredicate(fm.GetPredicate()) {
+		switch tr.evaluateMatcherPredicate(fm.GetPredicate()) {
 		case resultMatch:
 			all = append(all, fm.GetOnMatch())
 		case resultInputUnavailable:
@@ -400,7 +399,7 @@ func (p unambiguousTestRequest) findApplicableMatcherBranches(
 		}
 	}
 	if tree := m.GetMatcherTree(); tree != nil {
-		v, ok := p.valueForMatcherInput(tree.GetInput())
+		v, ok := tr.valueForMatcherInput(tree.GetInput())
 		if !ok {
 			return nil
 		}
@@ -471,19 +470,19 @@ func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (a
 	return all
 }
 
-func (p unambiguousTestRequest) evaluateMatcherPredicate(
+func (tr unambiguousTestRequest) evaluateMatcherPredicate(
 	m *xdsmatcherv3.Matcher_MatcherList_Predicate,
 ) matchResult {
 	switch kind := m.GetMatchType().(type) {
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
-		r := p.evaluateMatcherPredicate(kind.NotMatcher)
+		r := tr.evaluateMatcherPredicate(kind.NotMatcher)
 		if r == resultInputUnavailable {
 			return r
 		}
 		return 1 - r
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher:
 		for _, part := range kind.AndMatcher.GetPredicate() {
-			if r := p.evaluateMatcherPredicate(part); r != resultMatch {
+			if r := tr.evaluateMatcherPredicate(part); r != resultMatch {
 				return r
 			}
 		}
@@ -491,7 +490,7 @@ func (p unambiguousTestRequest) evaluateMatcherPredicate(
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher:
 		worst := resultNoMatch
 		for _, part := range kind.OrMatcher.GetPredicate() {
-			switch p.evaluateMatcherPredicate(part) {
+			switch tr.evaluateMatcherPredicate(part) {
 			case resultMatch:
 				return resultMatch
 			case resultInputUnavailable:
@@ -501,7 +500,7 @@ func (p unambiguousTestRequest) evaluateMatcherPredicate(
 		return worst
 	}
 	single := m.GetSinglePredicate()
-	v, ok := p.valueForMatcherInput(single.GetInput())
+	v, ok := tr.valueForMatcherInput(single.GetInput())
 	switch {
 	case !ok:
 		return resultInputUnavailable
@@ -528,11 +527,11 @@ func (p unambiguousTestRequest) evaluateMatcherPredicate(
 	return resultNoMatch
 }
 
-// valueForMatcherInput returns the attribute of the request p that the matcher
+// valueForMatcherInput returns the attribute of the request tr that the matcher
 // input ext selects, such as a header or the source IP. The value is nil if the
 // attribute is absent, as for a missing header. The result ok is false if Envoy
 // would report the data as unavailable and stop evaluating the matcher tree.
-func (p unambiguousTestRequest) valueForMatcherInput(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+func (tr unambiguousTestRequest) valueForMatcherInput(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {
 		panic(err)
@@ -540,13 +539,13 @@ func (p unambiguousTestRequest) valueForMatcherInput(ext *corev3.TypedExtensionC
 	switch config := config.(type) {
 	case *matcherv3.HttpRequestHeaderMatchInput:
 		if config.GetHeaderName() == "x" {
-			return p.headerX, true
+			return tr.headerX, true
 		}
-		return p.headerY, true
+		return tr.headerY, true
 	case *networkv3.SourceIPInput:
-		return p.sourceIP, true
+		return tr.sourceIP, true
 	case *networkv3.ServerNameInput:
-		return p.sni, true
+		return tr.sni, true
 	}
-	return p.uriSANs, p.usesTLS
+	return tr.uriSANs, tr.usesTLS
 }

@@ -150,9 +150,9 @@ func fixtureMessages(t *testing.T) []proto.Message {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, b := range splitFixtureSections(string(text)) {
-			if b.isConfig() {
-				all = append(all, parseConfigSection(t, b))
+		for _, s := range splitFixtureSections(string(text)) {
+			if s.isConfig() {
+				all = append(all, parseConfigSection(t, s))
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 		}
 	}
 	const anything, inputMatchers = `any: true`, `"@type": envoy.extensions.matching.input_matchers.`
-	for _, b := range []fixtureSection{
+	for _, s := range []fixtureSection{
 		rules(`destination_ip: {address_prefix: 10.0.0.1}`, anything),
 		rules(`header: {name: x, range_match: {start: 1, end: 2}}`, anything),
 		rules(anything, `remote_ip: {address_prefix: 10.0.0.1}`),
@@ -50,9 +50,9 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 			`custom_match: {name: m, typed_config: {`+inputMatchers+
 				`metadata.v3.Metadata, value: {bool_match: true}}}`)),
 	} {
-		config := parseConfigSection(t, b)
+		config := parseConfigSection(t, s)
 		if _, err := compileRBACMessage(config); err != nil {
-			t.Fatalf("compileRBACMessage(%s) failed: %v", b.body, err)
+			t.Fatalf("compileRBACMessage(%s) failed: %v", s.body, err)
 		}
 		forEachMessage(config.ProtoReflect(), func(m protoreflect.Message) {
 			m.SetUnknown(unknownFieldBytes)

@@ -67,8 +67,8 @@ const maxGrowthFactor = 3
 // GrowthRelativeToLinear returns the increase in cost between the two largest
 // sizes, divided by the increase in size. A factor of 1 is linear growth, and
 // 0.1 is constant cost.
-func (g *ScalabilityResult) GrowthRelativeToLinear() float64 {
-	return ratio(g.CostPerInputSize[2], g.CostPerInputSize[1]) / (float64(g.InputSizes[2]) / float64(g.InputSizes[1]))
+func (r *ScalabilityResult) GrowthRelativeToLinear() float64 {
+	return ratio(r.CostPerInputSize[2], r.CostPerInputSize[1]) / (float64(r.InputSizes[2]) / float64(r.InputSizes[1]))
 }
 
 // MeasureCostScaling runs the growth benchmarks of the module in the directory
@@ -76,9 +76,9 @@ func (g *ScalabilityResult) GrowthRelativeToLinear() float64 {
 func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, error) {
 	var out []ScalabilityResult
 	var packages, names []string
-	for _, l := range costScalingBenchmarks() {
-		packages = append(packages, l.pkg)
-		name, _, _ := strings.Cut(l.benchmarkName, "/")
+	for _, b := range costScalingBenchmarks() {
+		packages = append(packages, b.pkg)
+		name, _, _ := strings.Cut(b.benchmarkName, "/")
 		names = append(names, name)
 	}
 	slices.Sort(packages)
@@ -92,11 +92,11 @@ func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, 
 		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, text)
 	}
 	for _, l := range costScalingBenchmarks() {
-		g, err := l.parseGoBenchOutput(text)
+		r, err := l.parseGoBenchOutput(text)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, g)
+		out = append(out, r)
 	}
 	return out, nil
 }
@@ -104,41 +104,41 @@ func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, 
 var benchmarkLineRegexp = regexp.MustCompile(
 	`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
 
-// parseGoBenchOutput extracts the results of l from the output of go test
+// parseGoBenchOutput extracts the results of b from the output of go test
 // -bench. It uses the lowest cost reported for each size.
-func (l scalabilityBenchmark) parseGoBenchOutput(text []byte) (ScalabilityResult, error) {
-	g := ScalabilityResult{Description: l.description, CostUnit: l.unit}
+func (b scalabilityBenchmark) parseGoBenchOutput(text []byte) (ScalabilityResult, error) {
+	r := ScalabilityResult{Description: b.description, CostUnit: b.unit}
 	cost := map[int]float64{}
 	for _, m := range benchmarkLineRegexp.FindAllSubmatch(text, -1) {
-		if string(m[1]) != l.benchmarkName {
+		if string(m[1]) != b.benchmarkName {
 			continue
 		}
 		size, err := strconv.Atoi(string(m[2]))
 		if err != nil {
-			return g, err
+			return r, err
 		}
 		columns := bytes.Fields(m[3])
 		for i := 1; i < len(columns); i += 2 {
 			v, err := strconv.ParseFloat(string(columns[i-1]), 64)
-			if err == nil && string(columns[i]) == l.unit && (cost[size] == 0 || v < cost[size]) {
+			if err == nil && string(columns[i]) == b.unit && (cost[size] == 0 || v < cost[size]) {
 				cost[size] = v
 			}
 		}
 	}
-	if len(cost) != len(g.InputSizes) {
-		return g, fmt.Errorf("%s reported %s for %d sizes, want %d:\n%s", l.benchmarkName, l.unit, len(cost),
-			len(g.InputSizes), text)
+	if len(cost) != len(r.InputSizes) {
+		return r, fmt.Errorf("%s reported %s for %d sizes, want %d:\n%s", b.benchmarkName, b.unit, len(cost),
+			len(r.InputSizes), text)
 	}
 	i := 0
 	for size := range cost {
-		g.InputSizes[i] = size
+		r.InputSizes[i] = size
 		i++
 	}
-	slices.Sort(g.InputSizes[:])
-	for i, size := range g.InputSizes {
-		g.CostPerInputSize[i] = cost[size]
+	slices.Sort(r.InputSizes[:])
+	for i, size := range r.InputSizes {
+		r.CostPerInputSize[i] = cost[size]
 	}
-	return g, nil
+	return r, nil
 }
 
 // checkCostScaling returns a failure message for each measured operation whose
@@ -157,9 +157,9 @@ func (r *Report) checkCostScaling() []string {
 }
 
 // formatCost formats the cost at the i-th input size in a suitable unit.
-func (g *ScalabilityResult) formatCost(i int) string {
-	v := g.CostPerInputSize[i]
-	switch g.CostUnit {
+func (r *ScalabilityResult) formatCost(i int) string {
+	v := r.CostPerInputSize[i]
+	switch r.CostUnit {
 	case "B/op":
 		v /= 1e6
 		if v < 0.1 {

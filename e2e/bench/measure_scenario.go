@@ -226,12 +226,12 @@ func (l *Lab) measureOnCPUs(
 		}
 	}
 	if scenario.setUpExtraHTTPFilter != nil {
-		e := filterSetup{
+		s := filterSetup{
 			isEnvoy: kind.IsEnvoy, config: &c, target: target, request: get, backend: b,
 			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
 		}
-		defer e.close()
-		if err := scenario.setUpExtraHTTPFilter(ctx, &e); err != nil {
+		defer s.close()
+		if err := scenario.setUpExtraHTTPFilter(ctx, &s); err != nil {
 			return nil, err
 		}
 	}

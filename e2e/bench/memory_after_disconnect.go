@@ -22,7 +22,7 @@ const (
 // to be released. The result shows how the retained memory grows with the
 // number of tunnels.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKind) (ScalabilityResult, error) {
-	g := ScalabilityResult{
+	r := ScalabilityResult{
 		Description: "idle tunnels: memory retained a minute after they close", CostUnit: "MB",
 		InputSizes: [3]int{99, 990, 9900},
 	}
@@ -30,7 +30,7 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKin
 		Scenario{Name: "retained-memory", runLoad: func(ctx context.Context, s *scenarioRun) error {
 			// Take the baseline after a first round of clients. The code and
 			// the pools that serve them stay resident by design.
-			if err := s.openUseAndCloseTunnels(ctx, g.InputSizes[0]); err != nil {
+			if err := s.openUseAndCloseTunnels(ctx, r.InputSizes[0]); err != nil {
 				return err
 			}
 			time.Sleep(memorySettleTime)
@@ -38,17 +38,17 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKin
 			if err != nil {
 				return err
 			}
-			for i, n := range g.InputSizes {
+			for i, n := range r.InputSizes {
 				if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
 					return err
 				}
-				if g.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
+				if r.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
 					return err
 				}
 			}
 			return nil
 		}}, l.ProxyCPUs, false)
-	return g, err
+	return r, err
 }
 
 // openUseAndCloseTunnels opens the given number of tunnels, sends one request

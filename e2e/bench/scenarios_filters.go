@@ -74,28 +74,28 @@ type filterSetup struct {
 	extProcServer *grpc.Server   // nil unless the scenario uses ext_proc
 }
 
-func (e *filterSetup) close() {
-	if e.extProcServer != nil {
-		e.extProcServer.Stop()
+func (s *filterSetup) close() {
+	if s.extProcServer != nil {
+		s.extProcServer.Stop()
 	}
 }
 
 // addFilter inserts an HTTP filter with the given config before the router.
 // kind is the filter's type name relative to envoy.extensions.filters.http.
-func (e *filterSetup) addFilter(kind string, config map[string]any) {
+func (s *filterSetup) addFilter(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
-	e.config.EditResources = func(r *testmesh.XDSResources) {
+	s.config.EditResources = func(r *testmesh.XDSResources) {
 		r.InsertHTTPFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
-		if e.extProcServer != nil {
-			r.AddGRPCCluster("processor", e.extProcAddr)
+		if s.extProcServer != nil {
+			r.AddGRPCCluster("processor", s.extProcAddr)
 		}
 	}
 }
 
-func addLuaFilter(_ context.Context, e *filterSetup) error {
-	e.request.AddHeader("x-a: value")
-	e.backend.RequireHeader("x-b: val")
-	e.addFilter("lua.v3.Lua", map[string]any{"default_source_code": map[string]any{"inline_string": `
+func addLuaFilter(_ context.Context, s *filterSetup) error {
+	s.request.AddHeader("x-a: value")
+	s.backend.RequireHeader("x-b: val")
+	s.addFilter("lua.v3.Lua", map[string]any{"default_source_code": map[string]any{"inline_string": `
 function envoy_on_request(handle)
   local headers = handle:headers()
   headers:replace("x-b", string.sub(headers:get("x-a"), 1, 3))
@@ -105,14 +105,14 @@ end`}})
 
 // addWasmFilter adds the plugin from the Wasm filter's test data. The plugin
 // reads the x-do request header.
-func addWasmFilter(ctx context.Context, e *filterSetup) error {
+func addWasmFilter(ctx context.Context, s *filterSetup) error {
 	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
 		return err
 	}
-	e.request.AddHeader("x-do: add")
-	e.backend.RequireHeader("x-a: added")
-	e.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
+	s.request.AddHeader("x-do: add")
+	s.backend.RequireHeader("x-a: added")
+	s.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
 		"runtime": "envoy.wasm.runtime.v8",
 		"code": map[string]any{
 			"local": map[string]any{"filename": filepath.Join(root, "waypoint/filters/wasm/testdata/plugin.wasm")},
@@ -123,16 +123,16 @@ func addWasmFilter(ctx context.Context, e *filterSetup) error {
 
 // addRateLimitFilter adds a rate limit filter with limits that the load never
 // reaches.
-func addRateLimitFilter(_ context.Context, e *filterSetup) error {
-	if e.isEnvoy {
+func addRateLimitFilter(_ context.Context, s *filterSetup) error {
+	if s.isEnvoy {
 		always := map[string]any{"default_value": map[string]any{"numerator": 100}}
-		e.addFilter("local_ratelimit.v3.LocalRateLimit", map[string]any{
+		s.addFilter("local_ratelimit.v3.LocalRateLimit", map[string]any{
 			"stat_prefix": "limit", "filter_enabled": always, "filter_enforced": always,
 			"token_bucket": map[string]any{"max_tokens": 1e6, "tokens_per_fill": 1e6, "fill_interval": "1s"},
 		})
 		return nil
 	}
-	e.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{
+	s.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{
 		"name": "default.limits",
 		"configuration": map[string]any{
 			"@type": "type.googleapis.com/google.protobuf.StringValue",
@@ -151,9 +151,9 @@ func addRateLimitFilter(_ context.Context, e *filterSetup) error {
 // filter, in bytes.
 const bufferFilterMaxBodyBytes = 1000
 
-func addBufferFilter(_ context.Context, e *filterSetup) error {
-	*e.request = *e.target.NewUploadRequest(bufferFilterMaxBodyBytes / 2)
-	e.addFilter("buffer.v3.Buffer", map[string]any{"max_request_bytes": bufferFilterMaxBodyBytes})
+func addBufferFilter(_ context.Context, s *filterSetup) error {
+	*s.request = *s.target.NewUploadRequest(bufferFilterMaxBodyBytes / 2)
+	s.addFilter("buffer.v3.Buffer", map[string]any{"max_request_bytes": bufferFilterMaxBodyBytes})
 	return nil
 }
 
@@ -171,17 +171,17 @@ func warmUpBufferFilter(s *scenarioRun, t *load.Tunnel) error {
 	return errors.Join(t.Do(s.target.NewDeniedGetRequest("/")), t.Do(long))
 }
 
-func addExtProcFilter(ctx context.Context, e *filterSetup) error {
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", e.extProcAddr.String())
+func addExtProcFilter(ctx context.Context, s *filterSetup) error {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", s.extProcAddr.String())
 	if err != nil {
 		return err
 	}
-	e.extProcAddr = l.Addr().(*net.TCPAddr).AddrPort()
-	e.extProcServer = grpc.NewServer()
-	servicev3.RegisterExternalProcessorServer(e.extProcServer, extProcService{})
-	go func() { _ = e.extProcServer.Serve(l) }() // stopped by close
-	e.backend.RequireHeader("x-processed: yes")
-	e.addFilter("ext_proc.v3.ExternalProcessor", map[string]any{
+	s.extProcAddr = l.Addr().(*net.TCPAddr).AddrPort()
+	s.extProcServer = grpc.NewServer()
+	servicev3.RegisterExternalProcessorServer(s.extProcServer, extProcService{})
+	go func() { _ = s.extProcServer.Serve(l) }() // stopped by close
+	s.backend.RequireHeader("x-processed: yes")
+	s.addFilter("ext_proc.v3.ExternalProcessor", map[string]any{
 		"grpc_service":    map[string]any{"envoy_grpc": map[string]any{"cluster_name": "processor"}},
 		"processing_mode": map[string]any{"request_header_mode": "SEND", "response_header_mode": "SKIP"},
 		"message_timeout": "5s", // the server shares the load's busy CPU

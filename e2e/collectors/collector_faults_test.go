@@ -33,7 +33,7 @@ type spanCounts struct{ sent, dropped, failed int }
 
 var spanMetricRegexp = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(?:\{\S*\})? (\d+)$`)
 
-func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
+func readSpanCounts(t *testing.T, m *fake.Mesh) (c spanCounts) {
 	t.Helper()
 	var text strings.Builder
 	testutil.NoError(t, m.Waypoint.MetricsRegistry().WriteProxy(&text))
@@ -44,13 +44,13 @@ func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	for _, s := range found {
 		n, err := strconv.Atoi(s[2])
 		testutil.NoError(t, err)
-		*map[string]*int{"sent": &f.sent, "dropped": &f.dropped, "failed": &f.failed}[s[1]] = n
+		*map[string]*int{"sent": &c.sent, "dropped": &c.dropped, "failed": &c.failed}[s[1]] = n
 	}
-	return f
+	return c
 }
 
-func (f spanCounts) sub(earlier spanCounts) spanCounts {
-	return spanCounts{f.sent - earlier.sent, f.dropped - earlier.dropped, f.failed - earlier.failed}
+func (c spanCounts) sub(earlier spanCounts) spanCounts {
+	return spanCounts{c.sent - earlier.sent, c.dropped - earlier.dropped, c.failed - earlier.failed}
 }
 
 // TestRequestsSurviveCollectorFaults verifies that requests are served however

@@ -111,14 +111,14 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 				}, ServeTunnel: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
-			lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
+			lab.ForEachSideParallel(func(ut *sidebyside.ProxyUnderTest) {
 				want := 1
 				if fault.name == "none" {
 					want = 0
 				}
-				out, code := runConformance(t, dir, ca, s)
+				out, code := runConformance(t, dir, ca, ut)
 				if code != want {
-					t.Errorf("%s: exit code %d, want %d\n%s", s.Name, code, want, out)
+					t.Errorf("%s: exit code %d, want %d\n%s", ut.Name, code, want, out)
 				}
 			})
 		})
@@ -163,14 +163,14 @@ spec:
 			faulty := strings.Replace(declared+policy, fault.old, fault.new, 1)
 			lab := sidebyside.Start(t, sidebyside.Options{
 				PortProtocol: testmesh.TCP,
-				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+				EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					if installTCPPolicies(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
 						testutil.NoError(t, err)
 						r.Endpoints = nil // otherwise Unmarshal would merge old values
 						testutil.NoError(t,
-							json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.LoopbackNetworkPrefix+".2",
-								s.LoopbackNetworkPrefix+".9")), &r.Endpoints))
+							json.Unmarshal([]byte(strings.ReplaceAll(string(text), ut.LoopbackNetworkPrefix+".2",
+								ut.LoopbackNetworkPrefix+".9")), &r.Endpoints))
 					}
 				},
 				// Send nothing and close with the client.
@@ -206,11 +206,11 @@ func writeCAFiles(t *testing.T, ca *testmesh.CA) (dir string) {
 	return dir
 }
 
-// runConformance runs `waypoint conformance` against s with the manifests in
+// runConformance runs `waypoint conformance` against ut with the manifests in
 // configDir, and returns its output and exit code.
-func runConformance(t *testing.T, configDir, ca string, s *sidebyside.ProxyUnderTest) (out []byte, code int) {
+func runConformance(t *testing.T, configDir, ca string, ut *sidebyside.ProxyUnderTest) (out []byte, code int) {
 	out, err := exec.CommandContext(t.Context(), sidebyside.WaypointBinary(t), "conformance", "-f", configDir,
-		"--waypoint", s.HBONEAddress(),
+		"--waypoint", ut.HBONEAddress(),
 		"--ca-cert", ca+"/cert.pem", "--ca-key", ca+"/key.pem", "--send-all", "--rate", "1000").CombinedOutput()
 	if exit := (*exec.ExitError)(nil); errors.As(err, &exit) {
 		return out, exit.ExitCode()

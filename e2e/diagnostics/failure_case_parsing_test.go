@@ -82,7 +82,7 @@ func readFailureTable(t *testing.T, path string) (f failureTable) {
 	return f
 }
 
-func parseFailureCase(t *testing.T, block string) (r failureCase) {
+func parseFailureCase(t *testing.T, block string) (c failureCase) {
 	t.Helper()
 	for line := range strings.Lines(block) {
 		line = strings.TrimSpace(line)
@@ -96,31 +96,31 @@ func parseFailureCase(t *testing.T, block string) (r failureCase) {
 		request := ""
 		switch {
 		case set("ask", &request):
-			r.requestLines = append(r.requestLines, request)
-		case set("cause", &r.wantCause), set("policy", &r.wantDenyingPolicy), set("problem", &r.wantConfigProblem),
-			set("reason", &r.wantReason),
-			set("look at", &r.wantHint):
-		case set("application", &r.applicationStatus), set("service", &r.calledService),
-			set("backend", &r.wantTapBackend),
-			set("rewritten", &r.wantTapRewrittenPath):
-		case set("retried", &r.wantRetried), set("skipped", &r.wantSkipped):
-		case r.title == "":
-			r.title = strings.TrimSuffix(line, ".")
+			c.requestLines = append(c.requestLines, request)
+		case set("cause", &c.wantCause), set("policy", &c.wantDenyingPolicy), set("problem", &c.wantConfigProblem),
+			set("reason", &c.wantReason),
+			set("look at", &c.wantHint):
+		case set("application", &c.applicationStatus), set("service", &c.calledService),
+			set("backend", &c.wantTapBackend),
+			set("rewritten", &c.wantTapRewrittenPath):
+		case set("retried", &c.wantRetried), set("skipped", &c.wantSkipped):
+		case c.title == "":
+			c.title = strings.TrimSuffix(line, ".")
 		default:
 			t.Fatalf("unknown line %q in case %q", line, block)
 		}
 	}
-	if r.wantReason == "" || r.subject() == "" {
+	if c.wantReason == "" || c.subject() == "" {
 		t.Fatalf("case %q lacks a reason or a subject", block)
 	}
-	return r
+	return c
 }
 
-// subject returns the cause, policy, problem or status that r is about.
-func (r *failureCase) subject() string {
-	return r.wantCause + r.wantDenyingPolicy + r.wantConfigProblem + r.applicationStatus + r.wantRetried + r.wantSkipped
+// subject returns the cause, policy, problem or status that c is about.
+func (c *failureCase) subject() string {
+	return c.wantCause + c.wantDenyingPolicy + c.wantConfigProblem + c.applicationStatus + c.wantRetried + c.wantSkipped
 }
 
-func (r *failureCase) String() string {
-	return fmt.Sprintf("%s: %s", r.subject(), r.title)
+func (c *failureCase) String() string {
+	return fmt.Sprintf("%s: %s", c.subject(), c.title)
 }

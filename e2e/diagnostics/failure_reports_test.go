@@ -72,15 +72,15 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 			if f.yamlToApplyAfterStartup != "" {
 				m.Istiod.Apply(f.yamlToApplyAfterStartup)
 			}
-			for _, r := range f.cases {
-				t.Run(r.String(), func(t *testing.T) {
+			for _, c := range f.cases {
+				t.Run(c.String(), func(t *testing.T) {
 					live := w.streamFailedRequestsFromTap(t)
-					for _, line := range r.requestLines {
+					for _, line := range c.requestLines {
 						m.RunFixtureLine(t, requestReplacer.Replace(line))
 					}
-					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&r) })
-					if r.calledService != "" {
-						w.checkServiceAttribution(t, &r, live)
+					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&c) })
+					if c.calledService != "" {
+						w.checkServiceAttribution(t, &c, live)
 					}
 				})
 			}
@@ -162,9 +162,9 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	return w.checkRecent(r)
 }
 
-// checkRecent verifies that /recent has the request that r describes.
-func (w *meshWithDiagnostics) checkRecent(r *failureCase) error {
-	if r.wantConfigProblem != "" {
+// checkRecent verifies that /recent has the request that c describes.
+func (w *meshWithDiagnostics) checkRecent(c *failureCase) error {
+	if c.wantConfigProblem != "" {
 		return nil // it belongs to no request
 	}
 	body := w.httpGet(w.admin.AdminAddr().String(), "/recent")
@@ -173,12 +173,12 @@ func (w *meshWithDiagnostics) checkRecent(r *failureCase) error {
 		return err
 	}
 	for _, got := range recent.Requests {
-		if got.RespondedBy == "application" && strconv.Itoa(got.Status) == r.applicationStatus ||
-			got.Cause == r.wantCause && strings.Contains(got.Reason+got.Retried+got.FailedOpen, r.wantReason) {
+		if got.RespondedBy == "application" && strconv.Itoa(got.Status) == c.applicationStatus ||
+			got.Cause == c.wantCause && strings.Contains(got.Reason+got.Retried+got.FailedOpen, c.wantReason) {
 			return nil
 		}
 	}
-	return fmt.Errorf("/recent has no request with the reason %q: %s", r.wantReason, body)
+	return fmt.Errorf("/recent has no request with the reason %q: %s", c.wantReason, body)
 }
 
 // hasNonzeroSeries reports whether scrape has a nonzero series that starts

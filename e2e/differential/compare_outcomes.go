@@ -14,7 +14,7 @@ import (
 // for any other reason, the string result describes the mismatch. It is empty
 // if the outcomes agree.
 func compareOutcomes(
-	s *pair.ChainPolicies, c *pair.CompiledPolicySet, request *authz.Request,
+	p *pair.ChainPolicies, c *pair.CompiledPolicySet, request *authz.Request,
 	envoy pair.ChainResult, explain bool,
 ) (exceptions oracle.EnvoyDeviation, difference string) {
 	authzOutcome, err := c.Decide(request, explain)
@@ -24,7 +24,7 @@ func compareOutcomes(
 	if authzOutcome == envoy {
 		return 0, ""
 	}
-	exceptions, ok := explainDifference(s, request, authzOutcome, envoy)
+	exceptions, ok := explainDifference(p, request, authzOutcome, envoy)
 	if !ok {
 		return 0, fmt.Sprintf("authz: %+v\nenvoy: %+v", authzOutcome, envoy)
 	}
@@ -40,14 +40,14 @@ func compareOutcomes(
 // must agree with Envoy when no deviation is enabled, and with package authz
 // when all are.
 func explainDifference(
-	s *pair.ChainPolicies, request *authz.Request, authzOutcome, envoy pair.ChainResult,
+	p *pair.ChainPolicies, request *authz.Request, authzOutcome, envoy pair.ChainResult,
 ) (oracle.EnvoyDeviation, bool) {
-	if oracle.Decide(s, request, 0) != envoy || oracle.Decide(s, request, oracle.AllDeviations) != authzOutcome {
+	if oracle.Decide(p, request, 0) != envoy || oracle.Decide(p, request, oracle.AllDeviations) != authzOutcome {
 		return 0, false
 	}
 	var exceptions oracle.EnvoyDeviation
 	for e := range oracle.EnvoyDeviationDescriptions {
-		if oracle.Decide(s, request, e) != envoy || oracle.Decide(s, request, oracle.AllDeviations&^e) != authzOutcome {
+		if oracle.Decide(p, request, e) != envoy || oracle.Decide(p, request, oracle.AllDeviations&^e) != authzOutcome {
 			exceptions |= e
 		}
 	}

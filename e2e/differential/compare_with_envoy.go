@@ -93,13 +93,13 @@ func CompareTCP(ctx context.Context, seed uint64, pairs int) (*Report, error) {
 		if err != nil {
 			return r, err
 		}
-		w := gen.New(^seed, ^load)
+		g := gen.New(^seed, ^load)
 		var sessions []reference.TCPSession
 		perSet := min(requestsPerPolicySet, (pairs-r.ComparisonCount)/policySetsPerBatch+1)
-		for i, s := range sets {
-			for _, request := range w.RandomRequests(s, perSet) {
+		for i, p := range sets {
+			for _, request := range g.RandomRequests(p, perSet) {
 				sessions = append(sessions,
-					reference.TCPSession{PolicySetIndex: i, Conn: w.RandomConn(nil), Request: request})
+					reference.TCPSession{PolicySetIndex: i, Conn: g.RandomConn(nil), Request: request})
 			}
 		}
 		outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
@@ -123,24 +123,24 @@ func generatePolicySets(seed, load uint64, network bool) ([]*pair.ChainPolicies,
 	var sets []*pair.ChainPolicies
 	var compiled []*pair.CompiledPolicySet
 	for i := range uint64(policySetsPerBatch) {
-		w := gen.New(seed, load*policySetsPerBatch+i)
-		var s *pair.ChainPolicies
+		g := gen.New(seed, load*policySetsPerBatch+i)
+		var p *pair.ChainPolicies
 		origin := "RBAC"
 		if i%2 == 0 {
-			s = w.RandomRBACPolicySet(network)
+			p = g.RandomRBACPolicySet(network)
 		} else {
 			origin = "AuthorizationPolicy"
 			var err error
-			if s, err = w.RandomIstioPolicySet(network); err != nil {
+			if p, err = g.RandomIstioPolicySet(network); err != nil {
 				return nil, nil, fmt.Errorf("seed %d, load %d, set %d: %w", seed, load, i, err)
 			}
 		}
-		s.GeneratedBy = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
-		c, err := s.Compile()
+		p.GeneratedBy = fmt.Sprintf("%s, seed %d, load %d, set %d", origin, seed, load, i)
+		c, err := p.Compile()
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s: %w", s.GeneratedBy, err)
+			return nil, nil, fmt.Errorf("%s: %w", p.GeneratedBy, err)
 		}
-		sets, compiled = append(sets, s), append(compiled, c)
+		sets, compiled = append(sets, p), append(compiled, c)
 	}
 	return sets, compiled, nil
 }
@@ -149,15 +149,15 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 	ctx context.Context, e *reference.Envoy, seed, load uint64, sets []*pair.ChainPolicies,
 	compiled []*pair.CompiledPolicySet,
 ) error {
-	w := gen.New(seed, ^load)
+	g := gen.New(seed, ^load)
 	conns := make([]*pair.ConnSettings, connsPerBatch)
 	queries := make([][]reference.Query, connsPerBatch)
 	for i := range conns {
-		conns[i] = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
+		conns[i] = g.RandomConn(&pair.EnvoyListeners[g.IntN(len(pair.EnvoyListeners))])
 	}
-	for i, s := range sets {
-		for _, request := range w.RandomRequests(s, requestsPerPolicySet) {
-			k := w.IntN(connsPerBatch)
+	for i, p := range sets {
+		for _, request := range g.RandomRequests(p, requestsPerPolicySet) {
+			k := g.IntN(connsPerBatch)
 			queries[k] = append(queries[k], reference.Query{PolicySet: i, Request: request})
 		}
 	}
@@ -177,11 +177,11 @@ func (r *Report) compareRandomRequestsWithEnvoy(
 // compareEnvoyReply compares Envoy's reply to one HTTP request with authz's
 // outcome, and records the result in r.
 func (r *Report) compareEnvoyReply(
-	c *pair.ConnSettings, port uint16, s *pair.ChainPolicies, compiled *pair.CompiledPolicySet,
+	c *pair.ConnSettings, port uint16, p *pair.ChainPolicies, compiled *pair.CompiledPolicySet,
 	request *pair.Request,
 	reply *reference.Reply,
 ) {
-	fail := func(description string) { r.recordFailure(s, request, c, description) }
+	fail := func(description string) { r.recordFailure(p, request, c, description) }
 	view, ok := request.ToAuthzRequest(c, port)
 	if reason := reply.MalformedReason(); reason != "" {
 		r.withLock(func() { r.MalformedRequestCountByReason[reason]++ })
@@ -200,21 +200,21 @@ func (r *Report) compareEnvoyReply(
 		fail(err.Error())
 		return
 	}
-	r.recordComparison(s, compiled, request, c, view, envoy)
+	r.recordComparison(p, compiled, request, c, view, envoy)
 }
 
 // recordComparison compares the outcome of package authz for one policy set and
 // request with Envoy's outcome, and updates the statistics in r.
 func (r *Report) recordComparison(
-	s *pair.ChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSettings,
+	p *pair.ChainPolicies, compiled *pair.CompiledPolicySet, request *pair.Request, c *pair.ConnSettings,
 	view *authz.Request,
 	envoy pair.ChainResult,
 ) {
 	explain := false
 	r.withLock(func() { explain = r.ComparisonCount%8 == 0 })
-	exceptions, difference := compareOutcomes(s, compiled, view, envoy, explain)
+	exceptions, difference := compareOutcomes(p, compiled, view, envoy, explain)
 	if difference != "" {
-		r.recordFailure(s, request, c, difference)
+		r.recordFailure(p, request, c, difference)
 	}
 	r.withLock(func() {
 		r.ComparisonCount++
@@ -239,12 +239,12 @@ func (r *Report) recordComparison(
 // Envoy. Of consecutive failures for one policy set it keeps only the first,
 // because they often have the same cause.
 func (r *Report) recordFailure(
-	s *pair.ChainPolicies, request *pair.Request, c *pair.ConnSettings, description string,
+	p *pair.ChainPolicies, request *pair.Request, c *pair.ConnSettings, description string,
 ) {
 	r.withLock(func() {
 		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
-			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != s) {
-			r.Failures = append(r.Failures, MismatchWithEnvoy{s, request, c, description})
+			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != p) {
+			r.Failures = append(r.Failures, MismatchWithEnvoy{p, request, c, description})
 		}
 	})
 }

@@ -67,27 +67,27 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 			permission+`]}}}`), rules); err != nil {
 			t.Fatalf("parsing %s: %v", permission, err)
 		}
-		s := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
-		_, ours := s.Compile()
-		accepted, reason := envoyAccepts(t, s)
+		p := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}
+		_, ours := p.Compile()
+		accepted, reason := envoyAccepts(t, p)
 		if (ours == nil) != (want == rejectedByNeither) || accepted != (want != rejectedByBoth) {
 			t.Errorf("%s: Envoy accepts = %v (%s), authz error = %v, want %v", permission, accepted, reason, ours, want)
 		}
 	}
 }
 
-// envoyAccepts loads the policy set s into a real Envoy and reports whether
+// envoyAccepts loads the policy set p into a real Envoy and reports whether
 // Envoy accepts it. If not, it also returns the reason.
 //
 // Envoy does not log every rejection, because it rate-limits those messages. A
 // set that has not loaded after one second, which is enough for any valid set,
 // therefore also counts as rejected.
-func envoyAccepts(t *testing.T, s *pair.ChainPolicies) (bool, string) {
+func envoyAccepts(t *testing.T, p *pair.ChainPolicies) (bool, string) {
 	t.Helper()
 	e := sharedEnvoy(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{s})
+	err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{p})
 	var rejected *reference.ConfigRejectedError
 	switch {
 	case err == nil:

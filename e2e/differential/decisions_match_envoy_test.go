@@ -23,13 +23,13 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 		t.Errorf("CompareHTTP() failed: %v\nEnvoy log:\n%s", err, e.Log())
 	}
 	t.Log(r)
-	for _, f := range r.Failures {
-		if err := f.Shrink(ctx, e); err != nil {
+	for _, we := range r.Failures {
+		if err := we.Shrink(ctx, e); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v: %q\n%s", f.PolicySet.GeneratedBy, f.Description, f.ConnSettings,
-			f.Request.AppendHTTP1(nil, ""),
-			f.FormatFixture(e.Port(f.ConnSettings.Listener)))
+		t.Errorf("%s\n%s\non %v: %q\n%s", we.PolicySet.GeneratedBy, we.Description, we.ConnSettings,
+			we.Request.AppendHTTP1(nil, ""),
+			we.FormatFixture(e.Port(we.ConnSettings.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
 		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount,
@@ -49,10 +49,10 @@ func TestTCPDecisionsMatchEnvoy(t *testing.T) {
 		t.Error(err)
 	}
 	t.Log(r)
-	for _, f := range r.Failures {
-		if err := f.ShrinkTCP(ctx); err != nil {
+	for _, we := range r.Failures {
+		if err := we.ShrinkTCP(ctx); err != nil {
 			t.Error(err)
 		}
-		t.Errorf("%s\n%s\non %v\n%s", f.PolicySet.GeneratedBy, f.Description, f.ConnSettings, f.FormatFixture(0))
+		t.Errorf("%s\n%s\non %v\n%s", we.PolicySet.GeneratedBy, we.Description, we.ConnSettings, we.FormatFixture(0))
 	}
 }

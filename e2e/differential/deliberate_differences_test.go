@@ -89,7 +89,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 			if err := protojson.Unmarshal([]byte(c.principal), principal); err != nil {
 				t.Fatal(err)
 			}
-			s := &pair.ChainPolicies{
+			p := &pair.ChainPolicies{
 				Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
 					"p": {
 						Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -102,9 +102,9 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: c.lines,
 				FilterStateAddress: "::ffff:10.0.0.1",
 			}
-			envoy := envoyOutcome(t, s, conn, request)
+			envoy := envoyOutcome(t, p, conn, request)
 			view, _ := request.ToAuthzRequest(conn, 0)
-			compiled, err := s.Compile()
+			compiled, err := p.Compile()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -116,7 +116,7 @@ func TestDeliberateDifferencesFromEnvoy(t *testing.T) {
 				t.Errorf("envoy allows: %v, want %v; authz allows: %v, want %v", envoy.Allowed, c.envoy,
 					ours.Allowed, c.ours)
 			}
-			if exception, ok := explainDifference(s, view, ours, envoy); !ok || exception != c.exception {
+			if exception, ok := explainDifference(p, view, ours, envoy); !ok || exception != c.exception {
 				t.Errorf("explainDifference() = %v, %v, want %v, true", exception, ok, c.exception)
 			}
 		})
@@ -135,13 +135,13 @@ func newPlaintextConnSettings(listener string) *pair.ConnSettings {
 	return c
 }
 
-// envoyOutcome loads s into the shared Envoy and returns its outcome for r on
+// envoyOutcome loads p into the shared Envoy and returns its outcome for r on
 // the connection c.
-func envoyOutcome(t *testing.T, s *pair.ChainPolicies, c *pair.ConnSettings, r *pair.Request) pair.ChainResult {
+func envoyOutcome(t *testing.T, p *pair.ChainPolicies, c *pair.ConnSettings, r *pair.Request) pair.ChainResult {
 	t.Helper()
 	ctx := context.Background()
 	e := sharedEnvoy(t)
-	if err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{s}); err != nil {
+	if err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{p}); err != nil {
 		t.Fatal(err)
 	}
 	var outcome pair.ChainResult

@@ -15,9 +15,9 @@ import (
 
 // formatFixture formats a policy set and a request as a text fixture that can
 // be pasted into the test data of authz/rbac.
-func formatFixture(s *pair.ChainPolicies, r *pair.Request, view *authz.Request) string {
+func formatFixture(p *pair.ChainPolicies, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
-	for i, f := range s.Filters {
+	for i, f := range p.Filters {
 		if f.Rules != nil {
 			fmt.Fprintf(&b, "Filter %d.\n\nrules:\n%s\n", i, indent(asYAML(f.Rules)))
 		}

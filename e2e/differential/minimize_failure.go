@@ -11,16 +11,16 @@ import (
 // Shrink replaces the failure's policy set and request with the smallest ones
 // it finds for which package authz and Envoy still differ on the same
 // connection.
-func (f *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) error {
-	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
+func (we *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) error {
+	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: we.PolicySet, Request: we.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
-			i, description, err := firstDifference(ctx, e, f.ConnSettings, candidates)
+			i, description, err := firstDifference(ctx, e, we.ConnSettings, candidates)
 			if i >= 0 {
-				f.Description = description
+				we.Description = description
 			}
 			return i, err
 		})
-	f.PolicySet, f.Request = p.PolicySet, p.Request
+	we.PolicySet, we.Request = p.PolicySet, p.Request
 	return err
 }
 
@@ -54,23 +54,23 @@ func firstDifference(
 
 // FormatFixture returns the failure as a text fixture for authz/rbac.
 // listenPort is the port of the connection's listener.
-func (f *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
-	view, _ := f.Request.ToAuthzRequest(f.ConnSettings, listenPort)
-	return formatFixture(f.PolicySet, f.Request, view)
+func (we *MismatchWithEnvoy) FormatFixture(listenPort uint16) string {
+	view, _ := we.Request.ToAuthzRequest(we.ConnSettings, listenPort)
+	return formatFixture(we.PolicySet, we.Request, view)
 }
 
 // ShrinkTCP reduces the policy set and request of a failed TCP comparison to
 // the smallest ones it finds for which package authz and Envoy still differ.
 // Unlike [MismatchWithEnvoy.Shrink], it starts a new Envoy for each round.
-func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
-	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: f.PolicySet, Request: f.Request}, policySetsPerBatch,
+func (we *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
+	p, err := shrink.Shrink(shrink.PolicyRequestPair{PolicySet: we.PolicySet, Request: we.Request}, policySetsPerBatch,
 		func(candidates []shrink.PolicyRequestPair) (int, error) {
 			var sets []*pair.ChainPolicies
 			var sessions []reference.TCPSession
 			for i, p := range candidates {
 				sets = append(sets, p.PolicySet)
 				sessions = append(sessions,
-					reference.TCPSession{PolicySetIndex: i, Conn: f.ConnSettings, Request: p.Request})
+					reference.TCPSession{PolicySetIndex: i, Conn: we.ConnSettings, Request: p.Request})
 			}
 			outcomes, err := reference.RunTCPSessions(ctx, sets, sessions)
 			if err != nil {
@@ -82,15 +82,15 @@ func (f *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 					return -1, err
 				}
 				r := newReport()
-				view, _ := p.Request.ToAuthzRequest(f.ConnSettings, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, f.ConnSettings, view,
+				view, _ := p.Request.ToAuthzRequest(we.ConnSettings, 0)
+				if r.recordComparison(p.PolicySet, compiled, p.Request, we.ConnSettings, view,
 					outcomes[i]); len(r.Failures) > 0 {
-					f.Description = r.Failures[0].Description
+					we.Description = r.Failures[0].Description
 					return i, nil
 				}
 			}
 			return -1, nil
 		})
-	f.PolicySet, f.Request = p.PolicySet, p.Request
+	we.PolicySet, we.Request = p.PolicySet, p.Request
 	return err
 }

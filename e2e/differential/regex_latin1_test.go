@@ -36,11 +36,11 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 		header := &routev3.HeaderMatcher{
 			Name: "x-a", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text},
 		}
-		s := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": {
+		p := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
 			Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Header{Header: header}}},
 		}}}}}}
-		compiled, err := s.Compile()
+		compiled, err := p.Compile()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,7 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h",
 				HeaderLines: []pair.HeaderLine{{Name: "x-a", Value: v}},
 			}
-			envoy := envoyOutcome(t, s, conn, request)
+			envoy := envoyOutcome(t, p, conn, request)
 			view, _ := request.ToAuthzRequest(conn, 0)
 			if ours, err := compiled.Decide(view, true); err != nil || ours != envoy {
 				t.Errorf("%s on %q: Decide() = %+v, %v, want Envoy's %+v", expr, v, ours, err, envoy)

@@ -36,11 +36,11 @@ func announceArrival(r *http.Request) {
 // It returns when the first request has ended, or when an "aside" request has
 // reached its application. The next configuration change therefore cannot
 // overtake the request.
-func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
-	if x.stopBackgroundCh == nil {
-		x.stopBackgroundCh = make(chan struct{})
+func (fr *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
+	if fr.stopBackgroundCh == nil {
+		fr.stopBackgroundCh = make(chan struct{})
 	}
-	own := &fixtureRunner{t: x.t, mesh: x.mesh, fixture: x.fixture, httpClients: httpClients{}}
+	own := &fixtureRunner{t: fr.t, mesh: fr.mesh, fixture: fr.fixture, httpClients: httpClients{}}
 	started := make(chan struct{})
 	start := sync.OnceFunc(func() { close(started) })
 	once := hasKey(r.options, "aside")
@@ -51,19 +51,19 @@ func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 		r = new(*r)
 		r.headers = append(slices.Clone(r.headers), [2]string{arrivalHeader, id})
 	}
-	x.backgroundRequests.Go(func() {
+	fr.backgroundRequests.Go(func() {
 		for n := range maxBackgroundRequests {
 			problems, _ := own.attemptRequest(r)
 			start()
 			if len(problems) > 0 {
-				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, n,
+				fr.t.Errorf("%s:%d: %s (request %d)\n\t%s", fr.fixture.path, r.lineNumber, r.sourceText, n,
 					strings.Join(problems, "\n\t"))
 			}
 			if once || len(problems) > 0 {
 				return
 			}
 			select {
-			case <-x.stopBackgroundCh:
+			case <-fr.stopBackgroundCh:
 				return
 			case <-time.After(2 * time.Millisecond):
 			}
@@ -74,9 +74,9 @@ func (x *fixtureRunner) startBackgroundRequests(r *fixtureRequest) {
 
 // stopBackgroundRequests stops the fixture requests that run in the background,
 // and waits for them to finish.
-func (x *fixtureRunner) stopBackgroundRequests() {
-	if x.stopBackgroundCh != nil {
-		close(x.stopBackgroundCh)
-		x.backgroundRequests.Wait()
+func (fr *fixtureRunner) stopBackgroundRequests() {
+	if fr.stopBackgroundCh != nil {
+		close(fr.stopBackgroundCh)
+		fr.backgroundRequests.Wait()
 	}
 }

@@ -78,17 +78,17 @@ type singleConnTransport struct {
 
 // RoundTrip sends q and returns the response, whose body it has already read
 // and discarded.
-func (o *singleConnTransport) RoundTrip(q *http.Request) (a *http.Response, err error) {
-	if o.conn == nil {
-		if o.conn, err = o.dial(q.Context(), "tcp", q.Host); err != nil {
+func (ct *singleConnTransport) RoundTrip(q *http.Request) (a *http.Response, err error) {
+	if ct.conn == nil {
+		if ct.conn, err = ct.dial(q.Context(), "tcp", q.Host); err != nil {
 			return nil, err
 		}
-		o.r = bufio.NewReader(o.conn)
+		ct.r = bufio.NewReader(ct.conn)
 	}
-	conn := o.conn
+	conn := ct.conn
 	defer context.AfterFunc(q.Context(), func() { _ = conn.Close() })()
 	if err = q.Write(conn); err == nil {
-		a, err = http.ReadResponse(o.r, q)
+		a, err = http.ReadResponse(ct.r, q)
 	}
 	if err == nil {
 		_, err = io.Copy(io.Discard, a.Body)
@@ -96,7 +96,7 @@ func (o *singleConnTransport) RoundTrip(q *http.Request) (a *http.Response, err 
 	}
 	if err != nil || a.Close {
 		_ = conn.Close() // the connection is no longer usable
-		o.conn = nil
+		ct.conn = nil
 	}
 	if err != nil {
 		return nil, err

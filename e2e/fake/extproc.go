@@ -43,7 +43,7 @@ type llmRouterExtProcServer struct {
 	name string
 }
 
-func (m llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) error {
+func (ps llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	set := func(pairs ...string) (out []*corev3.HeaderValueOption) {
 		for i := 0; i < len(pairs); i += 2 {
 			out = append(out, &corev3.HeaderValueOption{
@@ -96,7 +96,7 @@ func (m llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSer
 			a.Response = &servicev3.ProcessingResponse_RequestHeaders{
 				RequestHeaders: &servicev3.HeadersResponse{
 					Response: &servicev3.CommonResponse{
-						HeaderMutation: &servicev3.HeaderMutation{SetHeaders: set("x-processor", m.name)},
+						HeaderMutation: &servicev3.HeaderMutation{SetHeaders: set("x-processor", ps.name)},
 					},
 				},
 			}
@@ -121,7 +121,7 @@ func (m llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSer
 					ImmediateResponse: &servicev3.ImmediateResponse{
 						Status: &typev3.HttpStatus{Code: typev3.StatusCode(doc.Refuse)},
 						Headers: &servicev3.HeaderMutation{
-							SetHeaders: set("content-type", "application/json", "x-refused-by", m.name),
+							SetHeaders: set("content-type", "application/json", "x-refused-by", ps.name),
 						}, Body: []byte(`{"error":"no"}`),
 					},
 				}

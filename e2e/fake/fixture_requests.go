@@ -25,44 +25,44 @@ import (
 type httpClients map[string]*http.Client
 
 // sendRequest sends r once and returns its outcome.
-func (x *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error) {
+func (fr *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error) {
 	name := r.options["from"]
 	if name == "" {
 		name = "sleep"
 	}
-	from := x.mesh.ClientPod(name)
+	from := fr.mesh.ClientPod(name)
 	if r.method == "TCP" {
-		return x.doTCP(r, from)
+		return fr.doTCP(r, from)
 	}
-	if c := x.webSockets[r.target]; c != nil {
+	if c := fr.webSockets[r.target]; c != nil {
 		return exchangeWebSocketMessage(c, r, &requestOutcome{values: map[string]string{}})
 	}
-	x.mesh.Istiod.mu.Lock()
-	addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
-	x.mesh.Istiod.mu.Unlock()
+	fr.mesh.Istiod.mu.Lock()
+	addr, err := fr.mesh.Istiod.clusterObjects.resolveTarget(r.target)
+	fr.mesh.Istiod.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
 	if r.method == "WS" {
-		return x.doWebSocket(r, from, addr)
+		return fr.doWebSocket(r, from, addr)
 	}
-	return x.doHTTP(r, from, addr)
+	return fr.doHTTP(r, from, addr)
 }
 
 func hasKey(m map[string]string, k string) bool { _, ok := m[k]; return ok }
 
-func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requestOutcome, error) {
+func (fr *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requestOutcome, error) {
 	grpc := hasKey(r.options, "grpc")
 	h2, tlsInside := hasKey(r.options, "h2") || grpc, hasKey(r.options, "tls")
 	sni := cmp.Or(r.options["sni"], "app.example")
 	key := fmt.Sprint(from.Name, from.Namespace, addr, h2, tlsInside, sni)
-	c := x.httpClients[key]
+	c := fr.httpClients[key]
 	if c == nil || hasKey(r.options, "new") || hasKey(r.options, "eager") {
 		c = from.HTTPClient(addr, h2)
 		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
 			InsecureSkipVerify: true, ServerName: sni,
 		} // the application's test certificate
-		x.httpClients[key] = c
+		fr.httpClients[key] = c
 	}
 	host := r.options["host"]
 	if host == "" {
@@ -161,7 +161,7 @@ func (x *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requ
 	return o, nil
 }
 
-func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (*requestOutcome, error) {
+func (fr *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (*requestOutcome, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	host, _, _ := strings.Cut(r.target, ":")
@@ -183,7 +183,7 @@ func (x *fixtureRunner) doWebSocket(r *fixtureRequest, from *Pod, addr string) (
 		return nil, err
 	}
 	if name, stays := r.options["as"]; stays {
-		x.webSockets[name] = c
+		fr.webSockets[name] = c
 	} else {
 		defer func() { _ = c.Close() }()
 	}
@@ -231,10 +231,10 @@ type recordingConn struct {
 	written strings.Builder
 }
 
-func (l *recordingConn) Write(p []byte) (int, error)      { return l.written.Write(p) }
-func (l *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
-func (l *recordingConn) SetWriteDeadline(time.Time) error { return nil }
-func (l *recordingConn) Close() error                     { return nil }
+func (c *recordingConn) Write(p []byte) (int, error)      { return c.written.Write(p) }
+func (c *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
+func (c *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (c *recordingConn) Close() error                     { return nil }
 
 // A tcpSession is a TCP connection that can stay open across the lines of a
 // fixture.
@@ -282,11 +282,11 @@ func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 	return text, nil
 }
 
-func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, error) {
+func (fr *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, error) {
 	o := &requestOutcome{values: map[string]string{}}
-	s := x.tcpSessions[r.target]
+	s := fr.tcpSessions[r.target]
 	if s == nil {
-		addr, err := x.mesh.Istiod.clusterObjects.resolveTarget(r.target)
+		addr, err := fr.mesh.Istiod.clusterObjects.resolveTarget(r.target)
 		if err != nil {
 			return nil, err
 		}
@@ -302,7 +302,7 @@ func (x *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, er
 		}
 		s = &tcpSession{Conn: c}
 		if hasKey(r.options, "as") {
-			x.tcpSessions[r.options["as"]] = s
+			fr.tcpSessions[r.options["as"]] = s
 		} else {
 			defer func() { _ = c.Close() }()
 		}

@@ -69,11 +69,11 @@ func RunFixture(t testing.TB, path string) *Mesh {
 		o.Manifests, sections = sections[0].text, sections[1:]
 	}
 	m := Start(t, o)
-	x := &fixtureRunner{
+	fr := &fixtureRunner{
 		t: t, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
 		webSockets: map[string]*websocket.Conn{},
 	}
-	x.checkUnsupportedConfig()
+	fr.checkUnsupportedConfig()
 	for _, s := range sections {
 		switch s.name {
 		case "apply":
@@ -98,22 +98,22 @@ func RunFixture(t testing.TB, path string) *Mesh {
 			}
 		case "requests":
 			for _, r := range s.requests {
-				x.runRequest(r)
+				fr.runRequest(r)
 			}
-			x.checkUnsupportedConfig()
+			fr.checkUnsupportedConfig()
 		}
 	}
-	x.stopBackgroundRequests()
+	fr.stopBackgroundRequests()
 	for _, want := range f.wantUnsupported {
-		if !x.unsupportedConfigSeen[want] && !isTestingRealEnvoy() {
+		if !fr.unsupportedConfigSeen[want] && !isTestingRealEnvoy() {
 			t.Errorf("%s: the census never said %q", path, want)
 		}
 	}
 	// A stock Envoy lacks some of Istio's log format operators, and its own log
 	// has a different format.
 	if !isTestingRealEnvoy() {
-		x.checkAccessLog()
-		x.checkFailureLog()
+		fr.checkAccessLog()
+		fr.checkFailureLog()
 	}
 	if t.Failed() {
 		t.Logf("%s: %s", path, f.description)
@@ -127,16 +127,16 @@ func (m *Mesh) ReplayRequests(path string) {
 	m.T.Helper()
 	f, err := readFixture(path)
 	testutil.NoError(m.T, err)
-	x := &fixtureRunner{
+	fr := &fixtureRunner{
 		t: m.T, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
 		webSockets: map[string]*websocket.Conn{},
 	}
 	for _, s := range f.sections {
 		for _, r := range s.requests {
-			x.runRequest(r)
+			fr.runRequest(r)
 		}
 	}
-	x.checkAccessLog()
+	fr.checkAccessLog()
 }
 
 // RunFixtureLine runs one request line in the fixture syntax and checks its
@@ -145,13 +145,13 @@ func (m *Mesh) RunFixtureLine(t testing.TB, line string) {
 	t.Helper()
 	r, err := parseRequest(line)
 	testutil.NoError(t, err)
-	x := &fixtureRunner{
+	fr := &fixtureRunner{
 		t: t, mesh: m, fixture: &fixture{path: "a line"}, httpClients: httpClients{},
 		tcpSessions: map[string]*tcpSession{},
 		webSockets:  map[string]*websocket.Conn{},
 	}
-	x.runRequest(r)
-	for _, s := range x.tcpSessions {
+	fr.runRequest(r)
+	for _, s := range fr.tcpSessions {
 		_ = s.Close()
 	}
 }
@@ -160,26 +160,26 @@ func (m *Mesh) RunFixtureLine(t testing.TB, line string) {
 // configuration that the test file does not expect. It checks for fields that
 // make the proxy fail closed, fields that are reported without a reason, and
 // xDS resources that reject all traffic or are not applied.
-func (x *fixtureRunner) checkUnsupportedConfig() {
-	x.t.Helper()
+func (fr *fixtureRunner) checkUnsupportedConfig() {
+	fr.t.Helper()
 	if isTestingRealEnvoy() { // Envoy has no census
 		return
 	}
 	unwanted := 0
-	for _, problem := range unsupportedConfigProblems(x.mesh.Waypoint.ConfigReport()) {
-		i := slices.IndexFunc(x.fixture.wantUnsupported, func(want string) bool {
+	for _, problem := range unsupportedConfigProblems(fr.mesh.Waypoint.ConfigReport()) {
+		i := slices.IndexFunc(fr.fixture.wantUnsupported, func(want string) bool {
 			return strings.Contains(problem, want)
 		})
 		if i < 0 {
 			if unwanted++; unwanted <= 5 { // one error can affect many resources
-				x.t.Errorf("%s: census: %s", x.fixture.path, problem)
+				fr.t.Errorf("%s: census: %s", fr.fixture.path, problem)
 			}
 			continue
 		}
-		if x.unsupportedConfigSeen == nil {
-			x.unsupportedConfigSeen = map[string]bool{}
+		if fr.unsupportedConfigSeen == nil {
+			fr.unsupportedConfigSeen = map[string]bool{}
 		}
-		x.unsupportedConfigSeen[x.fixture.wantUnsupported[i]] = true
+		fr.unsupportedConfigSeen[fr.fixture.wantUnsupported[i]] = true
 	}
 }
 
@@ -204,34 +204,34 @@ func unsupportedConfigProblems(r *config.Report) (problems []string) {
 
 var requestIDCounter atomic.Int64
 
-func (x *fixtureRunner) runRequest(r *fixtureRequest) {
+func (fr *fixtureRunner) runRequest(r *fixtureRequest) {
 	if hasKey(r.options, "meanwhile") || hasKey(r.options, "aside") {
-		x.startBackgroundRequests(r)
+		fr.startBackgroundRequests(r)
 		return
 	}
 	deadline := time.Now().Add(30 * time.Second)
 	for {
-		problems, logs := x.attemptRequest(r)
+		problems, logs := fr.attemptRequest(r)
 		if len(problems) == 0 {
-			x.accessLogChecks = append(x.accessLogChecks, logs...)
+			fr.accessLogChecks = append(fr.accessLogChecks, logs...)
 			return
 		}
 		if !r.retryUntilExpectationsAreMet || time.Now().After(deadline) {
-			x.t.Errorf("%s:%d: %s\n\t%s", x.fixture.path, r.lineNumber, r.sourceText, strings.Join(problems, "\n\t"))
+			fr.t.Errorf("%s:%d: %s\n\t%s", fr.fixture.path, r.lineNumber, r.sourceText, strings.Join(problems, "\n\t"))
 			return
 		}
 		time.Sleep(20 * time.Millisecond)
-		x.mesh.catchUpEnvoy()
+		fr.mesh.catchUpEnvoy()
 	}
 }
 
 // sendRequests returns an iterator that sends the requests of r and yields
 // their outcomes. The requests are sent sequentially while the caller keeps
 // iterating, or concurrently if r has the "together" option.
-func (x *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcome, error] {
+func (fr *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcome, error] {
 	timed := func() (*requestOutcome, error) {
 		start := time.Now()
-		o, err := x.sendRequest(r)
+		o, err := fr.sendRequest(r)
 		if err == nil {
 			o.duration = time.Since(start)
 		}
@@ -261,9 +261,9 @@ func (x *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutcom
 
 // attemptRequest sends the requests of r once. It returns a message for each
 // unmet expectation, and the access log checks that remain to be done.
-func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, logs []accessLogCheck) {
+func (fr *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, logs []accessLogCheck) {
 	seen := map[string]bool{}
-	for o, err := range x.sendRequests(r) {
+	for o, err := range fr.sendRequests(r) {
 		if err != nil {
 			return append(problems, err.Error()), nil
 		}
@@ -280,7 +280,7 @@ func (x *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, lo
 			case "details":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_code_details", e})
 			case "unlogged":
-				x.unloggedIDs = append(x.unloggedIDs, o.requestID)
+				fr.unloggedIDs = append(fr.unloggedIDs, o.requestID)
 			case "flags":
 				logs = append(logs, accessLogCheck{r, o.requestID, "response_flags", e})
 			default:
@@ -331,14 +331,14 @@ func (r *fixtureRequest) expectationsForProxyUnderTest() []expectation {
 // checkFailureLog waits until the proxy has logged the request failures that
 // the test file lists in its "log" section. It ignores how long a client waited
 // before it disconnected, because that depends on the machine.
-func (x *fixtureRunner) checkFailureLog() {
+func (fr *fixtureRunner) checkFailureLog() {
 	deadline := time.Now().Add(20 * time.Second) // the log is limited to 2 lines per second
-	for _, want := range x.fixture.wantFailureLogLines {
+	for _, want := range fr.fixture.wantFailureLogLines {
 		want = disconnectTimeRegexp.ReplaceAllString(want, "disconnected after 1s")
-		for !slices.Contains(x.mesh.failureLog.lines(), want) {
+		for !slices.Contains(fr.mesh.failureLog.lines(), want) {
 			if time.Now().After(deadline) {
-				x.t.Errorf("%s: the proxy's log does not have\n%s\nbut\n%s", x.fixture.path, want,
-					strings.Join(x.mesh.failureLog.lines(), "\n"))
+				fr.t.Errorf("%s: the proxy's log does not have\n%s\nbut\n%s", fr.fixture.path, want,
+					strings.Join(fr.mesh.failureLog.lines(), "\n"))
 				break
 			}
 			time.Sleep(20 * time.Millisecond)
@@ -390,22 +390,22 @@ func (e expectation) matches(got string) bool {
 
 // checkAccessLog reads the access log until it contains all expected requests,
 // and then checks their fields.
-func (x *fixtureRunner) checkAccessLog() {
-	if len(x.accessLogChecks) == 0 {
+func (fr *fixtureRunner) checkAccessLog() {
+	if len(fr.accessLogChecks) == 0 {
 		return
 	}
 	deadline := time.Now().Add(30 * time.Second)
 	lines := map[string]map[string]any{}
-	log := x.mesh.accessLog
+	log := fr.mesh.accessLog
 	for {
 		more, err := log.readNewLines()
-		testutil.NoError(x.t, err)
+		testutil.NoError(fr.t, err)
 		for _, l := range more {
 			if id, ok := l["request_id"].(string); ok {
 				lines[id] = l
 			}
 		}
-		missing := slices.ContainsFunc(x.accessLogChecks, func(c accessLogCheck) bool {
+		missing := slices.ContainsFunc(fr.accessLogChecks, func(c accessLogCheck) bool {
 			return lines[c.requestID] == nil
 		})
 		if !missing || time.Now().After(deadline) {
@@ -413,13 +413,13 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
-	for _, id := range x.unloggedIDs {
+	for _, id := range fr.unloggedIDs {
 		if l := lines[id]; l != nil {
-			x.t.Errorf("%s: this should not be in the access log: %v", x.fixture.path, l)
+			fr.t.Errorf("%s: this should not be in the access log: %v", fr.fixture.path, l)
 		}
 	}
 	wrong := map[*fixtureRequest]bool{}
-	for _, c := range x.accessLogChecks {
+	for _, c := range fr.accessLogChecks {
 		if wrong[c.request] { // report one mismatch per fixture line
 			continue
 		}
@@ -430,7 +430,7 @@ func (x *fixtureRunner) checkAccessLog() {
 		}
 		if l == nil || !c.matches(got) {
 			wrong[c.request] = true
-			x.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", x.fixture.path, c.request.lineNumber,
+			fr.t.Errorf("%s:%d: %s\n\taccess log: %s is %q, want %q; the line: %v", fr.fixture.path, c.request.lineNumber,
 				c.request.sourceText,
 				c.accessLogField, got, c.wantValue, l)
 		}

@@ -61,14 +61,14 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 				}
 				status, reached := 200, true // reached is ztunnel's decision
 				for k := range result.Results[0] {
-					s := &result.Results[0][k]
-					word := fmt.Sprint(s.Enforcer, " ", s.Decision())
+					r := &result.Results[0][k]
+					word := fmt.Sprint(r.Enforcer, " ", r.Decision())
 					decisionCounts[word]++
 					switch {
-					case s.Enforcer == istio.ByWaypoint && s.Decision() == proxypath.Deny:
+					case r.Enforcer == istio.ByWaypoint && r.Decision() == proxypath.Deny:
 						status = 403
-					case s.Enforcer == istio.ByZtunnel:
-						reached = s.Decision() != proxypath.Deny
+					case r.Enforcer == istio.ByZtunnel:
+						reached = r.Decision() != proxypath.Deny
 					}
 				}
 				m.RunFixtureLine(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))

@@ -117,34 +117,34 @@ type serviceTestingOnePolicyField struct {
 	serviceIP                                         string
 }
 
-func (g *serviceTestingOnePolicyField) String() string {
-	action, value := "ALLOW", g.nonMatchingValue
-	if g.isDenyPolicy {
+func (f *serviceTestingOnePolicyField) String() string {
+	action, value := "ALLOW", f.nonMatchingValue
+	if f.isDenyPolicy {
 		action = "DENY"
 	}
-	if g.usesMatchingValue {
-		value = g.matchingValue
+	if f.usesMatchingValue {
+		value = f.matchingValue
 	}
-	return action + " " + g.buildPolicyRuleYAML(value, g.usesNegatedField)
+	return action + " " + f.buildPolicyRuleYAML(value, f.usesNegatedField)
 }
 
 // shouldAllowTrafficKind reports whether the service's policy should allow
 // traffic of the given kind.
-func (g *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool {
-	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
+func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool {
+	if f.httpOnly && (kind == "TCP" || kind == "TLS") {
 		// istiod drops an HTTP condition from a DENY policy, and the whole rule
 		// from an ALLOW policy.
 		return false
 	}
-	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; g.addressMatchedBehindGateway == "client" ||
-		behind && g.addressMatchedBehindGateway == "peer" {
-		matches = matches && behind == (g.addressMatchedBehindGateway == "client")
-		if g.isDenyPolicy && !g.usesNegatedField && g.usesMatchingValue && behind {
+	matches := f.usesMatchingValue && (!f.tlsOnly || kind == "TLS")
+	if behind := kind == "gateway"; f.addressMatchedBehindGateway == "client" ||
+		behind && f.addressMatchedBehindGateway == "peer" {
+		matches = matches && behind == (f.addressMatchedBehindGateway == "client")
+		if f.isDenyPolicy && !f.usesNegatedField && f.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses
 		}
 	}
-	return (matches != g.usesNegatedField) != g.isDenyPolicy
+	return (matches != f.usesNegatedField) != f.isDenyPolicy
 }
 
 // TestDecisionsForEveryPolicyAttribute verifies the decision for every policy
@@ -155,15 +155,15 @@ func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
 	var manifests []string
 	for _, a := range policyAttributes {
 		for form := range 8 {
-			g := &serviceTestingOnePolicyField{
+			f := &serviceTestingOnePolicyField{
 				authzPolicyFieldCase: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
 				usesMatchingValue: form&4 != 0,
 			}
 			n := len(services)
-			g.serviceIP = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
-			g.matchingValue = strings.ReplaceAll(g.matchingValue, "VIP", g.serviceIP)
-			services = append(services, g)
-			action, rule, _ := strings.Cut(g.String(), " ")
+			f.serviceIP = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
+			f.matchingValue = strings.ReplaceAll(f.matchingValue, "VIP", f.serviceIP)
+			services = append(services, f)
+			action, rule, _ := strings.Cut(f.String(), " ")
 			manifests = append(manifests, fmt.Sprintf(`
 apiVersion: v1
 kind: Service
@@ -184,7 +184,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: s%d}]
   action: %s
   rules: [%s]
-`, n, g.serviceIP, n, n, action, rule))
+`, n, f.serviceIP, n, n, action, rule))
 		}
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})

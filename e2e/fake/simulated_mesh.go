@@ -224,8 +224,8 @@ func (m *Mesh) listenHBONE(netip.AddrPort) (net.Listener, error) {
 // address 10.a.b.c.
 type podAddrListener struct{ net.Listener }
 
-func (v podAddrListener) Accept() (net.Conn, error) {
-	c, err := v.Listener.Accept()
+func (l podAddrListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}

@@ -29,12 +29,12 @@ func init() {
 // between a client's ztunnel and the waypoint. The timing selects whether the
 // fault occurs on connect or during the second request.
 func clientConnScenario(timing faultInjectionPhase) faultScenario {
-	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+	return func(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
-		r := s.startLocalRelay(tcpDialer(s.waypointAddr))
+		r := tm.startLocalRelay(tcpDialer(tm.waypointAddr))
 		r.sitsBetweenClientAndWaypoint.Store(true)
 		defer r.close()
-		clients := s.newClient("client", r.addr)
+		clients := tm.newClient("client", r.addr)
 		defer clients.Close()
 		if timing == faultOnNextData {
 			testutil.NoError(t, waitForService(clients, "neighbour"))
@@ -55,9 +55,9 @@ func clientConnScenario(timing faultInjectionPhase) faultScenario {
 //   - It sends the remainder of the request, rest, very slowly.
 //   - It sends the malformed bytes in invalid.
 func newFailMidRequestScenario(prefix, rest, invalid string) faultScenario {
-	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+	return func(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
-		c, err := s.clientPool.Connect(t.Context(), serviceVIP("neighbour"))
+		c, err := tm.clientPool.Connect(t.Context(), serviceVIP("neighbour"))
 		testutil.NoError(t, err)
 		defer func() { _ = c.Close() }() // the tunnel may already be closed
 		_, err = io.WriteString(c, prefix)
@@ -101,9 +101,9 @@ func awaitResponse(c net.Conn, timeout time.Duration) clientOutcome {
 // runResponseReadScenario requests a long response and injects a fault while
 // the client reads it. If the client stops reading, the response is larger than
 // all buffers on the path.
-func runResponseReadScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+func runResponseReadScenario(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	c, err := s.clientPool.Connect(t.Context(), serviceVIP("neighbour"))
+	c, err := tm.clientPool.Connect(t.Context(), serviceVIP("neighbour"))
 	testutil.NoError(t, err)
 	defer func() { _ = c.Close() }() // the tunnel may already be closed
 	path := "/huge"

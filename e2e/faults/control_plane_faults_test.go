@@ -20,7 +20,7 @@ func init() {
 		"istiod": {scenariosByFaultTiming: map[string]faultScenario{
 			"configuration": runConfigPushScenario,
 			"first configuration": startupFaultScenario(meshOptions{},
-				func(s *faultTestMesh) *faultRelay { return s.istiodRelay }),
+				func(tm *faultTestMesh) *faultRelay { return tm.istiodRelay }),
 		}},
 		"CA": {meshOptions: shortLivedCertOptions, scenariosByFaultTiming: map[string]faultScenario{
 			"certificate": runCertRenewalScenario,
@@ -59,11 +59,11 @@ var shortLivedCertOptions = meshOptions{useCA: true, env: []string{
 // which only keepalives can detect.
 func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	s := startFaultTestMesh(t, meshOptions{pods: []string{"pod", "neighbour"}})
-	without, with := s.endpointResources("pod")
-	_, err := s.controlPlane.Push([]*discoveryv3.Resource{without})
+	tm := startFaultTestMesh(t, meshOptions{pods: []string{"pod", "neighbour"}})
+	without, with := tm.endpointResources("pod")
+	_, err := tm.controlPlane.Push([]*discoveryv3.Resource{without})
 	testutil.NoError(t, err)
-	for began := time.Now(); sendRequest(s.clientPool, "pod", "/",
+	for began := time.Now(); sendRequest(tm.clientPool, "pod", "/",
 		recoveryTimeout).statusCodeOrFailure != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > recoveryTimeout+machineLoadMonitor.maxDelaySince(began) {
 			t.Fatal("a Service without endpoints still responds successfully, want an error")
@@ -72,42 +72,42 @@ func runConfigPushScenario(t *testing.T, _ *faultTestMesh, fault string) clientO
 	applyTimeout := recoveryTimeout
 	switch fault {
 	case faultRefused:
-		testutil.NoError(t, s.istiodRelay.startFault(fault, faultOnConnect))
-		s.controlPlane.StoreWithoutPush(with)
+		testutil.NoError(t, tm.istiodRelay.startFault(fault, faultOnConnect))
+		tm.controlPlane.StoreWithoutPush(with)
 	case faultUnresponsive:
-		s.istiodRelay.blackholeConns()
-		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
+		tm.istiodRelay.blackholeConns()
+		_, err = tm.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 		applyTimeout = keepaliveDetectionTime + recoveryTimeout
 	default:
-		testutil.NoError(t, s.istiodRelay.startFault(fault, faultOnNextData))
-		_, err = s.controlPlane.Push([]*discoveryv3.Resource{with})
+		testutil.NoError(t, tm.istiodRelay.startFault(fault, faultOnNextData))
+		_, err = tm.controlPlane.Push([]*discoveryv3.Resource{with})
 		testutil.NoError(t, err)
 	}
-	o := sendRequestsAndReturnWorstResult(s.clientPool, "neighbour", controlPlaneFaultDuration)
-	testutil.NoError(t, s.istiodRelay.endFault())
-	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clientPool, "pod"))
+	o := sendRequestsAndReturnWorstResult(tm.clientPool, "neighbour", controlPlaneFaultDuration)
+	testutil.NoError(t, tm.istiodRelay.endFault())
+	testutil.NoError(t, waitForServiceWithin(applyTimeout, tm.clientPool, "pod"))
 	return o
 }
 
 // endpointResources returns two versions of the endpoint resource for the
 // service of pod: one without endpoints and one with the pod.
-func (s *faultTestMesh) endpointResources(pod string) (without, with *discoveryv3.Resource) {
-	s.t.Helper()
-	for _, o := range s.resources.Endpoints {
+func (tm *faultTestMesh) endpointResources(pod string) (without, with *discoveryv3.Resource) {
+	tm.t.Helper()
+	for _, o := range tm.resources.Endpoints {
 		name, _ := o["cluster_name"].(string)
 		if !strings.Contains(name, "|"+pod+".") {
 			continue
 		}
 		text, err := json.Marshal(o)
-		testutil.NoError(s.t, err)
+		testutil.NoError(tm.t, err)
 		full := &anypb.Any{}
-		testutil.NoError(s.t, protojson.Unmarshal(text, full))
+		testutil.NoError(tm.t, protojson.Unmarshal(text, full))
 		none, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
-		testutil.NoError(s.t, err)
+		testutil.NoError(tm.t, err)
 		return &discoveryv3.Resource{Name: name, Resource: none}, &discoveryv3.Resource{Name: name, Resource: full}
 	}
-	s.t.Fatalf("no endpoints of %s", pod)
+	tm.t.Fatalf("no endpoints of %s", pod)
 	return nil, nil
 }
 
@@ -115,10 +115,10 @@ func (s *faultTestMesh) endpointResources(pod string) (without, with *discoveryv
 // the waypoint's certificate is due for renewal. New clients must be served
 // with the old certificate, and must see a new certificate soon after the fault
 // ends.
-func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+func runCertRenewalScenario(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
 	serial := func() (string, clientOutcome) {
-		c := s.newClient("client", s.waypointAddr)
+		c := tm.newClient("client", tm.waypointAddr)
 		defer c.Close()
 		o := sendRequest(c, "neighbour", "/", clientTimeout)
 		if c.PeerCertificate() == nil {
@@ -130,7 +130,7 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 	if fault == faultRefused || fault == faultUnresponsive {
 		when = faultOnConnect
 	}
-	testutil.NoError(t, s.caRelay.startFault(fault, when))
+	testutil.NoError(t, tm.caRelay.startFault(fault, when))
 	last, all := "", clientOutcome{}
 	for began := time.Now(); time.Since(began) < certRenewalTime+
 		controlPlaneFaultDuration/2; time.Sleep(100 * time.Millisecond) {
@@ -140,7 +140,7 @@ func runCertRenewalScenario(t *testing.T, s *faultTestMesh, fault string) client
 		}
 		last = now
 	}
-	testutil.NoError(t, s.caRelay.endFault())
+	testutil.NoError(t, tm.caRelay.endFault())
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		if now, o := serial(); now != last && o.statusCodeOrFailure == "200" {
 			return all
@@ -162,8 +162,8 @@ func startupFaultScenario(o meshOptions, selectRelay func(*faultTestMesh) *fault
 		o := o // copy for this run
 		var faultEnd time.Time
 		o.pods = []string{"neighbour"}
-		o.beforeStart = func(s *faultTestMesh) {
-			r, when := selectRelay(s), faultOnNextData
+		o.beforeStart = func(tm *faultTestMesh) {
+			r, when := selectRelay(tm), faultOnNextData
 			if fault == faultRefused || fault == faultUnresponsive {
 				when = faultOnConnect
 			}

@@ -65,17 +65,17 @@ var faultSuitesByDependency = map[string]dependencyFaultSuite{
 // service. The fault occurs at the given timing, except that "connection
 // refused" always occurs on connect.
 func podFaultScenario(pod, service, path string, timing faultInjectionPhase) faultScenario {
-	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+	return func(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
-		r := s.podRelays[pod]
+		r := tm.podRelays[pod]
 		if fault == faultRefused {
 			testutil.NoError(t, r.startFault(fault, faultOnConnect))
 		} else {
 			testutil.NoError(t, r.startFault(fault, timing))
 		}
-		o := sendRequest(s.clientPool, service, path, clientTimeout)
+		o := sendRequest(tm.clientPool, service, path, clientTimeout)
 		testutil.NoError(t, r.endFault())
-		testutil.NoError(t, waitForService(s.clientPool, service))
+		testutil.NoError(t, waitForService(tm.clientPool, service))
 		return o
 	}
 }
@@ -84,17 +84,17 @@ func podFaultScenario(pod, service, path string, timing faultInjectionPhase) fau
 // pod while clients send requests to service. The waypoint reports each request
 // to the collector about a second later.
 func collectorScenario(pod, service string) faultScenario {
-	return func(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+	return func(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 		t.Helper()
-		r := s.podRelays[pod]
+		r := tm.podRelays[pod]
 		if fault == faultRefused {
 			testutil.NoError(t, r.startFault(fault, faultOnConnect))
 		} else {
 			testutil.NoError(t, r.startFault(fault, faultOnNextData))
 		}
-		o := sendRequestsAndReturnWorstResult(s.clientPool, service, controlPlaneFaultDuration)
+		o := sendRequestsAndReturnWorstResult(tm.clientPool, service, controlPlaneFaultDuration)
 		testutil.NoError(t, r.endFault())
-		testutil.NoError(t, waitForService(s.clientPool, service))
+		testutil.NoError(t, waitForService(tm.clientPool, service))
 		return o
 	}
 }
@@ -102,24 +102,24 @@ func collectorScenario(pod, service string) faultScenario {
 // runResponseScenario injects a fault in place of an endpoint's response. If
 // the fault is that the endpoint never responds, it uses a service with a route
 // timeout of two seconds.
-func runResponseScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+func runResponseScenario(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
 	service := "asked"
 	if fault == faultUnresponsive {
 		service = "limited"
 	}
-	return podFaultScenario(service, service, "/", faultOnNextData)(t, s, fault)
+	return podFaultScenario(service, service, "/", faultOnNextData)(t, tm, fault)
 }
 
 // runTCPSessionScenario injects a fault into an open TCP session. For
 // "connection refused", it injects the fault before the session is opened.
-func runTCPSessionScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+func runTCPSessionScenario(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	r := s.podRelays["session"]
+	r := tm.podRelays["session"]
 	if fault == faultRefused {
 		testutil.NoError(t, r.startFault(fault, faultOnConnect))
 	}
-	c, err := s.clientPool.Connect(t.Context(), serviceVIP("session"))
+	c, err := tm.clientPool.Connect(t.Context(), serviceVIP("session"))
 	testutil.NoError(t, err)
 	if fault != faultRefused {
 		if o := sendAndAwaitEcho(c, "hello"); o.statusCodeOrFailure != resultEchoed {
@@ -130,17 +130,17 @@ func runTCPSessionScenario(t *testing.T, s *faultTestMesh, fault string) clientO
 	o := sendAndAwaitEcho(c, "is anybody there?")
 	_ = c.Close() // the outcome is already known
 	testutil.NoError(t, r.endFault())
-	testutil.NoError(t, s.waitForTCPSession())
+	testutil.NoError(t, tm.waitForTCPSession())
 	return o
 }
 
 // waitForTCPSession waits up to recoveryTimeout for a new TCP session to echo
 // data.
-func (s *faultTestMesh) waitForTCPSession() error {
+func (tm *faultTestMesh) waitForTCPSession() error {
 	var result string
 	for began := time.Now(); time.Since(began) < recoveryTimeout+
 		machineLoadMonitor.maxDelaySince(began); time.Sleep(50 * time.Millisecond) {
-		c, err := s.clientPool.Connect(s.t.Context(), serviceVIP("session"))
+		c, err := tm.clientPool.Connect(tm.t.Context(), serviceVIP("session"))
 		if err != nil {
 			return err
 		}

@@ -73,10 +73,10 @@ type relayedConn struct {
 	blackholed             atomic.Bool
 }
 
-func (l *relayedConn) close() {
-	_ = l.waypointConn.Close() // the connection may already be closed
-	if l.peerConn != nil {
-		_ = l.peerConn.Close() // the connection may already be closed
+func (c *relayedConn) close() {
+	_ = c.waypointConn.Close() // the connection may already be closed
+	if c.peerConn != nil {
+		_ = c.peerConn.Close() // the connection may already be closed
 	}
 }
 
@@ -116,8 +116,8 @@ func (r *faultRelay) close() {
 		_ = r.listener.Close() // the error is irrelevant
 	}
 	r.listener = nil
-	for l := range r.conns {
-		l.close()
+	for c := range r.conns {
+		c.close()
 	}
 	r.mu.Unlock()
 	r.wg.Wait()
@@ -152,16 +152,16 @@ func (r *faultRelay) startFault(fault string, at faultInjectionPhase) error {
 func (r *faultRelay) blackholeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l := range r.conns {
-		l.blackholed.Store(true)
+	for c := range r.conns {
+		c.blackholed.Store(true)
 	}
 }
 
 func (r *faultRelay) closeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l := range r.conns {
-		l.close()
+	for c := range r.conns {
+		c.close()
 	}
 }
 
@@ -169,13 +169,13 @@ func (r *faultRelay) closeConns() {
 // not recover.
 func (r *faultRelay) endFault() error {
 	r.mu.Lock()
-	t := r.fault
+	f := r.fault
 	r.fault = nil
-	reopen := t != nil && t.timing == faultOnConnect &&
-		(t.kind == faultRefused || t.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint.Load())
+	reopen := f != nil && f.timing == faultOnConnect &&
+		(f.kind == faultRefused || f.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint.Load())
 	r.mu.Unlock()
-	if t != nil {
-		close(t.faultEnded)
+	if f != nil {
+		close(f.faultEnded)
 	}
 	if !reopen {
 		return nil
@@ -192,32 +192,32 @@ func (r *faultRelay) currentFault() *activeFault {
 
 // serve relays one accepted connection.
 func (r *faultRelay) serve(accepted net.Conn) {
-	l := &relayedConn{waypointConn: accepted}
-	defer l.close()
+	c := &relayedConn{waypointConn: accepted}
+	defer c.close()
 	dialed, err := r.dialTarget()
 	if err != nil {
 		return // the target is unreachable too
 	}
-	if l.peerConn = dialed; r.sitsBetweenClientAndWaypoint.Load() {
-		l.waypointConn, l.peerConn = dialed, accepted
+	if c.peerConn = dialed; r.sitsBetweenClientAndWaypoint.Load() {
+		c.waypointConn, c.peerConn = dialed, accepted
 	}
 	r.mu.Lock()
-	r.conns[l] = true
+	r.conns[c] = true
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
-		delete(r.conns, l)
+		delete(r.conns, c)
 		r.mu.Unlock()
 	}()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		copyAndClose(l.peerConn, l.waypointConn)
+		copyAndClose(c.peerConn, c.waypointConn)
 	}()
-	if t := r.currentFault(); t != nil && t.timing == faultOnConnect && t.kind != faultSlow {
-		t.apply(l.waypointConn)
+	if f := r.currentFault(); f != nil && f.timing == faultOnConnect && f.kind != faultSlow {
+		f.apply(c.waypointConn)
 	} else {
-		r.copyToWaypoint(l)
+		r.copyToWaypoint(c)
 	}
 	<-done
 }
@@ -235,34 +235,34 @@ func copyAndClose(to, from net.Conn) {
 
 // copyToWaypoint copies the peer's data to the waypoint, and applies the
 // current fault when it is due.
-func (r *faultRelay) copyToWaypoint(l *relayedConn) {
+func (r *faultRelay) copyToWaypoint(c *relayedConn) {
 	var seen *activeFault
 	passed, b := 0, make([]byte, 16<<10)
 	for {
-		n, err := l.peerConn.Read(b)
-		if t := r.currentFault(); t != seen {
-			seen, passed = t, 0
+		n, err := c.peerConn.Read(b)
+		if f := r.currentFault(); f != seen {
+			seen, passed = f, 0
 		}
 		passed += n
 		switch t := seen; {
-		case n == 0, l.blackholed.Load():
+		case n == 0, c.blackholed.Load():
 		case t != nil && t.kind == faultSlow:
-			err = errors.Join(err, writeSlowly(l.waypointConn, b[:n]))
+			err = errors.Join(err, writeSlowly(c.waypointConn, b[:n]))
 		case t != nil &&
 			(t.timing == faultOnNextData || t.timing == faultMidBody && passed > bytesRelayedBeforeBodyFault):
 			before := 0
 			if t.timing == faultMidBody {
 				before = max(n-(passed-bytesRelayedBeforeBodyFault), 0)
 			}
-			_, _ = l.waypointConn.Write(b[:before]) // the waypoint may have disconnected
-			t.apply(l.waypointConn)
+			_, _ = c.waypointConn.Write(b[:before]) // the waypoint may have disconnected
+			t.apply(c.waypointConn)
 			return
 		default:
-			_, failed := l.waypointConn.Write(b[:n])
+			_, failed := c.waypointConn.Write(b[:n])
 			err = errors.Join(err, failed)
 		}
 		if err != nil {
-			_ = l.waypointConn.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
+			_ = c.waypointConn.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 			return
 		}
 	}
@@ -284,8 +284,8 @@ func writeSlowly(c net.Conn, b []byte) error {
 // apply injects the fault into c, a connection to the waypoint, instead of
 // delivering the peer's data. For example, it resets the connection or writes
 // garbage.
-func (t *activeFault) apply(c net.Conn) {
-	switch t.kind {
+func (f *activeFault) apply(c net.Conn) {
+	switch f.kind {
 	case faultClose:
 		_ = c.(*net.TCPConn).CloseWrite() // the waypoint may have disconnected
 		return
@@ -296,7 +296,7 @@ func (t *activeFault) apply(c net.Conn) {
 		_, _ = c.Write(bytes.Repeat([]byte{0x15, 0xff, '\n'}, 10<<10))
 		fallthrough
 	case faultUnresponsive:
-		<-t.faultEnded
+		<-f.faultEnded
 	}
 	_ = c.(*net.TCPConn).SetLinger(0)
 	_ = c.Close()
@@ -318,27 +318,27 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &fullBacklogListener{fd: fd}
+	l := &fullBacklogListener{fd: fd}
 	to := &unix.SockaddrInet4{Port: at.Port, Addr: [4]byte(at.IP.To4())}
 	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to),
 		unix.Listen(fd, 0)); err != nil {
-		return nil, errors.Join(err, d.Close())
+		return nil, errors.Join(err, l.Close())
 	}
 	for range 10 {
 		ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 		c, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		cancel()
 		if err != nil {
-			return d, nil //nolint:nilerr // the accept queue is full
+			return l, nil //nolint:nilerr // the accept queue is full
 		}
-		d.backlogFillerConns = append(d.backlogFillerConns, c)
+		l.backlogFillerConns = append(l.backlogFillerConns, c)
 	}
-	return nil, errors.Join(fmt.Errorf("%s goes on taking connections", addr), d.Close())
+	return nil, errors.Join(fmt.Errorf("%s goes on taking connections", addr), l.Close())
 }
 
-func (d *fullBacklogListener) Close() error {
-	for _, c := range d.backlogFillerConns {
+func (l *fullBacklogListener) Close() error {
+	for _, c := range l.backlogFillerConns {
 		_ = c.Close() // the connection was never used
 	}
-	return unix.Close(d.fd)
+	return unix.Close(l.fd)
 }

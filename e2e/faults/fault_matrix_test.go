@@ -23,13 +23,13 @@ func TestFaultMatrix(t *testing.T) {
 		t.Run(partyName, func(t *testing.T) {
 			t.Parallel()
 			p.pods = append(p.pods, "neighbour")
-			s := startFaultTestMesh(t, p.meshOptions)
-			testutil.NoError(t, s.warmUp())
-			before := s.idleResourceUsage(t)
-			stop := s.startUnaffectedServiceTraffic()
+			tm := startFaultTestMesh(t, p.meshOptions)
+			testutil.NoError(t, tm.warmUp())
+			before := tm.idleResourceUsage(t)
+			stop := tm.startUnaffectedServiceTraffic()
 			t.Cleanup(func() { // runs after all rows have finished
 				stop(t)
-				s.checkNoLeaks(t, before)
+				tm.checkNoLeaks(t, before)
 			})
 			for place, f := range p.scenariosByFaultTiming {
 				t.Run(place, func(t *testing.T) {
@@ -38,7 +38,7 @@ func TestFaultMatrix(t *testing.T) {
 					}
 					for _, c := range cells {
 						if c.faultyPeerName == partyName && c.phaseAtFault == place {
-							t.Run(c.faultKind, func(t *testing.T) { c.run(t, s, f) })
+							t.Run(c.faultKind, func(t *testing.T) { c.run(t, tm, f) })
 						}
 					}
 				})
@@ -47,10 +47,10 @@ func TestFaultMatrix(t *testing.T) {
 	}
 }
 
-func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
+func (c faultCase) run(t *testing.T, tm *faultTestMesh, f faultScenario) {
 	t.Helper()
 	began := time.Now()
-	o := f(t, s, c.faultKind)
+	o := f(t, tm, c.faultKind)
 	t.Logf("%s: a client gets %s after %.1f s", c, o.statusCodeOrFailure, o.elapsed.Seconds())
 	if err := c.checkOutcome(o, machineLoadMonitor.maxDelaySince(began)); err != nil {
 		t.Errorf("%s: unexpected outcome: %v", c, err)
@@ -60,14 +60,14 @@ func (c faultCase) run(t *testing.T, s *faultTestMesh, f faultScenario) {
 // startUnaffectedServiceTraffic sends requests to an unaffected service, on the
 // same connection as the clients that see faults, until the returned function
 // is called. That function fails the test if any request failed or was slow.
-func (s *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
+func (tm *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	var failures []string
 	requests, slowest, first := 0, time.Duration(0), time.Now()
 	for _, keep := range []bool{true, false} { // one reused tunnel, then one per request
-		client := s.clientPool.HTTPClient(serviceVIP("neighbour"), keep)
+		client := tm.clientPool.HTTPClient(serviceVIP("neighbour"), keep)
 		wg.Go(func() {
 			for {
 				began := time.Now()

@@ -32,8 +32,8 @@ func runStdoutScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutco
 	if fault == faultUnresponsive {
 		fillPipe(t, writer)
 	}
-	s := startFaultTestMesh(t, meshOptions{pods: []string{"neighbour"}, stdout: writer})
-	testutil.NoError(t, waitForService(s.clientPool, "neighbour"))
+	tm := startFaultTestMesh(t, meshOptions{pods: []string{"neighbour"}, stdout: writer})
+	testutil.NoError(t, waitForService(tm.clientPool, "neighbour"))
 	switch fault {
 	case faultClose:
 		testutil.NoError(t, reader.Close())
@@ -47,7 +47,7 @@ func runStdoutScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutco
 		}()
 	}
 	// Longer than a log line stays buffered.
-	return sendRequestsAndReturnWorstResult(s.clientPool, "neighbour", controlPlaneFaultDuration)
+	return sendRequestsAndReturnWorstResult(tm.clientPool, "neighbour", controlPlaneFaultDuration)
 }
 
 // runLogFileScenario makes the waypoint write an access log either to a full
@@ -58,17 +58,17 @@ func runLogFileScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutc
 	service := map[string]string{faultRefused: "log-full", faultUnresponsive: "log-unread"}[fault]
 	pipe := filepath.Join(t.TempDir(), "log")
 	testutil.NoError(t, unix.Mkfifo(pipe, 0o600))
-	s := startFaultTestMesh(t, meshOptions{
+	tm := startFaultTestMesh(t, meshOptions{
 		pods: []string{service}, xdsConfigReplacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
 	})
-	return sendRequest(s.clientPool, service, "/", clientTimeout)
+	return sendRequest(tm.clientPool, service, "/", clientTimeout)
 }
 
 // runCertFileScenario overwrites the waypoint's certificate file with garbage,
 // or deletes it.
-func runCertFileScenario(t *testing.T, s *faultTestMesh, fault string) clientOutcome {
+func runCertFileScenario(t *testing.T, tm *faultTestMesh, fault string) clientOutcome {
 	t.Helper()
-	file := fmt.Sprintf("/proc/%d/cwd/var/run/secrets/workload-spiffe-credentials/cert-chain.pem", s.proxy.PID())
+	file := fmt.Sprintf("/proc/%d/cwd/var/run/secrets/workload-spiffe-credentials/cert-chain.pem", tm.proxy.PID())
 	good, err := os.ReadFile(file)
 	testutil.NoError(t, err)
 	if fault == faultGarbageData {
@@ -76,8 +76,8 @@ func runCertFileScenario(t *testing.T, s *faultTestMesh, fault string) clientOut
 	} else {
 		testutil.NoError(t, os.Remove(file))
 	}
-	time.Sleep(500 * time.Millisecond)               // let the waypoint notice the change
-	clients := s.newClient("client", s.waypointAddr) // forces a new TLS handshake
+	time.Sleep(500 * time.Millisecond)                 // let the waypoint notice the change
+	clients := tm.newClient("client", tm.waypointAddr) // forces a new TLS handshake
 	defer clients.Close()
 	o := sendRequest(clients, "neighbour", "/", clientTimeout)
 	testutil.NoError(t, os.WriteFile(file, good, 0o600))

@@ -92,29 +92,29 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	ca, err := testmesh.NewCA()
 	testutil.NoError(t, err)
 	network := newLoopbackNetwork()
-	s := &faultTestMesh{t: t, ca: ca, waypointAddr: network + ".200:15008", podRelays: map[string]*faultRelay{}}
-	s.resources = &testmesh.XDSResources{}
+	tm := &faultTestMesh{t: t, ca: ca, waypointAddr: network + ".200:15008", podRelays: map[string]*faultRelay{}}
+	tm.resources = &testmesh.XDSResources{}
 	testutil.NoError(t,
 		json.Unmarshal([]byte(strings.NewReplacer(append(o.xdsConfigReplacements, "10.62.0.", network+".",
-			"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
-	s.controlPlane, err = testmesh.NewControlPlane(s.resources, nil)
+			"0.0.0.0", network+".200")...).Replace(meshConfigJSON)), tm.resources))
+	tm.controlPlane, err = testmesh.NewControlPlane(tm.resources, nil)
 	testutil.NoError(t, err)
-	t.Cleanup(s.controlPlane.Close)
-	s.istiodRelay = s.startLocalRelay(tcpDialer(s.controlPlane.Address()))
-	s.caRelay = s.startLocalRelay(tcpDialer(startServer(t, ca.Serve)))
+	t.Cleanup(tm.controlPlane.Close)
+	tm.istiodRelay = tm.startLocalRelay(tcpDialer(tm.controlPlane.Address()))
+	tm.caRelay = tm.startLocalRelay(tcpDialer(startServer(t, ca.Serve)))
 	appAddr := startServer(t, serveApp)
 	for _, name := range o.pods {
-		s.startPod(name, network, appAddr)
+		tm.startPod(name, network, appAddr)
 	}
 	if o.beforeStart != nil {
-		o.beforeStart(s)
+		o.beforeStart(tm)
 	}
 	setup := proxyproc.ProxySetup{
-		RootPEM: ca.RootPEM, ControlPlane: s.controlPlane, DiscoveryAddress: s.istiodRelay.addr, Stdout: o.stdout,
+		RootPEM: ca.RootPEM, ControlPlane: tm.controlPlane, DiscoveryAddress: tm.istiodRelay.addr, Stdout: o.stdout,
 		LogLevel: "info", Env: o.env,
 	}
 	if o.useCA {
-		_, port, err := net.SplitHostPort(s.caRelay.addr)
+		_, port, err := net.SplitHostPort(tm.caRelay.addr)
 		testutil.NoError(t, err)
 		setup.CAAddress = "localhost:" + port
 	} else {
@@ -126,22 +126,22 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	began := time.Now()
-	s.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
+	tm.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
 	testutil.NoError(t, err)
 	if o.beforeStart == nil {
 		machineLoadMonitor.recordWaypointStartupTime(time.Since(began))
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the waypoint's log:\n%s", strings.Join(processLogLine.FindAllString(s.proxy.Log(), -1), "\n"))
+			t.Logf("the waypoint's log:\n%s", strings.Join(processLogLine.FindAllString(tm.proxy.Log(), -1), "\n"))
 		}
-		if err := s.proxy.Stop(); err != nil {
+		if err := tm.proxy.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	s.clientPool = s.newClient("client", s.waypointAddr)
-	t.Cleanup(s.clientPool.Close)
-	return s
+	tm.clientPool = tm.newClient("client", tm.waypointAddr)
+	t.Cleanup(tm.clientPool.Close)
+	return tm
 }
 
 // numLoopbackSubnetsAssigned counts the loopback subnets that this process has
@@ -154,58 +154,58 @@ func newLoopbackNetwork() string {
 	return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, numLoopbackSubnetsAssigned.Add(1))
 }
 
-func (s *faultTestMesh) startRelay(addr string, to func() (net.Conn, error)) *faultRelay {
-	s.t.Helper()
+func (tm *faultTestMesh) startRelay(addr string, to func() (net.Conn, error)) *faultRelay {
+	tm.t.Helper()
 	r, err := newRelay(addr, to)
-	testutil.NoError(s.t, err)
-	s.t.Cleanup(r.close)
+	testutil.NoError(tm.t, err)
+	tm.t.Cleanup(r.close)
 	return r
 }
 
 // startLocalRelay starts a relay on a reserved loopback port, so that no other
 // process takes the port while the relay is not listening.
-func (s *faultTestMesh) startLocalRelay(to func() (net.Conn, error)) *faultRelay {
-	s.t.Helper()
+func (tm *faultTestMesh) startLocalRelay(to func() (net.Conn, error)) *faultRelay {
+	tm.t.Helper()
 	ports, err := portalloc.ClaimPorts(1)
-	testutil.NoError(s.t, err)
-	return s.startRelay(fmt.Sprint("127.0.0.1:", ports[0]), to)
+	testutil.NoError(tm.t, err)
+	return tm.startRelay(fmt.Sprint("127.0.0.1:", ports[0]), to)
 }
 
 // startPod starts the test pod with the given name. A TCP relay that can inject
 // faults listens on the pod's address and forwards connections to the pod's
 // server. If podSpecs defines no server for the pod, the shared application at
 // appAddr is used.
-func (s *faultTestMesh) startPod(name, network, appAddr string) {
+func (tm *faultTestMesh) startPod(name, network, appAddr string) {
 	p := podSpecs[name]
 	ip := fmt.Sprint(network, ".", p.number)
 	if p.run != nil {
-		appAddr = startServer(s.t, p.run)
+		appAddr = startServer(tm.t, p.run)
 	}
 	target := appAddr
 	if p.port == ztun.HBONEPort {
-		server := &ztun.Server{IP: ip, Identity: s.issueIdentity("default"),
+		server := &ztun.Server{IP: ip, Identity: tm.issueIdentity("default"),
 			Dial: func(ctx context.Context, _ string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", appAddr)
 			}}
-		target = startServer(s.t, server.Serve)
+		target = startServer(tm.t, server.Serve)
 	}
-	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
+	tm.podRelays[name] = tm.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
 		tcpDialer(target))
 }
 
-func (s *faultTestMesh) issueIdentity(account string) *ztun.Identity {
-	id, err := s.ca.Issue("default", account)
-	testutil.NoError(s.t, err)
+func (tm *faultTestMesh) issueIdentity(account string) *ztun.Identity {
+	id, err := tm.ca.Issue("default", account)
+	testutil.NoError(tm.t, err)
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(s.ca.RootPEM)
+	roots.AppendCertsFromPEM(tm.ca.RootPEM)
 	return &ztun.Identity{SPIFFE: id.SPIFFE, Certificate: id.Certificate, Roots: roots}
 }
 
 // newClient returns a client-side ztunnel with the identity of account that
 // connects to the waypoint at address. The caller must close it.
-func (s *faultTestMesh) newClient(account, address string) *ztun.Pool {
+func (tm *faultTestMesh) newClient(account, address string) *ztun.Pool {
 	return &ztun.Pool{
-		Identity: s.issueIdentity(account), PeerIdentity: "spiffe://cluster.local/ns/default/sa/waypoint",
+		Identity: tm.issueIdentity(account), PeerIdentity: "spiffe://cluster.local/ns/default/sa/waypoint",
 		ResolveNextHop: func(context.Context) (string, error) { return address, nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)

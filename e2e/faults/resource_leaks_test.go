@@ -29,18 +29,18 @@ const maxMemoryGrowthBytes = 1 << 20
 
 var goroutineStackPattern = regexp.MustCompile(`(?m)^(\d+) @.*\n((?:#.*\n)+)`)
 
-func (s *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
-	fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", s.proxy.PID()))
+func (tm *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
+	fds, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", tm.proxy.PID()))
 	if err != nil {
 		return h, err
 	}
 	h.fileDescriptors, h.goroutinesByStack = len(fds), map[string]int{}
 	for range 2 { // pooled objects survive one collection
-		if h.memoryBytes, err = s.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
+		if h.memoryBytes, err = tm.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
 			return h, err
 		}
 	}
-	text, err := s.proxy.(proxyproc.Profiler).Profile("goroutine?debug=1", 0)
+	text, err := tm.proxy.(proxyproc.Profiler).Profile("goroutine?debug=1", 0)
 	if err != nil {
 		return h, err
 	}
@@ -59,29 +59,29 @@ func (s *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
 // before the baseline is taken. Measuring makes the waypoint allocate
 // long-lived resources, such as connections to its other ports, which would
 // otherwise look like leaks.
-func (s *faultTestMesh) warmUp() error {
-	_, err := s.measureResourceUsage()
+func (tm *faultTestMesh) warmUp() error {
+	_, err := tm.measureResourceUsage()
 	return err
 }
 
 // idleResourceUsage returns the resource usage of the waypoint when it is idle
 // and has one connection to each pod.
-func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
+func (tm *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 	t.Helper()
-	s.clientPool.Close()
-	for _, name := range slices.Sorted(maps.Keys(s.podRelays)) {
-		s.podRelays[name].closeConns()
+	tm.clientPool.Close()
+	for _, name := range slices.Sorted(maps.Keys(tm.podRelays)) {
+		tm.podRelays[name].closeConns()
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.podRelays)) {
+	for _, name := range slices.Sorted(maps.Keys(tm.podRelays)) {
 		if podSpecs[name].run == nil && name != "tokens" { // its JWKS may not have been fetched yet
-			testutil.NoError(t, waitForService(s.clientPool, name))
+			testutil.NoError(t, waitForService(tm.clientPool, name))
 		}
 		if name == "session" {
-			testutil.NoError(t, s.waitForTCPSession())
+			testutil.NoError(t, tm.waitForTCPSession())
 		}
 	}
 	time.Sleep(2500 * time.Millisecond) // idle tunnels release goroutines within 2 s
-	h, err := s.measureResourceUsage()
+	h, err := tm.measureResourceUsage()
 	testutil.NoError(t, err)
 	return h
 }
@@ -93,15 +93,15 @@ func (s *faultTestMesh) idleResourceUsage(t *testing.T) resourceUsage {
 // The check has two phases. At first, the waypoint may keep one pooled upstream
 // connection per pod. After those connections have been dropped, no extra file
 // descriptors are allowed.
-func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
+func (tm *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 	t.Helper()
-	s.clientPool.Close()
+	tm.clientPool.Close()
 	var now resourceUsage
 	for began := time.Now(); ; time.Sleep(500 * time.Millisecond) {
 		var err error
-		now, err = s.measureResourceUsage()
+		now, err = tm.measureResourceUsage()
 		testutil.NoError(t, err)
-		if now.fileDescriptors <= baseline.fileDescriptors+len(s.podRelays) {
+		if now.fileDescriptors <= baseline.fileDescriptors+len(tm.podRelays) {
 			break
 		}
 		if time.Since(began) > 3*recoveryTimeout {
@@ -111,7 +111,7 @@ func (s *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 		}
 	}
 	for range 3 { // retry to ignore briefly in-flight work
-		if now = s.idleResourceUsage(t); now.goroutines <= baseline.goroutines &&
+		if now = tm.idleResourceUsage(t); now.goroutines <= baseline.goroutines &&
 			now.fileDescriptors <= baseline.fileDescriptors &&
 			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowthBytes {
 			break

@@ -39,8 +39,8 @@ func TestSoak(t *testing.T) {
 		"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp",
 	}
 	o.env = append(slices.Clone(o.env), "GOWAYPOINT_MAX_CONNECTION_AGE=4s")
-	s := startFaultTestMesh(t, o)
-	testutil.NoError(t, s.warmUp())
+	tm := startFaultTestMesh(t, o)
+	testutil.NoError(t, tm.warmUp())
 
 	pushing := make(chan struct{})
 	stop := make(chan struct{})
@@ -53,7 +53,7 @@ func TestSoak(t *testing.T) {
 				return
 			case <-time.After(time.Second):
 			}
-			if _, err := s.controlPlane.Push(s.xdsResourcesForPush(t, pushes)); err != nil {
+			if _, err := tm.controlPlane.Push(tm.xdsResourcesForPush(t, pushes)); err != nil {
 				t.Error(err)
 				return
 			}
@@ -63,9 +63,9 @@ func TestSoak(t *testing.T) {
 	var samples []resourceUsage
 	requests := 0
 	for began, i := time.Now(), 0; time.Since(began) < length; i++ {
-		requests += s.runLoadCycle(t, allFaults[i%len(allFaults)])
+		requests += tm.runLoadCycle(t, allFaults[i%len(allFaults)])
 		time.Sleep(2 * time.Second) // idle tunnels release goroutines within 2 s
-		h, err := s.measureResourceUsage()
+		h, err := tm.measureResourceUsage()
 		testutil.NoError(t, err)
 		samples = append(samples, h)
 		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines,
@@ -94,19 +94,19 @@ func TestSoak(t *testing.T) {
 // requests sent. It injects the given fault into one pod while eight clients
 // send requests to all services. It returns after the clients have
 // disconnected.
-func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
+func (tm *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 	t.Helper()
 	when := faultOnNextData
 	if fault == faultRefused {
 		when = faultOnConnect
 	}
-	testutil.NoError(t, s.podRelays["bare"].startFault(fault, when))
+	testutil.NoError(t, tm.podRelays["bare"].startFault(fault, when))
 	var clients sync.WaitGroup
 	var mu sync.Mutex
 	requests := 0
 	for i := range 8 {
 		clients.Go(func() {
-			c := s.newClient(fmt.Sprint("client-", i), s.waypointAddr)
+			c := tm.newClient(fmt.Sprint("client-", i), tm.waypointAddr)
 			defer c.Close()
 			for began := time.Now(); time.Since(began) < loadCycleDuration; {
 				for _, service := range []string{
@@ -134,22 +134,22 @@ func (s *faultTestMesh) runLoadCycle(t *testing.T, fault string) int {
 		})
 	}
 	clients.Wait()
-	testutil.NoError(t, s.podRelays["bare"].endFault())
+	testutil.NoError(t, tm.podRelays["bare"].endFault())
 	return requests
 }
 
 // xdsResourcesForPush returns the xDS resources for configuration push number
 // n. The push resends every listener and cluster with changed timeouts, and
 // alternately removes and restores the endpoint of one service.
-func (s *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
+func (tm *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
-	without, with := s.endpointResources("pod")
+	without, with := tm.endpointResources("pod")
 	out := []*discoveryv3.Resource{with}
 	if n%2 == 0 {
 		out[0] = without
 	}
 	was, is := `"2s"`, fmt.Sprintf(`"%d.5s"`, 2+n%3) // connect, route and ext_authz timeouts
-	for _, o := range append(slices.Clone(s.resources.Clusters), s.resources.Listeners...) {
+	for _, o := range append(slices.Clone(tm.resources.Clusters), tm.resources.Listeners...) {
 		text, err := json.Marshal(o)
 		testutil.NoError(t, err)
 		a := &anypb.Any{}

@@ -235,25 +235,25 @@ type tally struct {
 }
 
 // add counts r, and fails the test if READY was wrong for m.
-func (c *tally) add(t *testing.T, m Mesh, r trial) {
+func (ta *tally) add(t *testing.T, m Mesh, r trial) {
 	t.Helper()
-	c.Lock()
-	defer c.Unlock()
-	c.all++
+	ta.Lock()
+	defer ta.Unlock()
+	ta.all++
 	switch {
 	case r.ready && r.change != "":
 		t.Errorf("ready exited with 0, but %s\n%s\n%s", r.change, r.output, m.YAML())
 	case r.ready:
-		c.safe++
-		c.ready++
+		ta.safe++
+		ta.ready++
 	case r.change == "":
-		c.safe++
+		ta.safe++
 		t.Logf("enforcing changed nothing, but ready printed:\n%s", r.output)
 	default:
 		t.Logf("not ready, and %s", r.change)
 	}
 }
 
-func (c *tally) String() string {
-	return fmt.Sprintf("%d meshes, %d safe to enforce, %d READY", c.all, c.safe, c.ready)
+func (ta *tally) String() string {
+	return fmt.Sprintf("%d meshes, %d safe to enforce, %d READY", ta.all, ta.safe, ta.ready)
 }

@@ -16,9 +16,9 @@ import (
 // field added by a later API version fails this test until a sample uses it.
 func TestSamplePoliciesUseEveryField(t *testing.T) {
 	set := map[string]bool{}
-	for _, e := range loadPolicyCorpus(t) {
-		if e.Spec != nil && !isInvalidInEveryIstioRelease(e) {
-			collectSetFields(e.Spec.ProtoReflect(), set)
+	for _, p := range loadPolicyCorpus(t) {
+		if p.Spec != nil && !isInvalidInEveryIstioRelease(p) {
+			collectSetFields(p.Spec.ProtoReflect(), set)
 		}
 	}
 	var missing []string

@@ -103,10 +103,10 @@ func singlePolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	return out
 }
 
-// isInvalidInEveryIstioRelease reports whether e is an object that every Istio
+// isInvalidInEveryIstioRelease reports whether p is an object that every Istio
 // release rejects.
-func isInvalidInEveryIstioRelease(e *SamplePolicy) bool {
-	return strings.HasSuffix(e.FileBaseName, "invalid")
+func isInvalidInEveryIstioRelease(p *SamplePolicy) bool {
+	return strings.HasSuffix(p.FileBaseName, "invalid")
 }
 
 // invalidPolicyCases returns test cases for the objects that at least one
@@ -114,8 +114,8 @@ func isInvalidInEveryIstioRelease(e *SamplePolicy) bool {
 func invalidPolicyCases(t testing.TB, entries []*SamplePolicy) []TestCase {
 	m := testMeshes(t)[0]
 	var out []TestCase
-	for i, e := range entries {
-		if isInvalidInEveryIstioRelease(e) || e.FileBaseName == "lines" {
+	for i, p := range entries {
+		if isInvalidInEveryIstioRelease(p) || p.FileBaseName == "lines" {
 			out = append(out, TestCase{IndexesOfAppliedPolicies: []int{i}, Mesh: m, Chain: filterChainsUnderTest[0]})
 		}
 	}
@@ -130,8 +130,8 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
 	var policies, custom, tokens []int
 	one := &testCaseBatch{policyCorpus: entries}
-	for i, e := range entries {
-		if isInvalidInEveryIstioRelease(e) {
+	for i, p := range entries {
+		if isInvalidInEveryIstioRelease(p) {
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *MeshSettings) bool {
@@ -143,9 +143,9 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 			continue
 		}
 		switch {
-		case e.Kind == "RequestAuthentication":
+		case p.Kind == "RequestAuthentication":
 			tokens = append(tokens, i)
-		case e.FileBaseName == "custom":
+		case p.FileBaseName == "custom":
 			custom = append(custom, i)
 		default:
 			policies = append(policies, i)
@@ -166,18 +166,18 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 			}
 			chosen[from[random.IntN(len(from))]] = true
 		}
-		q := TestCase{
+		c := TestCase{
 			Mesh: all[random.IntN(len(all))], Chain: filterChainsUnderTest[0],
 			MultipleAuthzProviders: random.IntN(2) == 0,
 		}
 		if random.IntN(4) == 0 {
-			q.Chain = filterChainsUnderTest[random.IntN(len(filterChainsUnderTest))]
+			c.Chain = filterChainsUnderTest[random.IntN(len(filterChainsUnderTest))]
 		}
 		for i := range chosen {
-			q.IndexesOfAppliedPolicies = append(q.IndexesOfAppliedPolicies, i)
+			c.IndexesOfAppliedPolicies = append(c.IndexesOfAppliedPolicies, i)
 		}
-		slices.Sort(q.IndexesOfAppliedPolicies)
-		out = append(out, q)
+		slices.Sort(c.IndexesOfAppliedPolicies)
+		out = append(out, c)
 	}
 	return out
 }
@@ -187,33 +187,33 @@ func multiPolicyCases(t testing.TB, entries []*SamplePolicy, release Release, n 
 // policy that package authz/istio accepts, it records the disagreement in
 // differences.
 func checkIstiodRejections(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response,
+	t *testing.T, release Release, b *testCaseBatch, response *builder.Response,
 	differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	accepted := 0
-	for i, e := range q.policyCorpus {
+	for i, p := range b.policyCorpus {
 		reason, rejected := response.Refused[i]
 		switch {
-		case !rejected && isInvalidInEveryIstioRelease(e):
-			t.Errorf("istiod accepted %s, want it rejected", e)
-		case !rejected && e.Kind == "AuthorizationPolicy":
+		case !rejected && isInvalidInEveryIstioRelease(p):
+			t.Errorf("istiod accepted %s, want it rejected", p)
+		case !rejected && p.Kind == "AuthorizationPolicy":
 			accepted++
-		case rejected && !isInvalidInEveryIstioRelease(e) && e.FileBaseName != "lines" &&
-			(release.modfile == "" || !usesFeatureOlderIstioRejects(e)):
-			t.Errorf("istiod rejected %s, want it accepted: %s", e, reason)
+		case rejected && !isInvalidInEveryIstioRelease(p) && p.FileBaseName != "lines" &&
+			(release.modfile == "" || !usesFeatureOlderIstioRejects(p)):
+			t.Errorf("istiod rejected %s, want it accepted: %s", p, reason)
 		}
 		if !rejected {
 			continue
 		}
-		if _, err := q.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i},
+		if _, err := b.generateFiltersWithoutIstiod(&TestCase{IndexesOfAppliedPolicies: []int{i},
 			Mesh:  testMeshes(t)[0],
 			Chain: filterChainsUnderTest[0]},
 			release.Version); err == nil {
-			differences.add("taken by us, though istiod refuses it", e.String(), reason)
+			differences.add("taken by us, though istiod refuses it", p.String(), reason)
 		}
 	}
-	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.policyCorpus))
+	t.Logf("istiod takes %d policies of %d objects", accepted, len(b.policyCorpus))
 	if accepted < 300 {
 		t.Errorf("istiod accepted %v policies, want at least 300", accepted)
 	}
@@ -226,44 +226,44 @@ var yamlSnippetsOlderIstioRejects = []string{
 	"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:",
 }
 
-func usesFeatureOlderIstioRejects(e *SamplePolicy) bool {
+func usesFeatureOlderIstioRejects(p *SamplePolicy) bool {
 	return slices.ContainsFunc(yamlSnippetsOlderIstioRejects, func(sign string) bool {
-		return strings.Contains(e.YAML, sign)
+		return strings.Contains(p.YAML, sign)
 	})
 }
 
 // compareFilterChains verifies that package authz/istio generates the same
-// filters as istiod for each test case in q. The argument response holds
+// filters as istiod for each test case in b. The argument response holds
 // istiod's output. Cases with a policy that istiod rejects are skipped.
 //
 // If authz/istio returns an error for a case, the disagreement is recorded in
 // differences. If differences is nil, the test fails instead.
 func compareFilterChains(
-	t *testing.T, release Release, q *testCaseBatch, response *builder.Response,
+	t *testing.T, release Release, b *testCaseBatch, response *builder.Response,
 	differences *validationMismatchesWithIstiod,
 ) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
-	for i := range q.cases {
-		c := &q.cases[i]
+	for i := range b.cases {
+		c := &b.cases[i]
 		if slices.ContainsFunc(c.IndexesOfAppliedPolicies, func(e int) bool { return response.Refused[e] != "" }) {
 			continue
 		}
-		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.skipValidation {
+		if panicMsg := response.Chains[i].Panic; panicMsg != "" && b.skipValidation {
 			differences.add("istiod dies of it, if it gets past its validation",
-				strings.Join(q.policyNames(c), ", "), panicMsg)
+				strings.Join(b.policyNames(c), ", "), panicMsg)
 			continue
 		} else if panicMsg != "" {
-			t.Errorf("istiod panicked: %s: %s", panicMsg, q.describeCase(c))
+			t.Errorf("istiod panicked: %s: %s", panicMsg, b.describeCase(c))
 			continue
 		}
-		ours, err := q.generateFiltersWithoutIstiod(c, release.Version)
+		ours, err := b.generateFiltersWithoutIstiod(c, release.Version)
 		if err != nil && differences != nil {
 			differences.add("an error of ours, though istiod takes it",
-				strings.Join(q.policyNames(c), ", "), err.Error())
+				strings.Join(b.policyNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
-			t.Errorf("%s: generating the filters: %v", q.describeCase(c), err)
+			t.Errorf("%s: generating the filters: %v", b.describeCase(c), err)
 			continue
 		}
 		compared++
@@ -274,21 +274,21 @@ func compareFilterChains(
 			filters += len(chain.istiod)
 			diff, err := diffFilterChains(chain.istiod, chain.ours)
 			if err != nil {
-				t.Fatalf("%s: comparing the filter chains: %v", q.describeCase(c), err)
+				t.Fatalf("%s: comparing the filter chains: %v", b.describeCase(c), err)
 			}
 			if diff == "" {
 				continue
 			}
 			if found++; found <= 10 {
 				t.Errorf("filters differ from istiod %s, %s chain, %s\n%s",
-					release.Name, chain.name, q.describeCase(c), diff)
+					release.Name, chain.name, b.describeCase(c), diff)
 			}
 		}
 	}
 	if found > 10 {
 		t.Errorf("%d differences in all", found)
 	}
-	t.Logf("%d of %d questions compared, with %d filters of istiod's", compared, len(q.cases), filters)
+	t.Logf("%d of %d questions compared, with %d filters of istiod's", compared, len(b.cases), filters)
 	if filters < compared/2 {
 		t.Errorf("got %v filters in %v chains, want at least half as many", filters, compared)
 	}

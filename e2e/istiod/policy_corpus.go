@@ -30,7 +30,7 @@ type SamplePolicy struct {
 	SpecErr error
 }
 
-func (e *SamplePolicy) String() string { return e.Namespace + "/" + e.Name }
+func (p *SamplePolicy) String() string { return p.Namespace + "/" + p.Name }
 
 // ReadSamplePolicies reads the objects from all YAML files in dir, in file name
 // order.
@@ -49,15 +49,15 @@ func ReadSamplePolicies(dir string) ([]*SamplePolicy, error) {
 		// Everything before the first separator is the file's header comment.
 		_, documents, _ := strings.Cut(string(raw), "---\n")
 		for text := range strings.SplitSeq(documents, "\n---\n") {
-			e := &SamplePolicy{FileBaseName: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
-			if err := e.parse(); err != nil {
+			p := &SamplePolicy{FileBaseName: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
+			if err := p.parse(); err != nil {
 				return nil, fmt.Errorf("%s: %w\n%s", file, err, text)
 			}
-			if first, twice := seen[e.Kind+e.String()]; twice {
-				return nil, fmt.Errorf("%s is in %s and in %s", e, first, file)
+			if first, twice := seen[p.Kind+p.String()]; twice {
+				return nil, fmt.Errorf("%s is in %s and in %s", p, first, file)
 			}
-			seen[e.Kind+e.String()] = file
-			out = append(out, e)
+			seen[p.Kind+p.String()] = file
+			out = append(out, p)
 		}
 	}
 	if len(out) == 0 {
@@ -66,9 +66,9 @@ func ReadSamplePolicies(dir string) ([]*SamplePolicy, error) {
 	return out, nil
 }
 
-// parse fills in the fields of e from e.YAML. An error in the object's spec is
-// stored in e.SpecErr and not returned.
-func (e *SamplePolicy) parse() error {
+// parse fills in the fields of p from p.YAML. An error in the object's spec is
+// stored in p.SpecErr and not returned.
+func (p *SamplePolicy) parse() error {
 	var object struct {
 		APIVersion, Kind string
 		Metadata         struct {
@@ -77,43 +77,43 @@ func (e *SamplePolicy) parse() error {
 		}
 		Spec json.RawMessage
 	}
-	if err := yaml.UnmarshalStrict([]byte(e.YAML), &object); err != nil {
+	if err := yaml.UnmarshalStrict([]byte(p.YAML), &object); err != nil {
 		return err
 	}
 	if object.APIVersion != "security.istio.io/v1" && object.APIVersion != "security.istio.io/v1beta1" {
 		return errors.New(object.APIVersion)
 	}
-	e.Kind, e.Namespace, e.Name, e.Annotations = object.Kind, object.Metadata.Namespace, object.Metadata.Name,
+	p.Kind, p.Namespace, p.Name, p.Annotations = object.Kind, object.Metadata.Namespace, object.Metadata.Name,
 		object.Metadata.Annotations
-	if e.Name == "" || e.Namespace == "" {
+	if p.Name == "" || p.Namespace == "" {
 		return errors.New("no name or no namespace")
 	}
 	specs := map[string]proto.Message{
 		"AuthorizationPolicy":   &securityv1beta1.AuthorizationPolicy{},
 		"RequestAuthentication": &securityv1beta1.RequestAuthentication{},
 	}
-	spec := specs[e.Kind]
+	spec := specs[p.Kind]
 	if spec == nil {
-		return errors.New(e.Kind)
+		return errors.New(p.Kind)
 	}
 	if len(object.Spec) > 0 {
-		e.SpecErr = protojson.Unmarshal(object.Spec, spec)
+		p.SpecErr = protojson.Unmarshal(object.Spec, spec)
 	}
-	if e.SpecErr == nil {
-		e.Spec = spec
+	if p.SpecErr == nil {
+		p.Spec = spec
 	}
 	return nil
 }
 
-func (e *SamplePolicy) asPolicy() istio.Policy {
+func (p *SamplePolicy) asPolicy() istio.Policy {
 	return istio.Policy{
-		Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations,
-		Spec: e.Spec.(*securityv1beta1.AuthorizationPolicy),
+		Namespace: p.Namespace, Name: p.Name, Annotations: p.Annotations,
+		Spec: p.Spec.(*securityv1beta1.AuthorizationPolicy),
 	}
 }
 
-func (e *SamplePolicy) asRequestAuthentication() istio.RequestAuthentication {
+func (p *SamplePolicy) asRequestAuthentication() istio.RequestAuthentication {
 	return istio.RequestAuthentication{
-		Namespace: e.Namespace, Name: e.Name, Spec: e.Spec.(*securityv1beta1.RequestAuthentication),
+		Namespace: p.Namespace, Name: p.Name, Spec: p.Spec.(*securityv1beta1.RequestAuthentication),
 	}
 }

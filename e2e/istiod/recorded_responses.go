@@ -28,22 +28,22 @@ type ResponseRecording struct {
 // errStaleRecording is wrapped by every error that requires a new recording.
 var errStaleRecording = errors.New("run `make record` to update it")
 
-func (l Release) recordingPath() string {
-	return filepath.Join("testdata", "answers", l.Name+".json.gz")
+func (release Release) recordingPath() string {
+	return filepath.Join("testdata", "answers", release.Name+".json.gz")
 }
 
 // istioRequireRegexp matches the required version of istio.io/istio in a go.mod
 // file.
 var istioRequireRegexp = regexp.MustCompile(`(?m)^\s*istio\.io/istio (\S+)$`)
 
-func (l Release) pinnedVersion() (string, error) {
-	text, err := os.ReadFile(l.modfile)
+func (release Release) pinnedVersion() (string, error) {
+	text, err := os.ReadFile(release.modfile)
 	if err != nil {
 		return "", err
 	}
 	found := istioRequireRegexp.FindSubmatch(text)
 	if found == nil {
-		return "", fmt.Errorf("%s does not name istio.io/istio", l.modfile)
+		return "", fmt.Errorf("%s does not name istio.io/istio", release.modfile)
 	}
 	return string(found[1]), nil
 }
@@ -51,8 +51,8 @@ func (l Release) pinnedVersion() (string, error) {
 // LoadRecording reads the recorded responses of the release. It returns an
 // error if the recording is missing or is from a different Istio version than
 // the release's modfile requires.
-func (l Release) LoadRecording() (*ResponseRecording, error) {
-	file, err := os.Open(l.recordingPath())
+func (release Release) LoadRecording() (*ResponseRecording, error) {
+	file, err := os.Open(release.recordingPath())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStaleRecording, err)
 	}
@@ -65,9 +65,9 @@ func (l Release) LoadRecording() (*ResponseRecording, error) {
 	if err := json.NewDecoder(plain).Decode(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	want, err := l.pinnedVersion()
+	want, err := release.pinnedVersion()
 	if err == nil && r.Istio != want {
-		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, l.modfile, want,
+		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, release.modfile, want,
 			errStaleRecording)
 	}
 	return r, err
@@ -75,8 +75,8 @@ func (l Release) LoadRecording() (*ResponseRecording, error) {
 
 // SaveRecording writes requests and their responses to the release's recording
 // file.
-func (l Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
-	version, err := l.pinnedVersion()
+func (release Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
+	version, err := release.pinnedVersion()
 	if err != nil {
 		return err
 	}
@@ -86,10 +86,10 @@ func (l Release) SaveRecording(requests []*builder.Request, responses []*builder
 		return err
 	}
 	err = json.NewEncoder(packed).Encode(ResponseRecording{Istio: version, Requests: requests, Responses: responses})
-	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(l.recordingPath()), 0o750)); err != nil {
+	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(release.recordingPath()), 0o750)); err != nil {
 		return err
 	}
-	return os.WriteFile(l.recordingPath(), out.Bytes(), 0o600)
+	return os.WriteFile(release.recordingPath(), out.Bytes(), 0o600)
 }
 
 // ResponseFor returns the recorded response to request, or an error if that

@@ -131,27 +131,27 @@ func newValidationDifferences(release Release) *validationMismatchesWithIstiod {
 	}
 }
 
-func (d *validationMismatchesWithIstiod) add(title, object, reason string) {
-	if d.reasonsByReportSection[title] == nil {
-		d.reasonsByReportSection[title] = map[string]string{}
+func (wi *validationMismatchesWithIstiod) add(title, object, reason string) {
+	if wi.reasonsByReportSection[title] == nil {
+		wi.reasonsByReportSection[title] = map[string]string{}
 	}
 	reason = strings.Join(strings.Fields(reason), " ")
 	if len(reason) > 200 {
 		reason = strings.ToValidUTF8(reason[:200], "") + "…"
 	}
-	d.reasonsByReportSection[title][object] = reason
+	wi.reasonsByReportSection[title][object] = reason
 }
 
 // checkGolden compares the collected differences with the golden file. With
 // -update, it rewrites the file first.
-func (d *validationMismatchesWithIstiod) checkGolden(t *testing.T) {
+func (wi *validationMismatchesWithIstiod) checkGolden(t *testing.T) {
 	t.Helper()
 	var b strings.Builder
-	for _, title := range slices.Sorted(maps.Keys(d.reasonsByReportSection)) {
+	for _, title := range slices.Sorted(maps.Keys(wi.reasonsByReportSection)) {
 		b.WriteString("-- " + title + " --\n")
-		for _, object := range slices.Sorted(maps.Keys(d.reasonsByReportSection[title])) {
-			b.WriteString(object + ": " + d.reasonsByReportSection[title][object] + "\n")
+		for _, object := range slices.Sorted(maps.Keys(wi.reasonsByReportSection[title])) {
+			b.WriteString(object + ": " + wi.reasonsByReportSection[title][object] + "\n")
 		}
 	}
-	golden.Check(t, d.goldenFile, b.String())
+	golden.Check(t, wi.goldenFile, b.String())
 }

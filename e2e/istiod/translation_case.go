@@ -87,12 +87,12 @@ type testCaseBatch struct {
 	skipValidation bool
 }
 
-func (q *testCaseBatch) istiodRequest() *builder.Request {
-	out := &builder.Request{Unvalidated: q.skipValidation}
-	for _, e := range q.policyCorpus {
-		out.Objects = append(out.Objects, e.YAML)
+func (b *testCaseBatch) istiodRequest() *builder.Request {
+	out := &builder.Request{Unvalidated: b.skipValidation}
+	for _, p := range b.policyCorpus {
+		out.Objects = append(out.Objects, p.YAML)
 	}
-	for _, c := range q.cases {
+	for _, c := range b.cases {
 		out.Cases = append(out.Cases, builder.Case{
 			Objects: c.IndexesOfAppliedPolicies, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
 			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
@@ -103,23 +103,23 @@ func (q *testCaseBatch) istiodRequest() *builder.Request {
 
 // istioTarget converts the filter chain and the mesh settings of the test case
 // to an istio.Target for Istio version v.
-func (q *TestCase) istioTarget(v istio.Version) istio.Target {
+func (c *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
-		Version: v, RootNamespace: q.Mesh.RootNamespace,
-		Gateway:   istio.Object{Namespace: q.Chain.Gateway.Namespace, Name: q.Chain.Gateway.Name},
-		Providers: q.Mesh.extensionProviders, MultipleProviders: q.MultipleAuthzProviders, Hosts: map[string][]string{},
+		Version: v, RootNamespace: c.Mesh.RootNamespace,
+		Gateway:   istio.Object{Namespace: c.Chain.Gateway.Namespace, Name: c.Chain.Gateway.Name},
+		Providers: c.Mesh.extensionProviders, MultipleProviders: c.MultipleAuthzProviders, Hosts: map[string][]string{},
 		JWKS: fetchJWKS,
 	}
-	if q.Mesh.TrustDomain != "" || len(q.Mesh.TrustDomainAliases) > 0 {
-		t.TrustDomains = append([]string{q.Mesh.TrustDomain}, q.Mesh.TrustDomainAliases...)
-		if q.Mesh.TrustDomain == "" {
+	if c.Mesh.TrustDomain != "" || len(c.Mesh.TrustDomainAliases) > 0 {
+		t.TrustDomains = append([]string{c.Mesh.TrustDomain}, c.Mesh.TrustDomainAliases...)
+		if c.Mesh.TrustDomain == "" {
 			t.TrustDomains[0] = "cluster.local"
 		}
 	}
 	for _, s := range builder.ExtensionProviderServices {
 		t.Hosts[s.Hostname] = append(t.Hosts[s.Hostname], s.Namespace)
 	}
-	if s := q.Chain.Service; s != nil {
+	if s := c.Chain.Service; s != nil {
 		o := istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name}
 		if s.External {
 			o = istio.Object{Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: s.Namespace, Name: s.Name}
@@ -146,22 +146,22 @@ func fetchJWKS(uri string) (string, error) {
 
 // generateFiltersWithoutIstiod returns the filters that package istio generates
 // for the test case c and version v.
-func (q *testCaseBatch) generateFiltersWithoutIstiod(c *TestCase, v istio.Version) (builder.Chain, error) {
+func (b *testCaseBatch) generateFiltersWithoutIstiod(c *TestCase, v istio.Version) (builder.Chain, error) {
 	var policies []istio.Policy
 	var tokens []istio.RequestAuthentication
 	for _, i := range c.IndexesOfAppliedPolicies {
-		e := q.policyCorpus[i]
-		if e.SpecErr != nil {
-			return builder.Chain{}, e.SpecErr
+		p := b.policyCorpus[i]
+		if p.SpecErr != nil {
+			return builder.Chain{}, p.SpecErr
 		}
-		if e.Kind == "AuthorizationPolicy" {
-			policies = append(policies, e.asPolicy())
+		if p.Kind == "AuthorizationPolicy" {
+			policies = append(policies, p.asPolicy())
 		} else {
-			tokens = append(tokens, e.asRequestAuthentication())
+			tokens = append(tokens, p.asRequestAuthentication())
 		}
 	}
 	t := c.istioTarget(v)
-	t.Unvalidated = q.skipValidation
+	t.Unvalidated = b.skipValidation
 	rules, err := istio.Compile(policies, t)
 	if err != nil {
 		return builder.Chain{}, err
@@ -197,20 +197,20 @@ func marshalFilter(name string, config *anypb.Any) builder.Filter {
 }
 
 // policyNames returns the names of the objects in the test case c.
-func (q *testCaseBatch) policyNames(c *TestCase) []string {
+func (b *testCaseBatch) policyNames(c *TestCase) []string {
 	var out []string
 	for _, i := range c.IndexesOfAppliedPolicies {
-		out = append(out, q.policyCorpus[i].String())
+		out = append(out, b.policyCorpus[i].String())
 	}
 	return out
 }
 
 // describeCase formats the test case c for a failure message. The text includes
 // the names of the case's mesh and filter chain, and the YAML of its policies.
-func (q *testCaseBatch) describeCase(c *TestCase) string {
+func (b *testCaseBatch) describeCase(c *TestCase) string {
 	var texts []string
 	for _, i := range c.IndexesOfAppliedPolicies {
-		texts = append(texts, q.policyCorpus[i].YAML)
+		texts = append(texts, b.policyCorpus[i].YAML)
 	}
 	return fmt.Sprintf("mesh %q, %s, several providers %v:\n%s", c.Mesh.Name, c.Chain.Name, c.MultipleAuthzProviders,
 		strings.Join(texts, "\n---\n"))

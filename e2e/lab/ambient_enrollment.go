@@ -236,16 +236,16 @@ func (l *Lab) MeshRoutedClient(ctx context.Context, namespace, name string) (Pod
 // istiod's configuration.
 type meshRoutedClient struct{ *ztun.Outbound }
 
-func (l meshRoutedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
+func (c meshRoutedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(authority)
 	if err != nil {
 		return nil, err
 	}
-	return l.Outbound.Connect(ctx, to)
+	return c.Outbound.Connect(ctx, to)
 }
 
-func (l meshRoutedClient) HTTPClient(authority string, keep bool) *http.Client {
-	return ztun.NewHTTPClient(l.Connect, authority, keep)
+func (c meshRoutedClient) HTTPClient(authority string, keep bool) *http.Client {
+	return ztun.NewHTTPClient(c.Connect, authority, keep)
 }
 
 // DirectClient returns a client that connects from a running pod directly to

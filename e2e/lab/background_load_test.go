@@ -96,13 +96,13 @@ func (l *backgroundLoad) scheduleRequests(ctx context.Context, requestDue chan<-
 
 func (l *backgroundLoad) sendRequest(client *http.Client) {
 	began := time.Now()
-	a := sendRequestToPath(client, http.MethodGet, l.requestPath)
+	r := sendRequestToPath(client, http.MethodGet, l.requestPath)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.sentCount++
 	l.maxLatency = max(l.maxLatency, time.Since(began))
-	if a.err != nil || a.status != http.StatusOK {
-		l.failures = append(l.failures, fmt.Sprintf("%s %s", began.Format("15:04:05.000"), a))
+	if r.err != nil || r.status != http.StatusOK {
+		l.failures = append(l.failures, fmt.Sprintf("%s %s", began.Format("15:04:05.000"), r))
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // testChartIsAccepted renders the chart with the defaults, with every value
 // set, and with each example. It verifies with a server-side dry run that the
 // API server accepts the result without warnings.
-func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	every, err := os.ReadFile("../chart/testdata/every.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	// The namespaces that the values refer to.
 	for _, namespace := range []string{"shop", "bookinfo"} {
-		if out, err := s.RunShellCommand(ctx,
+		if out, err := mt.RunShellCommand(ctx,
 			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
 			t.Fatalf("creating the namespace: %v\n%s", err, out)
 		}
@@ -64,7 +64,7 @@ func (s *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		if err := os.WriteFile(file, []byte(strings.Join(rendered.Manifests, "\n---\n")), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, err := s.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
+		out, err := mt.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
 		if err != nil || strings.Contains(out, "Warning") ||
 			strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
 			t.Errorf("%s: kubectl apply = %v, want every manifest applied without warnings:\n%s", name, err, out)

@@ -22,8 +22,8 @@ const (
 	waypointPodSelector = "gateway.networking.k8s.io/gateway-name=" + waypointName
 )
 
-func (s *meshTest) deployHelloworld(ctx context.Context, t *testing.T) {
-	s.applyManifests(ctx, t, `
+func (mt *meshTest) deployHelloworld(ctx context.Context, t *testing.T) {
+	mt.applyManifests(ctx, t, `
 apiVersion: v1
 kind: Namespace
 metadata: {name: default, labels: {istio.io/dataplane-mode: ambient}}
@@ -38,32 +38,32 @@ spec:
 		deploymentYAML("helloworld-v2", "helloworld", "v2", HelloV2Image)+
 		deploymentYAML("client", "client", "v1", HelloV1Image, "pause")+
 		deploymentYAML("other", "other", "v1", HelloV1Image, "pause"))
-	s.helloPods = s.waitForReadyPods(ctx, t, "app=helloworld", 2)
-	s.clientPod = s.waitForReadyPods(ctx, t, "app=client", 1)[0].Name
-	s.secondClientPod = s.waitForReadyPods(ctx, t, "app=other", 1)[0].Name
-	for port, vip := range map[uint16]*string{5000: &s.httpVIP, 5001: &s.tcpVIP, 5002: &s.grpcVIP} {
+	mt.helloPods = mt.waitForReadyPods(ctx, t, "app=helloworld", 2)
+	mt.clientPod = mt.waitForReadyPods(ctx, t, "app=client", 1)[0].Name
+	mt.secondClientPod = mt.waitForReadyPods(ctx, t, "app=other", 1)[0].Name
+	for port, vip := range map[uint16]*string{5000: &mt.httpVIP, 5001: &mt.tcpVIP, 5002: &mt.grpcVIP} {
 		var err error
-		if *vip, err = s.VIP(ctx, testNamespace, "helloworld", port); err != nil {
+		if *vip, err = mt.VIP(ctx, testNamespace, "helloworld", port); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
-	for _, pod := range s.helloPods {
+func (mt *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
+	for _, pod := range mt.helloPods {
 		if pod.Annotations[redirectionAnnotation] != "enabled" {
 			t.Errorf("pod %s is not marked as an HBONE endpoint", pod.Name)
 		}
-		pool, err := s.DirectClient(ctx, testNamespace, s.clientPod, pod.Status.PodIP)
+		pool, err := mt.DirectClient(ctx, testNamespace, mt.clientPod, pod.Status.PodIP)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer pool.Close()
-		a := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
-		if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
-			t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, a)
+		r := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
+		if r.status != http.StatusOK || r.backendVersion != pod.Labels["version"] {
+			t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, r)
 		}
-		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
+		if peers, err := mt.PeerIdentities(pod.Status.PodIP); err != nil ||
 			!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
 			t.Errorf("peers of pod %s = %q, %v, want only the client", pod.Name, peers, err)
 		}
@@ -73,89 +73,89 @@ func (s *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 // testKubeletAPI verifies exec, logs and port forwarding. As with kubectl and
 // istioctl, these calls go through the API server to the pod runner's kubelet
 // API.
-func (s *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
-	pod := s.helloPods[0]
+func (mt *meshTest) testKubeletAPI(ctx context.Context, t *testing.T) {
+	pod := mt.helloPods[0]
 	version := pod.Labels["version"]
-	out, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
+	out, err := mt.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
 	if err != nil || strings.TrimSpace(out) != version {
 		t.Errorf("Exec() = %q, %v, want %q", out, err, version)
 	}
-	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
+	if _, err := mt.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil ||
 		!strings.Contains(err.Error(), "exit code 1") {
 		t.Errorf("Exec() of a failing command = %v, want exit code 1", err)
 	}
-	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
+	if _, err := mt.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
 		t.Error("Exec() of a missing command succeeded, want an error")
 	}
-	logs, err := s.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
+	logs, err := mt.KubeClient.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
 		t.Errorf("GetLogs() = %q, %v, want a line about version %v", logs, err, version)
 	}
-	if s.release != "" {
+	if mt.release != "" {
 		return // istioctl is of another version
 	}
 	// istioctl reaches istiod through a port that is forwarded to istiod's
 	// mirror pod.
-	out, err = s.Istioctl(ctx, "proxy-status")
+	out, err = mt.Istioctl(ctx, "proxy-status")
 	if err != nil {
 		t.Errorf("istioctl proxy-status failed: %v", err)
 	}
 	t.Log(out)
-	out, err = s.Istioctl(ctx, "version")
+	out, err = mt.Istioctl(ctx, "version")
 	if err != nil || !strings.Contains(out, "control plane version: 1.") {
 		t.Errorf("istioctl version = %q, %v, want the control plane's version", out, err)
 	}
 }
 
-func (s *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
+func (mt *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 	args := []string{"waypoint", "apply", "-n", testNamespace, "--for", "all", "--enroll-namespace"}
-	if s.release != "" {
-		args = append(args, "--revision", s.revision)
+	if mt.release != "" {
+		args = append(args, "--revision", mt.revision)
 	}
-	out, err := s.Istioctl(ctx, args...)
+	out, err := mt.Istioctl(ctx, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Log(out)
 	eventually(t, time.Minute, func() error {
-		d, err := s.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		d, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		if err != nil {
 			return fmt.Errorf("istiod's Deployment: %w", err)
 		}
-		s.defaultProxyImage = d.Spec.Template.Spec.Containers[0].Image
-		if s.defaultProxyImage == WaypointImage {
+		mt.defaultProxyImage = d.Spec.Template.Spec.Containers[0].Image
+		if mt.defaultProxyImage == WaypointImage {
 			return fmt.Errorf("the image is ours already: %s", WaypointImage)
 		}
-		if _, err := s.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
+		if _, err := mt.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
 			metav1.GetOptions{}); err != nil {
 			return fmt.Errorf("istiod's ServiceAccount: %w", err)
 		}
-		_, err = s.KubeClient.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
+		_, err = mt.KubeClient.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		return err
 	})
 }
 
-func (s *meshTest) switchGatewayToGowaypointImage(ctx context.Context, t *testing.T) {
-	s.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
-	s.waitForReadyPods(ctx, t, waypointPodSelector, 1)
+func (mt *meshTest) switchGatewayToGowaypointImage(ctx context.Context, t *testing.T) {
+	mt.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
+	mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)
 	eventually(t, time.Minute, func() error {
-		return s.checkStatusCondition(ctx, "Gateway", waypointName, "Programmed")
+		return mt.checkStatusCondition(ctx, "Gateway", waypointName, "Programmed")
 	})
 	eventually(t, time.Minute, func() error {
-		return s.checkStatusCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
+		return mt.checkStatusCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
 	})
-	s.connectWaypointClient(ctx, t)
+	mt.connectWaypointClient(ctx, t)
 }
 
-func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	versions := map[string]int{}
-	client := s.waypointClient.HTTPClient(s.httpVIP, false)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, false)
 	for i := 0; i < 200 && len(versions) < 2; i++ {
-		a := mustSendHello(t, client, http.MethodGet)
-		if a.status != http.StatusOK {
-			t.Fatalf("GET response = %s, want 200", a)
+		r := mustSendHello(t, client, http.MethodGet)
+		if r.status != http.StatusOK {
+			t.Fatalf("GET response = %s, want 200", r)
 		}
-		versions[a.backendVersion]++
+		versions[r.backendVersion]++
 	}
 	if versions["v1"] == 0 || versions["v2"] == 0 {
 		t.Errorf("responses by version = %v, want both versions", versions)
@@ -166,8 +166,8 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 		}
 	}
 	// The peer of each destination pod must be the waypoint, not the client.
-	for _, pod := range s.helloPods {
-		if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
+	for _, pod := range mt.helloPods {
+		if peers, err := mt.PeerIdentities(pod.Status.PodIP); err != nil ||
 			!slices.Contains(peers, FormatSPIFFEID(testNamespace, waypointName)) {
 			t.Errorf("pod %s saw %q as its peers, want the waypoint (%v)", pod.Name, peers, err)
 		}
@@ -176,18 +176,18 @@ func (s *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 
 // testPodAddressViaWaypoint sends a CONNECT for a pod's own address to the
 // waypoint, as ztunnel does for a workload that has a waypoint.
-func (s *meshTest) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
-	for _, pod := range s.helloPods {
+func (mt *meshTest) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
+	for _, pod := range mt.helloPods {
 		for range 3 { // repeat to rule out chance
-			a := mustSendHello(t, s.waypointClient.HTTPClient(pod.Status.PodIP+":5000", false), http.MethodGet)
-			if a.status != http.StatusOK || a.backendVersion != pod.Labels["version"] {
-				t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, a)
+			r := mustSendHello(t, mt.waypointClient.HTTPClient(pod.Status.PodIP+":5000", false), http.MethodGet)
+			if r.status != http.StatusOK || r.backendVersion != pod.Labels["version"] {
+				t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, r)
 			}
 		}
 	}
 }
 
-func (s *meshTest) testHTTPRoute(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testHTTPRoute(ctx context.Context, t *testing.T) {
 	rules := `
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -210,22 +210,22 @@ spec:
   ports: [{name: http, port: 5000}]
 `, version)
 	}
-	s.applyManifestsWithCleanup(ctx, t, services)
-	s.applyManifestsWithCleanup(ctx, t, rules)
-	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	mt.applyManifestsWithCleanup(ctx, t, services)
+	mt.applyManifestsWithCleanup(ctx, t, rules)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
 	eventually(t, 30*time.Second, func() error {
 		for range 5 {
 			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
-				if a := sendHello(client, http.MethodGet, headers...); a.status != http.StatusOK ||
-					a.backendVersion != want {
-					return fmt.Errorf("with headers %q: %s, want version %s", headers, a, want)
+				if r := sendHello(client, http.MethodGet, headers...); r.status != http.StatusOK ||
+					r.backendVersion != want {
+					return fmt.Errorf("with headers %q: %s, want version %s", headers, r, want)
 				}
 			}
 		}
 		return nil
 	})
-	s.deleteManifests(ctx, t, rules)
-	s.deleteManifests(ctx, t, services)
+	mt.deleteManifests(ctx, t, rules)
+	mt.deleteManifests(ctx, t, services)
 	eventually(t, 30*time.Second, func() error {
 		for range 20 {
 			if sendHello(client, http.MethodGet).backendVersion == "v2" {
@@ -236,45 +236,45 @@ spec:
 	})
 }
 
-func (s *meshTest) testServicePolicy(ctx context.Context, t *testing.T) {
-	s.checkGetOnlyPolicy(ctx, t, getOnlyPolicy)
+func (mt *meshTest) testServicePolicy(ctx context.Context, t *testing.T) {
+	mt.checkGetOnlyPolicy(ctx, t, getOnlyPolicy)
 }
 
-func (s *meshTest) testGatewayPolicy(ctx context.Context, t *testing.T) {
-	s.checkGetOnlyPolicy(ctx, t,
+func (mt *meshTest) testGatewayPolicy(ctx context.Context, t *testing.T) {
+	mt.checkGetOnlyPolicy(ctx, t,
 		policyYAML("get-only-gateway",
 			"{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", allowGETRule))
 }
 
 // checkGetOnlyPolicy applies policy, verifies that it allows only GET, and
 // removes it.
-func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
-	old, err := s.PodLog(testNamespace, pod)
+func (mt *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+	old, err := mt.PodLog(testNamespace, pod)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyManifestsWithCleanup(ctx, t, policy)
-	client := s.waypointClient.HTTPClient(s.httpVIP, true)
-	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
+	mt.applyManifestsWithCleanup(ctx, t, policy)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
+	mt.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
 	for _, method := range testedHTTPMethods {
-		a := mustSendHello(t, client, method)
+		r := mustSendHello(t, client, method)
 		switch {
 		case method == http.MethodGet:
-			if a.status != http.StatusOK {
-				t.Errorf("GET response = %s, want 200", a)
+			if r.status != http.StatusOK {
+				t.Errorf("GET response = %s, want 200", r)
 			}
-		case a.status != http.StatusForbidden:
-			t.Errorf("%s response = %s, want 403", method, a)
-		case method != http.MethodHead && a.body != "RBAC: access denied":
-			t.Errorf(`%s body = %q, want "RBAC: access denied"`, method, a.body)
+		case r.status != http.StatusForbidden:
+			t.Errorf("%s response = %s, want 403", method, r)
+		case method != http.MethodHead && r.body != "RBAC: access denied":
+			t.Errorf(`%s body = %q, want "RBAC: access denied"`, method, r.body)
 		}
 	}
-	s.waitForBackendVersions(t, "v1", "v2")
+	mt.waitForBackendVersions(t, "v1", "v2")
 	// The log entry of a denied request names the matched policy, which is
 	// "none" if no ALLOW policy matched.
 	eventually(t, 15*time.Second, func() error { // log lines may be flushed late
-		log, err := s.PodLog(testNamespace, pod)
+		log, err := mt.PodLog(testNamespace, pod)
 		if err != nil {
 			return err
 		}
@@ -287,25 +287,25 @@ func (s *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy 
 		}
 		return nil
 	})
-	s.deleteManifests(ctx, t, policy)
+	mt.deleteManifests(ctx, t, policy)
 	for _, method := range testedHTTPMethods {
-		s.retryRequestUntilStatus(t, client, method, http.StatusOK)
+		mt.retryRequestUntilStatus(t, client, method, http.StatusOK)
 	}
 }
 
-func (s *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyManifestsWithCleanup(ctx, t, policy)
-	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
+	mt.applyManifestsWithCleanup(ctx, t, policy)
+	other, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
-		t.Errorf("response to the allowed principal = %s, want 200", a)
+	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet); r.status != http.StatusOK {
+		t.Errorf("response to the allowed principal = %s, want 200", r)
 	}
-	s.deleteManifests(ctx, t, policy)
-	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	mt.deleteManifests(ctx, t, policy)
+	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusOK)
 }

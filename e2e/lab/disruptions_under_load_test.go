@@ -27,27 +27,27 @@ import (
 // testConfigChangesUnderLoad makes 100 policy and endpoint changes through the
 // API server. Meanwhile it sends requests that are allowed both before and
 // after each change, and none of them may fail.
-func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
-	load := startLoad(t, s.waypointClient, s.httpVIP, 2000)
+func (mt *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T) {
+	load := startLoad(t, mt.waypointClient, mt.httpVIP, 2000)
 	keepAliveClients := make([]*http.Client, 4) // one connection each, open throughout
 	for i := range keepAliveClients {
-		keepAliveClients[i] = s.waypointClient.HTTPClient(s.httpVIP, true)
+		keepAliveClients[i] = mt.waypointClient.HTTPClient(mt.httpVIP, true)
 		mustSendHello(t, keepAliveClients[i], http.MethodGet)
 	}
 	t.Cleanup(func() {
-		s.deleteManifests(ctx, t, getOnlyPolicy)
-		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, true)
+		mt.deleteManifests(ctx, t, getOnlyPolicy)
+		mt.addOrRemovePodFromService(ctx, t, mt.helloPods[1].Name, true)
 	})
 	began := time.Now()
 	for range 25 {
-		s.applyManifests(ctx, t, getOnlyPolicy)
-		s.waitForPolicyChange(t, keepAliveClients, http.StatusForbidden)
-		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, false)
-		s.waitForBackendVersions(t, s.helloPods[0].Labels["version"])
-		s.deleteManifests(ctx, t, getOnlyPolicy)
-		s.waitForPolicyChange(t, keepAliveClients, http.StatusOK)
-		s.addOrRemovePodFromService(ctx, t, s.helloPods[1].Name, true)
-		s.waitForBackendVersions(t, "v1", "v2")
+		mt.applyManifests(ctx, t, getOnlyPolicy)
+		mt.waitForPolicyChange(t, keepAliveClients, http.StatusForbidden)
+		mt.addOrRemovePodFromService(ctx, t, mt.helloPods[1].Name, false)
+		mt.waitForBackendVersions(t, mt.helloPods[0].Labels["version"])
+		mt.deleteManifests(ctx, t, getOnlyPolicy)
+		mt.waitForPolicyChange(t, keepAliveClients, http.StatusOK)
+		mt.addOrRemovePodFromService(ctx, t, mt.helloPods[1].Name, true)
+		mt.waitForBackendVersions(t, "v1", "v2")
 	}
 	t.Logf("100 changes took %v to be made and seen", time.Since(began).Round(time.Millisecond))
 	load.stopAndCheck(t)
@@ -56,23 +56,23 @@ func (s *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T)
 // waitForPolicyChange waits until a POST on a new tunnel gets the given status,
 // which shows that a policy change is active. It then verifies that the next
 // request of each of keepAliveClients gets the same status.
-func (s *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
+func (mt *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.Client, status int) {
 	t.Helper()
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, status)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, status)
 	for _, client := range keepAliveClients {
-		if a := mustSendHello(t, client, http.MethodPost); a.status != status || !a.connReused {
-			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", a.connReused, a, status)
+		if r := mustSendHello(t, client, http.MethodPost); r.status != status || !r.connReused {
+			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", r.connReused, r, status)
 		}
 	}
 }
 
 // addOrRemovePodFromService adds pod to the helloworld Service or removes it,
 // by changing a label. The pod keeps running.
-func (s *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T, pod string, in bool) {
+func (mt *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T, pod string, in bool) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
 		map[bool]string{true: "hello", false: "nothing"}[in])
-	if _, err := s.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
+	if _, err := mt.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
 		metav1.PatchOptions{}); err != nil {
 		t.Error(err)
 	}
@@ -80,20 +80,20 @@ func (s *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T, 
 
 // waitForBackendVersions waits until responses arrive from exactly the versions
 // in want.
-func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
+func (mt *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	t.Helper()
-	client := s.waypointClient.HTTPClient(s.httpVIP, true)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
 	defer client.CloseIdleConnections()
 	eventually(t, 30*time.Second, func() error {
 		seen := map[string]bool{}
 		// With random balancing over two versions, 20 requests miss one of them
 		// only once in 500,000 tries.
 		for range 20 {
-			a := sendHello(client, http.MethodGet)
-			if a.err != nil || a.status != http.StatusOK {
-				return fmt.Errorf("GET: %s", a)
+			r := sendHello(client, http.MethodGet)
+			if r.err != nil || r.status != http.StatusOK {
+				return fmt.Errorf("GET: %s", r)
 			}
-			seen[a.backendVersion] = true
+			seen[r.backendVersion] = true
 		}
 		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
 			return fmt.Errorf("answers come from %q, want %q", got, want)
@@ -102,64 +102,64 @@ func (s *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	})
 }
 
-func (s *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
-	s.KillIstiod()
+func (mt *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, mt.waypointClient, mt.httpVIP, lightLoadRequestsPerSecond)
+	mt.KillIstiod()
 	restarted := false
 	defer func() {
 		if !restarted { // later steps need istiod
-			if err := s.StartIstiod(ctx); err != nil {
+			if err := mt.StartIstiod(ctx); err != nil {
 				t.Error(err)
 			}
 		}
 	}()
 	time.Sleep(5 * time.Second) // allows several reconnection attempts
-	if _, err := s.FetchIdentity(ctx, testNamespace, "client"); err == nil {
+	if _, err := mt.FetchIdentity(ctx, testNamespace, "client"); err == nil {
 		t.Error("FetchIdentity() succeeded while istiod is down, want an error")
 	}
-	if now := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
+	if now := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]; now.Name != pod.Name {
 		t.Errorf("the waypoint pod is %s, want %s still running", now.Name, pod.Name)
 	}
 	restarted = true
-	if err := s.StartIstiod(ctx); err != nil {
+	if err := mt.StartIstiod(ctx); err != nil {
 		t.Fatal(err)
 	}
 	// Verify that configuration reaches the waypoint again.
-	client := s.waypointClient.HTTPClient(s.httpVIP, true)
-	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
-	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusOK)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
+	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	mt.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
+	mt.deleteManifests(ctx, t, getOnlyPolicy)
+	mt.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusOK)
 	load.stopAndCheck(t)
 	// A real ztunnel backs off for up to 15 s between reconnection attempts.
 	// Until it reconnects, it does not learn of pod changes, so replacing a
 	// waypoint in that time would lose requests.
-	eventually(t, time.Minute, func() error { return s.checkZtunnelsConnected(ctx, s.clientPod, s.secondClientPod) })
+	eventually(t, time.Minute, func() error { return mt.checkZtunnelsConnected(ctx, mt.clientPod, mt.secondClientPod) })
 }
 
-func (s *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	if err := s.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
+func (mt *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	if err := mt.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, func() error {
-		pods, err := s.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
+		pods, err := mt.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && restartCount(&pods[0]) != restartCount(&pod)+1 {
 			err = fmt.Errorf("%d restarts, want one more than %d", restartCount(&pods[0]), restartCount(&pod))
 		}
 		return err
 	})
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
-func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
-	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	observer := s.newWaypointTunnelPool(ctx, t)
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
+func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
+	old := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	observer := mt.newWaypointTunnelPool(ctx, t)
+	load := startLoad(t, mt.waypointClient, mt.httpVIP, lightLoadRequestsPerSecond)
 	// These slow requests ensure that a response is in progress when SIGTERM
 	// arrives.
-	slow := startLoadOnPath(t, s.waypointClient, s.httpVIP, "/hello?wait=3s", 4)
+	slow := startLoadOnPath(t, mt.waypointClient, mt.httpVIP, "/hello?wait=3s", 4)
 	goneAway := make(chan time.Time, 1)
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
@@ -175,16 +175,16 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	time.Sleep(time.Second)
 	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
 		time.Now().Format(time.RFC3339)) // as kubectl rollout restart does
-	if _, err := s.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
+	if _, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
 		types.StrategicMergePatchType,
 		[]byte(patch), metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.waitForWaypointReplacement(ctx, t, old.Name)
+	mt.waitForWaypointReplacement(ctx, t, old.Name)
 	time.Sleep(time.Second)
 	load.stopAndCheck(t)
 	slow.stopAndCheck(t)
-	exit, ok := s.PodRunner.LastContainerExit(testNamespace, old.Name)
+	exit, ok := mt.PodRunner.LastContainerExit(testNamespace, old.Name)
 	if !ok || exit.Code != 0 || exit.SignaledAt.IsZero() {
 		t.Fatalf("the old waypoint ended with %+v (known: %v), want exit code 0 after SIGTERM", exit, ok)
 	}
@@ -205,24 +205,24 @@ func (s *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 // newWaypointTunnelPool returns a pool that connects to the waypoint
 // independently of the clients' ztunnels. The pool has one connection, which
 // has already served a request.
-func (s *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
+func (mt *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
 	t.Helper()
-	o, err := s.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
+	o, err := mt.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(o.Close)
-	if a := mustSendHello(t, o.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-		t.Fatalf("GET response = %s, want 200", a)
+	if r := mustSendHello(t, o.HTTPClient(mt.httpVIP, false), http.MethodGet); r.status != http.StatusOK {
+		t.Fatalf("GET response = %s, want 200", r)
 	}
 	return o
 }
 
-func (s *meshTest) testCertificateRotation(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testCertificateRotation(ctx context.Context, t *testing.T) {
 	const ttl = 30 * time.Second
-	old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
-	s.applyManifests(ctx, t, fmt.Sprintf(`
+	old := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+	load := startLoad(t, mt.waypointClient, mt.httpVIP, lightLoadRequestsPerSecond)
+	mt.applyManifests(ctx, t, fmt.Sprintf(`
 apiVersion: networking.istio.io/v1beta1
 kind: ProxyConfig
 metadata: {name: short-lived, namespace: default}
@@ -232,15 +232,15 @@ spec:
 `, ttl))
 	// istiod reads ProxyConfig only when it renders the Gateway, so change the
 	// Gateway.
-	s.annotateGateway(ctx, t, "gowaypoint.lab/changed", time.Now().Format(time.RFC3339))
-	s.waitForWaypointReplacement(ctx, t, old.Name)
-	observer := s.newWaypointTunnelPool(ctx, t)
+	mt.annotateGateway(ctx, t, "gowaypoint.lab/changed", time.Now().Format(time.RFC3339))
+	mt.waitForWaypointReplacement(ctx, t, old.Name)
+	observer := mt.newWaypointTunnelPool(ctx, t)
 	seen := map[string]bool{}
 	began := time.Now()
 	for time.Since(began) < 2*ttl {
 		observer.StopReusingConns() // force a new handshake
-		if a := mustSendHello(t, observer.HTTPClient(s.httpVIP, false), http.MethodGet); a.status != http.StatusOK {
-			t.Fatalf("GET response = %s, want 200", a)
+		if r := mustSendHello(t, observer.HTTPClient(mt.httpVIP, false), http.MethodGet); r.status != http.StatusOK {
+			t.Fatalf("GET response = %s, want 200", r)
 		}
 		leaf := observer.PeerCertificate()
 		// istiod backdates to allow for clock skew.
@@ -262,8 +262,8 @@ spec:
 // testAccessLogsHaveNoErrors checks the access logs of all waypoint pods so
 // far. It catches errors that a client did not notice because the request was
 // retried.
-func (s *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
-	files, err := filepath.Glob(s.PodRunner.LogPath(testNamespace, waypointName+"-*"))
+func (mt *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) {
+	files, err := filepath.Glob(mt.PodRunner.LogPath(testNamespace, waypointName+"-*"))
 	// There must be logs of the first pod, its replacement, and the pod with
 	// short-lived certificates.
 	if err != nil || len(files) < 3 {

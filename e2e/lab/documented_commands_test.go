@@ -66,7 +66,7 @@ var (
 // testGettingStartedGuide runs the commands of
 // docs/getting-started/kubernetes.md in order. If a command has a # comment,
 // its output must contain the text of that comment.
-func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
@@ -80,16 +80,16 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
+	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
 	for _, line := range extractDocCommands(string(page)) {
 		// This command switches back to Envoy, which the lab does not have, so
 		// run the other pages first.
 		if strings.HasSuffix(line, "proxyImage-") {
-			ran += s.runRemainingDocExamples(ctx, t, dir, extractDocCommands(string(page)))
+			ran += mt.runRemainingDocExamples(ctx, t, dir, extractDocCommands(string(page)))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
-		ran += s.checkDocCommand(ctx, t, dir, command, want)
+		ran += mt.checkDocCommand(ctx, t, dir, command, want)
 	}
 	if ran < 15 {
 		t.Errorf("ran %d commands, want at least 15", ran)
@@ -102,7 +102,7 @@ func (s *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 // It must run after the commands of docs/getting-started/kubernetes.md, because
 // it uses the waypoint that they create. It skips that page. It also skips the
 // commands in guideCommands, which have already been run for that page.
-func (s *meshTest) runRemainingDocExamples(
+func (mt *meshTest) runRemainingDocExamples(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
@@ -112,11 +112,11 @@ func (s *meshTest) runRemainingDocExamples(
 	// The documents assume that the current namespace has the waypoint, as in
 	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
 	// the reader's policies.
-	if out, err := s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
+	if out, err := mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
 		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
 		t.Fatalf("preparing the examples: %v\n%s", err, out)
 	}
-	defer func() { _, _ = s.RunShellCommand(ctx, "kubectl config set-context --current --namespace=default") }()
+	defer func() { _, _ = mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=default") }()
 	for _, page := range append(pages, "../../README.md", "../../docs/README.md", "../../charts/waypoint/README.md") {
 		if filepath.Base(page) == "kubernetes.md" {
 			continue
@@ -128,12 +128,12 @@ func (s *meshTest) runRemainingDocExamples(
 		// The policy guides contain invalid policies on purpose, and
 		// TestConsoleExamples in internal/cli runs their examples.
 		if !strings.Contains(filepath.Base(page), "polic") {
-			s.validateManifests(ctx, t, dir, string(text))
+			mt.validateManifests(ctx, t, dir, string(text))
 		}
 		for _, line := range extractDocCommands(string(text)) {
 			// Here a comment is not expected output.
 			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(guideCommands, line) {
-				ran += s.checkDocCommand(ctx, t, dir, command, "")
+				ran += mt.checkDocCommand(ctx, t, dir, command, "")
 			}
 		}
 	}
@@ -142,19 +142,19 @@ func (s *meshTest) runRemainingDocExamples(
 
 // validateManifests has the API server and istiod's webhook validate a page's
 // example manifests without storing them.
-func (s *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
+func (mt *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
 	for _, manifest := range docManifestPattern.FindAllStringSubmatch(page, -1) {
 		if err := os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s.checkDocCommand(ctx, t, dir, "kubectl apply --dry-run=server -f example.yaml", "(server dry run)")
+		mt.checkDocCommand(ctx, t, dir, "kubectl apply --dry-run=server -f example.yaml", "(server dry run)")
 	}
 }
 
 // checkDocCommand runs a documented command and checks that its output contains
 // want. It returns 1 if the command ran, or logs the reason and returns 0 if
 // the command is skipped.
-func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
+func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
 	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
 	if reason := docCommandSkipReason(command); reason != "" {
 		t.Logf("NOT RUN: %s\n\t%s", command, reason)
@@ -175,7 +175,7 @@ func (s *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comma
 		timeout = 10 * time.Second
 	}
 	err := pollUntilSuccess(ctx, timeout, func() (err error) {
-		out, err = s.execDocCommand(ctx, dir, command)
+		out, err = mt.execDocCommand(ctx, dir, command)
 		for prefix, allowedErr := range toleratedExitStatusByCommand {
 			if err != nil && strings.Contains(command, prefix) && err.Error() == allowedErr {
 				err = nil
@@ -221,21 +221,21 @@ func docCommandSkipReason(command string) string {
 // execDocCommand executes a documented command in dir. It sends a curl request
 // through the lab's mesh client instead, because the client pod has no ztunnel
 // to intercept curl's connections.
-func (s *meshTest) execDocCommand(ctx context.Context, dir, command string) (string, error) {
+func (mt *meshTest) execDocCommand(ctx context.Context, dir, command string) (string, error) {
 	request := docRequestPattern.FindStringSubmatch(command)
 	if request == nil {
-		return s.RunShellCommand(ctx, "cd "+dir+" && "+command)
+		return mt.RunShellCommand(ctx, "cd "+dir+" && "+command)
 	}
-	clients, err := s.WaitForReadyPods(ctx, "shop", "app=client", 1, 0)
+	clients, err := mt.WaitForReadyPods(ctx, "shop", "app=client", 1, 0)
 	if err != nil {
 		return "", err
 	}
-	tunnels, err := s.ClientViaWaypoint(ctx, "shop", clients[0].Name, waypointName)
+	tunnels, err := mt.ClientViaWaypoint(ctx, "shop", clients[0].Name, waypointName)
 	if err != nil {
 		return "", err
 	}
 	defer tunnels.Close()
-	address, err := s.VIP(ctx, "shop", "cart", 80)
+	address, err := mt.VIP(ctx, "shop", "cart", 80)
 	if err != nil {
 		return "", err
 	}

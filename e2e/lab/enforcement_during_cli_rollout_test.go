@@ -66,33 +66,33 @@ spec:
 // that move a Service between waypoints in deliberately wrong orders.
 // Meanwhile, a client keeps sending requests that the policy denies. The
 // commands may fail, but no request may be allowed.
-func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
-	s.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
-	if _, err := s.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
+func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
+	mt.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
+	if _, err := mt.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
 	}
-	clients, err := s.WaitForReadyPods(ctx, "orders", "app=client", 1, 90*time.Second)
+	clients, err := mt.WaitForReadyPods(ctx, "orders", "app=client", 1, 90*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
+	if out, err := mt.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
 		t.Fatalf("istioctl waypoint apply failed: %v\n%v", err, out)
 	}
-	if out, err := s.RunShellCommand(ctx,
+	if out, err := mt.RunShellCommand(ctx,
 		"kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
 		t.Fatalf("kubectl annotate failed: %v\n%v", err, out)
 	}
-	meshClient, err := s.MeshRoutedClient(ctx, "orders", clients[0].Name)
+	meshClient, err := mt.MeshRoutedClient(ctx, "orders", clients[0].Name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer meshClient.Close()
-	vip, err := s.VIP(ctx, "orders", "orders", 80)
+	vip, err := mt.VIP(ctx, "orders", "orders", 80)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
-		s.retryRequestUntilStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
+		mt.retryRequestUntilStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
 	}
 
 	prober := &deniedRequestSender{client: meshClient, vip: vip, resultCounts: map[string]int{}}
@@ -127,13 +127,13 @@ func (s *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *test
 	} {
 		prober.setCurrentCommand(c.command)
 		began := time.Now()
-		out, err := s.RunShellCommand(ctx, "waypoint "+c.command)
+		out, err := mt.RunShellCommand(ctx, "waypoint "+c.command)
 		t.Logf("%.1fs waypoint %s\n%s", time.Since(began).Seconds(), c.command, lastBytes(out, 600))
 		if (err != nil) != c.wantError {
 			t.Errorf("waypoint %s: error = %v, want an error = %v\n%s", c.command, err, c.wantError, out)
 		}
 	}
-	if out, err := s.RunShellCommand(ctx,
+	if out, err := mt.RunShellCommand(ctx,
 		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
 		strings.Contains(out, "waypoint") {
 		t.Errorf("Service labels and annotations = %s, %v, want no mention of a waypoint", out, err)
@@ -177,9 +177,9 @@ func (d *deniedRequestSender) start() (end func()) {
 			client := d.client.HTTPClient(d.vip, false)
 			client.Timeout = 2 * time.Second
 			for ctx.Err() == nil {
-				a := sendHello(client, method)
-				d.recordResponse(method, a)
-				if a.err != nil {
+				r := sendHello(client, method)
+				d.recordResponse(method, r)
+				if r.err != nil {
 					time.Sleep(10 * time.Millisecond) // avoid spinning while connections fail
 				}
 			}
@@ -188,16 +188,16 @@ func (d *deniedRequestSender) start() (end func()) {
 	return func() { stop(); workers.Wait() }
 }
 
-func (d *deniedRequestSender) recordResponse(method string, a helloResponse) {
+func (d *deniedRequestSender) recordResponse(method string, r helloResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	kind := "no answer"
-	if a.err == nil {
-		kind = fmt.Sprint(a.status)
+	if r.err == nil {
+		kind = fmt.Sprint(r.status)
 	}
 	d.resultCounts[kind]++
-	if a.err == nil && a.status < 400 && len(d.policyViolations) < 10 {
+	if r.err == nil && r.status < 400 && len(d.policyViolations) < 10 {
 		d.policyViolations = append(d.policyViolations,
-			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.runningCLICommand, a))
+			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.runningCLICommand, r))
 	}
 }

@@ -48,35 +48,35 @@ const envoyVersion = "1.27.0"
 // testSwitchFromEnvoy follows the migration guide with a real Envoy: it runs
 // preflight and the commands that it prints, and then rolls back. No request
 // may fail, and an EnvoyFilter for Envoy's version must stay in force.
-func (s *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 	image, err := EnvoyImage(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	image.Env = []string{"ISTIO_META_ISTIO_VERSION=" + envoyVersion}
-	defer s.PodRunner.AddImage(s.defaultProxyImage, image)()
-	cli := &waypointCLIRunner{meshTest: s}
+	defer mt.PodRunner.AddImage(mt.defaultProxyImage, image)()
+	cli := &waypointCLIRunner{meshTest: mt}
 	// replacePod runs a command and waits until it has replaced the waypoint.
 	replacePod := func(command string) {
 		t.Helper()
-		old := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+		old := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 		cli.run(ctx, t, command, "0")
-		s.waitForWaypointReplacement(ctx, t, old)
+		mt.waitForWaypointReplacement(ctx, t, old)
 	}
 	const annotate = "kubectl annotate gateway waypoint -n default "
 	const rollBack = annotate + "sidecar.istio.io/proxyImage-"
 	const preflight = "waypoint preflight -n default --image " + WaypointImage
-	client := s.waypointClient.HTTPClient(s.httpVIP, false)
+	client := mt.waypointClient.HTTPClient(mt.httpVIP, false)
 	requirePassword := func(proxy string) {
 		t.Helper()
-		if a := sendRequestToPath(client, http.MethodGet, "/private"); a.status != http.StatusUnauthorized {
-			t.Errorf("GET /private through %s: got %s, want 401", proxy, a)
+		if r := sendRequestToPath(client, http.MethodGet, "/private"); r.status != http.StatusUnauthorized {
+			t.Errorf("GET /private through %s: got %s, want 401", proxy, r)
 		}
 	}
 
 	filter := fmt.Sprintf(versionedFilterYAML, "^"+regexp.QuoteMeta(envoyVersion))
-	s.applyManifestsWithCleanup(ctx, t, filter)
-	if s.release != "" { // istiod has Envoy's version, so gowaypoint lacks the filter now
+	mt.applyManifestsWithCleanup(ctx, t, filter)
+	if mt.release != "" { // istiod has Envoy's version, so gowaypoint lacks the filter now
 		cli.run(ctx, t, "waypoint status -n default", "1", "EnvoyFilter default/password is not applied",
 			"ISTIO_META_ISTIO_VERSION")
 	}
@@ -86,8 +86,8 @@ func (s *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 	}()
 	requirePassword("Envoy")
 
-	load := startLoad(t, s.waypointClient, s.httpVIP, lightLoadRequestsPerSecond)
-	cli.run(ctx, t, "istioctl proxy-config all deploy/waypoint -n default -o json --istioNamespace "+s.istioNamespace+
+	load := startLoad(t, mt.waypointClient, mt.httpVIP, lightLoadRequestsPerSecond)
+	cli.run(ctx, t, "istioctl proxy-config all deploy/waypoint -n default -o json --istioNamespace "+mt.istioNamespace+
 		" | waypoint preflight --strict", "1", `filter "password": disappears`)
 	out := cli.run(ctx, t, "waypoint preflight -A", "1", "default/waypoint: cannot switch", "EnvoyFilter default/password")
 	replacePod(printedCommand(t, out)) // keeps the reported version

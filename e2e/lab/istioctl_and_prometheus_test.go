@@ -20,10 +20,10 @@ import (
 // testProxyStatus verifies with istioctl proxy-status that istiod has sent
 // every type that the proxy subscribes to, and that the proxy has acknowledged
 // each.
-func (s *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+func (mt *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	eventually(t, time.Minute, func() error {
-		table, err := s.Istioctl(ctx, "proxy-status", "-v", "1")
+		table, err := mt.Istioctl(ctx, "proxy-status", "-v", "1")
 		if err != nil {
 			return err
 		}
@@ -45,7 +45,7 @@ func (s *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
 		t.Log(row)
 		return nil
 	})
-	out, err := s.Istioctl(ctx, "proxy-status", pod+"."+testNamespace)
+	out, err := mt.Istioctl(ctx, "proxy-status", pod+"."+testNamespace)
 	for _, want := range []string{"Clusters Match", "Listeners Match", "Routes Match"} {
 		if err != nil || !strings.Contains(out, want) {
 			t.Errorf("istioctl proxy-status = %v, want %q in:\n%s", err, want, out)
@@ -84,11 +84,11 @@ func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 // testProxyConfigCommands runs the istioctl commands that read the proxy's
 // configuration. Like all such tools, they use a port that is forwarded to the
 // admin port.
-func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
-	proxy := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name + "." + testNamespace
+func (mt *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
+	proxy := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name + "." + testNamespace
 	for _, c := range []struct{ command, want string }{
 		{"proxy-config cluster PROXY", "helloworld.default.svc.cluster.local"},
-		{"proxy-config endpoint PROXY", "envoy://connect_originate/" + s.helloPods[0].Status.PodIP + ":5000"},
+		{"proxy-config endpoint PROXY", "envoy://connect_originate/" + mt.helloPods[0].Status.PodIP + ":5000"},
 		{"proxy-config listener PROXY", "15008"},
 		{"proxy-config route PROXY", "inbound-vip|5000|http|helloworld.default.svc.cluster.local"},
 		{"proxy-config secret PROXY", "ROOTCA"},
@@ -102,9 +102,9 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 		{"experimental envoy-stats PROXY", "server.state"},
 		{"experimental envoy-stats PROXY -o prom", "istio_build"},
 		{"experimental describe pod PROXY", "Pod: "},
-		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + s.istioNamespace, "Done"},
+		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + mt.istioNamespace, "Done"},
 	} {
-		out, err := s.Istioctl(ctx, strings.Fields(strings.Replace(c.command, "PROXY", proxy, 1))...)
+		out, err := mt.Istioctl(ctx, strings.Fields(strings.Replace(c.command, "PROXY", proxy, 1))...)
 		if err != nil {
 			t.Error(err)
 		} else if !strings.Contains(out, c.want) {
@@ -115,24 +115,24 @@ func (s *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 
 // testAuthzCheckCommand verifies that istioctl experimental authz check lists a
 // policy from the proxy's configuration dump.
-func (s *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
-	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
-	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
+func (mt *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
+	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+	out, err := mt.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
 		t.Errorf("istioctl authz check = %v, want the ALLOW policy get-only in:\n%s", err, out)
 	}
-	s.deleteManifests(ctx, t, getOnlyPolicy)
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	mt.deleteManifests(ctx, t, getOnlyPolicy)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // testAllConfigIsSupported reads the waypoint's report of unsupported
 // configuration (/census). It verifies that every xDS field that istiod has
 // sent so far is either supported or harmless, and that nothing fails closed.
-func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
-	out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")
+func (mt *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+	out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -163,12 +163,12 @@ func (s *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 
 // testPilotAgentRequest runs the "pilot-agent request" commands that runbooks
 // recommend.
-func (s *meshTest) testPilotAgentRequest(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+func (mt *meshTest) testPilotAgentRequest(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	for path, want := range map[string]string{
 		"server_info": "LIVE", "clusters": "helloworld", "stats/prometheus": "istio_build", "config_dump": "configs",
 	} {
-		out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
+		out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 		if err != nil || !strings.Contains(out, want) {
 			t.Errorf("pilot-agent request GET %s = %q, %v, want it to contain %q", path, lastBytes(out, 500), err, want)
 		}
@@ -178,8 +178,8 @@ func (s *meshTest) testPilotAgentRequest(ctx context.Context, t *testing.T) {
 // testIstioMetrics scrapes the waypoint as Prometheus would, using the
 // annotations of its pod. It verifies that the traffic of the earlier steps
 // appears with every label that dashboards group by.
-func (s *meshTest) testIstioMetrics(ctx context.Context, t *testing.T) {
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
+func (mt *meshTest) testIstioMetrics(ctx context.Context, t *testing.T) {
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
 	url := "http://" + pod.Status.PodIP + ":" + pod.Annotations["prometheus.io/port"] +
 		pod.Annotations["prometheus.io/path"]
 	common := []string{
@@ -258,22 +258,22 @@ func hasMetricSeries(text, name string, labels []string) bool {
 // testConformanceCommand runs "waypoint conformance" as a user would against a
 // cluster: with kubectl, port forwarding, and service account certificates that
 // istiod signs.
-func (s *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
-	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
-	out, err := s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
+func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
+	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodPost, http.StatusForbidden)
+	out, err := mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("conformance without permission = %v, want an error about side effects:\n%s", err, out)
 	}
 	// istiod does not run as a real pod here.
-	out, err = s.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
+	out, err = mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")
 	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
 		t.Errorf("waypoint conformance failed: %v\n%s", err, out)
 	}
 	t.Log(out)
-	s.deleteManifests(ctx, t, getOnlyPolicy)
+	mt.deleteManifests(ctx, t, getOnlyPolicy)
 	// The policy must not affect the next step.
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodPost, http.StatusOK)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // teamAccountAndPolicyYAML defines a service account with admin-like
@@ -314,11 +314,11 @@ spec:
 // testRolloutToDedicatedWaypoint tests a rollout to a dedicated waypoint for
 // one service account. It moves a percentage of the traffic to that waypoint,
 // then all of the traffic, and finally rolls back.
-func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testing.T) {
-	s.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
+func (mt *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testing.T) {
+	mt.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
 	run := func(line string) string {
 		t.Helper()
-		out, err := s.RunShellCommand(ctx,
+		out, err := mt.RunShellCommand(ctx,
 			"waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
 		if err != nil {
 			t.Errorf("waypoint %s failed: %v\n%s", line, err, out)
@@ -333,14 +333,14 @@ func (s *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testin
 	run("canary 100% --service-account helloworld-v1 --yes")
 	defer run("delete helloworld-v1-waypoint --yes")
 
-	s.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name=helloworld-v1-waypoint", 1)
-	dedicated, err := s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, "helloworld-v1-waypoint")
+	mt.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name=helloworld-v1-waypoint", 1)
+	dedicated, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.clientPod, "helloworld-v1-waypoint")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer dedicated.Close()
-	s.retryRequestUntilStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusOK)
-	s.retryRequestUntilStatus(t, dedicated.HTTPClient(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
+	mt.retryRequestUntilStatus(t, dedicated.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusOK)
+	mt.retryRequestUntilStatus(t, dedicated.HTTPClient(mt.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod",

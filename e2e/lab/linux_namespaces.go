@@ -55,7 +55,7 @@ type GoBinary struct {
 
 // Path returns the path of the built program. It is valid only in the tests
 // that [Main] runs.
-func (p GoBinary) Path() string { return filepath.Join(programsDir, p.Name) }
+func (b GoBinary) Path() string { return filepath.Join(programsDir, b.Name) }
 
 // Main builds the default programs and extraPrograms, runs the tests of m in
 // new Linux namespaces, and returns the exit code for TestMain. Without root,

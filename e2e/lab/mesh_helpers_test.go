@@ -85,24 +85,24 @@ var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: hel
 
 const allowGETRule = `{to: [{operation: {methods: [GET]}}]}`
 
-func (s *meshTest) applyManifests(ctx context.Context, t *testing.T, yaml string) {
+func (mt *meshTest) applyManifests(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
-	if err := s.Apply(ctx, yaml); err != nil {
+	if err := mt.Apply(ctx, yaml); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // applyManifestsWithCleanup applies yaml and deletes its objects when the step
 // ends, if they still exist.
-func (s *meshTest) applyManifestsWithCleanup(ctx context.Context, t *testing.T, yaml string) {
+func (mt *meshTest) applyManifestsWithCleanup(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
-	t.Cleanup(func() { s.deleteManifests(ctx, t, yaml) })
-	s.applyManifests(ctx, t, yaml)
+	t.Cleanup(func() { mt.deleteManifests(ctx, t, yaml) })
+	mt.applyManifests(ctx, t, yaml)
 }
 
-func (s *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml string) {
+func (mt *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
-	if err := s.Delete(ctx, yaml); err != nil {
+	if err := mt.Delete(ctx, yaml); err != nil {
 		t.Error(err)
 	}
 }
@@ -115,9 +115,9 @@ func eventually(t *testing.T, limit time.Duration, f func() error) {
 	}
 }
 
-func (s *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
+func (mt *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
 	t.Helper()
-	pods, err := s.WaitForReadyPods(ctx, testNamespace, selector, n, 90*time.Second)
+	pods, err := mt.WaitForReadyPods(ctx, testNamespace, selector, n, 90*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,10 +126,10 @@ func (s *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector 
 
 // waitForWaypointReplacement waits until there is exactly one waypoint pod,
 // which is ready and is not the pod named old.
-func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T, old string) {
+func (mt *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T, old string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, func() error {
-		pods, err := s.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
+		pods, err := mt.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && pods[0].Name == old {
 			err = fmt.Errorf("pod %s has not been replaced", old)
 		}
@@ -137,20 +137,20 @@ func (s *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T,
 	})
 }
 
-// connectWaypointClient creates s.waypointClient and waits until a request
+// connectWaypointClient creates mt.waypointClient and waits until a request
 // through the waypoint succeeds.
-func (s *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
+func (mt *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var err error
-	if s.waypointClient, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
+	if mt.waypointClient, err = mt.ClientViaWaypoint(ctx, testNamespace, mt.clientPod, waypointName); err != nil {
 		t.Fatal(err)
 	}
-	s.retryRequestUntilStatus(t, s.waypointClient.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
-func (s *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
+func (mt *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
 	t.Helper()
-	resource, err := s.manifests.resourceClientFor(ctx, objectRef("Gateway", waypointName))
+	resource, err := mt.manifests.resourceClientFor(ctx, objectRef("Gateway", waypointName))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,8 +169,8 @@ func objectRef(kind, name string) *unstructured.Unstructured {
 
 // checkStatusCondition returns an error unless the given status condition of
 // the object is True.
-func (s *meshTest) checkStatusCondition(ctx context.Context, kind, name, condition string) error {
-	resource, err := s.manifests.resourceClientFor(ctx, objectRef(kind, name))
+func (mt *meshTest) checkStatusCondition(ctx context.Context, kind, name, condition string) error {
+	resource, err := mt.manifests.resourceClientFor(ctx, objectRef(kind, name))
 	if err != nil {
 		return err
 	}
@@ -199,11 +199,11 @@ type helloResponse struct {
 	err            error
 }
 
-func (a helloResponse) String() string {
-	if a.err != nil {
-		return a.err.Error()
+func (r helloResponse) String() string {
+	if r.err != nil {
+		return r.err.Error()
 	}
-	return fmt.Sprintf("%d %q", a.status, a.body)
+	return fmt.Sprintf("%d %q", r.status, r.body)
 }
 
 // sendHello sends one request for /hello. The URL names the helloworld Service
@@ -240,21 +240,21 @@ func sendRequestToPath(client *http.Client, method, path string, headers ...stri
 
 func mustSendHello(t *testing.T, client *http.Client, method string) helloResponse {
 	t.Helper()
-	a := sendHello(client, method)
-	if a.err != nil {
-		t.Fatalf("%s request failed: %v", method, a.err)
+	r := sendHello(client, method)
+	if r.err != nil {
+		t.Fatalf("%s request failed: %v", method, r.err)
 	}
-	return a
+	return r
 }
 
 // retryRequestUntilStatus repeats a request until the response has the given
 // status. A change takes time to propagate from the API server through istiod
 // to the waypoint.
-func (s *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, method string, status int) {
+func (mt *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {
-		if a := sendHello(client, method); a.err != nil || a.status != status {
-			return fmt.Errorf("%s: %s, want %d", method, a, status)
+		if r := sendHello(client, method); r.err != nil || r.status != status {
+			return fmt.Errorf("%s: %s, want %d", method, r, status)
 		}
 		return nil
 	})
@@ -262,8 +262,8 @@ func (s *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, me
 
 // logDiagnostics logs the pod states and the waypoint and istiod logs after a
 // failure.
-func (s *meshTest) logDiagnostics(t *testing.T) {
-	pods, err := s.KubeClient.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
+func (mt *meshTest) logDiagnostics(t *testing.T) {
+	pods, err := mt.KubeClient.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
 	if err != nil {
 		t.Log(err)
 		return
@@ -271,11 +271,11 @@ func (s *meshTest) logDiagnostics(t *testing.T) {
 	for _, p := range pods.Items {
 		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, isPodReady(&p), restartCount(&p),
 			p.Status.Message)
-		if log, err := s.PodLog(testNamespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypointName) {
+		if log, err := mt.PodLog(testNamespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypointName) {
 			t.Logf("its log:\n%s", lastBytes(log, 6000))
 		}
 	}
-	t.Logf("istiod:\n%s", s.IstiodLog())
+	t.Logf("istiod:\n%s", mt.IstiodLog())
 }
 
 func restartCount(p *corev1.Pod) (n int32) {

@@ -46,56 +46,56 @@ spec:
 // pod is reachable only through a gateway, with HBONE nested in HBONE. The step
 // verifies that requests reach the ready pods of both networks, and that policy
 // applies to the client's identity although the remote pod never sees it.
-func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	restart := func(settings ...string) {
-		s.KillIstiod()
-		if err := s.StartIstiod(ctx, settings...); err != nil {
+		mt.KillIstiod()
+		if err := mt.StartIstiod(ctx, settings...); err != nil {
 			t.Fatal(err)
 		}
 	}
 	restart("AMBIENT_ENABLE_MULTI_NETWORK=true")
 	t.Cleanup(func() { restart() })
-	s.setServiceGlobalLabel(ctx, t, `"true"`) // export the service to the remote network
-	t.Cleanup(func() { s.setServiceGlobalLabel(ctx, t, "null") })
+	mt.setServiceGlobalLabel(ctx, t, `"true"`) // export the service to the remote network
+	t.Cleanup(func() { mt.setServiceGlobalLabel(ctx, t, "null") })
 
 	inRemoteNetwork := func(yaml string) string {
 		return strings.Replace(yaml, "serves: hello", "serves: hello, "+networkLabel+": "+remoteNetwork, 1)
 	}
-	s.applyManifestsWithCleanup(ctx, t,
+	mt.applyManifestsWithCleanup(ctx, t,
 		inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
-	pod := s.waitForReadyPods(ctx, t, "version="+remoteNetwork, 1)[0]
-	s.applyManifestsWithCleanup(ctx, t,
+	pod := mt.waitForReadyPods(ctx, t, "version="+remoteNetwork, 1)[0]
+	mt.applyManifestsWithCleanup(ctx, t,
 		strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
 			"serves: hello", "istio.io/dataplane-mode: none", 1))
-	eastWest := s.startEastWestGateway(ctx, t, s.waitForReadyPods(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
-	s.makeIPUnreachableFromWaypoint(ctx, t, pod.Status.PodIP)
+	eastWest := mt.startEastWestGateway(ctx, t, mt.waitForReadyPods(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
+	mt.makeIPUnreachableFromWaypoint(ctx, t, pod.Status.PodIP)
 
-	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
+	localV1 := mt.helloPods[slices.IndexFunc(mt.helloPods, func(p corev1.Pod) bool {
 		return p.Labels["version"] == "v1"
 	})].Name
-	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool {
+	localV2 := mt.helloPods[slices.IndexFunc(mt.helloPods, func(p corev1.Pod) bool {
 		return p.Labels["version"] == "v2"
 	})].Name
-	s.addOrRemovePodFromService(ctx, t, localV2, false)
-	t.Cleanup(func() { s.addOrRemovePodFromService(ctx, t, localV2, true) })
-	s.waitForBackendVersions(t, "v1", "v2") // v2 now runs only in the remote network
-	s.addOrRemovePodFromService(ctx, t, localV1, false)
-	s.waitForBackendVersions(t, "v2")
+	mt.addOrRemovePodFromService(ctx, t, localV2, false)
+	t.Cleanup(func() { mt.addOrRemovePodFromService(ctx, t, localV2, true) })
+	mt.waitForBackendVersions(t, "v1", "v2") // v2 now runs only in the remote network
+	mt.addOrRemovePodFromService(ctx, t, localV1, false)
+	mt.waitForBackendVersions(t, "v2")
 
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyManifestsWithCleanup(ctx, t, policy)
-	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
+	mt.applyManifestsWithCleanup(ctx, t, policy)
+	other, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if a := mustSendHello(t, s.waypointClient.HTTPClient(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK ||
-		a.backendVersion != "v2" {
-		t.Errorf("response to the allowed principal = %s, want 200 from v2", a)
+	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet); r.status != http.StatusOK ||
+		r.backendVersion != "v2" {
+		t.Errorf("response to the allowed principal = %s, want 200 from v2", r)
 	}
-	if peers, err := s.PeerIdentities(pod.Status.PodIP); err != nil ||
+	if peers, err := mt.PeerIdentities(pod.Status.PodIP); err != nil ||
 		!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, waypointName)}) {
 		t.Errorf("the pod there saw %q as its peers, want the waypoint alone (%v)", peers, err)
 	}
@@ -104,22 +104,22 @@ func (s *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 		t.Errorf("the gateway saw %q as its peers, want the waypoint", peers)
 	}
 
-	s.addOrRemovePodFromService(ctx, t, localV1, true)
-	s.waitForBackendVersions(t, "v1", "v2")
+	mt.addOrRemovePodFromService(ctx, t, localV1, true)
+	mt.waitForBackendVersions(t, "v1", "v2")
 }
 
 // startEastWestGateway turns gatewayPod into the gateway to the remote network.
 // The gateway relays each CONNECT request for a service to the HBONE port of
 // the only remote backend. The argument pod is that backend's IP address.
-func (s *meshTest) startEastWestGateway(
+func (mt *meshTest) startEastWestGateway(
 	ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string,
 ) *ztun.Server {
 	t.Helper()
-	sandbox, err := s.PodRunner.Sandbox(testNamespace, gatewayPod.Name)
+	sandbox, err := mt.PodRunner.Sandbox(testNamespace, gatewayPod.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	identity, err := s.FetchIdentity(ctx, testNamespace, gatewayPod.Spec.ServiceAccountName)
+	identity, err := mt.FetchIdentity(ctx, testNamespace, gatewayPod.Spec.ServiceAccountName)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func (s *meshTest) startEastWestGateway(
 	server := &ztun.Server{
 		IP: sandbox.IP.String(), Identity: identity, Dial: sandbox.Dial,
 		ResolveService: func(ctx context.Context, authority string) (string, bool) {
-			pods, _, err := s.resolveServiceAuthority(ctx, authority)
+			pods, _, err := mt.resolveServiceAuthority(ctx, authority)
 			return net.JoinHostPort(pod, strconv.Itoa(ztun.HBONEPort)), err == nil && slices.Contains(pods, pod)
 		},
 	}
@@ -142,16 +142,16 @@ func (s *meshTest) startEastWestGateway(
 			t.Error(err)
 		}
 	})
-	s.applyManifestsWithCleanup(ctx, t, fmt.Sprintf(remoteGatewayYAML, sandbox.IP))
+	mt.applyManifestsWithCleanup(ctx, t, fmt.Sprintf(remoteGatewayYAML, sandbox.IP))
 	return server
 }
 
 // setServiceGlobalLabel sets the istio.io/global label of the helloworld
 // Service, which exports it to all networks, to the JSON value given.
-func (s *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, value string) {
+func (mt *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, value string) {
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
-	if _, err := s.KubeClient.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
+	if _, err := mt.KubeClient.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch,
 		metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -159,9 +159,9 @@ func (s *meshTest) setServiceGlobalLabel(ctx context.Context, t *testing.T, valu
 
 // makeIPUnreachableFromWaypoint makes ip unreachable from the waypoint's
 // network namespace.
-func (s *meshTest) makeIPUnreachableFromWaypoint(ctx context.Context, t *testing.T, ip string) {
+func (mt *meshTest) makeIPUnreachableFromWaypoint(ctx context.Context, t *testing.T, ip string) {
 	t.Helper()
-	sandbox, err := s.PodRunner.Sandbox(testNamespace, s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name)
+	sandbox, err := mt.PodRunner.Sandbox(testNamespace, mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name)
 	if err != nil {
 		t.Fatal(err)
 	}

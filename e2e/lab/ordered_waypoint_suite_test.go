@@ -36,60 +36,60 @@ func TestWaypoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	s := &meshTest{Lab: l}
+	mt := &meshTest{Lab: l}
 	defer func() {
 		if t.Failed() {
-			s.logDiagnostics(t)
+			mt.logDiagnostics(t)
 		}
 	}()
 
 	for _, step := range []step{
-		{"an ambient namespace with helloworld v1 and v2", s.deployHelloworld},
-		{"pods of the mesh answer over HBONE", s.testDirectHBONE},
-		{"tools look into pods through the API server", s.testKubeletAPI},
-		{"istioctl waypoint apply makes a waypoint", s.applyWaypoint},
-		{"the proxyImage annotation swaps the proxy", s.switchGatewayToGowaypointImage},
+		{"an ambient namespace with helloworld v1 and v2", mt.deployHelloworld},
+		{"pods of the mesh answer over HBONE", mt.testDirectHBONE},
+		{"tools look into pods through the API server", mt.testKubeletAPI},
+		{"istioctl waypoint apply makes a waypoint", mt.applyWaypoint},
+		{"the proxyImage annotation swaps the proxy", mt.switchGatewayToGowaypointImage},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(ctx, t) }) {
 			return
 		}
 	}
-	defer s.waypointClient.Close()
+	defer mt.waypointClient.Close()
 	steps := []step{
-		{"istioctl sees the proxy in sync", s.testProxyStatus},
-		{"istioctl shows its configuration", s.testProxyConfigCommands},
-		{"istioctl shows its policies", s.testAuthzCheckCommand},
-		{"pilot-agent request works in the pod", s.testPilotAgentRequest},
-		{"without a policy everything passes", s.testAllowedWithoutPolicy},
-		{"a pod address through the waypoint", s.testPodAddressViaWaypoint},
-		{"an HTTPRoute steers requests", s.testHTTPRoute},
-		{"a GET-only policy on the service", s.testServicePolicy},
-		{"a GET-only policy on the waypoint", s.testGatewayPolicy},
-		{"a policy on a service account", s.testPrincipalPolicy},
-		{"Istio's task about WebAssembly plugins", s.testWasmPlugins},
-		{"waypoint conformance finds that it does as it is told", s.testConformanceCommand},
-		{"WebSocket messages pass", s.testWebSocket},
-		{"gRPC calls pass, and are denied in its own terms", s.testGRPC},
-		{"TCP passes, and a policy ends what it forbids", s.testTCP},
-		{"Prometheus finds Istio's metrics", s.testIstioMetrics},
-		{"nothing of the configuration is without effect", s.testAllConfigIsSupported},
-		{"policies and endpoints change while requests flow", s.testConfigChangesUnderLoad},
-		{"istiod dies and comes back", s.testIstiodOutage},
-		{"the waypoint crashes and is restarted", s.testWaypointCrash},
-		{"the waypoint is replaced while requests flow", s.testRollingRestart},
-		{"certificates rotate while requests flow", s.testCertificateRotation},
-		{"the access logs tell of no error", s.testAccessLogsHaveNoErrors},
-		{"Envoy is replaced and restored while requests flow", s.testSwitchFromEnvoy},
-		{"a service account gets a waypoint of its own", s.testRolloutToDedicatedWaypoint},
-		{"no order of commands lets a forbidden request through", s.testNoCommandOrderBypassesPolicy},
-		{"the commands operate a waypoint whose pods start slowly or fail", s.testOperatorCommands},
-		{"the commands report what a client sees", s.testStates},
-		{"the API server takes what the chart makes", s.testChartIsAccepted},
-		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},
-		{"a service spans two networks", s.testMultiNetworkService},
+		{"istioctl sees the proxy in sync", mt.testProxyStatus},
+		{"istioctl shows its configuration", mt.testProxyConfigCommands},
+		{"istioctl shows its policies", mt.testAuthzCheckCommand},
+		{"pilot-agent request works in the pod", mt.testPilotAgentRequest},
+		{"without a policy everything passes", mt.testAllowedWithoutPolicy},
+		{"a pod address through the waypoint", mt.testPodAddressViaWaypoint},
+		{"an HTTPRoute steers requests", mt.testHTTPRoute},
+		{"a GET-only policy on the service", mt.testServicePolicy},
+		{"a GET-only policy on the waypoint", mt.testGatewayPolicy},
+		{"a policy on a service account", mt.testPrincipalPolicy},
+		{"Istio's task about WebAssembly plugins", mt.testWasmPlugins},
+		{"waypoint conformance finds that it does as it is told", mt.testConformanceCommand},
+		{"WebSocket messages pass", mt.testWebSocket},
+		{"gRPC calls pass, and are denied in its own terms", mt.testGRPC},
+		{"TCP passes, and a policy ends what it forbids", mt.testTCP},
+		{"Prometheus finds Istio's metrics", mt.testIstioMetrics},
+		{"nothing of the configuration is without effect", mt.testAllConfigIsSupported},
+		{"policies and endpoints change while requests flow", mt.testConfigChangesUnderLoad},
+		{"istiod dies and comes back", mt.testIstiodOutage},
+		{"the waypoint crashes and is restarted", mt.testWaypointCrash},
+		{"the waypoint is replaced while requests flow", mt.testRollingRestart},
+		{"certificates rotate while requests flow", mt.testCertificateRotation},
+		{"the access logs tell of no error", mt.testAccessLogsHaveNoErrors},
+		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
+		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
+		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
+		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
+		{"the commands report what a client sees", mt.testStates},
+		{"the API server takes what the chart makes", mt.testChartIsAccepted},
+		{"docs/getting-started/kubernetes.md does what it says", mt.testGettingStartedGuide},
+		{"a service spans two networks", mt.testMultiNetworkService},
 	}
-	if s.release != "" {
-		steps = s.releaseSteps()
+	if mt.release != "" {
+		steps = mt.releaseSteps()
 	}
 	for _, step := range steps {
 		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })

@@ -22,8 +22,8 @@ import (
 
 // This file has the steps for protocols other than plain HTTP/1.1.
 
-func (s *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
-	conn, err := s.waypointClient.Connect(ctx, s.httpVIP)
+func (mt *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
+	conn, err := mt.waypointClient.Connect(ctx, mt.httpVIP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,11 +47,11 @@ func (s *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (s *meshTest) testGRPC(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 	conn, err := grpc.NewClient("passthrough:///helloworld.default.svc.cluster.local:5002",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
-			return s.waypointClient.Connect(ctx, s.grpcVIP)
+			return mt.waypointClient.Connect(ctx, mt.grpcVIP)
 		}))
 	if err != nil {
 		t.Fatal(err)
@@ -79,7 +79,7 @@ func (s *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
+	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
 	eventually(t, 30*time.Second, func() error {
 		if err := call(); status.Code(err) != codes.PermissionDenied ||
 			status.Convert(err).Message() != "RBAC: access denied" {
@@ -87,21 +87,21 @@ func (s *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 		}
 		return nil
 	})
-	s.deleteManifests(ctx, t, getOnlyPolicy)
+	mt.deleteManifests(ctx, t, getOnlyPolicy)
 	eventually(t, 30*time.Second, call)
 }
 
 // testTCP opens TCP connections from two principals and then applies a policy
 // that allows only one of them. It verifies that the other principal's
 // connection is closed and that it cannot open a new one.
-func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
-	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.secondClientPod, waypointName)
+func (mt *meshTest) testTCP(ctx context.Context, t *testing.T) {
+	other, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.secondClientPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
 	open := func(from PodMeshDialer) net.Conn {
-		conn, err := from.Connect(ctx, s.tcpVIP)
+		conn, err := from.Connect(ctx, mt.tcpVIP)
 		if err == nil {
 			err = checkEcho(conn)
 		}
@@ -111,11 +111,11 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
-	allowed, forbidden := open(s.waypointClient), open(other)
+	allowed, forbidden := open(mt.waypointClient), open(other)
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyManifestsWithCleanup(ctx, t, policy)
-	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
+	mt.applyManifestsWithCleanup(ctx, t, policy)
+	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, false), http.MethodGet, http.StatusForbidden)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := forbidden.Read(make([]byte, 1))
@@ -129,14 +129,14 @@ func (s *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("the denied connection is still open after 10s, want it closed")
 	}
-	if conn, err := other.Connect(ctx, s.tcpVIP); err == nil && checkEcho(conn) == nil {
+	if conn, err := other.Connect(ctx, mt.tcpVIP); err == nil && checkEcho(conn) == nil {
 		t.Error("a denied client's echo succeeded, want an error")
 	}
 	if err := checkEcho(allowed); err != nil {
 		t.Errorf("echo on the allowed principal's connection failed: %v", err)
 	}
-	s.deleteManifests(ctx, t, policy)
-	s.retryRequestUntilStatus(t, other.HTTPClient(s.httpVIP, false), http.MethodGet, http.StatusOK)
+	mt.deleteManifests(ctx, t, policy)
+	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }
 

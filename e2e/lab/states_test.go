@@ -56,10 +56,10 @@ reset() {
 `
 
 // statesYAML returns two waypoints for the Service cart, and one that can be shared.
-func (s *meshTest) statesYAML() string {
+func (mt *meshTest) statesYAML() string {
 	labels := "{}"
-	if s.release != "" {
-		labels = "{istio.io/rev: " + s.revision + "}"
+	if mt.release != "" {
+		labels = "{istio.io/rev: " + mt.revision + "}"
 	}
 	yaml := `
 {apiVersion: v1, kind: Namespace, metadata: {name: infra, labels: {istio.io/dataplane-mode: ambient}}}
@@ -251,12 +251,12 @@ var commandStates = []meshState{
 
 // testStates compares the exit code of a command in each state with what a
 // client gets.
-func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
-	s.applyManifests(ctx, t, s.statesYAML())
-	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace states infra --wait=false") })
+func (mt *meshTest) testStates(ctx context.Context, t *testing.T) {
+	mt.applyManifests(ctx, t, mt.statesYAML())
+	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace states infra --wait=false") })
 	shell := func(t *testing.T, script string) {
 		t.Helper()
-		out, err := s.RunShellCommand(ctx, stateFunctions+strings.ReplaceAll(script, "ROOT", s.istioNamespace))
+		out, err := mt.RunShellCommand(ctx, stateFunctions+strings.ReplaceAll(script, "ROOT", mt.istioNamespace))
 		if err != nil {
 			t.Fatalf("command %q failed: %v\n%s", script, err, out)
 		}
@@ -265,19 +265,19 @@ func (s *meshTest) testStates(ctx context.Context, t *testing.T) {
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
 	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		if state.canary && s.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
+		if state.canary && mt.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
 			continue
 		}
 		t.Run(state.name, func(t *testing.T) {
 			defer shell(t, state.undo)
 			shell(t, "reset; "+state.setup)
-			s.checkState(ctx, t, &state)
+			mt.checkState(ctx, t, &state)
 		})
 	}
 }
 
-func (s *meshTest) checkState(ctx context.Context, t *testing.T, state *meshState) {
-	probe := s.newStateProbe(ctx, t, state)
+func (mt *meshTest) checkState(ctx context.Context, t *testing.T, state *meshState) {
+	probe := mt.newStateProbe(ctx, t, state)
 	await := func(want string) {
 		t.Helper()
 		eventually(t, 30*time.Second, func() error {
@@ -293,7 +293,7 @@ func (s *meshTest) checkState(ctx context.Context, t *testing.T, state *meshStat
 		command = "waypoint status -n states waypoint"
 	}
 	run := func() error {
-		out, _ := s.RunShellCommand(ctx, stateFunctions+"set +e; "+command+`; echo "exit code $?."`)
+		out, _ := mt.RunShellCommand(ctx, stateFunctions+"set +e; "+command+`; echo "exit code $?."`)
 		if !strings.Contains(out, fmt.Sprintf("exit code %d.", state.exit)) || !strings.Contains(out, state.output) {
 			return fmt.Errorf("%s: want exit code %d and %q, got:\n%s", command, state.exit, state.output, out)
 		}
@@ -328,13 +328,13 @@ func (s *meshTest) checkState(ctx context.Context, t *testing.T, state *meshStat
 
 // newStateProbe returns a function that returns the statuses of a GET and a
 // POST from the client to cart. A failed connection has status 0.
-func (s *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *meshState) func() string {
+func (mt *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *meshState) func() string {
 	pods := map[string]string{}
-	list, err := s.KubeClient.CoreV1().Pods("states").List(ctx, metav1.ListOptions{LabelSelector: "app"})
+	list, err := mt.KubeClient.CoreV1().Pods("states").List(ctx, metav1.ListOptions{LabelSelector: "app"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	address, err := s.VIP(ctx, "states", "cart", 80)
+	address, err := mt.VIP(ctx, "states", "cart", 80)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -344,13 +344,13 @@ func (s *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *meshS
 			address = p.Status.PodIP + ":5000"
 		}
 	}
-	dialer, err := s.MeshRoutedClient(ctx, "states", pods["client"])
+	dialer, err := mt.MeshRoutedClient(ctx, "states", pods["client"])
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(dialer.Close)
 	if state.outsideMesh {
-		sandbox, err := s.PodRunner.Sandbox("states", pods["client"])
+		sandbox, err := mt.PodRunner.Sandbox("states", pods["client"])
 		if err != nil {
 			t.Fatal(err)
 		}

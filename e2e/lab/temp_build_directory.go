@@ -67,6 +67,6 @@ func lockBuildDir(dir string) (*buildDir, error) {
 	return &buildDir{dir, lock}, nil
 }
 
-func (f *buildDir) remove() error {
-	return errors.Join(os.RemoveAll(f.dir), f.lockFile.Close())
+func (d *buildDir) remove() error {
+	return errors.Join(os.RemoveAll(d.dir), d.lockFile.Close())
 }

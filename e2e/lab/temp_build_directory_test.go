@@ -25,11 +25,11 @@ func TestNewBuildDirDeletesOnlyAbandonedBuildDirs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, f := range []*buildDir{first, second} {
-		if _, err := os.Stat(f.dir); err != nil {
+	for _, d := range []*buildDir{first, second} {
+		if _, err := os.Stat(d.dir); err != nil {
 			t.Error(err)
 		}
-		if err := f.remove(); err != nil {
+		if err := d.remove(); err != nil {
 			t.Error(err)
 		}
 	}

@@ -61,21 +61,21 @@ spec:
 // WebAssembly plugins", except for those about the ingress gateway. A local
 // registry serves the plugin image, which contains a test plugin from this
 // repository.
-func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
-	image := s.publishWasmPlugin(t)
-	s.applyManifestsWithCleanup(ctx, t, bookinfoServiceManifests)
+func (mt *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
+	image := mt.publishWasmPlugin(t)
+	mt.applyManifestsWithCleanup(ctx, t, bookinfoServiceManifests)
 	// A ztunnel may learn of a new Service before the waypoint does. A request
 	// would then be logged as an error, and a later step checks the logs.
-	s.waitForServiceConfig(ctx, t, "productpage")
-	s.waitForServiceConfig(ctx, t, "reviews")
-	from, err := s.MeshRoutedClient(ctx, testNamespace, s.clientPod)
+	mt.waitForServiceConfig(ctx, t, "productpage")
+	mt.waitForServiceConfig(ctx, t, "reviews")
+	from, err := mt.MeshRoutedClient(ctx, testNamespace, mt.clientPod)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer from.Close()
 	expectStatus := func(service, path, credentials string, want int) {
 		t.Helper()
-		vip, err := s.VIP(ctx, testNamespace, service, 9080)
+		vip, err := mt.VIP(ctx, testNamespace, service, 9080)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,9 +84,9 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 			headers = nil
 		}
 		eventually(t, time.Minute, func() error {
-			if a := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...); a.err != nil ||
-				a.status != want {
-				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, a, want)
+			if r := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...); r.err != nil ||
+				r.status != want {
+				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, r, want)
 			}
 			return nil
 		})
@@ -94,7 +94,7 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	const admin, otherUser = "YWRtaW4zOmFkbWluMw==", "MXQtaW4zOmFkbWluMw=="
 	expectStatus("productpage", "/productpage", "", http.StatusOK)
 
-	s.applyManifestsWithCleanup(ctx, t,
+	mt.applyManifestsWithCleanup(ctx, t,
 		basicAuthPluginYAML("basic-auth-at-waypoint", waypointName, image, "/productpage", admin))
 	expectStatus("productpage", "/productpage", "", http.StatusUnauthorized)
 	expectStatus("productpage", "/productpage", admin, http.StatusOK)
@@ -103,7 +103,7 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 
 	run := func(line string) {
 		t.Helper()
-		if out, err := s.RunShellCommand(ctx, line); err != nil {
+		if out, err := mt.RunShellCommand(ctx, line); err != nil {
 			t.Fatalf("command %q failed: %v\n%s", line, err, out)
 		}
 	}
@@ -111,12 +111,12 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	run("istioctl waypoint apply -n default --name " + reviewsWaypoint)
 	defer run("istioctl waypoint delete -n default " + reviewsWaypoint)
 	run("kubectl annotate gateway " + reviewsWaypoint + " sidecar.istio.io/proxyImage=" + WaypointImage)
-	s.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
+	mt.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
 	run("kubectl label service reviews istio.io/use-waypoint=" + reviewsWaypoint)
 	// Until then, requests go to the previous waypoint, which logs them as
 	// errors.
-	s.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint)
-	s.applyManifestsWithCleanup(ctx, t,
+	mt.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint)
+	mt.applyManifestsWithCleanup(ctx, t,
 		basicAuthPluginYAML("basic-auth-for-service", reviewsWaypoint, image, "/reviews", otherUser))
 	expectStatus("reviews", "/reviews/1", "", http.StatusUnauthorized)
 	expectStatus("reviews", "/reviews/1", otherUser, http.StatusOK)
@@ -129,15 +129,15 @@ func (s *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 
 // waitForServiceConfig waits until the namespace's waypoint has a filter chain
 // and healthy endpoints for the given Bookinfo Service.
-func (s *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
+func (mt *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
 	t.Helper()
-	pod := s.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
+	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	cluster := regexp.QuoteMeta("inbound-vip|9080|http|" + service + "." + testNamespace + ".svc.cluster.local")
 	for path, want := range map[string]string{
 		"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy",
 	} {
 		eventually(t, time.Minute, func() error {
-			out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
+			out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 			if err == nil && !regexp.MustCompile(want).MatchString(out) {
 				err = fmt.Errorf("%s has no %s", path, want)
 			}
@@ -148,14 +148,14 @@ func (s *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, servi
 
 // waitRoutedToWaypoint waits until istiod has configured ztunnels to send the
 // traffic of the given Bookinfo Service to the waypoint named gateway.
-func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
+func (mt *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
 	t.Helper()
-	vip, err := s.VIP(ctx, testNamespace, service, 9080)
+	vip, err := mt.VIP(ctx, testNamespace, service, 9080)
 	if err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, time.Minute, func() error {
-		hop, err := s.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
+		hop, err := mt.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
 		if err == nil && hop.PeerIdentity != FormatSPIFFEID(testNamespace, gateway) {
 			err = fmt.Errorf("%s is led to %s", service, hop.PeerIdentity)
 		}
@@ -165,7 +165,7 @@ func (s *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, servi
 
 // publishWasmPlugin builds the plugin, pushes it to a new registry, and returns
 // the image name.
-func (s *meshTest) publishWasmPlugin(t *testing.T) string {
+func (mt *meshTest) publishWasmPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
 	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")

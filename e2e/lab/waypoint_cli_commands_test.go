@@ -43,11 +43,11 @@ type waypointCLIRunner struct {
 
 // run runs a shell command and returns its output. It checks the exit code and
 // that the output contains each of texts.
-func (o *waypointCLIRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
+func (r *waypointCLIRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
 	t.Helper()
 	began := time.Now()
 	// The last line has the result.
-	out, _ := o.RunShellCommand(ctx, command+`; echo "exit code $?."`)
+	out, _ := r.RunShellCommand(ctx, command+`; echo "exit code $?."`)
 	t.Logf("%.1fs %s\n%s", time.Since(began).Seconds(), command, lastBytes(out, 1500))
 	for _, want := range append(texts, "exit code "+exitCode+".") {
 		if !strings.Contains(out, want) {
@@ -59,49 +59,49 @@ func (o *waypointCLIRunner) run(ctx context.Context, t *testing.T, command, exit
 
 // testOperatorCommands installs the chart with two replicas, and then tests the
 // commands that observe and change a waypoint.
-func (s *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
+func (mt *meshTest) testOperatorCommands(ctx context.Context, t *testing.T) {
 	manifests := strings.NewReplacer("IMAGE", HelloV1Image, "orders", "store").Replace(ordersNamespaceYAML)
-	s.applyManifests(ctx, t, manifests+"---"+viewerRBACYAML)
-	t.Cleanup(func() { _, _ = s.RunShellCommand(ctx, "kubectl delete namespace store --wait=false") })
+	mt.applyManifests(ctx, t, manifests+"---"+viewerRBACYAML)
+	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace store --wait=false") })
 	rendered, err := chart.Render(ctx, charts.WaypointChartFS(), "waypoint", "store",
 		"defaults: {replicas: 2, image: {repository: gowaypoint.lab/waypoint, tag: slow}}")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyManifests(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
-	o := &waypointCLIRunner{meshTest: s}
+	mt.applyManifests(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
+	r := &waypointCLIRunner{meshTest: mt}
 	for line := range strings.Lines(rendered.Notes) {
 		if strings.HasPrefix(line, "    ") {
-			o.run(ctx, t, strings.TrimSpace(line), "0")
+			r.run(ctx, t, strings.TrimSpace(line), "0")
 		}
 	}
-	binding := o.run(ctx, t, "kubectl get service waypoint -n store -o jsonpath={.status.conditions}", "0")
+	binding := r.run(ctx, t, "kubectl get service waypoint -n store -o jsonpath={.status.conditions}", "0")
 	if strings.Contains(binding, "attached to waypoint") {
 		t.Error("the waypoint's Service is bound to the waypoint")
 	}
-	if _, err := s.WaitForReadyPods(ctx, "store", "app=store", 1, time.Minute); err != nil {
+	if _, err := mt.WaitForReadyPods(ctx, "store", "app=store", 1, time.Minute); err != nil {
 		t.Fatal(err)
 	}
-	clients, err := s.WaitForReadyPods(ctx, "store", "app=client", 1, time.Minute)
+	clients, err := mt.WaitForReadyPods(ctx, "store", "app=client", 1, time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.meshClient, err = s.MeshRoutedClient(ctx, "store", clients[0].Name); err != nil {
+	if r.meshClient, err = mt.MeshRoutedClient(ctx, "store", clients[0].Name); err != nil {
 		t.Fatal(err)
 	}
-	defer o.meshClient.Close()
-	if o.vip, err = s.VIP(ctx, "store", "store", 80); err != nil {
+	defer r.meshClient.Close()
+	if r.vip, err = mt.VIP(ctx, "store", "store", 80); err != nil {
 		t.Fatal(err)
 	}
-	s.retryRequestUntilStatus(t, o.meshClient.HTTPClient(o.vip, false), http.MethodPost, http.StatusForbidden)
+	mt.retryRequestUntilStatus(t, r.meshClient.HTTPClient(r.vip, false), http.MethodPost, http.StatusForbidden)
 
-	t.Run("status", func(t *testing.T) { o.testStatusCommand(ctx, t) })
-	t.Run("top, tap and dashboard", func(t *testing.T) { o.testTopAndTapCoverAllReplicas(ctx, t) })
-	t.Run("apply and canary", func(t *testing.T) { o.testApplyAndCanary(ctx, t) })
+	t.Run("status", func(t *testing.T) { r.testStatusCommand(ctx, t) })
+	t.Run("top, tap and dashboard", func(t *testing.T) { r.testTopAndTapCoverAllReplicas(ctx, t) })
+	t.Run("apply and canary", func(t *testing.T) { r.testApplyAndCanary(ctx, t) })
 }
 
-func (o *waypointCLIRunner) testStatusCommand(ctx context.Context, t *testing.T) {
-	out := o.run(ctx, t, "waypoint status -n store", "0", "ready pods: 2 of 2", "running image: "+SlowWaypointImage,
+func (r *waypointCLIRunner) testStatusCommand(ctx context.Context, t *testing.T) {
+	out := r.run(ctx, t, "waypoint status -n store", "0", "ready pods: 2 of 2", "running image: "+SlowWaypointImage,
 		"Service store uses the waypoint", "policy no-post applies to gateway waypoint")
 	for _, text := range []string{
 		"runs gowaypoint", "is connected to istiod", "valid until", "rejected no configuration",
@@ -110,21 +110,21 @@ func (o *waypointCLIRunner) testStatusCommand(ctx context.Context, t *testing.T)
 			t.Errorf("status prints %q %d times, want once for each of 2 replicas", text, n)
 		}
 	}
-	o.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode- && waypoint status -n store -o json", "1",
+	r.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode- && waypoint status -n store -o json", "1",
 		`"ok": false`, `"name": "enrollment"`, "not in the ambient mesh", `"hint": "Enroll the namespace`)
-	o.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode=ambient", "0")
-	o.run(ctx, t, "waypoint conformance -n store typo", "2", "Gateway typo does not exist",
+	r.run(ctx, t, "kubectl label namespace store istio.io/dataplane-mode=ambient", "0")
+	r.run(ctx, t, "waypoint conformance -n store typo", "2", "Gateway typo does not exist",
 		"existing Gateways: waypoint")
 }
 
 // startBackgroundCommand starts a waypoint subcommand that runs until it is
 // stopped. It returns a function that waits for a pattern in the output, and a
 // function that stops the command.
-func (o *waypointCLIRunner) startBackgroundCommand(
+func (r *waypointCLIRunner) startBackgroundCommand(
 	ctx context.Context, t *testing.T, name, args string,
 ) (func(string) []string, func()) {
 	file := filepath.Join(stateDir, name+".out")
-	pid, err := o.RunShellCommand(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
+	pid, err := r.RunShellCommand(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -142,18 +142,18 @@ func (o *waypointCLIRunner) startBackgroundCommand(
 		}
 		return re.FindStringSubmatch(out)
 	}
-	stop := func() { _, _ = o.RunShellCommand(ctx, "kill "+strings.TrimSpace(pid)) }
+	stop := func() { _, _ = r.RunShellCommand(ctx, "kill "+strings.TrimSpace(pid)) }
 	return await, stop
 }
 
-func (o *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t *testing.T) {
-	o.run(ctx, t, "waypoint top -n store --once --kubectl kubectl,--as,viewer", "255",
+func (r *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t *testing.T) {
+	r.run(ctx, t, "waypoint top -n store --once --kubectl kubectl,--as,viewer", "255",
 		"missing permission to create pods/portforward")
-	o.run(ctx, t, "waypoint tap -n store --kubectl kubectl,--as,nobody", "255", "missing permission to list pods")
+	r.run(ctx, t, "waypoint tap -n store --kubectl kubectl,--as,nobody", "255", "missing permission to list pods")
 
-	awaitTop, stopTop := o.startBackgroundCommand(ctx, t, "top", "--json --interval 500ms")
-	awaitTap, stopTap := o.startBackgroundCommand(ctx, t, "tap", "--json --service store")
-	awaitDashboard, stopDashboard := o.startBackgroundCommand(ctx, t, "dashboard", "--listen 127.0.0.1:0")
+	awaitTop, stopTop := r.startBackgroundCommand(ctx, t, "top", "--json --interval 500ms")
+	awaitTap, stopTap := r.startBackgroundCommand(ctx, t, "tap", "--json --service store")
+	awaitDashboard, stopDashboard := r.startBackgroundCommand(ctx, t, "dashboard", "--listen 127.0.0.1:0")
 	defer func() {
 		stopTop()
 		stopTap()
@@ -161,7 +161,7 @@ func (o *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t
 		// The lab has a separate PID namespace, so /proc lists only its
 		// processes.
 		eventually(t, 10*time.Second, func() error {
-			_, err := o.RunShellCommand(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
+			_, err := r.RunShellCommand(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
 			return err
 		})
 	}()
@@ -174,11 +174,11 @@ func (o *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t
 	const batch = 30
 	for i, path := range []string{"/before", "/after"} {
 		if i > 0 {
-			o.run(ctx, t,
+			r.run(ctx, t,
 				"kubectl rollout restart -n store deployment/waypoint && waypoint status -n store --wait 90s", "0")
 		}
 		for n := range batch {
-			if a := sendRequestToPath(o.meshClient.HTTPClient(o.vip, false), http.MethodDelete,
+			if a := sendRequestToPath(r.meshClient.HTTPClient(r.vip, false), http.MethodDelete,
 				fmt.Sprint(path, n)); a.status != http.StatusForbidden {
 				t.Fatalf("DELETE response = %s, want 403", a)
 			}
@@ -241,30 +241,30 @@ func countDeniedRequests(text string) (denied int) {
 	}
 }
 
-func (o *waypointCLIRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
+func (r *waypointCLIRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	const flags = " --service-account default -n store --yes"
 	// At this rate, each request opens a connection.
-	load := startLoad(t, o.meshClient, o.vip, 40)
+	load := startLoad(t, r.meshClient, r.vip, 40)
 	const missing = " --image gowaypoint.lab/waypoint:missing"
-	o.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
-	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
-	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ImagePullBackOff", "hint: Check that image")
+	r.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
+	r.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
+	r.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ImagePullBackOff", "hint: Check that image")
 	for _, command := range []string{"apply" + missing, "canary 50%"} {
-		o.run(ctx, t, "waypoint "+command+" --timeout 1ms"+flags, "255", "ImagePullBackOff", "No label was changed")
+		r.run(ctx, t, "waypoint "+command+" --timeout 1ms"+flags, "255", "ImagePullBackOff", "No label was changed")
 	}
-	if out := o.run(ctx, t, "kubectl get service store -n store --show-labels",
+	if out := r.run(ctx, t, "kubectl get service store -n store --show-labels",
 		"0"); strings.Contains(out, "waypoint") {
 		t.Error("a failed command has labeled the Service")
 	}
-	o.run(ctx, t, "waypoint apply --image "+SlowWaypointImage+flags, "0", "ContainerCreating", "is ready", "labeled")
-	o.run(ctx, t, "waypoint status -n store default-waypoint", "0", "Service store uses the waypoint")
+	r.run(ctx, t, "waypoint apply --image "+SlowWaypointImage+flags, "0", "ContainerCreating", "is ready", "labeled")
+	r.run(ctx, t, "waypoint status -n store default-waypoint", "0", "Service store uses the waypoint")
 
 	// The old pod keeps serving when an upgrade fails, but status must not
 	// pass.
-	o.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
-	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
-	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1",
+	r.run(ctx, t, "waypoint apply --timeout 1ms"+missing+flags, "255", "is not ready")
+	r.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
+	r.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1",
 		"waypoint:missing is not complete")
-	o.run(ctx, t, "waypoint canary 0%"+flags, "0", "waypoint store/waypoint is ready")
+	r.run(ctx, t, "waypoint canary 0%"+flags, "0", "waypoint store/waypoint is ready")
 	load.stopAndCheck(t)
 }

@@ -103,24 +103,24 @@ func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 	h.addSeries(formatTCPConnectionMetricName("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
 	h.addSeries(formatTCPConnectionMetricName("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
 
-	w := newWorkspace(t)
-	w.writeFile("samples.txt", h.String()+"# EOF\n")
+	e := newWorkspace(t)
+	e.writeFile("samples.txt", h.String()+"# EOF\n")
 	testutil.NoError(t,
-		w.runAndCheckExitCodeAndOutput("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
+		e.runAndCheckExitCodeAndOutput("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
 	// The sample limit is too low for a whole day, so the command must split
 	// its query ranges.
-	w.startPrometheus("", "--query.max-samples=600")
-	w.writeFile("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+
+	e.startPrometheus("", "--query.max-samples=600")
+	e.writeFile("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+
 		serviceYAML("idle")+serviceEntryYAML)
-	w.writeFile("policies/shop.yaml", "")
+	e.writeFile("policies/shop.yaml", "")
 	observe, suggest, ready := leastPrivilegeGuideCommands(t)
-	testutil.NoError(t, w.runAndCheckExitCodeAndOutput(observe, 0, "reading metrics: "))
-	testutil.NoError(t, w.runAndCheckExitCodeAndOutput(suggest, 0))
-	w.assertExitCodeAndOutput("cat policies/shop.yaml", 0, "allowed but rare",
+	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(observe, 0, "reading metrics: "))
+	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(suggest, 0))
+	e.assertExitCodeAndOutput("cat policies/shop.yaml", 0, "allowed but rare",
 		"#   1 request: a call from cluster.local/ns/web/sa/monthly", "kind: ServiceEntry")
-	w.assertExitCodeAndOutput(`mkdir enforced && sed '/dry-run/s/true/false/' policies/shop.yaml > enforced/shop.yaml`, 0)
-	w.assertExitCodeAndOutput("waypoint authz lint enforced/ mesh/", 0)
-	w.assertExitCodeAndOutput("waypoint authz replay -f enforced/ -f mesh/ calls.jsonl", 1,
+	e.assertExitCodeAndOutput(`mkdir enforced && sed '/dry-run/s/true/false/' policies/shop.yaml > enforced/shop.yaml`, 0)
+	e.assertExitCodeAndOutput("waypoint authz lint enforced/ mesh/", 0)
+	e.assertExitCodeAndOutput("waypoint authz replay -f enforced/ -f mesh/ calls.jsonl", 1,
 		"DENIED  calls to Service/shop/cart from cluster.local/ns/web/sa/blocked",
 		"DENIED  calls to Workload/shop/stock from nobody")
 	for _, tt := range []struct {
@@ -132,29 +132,29 @@ func TestGuideCommandsWorkOnMetricHistory(t *testing.T) {
 		{"front", "Pod/shop/cart", 1}, {"backup", "Pod/shop/cart", 0}, {"scanner", "Pod/shop/cart", 1},
 		{"front", "ServiceEntry/shop/payments", 0}, {"monthly", "ServiceEntry/shop/payments", 1},
 	} {
-		w.assertExitCodeAndOutput("waypoint authz check -f enforced/ -f mesh/ --for "+tt.target+" --source "+web+tt.client,
+		e.assertExitCodeAndOutput("waypoint authz check -f enforced/ -f mesh/ --for "+tt.target+" --source "+web+tt.client,
 			tt.code)
 	}
 
-	w.assertExitCodeAndOutput(ready, 1, "READY        Service/shop/cart (allowed callers: 3)",
+	e.assertExitCodeAndOutput(ready, 1, "READY        Service/shop/cart (allowed callers: 3)",
 		"READY        ServiceEntry/shop/payments",
 		"NOT YET      Service/shop/orders", "sa/newcomer first called within the last 1w",
 		"NOT YET      Service/shop/stock",
 		"calls from web/client without an identity to the pods' own addresses would be denied",
 		"No policy applies to Service/shop/idle.")
 	payments := ready + " --for ServiceEntry/shop/payments"
-	w.assertExitCodeAndOutput(payments, 0)
-	w.assertExitCodeAndOutput(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL",
+	e.assertExitCodeAndOutput(payments, 0)
+	e.assertExitCodeAndOutput(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL",
 		"Prometheus has no metrics for the waypoint shop/waypoint from")
-	w.writeFile("jobs/jobs.yaml",
+	e.writeFile("jobs/jobs.yaml",
 		cronJobYAML("report", "0 3 1 * *")+cronJobYAML("nightly", "@daily")+cronJobYAML("front", "@yearly"))
-	w.assertExitCodeAndOutput(payments+" -f jobs/", 2, "CronJob web/report")
-	w.assertExitCodeAndOutput(payments+" -f jobs/ --ignore-cronjob web/report", 0)
-	w.writeFile("deny/all.yaml", `apiVersion: security.istio.io/v1
+	e.assertExitCodeAndOutput(payments+" -f jobs/", 2, "CronJob web/report")
+	e.assertExitCodeAndOutput(payments+" -f jobs/ --ignore-cronjob web/report", 0)
+	e.writeFile("deny/all.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: nothing, namespace: shop}
 spec: {targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]}`)
-	w.assertExitCodeAndOutput(ready+" -f deny/ --for Service/shop/idle -o json", 2, `"status": "CANNOT TELL"`,
+	e.assertExitCodeAndOutput(ready+" -f deny/ --for Service/shop/idle -o json", 2, `"status": "CANNOT TELL"`,
 		`"kind": "no-traffic"`)
-	w.assertExitCodeAndOutput(strings.Replace(observe, "-n shop", `-n 'a}|.*'`, 1), 2, "no calls to namespace")
+	e.assertExitCodeAndOutput(strings.Replace(observe, "-n shop", `-n 'a}|.*'`, 1), 2, "no calls to namespace")
 }

@@ -31,7 +31,7 @@ spec: {serviceAccountName: echo}
 
 // startWaypointPod starts a waypoint and makes it the only scrape target of
 // Prometheus.
-func startWaypointPod(t *testing.T, w *cliTestEnv, name string) *fake.Mesh {
+func startWaypointPod(t *testing.T, e *cliTestEnv, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
 	a := admin.New(admin.DataSources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
@@ -41,7 +41,7 @@ func startWaypointPod(t *testing.T, w *cliTestEnv, name string) *fake.Mesh {
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
 	t.Cleanup(a.Close)
-	w.writeFile("targets.json",
+	e.writeFile("targets.json",
 		fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
 	return m
 }
@@ -63,11 +63,11 @@ func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 // instead of days.
 func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	t.Parallel()
-	w := newWorkspace(t)
-	w.writeFile("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)
-	w.writeFile("policies/shop.yaml", "")
-	w.writeFile("targets.json", "[]")
-	w.startPrometheus(`scrape_configs:
+	e := newWorkspace(t)
+	e.writeFile("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)
+	e.writeFile("policies/shop.yaml", "")
+	e.writeFile("targets.json", "[]")
+	e.startPrometheus(`scrape_configs:
 - {job_name: pods, scrape_interval: 1s, metrics_path: /stats/prometheus, file_sd_configs: [{files: [targets.json], refresh_interval: 1s}]}`)
 	observe, suggest, ready := leastPrivilegeGuideCommands(t)
 	observe = strings.Replace(observe, "-n shop --since 14d", "-n default --since 10m --step 3s", 1)
@@ -75,56 +75,56 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	observed := func(client string) {
 		t.Helper()
 		fake.Eventually(t, client+" is observed", func() error {
-			return w.runAndCheckExitCodeAndOutput(observe+" && cat calls.jsonl", 0, `"source":"cluster.local/ns/default/sa/`+client+`"`)
+			return e.runAndCheckExitCodeAndOutput(observe+" && cat calls.jsonl", 0, `"source":"cluster.local/ns/default/sa/`+client+`"`)
 		})
 	}
 	t.Run("first pod", func(t *testing.T) {
-		if status := callEcho(t, startWaypointPod(t, w, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
+		if status := callEcho(t, startWaypointPod(t, e, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
 			t.Fatalf("GET status = %v, want 200", status)
 		}
 		observed("curl")
 	})
 
-	m := startWaypointPod(t, w, "waypoint-6d4f-bbbbb")
+	m := startWaypointPod(t, e, "waypoint-6d4f-bbbbb")
 	callEcho(t, m, "sleep")
 	observed("sleep")
-	testutil.NoError(t, w.runAndCheckExitCodeAndOutput(suggest, 0))
-	dryRun := w.readFile("policies/shop.yaml")
+	testutil.NoError(t, e.runAndCheckExitCodeAndOutput(suggest, 0))
+	dryRun := e.readFile("policies/shop.yaml")
 	m.Istiod.Apply(dryRun)
 	// This mesh has no ztunnel, so only the policy for the waypoint can become
 	// ready.
 	fake.Eventually(t, "CANNOT TELL", func() error {
-		return w.runAndCheckExitCodeAndOutput(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
+		return e.runAndCheckExitCodeAndOutput(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
 	})
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
-	w.writeFile("policies/shop.yaml", forWaypoint)
+	e.writeFile("policies/shop.yaml", forWaypoint)
 	fake.Eventually(t, "READY", func() error {
-		return w.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
+		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
 	})
-	w.assertExitCodeAndOutput(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
+	e.assertExitCodeAndOutput(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
 		"Prometheus has no metrics")
 
-	w.writeFile("paths/policy.yaml", `apiVersion: security.istio.io/v1
+	e.writeFile("paths/policy.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: no-admin, annotations: {istio.io/dry-run: "true"}}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
 	fake.Eventually(t, "CANNOT TELL", func() error {
-		return w.runAndCheckExitCodeAndOutput(ready+" -f paths/", 2, "CANNOT TELL", "is evaluating other policies")
+		return e.runAndCheckExitCodeAndOutput(ready+" -f paths/", 2, "CANNOT TELL", "is evaluating other policies")
 	})
 	// Once the waypoint has the policy, it measures what the path rule would do.
-	m.Istiod.Apply(w.readFile("paths/policy.yaml"))
+	m.Istiod.Apply(e.readFile("paths/policy.yaml"))
 	ready += " -f paths/"
 	fake.Eventually(t, "READY with a rule on paths", func() error {
 		callEcho(t, m, "curl")
 		callEcho(t, m, "sleep")
-		return w.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
+		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
 	})
 
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {
 		t.Fatalf("status under a dry-run policy = %d, want 200", status)
 	}
 	fake.Eventually(t, "NOT YET", func() error {
-		return w.runAndCheckExitCodeAndOutput(ready, 1, "NOT YET", "calls from cluster.local/ns/other/sa/sleep would be denied")
+		return e.runAndCheckExitCodeAndOutput(ready, 1, "NOT YET", "calls from cluster.local/ns/other/sa/sleep would be denied")
 	})
 
 	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))

@@ -44,39 +44,39 @@ func newWorkspace(t *testing.T) *cliTestEnv {
 	return &cliTestEnv{t: t, dir: t.TempDir(), waypointBinary: binary}
 }
 
-func (w *cliTestEnv) writeFile(name, text string) {
-	w.t.Helper()
-	path := filepath.Join(w.dir, name)
-	testutil.NoError(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
-	testutil.NoError(w.t, os.WriteFile(path, []byte(text), 0o600))
+func (e *cliTestEnv) writeFile(name, text string) {
+	e.t.Helper()
+	path := filepath.Join(e.dir, name)
+	testutil.NoError(e.t, os.MkdirAll(filepath.Dir(path), 0o750))
+	testutil.NoError(e.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-func (w *cliTestEnv) readFile(name string) string {
-	w.t.Helper()
-	text, err := os.ReadFile(filepath.Join(w.dir, name))
-	testutil.NoError(w.t, err)
+func (e *cliTestEnv) readFile(name string) string {
+	e.t.Helper()
+	text, err := os.ReadFile(filepath.Join(e.dir, name))
+	testutil.NoError(e.t, err)
 	return string(text)
 }
 
 // runShellCommand runs a shell command in which "waypoint" is the binary under
 // test, and localhost:9090 is the test's server.
-func (w *cliTestEnv) runShellCommand(command string) (output string, code int) {
-	w.t.Helper()
-	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
-	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.waypointBinary)
-	cmd.Dir = w.dir
+func (e *cliTestEnv) runShellCommand(command string) (output string, code int) {
+	e.t.Helper()
+	command = strings.ReplaceAll(command, "http://localhost:9090", e.prometheusURL)
+	cmd := exec.CommandContext(e.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, e.waypointBinary)
+	cmd.Dir = e.dir
 	out, err := cmd.CombinedOutput()
 	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
-		testutil.NoError(w.t, err)
+		testutil.NoError(e.t, err)
 	}
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
 // runAndCheckExitCodeAndOutput runs command and returns an error unless it
 // exits with code and its output contains every string in want.
-func (w *cliTestEnv) runAndCheckExitCodeAndOutput(command string, code int, want ...string) error {
-	w.t.Helper()
-	out, got := w.runShellCommand(command)
+func (e *cliTestEnv) runAndCheckExitCodeAndOutput(command string, code int, want ...string) error {
+	e.t.Helper()
+	out, got := e.runShellCommand(command)
 	for _, text := range want {
 		if !strings.Contains(out, text) {
 			return fmt.Errorf("%s: missing %q in:\n%s", command, text, out)
@@ -88,26 +88,26 @@ func (w *cliTestEnv) runAndCheckExitCodeAndOutput(command string, code int, want
 	return nil
 }
 
-func (w *cliTestEnv) assertExitCodeAndOutput(command string, code int, want ...string) {
-	w.t.Helper()
-	if err := w.runAndCheckExitCodeAndOutput(command, code, want...); err != nil {
-		w.t.Error(err)
+func (e *cliTestEnv) assertExitCodeAndOutput(command string, code int, want ...string) {
+	e.t.Helper()
+	if err := e.runAndCheckExitCodeAndOutput(command, code, want...); err != nil {
+		e.t.Error(err)
 	}
 }
 
 // startPrometheus starts a Prometheus server that uses the workspace's data
 // directory as its database.
-func (w *cliTestEnv) startPrometheus(config string, args ...string) {
-	t := w.t
+func (e *cliTestEnv) startPrometheus(config string, args ...string) {
+	t := e.t
 	t.Helper()
-	w.writeFile("prometheus.yml", config)
+	e.writeFile("prometheus.yml", config)
 	address := portalloc.ClaimLoopbackAddress(t)
-	w.prometheusURL = "http://" + address
+	e.prometheusURL = "http://" + address
 	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d",
 		"--web.listen-address="+address)
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
-	cmd.Dir, cmd.Stderr = w.dir, &log
+	cmd.Dir, cmd.Stderr = e.dir, &log
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		if _ = cmd.Wait(); t.Failed() { // the test's context has killed it
@@ -115,7 +115,7 @@ func (w *cliTestEnv) startPrometheus(config string, args ...string) {
 		}
 	})
 	fake.Eventually(t, "Prometheus is ready", func() error {
-		resp, err := http.Get(w.prometheusURL + "/-/ready")
+		resp, err := http.Get(e.prometheusURL + "/-/ready")
 		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
 			err = errors.New(resp.Status)
 		}

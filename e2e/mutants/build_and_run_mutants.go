@@ -78,13 +78,13 @@ func (m *goModule) buildMutantTestBinary(
 	return u, err
 }
 
-func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestRun, log string) error {
+func (b *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestRun, log string) error {
 	if err := os.WriteFile(log, nil, 0o600); err != nil {
 		return err
 	}
 	began := time.Now()
-	if out, err := u.runTests(ctx, []*unmutatedTestRun{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
-		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, u.relDir, err, out)
+	if out, err := b.runTests(ctx, []*unmutatedTestRun{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
+		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, b.relDir, err, out)
 	}
 	t.duration = time.Since(began)
 	reached, err := os.ReadFile(log)
@@ -97,7 +97,7 @@ func (u *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestR
 
 // runTests runs tests with the additional environment variable env. A test that
 // exceeds timeout or runs out of memory counts as failed.
-func (u *mutantTestBinary) runTests(
+func (b *mutantTestBinary) runTests(
 	ctx context.Context, tests []*unmutatedTestRun, timeout time.Duration, env string,
 ) ([]byte, error) {
 	var names []string
@@ -106,23 +106,23 @@ func (u *mutantTestBinary) runTests(
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	c := exec.CommandContext(ctx, u.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
+	c := exec.CommandContext(ctx, b.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
 		"^("+strings.Join(names, "|")+")$")
-	c.Dir, c.Env, c.WaitDelay = u.Dir, append(os.Environ(), env), time.Second
+	c.Dir, c.Env, c.WaitDelay = b.Dir, append(os.Environ(), env), time.Second
 	return c.CombinedOutput()
 }
 
-// killsMutation runs the tests that execute the code of the mutation f, and
+// killsMutation runs the tests that execute the code of the mutation mu, and
 // reports whether any of them fails. It starts with the test that detected the
 // previous mutation in the same file. It then runs the remaining tests in
 // batches, fastest first.
-func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool, error) {
-	n := u.idByMutation[f]
-	tests := slices.DeleteFunc(slices.Clone(u.baselineRunsFastestFirst), func(t *unmutatedTestRun) bool {
+func (b *mutantTestBinary) killsMutation(ctx context.Context, mu mutation) (bool, error) {
+	n := b.idByMutation[mu]
+	tests := slices.DeleteFunc(slices.Clone(b.baselineRunsFastestFirst), func(t *unmutatedTestRun) bool {
 		return !t.mutationsReachedByTest[n]
 	})
 	var batches [][]*unmutatedTestRun
-	if last, ok := u.lastDetectingTestByFile.Load(f.file); ok {
+	if last, ok := b.lastDetectingTestByFile.Load(mu.file); ok {
 		if i := slices.Index(tests, last.(*unmutatedTestRun)); i >= 0 && tests[i].duration < time.Second {
 			batches = [][]*unmutatedTestRun{{tests[i]}}
 			tests = slices.Delete(tests, i, i+1)
@@ -140,7 +140,7 @@ func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool,
 		for _, t := range batch {
 			timeout += 3 * t.duration
 		}
-		out, err := u.runTests(ctx, batch, timeout, "MUTANT="+strconv.Itoa(n))
+		out, err := b.runTests(ctx, batch, timeout, "MUTANT="+strconv.Itoa(n))
 		_, failed := errors.AsType[*exec.ExitError](err)
 		if ctx.Err() != nil || err != nil && !failed {
 			return false, cmp.Or(ctx.Err(), err)
@@ -149,7 +149,7 @@ func (u *mutantTestBinary) killsMutation(ctx context.Context, f mutation) (bool,
 			i := slices.IndexFunc(batch, func(t *unmutatedTestRun) bool {
 				return strings.Contains(string(out), "FAIL: "+t.name+" ")
 			})
-			u.lastDetectingTestByFile.Store(f.file, batch[max(i, 0)])
+			b.lastDetectingTestByFile.Store(mu.file, batch[max(i, 0)])
 			return true, nil
 		}
 	}

@@ -104,15 +104,15 @@ func writeOverlay(dir string, files map[string][]byte) (string, error) {
 	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
 }
 
-// testsKillMutation compiles the code with only the mutation f, runs go test
+// testsKillMutation compiles the code with only the mutation mu, runs go test
 // with args, and reports whether a test failed.
-func (m *goModule) testsKillMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
+func (m *goModule) testsKillMutation(ctx context.Context, mu mutation, args ...string) (bool, error) {
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	overlay, err := writeOverlay(dir, map[string][]byte{f.file.path: f.mutatedSource()})
+	overlay, err := writeOverlay(dir, map[string][]byte{mu.file.path: mu.mutatedSource()})
 	if err != nil {
 		return false, err
 	}

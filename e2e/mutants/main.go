@@ -93,8 +93,8 @@ func runMutationTests(o commandFlags) error {
 		}
 		survived := 0
 		for _, pkgDir := range dirs {
-			own := slices.DeleteFunc(slices.Clone(mutations), func(f mutation) bool {
-				return f.file.pkg.relDir != pkgDir
+			own := slices.DeleteFunc(slices.Clone(mutations), func(mu mutation) bool {
+				return mu.file.pkg.relDir != pkgDir
 			})
 			n, err := m.testMutations(ctx, own, o)
 			if err != nil {
@@ -130,8 +130,8 @@ func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []muta
 			return nil, err
 		}
 		survivors := lineNumberRegexp.ReplaceAllString(string(before), ".go:")
-		mutations = slices.DeleteFunc(mutations, func(f mutation) bool {
-			return !strings.Contains(survivors, " "+lineNumberRegexp.ReplaceAllString(f.String(), ".go:")+"\n")
+		mutations = slices.DeleteFunc(mutations, func(mu mutation) bool {
+			return !strings.Contains(survivors, " "+lineNumberRegexp.ReplaceAllString(mu.String(), ".go:")+"\n")
 		})
 	}
 	for _, f := range mutations {

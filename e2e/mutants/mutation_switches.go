@@ -78,17 +78,17 @@ type codeInsertion struct {
 // generateRuntimeToggleCode returns the code to insert around the mutated
 // syntax node. With that code, the mutation takes effect only when mutation
 // number n is enabled at run time.
-func (f mutation) generateRuntimeToggleCode(n int) codeInsertion {
+func (mu mutation) generateRuntimeToggleCode(n int) codeInsertion {
 	on := fmt.Sprintf("mutantOn(%d)", n)
-	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
-		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
-		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
+	if whole := mu.enclosingConstExpr(); whole != nil && mu.kind != "turned round" {
+		from, to := mu.file.tokenFile.Offset(whole.Pos()), mu.file.tokenFile.Offset(whole.End())
+		changed := string(mu.file.src[from:mu.startOffset]) + mu.replacement + string(mu.file.src[mu.endOffset:to])
 		return codeInsertion{
 			node: whole, codeBefore: fmt.Sprintf("mutantPick[%s](%d, %s, ",
-				f.file.typeString(f.file.pkg.typeInfo.TypeOf(whole)), n, changed), codeAfter: ")",
+				mu.file.typeString(mu.file.pkg.typeInfo.TypeOf(whole)), n, changed), codeAfter: ")",
 		}
 	}
-	switch node := f.node.(type) {
+	switch node := mu.node.(type) {
 	case *ast.IfStmt:
 		return codeInsertion{node: node.Cond, codeBefore: "(bool(", codeAfter: ") != " + on + ")"}
 	case *ast.BinaryExpr:
@@ -108,10 +108,10 @@ func (f mutation) generateRuntimeToggleCode(n int) codeInsertion {
 			replacementOperator: ",", codeAfter: ")",
 		}
 	}
-	if path := f.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {
-		return codeInsertion{node: f.node, codeBefore: "func() { if !" + on + " { ", codeAfter: " } }()"}
+	if path := mu.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {
+		return codeInsertion{node: mu.node, codeBefore: "func() { if !" + on + " { ", codeAfter: " } }()"}
 	}
-	return codeInsertion{node: f.node, codeBefore: "if !" + on + " { ", codeAfter: " }"}
+	return codeInsertion{node: mu.node, codeBefore: "if !" + on + " { ", codeAfter: " }"}
 }
 
 // isInStmtHeader reports whether a statement with the given parent is part of
@@ -126,9 +126,9 @@ func isInStmtHeader(parent ast.Node) bool {
 
 // enclosingNodes returns the syntax nodes from the file down to the mutated
 // node.
-func (f mutation) enclosingNodes() (nodes []ast.Node) {
-	ast.Inspect(f.file.syntax, func(n ast.Node) bool {
-		around := n != nil && n.Pos() <= f.node.Pos() && f.node.End() <= n.End() && !slices.Contains(nodes, f.node)
+func (mu mutation) enclosingNodes() (nodes []ast.Node) {
+	ast.Inspect(mu.file.syntax, func(n ast.Node) bool {
+		around := n != nil && n.Pos() <= mu.node.Pos() && mu.node.End() <= n.End() && !slices.Contains(nodes, mu.node)
 		if around {
 			nodes = append(nodes, n)
 		}
@@ -139,9 +139,9 @@ func (f mutation) enclosingNodes() (nodes []ast.Node) {
 
 // enclosingConstExpr returns the largest constant expression that contains the
 // mutation, or nil if there is none.
-func (f mutation) enclosingConstExpr() ast.Expr {
-	for _, n := range f.enclosingNodes() {
-		if e, ok := n.(ast.Expr); ok && f.file.pkg.typeInfo.Types[e].Value != nil {
+func (mu mutation) enclosingConstExpr() ast.Expr {
+	for _, n := range mu.enclosingNodes() {
+		if e, ok := n.(ast.Expr); ok && mu.file.pkg.typeInfo.Types[e].Value != nil {
 			return e
 		}
 	}
@@ -201,8 +201,8 @@ func (s *sourcePackage) instrumentFilesWithMutations(
 	mutations []mutation,
 ) (files map[string][]byte, numbers map[mutation]int, err error) {
 	numbers = map[mutation]int{}
-	for i, f := range mutations {
-		numbers[f] = i + 1
+	for i, mu := range mutations {
+		numbers[mu] = i + 1
 	}
 	for {
 		files = map[string][]byte{

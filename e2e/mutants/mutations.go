@@ -20,13 +20,13 @@ type mutation struct {
 	sourceLine             string // the original line, for display
 }
 
-func (f mutation) String() string {
-	return fmt.Sprintf("%s:%d: %s: %s", f.file.name, f.line, f.kind, f.sourceLine)
+func (mu mutation) String() string {
+	return fmt.Sprintf("%s:%d: %s: %s", mu.file.name, mu.line, mu.kind, mu.sourceLine)
 }
 
 // mutatedSource returns the contents of the file with the mutation applied.
-func (f mutation) mutatedSource() []byte {
-	return slices.Concat(f.file.src[:f.startOffset], []byte(f.replacement), f.file.src[f.endOffset:])
+func (mu mutation) mutatedSource() []byte {
+	return slices.Concat(mu.file.src[:mu.startOffset], []byte(mu.replacement), mu.file.src[mu.endOffset:])
 }
 
 // operatorSwaps maps each operator to one that it is easily confused with.

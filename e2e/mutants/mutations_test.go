@@ -47,9 +47,9 @@ func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 	s := loadSingleFilePackage(t, program)
 	all := listMutations(s.files[0])
 	var mutations []mutation
-	for _, f := range all {
-		if f.compiles() {
-			mutations = append(mutations, f)
+	for _, mu := range all {
+		if mu.compiles() {
+			mutations = append(mutations, mu)
 		}
 	}
 	files, numbers, err := s.instrumentFilesWithMutations(mutations)

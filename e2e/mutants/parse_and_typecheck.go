@@ -88,18 +88,18 @@ func stripFuncBodies(tree *ast.File, keep token.Pos) *ast.File {
 
 // compiles reports whether the mutated code type-checks. It checks only the
 // mutated function, which takes milliseconds.
-func (f mutation) compiles() bool {
-	s := f.file.pkg
-	changed, err := s.parse(f.file.path, f.mutatedSource())
+func (mu mutation) compiles() bool {
+	s := mu.file.pkg
+	changed, err := s.parse(mu.file.path, mu.mutatedSource())
 	if err != nil {
 		return false
 	}
 	lines := s.fileSet.File(changed.Pos())
 	defer s.fileSet.RemoveFile(lines)
-	changed = stripFuncBodies(changed, lines.Pos(f.startOffset))
+	changed = stripFuncBodies(changed, lines.Pos(mu.startOffset))
 	trees := []*ast.File{changed}
 	for _, other := range s.files {
-		if other != f.file {
+		if other != mu.file {
 			trees = append(trees, other.syntaxWithoutBodies)
 		}
 	}

@@ -78,10 +78,10 @@ type backendSet struct {
 	requestCounts map[string]int // by backend name and path, such as "b/mirror"
 }
 
-func startBackends(t *testing.T, s *sidebyside.ProxyUnderTest) *backendSet {
+func startBackends(t *testing.T, ut *sidebyside.ProxyUnderTest) *backendSet {
 	b := &backendSet{addressByName: map[rune]netip.AddrPort{}, requestCounts: map[string]int{}}
 	for _, name := range backendNames {
-		l := s.Listen()
+		l := ut.Listen()
 		b.addressByName[name] = l.Addr().(*net.TCPAddr).AddrPort()
 		server := &http.Server{Handler: b.handler(string(name))}
 		go func() { _ = server.Serve(l) }()

@@ -48,12 +48,12 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			b := startBackends(t, s)
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			b := startBackends(t, ut)
 			editing.Lock()
-			servers[s.Name] = b
+			servers[ut.Name] = b
 			editing.Unlock()
-			addRoutesAndClustersForTestCases(s, r, b)
+			addRoutesAndClustersForTestCases(ut, r, b)
 		},
 	})
 	warm := time.Now().Add(slowStartWindow)
@@ -96,7 +96,7 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 
 // addRoutesAndClustersForTestCases adds the routes and clusters of all test
 // cases to r.
-func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, b *backendSet) {
+func addRoutesAndClustersForTestCases(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, b *backendSet) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields jsonObject) {
 		action := jsonObject{"cluster": name, "timeout": "0s"}
@@ -116,7 +116,7 @@ func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.
 		addRoute(c.name, c.routeOverrides, c.routeActionOverrides)
 	}
 	for _, c := range slowStartCases {
-		cluster := s.EDSCluster(r, c.name, b.buildLocalityEndpoints(c.before))
+		cluster := ut.EDSCluster(r, c.name, b.buildLocalityEndpoints(c.before))
 		cluster["lb_policy"] = c.policy
 		// With this aggression, the weight stays at its minimum for 96% of the
 		// window.
@@ -147,7 +147,7 @@ func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.
 	accessLog := func(label string, filter jsonObject) jsonObject {
 		return jsonObject{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": jsonObject{
 			"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-			"path":       filepath.Join(s.TempDir, "access.log"),
+			"path":       filepath.Join(ut.TempDir, "access.log"),
 			"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": label + " %REQ(:PATH)%\n"}},
 		}}
 	}
@@ -159,12 +159,12 @@ func addRoutesAndClustersForTestCases(s *sidebyside.ProxyUnderTest, r *testmesh.
 	}
 }
 
-// run sends the requests of the test case through the proxy s and checks the
+// run sends the requests of the test case through the proxy ut and checks the
 // distribution of the outcomes. It sends one request at a time, so that only
 // the requests in c.activeRequestsByBackend are active when the proxy picks an
 // endpoint.
-func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxyUnderTest) {
-	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+func (c *distributionCase) run(t *testing.T, ut *sidebyside.ProxyUnderTest) {
+	client := ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	client.Timeout = 0 // held requests stay open until the test ends
 	for backend, n := range c.activeRequestsByBackend {
 		for held, tries := 0, 0; held < n; tries++ {
@@ -187,15 +187,15 @@ func (c *distributionCase) run(t *testing.T, s *sidebyside.ProxyUnderTest) {
 		counts[outcome(sendAndDrain(t, client, c.name,
 			c.headers...))]++
 	}
-	checkOutcomeFractions(t, s.Name, counts, c.want)
+	checkOutcomeFractions(t, ut.Name, counts, c.want)
 }
 
-func testSlowStart(t *testing.T, s *sidebyside.ProxyUnderTest, b *backendSet) {
-	client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+func testSlowStart(t *testing.T, ut *sidebyside.ProxyUnderTest, b *backendSet) {
+	client := ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
 		deadline := time.Now().Add(slowStartWindow * 9 / 10)
-		s.SetEndpoints(c.name, b.buildLocalityEndpoints(c.after))
+		ut.SetEndpoints(c.name, b.buildLocalityEndpoints(c.after))
 		counts := map[string]int{}
 		for n := 0; n < requestsPerCase; {
 			//nolint:bodyclose // sendAndDrain closes the body
@@ -209,27 +209,27 @@ func testSlowStart(t *testing.T, s *sidebyside.ProxyUnderTest, b *backendSet) {
 				n++
 			}
 		}
-		checkOutcomeFractions(t, s.Name+": "+c.name, counts, c.want)
+		checkOutcomeFractions(t, ut.Name+": "+c.name, counts, c.want)
 	}
 }
 
 // checkRequestPercentage verifies that the count n is the given percentage of
 // requestsPerCase, within the statistical tolerance.
-func checkRequestPercentage(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, n int) {
+func checkRequestPercentage(t *testing.T, ut *sidebyside.ProxyUnderTest, percentage float64, n int) {
 	t.Helper()
-	checkOutcomeFractions(t, s.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
+	checkOutcomeFractions(t, ut.Name, map[string]int{"yes": n, "no": requestsPerCase - n},
 		expectedOutcomeFractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // waitForPercentageOfRequests is like checkRequestPercentage but waits for
 // events that can occur after the response.
-func waitForPercentageOfRequests(t *testing.T, s *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
+func waitForPercentageOfRequests(t *testing.T, ut *sidebyside.ProxyUnderTest, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - fractionTolerance(percentage/100, requestsPerCase)) * requestsPerCase
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	checkRequestPercentage(t, s, percentage, count())
+	checkRequestPercentage(t, ut, percentage, count())
 }
 
 // TestTCPConnectionsFollowWeights verifies the weights of a TCPRoute and of the
@@ -239,8 +239,8 @@ func TestTCPConnectionsFollowWeights(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		PortProtocol: testmesh.TCP,
 		ServeTunnel:  func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			b := startBackends(t, s)
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			b := startBackends(t, ut)
 			r.Clusters = append(r.Clusters, b.cluster("ab", newClusterConfigWithLBPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
 			r.ForEachJSONObject(func(o jsonObject) {
 				if o["stat_prefix"] == "tcp." {

@@ -22,14 +22,14 @@ import (
 // client's response, while clients cancel at random and the pod responds before
 // reading the request or aborts its response.
 func TestResponsesAreNeverMixedUp(t *testing.T) {
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.57", func(c net.Conn) {
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.57", func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
 		// Runs until the process exits.
 		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveRandomResponse)}).Serve(l)
 	})
-	stopBystander := startWellBehavedClient(t, n)
-	addr := n.startTunnelForwarder().String()
+	stopBystander := startWellBehavedClient(t, e)
+	addr := e.startTunnelForwarder().String()
 	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, network, addr)
 	}

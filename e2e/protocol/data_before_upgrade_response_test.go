@@ -39,7 +39,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := make(chan string, 4)
-			n := startProxyAndPod(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
+			e := startProxyAndPod(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
 				defer func() { _ = c.Close() }() // best-effort cleanup
 				r := bufio.NewReader(c)
 				req, err := http.ReadRequest(r)
@@ -65,7 +65,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 					got <- err.Error()
 				}
 			})
-			c, err := n.openTunnel(n.dialHBONE())
+			c, err := e.openTunnel(e.dialHBONE())
 			testutil.NoError(t, err)
 			_, err = io.WriteString(c,
 				"GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+
@@ -90,7 +90,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
 	app := newTransferBackend(t)
-	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
 		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
 			time.Sleep(earlyDataObservationPeriod)
 			if s.UnreadBytes() > 0 {
@@ -102,7 +102,7 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 			}
 		})
 	}, removeRBACFilters)
-	c, err := n.openTunnel(n.dialHBONE())
+	c, err := e.openTunnel(e.dialHBONE())
 	testutil.NoError(t, err)
 	testutil.NoError(t, roundTripSmallRequest(c))
 	if early.Load() > 0 || tunnels.Load() == 0 {
@@ -115,10 +115,10 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 // A stream that exceeds them is reset, and the connection stays open.
 func TestHugeTrailers(t *testing.T) {
 	var reached atomic.Int64
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.46", requestCountingBackend(&reached))
-	stopBystander := startWellBehavedClient(t, n)
-	before := proxyPeakMemoryBytes(t, n)
-	for target, dial := range http2Dialers(n) {
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.46", requestCountingBackend(&reached))
+	stopBystander := startWellBehavedClient(t, e)
+	before := proxyPeakMemoryBytes(t, e)
+	for target, dial := range http2Dialers(e) {
 		t.Run(target, func(t *testing.T) {
 			c, err := dial()
 			testutil.NoError(t, err)
@@ -149,7 +149,7 @@ func TestHugeTrailers(t *testing.T) {
 	}
 	stopBystander(t)
 	// A single decoded list would take 36 MB.
-	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
+	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 32<<20 {
 		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
 	}
 }

@@ -148,10 +148,10 @@ func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string
 
 // http2Dialers returns, by name, a dial function for each place where the proxy
 // accepts HTTP/2: the HBONE port and the inside of a tunnel.
-func http2Dialers(n *proxyTestEnv) map[string]func() (net.Conn, error) {
-	addr := n.startTunnelForwarder().String()
+func http2Dialers(e *proxyTestEnv) map[string]func() (net.Conn, error) {
+	addr := e.startTunnelForwarder().String()
 	return map[string]func() (net.Conn, error){
-		"HBONE port": func() (net.Conn, error) { return n.dialTLS() },
+		"HBONE port": func() (net.Conn, error) { return e.dialTLS() },
 		"tunnel":     func() (net.Conn, error) { return net.Dial("tcp", addr) },
 	}
 }
@@ -162,21 +162,21 @@ func http2Dialers(n *proxyTestEnv) map[string]func() (net.Conn, error) {
 func TestFloods(t *testing.T) {
 	var number atomic.Int64 // ID of the current flood
 	onRequest := make([]atomic.Int64, 2*len(floodAttacks)+1)
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.25", backendWithRequestCallback(func(r *http.Request) {
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.25", backendWithRequestCallback(func(r *http.Request) {
 		floodID, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
 		if err != nil {
 			floodID = number.Load()
 		}
 		onRequest[floodID].Add(1)
 	}))
-	stopBystander := startWellBehavedClient(t, n)
-	before, err := proxyproc.CPUTime(n.proxy.PID())
+	stopBystander := startWellBehavedClient(t, e)
+	before, err := proxyproc.CPUTime(e.proxy.PID())
 	testutil.NoError(t, err)
 	// Use the tunnel directly. The proxy resets the tunnel of a client that
 	// keeps flooding, and a TCP relay would then drop a GOAWAY that it had not
 	// yet forwarded.
-	dialers, h := http2Dialers(n), n.dialHBONE()
-	dialers["tunnel"] = func() (net.Conn, error) { return n.openTunnel(h) }
+	dialers, h := http2Dialers(e), e.dialHBONE()
+	dialers["tunnel"] = func() (net.Conn, error) { return e.openTunnel(h) }
 	for target, dial := range dialers {
 		for _, a := range floodAttacks {
 			t.Run(target+"/"+a.name, func(t *testing.T) {
@@ -206,9 +206,9 @@ func TestFloods(t *testing.T) {
 		}
 	}
 	stopBystander(t)
-	after, err := proxyproc.CPUTime(n.proxy.PID())
+	after, err := proxyproc.CPUTime(e.proxy.PID())
 	testutil.NoError(t, err)
-	n.awaitRecovery("/bystander")
+	e.awaitRecovery("/bystander")
 	attacks := 2 * len(floodAttacks)
 	t.Logf("CPU per attacking connection, with the other client's: %v", (after-before)/time.Duration(attacks))
 	// Measure CPU time rather than wall time, so that other load on the machine
@@ -319,9 +319,9 @@ func readUntilPingAck(t *testing.T, f *http2.Framer, onFrame func(http2.Frame)) 
 // startWellBehavedClient starts a well-behaved client that sends sequential
 // requests on a separate HBONE connection. The returned function stops the
 // client and fails the test if any request failed.
-func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T)) {
+func startWellBehavedClient(t *testing.T, e *proxyTestEnv) (stop func(*testing.T)) {
 	t.Helper()
-	tunnel, err := n.openTunnel(n.dialHBONE())
+	tunnel, err := e.openTunnel(e.dialHBONE())
 	testutil.NoError(t, err)
 	end, done := make(chan struct{}), make(chan error, 1)
 	requests := 0
@@ -371,8 +371,8 @@ func startWellBehavedClient(t *testing.T, n *proxyTestEnv) (stop func(*testing.T
 // the connection.
 func TestHugeHeaderLists(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.26", requestCountingBackend(&onRequest))
-	stopBystander := startWellBehavedClient(t, n)
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.26", requestCountingBackend(&onRequest))
+	stopBystander := startWellBehavedClient(t, e)
 	const wanted = ":method\x00GET\x00:scheme\x00http\x00:authority\x00helloworld:8080\x00:path\x00/"
 	indexed := func(name string) []byte {
 		return append(encodeHeaders(strings.Split(wanted, "\x00")...), hpackBomb(name)...)
@@ -385,8 +385,8 @@ func TestHugeHeaderLists(t *testing.T) {
 		"small fields": encodeHeaders(append(strings.Split(wanted, "\x00"),
 			repeatHeader("x", "a", 2000)...)...),
 	}
-	before := proxyPeakMemoryBytes(t, n)
-	for target, dial := range http2Dialers(n) {
+	before := proxyPeakMemoryBytes(t, e)
+	for target, dial := range http2Dialers(e) {
 		for name, block := range cases {
 			t.Run(target+"/"+name, func(t *testing.T) {
 				c, err := dial()
@@ -434,7 +434,7 @@ func TestHugeHeaderLists(t *testing.T) {
 		t.Errorf("%d requests reached the pod, want 0", got)
 	}
 	// A single decoded list would take 36 MB.
-	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 32<<20 {
+	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 32<<20 {
 		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
 	}
 }
@@ -458,9 +458,9 @@ func repeatHeader(name, value string, n int) (pairs []string) {
 }
 
 // proxyPeakMemoryBytes returns the proxy's peak resident memory in bytes.
-func proxyPeakMemoryBytes(t *testing.T, n *proxyTestEnv) int64 {
+func proxyPeakMemoryBytes(t *testing.T, e *proxyTestEnv) int64 {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", e.proxy.PID()))
 	testutil.NoError(t, err)
 	_, rest, _ := strings.Cut(string(text), "VmHWM:")
 	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
@@ -473,9 +473,9 @@ func proxyPeakMemoryBytes(t *testing.T, n *proxyTestEnv) int64 {
 // 4xx response when a limit is exceeded.
 func TestEndlessHeadersAreRejected(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.27", requestCountingBackend(&onRequest))
-	stopBystander := startWellBehavedClient(t, n)
-	addr := n.startTunnelForwarder().String()
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.27", requestCountingBackend(&onRequest))
+	stopBystander := startWellBehavedClient(t, e)
+	addr := e.startTunnelForwarder().String()
 	for name, head := range map[string]struct{ first, then string }{
 		"request line": {"GET /", strings.Repeat("a", 4096)},
 		"a field":      {"GET / HTTP/1.1\r\nHost: a\r\nX: ", strings.Repeat("a", 4096)},
@@ -531,14 +531,14 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 // connection is still served.
 func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	var onRequest atomic.Int64
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.28", requestCountingBackend(&onRequest))
-	stopBystander := startWellBehavedClient(t, n)
-	before := proxyPeakMemoryBytes(t, n)
-	h := n.dialHBONE()
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.28", requestCountingBackend(&onRequest))
+	stopBystander := startWellBehavedClient(t, e)
+	before := proxyPeakMemoryBytes(t, e)
+	h := e.dialHBONE()
 	const size = 50 << 10
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", size/1026)
 	for range 100 {
-		tunnel, err := n.openTunnel(h)
+		tunnel, err := e.openTunnel(h)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(tunnel, head)
 		testutil.NoError(t, err)
@@ -548,7 +548,7 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	if got := onRequest.Load(); got > 0 {
 		t.Errorf("%d requests reached the pod, want 0", got)
 	}
-	if grown := proxyPeakMemoryBytes(t, n) - before; grown > 3*100*size {
+	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 3*100*size {
 		t.Errorf("peak memory grew by %d KiB for 100 header blocks of %d KiB, want at most three times their size",
 			grown>>10, size>>10)
 	}
@@ -559,10 +559,10 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 // first SETTINGS frame.
 func TestSilentConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.29", serveHello)
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.29", serveHello)
 	for name, dial := range map[string]func() (net.Conn, error){
-		"before TLS":      func() (net.Conn, error) { return net.Dial("tcp", n.config.HBONEAddress()) },
-		"before SETTINGS": func() (net.Conn, error) { return n.dialTLS() },
+		"before TLS":      func() (net.Conn, error) { return net.Dial("tcp", e.config.HBONEAddress()) },
+		"before SETTINGS": func() (net.Conn, error) { return e.dialTLS() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -98,19 +98,19 @@ func sendPost(client *http.Client) error {
 
 // newZtunnelPool returns a client-side HBONE connection pool that is as strict
 // as a real ztunnel.
-func (n *proxyTestEnv) newZtunnelPool() *ztun.Pool {
+func (e *proxyTestEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(n.ca.RootPEM)
+	roots.AppendCertsFromPEM(e.ca.RootPEM)
 	p := &ztun.Pool{
 		TunnelOpenDelay: 2 * time.Millisecond,
 		Identity: &ztun.Identity{
-			SPIFFE: n.clientIdentity.SPIFFE, Certificate: n.clientIdentity.Certificate, Roots: roots,
+			SPIFFE: e.clientIdentity.SPIFFE, Certificate: e.clientIdentity.Certificate, Roots: roots,
 		},
-		ResolveNextHop: func(context.Context) (string, error) { return n.config.HBONEAddress(), nil },
+		ResolveNextHop: func(context.Context) (string, error) { return e.config.HBONEAddress(), nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		},
 	}
-	n.t.Cleanup(p.Close)
+	e.t.Cleanup(p.Close)
 	return p
 }

@@ -51,7 +51,7 @@ var (
 // Nine h2spec tests need a response body or a request that stays open, so this
 // test adds a route to the backend service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.XDSResources) {
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.XDSResources) {
 		removeRBACFilters(r)
 		added := 0
 		r.ForEachJSONObject(func(o map[string]any) {
@@ -71,19 +71,19 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	})
 	dir := t.TempDir()
 	c := &config.Config{
-		Host: n.config.ListenIP.String(), Port: 15008, TLS: true, Insecure: true,
+		Host: e.config.ListenIP.String(), Port: 15008, TLS: true, Insecure: true,
 		CertFile: filepath.Join(dir, "cert.pem"), CertKeyFile: filepath.Join(dir, "key.pem"),
 	}
-	testutil.NoError(t, os.WriteFile(c.CertFile, n.clientIdentity.CertPEM, 0o600))
-	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.clientIdentity.KeyPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertFile, e.clientIdentity.CertPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertKeyFile, e.clientIdentity.KeyPEM, 0o600))
 	runHTTP2ConformanceCases(t, c, hboneH2specExceptions)
 }
 
 // TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
 // with an HTTP/1.1 server as the upstream.
 func TestH2specInsideATunnel(t *testing.T) {
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
-	addr := n.startTunnelForwarder()
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
+	addr := e.startTunnelForwarder()
 	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())},
 		tunnelH2specExceptions)
 }

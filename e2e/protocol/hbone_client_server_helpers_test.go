@@ -102,15 +102,15 @@ func relay(c *net.TCPConn, s *hbonepeer.Stream) {
 
 // dialHBONE opens the HBONE connection of a well-behaved client. The test fails
 // if the proxy exceeds a flow-control window.
-func (n *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
-	n.t.Helper()
-	raw, err := n.dialTLS()
-	testutil.NoError(n.t, err)
+func (e *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
+	e.t.Helper()
+	raw, err := e.dialTLS()
+	testutil.NoError(e.t, err)
 	c, err := hbonepeer.NewClientConn(raw)
-	testutil.NoError(n.t, err)
-	n.t.Cleanup(func() {
+	testutil.NoError(e.t, err)
+	e.t.Cleanup(func() {
 		if err := c.Err(); errors.Is(err, hbonepeer.ErrFlowControl) {
-			n.t.Error(err)
+			e.t.Error(err)
 		}
 		c.Close()
 	})
@@ -129,11 +129,11 @@ func (clientTunnel) OnReset(func(*message.ResetError)) {}
 
 // openTunnel opens a tunnel to the service on c, waiting for a free stream if
 // necessary.
-func (n *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
-	ctx, cancel := context.WithTimeout(n.t.Context(), defaultTimeout)
+func (e *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
+	ctx, cancel := context.WithTimeout(e.t.Context(), defaultTimeout)
 	defer cancel()
 	for {
-		s, err := c.Open(n.config.Authority())
+		s, err := c.Open(e.config.Authority())
 		if err == nil {
 			defer context.AfterFunc(ctx, func() { s.Reset(http2.ErrCodeCancel) })()
 			return clientTunnel{hbonepeer.Tunnel{Stream: s}}, s.AwaitResponse()
@@ -149,8 +149,8 @@ func (n *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error)
 
 // openTunnelSocket returns a TCP connection whose other end is relayed through
 // a new tunnel to the service.
-func (n *proxyTestEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error) {
-	t, err := n.openTunnel(c)
+func (e *proxyTestEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error) {
+	t, err := e.openTunnel(c)
 	if err != nil {
 		return nil, err
 	}

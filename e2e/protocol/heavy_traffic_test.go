@@ -36,12 +36,12 @@ const heavyTimeout = 90 * time.Second
 // trailer at the same time, as a slow backend behind a single sign-on does.
 func TestManyLargeHeadersPass(t *testing.T) {
 	const conns, perConn = 10, 100
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.90", serve(respondWhenAllArrived(conns*perConn)),
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.90", serve(respondWhenAllArrived(conns*perConn)),
 		removeRBACFilters, chartMemory)
-	h := n.dialHBONE()
+	h := e.dialHBONE()
 	g, ctx := errgroup.WithContext(t.Context())
 	for range conns {
-		c := n.newHTTP2Client(h)
+		c := e.newHTTP2Client(h)
 		for range perConn {
 			g.Go(func() error {
 				req := newRequest(ctx, "/", strings.NewReader("body"))
@@ -57,12 +57,12 @@ func TestManyLargeHeadersPass(t *testing.T) {
 // TestManyConcurrentRequestsPass holds 3,000 long polls at the same time.
 func TestManyConcurrentRequestsPass(t *testing.T) {
 	const conns, perConn = 30, 100
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.91", serve(respondWhenAllArrived(conns*perConn)),
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.91", serve(respondWhenAllArrived(conns*perConn)),
 		removeRBACFilters, chartMemory)
-	h := n.dialHBONE()
+	h := e.dialHBONE()
 	g, ctx := errgroup.WithContext(t.Context())
 	for range conns {
-		c := n.newHTTP2Client(h)
+		c := e.newHTTP2Client(h)
 		for range perConn {
 			g.Go(func() error { return expectOK(c, newRequest(ctx, "/", nil)) })
 		}
@@ -73,14 +73,14 @@ func TestManyConcurrentRequestsPass(t *testing.T) {
 // TestConnectionBurstPasses opens 2,000 HBONE connections before it uses any of
 // them, as a large mesh does when its waypoint restarts.
 func TestConnectionBurstPasses(t *testing.T) {
-	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.92", newStartFuncForLightweightPod(t),
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.92", newStartFuncForLightweightPod(t),
 		removeRBACFilters, chartMemory)
 	conns := make([]*hbonepeer.Conn, 2000)
 	var g errgroup.Group
 	g.SetLimit(16)
 	for i := range conns {
 		g.Go(func() error {
-			raw, err := n.dialTLS()
+			raw, err := e.dialTLS()
 			if err != nil {
 				return err
 			}
@@ -95,7 +95,7 @@ func TestConnectionBurstPasses(t *testing.T) {
 	testutil.NoError(t, g.Wait())
 	for _, c := range conns {
 		g.Go(func() error {
-			tunnel, err := n.openTunnel(c)
+			tunnel, err := e.openTunnel(c)
 			if err != nil {
 				return err
 			}
@@ -111,14 +111,14 @@ func TestConnectionBurstPasses(t *testing.T) {
 func TestExpiringDeadlinesPass(t *testing.T) {
 	const rounds, calls = 25, 80
 	arrived := make(chan struct{}, calls)
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.93",
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.93",
 		serve(func(_ http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/slow" {
 				arrived <- struct{}{}
 				<-r.Context().Done()
 			}
 		}), removeRBACFilters, chartMemory)
-	c := n.newHTTP2Client(n.dialHBONE())
+	c := e.newHTTP2Client(e.dialHBONE())
 	for range rounds + 1 {
 		var g errgroup.Group
 		for range calls {
@@ -152,8 +152,8 @@ func TestExpiringDeadlinesPass(t *testing.T) {
 // TestPingsWithTrafficPass sends a PING with every request, as gRPC does to
 // measure the bandwidth.
 func TestPingsWithTrafficPass(t *testing.T) {
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.94", serveHello, removeRBACFilters, chartMemory)
-	c := n.newHTTP2Client(n.dialHBONE())
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.94", serveHello, removeRBACFilters, chartMemory)
+	c := e.newHTTP2Client(e.dialHBONE())
 	var g errgroup.Group
 	g.SetLimit(50)
 	for range 5000 {
@@ -167,13 +167,13 @@ func TestPingsWithTrafficPass(t *testing.T) {
 // TestProgressResponsesPass has a backend send 102 Processing many times before
 // it responds.
 func TestProgressResponsesPass(t *testing.T) {
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.95",
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.95",
 		serve(func(w http.ResponseWriter, _ *http.Request) {
 			for range 1000 {
 				w.WriteHeader(http.StatusProcessing)
 			}
 		}), removeRBACFilters, chartMemory)
-	c := n.newHTTP2Client(n.dialHBONE())
+	c := e.newHTTP2Client(e.dialHBONE())
 	var forwarded atomic.Int64
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
 		Got1xxResponse: func(int, textproto.MIMEHeader) error {
@@ -189,9 +189,9 @@ func TestProgressResponsesPass(t *testing.T) {
 
 // during runs f in a subtest, so that the connections that f opens are closed
 // when it returns.
-func (n *proxyTestEnv) during(name string, f func(*testing.T, *proxyTestEnv)) {
-	n.t.Run(name, func(t *testing.T) {
-		env := *n
+func (e *proxyTestEnv) during(name string, f func(*testing.T, *proxyTestEnv)) {
+	e.t.Run(name, func(t *testing.T) {
+		env := *e
 		env.t = t
 		f(t, &env)
 	})
@@ -199,11 +199,11 @@ func (n *proxyTestEnv) during(name string, f func(*testing.T, *proxyTestEnv)) {
 
 // awaitRecovery waits until the client that overloaded the proxy gets responses
 // to 50 concurrent requests with large headers.
-func (n *proxyTestEnv) awaitRecovery(path string) {
-	n.t.Helper()
+func (e *proxyTestEnv) awaitRecovery(path string) {
+	e.t.Helper()
 	request := "GET " + path + " HTTP/1.1\r\nHost: helloworld\r\nX: " + largeHeaderValue + "\r\n\r\n"
 	send := func(h *hbonepeer.Conn) error {
-		tunnel, err := n.openTunnel(h)
+		tunnel, err := e.openTunnel(h)
 		if err != nil {
 			return err
 		}
@@ -219,7 +219,7 @@ func (n *proxyTestEnv) awaitRecovery(path string) {
 		return checkOK(resp)
 	}
 	attempt := func() error {
-		raw, err := n.dialTLS()
+		raw, err := e.dialTLS()
 		if err != nil {
 			return err
 		}
@@ -237,7 +237,7 @@ func (n *proxyTestEnv) awaitRecovery(path string) {
 	deadline := time.Now().Add(heavyTimeout)
 	for err := attempt(); err != nil; err = attempt() {
 		if time.Now().After(deadline) {
-			n.t.Fatalf("a request after the overload failed with %v, want 200", err)
+			e.t.Fatalf("a request after the overload failed with %v, want 200", err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}
@@ -272,15 +272,15 @@ func respondWhenAllArrived(count int64) http.HandlerFunc {
 
 // newHTTP2Client opens an HTTP/2 connection in a new tunnel on h. It never
 // reconnects, so a GOAWAY fails the requests that follow.
-func (n *proxyTestEnv) newHTTP2Client(h *hbonepeer.Conn) *http2.ClientConn {
-	n.t.Helper()
-	tunnel, err := n.openTunnel(h)
-	testutil.NoError(n.t, err)
+func (e *proxyTestEnv) newHTTP2Client(h *hbonepeer.Conn) *http2.ClientConn {
+	e.t.Helper()
+	tunnel, err := e.openTunnel(h)
+	testutil.NoError(e.t, err)
 	transport := &http2.Transport{AllowHTTP: true, StrictMaxConcurrentStreams: true}
 	c, err := transport.NewClientConn(tunnel)
-	testutil.NoError(n.t, err)
+	testutil.NoError(e.t, err)
 	timer := time.AfterFunc(heavyTimeout, func() { _ = c.Close() })
-	n.t.Cleanup(func() {
+	e.t.Cleanup(func() {
 		timer.Stop()
 		_ = c.Close()
 	})

@@ -29,17 +29,17 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reached atomic.Int64
-			n := startEnvWithConfigEdit(t, waypointUnderTest(t), tc.network, requestCountingBackend(&reached),
+			e := startEnvWithConfigEdit(t, waypointUnderTest(t), tc.network, requestCountingBackend(&reached),
 				removeRBACFilters,
 				"GOMEMLIMIT="+smallMemoryLimit)
-			memory := watchMemory(t, n)
-			stopBystander := startWellBehavedClient(t, n)
-			n.during("overload", func(t *testing.T, n *proxyTestEnv) {
+			memory := watchMemory(t, e)
+			stopBystander := startWellBehavedClient(t, e)
+			e.during("overload", func(t *testing.T, n *proxyTestEnv) {
 				tc.attack(t, n)
 				time.Sleep(500 * time.Millisecond) // observe the proxy while it holds the requests
 				stopBystander(t)
 			})
-			n.awaitRecovery("/bystander")
+			e.awaitRecovery("/bystander")
 			if peak := memory(); peak > maxAnonymousMemoryBytes {
 				t.Errorf("peak memory = %.1f MB, want at most %.1f MB",
 					float64(peak)/1e6, float64(maxAnonymousMemoryBytes)/1e6)
@@ -50,12 +50,12 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 
 // sendPartialHTTP1Headers starts 1,800 HTTP/1.1 requests with incomplete
 // headers, 90 MB in total.
-func sendPartialHTTP1Headers(t *testing.T, n *proxyTestEnv) {
+func sendPartialHTTP1Headers(t *testing.T, e *proxyTestEnv) {
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", 50)
 	for range 20 {
-		h := n.dialHBONE()
+		h := e.dialHBONE()
 		for range 90 {
-			tunnel, err := n.openTunnel(h)
+			tunnel, err := e.openTunnel(h)
 			testutil.NoError(t, err)
 			_, _ = io.WriteString(tunnel, head) // the proxy may reject the request
 		}
@@ -65,11 +65,11 @@ func sendPartialHTTP1Headers(t *testing.T, n *proxyTestEnv) {
 // sendPartialHTTP2Headers starts 1,800 HTTP/2 requests with incomplete headers,
 // 210 MB in total. Each request has one header that spans eight frames and is
 // never completed.
-func sendPartialHTTP2Headers(t *testing.T, n *proxyTestEnv) {
+func sendPartialHTTP2Headers(t *testing.T, e *proxyTestEnv) {
 	// Announces a 1 MB value.
 	field := append([]byte{0x10, 1, 'x', 0x7f, 0xff, 0xff, 0x3f}, largeHeaderValue...)
 	for range 20 {
-		writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
+		writeStreamsInManyTunnels(t, e, func(f *http2.Framer, id uint32) error {
 			switch {
 			case id == 1:
 				return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: field})
@@ -83,16 +83,16 @@ func sendPartialHTTP2Headers(t *testing.T, n *proxyTestEnv) {
 
 // sendLargeHeaderRequests sends 9,000 requests that get no response over 90
 // tunnels, with 130 MB of headers in total.
-func sendLargeHeaderRequests(t *testing.T, n *proxyTestEnv) {
-	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
+func sendLargeHeaderRequests(t *testing.T, e *proxyTestEnv) {
+	writeStreamsInManyTunnels(t, e, func(f *http2.Framer, id uint32) error {
 		return writeRequestHeaders(f, id, "/wait", "x", largeHeaderValue)
 	})
 }
 
 // sendLargeTrailerRequests sends many requests with large trailers that get no
 // response. It is the counterpart of sendLargeHeaderRequests.
-func sendLargeTrailerRequests(t *testing.T, n *proxyTestEnv) {
-	writeStreamsInManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
+func sendLargeTrailerRequests(t *testing.T, e *proxyTestEnv) {
+	writeStreamsInManyTunnels(t, e, func(f *http2.Framer, id uint32) error {
 		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{
 			StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: encodeHeaders("x", largeHeaderValue),
 		}))
@@ -103,10 +103,10 @@ func sendLargeTrailerRequests(t *testing.T, n *proxyTestEnv) {
 // maximum size.
 var largeHeaderValue = strings.Repeat("a", 14_500)
 
-func writeStreamsInManyTunnels(t *testing.T, n *proxyTestEnv, request func(f *http2.Framer, id uint32) error) {
-	h := n.dialHBONE()
+func writeStreamsInManyTunnels(t *testing.T, e *proxyTestEnv, request func(f *http2.Framer, id uint32) error) {
+	h := e.dialHBONE()
 	for range 90 {
-		tunnel, err := n.openTunnel(h)
+		tunnel, err := e.openTunnel(h)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(tunnel, http2.ClientPreface)
 		f := http2.NewFramer(tunnel, nil)

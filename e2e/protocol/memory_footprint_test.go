@@ -25,14 +25,14 @@ const (
 // in-flight request use no more memory than documented.
 func TestMemoryFootprint(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.58", newTransferBackend(t), removeRBACFilters)
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.58", newTransferBackend(t), removeRBACFilters)
 	inUse := func() int64 {
 		t.Helper()
-		b, err := n.proxy.(proxyproc.MemoryReporter).BytesInUse()
+		b, err := e.proxy.(proxyproc.MemoryReporter).BytesInUse()
 		testutil.NoError(t, err)
 		return b
 	}
-	warm, err := n.openTunnel(n.dialHBONE())
+	warm, err := e.openTunnel(e.dialHBONE())
 	testutil.NoError(t, err)
 	for range 200 {
 		testutil.NoError(t, roundTripSmallRequest(warm))
@@ -43,7 +43,7 @@ func TestMemoryFootprint(t *testing.T) {
 	open := func(each int) (all []message.TransportConn) {
 		for _, h := range hs {
 			for range each {
-				c, err := n.openTunnel(h)
+				c, err := e.openTunnel(h)
 				testutil.NoError(t, err)
 				testutil.NoError(t, roundTripSmallRequest(c))
 				all = append(all, c)
@@ -55,7 +55,7 @@ func TestMemoryFootprint(t *testing.T) {
 	idle()
 	none := inUse()
 	for range conns {
-		hs = append(hs, n.dialHBONE())
+		hs = append(hs, e.dialHBONE())
 	}
 	open(1)
 	idle()

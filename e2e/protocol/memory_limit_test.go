@@ -52,22 +52,22 @@ const (
 // afterward.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Parallel()
-	n := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.40", newTransferBackend(t), removeRBACFilters,
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.40", newTransferBackend(t), removeRBACFilters,
 		"GOMEMLIMIT="+smallMemoryLimit)
-	memory := watchMemory(t, n)
-	idle := n.openIdleTunnels(t)
-	half := n.sendPartialRequests(t)
-	slow := n.startSlowTransfers(t)
-	stop := n.startWellBehavedClients(t)
+	memory := watchMemory(t, e)
+	idle := e.openIdleTunnels(t)
+	half := e.sendPartialRequests(t)
+	slow := e.startSlowTransfers(t)
+	stop := e.startWellBehavedClients(t)
 
 	began := time.Now()
 	before := slow.bytesTransferredSnapshot()
 	var g errgroup.Group
 	for range largeTransfersOfEachKind {
 		for _, path := range []string{"/download", "/upload", "/echo"} {
-			h := n.dialHBONE()
+			h := e.dialHBONE()
 			g.Go(func() error {
-				c, err := n.openTunnel(h)
+				c, err := e.openTunnel(h)
 				if err != nil {
 					return err
 				}
@@ -108,14 +108,14 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 
 // watchMemory samples the proxy's anonymous memory until the returned function
 // is called. That function returns the highest sample in bytes.
-func watchMemory(t *testing.T, n *proxyTestEnv) (peak func() int64) {
+func watchMemory(t *testing.T, e *proxyTestEnv) (peak func() int64) {
 	t.Helper()
 	end, done := make(chan struct{}), make(chan int64, 1)
 	go func() {
 		anonymous := int64(0)
 		defer func() { done <- anonymous }()
 		for {
-			m, err := proxyproc.MemoryOf(n.proxy.PID())
+			m, err := proxyproc.MemoryOf(e.proxy.PID())
 			if err != nil {
 				t.Error(err)
 				return
@@ -135,17 +135,17 @@ func watchMemory(t *testing.T, n *proxyTestEnv) (peak func() int64) {
 
 // openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
 // connections, and completes one request on each tunnel.
-func (n *proxyTestEnv) openIdleTunnels(t *testing.T) []message.TransportConn {
+func (e *proxyTestEnv) openIdleTunnels(t *testing.T) []message.TransportConn {
 	t.Helper()
 	var mu sync.Mutex
 	var all []message.TransportConn
 	var g errgroup.Group
 	g.SetLimit(8)
 	for range idleConnCount {
-		h := n.dialHBONE()
+		h := e.dialHBONE()
 		g.Go(func() error {
 			for range idleTunnelsPerConn {
-				c, err := n.openTunnel(h)
+				c, err := e.openTunnel(h)
 				if err != nil {
 					return err
 				}
@@ -169,24 +169,24 @@ type partialRequest struct {
 	unsentRemainder string
 }
 
-func (u *partialRequest) sendRemainder() error {
-	if _, err := io.WriteString(u, u.unsentRemainder); err != nil {
+func (r *partialRequest) sendRemainder() error {
+	if _, err := io.WriteString(r, r.unsentRemainder); err != nil {
 		return err
 	}
-	return readSmallResponse(u)
+	return readSmallResponse(r)
 }
 
 // sendPartialRequests sends the beginning of partialRequestCount requests. Half
 // of them stop within the headers, and half within the body.
-func (n *proxyTestEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
+func (e *proxyTestEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
 	t.Helper()
 	const perConn = 90
 	var h *hbonepeer.Conn
 	for i := range partialRequestCount {
 		if i%perConn == 0 {
-			h = n.dialHBONE()
+			h = e.dialHBONE()
 		}
-		c, err := n.openTunnel(h)
+		c, err := e.openTunnel(h)
 		testutil.NoError(t, err)
 		first, rest := "GET /small HTTP/1.1\r\nHost: hello", "world\r\n\r\n"
 		if i%2 == 1 {
@@ -213,10 +213,10 @@ const (
 
 // startSlowTransfers starts transfers in which one side is slow: a client that
 // reads or writes slowly, or a pod that reads or writes slowly.
-func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
+func (e *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 	t.Helper()
 	s := &slowTransfers{firstErr: make(chan error, 1)}
-	h := n.dialHBONE()
+	h := e.dialHBONE()
 	for range slowTransfersPerType {
 		for _, kind := range []struct {
 			name, path string
@@ -228,7 +228,7 @@ func (n *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			{"a pod that writes slowly", "/slow-download", true, 0},
 			{"a pod that reads slowly", "/slow-upload", false, 0},
 		} {
-			c, err := n.openTunnel(h)
+			c, err := e.openTunnel(h)
 			testutil.NoError(t, err)
 			moved := &atomic.Int64{}
 			s.names, s.bytesTransferred = append(s.names, kind.name), append(s.bytesTransferred, moved)
@@ -293,13 +293,13 @@ func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
 // continuously send small requests. One reuses a tunnel, and the other opens a
 // new tunnel for each request. The returned function stops them and returns the
 // request count and the highest latency.
-func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
+func (e *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
 	t.Helper()
-	h := n.dialHBONE()
+	h := e.dialHBONE()
 	var requests, worst atomic.Int64
 	ended := make(chan struct{})
 	var g errgroup.Group
-	persistent, err := n.openTunnel(h)
+	persistent, err := e.openTunnel(h)
 	testutil.NoError(t, err)
 	loop := func(sendOne func() error) {
 		g.Go(func() error {
@@ -322,7 +322,7 @@ func (n *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 	}
 	loop(func() error { return roundTripSmallRequest(persistent) })
 	loop(func() error {
-		c, err := n.openTunnel(h)
+		c, err := e.openTunnel(h)
 		if err != nil {
 			return err
 		}

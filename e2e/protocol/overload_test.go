@@ -37,7 +37,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 	for i, tc := range []struct {
 		name     string
 		port     testmesh.PortProtocol
-		overload func(n *proxyTestEnv) error
+		overload func(e *proxyTestEnv) error
 	}{
 		{
 			"clients that read slowly", testmesh.HTTP,
@@ -91,16 +91,16 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 // tunnel, and every tenth request uses a new connection. The returned function
 // stops the client and returns its request count, its errors and its highest
 // latency.
-func (n *proxyTestEnv) startClientWithOtherIdentity(
+func (e *proxyTestEnv) startClientWithOtherIdentity(
 	t *testing.T,
 ) (stop func() (requests int, failed []error, worst time.Duration)) {
 	t.Helper()
-	id, err := n.ca.Issue("default", "other")
+	id, err := e.ca.Issue("default", "other")
 	testutil.NoError(t, err)
-	from := &net.TCPAddr{IP: n.config.PodIP.Next().Next().AsSlice()}
+	from := &net.TCPAddr{IP: e.config.PodIP.Next().Next().AsSlice()}
 	config := id.TLSConfig("")
 	sendOne := func(h *hbonepeer.Conn) error {
-		c, err := n.openTunnel(h)
+		c, err := e.openTunnel(h)
 		if err != nil {
 			return fmt.Errorf("tunnel: %w", err)
 		}
@@ -126,7 +126,7 @@ func (n *proxyTestEnv) startClientWithOtherIdentity(
 					h.Close()
 				}
 				d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout, LocalAddr: from}, Config: config}
-				raw, err := d.DialContext(t.Context(), "tcp", n.config.HBONEAddress())
+				raw, err := d.DialContext(t.Context(), "tcp", e.config.HBONEAddress())
 				if err != nil {
 					failed, h = append(failed, fmt.Errorf("connection: %w", err)), nil
 					continue
@@ -153,20 +153,20 @@ func (n *proxyTestEnv) startClientWithOtherIdentity(
 // for each in a new goroutine. If startTogether is true, all calls start after
 // the last tunnel has opened; otherwise each starts as soon as its tunnel is
 // open. Rejected tunnels are not retried.
-func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.TransportConn)) error {
+func (e *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.TransportConn)) error {
 	const perConn = 90
 	var mu sync.Mutex
 	var all []message.TransportConn
 	var g errgroup.Group
 	g.SetLimit(8)
 	for from := 0; from < count; from += perConn {
-		h, err := n.dialHBONEWithSmallReceiveWindow()
+		h, err := e.dialHBONEWithSmallReceiveWindow()
 		if err != nil {
 			return err
 		}
 		g.Go(func() error {
 			for range min(perConn, count-from) {
-				if c, err := n.openLowMemoryTunnel(h); err == nil {
+				if c, err := e.openLowMemoryTunnel(h); err == nil {
 					if !startTogether {
 						go useTunnel(c)
 					}
@@ -179,7 +179,7 @@ func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel 
 		})
 	}
 	err := g.Wait()
-	n.t.Logf("%d of %d tunnels are open", len(all), count)
+	e.t.Logf("%d of %d tunnels are open", len(all), count)
 	for _, c := range all {
 		if startTogether {
 			go useTunnel(c)
@@ -191,8 +191,8 @@ func (n *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel 
 // dialHBONEWithSmallReceiveWindow opens an HBONE connection that uses little
 // memory in the test process. Its tunnels have a receive window of 16 KiB,
 // whereas ztunnel uses 4 MiB.
-func (n *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
-	raw, err := n.dialTLS()
+func (e *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
+	raw, err := e.dialTLS()
 	if err != nil {
 		return nil, err
 	}
@@ -201,18 +201,18 @@ func (n *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 	})
 	done := make(chan struct{})
 	go func() { defer close(done); _ = c.Serve() }()
-	n.t.Cleanup(func() { c.Close(nil); <-done })
+	e.t.Cleanup(func() { c.Close(nil); <-done })
 	return c, nil
 }
 
-func (n *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.TransportConn, error) {
+func (e *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.TransportConn, error) {
 	s, err := c.Open()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(n.t.Context(), defaultTimeout)
+	ctx, cancel := context.WithTimeout(e.t.Context(), defaultTimeout)
 	defer cancel()
-	return hbone.Connect(ctx, s, n.config.Authority(), nil, false)
+	return hbone.Connect(ctx, s, e.config.Authority(), nil, false)
 }
 
 // slowDownloader returns a function that requests a large body at path and
@@ -308,12 +308,12 @@ func serveHTTP1OnTunnel(t *testing.T, tunnel message.TransportConn) {
 
 // openStalledHandshakes opens count connections that send a TLS ClientHello and
 // never read the server's reply.
-func (n *proxyTestEnv) openStalledHandshakes(count int) error {
-	hello, err := clientHello(n.clientTLS)
+func (e *proxyTestEnv) openStalledHandshakes(count int) error {
+	hello, err := clientHello(e.clientTLS)
 	if err != nil {
 		return err
 	}
-	return n.openHBONEPortConns(count, func(c net.Conn) error {
+	return e.openHBONEPortConns(count, func(c net.Conn) error {
 		_, err := c.Write(hello)
 		return err
 	})
@@ -321,18 +321,18 @@ func (n *proxyTestEnv) openStalledHandshakes(count int) error {
 
 // openIdleTLSConns opens count connections that complete the TLS handshake and
 // then send nothing.
-func (n *proxyTestEnv) openIdleTLSConns(count int) error {
-	return n.openHBONEPortConns(count, func(c net.Conn) error {
-		return tls.Client(c, n.clientTLS).HandshakeContext(n.t.Context())
+func (e *proxyTestEnv) openIdleTLSConns(count int) error {
+	return e.openHBONEPortConns(count, func(c net.Conn) error {
+		return tls.Client(c, e.clientTLS).HandshakeContext(e.t.Context())
 	})
 }
 
 // openHBONEPortConns opens count TCP connections to the HBONE port and calls
 // onConnect for each. It does not reopen connections that the proxy closes.
-func (n *proxyTestEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
+func (e *proxyTestEnv) openHBONEPortConns(count int, onConnect func(net.Conn) error) error {
 	var mu sync.Mutex
 	var all []net.Conn
-	n.t.Cleanup(func() {
+	e.t.Cleanup(func() {
 		for _, c := range all {
 			_ = c.Close()
 		}
@@ -341,7 +341,7 @@ func (n *proxyTestEnv) openHBONEPortConns(count int, onConnect func(net.Conn) er
 	g.SetLimit(16)
 	for range count {
 		g.Go(func() error {
-			c, err := (&net.Dialer{Timeout: defaultTimeout}).DialContext(n.t.Context(), "tcp", n.config.HBONEAddress())
+			c, err := (&net.Dialer{Timeout: defaultTimeout}).DialContext(e.t.Context(), "tcp", e.config.HBONEAddress())
 			if err != nil {
 				return err
 			}

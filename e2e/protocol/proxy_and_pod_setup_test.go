@@ -29,24 +29,24 @@ type proxyTestEnv struct {
 	proxy          proxyproc.Proxy
 }
 
-// startProxyAndPod starts a backend pod and a proxy of the kind s. The callback
+// startProxyAndPod starts a backend pod and a proxy of the kind k. The callback
 // app handles each connection to the pod. The argument network is an IPv4
 // prefix such as "127.11.21"; the pod's address ends in .2 and the proxy's in
 // .3.
 //
 // The proxy has no RBAC filters, because these tests cover protocol handling
 // that happens before authorization.
-func startProxyAndPod(t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
+func startProxyAndPod(t *testing.T, k proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithConfigEdit(t, s, network, app, removeRBACFilters)
+	return startEnvWithConfigEdit(t, k, network, app, removeRBACFilters)
 }
 
 func startEnvWithConfigEdit(
-	t *testing.T, s proxyproc.ProxyKind, network string, app func(net.Conn),
+	t *testing.T, k proxyproc.ProxyKind, network string, app func(net.Conn),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithCustomPod(t, s, network, func(addr string, config *tls.Config) {
+	return startEnvWithCustomPod(t, k, network, func(addr string, config *tls.Config) {
 		startStrictHBONEPod(t, addr, config, new(atomic.Int64), app)
 	}, edit, env...)
 }
@@ -55,18 +55,18 @@ func startEnvWithConfigEdit(
 // pod must start listening on the given address with the given TLS
 // configuration.
 func startEnvWithCustomPod(
-	t *testing.T, s proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
+	t *testing.T, k proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithPortProtocol(t, s, network, testmesh.HTTP, pod, edit, env...)
+	return startEnvWithPortProtocol(t, k, network, testmesh.HTTP, pod, edit, env...)
 }
 
 // startEnvWithPortProtocol starts a proxy and a custom backend pod, like
 // startEnvWithCustomPod. The argument port is the declared protocol of the
 // service port.
 func startEnvWithPortProtocol(
-	t *testing.T, s proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
+	t *testing.T, k proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
@@ -80,27 +80,27 @@ func startEnvWithPortProtocol(
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
-	n := &proxyTestEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE),
+	e := &proxyTestEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE),
 		config: testmesh.Config{
 			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
 			PodIP:         netip.MustParseAddr(network + ".2"),
 			EditResources: edit, PortProtocol: port,
 		}}
 	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
-	n.proxy, err = s.Start(ctx, proxyproc.ProxySetup{
-		Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM,
+	e.proxy, err = k.Start(ctx, proxyproc.ProxySetup{
+		Config: e.config, Identity: waypoint, RootPEM: ca.RootPEM,
 		ClientAddr: netip.MustParseAddr(network + ".1"), Env: env,
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the proxy's log:\n%s", n.proxy.Log())
+			t.Logf("the proxy's log:\n%s", e.proxy.Log())
 		}
-		if err := n.proxy.Stop(); err != nil {
+		if err := e.proxy.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
-	return n
+	return e
 }
 
 func removeRBACFilters(r *testmesh.XDSResources) {
@@ -133,9 +133,9 @@ func socketPair() (near, far *net.TCPConn, err error) {
 
 // dialTLS opens a TLS connection to the HBONE port with the client's
 // certificate.
-func (n *proxyTestEnv) dialTLS() (*tls.Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: n.clientTLS}
-	c, err := d.DialContext(n.t.Context(), "tcp", n.config.HBONEAddress())
+func (e *proxyTestEnv) dialTLS() (*tls.Conn, error) {
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: e.clientTLS}
+	c, err := d.DialContext(e.t.Context(), "tcp", e.config.HBONEAddress())
 	if err != nil {
 		return nil, err
 	}
@@ -144,12 +144,12 @@ func (n *proxyTestEnv) dialTLS() (*tls.Conn, error) {
 
 // startTunnelForwarder listens on 127.0.0.1, relays each accepted connection
 // through a new tunnel, and returns the listen address.
-func (n *proxyTestEnv) startTunnelForwarder() netip.AddrPort {
-	n.t.Helper()
+func (e *proxyTestEnv) startTunnelForwarder() netip.AddrPort {
+	e.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	testutil.NoError(n.t, err)
-	n.t.Cleanup(func() { _ = l.Close() })
-	h := n.dialHBONE()
+	testutil.NoError(e.t, err)
+	e.t.Cleanup(func() { _ = l.Close() })
+	h := e.dialHBONE()
 	go func() {
 		for {
 			c, err := l.AcceptTCP()
@@ -157,9 +157,9 @@ func (n *proxyTestEnv) startTunnelForwarder() netip.AddrPort {
 				return // the listener is closed
 			}
 			go func() {
-				t, err := n.openTunnel(h)
+				t, err := e.openTunnel(h)
 				if err != nil {
-					n.t.Log("no tunnel:", err)
+					e.t.Log("no tunnel:", err)
 					_ = c.Close() // the client sees a closed connection
 					return
 				}

@@ -39,17 +39,17 @@ func TestUpstreamResponseFraming(t *testing.T) {
 		func(c *rawHTTPCase) *[]string { return &c.wantWaypointResults })
 }
 
-func (x *caseFile) runResponseCases(
-	t *testing.T, s proxyproc.ProxyKind, network string, expectedLines func(*rawHTTPCase) *[]string,
+func (f *caseFile) runResponseCases(
+	t *testing.T, k proxyproc.ProxyKind, network string, expectedLines func(*rawHTTPCase) *[]string,
 ) {
 	t.Helper()
-	intro, cases := x.readCases(t)
-	n := startProxyAndPod(t, s, network, func(c net.Conn) { serveResponseCases(c, cases) })
-	h := n.dialHBONE()
+	intro, cases := f.readCases(t)
+	e := startProxyAndPod(t, k, network, func(c net.Conn) { serveResponseCases(c, cases) })
+	h := e.dialHBONE()
 	for i, c := range cases {
 		var got []string
 		for _, path := range []string{requestPathForCase(i), "/next"} {
-			far, err := n.openTunnelSocket(h)
+			far, err := e.openTunnelSocket(h)
 			testutil.NoError(t, err)
 			method := http.MethodGet
 			if _, named, ok := strings.Cut(c.sourceText, "\n< "); ok && path != "/next" {
@@ -76,7 +76,7 @@ func (x *caseFile) runResponseCases(
 		}
 	}
 	if golden.Updating() {
-		x.writeCases(t, intro, cases)
+		f.writeCases(t, intro, cases)
 	}
 }
 

@@ -50,14 +50,14 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var connections atomic.Int64
-			n := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.network, tc.port,
+			e := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.network, tc.port,
 				func(addr string, config *tls.Config) {
 					startStrictHBONEPod(t, addr, config, &connections, tc.app)
 				}, removeRBACFilters)
-			c := n.dialHBONE()
+			c := e.dialHBONE()
 			machine, worst := machineload.Start(t), time.Duration(0)
 			for i := range sessions {
-				s, err := c.Connect(n.config.Authority())
+				s, err := c.Connect(e.config.Authority())
 				testutil.NoError(t, err)
 				began := time.Now()
 				late, err := runEchoSession(s, tc.upgradeRequest, size)

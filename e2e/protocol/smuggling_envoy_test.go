@@ -27,13 +27,13 @@ func TestResponseFramingComparedWithEnvoy(t *testing.T) {
 		func(c *rawHTTPCase) *[]string { return &c.wantEnvoyResults })
 }
 
-func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
+func (f *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	t.Helper()
-	x.parallelUnlessUpdatingGoldens(t)
-	intro, cases := x.readCases(t)
+	f.parallelUnlessUpdatingGoldens(t)
+	intro, cases := f.readCases(t)
 	r := &recordingBackend{}
-	n := startProxyAndPod(t, newEnvoyThatStripsURLFragments(), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.sendBytesAndSummarizeResponses) {
+	e := startProxyAndPod(t, newEnvoyThatStripsURLFragments(), network, r.serve)
+	for i, got := range sendCases(t, e, r, cases, f.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		switch {
 		case matchesExpectedLines(got, c.wantEnvoyResults):
@@ -52,7 +52,7 @@ func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 		t.Log("Envoy: ", problem)
 	}
 	if golden.Updating() {
-		x.writeCases(t, intro, cases)
+		f.writeCases(t, intro, cases)
 	}
 }
 

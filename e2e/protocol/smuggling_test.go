@@ -52,16 +52,16 @@ type caseFile struct {
 // contain Go escapes, and "@" is replaced by the path of the case.
 var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTripHTTP1, 60}
 
-func (x *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) {
+func (f *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) {
 	t.Helper()
-	raw, err := os.ReadFile(x.path)
+	raw, err := os.ReadFile(f.path)
 	testutil.NoError(t, err)
 	parts := strings.Split(string(raw), "\n## ")
 	for i, part := range parts[1:] {
 		source, results, _ := strings.Cut(part, "\n----\n")
 		c := &rawHTTPCase{sourceText: source}
 		c.title, _, _ = strings.Cut(source, "\n")
-		c.bytesToSend = x.encodeCaseToWireBytes(t, source, requestPathForCase(i))
+		c.bytesToSend = f.encodeCaseToWireBytes(t, source, requestPathForCase(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
 				c.wantWaypointResults = append(c.wantWaypointResults, rest)
@@ -71,8 +71,8 @@ func (x *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) 
 		}
 		cases = append(cases, c)
 	}
-	if len(cases) < x.minCaseCount {
-		t.Fatalf("%s has %d cases, want at least %v", x.path, len(cases), x.minCaseCount)
+	if len(cases) < f.minCaseCount {
+		t.Fatalf("%s has %d cases, want at least %v", f.path, len(cases), f.minCaseCount)
 	}
 	return parts[0], cases
 }
@@ -97,7 +97,7 @@ func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 	return b
 }
 
-func (x *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) {
+func (f *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) {
 	t.Helper()
 	var b strings.Builder
 	b.WriteString(intro)
@@ -110,20 +110,20 @@ func (x *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) 
 			fmt.Fprintf(&b, "envoy: %s\n", l)
 		}
 	}
-	testutil.NoError(t, os.WriteFile(x.path, []byte(b.String()), 0o600))
+	testutil.NoError(t, os.WriteFile(f.path, []byte(b.String()), 0o600))
 }
 
 // TestRequestSmugglingIsPrevented verifies that each request smuggling attempt
 // is either rejected or forwarded to the pod in an unambiguous form.
 func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
 
-func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
+func (f *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
-	x.parallelUnlessUpdatingGoldens(t)
-	intro, cases := x.readCases(t)
+	f.parallelUnlessUpdatingGoldens(t)
+	intro, cases := f.readCases(t)
 	r := &recordingBackend{}
-	n := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
-	for i, got := range sendCases(t, n, r, cases, x.sendBytesAndSummarizeResponses) {
+	e := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
+	for i, got := range sendCases(t, e, r, cases, f.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		if golden.Updating() {
 			c.wantWaypointResults = got
@@ -136,14 +136,14 @@ func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 		t.Errorf("ambiguously framed request: %v", problem)
 	}
 	if golden.Updating() {
-		x.writeCases(t, intro, cases)
+		f.writeCases(t, intro, cases)
 	}
 }
 
 // parallelUnlessUpdatingGoldens marks t as parallel, because these tests mostly
 // wait. With -update the tests run sequentially, because they write the same
 // files.
-func (x *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
+func (f *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
 	if !golden.Updating() {
 		t.Parallel()
 	}
@@ -153,11 +153,11 @@ func (x *caseFile) parallelUnlessUpdatingGoldens(t *testing.T) {
 // as lines of text. The lines list the requests that the pod received, followed
 // by the responses that the client received.
 func sendCases(
-	t *testing.T, n *proxyTestEnv, r *recordingBackend, cases []*rawHTTPCase,
+	t *testing.T, e *proxyTestEnv, r *recordingBackend, cases []*rawHTTPCase,
 	roundTrip func(*net.TCPConn, []byte) []string,
 ) [][]string {
 	t.Helper()
-	h := n.dialHBONE()
+	h := e.dialHBONE()
 	responses := make([][]string, len(cases))
 	slots := make(chan struct{}, 40)
 	var all sync.WaitGroup
@@ -165,7 +165,7 @@ func sendCases(
 		all.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			far, err := n.openTunnelSocket(h)
+			far, err := e.openTunnelSocket(h)
 			if err != nil {
 				responses[i] = []string{"no tunnel: " + err.Error()}
 				return
@@ -332,17 +332,17 @@ type recordingReader struct {
 	recorded []byte
 }
 
-func (t *recordingReader) Read(p []byte) (int, error) {
-	n, err := t.r.Read(p)
-	t.recorded = append(t.recorded, p[:n]...)
+func (r *recordingReader) Read(p []byte) (int, error) {
+	n, err := r.r.Read(p)
+	r.recorded = append(r.recorded, p[:n]...)
 	return n, err
 }
 
 // bytesConsumed returns the current read offset in the recorded stream. It is
-// the number of bytes read from t, minus the bytes that are still unread in
-// buffered. The bufio.Reader buffered must read from t.
-func (t *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
-	return len(t.recorded) - buffered.Buffered()
+// the number of bytes read from r, minus the bytes that are still unread in
+// buffered. The bufio.Reader buffered must read from r.
+func (r *recordingReader) bytesConsumed(buffered *bufio.Reader) int {
+	return len(r.recorded) - buffered.Buffered()
 }
 
 // findAmbiguouslyFramedRequests describes each received request that another

@@ -26,7 +26,7 @@ const maxEarlyResetsZtunnelTolerates = 20
 // such resets. The test verifies that the proxy stays below that limit.
 func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnelCount, maxPendingResets atomic.Int64
-	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {
 		l, err := tls.Listen("tcp", addr, config)
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
@@ -41,9 +41,9 @@ func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 		}()
 	}, removeRBACFilters)
 	for range 5 {
-		h := n.dialHBONE()
+		h := e.dialHBONE()
 		for i := range 6 {
-			tunnel, err := n.openTunnel(h)
+			tunnel, err := e.openTunnel(h)
 			testutil.NoError(t, err)
 			_, err = io.WriteString(tunnel, http2.ClientPreface)
 			f := http2.NewFramer(tunnel, nil)

@@ -31,11 +31,11 @@ const largeTransferCount = 10
 func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var bytesMoved atomic.Int64
 	app := newTransferBackend(t)
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
 		app(&writeCountingConn{Conn: c, bytesWritten: &bytesMoved})
 	})
 	target := load.Target{
-		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, ConnectAuthority: n.config.Authority(), Host: "helloworld",
+		Addr: e.config.HBONEAddress(), TLS: e.clientTLS, ConnectAuthority: e.config.Authority(), Host: "helloworld",
 		GrantWindowOnRead: true,
 	}
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
@@ -83,10 +83,10 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 // ztunnel.
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
-	n := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
+	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
 	machine := machineload.Start(t)
 	target := load.Target{
-		Addr: n.config.HBONEAddress(), TLS: n.clientTLS, ConnectAuthority: n.config.Authority(), Host: "helloworld",
+		Addr: e.config.HBONEAddress(), TLS: e.clientTLS, ConnectAuthority: e.config.Authority(), Host: "helloworld",
 		GrantWindowOnRead: true,
 	}
 	c, err := load.Dial(t.Context(), target)
@@ -151,21 +151,21 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		<-t.Context().Done()
 	})
 	var connections atomic.Int64
-	n := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
 		startStrictHBONEPod(t, addr, config, &connections, backendFromHandler(t, mux))
 	}, removeRBACFilters)
-	uploads := n.dialHBONE()
+	uploads := e.dialHBONE()
 	var huge []message.TransportConn
 	for range largeTransferCount {
-		c, err := n.openTunnel(uploads)
+		c, err := e.openTunnel(uploads)
 		testutil.NoError(t, err)
 		testutil.NoError(t, beginLargeTransfer(c, "/stall"))
 		<-stalled
 		huge = append(huge, c)
 	}
-	same, err := n.openTunnel(uploads)
+	same, err := e.openTunnel(uploads)
 	testutil.NoError(t, err)
-	another, err := n.openTunnel(n.dialHBONE())
+	another, err := e.openTunnel(e.dialHBONE())
 	testutil.NoError(t, err)
 	// Open the upstream tunnel now. A tunnel that is needed while the
 	// connection's output is full would get another connection.

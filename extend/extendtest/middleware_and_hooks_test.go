@@ -156,11 +156,11 @@ type compressingWriter struct {
 	compressor io.Writer
 }
 
-func (p compressingWriter) WriteHeader(status int) {
-	p.Header().Del("Content-Length")
-	p.ResponseWriter.WriteHeader(status)
+func (w compressingWriter) WriteHeader(status int) {
+	w.Header().Del("Content-Length")
+	w.ResponseWriter.WriteHeader(status)
 }
-func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
+func (w compressingWriter) Write(b []byte) (int, error) { return w.compressor.Write(b) }
 
 // A requestBodyThatRespondsOnRead is a request body that writes an error
 // response when it is read.
@@ -169,8 +169,8 @@ type requestBodyThatRespondsOnRead struct {
 	writerForErrorResponse http.ResponseWriter
 }
 
-func (p requestBodyThatRespondsOnRead) Read([]byte) (int, error) {
-	http.Error(p.writerForErrorResponse, "not this one", http.StatusUnprocessableEntity)
+func (r requestBodyThatRespondsOnRead) Read([]byte) (int, error) {
+	http.Error(r.writerForErrorResponse, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }
 
@@ -184,8 +184,8 @@ type tenantConfig struct {
 	Least  int
 }
 
-func (l tenantConfig) Validate() error {
-	if l.Least < 0 {
+func (c tenantConfig) Validate() error {
+	if c.Least < 0 {
 		return errors.New("least: must not be negative")
 	}
 	return nil

@@ -32,11 +32,11 @@ func setHeapFloor() {
 		// In a small container, leave most of the memory for live objects.
 		floor = min(floor, uint64(limit)/4)
 	}
-	f := &gcTuner{floorBytes: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
+	t := &gcTuner{floorBytes: floor, gcPercent: defaultGCPercent, runtimeMetrics: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/gc/scan/stack:bytes"}, {Name: "/gc/scan/globals:bytes"},
 	}}
-	f.adjustGCPercent()
-	f.adjustAfterEachGC()
+	t.adjustGCPercent()
+	t.adjustAfterEachGC()
 }
 
 type gcTuner struct {
@@ -55,23 +55,23 @@ const (
 // adjustAfterEachGC arranges for adjustGCPercent to be called after every
 // future garbage collection. It detects a garbage collection through the
 // finalizer of an unreferenced object.
-func (f *gcTuner) adjustAfterEachGC() {
+func (t *gcTuner) adjustAfterEachGC() {
 	runtime.SetFinalizer(&struct{ _ [16]byte }{}, func(any) {
-		f.adjustGCPercent()
-		f.adjustAfterEachGC()
+		t.adjustGCPercent()
+		t.adjustAfterEachGC()
 	})
 }
 
 // adjustGCPercent recomputes the GC percentage from the current live heap size.
 // It must not be called concurrently.
-func (f *gcTuner) adjustGCPercent() {
-	metrics.Read(f.runtimeMetrics)
-	percent := gcPercentForMinHeap(f.floorBytes, f.runtimeMetrics[0].Value.Uint64(),
-		f.runtimeMetrics[1].Value.Uint64()+f.runtimeMetrics[2].Value.Uint64())
+func (t *gcTuner) adjustGCPercent() {
+	metrics.Read(t.runtimeMetrics)
+	percent := gcPercentForMinHeap(t.floorBytes, t.runtimeMetrics[0].Value.Uint64(),
+		t.runtimeMetrics[1].Value.Uint64()+t.runtimeMetrics[2].Value.Uint64())
 	// SetGCPercent stops the world for some microseconds, so skip changes of
 	// 10% or less.
-	if d := percent - f.gcPercent; d*10 < -f.gcPercent || d*10 > f.gcPercent {
-		f.gcPercent = percent
+	if d := percent - t.gcPercent; d*10 < -t.gcPercent || d*10 > t.gcPercent {
+		t.gcPercent = percent
 		debug.SetGCPercent(percent)
 	}
 }

@@ -142,11 +142,11 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 // node or to an address that only this pod can reach, unless the bootstrap
 // configuration allows it.
 func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
-	r := cluster.DialPolicy{ForbiddenLocalAddrs: slices.Clone(b.PodIPs), AllowedRanges: b.DynamicDNSAllowedRanges}
+	dp := cluster.DialPolicy{ForbiddenLocalAddrs: slices.Clone(b.PodIPs), AllowedRanges: b.DynamicDNSAllowedRanges}
 	if b.NodeIP.IsValid() {
-		r.ForbiddenLocalAddrs = append(r.ForbiddenLocalAddrs, b.NodeIP)
+		dp.ForbiddenLocalAddrs = append(dp.ForbiddenLocalAddrs, b.NodeIP)
 	}
-	return r
+	return dp
 }
 
 // serveWithAdmin runs the server and its admin ports until ctx is canceled or

@@ -93,10 +93,10 @@ func (e usageError) Unwrap() error { return e.error }
 // result.
 type silentExitError int
 
-func (c silentExitError) Error() string { return fmt.Sprintf("exit %d", int(c)) }
+func (e silentExitError) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
 // ExitCode returns the code that the process exits with.
-func (c silentExitError) ExitCode() int { return int(c) }
+func (e silentExitError) ExitCode() int { return int(e) }
 
 // newRootCommand returns the "waypoint" command and all of its subcommands,
 // with the given extensions compiled in.

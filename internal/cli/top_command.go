@@ -99,9 +99,9 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 		if err != nil {
 			return err
 		}
-		w := top.NewIntervalStats(before, now)
+		s := top.NewIntervalStats(before, now)
 		before = now
-		if err := o.printIntervalStats(out, &w); err != nil || o.printOnce {
+		if err := o.printIntervalStats(out, &s); err != nil || o.printOnce {
 			return err
 		}
 	}
@@ -111,11 +111,11 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 // top left and clears the screen.
 const clearScreenSequence = "\x1b[H\x1b[2J"
 
-func (o *topOptions) printIntervalStats(out io.Writer, w *top.IntervalStats) error {
+func (o *topOptions) printIntervalStats(out io.Writer, s *top.IntervalStats) error {
 	if o.outputJSON {
-		return json.NewEncoder(out).Encode(w)
+		return json.NewEncoder(out).Encode(s)
 	}
-	text := w.Table(o.maxRows)
+	text := s.Table(o.maxRows)
 	switch {
 	case o.printOnce:
 	case isTerminal(out):

@@ -16,29 +16,29 @@ import (
 // applyManifests loads files and waits until the waypoint has applied the
 // resulting configuration. If that fails, it restores the previous
 // configuration.
-func (s *runningDemo) applyManifests(ctx context.Context, files []manifests.File) error {
+func (d *runningDemo) applyManifests(ctx context.Context, files []manifests.File) error {
 	mesh, err := manifests.Load(files)
 	if err != nil {
 		return err
 	}
-	old := s.mesh.Load()
-	if err := s.activateMesh(ctx, mesh); err != nil {
+	old := d.mesh.Load()
+	if err := d.activateMesh(ctx, mesh); err != nil {
 		// Roll back, so that the next change starts from a working
 		// configuration.
-		return errors.Join(err, s.activateMesh(ctx, old))
+		return errors.Join(err, d.activateMesh(ctx, old))
 	}
 	return nil
 }
 
 // activateMesh publishes the configuration for mesh and waits until the
 // waypoint has applied it.
-func (s *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) error {
+func (d *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	if err := s.publishMesh(mesh); err != nil {
+	if err := d.publishMesh(mesh); err != nil {
 		return err
 	}
-	return s.awaitConfig(ctx)
+	return d.awaitConfig(ctx)
 }
 
 // configActivationTimeout is the longest time to wait for the waypoint to
@@ -48,9 +48,9 @@ const configActivationTimeout = 300 * time.Millisecond
 
 // awaitConfig waits until the waypoint has received all of the control plane's
 // resources, and then until it has compiled them.
-func (s *runningDemo) awaitConfig(ctx context.Context) error {
+func (d *runningDemo) awaitConfig(ctx context.Context) error {
 	for {
-		missing, err := s.unackedXDSResource()
+		missing, err := d.unackedXDSResource()
 		if err != nil {
 			return err
 		}
@@ -65,20 +65,20 @@ func (s *runningDemo) awaitConfig(ctx context.Context) error {
 	}
 	// The currently compiled configuration may not include the last resource
 	// yet. The next version, if there is one, does.
-	version := s.waypointServer.CompiledConfig().Version
+	version := d.waypointServer.CompiledConfig().Version
 	for end := time.Now().Add(configActivationTimeout); time.Now().Before(end) &&
-		s.waypointServer.CompiledConfig().Version == version; {
+		d.waypointServer.CompiledConfig().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
-	s.warnAboutPlugins()
+	d.warnAboutPlugins()
 	return nil
 }
 
 // warnAboutPlugins prints a warning for each WasmPlugin with an invalid
 // pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
 // demo would otherwise run without the filter and without any message.
-func (s *runningDemo) warnAboutPlugins() {
-	report := s.waypointServer.ConfigReport()
+func (d *runningDemo) warnAboutPlugins() {
+	report := d.waypointServer.ConfigReport()
 	var texts []string
 	for _, note := range report.Notes {
 		texts = append(texts, note.Text)
@@ -91,7 +91,7 @@ func (s *runningDemo) warnAboutPlugins() {
 		_, problem, ok := strings.Cut(text, `: plugin "`)
 		if ok && strings.Contains(problem, "pluginConfig") && !warned[problem] {
 			warned[problem] = true
-			fmt.Fprintf(s.opts.Out, "warning: WasmPlugin \"%s\n", problem)
+			fmt.Fprintf(d.opts.Out, "warning: WasmPlugin \"%s\n", problem)
 		}
 	}
 }
@@ -100,20 +100,20 @@ func (s *runningDemo) warnAboutPlugins() {
 // clusters, endpoints and listeners. If so, it returns "". Otherwise it returns
 // a description of one resource that is still outdated or missing. It returns
 // an error if the waypoint has rejected the latest xDS update.
-func (s *runningDemo) unackedXDSResource() (string, error) {
+func (d *runningDemo) unackedXDSResource() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
-		snap := s.waypointServer.XDSClient().Snapshot(t)
-		if snap.LastError != "" && snap.LastErrorTime.After(s.xdsPublishTime) {
+		snap := d.waypointServer.XDSClient().Snapshot(t)
+		if snap.LastError != "" && snap.LastErrorTime.After(d.xdsPublishTime) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}
 		got := map[string]xdsclient.Entry{}
 		for _, e := range snap.Entries {
 			got[e.Name] = e
 		}
-		if len(got) != len(s.xdsResources[t]) {
-			return fmt.Sprintf("%s: got %d resources, expected %d", t, len(got), len(s.xdsResources[t])), nil
+		if len(got) != len(d.xdsResources[t]) {
+			return fmt.Sprintf("%s: got %d resources, expected %d", t, len(got), len(d.xdsResources[t])), nil
 		}
-		for name, want := range s.xdsResources[t] {
+		for name, want := range d.xdsResources[t] {
 			e := got[name]
 			if e.Accepted == nil {
 				return name, nil

@@ -11,11 +11,11 @@ import (
 
 // printBanner writes the startup banner: the Services and policies, the demo's
 // addresses, and example requests.
-func (s *runningDemo) printBanner(out io.Writer) {
-	m := s.mesh.Load()
+func (d *runningDemo) printBanner(out io.Writer) {
+	m := d.mesh.Load()
 	from := "the built-in manifests (use -f to load your own)"
-	if len(s.opts.ManifestPaths) > 0 {
-		from = strings.Join(s.opts.ManifestPaths, ", ") + " (reloaded on changes)"
+	if len(d.opts.ManifestPaths) > 0 {
+		from = strings.Join(d.opts.ManifestPaths, ", ") + " (reloaded on changes)"
 	}
 	fmt.Fprintf(out, "waypoint %s/%s is ready, configured from %s\n\n", m.Waypoint.Namespace, m.Waypoint.Name, from)
 	for _, svc := range m.Services {
@@ -32,23 +32,23 @@ func (s *runningDemo) printBanner(out io.Writer) {
 	for _, p := range m.Policies {
 		fmt.Fprintf(out, "  policy   %s/%s  %s\n", p.Namespace, p.Name, p.Spec.GetAction())
 	}
-	in := "http://" + s.requestFrontend.addr()
+	in := "http://" + d.requestFrontend.addr()
 	fmt.Fprintf(out, "\n  listen   %s\n", in)
-	s.printExamples(out, m, in)
-	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", s.admin.PrometheusAddr())
-	fmt.Fprintf(out, "  UI       http://%s   services and live requests\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", s.admin.AdminAddr())
+	d.printExamples(out, m, in)
+	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", d.admin.PrometheusAddr())
+	fmt.Fprintf(out, "  UI       http://%s   services and live requests\n", d.admin.AdminAddr())
+	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", d.admin.AdminAddr())
+	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", d.admin.AdminAddr())
+	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", d.admin.AdminAddr())
 	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n",
-		s.traceCollector.addr())
-	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
+		d.traceCollector.addr())
+	fmt.Fprintf(out, "  log      %s\n\n", d.logFile)
 }
 
 // printExamples writes example curl commands for an allowed request, a denied
 // request, a request from another service account and a request to another
 // Service. It omits the examples that it cannot find.
-func (s *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string) {
+func (d *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string) {
 	service, port, err := findDestination(m, "")
 	defaultPod, clientErr := findClientPod(m, "")
 	if err != nil || clientErr != nil {

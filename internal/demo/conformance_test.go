@@ -95,13 +95,13 @@ var testSourceIP = netip.MustParseAddr("10.244.9.9")
 
 func startConformanceDemo(t *testing.T) *runningDemo {
 	t.Helper()
-	s, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}),
+	d, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}),
 		[]manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Close)
-	return s
+	t.Cleanup(d.Close)
+	return d
 }
 
 func planConformanceRequests(t *testing.T, o conformance.Options) *conformance.TestRequestPlan {
@@ -119,19 +119,19 @@ func planConformanceRequests(t *testing.T, o conformance.Options) *conformance.T
 	return plan
 }
 
-func (s *runningDemo) runConformance(
+func (d *runningDemo) runConformance(
 	t *testing.T, plan *conformance.TestRequestPlan, perSecond float64,
 ) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
 		WaypointAddr:     "10.245.0.1:15008",
-		WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
+		WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: d.ca,
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
-			return s.network.DialFrom(ctx, testSourceIP, to)
+			return d.network.DialFrom(ctx, testSourceIP, to)
 		},
 	}
 	defer client.Close()
-	decisions, err := conformance.WatchDecisions(t.Context(), s.admin.AdminAddr().String())
+	decisions, err := conformance.WatchDecisions(t.Context(), d.admin.AdminAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func (s *runningDemo) runConformance(
 // same connection reset as for a Service without pods. The checks must
 // therefore use the waypoint's admin port to confirm the denial.
 func TestConformanceOnTCPPorts(t *testing.T) {
-	s := startConformanceDemo(t)
+	d := startConformanceDemo(t)
 	plan := planConformanceRequests(t,
 		conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
 	for _, fault := range []struct{ name, old, new string }{
@@ -159,12 +159,12 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 		{"all are let through", "namespaces: [sync]", `namespaces: ["*"]`},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
-			if err := s.applyManifests(t.Context(), []manifests.File{
+			if err := d.applyManifests(t.Context(), []manifests.File{
 				{Name: "mesh.yaml", Data: []byte(strings.Replace(conformanceManifests, fault.old, fault.new, 1))},
 			}); err != nil {
 				t.Fatal(err)
 			}
-			results := s.runConformance(t, plan, 50) // /tap reports at most 100 per second
+			results := d.runConformance(t, plan, 50) // /tap reports at most 100 per second
 			agree, differ := conformance.Count(results, conformance.OutcomeAsExpected),
 				conformance.Count(results, conformance.OutcomeMismatch)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
@@ -179,7 +179,7 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 // misconfigured waypoint and passes a correct one. e2e/conformancecmd covers
 // more faults and also runs against Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
-	s := startConformanceDemo(t)
+	d := startConformanceDemo(t)
 	plan := planConformanceRequests(t, conformance.Options{Services: []string{"Service/default/cart"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
@@ -189,11 +189,11 @@ func TestConformanceFindsFaults(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			faulty := strings.Replace(conformanceManifests, fault.old, fault.new, 1)
-			if err := s.applyManifests(t.Context(),
+			if err := d.applyManifests(t.Context(),
 				[]manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
 				t.Fatal(err)
 			}
-			results := s.runConformance(t, plan, 10_000)
+			results := d.runConformance(t, plan, 10_000)
 			var report strings.Builder
 			if err := conformance.WriteText(&report, plan, results); err != nil {
 				t.Fatal(err)

@@ -36,16 +36,16 @@ func readAllDocs(t *testing.T) string {
 // TestExportedMetricsAreDocumented verifies that every waypoint_* metric that a
 // running waypoint exports appears in the documentation.
 func TestExportedMetricsAreDocumented(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read}
 spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: [{operation: {methods: [GET]}}]}]}
 `})
 	for _, method := range []string{"GET", "POST"} {
-		sendRequest(t, s, method, "/hello", nil)
+		sendRequest(t, d, method, "/hello", nil)
 	}
-	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", s.admin.PrometheusAddr()))
+	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", d.admin.PrometheusAddr()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -64,8 +64,8 @@ const maxExampleCandidates = 2000
 // findRequest returns an example request from clientPod. The policies allow the
 // request if wantAllowed is true, and deny it otherwise. Simple requests are
 // tried first. The result is nil if no such request is found.
-func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
-	rules, err := istio.Compile(a.mesh.Policies, *a.mesh.Target(a.service))
+func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
+	rules, err := istio.Compile(rf.mesh.Policies, *rf.mesh.Target(rf.service))
 	if err != nil {
 		return nil // invalid policies are reported elsewhere
 	}
@@ -73,21 +73,21 @@ func (a *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed
 	if err != nil {
 		return nil //nolint:nilerr // also reported elsewhere
 	}
-	path := a.pathMatchingRoute()
+	path := rf.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
-	if found, err := witness.Generate(a.mesh.Policies,
-		witness.Options{Settings: *a.mesh.Target(a.service),
+	if found, err := witness.Generate(rf.mesh.Policies,
+		witness.Options{Settings: *rf.mesh.Target(rf.service),
 			RequestTemplate: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
-	defaultPod, _ := findClientPod(a.mesh, "")
+	defaultPod, _ := findClientPod(rf.mesh, "")
 	for _, q := range tries {
-		if !isCurlFriendly(&q, len(a.mesh.JWTRules(a.service)) > 0) {
+		if !isCurlFriendly(&q, len(rf.mesh.JWTRules(rf.service)) > 0) {
 			continue
 		}
 		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.ServiceAccount.Principal(), clientPod.IP, clientPod.IP
-		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", hostHeader(a.name, a.service, a.port),
-			a.port, a.service.VIP
+		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", hostHeader(rf.name, rf.service, rf.port),
+			rf.port, rf.service.VIP
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			continue
@@ -116,8 +116,8 @@ func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 
 // pathMatchingRoute returns a request path that one of the Service's routes
 // matches. It returns "/hello" if the Service has no suitable route.
-func (a *exampleRequestFinder) pathMatchingRoute() string {
-	for _, g := range a.mesh.RouteGroups(a.service, a.port) {
+func (rf *exampleRequestFinder) pathMatchingRoute() string {
+	for _, g := range rf.mesh.RouteGroups(rf.service, rf.port) {
 		for _, r := range g.Rules {
 			m := r.Match
 			if r.Action.GetFault() == nil && m.GetMethod() == nil && m.GetUri().GetRegex() == "" &&

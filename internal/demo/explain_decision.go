@@ -9,13 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-// explain returns the waypoint's own reasons for the outcome of x, one per
+// explain returns the waypoint's own reasons for the outcome of r, one per
 // line.
-func (x *loggedRequest) explain() string {
-	if x.err != nil {
+func (r *loggedRequest) explain() string {
+	if r.err != nil {
 		return ""
 	}
-	e := &x.logEntry
+	e := &r.logEntry
 	var lines []string
 	if isLogged(e.AuthzReason) {
 		lines = append(lines, e.AuthzResult+": "+e.AuthzReason)
@@ -35,9 +35,9 @@ func (x *loggedRequest) explain() string {
 		lines = append(lines, e.FailureReason, e.TroubleshootingHint)
 	}
 	switch {
-	case x.ignoredToken:
-		lines = append(lines, "the token is ignored, because no RequestAuthentication applies to "+x.service.Name)
-	case !x.signedToken && strings.HasPrefix(e.ResponseCodeDetails, "jwt_authn_access_denied"):
+	case r.ignoredToken:
+		lines = append(lines, "the token is ignored, because no RequestAuthentication applies to "+r.service.Name)
+	case !r.signedToken && strings.HasPrefix(e.ResponseCodeDetails, "jwt_authn_access_denied"):
 		lines = append(lines, "the demo does not fetch keys from a jwksUri; to send a token, use x-demo-claims")
 	}
 	return strings.Join(lines, "\n")

@@ -22,7 +22,7 @@ func TestWasmPluginEnablesExtension(t *testing.T) {
 			return nil
 		}}
 	})}
-	s, _ := startWithManifests(t, o, map[string]string{"plugin.yaml": `
+	d, _ := startWithManifests(t, o, map[string]string{"plugin.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: WasmPlugin
 metadata: {name: tenant, namespace: shop}
@@ -34,7 +34,7 @@ spec:
 `})
 	for tenant, want := range map[string]int{"": http.StatusPaymentRequired, "a": http.StatusOK} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
-			"http://"+s.requestFrontend.addr()+"/", http.NoBody)
+			"http://"+d.requestFrontend.addr()+"/", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,10 +60,10 @@ func TestRateLimitGuideExampleWorks(t *testing.T) {
 	}
 	_, example, _ := strings.Cut(string(page), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
-			"http://"+s.requestFrontend.addr()+"/checkout", http.NoBody)
+			"http://"+d.requestFrontend.addr()+"/checkout", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}

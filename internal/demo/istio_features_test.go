@@ -29,33 +29,33 @@ spec:
 // TestZtunnelEnforcesSelectorPolicies verifies that a selector policy sees the
 // waypoint's identity, and that a change also applies to open tunnels.
 func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
 		map[string]string{"policy.yaml": policyYAMLWithPodSelector("waypoint")})
 	for range 10 { // opens tunnels to both pods
-		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 200 {
+		if status, body := sendRequest(t, d, "GET", "/hello", nil); status != 200 {
 			t.Fatalf("response with the waypoint allowed = %d %s, want 200", status, body)
 		}
 	}
-	if warnings := s.mesh.Load().Warnings; len(warnings) > 0 {
+	if warnings := d.mesh.Load().Warnings; len(warnings) > 0 {
 		t.Errorf("unexpected warnings: %q", warnings)
 	}
 
 	own := []manifests.File{{Name: "policy.yaml", Data: []byte(policyYAMLWithPodSelector("curl"))}}
 	files, _ := manifests.AddDefaultManifests(own, mustDefaultManifests(t), manifests.Waypoint{})
-	testutil.NoError(t, s.applyManifests(t.Context(), files))
+	testutil.NoError(t, d.applyManifests(t.Context(), files))
 	for range 10 {
-		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {
+		if status, body := sendRequest(t, d, "GET", "/hello", nil); status != 503 {
 			t.Fatalf("response with only the client allowed = %d %s, want 503", status, body)
 		}
 	}
-	if warnings := strings.Join(s.mesh.Load().Warnings,
+	if warnings := strings.Join(d.mesh.Load().Warnings,
 		"\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
 		t.Errorf("warnings = %q, want one about allowing the waypoint's principal", warnings)
 	}
 }
 
 func TestDemoSendsRequestsAsAnyServiceAccount(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: web}
@@ -66,7 +66,7 @@ spec:
 	for account, want := range map[string]int{
 		"web/front": 200, "web/other": 200, "shop/front": 403, "front": 403, "web/../x": 400, "Web/x": 400,
 	} {
-		if got, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": account}); got != want {
+		if got, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-demo-as": account}); got != want {
 			t.Errorf("as %s: %d %s, want %d", account, got, body, want)
 		}
 	}
@@ -108,11 +108,11 @@ spec:
 			t.Cleanup(backend.Close)
 			o := testOptions(&bytes.Buffer{})
 			o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
-			s, _ := startWithManifests(t, o, map[string]string{"route.yaml": manifest})
-			if status, _ := sendRequest(t, s, "GET", "/", nil); status != 502 || attempts.Load() != 4 {
+			d, _ := startWithManifests(t, o, map[string]string{"route.yaml": manifest})
+			if status, _ := sendRequest(t, d, "GET", "/", nil); status != 502 || attempts.Load() != 4 {
 				t.Errorf("status %d after %d attempts, want 502 after 4", status, attempts.Load())
 			}
-			if status, _ := sendRequest(t, s, "GET", "/hang", nil); status != 504 {
+			if status, _ := sendRequest(t, d, "GET", "/hang", nil); status != 504 {
 				t.Errorf("status %d, want 504", status)
 			}
 		})
@@ -136,22 +136,22 @@ spec:
 	for balancer, want := range map[string]int{
 		"{simple: ROUND_ROBIN}": 19, "{consistentHash: {httpHeaderName: x-user}}": 0,
 	} {
-		s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
+		d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
 			map[string]string{"rule.yaml": fmt.Sprintf(rule, balancer)})
 		changes, previous := -1, ""
 		for range 20 {
-			if _, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
+			if _, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
 				changes, previous = changes+1, body
 			}
 		}
-		if warnings := s.mesh.Load().Warnings; changes != want || len(warnings) > 0 {
+		if warnings := d.mesh.Load().Warnings; changes != want || len(warnings) > 0 {
 			t.Errorf("%s: the pod changed %d times, want %d; warnings: %q", balancer, changes, want, warnings)
 		}
 	}
 }
 
 func TestLuaTrafficExtensionRuns(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"lua.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"lua.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: TrafficExtension
 metadata: {name: teapot}
@@ -159,7 +159,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: helloworld}]
   lua: {inlineCode: 'function envoy_on_request(h) h:respond({[":status"] = "418"}, "tea") end'}
 `})
-	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 418 {
+	if status, body := sendRequest(t, d, "GET", "/hello", nil); status != 418 {
 		t.Errorf("response = %d %s, want 418", status, body)
 	}
 }
@@ -167,21 +167,21 @@ spec:
 func TestGeneratedTrafficHasDenialsAndFailures(t *testing.T) {
 	o := testOptions(&bytes.Buffer{})
 	o.GenerateTraffic = true
-	s, _ := startWithManifests(t, o, nil)
-	if warnings := s.mesh.Load().Warnings; len(warnings) > 0 {
+	d, _ := startWithManifests(t, o, nil)
+	if warnings := d.mesh.Load().Warnings; len(warnings) > 0 {
 		t.Errorf("unexpected warnings: %q", warnings)
 	}
-	defer s.startTraffic(context.Background())()
+	defer d.startTraffic(context.Background())()
 	testutil.Eventually(t, "a denial and a failure", func() error {
 		var allowed, denied uint64
-		for labels, n := range s.waypointServer.MetricsRegistry().Decisions.All {
+		for labels, n := range d.waypointServer.MetricsRegistry().Decisions.All {
 			if labels.Result() == "denied" {
 				denied += n
 			} else {
 				allowed += n
 			}
 		}
-		failed, _ := json.Marshal(s.waypointServer.FailureLog().FailureGroups())
+		failed, _ := json.Marshal(d.waypointServer.FailureLog().FailureGroups())
 		if allowed == 0 || denied == 0 || !bytes.Contains(failed, []byte("payments-canary")) {
 			return fmt.Errorf("%d allowed, %d denied, failures: %s", allowed, denied, failed)
 		}

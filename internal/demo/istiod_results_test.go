@@ -146,17 +146,17 @@ func TestResultsMatchIstiod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
-			seen := s.requestLog.subscribeToCompletedRequests()
+			d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
+			seen := d.requestLog.subscribeToCompletedRequests()
 			header := map[string]string{}
 			if name, value, ok := strings.Cut(c.header, ": "); ok {
 				header[name] = value
 			}
-			if status, body := sendRequest(t, s, "GET", c.path, header); status != c.status ||
+			if status, body := sendRequest(t, d, "GET", c.path, header); status != c.status ||
 				!strings.Contains(body, c.body) {
 				t.Errorf("GET %s = %d %q, want %d and %q", c.path, status, body, c.status, c.body)
 			}
-			if got := strings.Join(s.mesh.Load().Warnings, "\n"); !strings.Contains(got, c.warning) ||
+			if got := strings.Join(d.mesh.Load().Warnings, "\n"); !strings.Contains(got, c.warning) ||
 				c.warning == "" && got != "" {
 				t.Errorf("warnings = %q, want %q", got, c.warning)
 			}
@@ -189,22 +189,22 @@ func TestRejectedManifests(t *testing.T) {
 }
 
 func TestLuaErrorIsPrinted(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
 		"TrafficExtension", "default/guard",
 		targetEcho+`lua: {inlineCode: 'function envoy_on_request(h) h.a.b() end'}`)})
-	if status, _ := sendRequest(t, s, "GET", "/", nil); status != 200 {
+	if status, _ := sendRequest(t, d, "GET", "/", nil); status != 200 {
 		t.Fatalf("GET / = %d, want 200", status)
 	}
-	if got := <-s.warnings; !strings.Contains(got, "default.guard: a Lua script failed") {
+	if got := <-d.warnings; !strings.Contains(got, "default.guard: a Lua script failed") {
 		t.Errorf("warning = %q, want the failure of default.guard", got)
 	}
 }
 
 func TestBannerOffersNoRequestThatZtunnelDenies(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}),
 		map[string]string{"a.yaml": policyYAMLWithPodSelector("curl")})
 	var out bytes.Buffer
-	s.printBanner(&out)
+	d.printBanner(&out)
 	if got := out.String(); strings.Contains(got, "curl ") || !strings.Contains(got, "go to helloworld.default:5000") ||
 		!strings.Contains(got, "(1 pod)") {
 		t.Errorf("the banner is\n%s\nwant the default Service, \"1 pod\" and no curl command", got)
@@ -214,15 +214,15 @@ func TestBannerOffersNoRequestThatZtunnelDenies(t *testing.T) {
 func TestNamespaceAppliesToUserObjects(t *testing.T) {
 	o := testOptions(&bytes.Buffer{})
 	o.Namespace = "shop"
-	s, _ := startWithManifests(t, o, map[string]string{"a.yaml": strings.ReplaceAll(
+	d, _ := startWithManifests(t, o, map[string]string{"a.yaml": strings.ReplaceAll(
 		echoPolicy("action: DENY, rules: [{}]"), "namespace: default, ", "") + serviceObject("other/cart")})
-	m := s.mesh.Load()
+	m := d.mesh.Load()
 	if m.Service("shop", "echo") == nil || m.Service("default", "echo") != nil || m.Service("other", "cart") == nil ||
 		m.Service("default", "helloworld") == nil || len(m.Warnings) > 0 {
 		t.Errorf("got %d Services and warnings %q, want shop/echo, other/cart and default/helloworld",
 			len(m.Services), m.Warnings)
 	}
-	if status, _ := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "echo.shop"}); status != 403 {
+	if status, _ := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "echo.shop"}); status != 403 {
 		t.Errorf("GET echo.shop = %d, want 403", status)
 	}
 }
@@ -231,14 +231,14 @@ func TestNamespaceAppliesToUserObjects(t *testing.T) {
 // that a generated waypoint stays where it is.
 func TestReloadKeepsWaypoint(t *testing.T) {
 	var out bytes.Buffer
-	s, _ := startWithManifests(t, testOptions(&out), map[string]string{"a.yaml": serviceObject("shop/cart")})
-	s.reload(t.Context())
+	d, _ := startWithManifests(t, testOptions(&out), map[string]string{"a.yaml": serviceObject("shop/cart")})
+	d.reload(t.Context())
 	if out.Len() > 0 {
 		t.Errorf("reloading unchanged manifests printed %q, want nothing", &out)
 	}
-	s.opts.ManifestPaths = []string{"-"}
-	s.opts.Stdin = []byte(serviceObject("web/front"))
-	s.reload(t.Context())
+	d.opts.ManifestPaths = []string{"-"}
+	d.opts.Stdin = []byte(serviceObject("web/front"))
+	d.reload(t.Context())
 	if !strings.Contains(out.String(), "applied manifests") {
 		t.Errorf("reloading changed manifests printed %q, want a confirmation", &out)
 	}

@@ -16,10 +16,10 @@ import (
 // sendRequest sends an HTTP request to the demo's listener and returns the
 // response's status and body. It does not follow redirects.
 func sendRequest(
-	t *testing.T, s *runningDemo, method, path string, header map[string]string,
+	t *testing.T, d *runningDemo, method, path string, header map[string]string,
 ) (status int, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.requestFrontend.addr()+path, http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+d.requestFrontend.addr()+path, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +39,7 @@ func sendRequest(
 	return resp.StatusCode, string(b)
 }
 
-func startWithManifests(t *testing.T, o Options, files map[string]string) (s *runningDemo, notes []string) {
+func startWithManifests(t *testing.T, o Options, files map[string]string) (d *runningDemo, notes []string) {
 	t.Helper()
 	dir := t.TempDir()
 	o.ManifestPaths = []string{dir}
@@ -59,18 +59,18 @@ func startWithManifests(t *testing.T, o Options, files map[string]string) (s *ru
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err = startEnvironment(t.Context(), o, all); err != nil {
+	if d, err = startEnvironment(t.Context(), o, all); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(s.Close)
-	return s, notes
+	t.Cleanup(d.Close)
+	return d, notes
 }
 
 // TestPolicyGeneratesServiceAndClient verifies that a single policy is
 // sufficient input, because the demo generates the Service and the client that
 // it refers to.
 func TestPolicyGeneratesServiceAndClient(t *testing.T) {
-	s, notes := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
+	d, notes := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
@@ -87,7 +87,7 @@ spec:
 		method, as string
 		want       int
 	}{{"GET", "front", 200}, {"POST", "front", 403}, {"GET", "curl", 403}} {
-		if got, body := sendRequest(t, s, c.method, "/", map[string]string{"x-demo-as": c.as}); got != c.want {
+		if got, body := sendRequest(t, d, c.method, "/", map[string]string{"x-demo-as": c.as}); got != c.want {
 			t.Errorf("%s as %s: %d %s, want %d", c.method, c.as, got, body, c.want)
 		}
 	}
@@ -97,7 +97,7 @@ spec:
 // the demo signs, regardless of the issuer that the RequestAuthentication
 // names.
 func TestClaimsHeaderSignsJWT(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata: {name: users}
@@ -119,7 +119,7 @@ spec:
 		if claims != "" {
 			header["x-demo-claims"] = claims
 		}
-		if got, body := sendRequest(t, s, "GET", "/hello", header); got != want {
+		if got, body := sendRequest(t, d, "GET", "/hello", header); got != want {
 			t.Errorf("claims %s: response = %d %s, want %d", claims, got, body, want)
 		}
 	}
@@ -132,17 +132,17 @@ func TestRequestsReachUserProvidedBackend(t *testing.T) {
 	defer mine.Close()
 	o := testOptions(&bytes.Buffer{})
 	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
-	s, _ := startWithManifests(t, o, map[string]string{"service.yaml": `
+	d, _ := startWithManifests(t, o, map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service
 metadata: {name: wrong}
 spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 81}]}
 `})
-	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 ||
+	if status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 ||
 		body != "mine" {
 		t.Errorf("GET / = %d %s, want 200 mine", status, body)
 	}
-	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
+	if status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
 		t.Errorf("a targetPort that no container has: %d %s, want 503 as in a cluster", status, body)
 	}
 }
@@ -180,7 +180,7 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 // TestVirtualServiceRoutesToSubsets verifies that a VirtualService can route to
 // the built-in Services, and that its subsets select the right pods.
 func TestVirtualServiceRoutesToSubsets(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata: {name: versions}
@@ -209,7 +209,7 @@ spec:
 		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
 	} {
 		for range 3 { // repeat to rule out lucky load balancing
-			if status, body := sendRequest(t, s, "GET", c.path,
+			if status, body := sendRequest(t, d, "GET", c.path,
 				map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status ||
 				!strings.Contains(body, c.want) {
 				t.Errorf("%s, canary %q: %d %s; want %d %s", c.path, c.canary, status, body, c.status, c.want)
@@ -221,7 +221,7 @@ spec:
 // TestTLSPortIsProxiedAsTCP verifies that the waypoint treats a TLS port as
 // opaque TCP and enforces identity-based policies on it.
 func TestTLSPortIsProxiedAsTCP(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"service.yaml": `
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service
 metadata: {name: secure}
@@ -234,12 +234,12 @@ spec:
   targetRefs: [{kind: Service, group: "", name: secure}]
   rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/admin]}}]}]
 `})
-	if status, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 ||
+	if status, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 ||
 		!strings.Contains(body, "Hello version") {
 		t.Errorf(`GET /hello as admin = %d %s, want 200 with "Hello version"`, status, body)
 	}
 	// A denied connection yields no response.
-	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 {
+	if status, body := sendRequest(t, d, "GET", "/hello", nil); status != 502 {
 		t.Errorf("GET /hello = %d %s, want 502", status, body)
 	}
 }

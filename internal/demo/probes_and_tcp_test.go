@@ -98,17 +98,17 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 				"{app: echo, istio.io/dataplane-mode: "+mode+"}}\nspec: {containers", 1)
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
-			s, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}),
+			d, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}),
 				[]manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer s.Close()
+			defer d.Close()
 			for _, port := range []uint16{9000, 7000} {
-				if got, err := s.sendTCPLine(ctx, t, "good", port); err != nil || got != "hello me\n" {
+				if got, err := d.sendTCPLine(ctx, t, "good", port); err != nil || got != "hello me\n" {
 					t.Errorf(`port %d: the allowed client received %q, %v, want "hello me"`, port, got, err)
 				}
-				if got, err := s.sendTCPLine(ctx, t, "bad", port); err == nil {
+				if got, err := d.sendTCPLine(ctx, t, "bad", port); err == nil {
 					t.Errorf("port %d: the denied client received %q, want an error", port, got)
 				}
 			}
@@ -116,16 +116,16 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 	}
 }
 
-func (s *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
+func (d *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
 	t.Helper()
-	mesh := s.mesh.Load()
+	mesh := d.mesh.Load()
 	clientPod, err := findClientPod(mesh, account)
 	if err != nil {
 		t.Fatal(err)
 	}
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
 	identity := manifests.ServiceAccount(mesh.Waypoint).Principal()
-	c, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008), identity,
+	c, err := d.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(d.waypointPodIP, 15008), identity,
 		target.String())
 	if err != nil {
 		return "", err

@@ -54,41 +54,41 @@ type httpTransportKey struct {
 	http2          bool
 }
 
-func newFrontend(s *runningDemo) (*frontend, error) {
-	l, err := s.listen(s.opts.ListenAddr, defaultListenAddr)
+func newFrontend(d *runningDemo) (*frontend, error) {
+	l, err := d.listen(d.opts.ListenAddr, defaultListenAddr)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen for requests: %w", err)
 	}
-	e := &frontend{env: s, listener: l, transports: map[httpTransportKey]*http.Transport{}}
+	f := &frontend{env: d, listener: l, transports: map[httpTransportKey]*http.Transport{}}
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true) // gRPC clients require HTTP/2
-	e.server = &http.Server{Handler: e, ReadHeaderTimeout: time.Minute, Protocols: protocols}
-	e.server.DisableGeneralOptionsHandler = true
-	go func() { _ = e.server.Serve(l) }() // returns when close is called
-	return e, nil
+	f.server = &http.Server{Handler: f, ReadHeaderTimeout: time.Minute, Protocols: protocols}
+	f.server.DisableGeneralOptionsHandler = true
+	go func() { _ = f.server.Serve(l) }() // returns when close is called
+	return f, nil
 }
 
-func (e *frontend) addr() string { return e.listener.Addr().String() }
+func (f *frontend) addr() string { return f.listener.Addr().String() }
 
-func (e *frontend) close() {
-	_ = e.server.Close()
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, t := range e.transports {
+func (f *frontend) close() {
+	_ = f.server.Close()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, t := range f.transports {
 		t.CloseIdleConnections()
 	}
 }
 
 // ServeHTTP forwards r through the waypoint. A request that arrives during
 // startup waits until the waypoint is configured.
-func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (f *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	select {
-	case <-e.env.ready:
+	case <-f.env.ready:
 	case <-r.Context().Done():
 		return
 	}
-	mesh := e.env.mesh.Load()
+	mesh := f.env.mesh.Load()
 	clientPod, err := findClientPod(mesh, r.Header.Get(clientSelectionHeader))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -109,7 +109,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if text := r.Header.Get(claimsHeader); text != "" {
 		rules := mesh.JWTRules(service)
-		if target, err = e.env.tokenIssuer.addToken(r.Header, target, rules, text); err != nil {
+		if target, err = f.env.tokenIssuer.addToken(r.Header, target, rules, text); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -124,7 +124,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	x.requestID = r.Header.Get("X-Request-Id")
 	proxy := &httputil.ReverseProxy{
-		Transport: e.transportFor(clientPod, r.ProtoMajor == 2),
+		Transport: f.transportFor(clientPod, r.ProtoMajor == 2),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			// ReverseProxy has removed headers and query parameters. A client in
 			// the mesh would send them.
@@ -145,7 +145,7 @@ func (e *frontend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer done()
 	proxy.ServeHTTP(w, r.WithContext(ctx))
 	x.latency = time.Since(x.start)
-	e.env.requestLog.addRequest(x)
+	f.env.requestLog.addRequest(x)
 }
 
 // requestURL returns the URL that sends target, the path and query of in,
@@ -176,13 +176,13 @@ func hostHeader(to string, s *manifests.Service, port uint16) string {
 
 // transportFor returns the transport for requests from clientPod. Each of its
 // connections is an HBONE tunnel through the waypoint.
-func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	t := e.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}]
+func (f *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Transport {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	t := f.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}]
 	if t == nil {
-		s := e.env
-		waypoint := manifests.ServiceAccount(s.mesh.Load().Waypoint).Principal()
+		d := f.env
+		waypoint := manifests.ServiceAccount(d.mesh.Load().Waypoint).Principal()
 		protocols := new(http.Protocols)
 		protocols.SetHTTP1(!http2)
 		protocols.SetUnencryptedHTTP2(http2)
@@ -194,7 +194,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				InsecureSkipVerify: true,
 			},
 			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-				conn, err := s.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(s.waypointPodIP, 15008),
+				conn, err := d.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(d.waypointPodIP, 15008),
 					waypoint, address)
 				if err != nil {
 					return nil, err
@@ -202,7 +202,7 @@ func (e *frontend) transportFor(clientPod *manifests.Pod, http2 bool) *http.Tran
 				return &clientTunnel{Conn: conn}, nil
 			},
 		}
-		e.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}] = t
+		f.transports[httpTransportKey{clientPod.IP, clientPod.ServiceAccount, http2}] = t
 	}
 	return t
 }

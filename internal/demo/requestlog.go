@@ -126,10 +126,10 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	key := requestIDKey(e.RequestID)
-	if x := l.pendingRequests[key]; x != nil {
+	if r := l.pendingRequests[key]; r != nil {
 		delete(l.pendingRequests, key)
-		x.logEntry = e
-		l.notifyWatchers(x)
+		r.logEntry = e
+		l.notifyWatchers(r)
 		return
 	}
 	if len(l.pendingEntries) > 1000 { // drop entries that no request claimed
@@ -141,27 +141,27 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 // addRequest records a request as the client saw it. The record is sent to the
 // subscribed channels once its access log entry has arrived, or immediately if
 // the request failed.
-func (l *requestLog) addRequest(x *loggedRequest) {
+func (l *requestLog) addRequest(r *loggedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	key := requestIDKey(x.requestID)
+	key := requestIDKey(r.requestID)
 	if e, ok := l.pendingEntries[key]; ok {
 		delete(l.pendingEntries, key)
-		x.logEntry = e
-		l.notifyWatchers(x)
+		r.logEntry = e
+		l.notifyWatchers(r)
 		return
 	}
-	if x.err != nil {
-		l.notifyWatchers(x) // it may never have reached the waypoint
+	if r.err != nil {
+		l.notifyWatchers(r) // it may never have reached the waypoint
 		return
 	}
-	l.pendingRequests[key] = x
+	l.pendingRequests[key] = r
 }
 
-func (l *requestLog) notifyWatchers(x *loggedRequest) {
+func (l *requestLog) notifyWatchers(r *loggedRequest) {
 	for w := range l.watchers {
 		select {
-		case w <- x:
+		case w <- r:
 		default: // drop the record rather than block
 		}
 	}
@@ -178,31 +178,31 @@ func (l *requestLog) subscribeToCompletedRequests() chan *loggedRequest {
 	return c
 }
 
-// format returns the output line for x, followed by the indented explanation.
-func (x *loggedRequest) format() string {
+// format returns the output line for r, followed by the indented explanation.
+func (r *loggedRequest) format() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.clientPod.ServiceAccount.Name, x.method,
-		x.service.Name, x.port, x.uri)
+	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", r.start.Format("15:04:05"), r.clientPod.ServiceAccount.Name, r.method,
+		r.service.Name, r.port, r.uri)
 	switch {
-	case x.err != nil:
-		fmt.Fprintf(&b, "→ failed: %v", x.err)
-	case strings.HasPrefix(x.logEntry.ResponseCodeDetails, "rbac_access_denied"):
-		fmt.Fprintf(&b, "→ %d DENIED  %s", x.status, x.logEntry.ResponseCodeDetails)
+	case r.err != nil:
+		fmt.Fprintf(&b, "→ failed: %v", r.err)
+	case strings.HasPrefix(r.logEntry.ResponseCodeDetails, "rbac_access_denied"):
+		fmt.Fprintf(&b, "→ %d DENIED  %s", r.status, r.logEntry.ResponseCodeDetails)
 	default:
-		fmt.Fprintf(&b, "→ %d", x.status)
-		if x.respondingPod != "" {
-			fmt.Fprintf(&b, " from %s", x.respondingPod)
+		fmt.Fprintf(&b, "→ %d", r.status)
+		if r.respondingPod != "" {
+			fmt.Fprintf(&b, " from %s", r.respondingPod)
 		}
-		fmt.Fprintf(&b, "  %s", x.logEntry.ResponseCodeDetails)
-		if x.logEntry.ResponseFlags != "" && x.logEntry.ResponseFlags != "-" {
-			fmt.Fprintf(&b, " (%s)", x.logEntry.ResponseFlags)
+		fmt.Fprintf(&b, "  %s", r.logEntry.ResponseCodeDetails)
+		if r.logEntry.ResponseFlags != "" && r.logEntry.ResponseFlags != "-" {
+			fmt.Fprintf(&b, " (%s)", r.logEntry.ResponseFlags)
 		}
-		if x.logEntry.Route != "" && x.logEntry.Route != "default" {
-			fmt.Fprintf(&b, "  route %s", x.logEntry.Route)
+		if r.logEntry.Route != "" && r.logEntry.Route != "default" {
+			fmt.Fprintf(&b, "  route %s", r.logEntry.Route)
 		}
 	}
-	fmt.Fprintf(&b, "  %s\n", x.latency.Round(10*time.Microsecond))
-	for line := range strings.Lines(x.explain()) {
+	fmt.Fprintf(&b, "  %s\n", r.latency.Round(10*time.Microsecond))
+	for line := range strings.Lines(r.explain()) {
 		b.WriteString("          " + strings.TrimRight(line, "\n") + "\n")
 	}
 	return b.String()

@@ -45,22 +45,22 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 		return err
 	}
 	began := time.Now()
-	s, err := startEnvironment(ctx, o, base)
+	d, err := startEnvironment(ctx, o, base)
 	if err != nil {
 		return err
 	}
-	defer s.Close()
+	defer d.Close()
 	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n",
 		time.Since(began).Round(time.Millisecond))
 	var results []*scriptedRequestResult
 	byID := map[string]*scriptedRequestResult{}
-	seen := s.requestLog.subscribeToCompletedRequests()
+	seen := d.requestLog.subscribeToCompletedRequests()
 	for _, st := range scenario {
 		files, err := st.manifestFiles(base)
 		if err != nil {
 			return err
 		}
-		if err := s.applyManifests(ctx, files); err != nil {
+		if err := d.applyManifests(ctx, files); err != nil {
 			return fmt.Errorf("step %q: %w", st.title, err)
 		}
 		for _, p := range st.requests {
@@ -68,7 +68,7 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 			id := newRequestID()
 			byID[requestIDKey(id)] = r
 			results = append(results, r)
-			if err := s.sendScriptedRequest(ctx, r, id); err != nil {
+			if err := d.sendScriptedRequest(ctx, r, id); err != nil {
 				r.mismatch = err.Error()
 			}
 		}
@@ -81,15 +81,15 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 		}
 	}
 	printScriptedRequestResults(o.Out, results)
-	if err := s.waitForSpans(o.Out); err != nil {
+	if err := d.waitForSpans(o.Out); err != nil {
 		return err
 	}
 	fmt.Fprintf(o.Out, "%d of %d as expected\n", len(results)-bad, len(results))
 	if bad > 0 {
-		fmt.Fprintf(o.Out, "waypoint log: %s\n", s.logFile)
+		fmt.Fprintf(o.Out, "waypoint log: %s\n", d.logFile)
 		return ErrUnexpectedResponse
 	}
-	s.removeLogFile()
+	d.removeLogFile()
 	return nil
 }
 
@@ -128,7 +128,7 @@ const scriptedRequestTimeout = 10 * time.Second
 // sendScriptedRequest sends the request of r to the demo's listener, as curl
 // would, and stores the response in r. If the response is expected from a
 // particular backend, it repeats the request until that backend responds.
-func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
+func (d *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedRequestResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, scriptedRequestTimeout)
 	defer cancel()
 	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
@@ -136,7 +136,7 @@ func (s *runningDemo) sendScriptedRequest(ctx context.Context, r *scriptedReques
 	// Load balancing may pick any endpoint, so a probe that expects a
 	// particular version repeats the request until that version responds.
 	for try := 0; ; try++ {
-		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.requestFrontend.addr()+r.path,
+		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+d.requestFrontend.addr()+r.path,
 			strings.NewReader(""))
 		if err != nil {
 			return err
@@ -241,9 +241,9 @@ func shortBody(s string) string {
 
 // waitForSpans waits until the demo's collector has received a span, and writes
 // the number of spans to out.
-func (s *runningDemo) waitForSpans(out io.Writer) error {
+func (d *runningDemo) waitForSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if n, name := s.traceCollector.receivedSpans(); n > 0 {
+		if n, name := d.traceCollector.receivedSpans(); n > 0 {
 			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)
 			return nil
 		}

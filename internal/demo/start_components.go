@@ -114,164 +114,164 @@ type runningDemo struct {
 
 // startEnvironment starts all components of the demo and waits until the
 // waypoint is ready. The caller must call Close to stop them.
-func startEnvironment(ctx context.Context, o Options, files []manifests.File) (s *runningDemo, err error) {
-	s = &runningDemo{
+func startEnvironment(ctx context.Context, o Options, files []manifests.File) (d *runningDemo, err error) {
+	d = &runningDemo{
 		opts: o, waypointPodIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{}),
 		files: files, warnings: make(filterWarnings, 16),
 	}
 	defer func() {
 		if err != nil {
-			s.Close()
+			d.Close()
 		}
 	}()
 	mesh, err := manifests.Load(files)
 	if err != nil {
-		return s, InputError{err}
+		return d, InputError{err}
 	}
-	s.opts.waypoint = mesh.Waypoint
+	d.opts.waypoint = mesh.Waypoint
 	// Listen before the slow steps, so that early requests wait instead of
 	// failing.
-	if s.requestFrontend, err = newFrontend(s); err != nil {
-		return s, err
+	if d.requestFrontend, err = newFrontend(d); err != nil {
+		return d, err
 	}
-	if s.podRootDir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
-		return s, err
+	if d.podRootDir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
+		return d, err
 	}
 	// A leftover temporary directory is harmless.
-	s.closers = append(s.closers, func() { _ = os.RemoveAll(s.podRootDir) })
-	if err := s.openLog(); err != nil {
-		return s, err
+	d.closers = append(d.closers, func() { _ = os.RemoveAll(d.podRootDir) })
+	if err := d.openLog(); err != nil {
+		return d, err
 	}
-	if s.ca, err = ca.New(); err != nil {
-		return s, err
+	if d.ca, err = ca.New(); err != nil {
+		return d, err
 	}
-	if s.tokenIssuer, err = newJWTIssuer(); err != nil {
-		return s, err
+	if d.tokenIssuer, err = newJWTIssuer(); err != nil {
+		return d, err
 	}
-	if s.traceCollector, err = newSpanCollector(); err != nil {
-		return s, err
+	if d.traceCollector, err = newSpanCollector(); err != nil {
+		return d, err
 	}
-	s.closers = append(s.closers, s.traceCollector.close)
-	if err := s.startControlPlane(ctx); err != nil {
-		return s, err
+	d.closers = append(d.closers, d.traceCollector.close)
+	if err := d.startControlPlane(ctx); err != nil {
+		return d, err
 	}
-	s.clientNode = node.NewClient(s.ca, s.network)
-	s.destinationNode = node.NewDestination(s.ca, s.network, s.log)
-	s.closers = append(s.closers, s.destinationNode.Close)
-	if err := s.publishMesh(mesh); err != nil {
-		return s, err
+	d.clientNode = node.NewClient(d.ca, d.network)
+	d.destinationNode = node.NewDestination(d.ca, d.network, d.log)
+	d.closers = append(d.closers, d.destinationNode.Close)
+	if err := d.publishMesh(mesh); err != nil {
+		return d, err
 	}
-	if err := s.startWaypoint(ctx, mesh.Waypoint); err != nil {
-		return s, err
+	if err := d.startWaypoint(ctx, mesh.Waypoint); err != nil {
+		return d, err
 	}
 	// Close the client before the waypoint, so that the drain has no
 	// connections to wait for.
-	s.closers = append(s.closers, s.clientNode.Close)
-	if s.requestLog, err = newRequestLog(s.accessLogPath()); err != nil {
-		return s, err
+	d.closers = append(d.closers, d.clientNode.Close)
+	if d.requestLog, err = newRequestLog(d.accessLogPath()); err != nil {
+		return d, err
 	}
-	s.closers = append(s.closers, s.requestLog.close)
-	if err := s.waitUntilReady(ctx); err != nil {
-		return s, err
+	d.closers = append(d.closers, d.requestLog.close)
+	if err := d.waitUntilReady(ctx); err != nil {
+		return d, err
 	}
-	close(s.ready)
-	return s, nil
+	close(d.ready)
+	return d, nil
 }
 
 // Close stops the listener for test requests, and then all other components in
 // reverse start order.
-func (s *runningDemo) Close() {
-	if s.requestFrontend != nil {
-		s.requestFrontend.close()
+func (d *runningDemo) Close() {
+	if d.requestFrontend != nil {
+		d.requestFrontend.close()
 	}
-	for i := len(s.closers) - 1; i >= 0; i-- {
-		s.closers[i]()
+	for i := len(d.closers) - 1; i >= 0; i-- {
+		d.closers[i]()
 	}
-	s.closers = nil
+	d.closers = nil
 }
 
-func (s *runningDemo) openLog() error {
-	if s.log = s.opts.Log; s.log != nil {
+func (d *runningDemo) openLog() error {
+	if d.log = d.opts.Log; d.log != nil {
 		return nil
 	}
 	f, err := os.CreateTemp("", "waypoint-demo-*.log") // kept after exit for troubleshooting
 	if err != nil {
 		return err
 	}
-	s.logFile = f.Name()
-	s.log = slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: &s.logLevel}))
-	s.closers = append(s.closers, func() { _ = f.Close() })
+	d.logFile = f.Name()
+	d.log = slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: &d.logLevel}))
+	d.closers = append(d.closers, func() { _ = f.Close() })
 	return nil
 }
 
 // removeLogFile deletes the waypoint's log file, which is not needed after a
 // successful run.
-func (s *runningDemo) removeLogFile() {
-	if s.logFile != "" {
-		_ = os.Remove(s.logFile) // a leftover temporary file is harmless
+func (d *runningDemo) removeLogFile() {
+	if d.logFile != "" {
+		_ = os.Remove(d.logFile) // a leftover temporary file is harmless
 	}
 }
 
-func (s *runningDemo) accessLogPath() string {
-	if s.opts.AccessLogPath != "" {
-		return s.opts.AccessLogPath
+func (d *runningDemo) accessLogPath() string {
+	if d.opts.AccessLogPath != "" {
+		return d.opts.AccessLogPath
 	}
-	return filepath.Join(s.podRootDir, "access.log")
+	return filepath.Join(d.podRootDir, "access.log")
 }
 
-func (s *runningDemo) startControlPlane(ctx context.Context) error {
-	control, l, err := controlplane.NewServer(context.WithoutCancel(ctx), s.ca)
+func (d *runningDemo) startControlPlane(ctx context.Context) error {
+	control, l, err := controlplane.NewServer(context.WithoutCancel(ctx), d.ca)
 	if err != nil {
 		return err
 	}
-	s.controlPlane = control
+	d.controlPlane = control
 	go func() {
 		if err := control.Serve(l); err != nil {
-			s.log.Error("control plane stopped", "error", err)
+			d.log.Error("control plane stopped", "error", err)
 		}
 	}()
-	s.closers = append(s.closers, control.Close)
+	d.closers = append(d.closers, control.Close)
 	return nil
 }
 
 // publishMesh sends the configuration of mesh to the demo's control plane and
 // updates the simulated pods. The waypoint applies the change asynchronously;
 // see awaitConfig.
-func (s *runningDemo) publishMesh(mesh *manifests.Mesh) error {
-	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
+func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
+	if old := d.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
 		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo",
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
-		AccessLogPath: s.accessLogPath(), TraceCollectorAddr: s.traceCollector.addr(), JWKS: s.tokenIssuer.jwks,
+		AccessLogPath: d.accessLogPath(), TraceCollectorAddr: d.traceCollector.addr(), JWKS: d.tokenIssuer.jwks,
 	})
 	if err != nil {
 		return err
 	}
-	backends, err := mesh.BackendsByPodIP(s.opts.Backends)
+	backends, err := mesh.BackendsByPodIP(d.opts.Backends)
 	if err != nil {
 		return InputError{err}
 	}
-	if err := s.destinationNode.SyncPods(mesh.Pods, backends); err != nil {
+	if err := d.destinationNode.SyncPods(mesh.Pods, backends); err != nil {
 		return err
 	}
-	s.mesh.Store(mesh)
-	s.xdsResources, s.xdsPublishTime = resources, time.Now()
-	return s.controlPlane.SetResources(resources)
+	d.mesh.Store(mesh)
+	d.xdsResources, d.xdsPublishTime = resources, time.Now()
+	return d.controlPlane.SetResources(resources)
 }
 
 // startWaypoint runs the proxy as it would run in its pod, configured by
 // environment variables and mounted files.
-func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
+func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
 	account := manifests.ServiceAccount(w)
 	for file, text := range map[string]string{
-		"var/run/secrets/istio/root-cert.pem": string(s.ca.RootPEM()),
-		"var/run/secrets/tokens/istio-token":  s.ca.NewToken(account.Principal()),
+		"var/run/secrets/istio/root-cert.pem": string(d.ca.RootPEM()),
+		"var/run/secrets/tokens/istio-token":  d.ca.NewToken(account.Principal()),
 		"etc/istio/pod/labels": fmt.Sprintf(
 			"gateway.istio.io/managed=\"istio.io-mesh-controller\"\ngateway.networking.k8s.io/gateway-name=%q\n",
 			w.Name),
 	} {
-		file = filepath.Join(s.podRootDir, file)
+		file = filepath.Join(d.podRootDir, file)
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 			return err
 		}
@@ -285,36 +285,36 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			w.Name + "." + w.Namespace,
 		},
 		Env: []string{
-			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + s.waypointPodIP.String(),
+			"POD_NAME=" + w.Name + "-demo", "POD_NAMESPACE=" + w.Namespace, "INSTANCE_IP=" + d.waypointPodIP.String(),
 			"SERVICE_ACCOUNT=" + w.Name,
-			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + s.controlPlane.Addr(),
+			"TRUST_DOMAIN=" + manifests.TrustDomain, "CA_ADDR=" + d.controlPlane.Addr(),
 			"ISTIO_META_CLUSTER_ID=Kubernetes", "ECC_SIGNATURE_ALGORITHM=ECDSA",
 			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
-				s.controlPlane.Addr()),
+				d.controlPlane.Addr()),
 		},
-		RootDir: s.podRootDir, Version: s.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+		RootDir: d.podRootDir, Version: d.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	})
 	if err != nil {
 		return err
 	}
-	store := identity.NewStore(identity.StoreOptions{RootDir: b.RootDir, Log: s.log})
-	b.Identity.Log = s.log
+	store := identity.NewStore(identity.StoreOptions{RootDir: b.RootDir, Log: d.log})
+	b.Identity.Log = d.log
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
 	}
-	token := s.ca.NewToken(account.Principal())
-	s.waypointServer, err = waypoint.New(waypoint.Config{
+	token := d.ca.NewToken(account.Principal())
+	d.waypointServer, err = waypoint.New(waypoint.Config{
 		Node: b.Node, IdentitySource: source, Secrets: store,
-		Logger: slog.New(slog.NewMultiHandler(s.log.Handler(), s.warnings)),
+		Logger: slog.New(slog.NewMultiHandler(d.log.Handler(), d.warnings)),
 		XDS: xdsclient.Config{
 			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
-			RootCAs: func() (*x509.CertPool, error) { return s.ca.RootCertPool(), nil },
+			RootCAs: func() (*x509.CertPool, error) { return d.ca.RootCertPool(), nil },
 			Token:   func() (string, error) { return token, nil },
 		},
-		Listen: s.network.ListenFuncFor(s.waypointPodIP), Dialer: s.network,
+		Listen: d.network.ListenFuncFor(d.waypointPodIP), Dialer: d.network,
 		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.CompressorsByConfigType(),
-		Extensions: s.opts.Extensions,
+		Extensions: d.opts.Extensions,
 	})
 	if err != nil {
 		return err
@@ -323,31 +323,31 @@ func (s *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	// interrupt cancels ctx.
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
-	s.closers = append(s.closers, func() { stop(); wg.Wait(); store.Close() })
+	d.closers = append(d.closers, func() { stop(); wg.Wait(); store.Close() })
 	wg.Go(func() {
-		if err := s.waypointServer.Run(run); err != nil {
-			s.log.Error("waypoint stopped", "error", err)
+		if err := d.waypointServer.Run(run); err != nil {
+			d.log.Error("waypoint stopped", "error", err)
 		}
 	})
-	return s.startAdmin(run, &wg, b, stop)
+	return d.startAdmin(run, &wg, b, stop)
 }
 
 // startAdmin opens the admin ports on loopback, using the well-known ports
 // where they are free.
-func (s *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
-	addr := func(port int) string { return s.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
-	s.admin = admin.New(s.opts.NewAdminDataSources(s.waypointServer, b.UnsupportedSettings, &s.logLevel, quit),
+func (d *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
+	addr := func(port int) string { return d.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
+	d.admin = admin.New(d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit),
 		admin.Options{
 			AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
 			PrometheusAddr: addr(b.Ports.Prometheus),
-			Logger:         s.log,
+			Logger:         d.log,
 		})
-	if err := s.admin.Listen(); err != nil {
+	if err := d.admin.Listen(); err != nil {
 		return err
 	}
 	wg.Go(func() {
-		if err := s.admin.Run(ctx); err != nil {
-			s.log.Error("admin server stopped", "error", err)
+		if err := d.admin.Run(ctx); err != nil {
+			d.log.Error("admin server stopped", "error", err)
 		}
 	})
 	return nil
@@ -356,11 +356,11 @@ func (s *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *boo
 // listen listens on userAddr if it is set. Otherwise it listens on defaultAddr,
 // or on a free loopback port if defaultAddr is in use or Options.UseFreePorts
 // is set.
-func (s *runningDemo) listen(userAddr, defaultAddr string) (net.Listener, error) {
+func (d *runningDemo) listen(userAddr, defaultAddr string) (net.Listener, error) {
 	if userAddr != "" {
 		return net.Listen("tcp", userAddr)
 	}
-	if !s.opts.UseFreePorts {
+	if !d.opts.UseFreePorts {
 		if l, err := net.Listen("tcp", defaultAddr); err == nil {
 			return l, nil
 		}
@@ -370,12 +370,12 @@ func (s *runningDemo) listen(userAddr, defaultAddr string) (net.Listener, error)
 
 // pickPort returns address if its port is free and Options.UseFreePorts is not
 // set. Otherwise it returns the same host with port 0.
-func (s *runningDemo) pickPort(address string) string {
+func (d *runningDemo) pickPort(address string) string {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return address // listening on it will report the error
 	}
-	if !s.opts.UseFreePorts {
+	if !d.opts.UseFreePorts {
 		if l, err := net.Listen("tcp", address); err == nil {
 			_ = l.Close()
 			return address
@@ -389,17 +389,17 @@ func (s *runningDemo) pickPort(address string) string {
 // certificate takes a few milliseconds.
 const readyTimeout = 20 * time.Second
 
-func (s *runningDemo) waitUntilReady(ctx context.Context) error {
+func (d *runningDemo) waitUntilReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
-		err := s.waypointServer.Ready()
+		err := d.waypointServer.Ready()
 		if err == nil {
-			return s.awaitConfig(ctx)
+			return d.awaitConfig(ctx)
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the waypoint is not ready: %w (its log: %s)", errors.Join(err, ctx.Err()), s.logFile)
+			return fmt.Errorf("the waypoint is not ready: %w (its log: %s)", errors.Join(err, ctx.Err()), d.logFile)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}

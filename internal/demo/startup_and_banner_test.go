@@ -42,19 +42,19 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 				}
 			}
 		}()
-		s, err := startEnvironment(t.Context(), o, files)
+		d, err := startEnvironment(t.Context(), o, files)
 		if err != nil {
 			t.Fatal(err)
 		}
-		seen := s.requestLog.subscribeToCompletedRequests()
+		seen := d.requestLog.subscribeToCompletedRequests()
 		if err := <-responded; err != nil {
 			t.Error(err)
 		}
-		sendRequest(t, s, "GET", "/hello", nil)
+		sendRequest(t, d, "GET", "/hello", nil)
 		if explanation := (<-seen).explain(); !strings.Contains(explanation, "allowed: ") {
 			t.Errorf(`explanation = %q, want it to contain "allowed: "`, explanation)
 		}
-		s.Close()
+		d.Close()
 	}
 }
 
@@ -120,9 +120,9 @@ spec:
 `}, []string{"allowed +curl http://[^ ]*/api"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), c.files)
+			d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), c.files)
 			var out bytes.Buffer
-			s.printBanner(&out)
+			d.printBanner(&out)
 			for _, want := range c.want {
 				if !regexp.MustCompile(want).MatchString(out.String()) {
 					t.Errorf("the banner does not match %q", want)
@@ -136,8 +136,8 @@ spec:
 				if m[1] == "denied" {
 					want = http.StatusForbidden
 				}
-				method, path, header := parseCurlArgs(m[2], s.requestFrontend.addr())
-				if got, body := sendRequest(t, s, method, path, header); got != want {
+				method, path, header := parseCurlArgs(m[2], d.requestFrontend.addr())
+				if got, body := sendRequest(t, d, method, path, header); got != want {
 					t.Errorf("curl %s: %d %s, want %d", m[2], got, body, want)
 				}
 			}

@@ -56,8 +56,8 @@ func listRequestsToGenerate(m *manifests.Mesh) []generatedRequest {
 
 // startTraffic generates requests until ctx is done or stop is called. The
 // requests are not printed.
-func (s *runningDemo) startTraffic(ctx context.Context) (stop func()) {
-	fmt.Fprintf(s.opts.Out, "sending %d generated requests per second; open the UI to see them\n",
+func (d *runningDemo) startTraffic(ctx context.Context) (stop func()) {
+	fmt.Fprintf(d.opts.Out, "sending %d generated requests per second; open the UI to see them\n",
 		time.Second/trafficInterval)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -69,9 +69,9 @@ func (s *runningDemo) startTraffic(ctx context.Context) (stop func()) {
 			case <-ctx.Done():
 				return
 			case <-ticker.C:
-				mesh := s.mesh.Load()
+				mesh := d.mesh.Load()
 				if call, ok := pickWeightedRequest(listRequestsToGenerate(mesh)); ok {
-					wg.Go(func() { s.sendGeneratedRequest(ctx, mesh, call) })
+					wg.Go(func() { d.sendGeneratedRequest(ctx, mesh, call) })
 				}
 			}
 		}
@@ -96,7 +96,7 @@ func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok b
 
 // sendGeneratedRequest sends one request and discards the result, which the
 // waypoint's telemetry shows.
-func (s *runningDemo) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
+func (d *runningDemo) sendGeneratedRequest(ctx context.Context, mesh *manifests.Mesh, call generatedRequest) {
 	client, err := findClientPod(mesh, call.client)
 	if err != nil {
 		return
@@ -113,7 +113,7 @@ func (s *runningDemo) sendGeneratedRequest(ctx context.Context, mesh *manifests.
 		return
 	}
 	request.Host = service.Name
-	if response, err := s.requestFrontend.transportFor(client, false).RoundTrip(request); err == nil {
+	if response, err := d.requestFrontend.transportFor(client, false).RoundTrip(request); err == nil {
 		_, _ = io.Copy(io.Discard, response.Body)
 		_ = response.Body.Close()
 	}

@@ -155,11 +155,11 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
-			if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": c.to}); status != c.status {
+			d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": c.manifests})
+			if status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": c.to}); status != c.status {
 				t.Errorf("response = %d %s, want %d", status, body, c.status)
 			}
-			got := strings.Join(s.mesh.Load().Warnings, "\n")
+			got := strings.Join(d.mesh.Load().Warnings, "\n")
 			if !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
 				t.Errorf("warnings = %q, want %q", got, c.warning)
 			}
@@ -226,36 +226,36 @@ func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
 }
 
 func TestDemoSkipsOnlySubdirectoriesWithInvalidManifests(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{
 		"a.yaml": serviceObject("default/a"), "services/b.yaml": serviceObject("default/b"), "ci/job.yaml": "x: [",
 	})
-	if s.mesh.Load().Service("default", "b") == nil {
+	if d.mesh.Load().Service("default", "b") == nil {
 		t.Error("the Service in the valid subdirectory is missing")
 	}
 }
 
 func TestGRPCRouteMatchesMethods(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
 		"GRPCRoute", "default/r", `parentRefs: [{group: "", kind: Service, name: cart}], rules: [{
   matches: [{method: {service: a.B, method: Get}}, {method: {service: a.C}}, {method: {method: List}}],
   backendRefs: [{name: cart, port: 80}]}]`)})
 	for path, want := range map[string]int{"/a.B/Get": 200, "/a.B/Put": 404, "/a.C/Put": 200, "/a.D/List": 200} {
-		if status, body := sendRequest(t, s, "POST", path, nil); status != want {
+		if status, body := sendRequest(t, d, "POST", path, nil); status != want {
 			t.Errorf("POST %s = %d %s, want %d", path, status, body, want)
 		}
 	}
 }
 
 func TestVirtualServiceFaultsAndNames(t *testing.T) {
-	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
+	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"a.yaml": manifestYAML(
 		"VirtualService", "default/v", `hosts: [helloworld], http: [
   {match: [{uri: {exact: /grpc}}], fault: {abort: {grpcStatus: UNAVAILABLE, percentage: {value: 100}}},
    route: [{destination: {host: helloworld}}]},
   {name: rule, match: [{name: match, uri: {exact: /named}}], route: [{destination: {host: helloworld, subset: x}}]},
   {route: [{destination: {host: helloworld, subset: x}}]}]`)})
-	seen := s.requestLog.subscribeToCompletedRequests()
+	seen := d.requestLog.subscribeToCompletedRequests()
 	for path, route := range map[string]string{"/named": "rule.match", "/unnamed": ""} {
-		status, _ := sendRequest(t, s, "GET", path, nil)
+		status, _ := sendRequest(t, d, "GET", path, nil)
 		e := (<-seen).logEntry
 		if status != 503 || strings.Trim(e.Route, "-") != route ||
 			!strings.Contains(e.FailureReason+e.TroubleshootingHint, "VirtualService v.default") {
@@ -267,7 +267,7 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("X-Demo-To", "helloworld")
 	w := httptest.NewRecorder()
-	s.requestFrontend.ServeHTTP(w, r)
+	d.requestFrontend.ServeHTTP(w, r)
 	if got := w.Header().Get("Grpc-Status"); got != "14" {
 		t.Errorf("got status %d and grpc-status %q, want 14", w.Code, got)
 	}
@@ -288,13 +288,13 @@ func TestCanceledRequestResetsTunnel(t *testing.T) {
 	t.Cleanup(backend.Close)
 	o := testOptions(&bytes.Buffer{})
 	o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
-	s, _ := startWithManifests(t, o, nil)
+	d, _ := startWithManifests(t, o, nil)
 	// A busy machine can delay a reset, but nothing can shorten the second.
 	for range 5 {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancels <- cancel
 		r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/", http.NoBody)
-		s.requestFrontend.ServeHTTP(httptest.NewRecorder(), r)
+		d.requestFrontend.ServeHTTP(httptest.NewRecorder(), r)
 		if <-waited < time.Second {
 			return
 		}

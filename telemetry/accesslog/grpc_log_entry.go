@@ -266,40 +266,40 @@ func filterStateObject(r *telemetry.Record, key string) proto.Message {
 	return nil
 }
 
-func responseFlagsProto(s telemetry.Flags) *datav3.ResponseFlags {
-	if s == 0 {
+func responseFlagsProto(flags telemetry.Flags) *datav3.ResponseFlags {
+	if flags == 0 {
 		return nil
 	}
 	f := &datav3.ResponseFlags{
-		FailedLocalHealthcheck:           s.Has(telemetry.FlagFailedLocalHealthCheck),
-		NoHealthyUpstream:                s.Has(telemetry.FlagNoHealthyUpstream),
-		UpstreamRequestTimeout:           s.Has(telemetry.FlagUpstreamRequestTimeout),
-		LocalReset:                       s.Has(telemetry.FlagLocalReset),
-		UpstreamRemoteReset:              s.Has(telemetry.FlagUpstreamRemoteReset),
-		UpstreamConnectionFailure:        s.Has(telemetry.FlagUpstreamConnectionFailure),
-		UpstreamConnectionTermination:    s.Has(telemetry.FlagUpstreamConnectionTermination),
-		UpstreamOverflow:                 s.Has(telemetry.FlagUpstreamOverflow),
-		NoRouteFound:                     s.Has(telemetry.FlagNoRouteFound),
-		DelayInjected:                    s.Has(telemetry.FlagDelayInjected),
-		FaultInjected:                    s.Has(telemetry.FlagFaultInjected),
-		RateLimited:                      s.Has(telemetry.FlagRateLimited),
-		RateLimitServiceError:            s.Has(telemetry.FlagRateLimitServiceError),
-		DownstreamConnectionTermination:  s.Has(telemetry.FlagDownstreamConnectionTermination),
-		UpstreamRetryLimitExceeded:       s.Has(telemetry.FlagUpstreamRetryLimitExceeded),
-		StreamIdleTimeout:                s.Has(telemetry.FlagStreamIdleTimeout),
-		InvalidEnvoyRequestHeaders:       s.Has(telemetry.FlagInvalidEnvoyRequestHeaders),
-		DownstreamProtocolError:          s.Has(telemetry.FlagDownstreamProtocolError),
-		UpstreamMaxStreamDurationReached: s.Has(telemetry.FlagUpstreamMaxStreamDurationReached),
-		ResponseFromCacheFilter:          s.Has(telemetry.FlagResponseFromCacheFilter),
-		NoFilterConfigFound:              s.Has(telemetry.FlagNoFilterConfigFound),
-		DurationTimeout:                  s.Has(telemetry.FlagDurationTimeout),
-		UpstreamProtocolError:            s.Has(telemetry.FlagUpstreamProtocolError),
-		NoClusterFound:                   s.Has(telemetry.FlagNoClusterFound),
-		OverloadManager:                  s.Has(telemetry.FlagOverloadManagerTerminated),
-		DnsResolutionFailure:             s.Has(telemetry.FlagDNSResolutionFailed),
-		DownstreamRemoteReset:            s.Has(telemetry.FlagDownstreamRemoteReset),
+		FailedLocalHealthcheck:           flags.Has(telemetry.FlagFailedLocalHealthCheck),
+		NoHealthyUpstream:                flags.Has(telemetry.FlagNoHealthyUpstream),
+		UpstreamRequestTimeout:           flags.Has(telemetry.FlagUpstreamRequestTimeout),
+		LocalReset:                       flags.Has(telemetry.FlagLocalReset),
+		UpstreamRemoteReset:              flags.Has(telemetry.FlagUpstreamRemoteReset),
+		UpstreamConnectionFailure:        flags.Has(telemetry.FlagUpstreamConnectionFailure),
+		UpstreamConnectionTermination:    flags.Has(telemetry.FlagUpstreamConnectionTermination),
+		UpstreamOverflow:                 flags.Has(telemetry.FlagUpstreamOverflow),
+		NoRouteFound:                     flags.Has(telemetry.FlagNoRouteFound),
+		DelayInjected:                    flags.Has(telemetry.FlagDelayInjected),
+		FaultInjected:                    flags.Has(telemetry.FlagFaultInjected),
+		RateLimited:                      flags.Has(telemetry.FlagRateLimited),
+		RateLimitServiceError:            flags.Has(telemetry.FlagRateLimitServiceError),
+		DownstreamConnectionTermination:  flags.Has(telemetry.FlagDownstreamConnectionTermination),
+		UpstreamRetryLimitExceeded:       flags.Has(telemetry.FlagUpstreamRetryLimitExceeded),
+		StreamIdleTimeout:                flags.Has(telemetry.FlagStreamIdleTimeout),
+		InvalidEnvoyRequestHeaders:       flags.Has(telemetry.FlagInvalidEnvoyRequestHeaders),
+		DownstreamProtocolError:          flags.Has(telemetry.FlagDownstreamProtocolError),
+		UpstreamMaxStreamDurationReached: flags.Has(telemetry.FlagUpstreamMaxStreamDurationReached),
+		ResponseFromCacheFilter:          flags.Has(telemetry.FlagResponseFromCacheFilter),
+		NoFilterConfigFound:              flags.Has(telemetry.FlagNoFilterConfigFound),
+		DurationTimeout:                  flags.Has(telemetry.FlagDurationTimeout),
+		UpstreamProtocolError:            flags.Has(telemetry.FlagUpstreamProtocolError),
+		NoClusterFound:                   flags.Has(telemetry.FlagNoClusterFound),
+		OverloadManager:                  flags.Has(telemetry.FlagOverloadManagerTerminated),
+		DnsResolutionFailure:             flags.Has(telemetry.FlagDNSResolutionFailed),
+		DownstreamRemoteReset:            flags.Has(telemetry.FlagDownstreamRemoteReset),
 	}
-	if s.Has(telemetry.FlagUnauthorizedExternalService) {
+	if flags.Has(telemetry.FlagUnauthorizedExternalService) {
 		f.UnauthorizedDetails = &datav3.ResponseFlags_Unauthorized{
 			Reason: datav3.ResponseFlags_Unauthorized_EXTERNAL_SERVICE,
 		}

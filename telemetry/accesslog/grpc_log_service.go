@@ -111,18 +111,18 @@ type grpcAccessLogStream struct {
 	serverCloseStatus <-chan *status.Status
 }
 
-func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) error {
+func (s *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) error {
 	m := &alsv3.StreamAccessLogsMessage{}
-	if err := o.discardStreamIfServerClosed(); err != nil {
+	if err := s.discardStreamIfServerClosed(); err != nil {
 		return err
 	}
-	if o.stream == nil {
-		if err := o.open(ctx); err != nil {
+	if s.stream == nil {
+		if err := s.open(ctx); err != nil {
 			return &delivery.RetryableError{Err: err}
 		}
-		m.Identifier = &alsv3.StreamAccessLogsMessage_Identifier{Node: o.node, LogName: o.logName}
+		m.Identifier = &alsv3.StreamAccessLogsMessage_Identifier{Node: s.node, LogName: s.logName}
 	}
-	if o.isTCP {
+	if s.isTCP {
 		list := &alsv3.StreamAccessLogsMessage_TCPAccessLogEntries{}
 		for _, e := range batch {
 			list.LogEntry = append(list.LogEntry, e.(*datav3.TCPAccessLogEntry))
@@ -135,23 +135,23 @@ func (o *grpcAccessLogStream) send(ctx context.Context, batch []proto.Message) e
 		}
 		m.LogEntries = &alsv3.StreamAccessLogsMessage_HttpLogs{HttpLogs: list}
 	}
-	stop := context.AfterFunc(ctx, o.cancel) // Send blocks if the service stops reading
-	err := o.stream.Send(m)
+	stop := context.AfterFunc(ctx, s.cancel) // Send blocks if the service stops reading
+	err := s.stream.Send(m)
 	if !stop() {
-		o.abort()
-		o.conn.Renew()
+		s.abort()
+		s.conn.Renew()
 		return &delivery.RetryableError{Err: ctx.Err()}
 	}
 	// The batch was not sent because the stream had ended. The receiving
 	// goroutine is about to deliver the status.
 	if err != nil {
 		select {
-		case st := <-o.serverCloseStatus:
+		case st := <-s.serverCloseStatus:
 			err = rejectionError(st)
 		case <-ctx.Done():
 			err = nil
 		}
-		o.abort()
+		s.abort()
 		if err != nil {
 			return err
 		}
@@ -169,13 +169,13 @@ var errStreamClosed = errors.New("log service closed the stream")
 //
 // It returns an error if the service's status shows that it rejected the log
 // entries.
-func (o *grpcAccessLogStream) discardStreamIfServerClosed() error {
-	if o.stream == nil {
+func (s *grpcAccessLogStream) discardStreamIfServerClosed() error {
+	if s.stream == nil {
 		return nil
 	}
 	select {
-	case st := <-o.serverCloseStatus:
-		o.abort()
+	case st := <-s.serverCloseStatus:
+		s.abort()
 		return rejectionError(st)
 	default:
 		return nil
@@ -193,12 +193,12 @@ func rejectionError(st *status.Status) error {
 	return nil
 }
 
-func (o *grpcAccessLogStream) open(ctx context.Context) error {
-	conn, err := o.remoteService.Conn()
+func (s *grpcAccessLogStream) open(ctx context.Context) error {
+	conn, err := s.remoteService.Conn()
 	if err != nil {
 		return err
 	}
-	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.remoteService.Headers))
+	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), s.remoteService.Headers))
 	stop := context.AfterFunc(ctx, cancel)
 	stream, err := alsv3.NewAccessLogServiceClient(conn).StreamAccessLogs(streamCtx, grpc.WaitForReady(true))
 	if !stop() {
@@ -213,9 +213,9 @@ func (o *grpcAccessLogStream) open(ctx context.Context) error {
 		cancel()
 		return err
 	}
-	o.conn, o.stream, o.cancel = conn, stream, cancel
+	s.conn, s.stream, s.cancel = conn, stream, cancel
 	ended := make(chan *status.Status, 1)
-	o.serverCloseStatus = ended
+	s.serverCloseStatus = ended
 	// The service sends no response until it closes the stream.
 	go func() {
 		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
@@ -224,27 +224,27 @@ func (o *grpcAccessLogStream) open(ctx context.Context) error {
 	return nil
 }
 
-func (o *grpcAccessLogStream) abort() {
-	o.cancel()
-	o.stream = nil
+func (s *grpcAccessLogStream) abort() {
+	s.cancel()
+	s.stream = nil
 }
 
 // closeStreamTimeout is how long the proxy waits for an access log service to
 // read the remaining entries when it closes the stream.
 const closeStreamTimeout = time.Second
 
-func (o *grpcAccessLogStream) close() {
-	if o.stream != nil {
+func (s *grpcAccessLogStream) close() {
+	if s.stream != nil {
 		// Entries already sent are still in flight. The service closes the
 		// stream after it has read them.
-		_ = o.stream.CloseSend()
+		_ = s.stream.CloseSend()
 		select {
-		case <-o.serverCloseStatus:
+		case <-s.serverCloseStatus:
 		case <-time.After(closeStreamTimeout):
 		}
-		o.abort()
+		s.abort()
 	}
-	o.remoteService.Close()
+	s.remoteService.Close()
 }
 
 // requestMethodProto returns Envoy's enum value for an HTTP method, or

@@ -198,11 +198,11 @@ type blackholeConn struct {
 	discardWrites *atomic.Bool
 }
 
-func (m blackholeConn) Write(p []byte) (int, error) {
-	if m.discardWrites.Load() {
+func (c blackholeConn) Write(p []byte) (int, error) {
+	if c.discardWrites.Load() {
 		return len(p), nil
 	}
-	return m.Conn.Write(p)
+	return c.Conn.Write(p)
 }
 
 // TestUnresponsiveServiceIsRedialed verifies that the connection to a service

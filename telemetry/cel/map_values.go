@@ -91,12 +91,12 @@ type celVariableFields struct {
 	getAttribute  attributeFunc
 }
 
-func (g celVariableFields) find(key string) ref.Val {
-	v, _ := g.getAttribute(g.celActivation, key)
+func (f celVariableFields) find(key string) ref.Val {
+	v, _ := f.getAttribute(f.celActivation, key)
 	return v
 }
 
-func (g celVariableFields) keys() []string { return nil }
+func (f celVariableFields) keys() []string { return nil }
 
 // A headerMap is the [lazyMapEntryProvider] for a block of HTTP headers or
 // trailers.
@@ -281,9 +281,9 @@ func (l celWorkloadLabelValue) Get(key ref.Val) ref.Val {
 // expressions read.
 type staticMap map[string]ref.Val
 
-func (o staticMap) find(key string) ref.Val { return o[key] }
+func (m staticMap) find(key string) ref.Val { return m[key] }
 
-func (o staticMap) keys() []string { return slices.Sorted(maps.Keys(o)) }
+func (m staticMap) keys() []string { return slices.Sorted(maps.Keys(m)) }
 
 // nodeMap returns the CEL value of an envoy.config.core.v3.Node. As in a
 // protobuf message, an unset field has the zero value of its type.

@@ -35,21 +35,21 @@ type compiledCommand struct {
 // access log line are read this way.
 type stringGetter func(*record) (text string, ok bool)
 
-func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
-	s, ok := v(r)
+func (g stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
+	s, ok := g(r)
 	if !ok {
 		return dst, kindAbsent
 	}
 	return append(dst, s...), kindString
 }
 
-func (v stringGetter) compileWithMaxLength(maxBytes int) compiledCommand {
+func (g stringGetter) compileWithMaxLength(maxBytes int) compiledCommand {
 	b := compiledCommand{
-		textOperator:    truncateOperator(v.appendTo, maxBytes, false),
-		appendJSONValue: truncateOperator(v.appendTo, maxBytes, true),
+		textOperator:    truncateOperator(g.appendTo, maxBytes, false),
+		appendJSONValue: truncateOperator(g.appendTo, maxBytes, true),
 	}
 	if maxBytes < 0 {
-		b.getString = v
+		b.getString = g
 	}
 	return b
 }
@@ -99,13 +99,13 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		return b(p, o)
 	}
 	if headerOf := headerGetterBuilders[p.command]; headerOf != nil {
-		v, err := compileHeaderGetter(p, func(name string) stringGetter {
+		g, err := compileHeaderGetter(p, func(name string) stringGetter {
 			return headerOf(name, o.newHeaderLookup(name))
 		})
 		if err != nil {
 			return compiledCommand{}, err
 		}
-		return v.compileWithMaxLength(p.maxOutputLength), nil
+		return g.compileWithMaxLength(p.maxOutputLength), nil
 	}
 	if v := stringOperatorsByName[p.command]; v != nil {
 		if p.hasArg {

@@ -38,13 +38,13 @@ type callerCounters struct {
 	lastAuthzDecision                        atomic.Pointer[telemetry.Verdict]
 }
 
-func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
+func (routes *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
-	t.mu.RLock()
-	c := t.clients[key]
-	t.mu.RUnlock()
+	routes.mu.RLock()
+	c := routes.clients[key]
+	routes.mu.RUnlock()
 	if c == nil {
-		if c = t.getOrCreateCallerCounters(key); c == nil {
+		if c = routes.getOrCreateCallerCounters(key); c == nil {
 			return
 		}
 	}
@@ -62,32 +62,32 @@ func (t *Routes) countCallerRequest(r *telemetry.Record, service string) {
 // getOrCreateCallerCounters returns the request counters for the client and
 // Service in key, and creates them if necessary. It returns nil if counting has
 // stopped.
-func (t *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.clients == nil {
+func (routes *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
+	routes.mu.Lock()
+	defer routes.mu.Unlock()
+	if routes.clients == nil {
 		return nil
 	}
-	if len(t.clients) >= maxCallerServicePairs && t.clients[key] == nil {
+	if len(routes.clients) >= maxCallerServicePairs && routes.clients[key] == nil {
 		key = CallerKey{"other", "other"}
 	}
-	if t.clients[key] == nil {
-		t.clients[key] = &callerCounters{}
+	if routes.clients[key] == nil {
+		routes.clients[key] = &callerCounters{}
 	}
-	return t.clients[key]
+	return routes.clients[key]
 }
 
 // Callers returns the request counts for each pair of client identity and
 // Service, sorted by Service and then by client. They cover the same period as
 // the counts of [Routes.Snapshot]. Unlike Snapshot, Callers does not turn
 // counting on or keep it on.
-func (t *Routes) Callers() []CallerCounts {
-	if t == nil {
+func (routes *Routes) Callers() []CallerCounts {
+	if routes == nil {
 		return nil
 	}
-	t.mu.RLock()
-	all := make([]CallerCounts, 0, len(t.clients))
-	for key, c := range t.clients {
+	routes.mu.RLock()
+	all := make([]CallerCounts, 0, len(routes.clients))
+	for key, c := range routes.clients {
 		counts := CallerCounts{CallerKey: key, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load()}
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
 		if v := c.lastAuthzDecision.Load(); v != nil {
@@ -95,7 +95,7 @@ func (t *Routes) Callers() []CallerCounts {
 		}
 		all = append(all, counts)
 	}
-	t.mu.RUnlock()
+	routes.mu.RUnlock()
 	slices.SortFunc(all, func(a, b CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})

@@ -79,17 +79,17 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 	}
 }
 
-// String returns a canonical description of d, which is used to compare
+// String returns a canonical description of m, which is used to compare
 // definitions.
-func (d *customMetric) String() string {
-	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.metricType, d.valueExpression, d.overrideRules,
-		d.overrideExpressions.sourceStrings())
+func (m *customMetric) String() string {
+	return fmt.Sprintf("%s %v %q %#v %q", m.name, m.metricType, m.valueExpression, m.overrideRules,
+		m.overrideExpressions.sourceStrings())
 }
 
 // evalValue evaluates the metric's value expression for r. It returns 0 if the
 // result is not a non-negative integer.
-func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
-	text, _ := d.compiledValueExpr.Text(r)
+func (m *customMetric) evalValue(r *telemetry.Record) uint64 {
+	text, _ := m.compiledValueExpr.Text(r)
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil {
 		return 0
@@ -116,12 +116,12 @@ type customMetricTimeSeries struct {
 // observeCustomMetrics records r in the custom metrics that the chain's
 // configuration defines.
 func (c *Chain) observeCustomMetrics(r *telemetry.Record) {
-	for _, d := range c.config.customMetrics {
+	for _, m := range c.config.customMetrics {
 		id := customKey{
-			d.name, applyLabelOverrides(d.overrideRules, nil,
-				splitCELResults(d.overrideExpressions.evaluate(r))),
+			m.name, applyLabelOverrides(m.overrideRules, nil,
+				splitCELResults(m.overrideExpressions.evaluate(r))),
 		}
-		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, d, c.config.seriesIdleTimeout), d.evalValue(r)
+		s, amount := c.meshMetrics.getOrCreateCustomSeries(id, m, c.config.seriesIdleTimeout), m.evalValue(r)
 		switch {
 		case s.hist != nil:
 			s.hist.observe(amount)
@@ -173,9 +173,9 @@ func (c *customMetricSeriesStore) removeIdleSeries(now time.Time, maxIdle time.D
 	}
 }
 
-// writePrometheus removes expired series and writes the remaining ones to e in
+// writePrometheus removes expired series and writes the remaining ones to w in
 // the Prometheus text format.
-func (c *customMetricSeriesStore) writePrometheus(e *promWriter, now time.Time) {
+func (c *customMetricSeriesStore) writePrometheus(w *promWriter, now time.Time) {
 	c.mu.Lock()
 	c.removeIdleSeries(now, unlimitedIdleTime)
 	all := make([]customKey, 0, len(c.series))
@@ -192,17 +192,17 @@ func (c *customMetricSeriesStore) writePrometheus(e *promWriter, now time.Time) 
 		s := series[id]
 		if i == 0 || all[i-1].metricName != id.metricName {
 			kind = s.metricType
-			e.writeStrings("# TYPE ", id.metricName, " ", strings.ToLower(kind.String()), "\n")
+			w.writeStrings("# TYPE ", id.metricName, " ", strings.ToLower(kind.String()), "\n")
 		}
 		switch {
 		case s.metricType != kind:
 			// Two configurations define this name with different types.
 			// Prometheus accepts only one type, so skip the series.
 		case s.hist != nil:
-			e.writeHistogram(id.metricName, id.labels, s.hist, nil)
+			w.writeHistogram(id.metricName, id.labels, s.hist, nil)
 		default:
-			e.writeStrings(id.metricName, "{", id.labels, "} ")
-			e.writeValueLine(s.value.Load())
+			w.writeStrings(id.metricName, "{", id.labels, "} ")
+			w.writeValueLine(s.value.Load())
 		}
 	}
 }

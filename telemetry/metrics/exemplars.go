@@ -72,7 +72,7 @@ func (m *Mesh) releaseExemplars(c *metricValue) {
 
 // writeExemplar writes the exemplar of the given bucket, if it has one, in the
 // OpenMetrics syntax that follows a bucket's value. list may be nil.
-func (e *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
+func (w *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
 	if list == nil {
 		return
 	}
@@ -80,6 +80,6 @@ func (e *promWriter) writeExemplar(bucket int, list *bucketExemplars) {
 	if x == nil {
 		return
 	}
-	e.writeStrings(` # {trace_id="`, x.traceID, `"} `, strconv.FormatUint(x.durationMillis, 10), " ",
+	w.writeStrings(` # {trace_id="`, x.traceID, `"} `, strconv.FormatUint(x.durationMillis, 10), " ",
 		strconv.FormatFloat(float64(x.unixMillis)/1000, 'f', 3, 64))
 }

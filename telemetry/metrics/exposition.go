@@ -50,7 +50,7 @@ func (m *Mesh) writeIstioMetrics(w io.Writer, exemplars bool) error {
 	return b.Flush() // also returns the first write error
 }
 
-func writeMetricFamily(e *promWriter, metric int, family []*metricValue) {
+func writeMetricFamily(w *promWriter, metric int, family []*metricValue) {
 	if len(family) == 0 {
 		return
 	}
@@ -59,20 +59,20 @@ func writeMetricFamily(e *promWriter, metric int, family []*metricValue) {
 	})
 	name := metricNames[metric]
 	if !isHistogram(metric) {
-		e.writeStrings("# TYPE ", name, " counter\n")
+		w.writeStrings("# TYPE ", name, " counter\n")
 		for _, c := range family {
-			e.writeStrings(name, "{", c.metricAndLabels.renderedLabels, "} ")
-			e.writeValueLine(c.sum.Load())
+			w.writeStrings(name, "{", c.metricAndLabels.renderedLabels, "} ")
+			w.writeValueLine(c.sum.Load())
 		}
 		return
 	}
-	e.writeStrings("# TYPE ", name, " histogram\n")
+	w.writeStrings("# TYPE ", name, " histogram\n")
 	for _, c := range family {
 		var list *bucketExemplars
-		if e.withExemplars {
+		if w.withExemplars {
 			list = c.exemplars.Load()
 		}
-		e.writeHistogram(name, c.metricAndLabels.renderedLabels, &c.histogram, list)
+		w.writeHistogram(name, c.metricAndLabels.renderedLabels, &c.histogram, list)
 	}
 }
 
@@ -87,39 +87,39 @@ type promWriter struct {
 	withExemplars bool
 }
 
-func (e *promWriter) writeStrings(parts ...string) {
+func (w *promWriter) writeStrings(parts ...string) {
 	for _, p := range parts {
-		_, _ = e.w.WriteString(p) // Flush returns the error
+		_, _ = w.w.WriteString(p) // Flush returns the error
 	}
 }
 
 // writeValueLine writes a sample's value followed by a newline.
-func (e *promWriter) writeValueLine(v uint64) {
-	_, _ = e.w.Write(strconv.AppendUint(e.scratch[:0], v, 10))
-	_ = e.w.WriteByte('\n')
+func (w *promWriter) writeValueLine(v uint64) {
+	_, _ = w.w.Write(strconv.AppendUint(w.scratch[:0], v, 10))
+	_ = w.w.WriteByte('\n')
 }
 
 // writeHistogram writes the cumulative buckets, the sum and the count of h. If
 // list is non-nil, each bucket is followed by its exemplar.
-func (e *promWriter) writeHistogram(name, labels string, h *histogram, list *bucketExemplars) {
+func (w *promWriter) writeHistogram(name, labels string, h *histogram, list *bucketExemplars) {
 	var cumulative uint64
 	for i := range len(h.bucketBounds) + 1 {
 		cumulative += h.bucketCounts[i].Load()
 		le := "+Inf"
 		if i < len(h.bucketBounds) {
-			le = string(strconv.AppendFloat(e.scratch[:0], h.bucketBounds[i], 'f', -1, 64))
+			le = string(strconv.AppendFloat(w.scratch[:0], h.bucketBounds[i], 'f', -1, 64))
 		}
 		comma := ","
 		if labels == "" {
 			comma = ""
 		}
-		e.writeStrings(name, "_bucket{", labels, comma, `le="`, le, `"} `)
-		_, _ = e.w.Write(strconv.AppendUint(e.scratch[:0], cumulative, 10))
-		e.writeExemplar(i, list)
-		_ = e.w.WriteByte('\n')
+		w.writeStrings(name, "_bucket{", labels, comma, `le="`, le, `"} `)
+		_, _ = w.w.Write(strconv.AppendUint(w.scratch[:0], cumulative, 10))
+		w.writeExemplar(i, list)
+		_ = w.w.WriteByte('\n')
 	}
-	e.writeStrings(name, "_sum{", labels, "} ")
-	e.writeValueLine(h.sum.Load())
-	e.writeStrings(name, "_count{", labels, "} ")
-	e.writeValueLine(cumulative)
+	w.writeStrings(name, "_sum{", labels, "} ")
+	w.writeValueLine(h.sum.Load())
+	w.writeStrings(name, "_count{", labels, "} ")
+	w.writeValueLine(cumulative)
 }

@@ -255,27 +255,27 @@ func (c *Chain) OpenTCP(r *telemetry.Record) Connection {
 
 // Report records the bytes transferred since the previous report. The wire byte
 // counts in r must be the totals for the connection so far.
-func (t *Connection) Report(r *telemetry.Record) {
-	if t.series == nil {
+func (c *Connection) Report(r *telemetry.Record) {
+	if c.series == nil {
 		return
 	}
-	t.series.valuePerMetric[2].sum.Add(r.WireBytesSent - t.reportedBytesSent)
-	t.series.valuePerMetric[3].sum.Add(r.WireBytesReceived - t.reportedBytesReceived)
-	t.reportedBytesSent, t.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
+	c.series.valuePerMetric[2].sum.Add(r.WireBytesSent - c.reportedBytesSent)
+	c.series.valuePerMetric[3].sum.Add(r.WireBytesReceived - c.reportedBytesReceived)
+	c.reportedBytesSent, c.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
 }
 
 // Close records the remaining bytes and counts the connection as closed.
 // Further calls do nothing.
-func (t *Connection) Close(r *telemetry.Record) {
-	if t.series == nil {
+func (c *Connection) Close(r *telemetry.Record) {
+	if c.series == nil {
 		return
 	}
-	t.Report(r)
-	t.series.valuePerMetric[1].sum.Add(1)
-	t.series.updateLastUsedTime(t.filterChainMetrics.meshMetrics.opts.Now().Unix())
-	t.series.openConns.Add(-1)
-	t.series = nil
-	t.filterChainMetrics.observeCustomMetrics(r)
+	c.Report(r)
+	c.series.valuePerMetric[1].sum.Add(1)
+	c.series.updateLastUsedTime(c.filterChainMetrics.meshMetrics.opts.Now().Unix())
+	c.series.openConns.Add(-1)
+	c.series = nil
+	c.filterChainMetrics.observeCustomMetrics(r)
 }
 
 // seriesFor returns the time series in which the request or connection r is

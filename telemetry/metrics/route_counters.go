@@ -86,18 +86,18 @@ const (
 
 // On reports whether per-route request counting is active, which it is for 30
 // seconds after each call to [Routes.Snapshot].
-func (t *Routes) On() bool { return t != nil && t.countingEnabled.Load() }
+func (routes *Routes) On() bool { return routes != nil && routes.countingEnabled.Load() }
 
 // Observe counts one completed request or TCP session. Call it only if
 // [Routes.On] returns true.
-func (t *Routes) Observe(r *telemetry.Record) {
+func (routes *Routes) Observe(r *telemetry.Record) {
 	k := routeKeyFor(r)
-	t.countCallerRequest(r, k.Service)
-	t.mu.RLock()
-	c := t.countersByRoute[k]
-	t.mu.RUnlock()
+	routes.countCallerRequest(r, k.Service)
+	routes.mu.RLock()
+	c := routes.countersByRoute[k]
+	routes.mu.RUnlock()
 	if c == nil {
-		if c = t.getOrCreateCounters(k); c == nil {
+		if c = routes.getOrCreateCounters(k); c == nil {
 			return
 		}
 	}
@@ -116,19 +116,19 @@ func (t *Routes) Observe(r *telemetry.Record) {
 	c.latencyBuckets[durationBucketIndex(uint64(d.Microseconds()))].Add(1)
 }
 
-func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.countersByRoute == nil {
+func (routes *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
+	routes.mu.Lock()
+	defer routes.mu.Unlock()
+	if routes.countersByRoute == nil {
 		return nil // counting has just stopped
 	}
-	if len(t.countersByRoute) >= maxCountedRoutes && t.countersByRoute[k] == nil {
+	if len(routes.countersByRoute) >= maxCountedRoutes && routes.countersByRoute[k] == nil {
 		k = RouteKey{Route: "other"}
 	}
-	if t.countersByRoute[k] == nil {
-		t.countersByRoute[k] = &routeCounters{}
+	if routes.countersByRoute[k] == nil {
+		routes.countersByRoute[k] = &routeCounters{}
 	}
-	return t.countersByRoute[k]
+	return routes.countersByRoute[k]
 }
 
 func routeKeyFor(r *telemetry.Record) RouteKey {
@@ -167,22 +167,22 @@ func bucketUpperBound(i int) uint64 {
 // Snapshot returns the counts for all routes, busiest first, and the time at
 // which counting started. It also starts counting if necessary, and keeps
 // counting enabled for the next 30 seconds.
-func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
-	if t == nil {
+func (routes *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
+	if routes == nil {
 		return nil, time.Time{}
 	}
-	t.mu.Lock()
-	if t.countersByRoute == nil {
-		t.countersByRoute, t.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
-		t.clients = map[CallerKey]*callerCounters{}
-		t.idleTimer = time.AfterFunc(routeCountingIdleTimeout, t.stopCounting)
-		t.countingEnabled.Store(true)
+	routes.mu.Lock()
+	if routes.countersByRoute == nil {
+		routes.countersByRoute, routes.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
+		routes.clients = map[CallerKey]*callerCounters{}
+		routes.idleTimer = time.AfterFunc(routeCountingIdleTimeout, routes.stopCounting)
+		routes.countingEnabled.Store(true)
 	} else {
-		t.idleTimer.Reset(routeCountingIdleTimeout)
+		routes.idleTimer.Reset(routeCountingIdleTimeout)
 	}
-	all := maps.Clone(t.countersByRoute)
-	since = t.countingStartedAt
-	t.mu.Unlock()
+	all := maps.Clone(routes.countersByRoute)
+	since = routes.countingStartedAt
+	routes.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{
 			RouteKey: k, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load(), Durations: []DurationCount{},
@@ -206,9 +206,9 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 }
 
 // stopCounting disables counting and discards all counts.
-func (t *Routes) stopCounting() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.countingEnabled.Store(false)
-	t.countersByRoute, t.clients = nil, nil
+func (routes *Routes) stopCounting() {
+	routes.mu.Lock()
+	defer routes.mu.Unlock()
+	routes.countingEnabled.Store(false)
+	routes.countersByRoute, routes.clients = nil, nil
 }

@@ -151,25 +151,25 @@ var defaultStatsConfig = func() *statsConfig {
 
 // groupMetricsByLabelSet finds the metrics that always have identical labels
 // because they have the same override rules. For each metric, it stores the
-// first such metric in p.firstMetricWithSameLabels. Labels then need to be
+// first such metric in c.firstMetricWithSameLabels. Labels then need to be
 // formatted only once per group.
-func (p *statsConfig) groupMetricsByLabelSet() {
+func (c *statsConfig) groupMetricsByLabelSet() {
 	for _, metrics := range metricsByTrafficType {
 		for _, metric := range metrics {
 			i := slices.IndexFunc(metrics, func(other int) bool {
-				return reflect.DeepEqual(p.overrideRules[other], p.overrideRules[metric])
+				return reflect.DeepEqual(c.overrideRules[other], c.overrideRules[metric])
 			})
-			p.firstMetricWithSameLabels[metric] = metrics[i]
+			c.firstMetricWithSameLabels[metric] = metrics[i]
 		}
 	}
 }
 
-func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, report func(string, ...any)) {
+func compileMetricConfig(c *statsConfig, m *stats.MetricConfig, env *cel.Env, report func(string, ...any)) {
 	first, last := 0, numStandardMetrics-1
 	if name := m.GetName(); name != "" {
 		i := slices.Index(metricNames[:], "istio_"+strings.TrimPrefix(name, "istio_"))
 		if i < 0 {
-			if !slices.ContainsFunc(p.customMetrics, func(d *customMetric) bool {
+			if !slices.ContainsFunc(c.customMetrics, func(d *customMetric) bool {
 				return d.name == "istio_"+sanitizePromName(name)
 			}) {
 				report("metrics[%s]: unknown metric", name)
@@ -178,12 +178,12 @@ func compileMetricConfig(p *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 		}
 		first, last = i, i
 	}
-	r, ok := compileOverrideRule(m, &p.expressions, env, report)
+	r, ok := compileOverrideRule(m, &c.expressions, env, report)
 	if !ok {
 		return
 	}
 	for i := first; i <= last; i++ {
-		p.overrideRules[i] = append(p.overrideRules[i], r)
+		c.overrideRules[i] = append(c.overrideRules[i], r)
 	}
 }
 

@@ -48,27 +48,27 @@ type entry struct {
 
 // Add keeps a summary of the completed request or TCP session r. The caller
 // decides which requests are worth keeping. Add does not retain r.
-func (c *Recent) Add(r *telemetry.Record) {
+func (recent *Recent) Add(r *telemetry.Record) {
 	e := &entry{failure: redactFailure(r.Failure, r), tolerated: redactFailure(r.Tolerated, r)}
 	e.request.fill(r, redactPath)
 	e.request.Reason = redactHeaderValues(e.request.Reason)
 	keys := e.keys()
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.added++
-	e.sequence = c.added
-	c.root.add(e, keys[:])
-	if c.root.size > MaxRecent {
-		c.root.dropOne()
+	recent.mu.Lock()
+	defer recent.mu.Unlock()
+	recent.added++
+	e.sequence = recent.added
+	recent.root.add(e, keys[:])
+	if recent.root.size > MaxRecent {
+		recent.root.dropOne()
 	}
 }
 
 // List returns the kept requests that match f, newest first.
-func (c *Recent) List(f Filter) []*Request {
-	c.mu.Lock()
-	entries := c.root.appendEntries(nil)
-	c.mu.Unlock()
+func (recent *Recent) List(f Filter) []*Request {
+	recent.mu.Lock()
+	entries := recent.root.appendEntries(nil)
+	recent.mu.Unlock()
 
 	slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(b.sequence, a.sequence) })
 	list := []*Request{}

@@ -71,22 +71,22 @@ type Request struct {
 }
 
 // End returns the time at which the request completed.
-func (s *Request) End() time.Time {
-	return s.At.Add(time.Duration(s.Millis * float64(time.Millisecond)))
+func (request *Request) End() time.Time {
+	return request.At.Add(time.Duration(request.Millis * float64(time.Millisecond)))
 }
 
 func newRequestSummary(r *telemetry.Record) *Request {
-	s := &Request{}
-	s.fill(r, func(path string) string { return path })
-	s.describeFailures(r.Failure, r.Tolerated)
-	return s
+	request := &Request{}
+	request.fill(r, func(path string) string { return path })
+	request.describeFailures(r.Failure, r.Tolerated)
+	return request
 }
 
-// fill copies the fields of r to s, except for its failures. It passes the
-// paths through cleanPath.
-func (s *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
+// fill copies the fields of r to request, except for its failures. It passes
+// the paths through cleanPath.
+func (request *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
 	took, _ := r.Duration.Get()
-	*s = Request{
+	*request = Request{
 		At:       r.Start,
 		Method:   truncatedCopy(r.Method),
 		Path:     truncatedCopy(cleanPath(r.OriginalPath())),
@@ -106,37 +106,37 @@ func (s *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
 		Trace:    truncatedCopy(r.TraceID),
 	}
 	if r.Path != r.OriginalPath() {
-		s.RewrittenPath = truncatedCopy(cleanPath(r.Path))
+		request.RewrittenPath = truncatedCopy(cleanPath(r.Path))
 	}
 	if r.ResponseCode != 0 {
-		s.RespondedBy = "waypoint"
+		request.RespondedBy = "waypoint"
 		if r.FromApplication() {
-			s.RespondedBy = "application"
+			request.RespondedBy = "application"
 		}
 	}
 	if r.DownstreamRemote.IsValid() {
-		s.ClientIP = r.DownstreamRemote.Addr().String()
+		request.ClientIP = r.DownstreamRemote.Addr().String()
 	}
-	s.Client = cmp.Or(s.Client, s.ClientIP)
-	if p := r.Destination; p != nil && p.Name != "" && s.Endpoint != "" {
-		s.EndpointPod = truncatedCopy(p.Name + "." + p.Namespace)
+	request.Client = cmp.Or(request.Client, request.ClientIP)
+	if p := r.Destination; p != nil && p.Name != "" && request.Endpoint != "" {
+		request.EndpointPod = truncatedCopy(p.Name + "." + p.Namespace)
 	}
 	if r.Attempts > 1 {
-		s.Attempts = r.Attempts
+		request.Attempts = r.Attempts
 	}
 	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		s.GRPCStatus = &code
+		request.GRPCStatus = &code
 	}
 	if r.Flags != 0 {
-		s.Flags = r.Flags.String()
+		request.Flags = r.Flags.String()
 	}
 	if v := r.Authz.Verdict; v != nil {
-		s.Verdict, s.Policy = v.Result(), truncatedCopy(v.Policy)
-		s.Action, s.Rule = v.Action, v.Rule
+		request.Verdict, request.Policy = v.Result(), truncatedCopy(v.Policy)
+		request.Action, request.Rule = v.Action, v.Rule
 		if !v.Allowed {
-			s.Reason = truncatedCopy(r.Authz.Reason())
+			request.Reason = truncatedCopy(r.Authz.Reason())
 			if r.Protocol == "" && (v.Action == "ALLOW" || v.Action == "DENY") {
-				s.Reason += telemetry.TCPDenialHint
+				request.Reason += telemetry.TCPDenialHint
 			}
 		}
 	}
@@ -144,16 +144,16 @@ func (s *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
 
 // describeFailures adds the failure that ended the request and the one that it
 // tolerated. Either may be nil.
-func (s *Request) describeFailures(failure, tolerated *failures.Failure) {
+func (request *Request) describeFailures(failure, tolerated *failures.Failure) {
 	switch {
 	case tolerated == nil:
 	case tolerated.FailedOpen:
-		s.FailedOpen, s.LookAt = tolerated.Reason(), tolerated.Hint()
+		request.FailedOpen, request.LookAt = tolerated.Reason(), tolerated.Hint()
 	case failure == nil:
-		s.Retried, s.LookAt = tolerated.Reason(), tolerated.Hint()
+		request.Retried, request.LookAt = tolerated.Reason(), tolerated.Hint()
 	}
 	if failure != nil {
-		s.Cause = failure.Cause.String()
-		s.Reason, s.LookAt = failure.Reason(), failure.Hint()
+		request.Cause = failure.Cause.String()
+		request.Reason, request.LookAt = failure.Reason(), failure.Hint()
 	}
 }

@@ -22,16 +22,16 @@ func newIDPool(length int, fill func(g *rand.ChaCha8) string) *randomIDPool {
 	}
 }
 
-func (s *randomIDPool) nextID() string {
-	left := s.unusedIDs.Get().(*string)
+func (p *randomIDPool) nextID() string {
+	left := p.unusedIDs.Get().(*string)
 	if *left == "" {
 		g := rngPool.Get().(*rand.ChaCha8)
-		*left = s.generateConcatenatedIDs(g)
+		*left = p.generateConcatenatedIDs(g)
 		rngPool.Put(g)
 	}
-	text := (*left)[:s.idLength]
-	*left = (*left)[s.idLength:]
-	s.unusedIDs.Put(left)
+	text := (*left)[:p.idLength]
+	*left = (*left)[p.idLength:]
+	p.unusedIDs.Put(left)
 	return text
 }
 

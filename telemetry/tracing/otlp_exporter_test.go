@@ -167,11 +167,11 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 // larger writes.
 type blackholeConn struct{ net.Conn }
 
-func (d blackholeConn) Write(b []byte) (int, error) {
+func (c blackholeConn) Write(b []byte) (int, error) {
 	if len(b) > 200 { // larger than the preface and SETTINGS
 		return len(b), nil
 	}
-	return d.Conn.Write(b)
+	return c.Conn.Write(b)
 }
 
 // TestResourceDetectors verifies that resource attributes are parsed as in

@@ -12,16 +12,16 @@ import (
 // marshals each span several times using reflection, which at 1% sampling was a
 // tenth of the proxy's cost per request.
 
-// encodeJSON returns l as a Zipkin JSON endpoint object, or nil if l has
+// encodeJSON returns e as a Zipkin JSON endpoint object, or nil if e has
 // neither a service name nor an address.
-func (l zipkinEndpoint) encodeJSON() (out []byte) {
+func (e zipkinEndpoint) encodeJSON() (out []byte) {
 	field := func(name, value string) {
 		if value != "" {
 			out = appendJSONString(append(appendJSONString(append(out, ','), name), ':'), value)
 		}
 	}
-	field("serviceName", strings.ToLower(l.service))
-	if a := l.addr.Unmap(); a.Is4() {
+	field("serviceName", strings.ToLower(e.service))
+	if a := e.addr.Unmap(); a.Is4() {
 		field("ipv4", a.String())
 	} else if a.Is6() {
 		field("ipv6", a.WithZone("").String())

@@ -29,8 +29,8 @@ func parseProtoJSON[T proto.Message](t *testing.T, body string, into T) T {
 }
 
 func TestClustersEndpoint(t *testing.T) {
-	w := newTestEnv(t)
-	for _, c := range w.clusters.All() { // make the counters nonzero
+	e := newTestEnv(t)
+	for _, c := range e.clusters.All() { // make the counters nonzero
 		for _, h := range c.Hosts() {
 			h.BeginRequest()
 			h.Stats.ConnectTotal.Add(2)
@@ -38,11 +38,11 @@ func TestClustersEndpoint(t *testing.T) {
 			h.Stats.RequestsSuccess.Add(3)
 		}
 	}
-	golden.Check(t, "testdata/clusters.txt", w.getAdminBody("/clusters"))
+	golden.Check(t, "testdata/clusters.txt", e.getAdminBody("/clusters"))
 
-	all := parseProtoJSON(t, w.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
-	if len(all.GetClusterStatuses()) != len(w.clusters.All()) {
-		t.Errorf("GET /clusters lists %d clusters, want %v", len(all.GetClusterStatuses()), len(w.clusters.All()))
+	all := parseProtoJSON(t, e.getAdminBody("/clusters?format=json"), &adminv3.Clusters{})
+	if len(all.GetClusterStatuses()) != len(e.clusters.All()) {
+		t.Errorf("GET /clusters lists %d clusters, want %v", len(all.GetClusterStatuses()), len(e.clusters.All()))
 	}
 	for _, c := range all.GetClusterStatuses() {
 		if c.GetName() != "inbound-vip|5000|http|helloworld.default.svc.cluster.local" {
@@ -70,21 +70,21 @@ func TestClustersEndpoint(t *testing.T) {
 }
 
 func TestLoggingEndpoint(t *testing.T) {
-	w := newTestEnv(t)
-	level := w.adminServer.dataSources.LogLevel
-	w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, "/logging")
-	golden.Check(t, "testdata/logging.txt", w.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
+	e := newTestEnv(t)
+	level := e.adminServer.dataSources.LogLevel
+	e.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, "/logging")
+	golden.Check(t, "testdata/logging.txt", e.expectStatus(http.StatusOK, http.MethodPost, "/logging"))
 
 	golden.Check(t, "testdata/logging-changed.txt",
-		w.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
+		e.expectStatus(http.StatusOK, http.MethodPost, "/logging?paths=rbac:debug,http:error"))
 	if level.Level() != -4 {
 		t.Errorf("level with one logger at debug = %v, want DEBUG", level.Level())
 	}
-	w.expectStatus(http.StatusOK, http.MethodPost, "/logging?level=critical")
+	e.expectStatus(http.StatusOK, http.MethodPost, "/logging?level=critical")
 	if level.Level() != 12 {
 		t.Errorf("level with all loggers at critical = %v, want 12", level.Level())
 	}
-	if got := w.expectStatus(http.StatusOK, http.MethodPost,
+	if got := e.expectStatus(http.StatusOK, http.MethodPost,
 		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
 		!strings.Contains(got, "\n  rbac: critical\n") {
 		t.Errorf("POST /logging?jwt=trace = %q, want jwt at trace and rbac at critical", got)
@@ -92,29 +92,29 @@ func TestLoggingEndpoint(t *testing.T) {
 	for _, bad := range []string{
 		"level=loud", "nobody=debug", "paths=rbac", "paths=rbac:debug,nobody:info", "level=info&rbac=debug",
 	} {
-		if got := w.expectStatus(http.StatusBadRequest, http.MethodPost,
+		if got := e.expectStatus(http.StatusBadRequest, http.MethodPost,
 			"/logging?"+bad); !strings.Contains(got, "usage: /logging?") {
 			t.Errorf("POST /logging?%v = %q, want the usage text", bad, got)
 		}
 	}
-	if got := w.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
+	if got := e.adminServer.loggerLevels.levelName("rbac"); got != "critical" {
 		t.Errorf("level of rbac after a rejected request = %s, want critical", got)
 	}
 }
 
 func TestInfoEndpoints(t *testing.T) {
-	w := newTestEnv(t)
-	info := parseProtoJSON(t, w.getAdminBody("/server_info"), &adminv3.ServerInfo{})
+	e := newTestEnv(t)
+	info := parseProtoJSON(t, e.getAdminBody("/server_info"), &adminv3.ServerInfo{})
 	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") ||
 		strings.Count(info.GetVersion(), "/") != 4 {
 		t.Errorf("GET /server_info = %v, want node %v and a five-part version with the commit and 1.2.3", info, nodeID)
 	}
 	var script struct{ State string }
-	if err := json.Unmarshal([]byte(w.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
+	if err := json.Unmarshal([]byte(e.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
 		t.Errorf("state in /server_info = %q, %v, want LIVE", script.State, err)
 	}
 
-	certs := parseProtoJSON(t, w.getAdminBody("/certs"), &adminv3.Certificates{})
+	certs := parseProtoJSON(t, e.getAdminBody("/certs"), &adminv3.Certificates{})
 	if len(certs.GetCertificates()) != 2 {
 		t.Fatalf("GET /certs = %v, want two certificates", certs)
 	}
@@ -127,8 +127,8 @@ func TestInfoEndpoints(t *testing.T) {
 		t.Errorf(`leaf = %v, want "default" with serial abc, the waypoint's URI SAN and two days left`, c)
 	}
 
-	_, port, _ := strings.Cut(w.adminServer.PrometheusAddr().String(), "]:")
-	listeners := w.getAdminBody("/listeners")
+	_, port, _ := strings.Cut(e.adminServer.PrometheusAddr().String(), "]:")
+	listeners := e.getAdminBody("/listeners")
 	for _, want := range []string{
 		"connect_terminate::0.0.0.0:15008\n", "connect_terminate::[::]:15008\n", "prometheus::[::]:" + port + "\n",
 	} {
@@ -136,35 +136,35 @@ func TestInfoEndpoints(t *testing.T) {
 			t.Errorf("output does not contain %q:\n%s", want, listeners)
 		}
 	}
-	statuses := parseProtoJSON(t, w.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
+	statuses := parseProtoJSON(t, e.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
 	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" ||
 		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
 		len(last.GetAdditionalLocalAddresses()) != 1 {
 		t.Errorf("listeners = %v, want connect_terminate last, on port 15008 with one additional address", statuses)
 	}
 
-	if m := parseProtoJSON(t, w.getAdminBody("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
+	if m := parseProtoJSON(t, e.getAdminBody("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
 		m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
 		t.Errorf("GET /memory = %v, want 0 < allocated <= heap size <= physical bytes", m)
 	}
-	if got := w.getAdminBody("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
+	if got := e.getAdminBody("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
 		strings.Contains(got, "cluster ") {
 		t.Errorf("GET /init_dump = %q, want the secret kubernetes://never and no cluster", got)
 	}
-	if got := w.getAdminBody("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
+	if got := e.getAdminBody("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
 		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
 		t.Errorf("GET / = %q, want a link to /config_dump and no way to change state", got)
 	}
-	if got := w.getAdminBody("/help"); !strings.Contains(got, "\n  /logging: ") {
+	if got := e.getAdminBody("/help"); !strings.Contains(got, "\n  /logging: ") {
 		t.Errorf("GET /help = %q, want it to list /logging", got)
 	}
-	if got := w.getAdminBody("/hot_restart_version"); got != "disabled\n" {
+	if got := e.getAdminBody("/hot_restart_version"); got != "disabled\n" {
 		t.Errorf("GET /hot_restart_version = %q, want disabled", got)
 	}
-	if got := w.getAdminBody("/contention"); !strings.Contains(got, "waited") {
+	if got := e.getAdminBody("/contention"); !strings.Contains(got, "waited") {
 		t.Errorf(`GET /contention = %q, want it to contain "waited"`, got)
 	}
-	if !json.Valid([]byte(w.getAdminBody("/runtime"))) {
+	if !json.Valid([]byte(e.getAdminBody("/runtime"))) {
 		t.Error("/runtime is not JSON")
 	}
 }
@@ -173,53 +173,53 @@ func TestInfoEndpoints(t *testing.T) {
 // fetches, because one failure would lose all eight. It also covers the doubled
 // slash that "istioctl x envoy-stats -o prom-merged" sends.
 func TestBugReportEndpoints(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for _, path := range []string{
 		"certs", "clusters", "config_dump?include_eds", "listeners", "memory", "server_info",
 		"stats/prometheus", "runtime",
 	} {
-		if w.getAdminBody("/"+path) == "" {
+		if e.getAdminBody("/"+path) == "" {
 			t.Errorf("GET /%s returned an empty body", path)
 		}
 	}
-	if got := w.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
+	if got := e.getAdminBody("//stats//prometheus"); !strings.Contains(got, "istio_build{") {
 		t.Errorf("GET //stats//prometheus = %q, want it to contain istio_build", got)
 	}
-	w.expectStatus(http.StatusNotFound, http.MethodGet, "/nothing")
-	w.expectStatus(http.StatusMethodNotAllowed, http.MethodDelete, "/clusters")
+	e.expectStatus(http.StatusNotFound, http.MethodGet, "/nothing")
+	e.expectStatus(http.StatusMethodNotAllowed, http.MethodDelete, "/clusters")
 }
 
 func TestReadyEndpointReportsServerState(t *testing.T) {
-	w := newTestEnv(t)
-	if got := w.getAdminBody("/ready"); got != "LIVE\n" {
+	e := newTestEnv(t)
+	if got := e.getAdminBody("/ready"); got != "LIVE\n" {
 		t.Errorf("GET /ready = %q, want LIVE", got)
 	}
-	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/fail")
-	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
+	e.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/fail")
+	if got := e.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
 		t.Errorf("GET /ready = %q, want DRAINING", got)
 	}
-	if got := w.getAdminBody("/stats?filter=^server.(state|live)$"); got != "server.live: 0\nserver.state: 1\n" {
+	if got := e.getAdminBody("/stats?filter=^server.(state|live)$"); got != "server.live: 0\nserver.state: 1\n" {
 		t.Errorf("GET /stats = %q, want server.live 0 and server.state 1", got)
 	}
-	w.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/ok")
-	w.expectStatus(http.StatusOK, http.MethodGet, "/ready")
+	e.expectStatus(http.StatusOK, http.MethodPost, "/healthcheck/ok")
+	e.expectStatus(http.StatusOK, http.MethodGet, "/ready")
 	reason := errors.New("not yet")
-	w.readyErr.Store(&reason)
-	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "INITIALIZING\n" {
+	e.readyErr.Store(&reason)
+	if got := e.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "INITIALIZING\n" {
 		t.Errorf("GET /ready = %q, want INITIALIZING", got)
 	}
-	w.draining.Store(true)
-	if got := w.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
+	e.draining.Store(true)
+	if got := e.expectStatus(http.StatusServiceUnavailable, http.MethodGet, "/ready"); got != "DRAINING\n" {
 		t.Errorf("GET /ready = %q, want DRAINING", got)
 	}
 }
 
 func TestMutatingEndpoints(t *testing.T) {
-	w := newTestEnv(t)
-	for _, p := range w.adminServer.adminEndpoints() {
+	e := newTestEnv(t)
+	for _, p := range e.adminServer.adminEndpoints() {
 		if p.mutatesState {
-			w.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, p.path)
-			cross := w.doWithHeader(http.MethodPost, w.adminServer.AdminAddr(), p.path,
+			e.expectStatus(http.StatusMethodNotAllowed, http.MethodGet, p.path)
+			cross := e.doWithHeader(http.MethodPost, e.adminServer.AdminAddr(), p.path,
 				http.Header{"Sec-Fetch-Site": {"cross-site"}})
 			if cross.status != http.StatusForbidden {
 				t.Errorf("cross-site POST %s = %d, want 403", p.path, cross.status)
@@ -227,37 +227,37 @@ func TestMutatingEndpoints(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.drainCalls:
+	case <-e.drainCalls:
 		t.Error("the request started a drain, want it rejected")
-	case <-w.quitCalls:
+	case <-e.quitCalls:
 		t.Error("the request stopped the server, want it rejected")
 	default:
 	}
-	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful")
-	if <-w.drainCalls {
+	e.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful")
+	if <-e.drainCalls {
 		t.Error("drain ran with skip_exit, want it without")
 	}
-	w.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful&skip_exit")
-	if !<-w.drainCalls {
+	e.expectStatus(http.StatusOK, http.MethodPost, "/drain_listeners?graceful&skip_exit")
+	if !<-e.drainCalls {
 		t.Error("drain ran without skip_exit, want it with")
 	}
 	// The response must be complete even though the process exits during the
 	// request.
-	if a := w.do(http.MethodPost, w.adminServer.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
+	if a := e.do(http.MethodPost, e.adminServer.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
 		a.header.Get("Content-Length") != "3" {
 		t.Errorf("POST /quitquitquit = %+v, want OK with Content-Length: 3", a)
 	}
-	<-w.quitCalls
-	w.expectStatus(http.StatusNotImplemented, http.MethodPost, "/reset_counters")
-	w.reopenLogsResult <- nil
-	w.expectStatus(http.StatusOK, http.MethodPost, "/reopen_logs")
-	w.reopenLogsResult <- errors.New("no such directory")
-	w.expectStatus(http.StatusInternalServerError, http.MethodPost, "/reopen_logs")
+	<-e.quitCalls
+	e.expectStatus(http.StatusNotImplemented, http.MethodPost, "/reset_counters")
+	e.reopenLogsResult <- nil
+	e.expectStatus(http.StatusOK, http.MethodPost, "/reopen_logs")
+	e.reopenLogsResult <- errors.New("no such directory")
+	e.expectStatus(http.StatusInternalServerError, http.MethodPost, "/reopen_logs")
 }
 
 func TestStatsEndpoint(t *testing.T) {
-	w := newTestEnv(t)
-	got := w.getAdminBody(
+	e := newTestEnv(t)
+	got := e.getAdminBody(
 		"/stats?usedonly&filter=^(cluster_manager|listener_manager|server.version|cluster.xds-grpc.upstream_cx_active|workload)")
 	for _, want := range []string{
 		"cluster_manager.active_clusters: 10\n", "cluster_manager.warming_clusters: 0\n",
@@ -276,13 +276,13 @@ func TestStatsEndpoint(t *testing.T) {
 			Value uint64
 		}
 	}
-	if err := json.Unmarshal([]byte(w.getAdminBody("/stats?format=json&filter=server.memory_heap_size")),
+	if err := json.Unmarshal([]byte(e.getAdminBody("/stats?format=json&filter=server.memory_heap_size")),
 		&all); err != nil ||
 		len(all.Stats) != 1 || all.Stats[0].Value == 0 {
 		t.Errorf("GET /stats?format=json = %v, %v, want one nonzero heap size", all, err)
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
-		prom := w.getAdminBody(path)
+		prom := e.getAdminBody(path)
 		if !strings.Contains(prom,
 			"# TYPE envoy_cluster_upstream_cx_active "+
 				"gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
@@ -291,22 +291,22 @@ func TestStatsEndpoint(t *testing.T) {
 				path, prom)
 		}
 	}
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?filter=(")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats/prometheus?filter=(")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?format=html")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?filter=(")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats/prometheus?filter=(")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?format=html")
 }
 
 // TestSeriesEndpointReportsCardinality verifies that /series reports the number
 // of label sets and the high-cardinality labels.
 func TestSeriesEndpointReportsCardinality(t *testing.T) {
-	w := newTestEnv(t)
-	chain, _ := w.adminServer.dataSources.MetricsRegistry().Mesh.Chain(&statsv1.PluginConfig{
+	e := newTestEnv(t)
+	chain, _ := e.adminServer.dataSources.MetricsRegistry().Mesh.Chain(&statsv1.PluginConfig{
 		Reporter: statsv1.Reporter_SERVER_GATEWAY,
 	})
 	for i := range 7 {
 		chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), ResponseCode: 200 + i})
 	}
-	got := w.getAdminBody("/series")
+	got := e.getAdminBody("/series")
 	for _, want := range []string{
 		"label sets: 7 of 10000; unused label sets expire after 25h0m0s, or after 10m0s when more than half of the " +
 			"limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n",
@@ -316,12 +316,12 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 		}
 	}
 	var c metrics.Cardinality
-	if err := json.Unmarshal([]byte(w.getAdminBody("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
+	if err := json.Unmarshal([]byte(e.getAdminBody("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
 		c.Labels[0].Name != "response_code" {
 		t.Errorf("GET /series = %+v, %v, want 7 label sets with response_code first", c, err)
 	}
 	// A metrics filter keeps only the matching series and their TYPE line.
-	got = w.getAdminBody("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
+	got = e.getAdminBody("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
 	if strings.Count(got, "\n") != 3 || !strings.HasPrefix(got, "# TYPE istio_requests_total counter\n") {
 		t.Errorf("filtered metrics = %q, want the TYPE line and two series of istio_requests_total", got)
 	}
@@ -330,8 +330,8 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 	// No filters are registered, so the chains fail closed and the report is
 	// long.
-	w := newTestEnv(t)
-	got := w.getAdminBody("/census")
+	e := newTestEnv(t)
+	got := e.getAdminBody("/census")
 	for _, want := range []string{
 		"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ",
 		"Listener main_internal, filter chain", "env FOO",
@@ -349,7 +349,7 @@ func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 			Loud    bool
 		}
 	}
-	if err := json.Unmarshal([]byte(w.getAdminBody("/census?format=json")), &c); err != nil {
+	if err := json.Unmarshal([]byte(e.getAdminBody("/census?format=json")), &c); err != nil {
 		t.Fatal(err)
 	}
 	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" ||

@@ -61,9 +61,9 @@ func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb
 }
 
 func TestConfigDumpContainsReceivedResources(t *testing.T) {
-	w := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName},
+	e := newTestEnv(t, unknownExtensionListener(), &listenerv3.Listener{Name: rejectedListenerName},
 		clusterWithoutEndpoints())
-	body := w.getAdminBody("/config_dump?include_eds")
+	body := e.getAdminBody("/config_dump?include_eds")
 	sections := parseConfigDump(t, body)
 	wantSections := []string{"BootstrapConfigDump", "ClustersConfigDump", "EcdsConfigDump", "EndpointsConfigDump",
 		"ListenersConfigDump",
@@ -78,13 +78,13 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := w.sentResources[url][name]; !proto.Equal(m, want) {
+		if want := e.sentResources[url][name]; !proto.Equal(m, want) {
 			t.Errorf("%s is dumped as\n%v\nwant\n%v", name, m, want)
 		}
 	}
 	clusters := decodeDumpSection(t, sections, &adminv3.ClustersConfigDump{})
 	if active, warming := clusters.GetDynamicActiveClusters(),
-		clusters.GetDynamicWarmingClusters(); len(active) != len(w.sentResources[xdsclient.TypeCluster])-1 ||
+		clusters.GetDynamicWarmingClusters(); len(active) != len(e.sentResources[xdsclient.TypeCluster])-1 ||
 		len(warming) != 1 {
 		t.Errorf("the dump has %d active clusters and the warming %v, want all but one active", len(active), warming)
 	} else {
@@ -102,7 +102,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	}
 
 	endpoints := decodeDumpSection(t, sections, &adminv3.EndpointsConfigDump{})
-	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(w.sentResources[xdsclient.TypeEndpoint]) {
+	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(e.sentResources[xdsclient.TypeEndpoint]) {
 		t.Errorf("the dump has %d endpoint configs, want all that were sent", n)
 	}
 
@@ -123,7 +123,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 			echoed(xdsclient.TypeListener, l.GetName(), l.GetActiveState().GetListener())
 		}
 	}
-	if names != len(w.sentResources[xdsclient.TypeListener])-2 {
+	if names != len(e.sentResources[xdsclient.TypeListener])-2 {
 		t.Errorf("the dump has %d listeners, want two fewer than were sent", names)
 	}
 	for _, want := range []string{
@@ -144,7 +144,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 // TestDumpIsReadableByKiali verifies that the dump can be decoded as Kiali does
 // it, with encoding/json and the proto field names.
 func TestDumpIsReadableByKiali(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	var d struct {
 		Configs []struct {
 			Type      string `json:"@type"`
@@ -162,7 +162,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 			} `json:"dynamic_listeners"`
 		} `json:"configs"`
 	}
-	if err := json.Unmarshal([]byte(w.getAdminBody("/config_dump")), &d); err != nil {
+	if err := json.Unmarshal([]byte(e.getAdminBody("/config_dump")), &d); err != nil {
 		t.Fatal(err)
 	}
 	found := false
@@ -183,9 +183,9 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 // appear as static routes. Otherwise istioctl prints "no routes found" for a
 // waypoint.
 func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	routes := decodeDumpSection(t,
-		parseConfigDump(t, w.getAdminBody("/config_dump?mask=dynamic_route_configs,static_route_configs")),
+		parseConfigDump(t, e.getAdminBody("/config_dump?mask=dynamic_route_configs,static_route_configs")),
 		&adminv3.RoutesConfigDump{})
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {
@@ -204,8 +204,8 @@ func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
 }
 
 func TestDumpRedactsSecrets(t *testing.T) {
-	w := newTestEnv(t)
-	body := w.getAdminBody("/config_dump?mask=dynamic_active_secrets,dynamic_warming_secrets")
+	e := newTestEnv(t)
+	body := e.getAdminBody("/config_dump?mask=dynamic_active_secrets,dynamic_warming_secrets")
 	if strings.Contains(body, "PRIVATE KEY") {
 		t.Fatal("the private key is in the dump")
 	}
@@ -238,7 +238,7 @@ func TestDumpRedactsSecrets(t *testing.T) {
 // TestConfigDumpQueryParameters verifies the queries that istioctl sends, and
 // that invalid queries receive the same status as from Envoy.
 func TestConfigDumpQueryParameters(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for query, want := range map[string]string{
 		"mask=dynamic_active_clusters,dynamic_warming_clusters,static_clusters": "ClustersConfigDump",
 		"mask=dynamic_listeners,static_listeners":                               "ListenersConfigDump",
@@ -247,18 +247,18 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 		"include_eds=true&mask=dynamic_endpoint_configs": "EndpointsConfigDump",
 		"mask=ecds_filters":                              "EcdsConfigDump",
 	} {
-		sections := parseConfigDump(t, w.getAdminBody("/config_dump?"+query))
+		sections := parseConfigDump(t, e.getAdminBody("/config_dump?"+query))
 		if len(sections) != 1 || sections[want] == nil {
 			t.Errorf("%s: %v, want %s alone", query, slices.Collect(maps.Keys(sections)), want)
 		}
 	}
-	if boot := decodeDumpSection(t, parseConfigDump(t, w.getAdminBody("/config_dump?mask=bootstrap.node.id")),
+	if boot := decodeDumpSection(t, parseConfigDump(t, e.getAdminBody("/config_dump?mask=bootstrap.node.id")),
 		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
 		t.Errorf("masked bootstrap = %v, want only the node ID", boot)
 	}
 
-	one := w.getAdminBody(
+	one := e.getAdminBody(
 		"/config_dump?resource=dynamic_active_clusters&name_regex=main_intern.l&mask=cluster.name,cluster.type")
 	var d adminv3.ConfigDump
 	if err := protojson.Unmarshal([]byte(one), &d); err != nil {
@@ -274,12 +274,12 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 		t.Errorf("masked cluster = %v, %v, want only the name main_internal and the type STATIC", m, err)
 	}
 
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?mask=nonsense")
-	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=nonsense")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?resource=bootstrap")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet,
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?mask=nonsense")
+	e.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=nonsense")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?resource=bootstrap")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet,
 		"/config_dump?resource=dynamic_active_clusters&mask=cluster.nonsense")
-	w.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?name_regex=(")
+	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/config_dump?name_regex=(")
 	// Requires include_eds.
-	w.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs")
+	e.expectStatus(http.StatusNotFound, http.MethodGet, "/config_dump?resource=dynamic_endpoint_configs")
 }

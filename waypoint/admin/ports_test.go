@@ -15,50 +15,50 @@ import (
 )
 
 func TestHealthPortServesOnlyReadiness(t *testing.T) {
-	w := newTestEnv(t)
-	health := w.adminServer.HealthListenerAddr()
-	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
+	e := newTestEnv(t)
+	health := e.adminServer.HealthListenerAddr()
+	if a := e.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
 		t.Errorf("GET /healthz/ready = %+v, want 200 with an empty body", a)
 	}
 	for _, path := range []string{"/", "/ready", "/config_dump", "/stats/prometheus", "/healthz"} {
-		if a := w.do(http.MethodGet, health, path); a.status != http.StatusNotFound {
+		if a := e.do(http.MethodGet, health, path); a.status != http.StatusNotFound {
 			t.Errorf("GET %s = %+v, want 404", path, a)
 		}
 	}
 	reason := errors.New("config not received from XDS server (is Istiod running?): cds updates: 0 successful")
-	w.readyErr.Store(&reason)
+	e.readyErr.Store(&reason)
 	for range 3 {
-		if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable ||
+		if a := e.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable ||
 			!strings.Contains(a.body, "is Istiod running?") {
 			t.Errorf(`GET /healthz/ready = %+v, want 503 with "is Istiod running?"`, a)
 		}
 	}
-	if n := strings.Count(w.log.String(), "Envoy proxy is NOT ready: config not received"); n != 1 {
-		t.Errorf("the readiness failure was logged %d times, want once:\n%s", n, w.log)
+	if n := strings.Count(e.log.String(), "Envoy proxy is NOT ready: config not received"); n != 1 {
+		t.Errorf("the readiness failure was logged %d times, want once:\n%s", n, e.log)
 	}
 }
 
 func TestFirstKubeletProbeEnablesRouteCounters(t *testing.T) {
-	w := newTestEnv(t)
-	w.do(http.MethodGet, w.adminServer.HealthListenerAddr(), "/healthz/ready")
-	if w.adminServer.dataSources.MetricsRegistry().Routes.On() {
+	e := newTestEnv(t)
+	e.do(http.MethodGet, e.adminServer.HealthListenerAddr(), "/healthz/ready")
+	if e.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
-	w.doWithHeader(http.MethodGet, w.adminServer.HealthListenerAddr(), "/healthz/ready",
+	e.doWithHeader(http.MethodGet, e.adminServer.HealthListenerAddr(), "/healthz/ready",
 		http.Header{"User-Agent": {"kube-probe/1.34"}})
-	if !w.adminServer.dataSources.MetricsRegistry().Routes.On() {
+	if !e.adminServer.dataSources.MetricsRegistry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
 	}
 }
 
 func TestStatusPort(t *testing.T) {
-	w := newTestEnv(t)
-	status := w.adminServer.StatusAddr()
-	if a := w.do(http.MethodGet, status, "/healthz/ready"); a.status != http.StatusOK {
+	e := newTestEnv(t)
+	status := e.adminServer.StatusAddr()
+	if a := e.do(http.MethodGet, status, "/healthz/ready"); a.status != http.StatusOK {
 		t.Errorf("GET /healthz/ready = %+v, want 200", a)
 	}
 	for _, path := range []string{"/stats/prometheus", "/metrics"} {
-		a := w.do(http.MethodGet, status, path)
+		a := e.do(http.MethodGet, status, path)
 		agent, proxy := strings.Index(a.body, "istio_agent_startup_duration_seconds"),
 			strings.Index(a.body, "envoy_server_live")
 		if a.status != http.StatusOK || agent < 0 || proxy < agent ||
@@ -75,7 +75,7 @@ func TestStatusPort(t *testing.T) {
 			}
 		}
 	}
-	zipped := w.doWithHeader(http.MethodGet, status, "/metrics", http.Header{"Accept-Encoding": {"gzip"}})
+	zipped := e.doWithHeader(http.MethodGet, status, "/metrics", http.Header{"Accept-Encoding": {"gzip"}})
 	z, err := gzip.NewReader(strings.NewReader(zipped.body))
 	if err != nil || zipped.header.Get("Content-Encoding") != "gzip" {
 		t.Fatalf("gzip.NewReader() = %v with headers %v, want a gzip response", err, zipped.header)
@@ -93,17 +93,17 @@ func TestStatusPort(t *testing.T) {
 		"/debug/pprof/goroutine?debug=1": http.StatusOK, "/debug/pprof/": http.StatusOK,
 		"/app-health": http.StatusBadRequest,
 	} {
-		if a := w.do(http.MethodGet, status, path); a.status != want {
+		if a := e.do(http.MethodGet, status, path); a.status != want {
 			t.Errorf("GET %s = %d %s, want %d", path, a.status, a.body, want)
 		}
 	}
-	if a := w.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-w.drainCalls {
+	if a := e.do(http.MethodPost, status, "/drain"); a.status != http.StatusOK || !<-e.drainCalls {
 		t.Errorf("POST /drain = %+v, want 200 and a drain", a)
 	}
-	if a := w.do(http.MethodPost, status, "/quitquitquit"); a.status != http.StatusOK {
+	if a := e.do(http.MethodPost, status, "/quitquitquit"); a.status != http.StatusOK {
 		t.Errorf("POST /quitquitquit = %+v, want 200", a)
 	}
-	<-w.quitCalls
+	<-e.quitCalls
 }
 
 func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
@@ -132,8 +132,8 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 // TestStatusPortRestrictsRemoteClients verifies that other machines can read
 // metrics, but cannot use the debug, quit or drain endpoints.
 func TestStatusPortRestrictsRemoteClients(t *testing.T) {
-	w := newTestEnv(t)
-	h := w.adminServer.statusHandler()
+	e := newTestEnv(t)
+	h := e.adminServer.statusHandler()
 	for _, remote := range []string{"10.0.0.9:40000", "[fd00::9]:40000", "[::ffff:10.0.0.9]:40000", "nonsense", ""} {
 		for _, r := range []*http.Request{
 			httptest.NewRequest(http.MethodGet, "/debug/pprof/heap", nil),
@@ -158,9 +158,9 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.drainCalls:
+	case <-e.drainCalls:
 		t.Error("the request started a drain, want it rejected")
-	case <-w.quitCalls:
+	case <-e.quitCalls:
 		t.Error("the request stopped the server, want it rejected")
 	default:
 	}
@@ -178,9 +178,9 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 // change anything through a forwarded port, either by DNS rebinding or with a
 // cross-origin request. Probes and scrapers may use any host name.
 func TestCrossSiteRequestsAreRejected(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	const own, foreign = http.StatusOK, http.StatusForbidden
-	quit := func() { <-w.quitCalls }
+	quit := func() { <-e.quitCalls }
 	for _, c := range []struct {
 		host, origin string // PORT is replaced by the actual port
 		want         int
@@ -209,18 +209,18 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			open        bool   // allowed for any host and origin
 			awaitEffect func() // waits for the request's side effect
 		}{
-			{w.adminServer.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
-			{w.adminServer.AdminAddr(), http.MethodGet, "/", false, nil},
-			{w.adminServer.AdminAddr(), http.MethodGet, "/ready", false, nil},
-			{w.adminServer.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
-			{w.adminServer.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.adminServer.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
-			{w.adminServer.StatusAddr(), http.MethodPost, "/drain", false, func() { <-w.drainCalls }},
-			{w.adminServer.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
-			{w.adminServer.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
-			{w.adminServer.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
-			{w.adminServer.HealthListenerAddr(), http.MethodGet, "/healthz/ready", true, nil},
-			{w.adminServer.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{e.adminServer.AdminAddr(), http.MethodGet, "/config_dump", false, nil},
+			{e.adminServer.AdminAddr(), http.MethodGet, "/", false, nil},
+			{e.adminServer.AdminAddr(), http.MethodGet, "/ready", false, nil},
+			{e.adminServer.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
+			{e.adminServer.AdminAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{e.adminServer.StatusAddr(), http.MethodPost, "/quitquitquit", false, quit},
+			{e.adminServer.StatusAddr(), http.MethodPost, "/drain", false, func() { <-e.drainCalls }},
+			{e.adminServer.StatusAddr(), http.MethodGet, "/debug/pprof/cmdline", false, nil},
+			{e.adminServer.StatusAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{e.adminServer.StatusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
+			{e.adminServer.HealthListenerAddr(), http.MethodGet, "/healthz/ready", true, nil},
+			{e.adminServer.PrometheusAddr(), http.MethodGet, "/stats/prometheus", true, nil},
 		} {
 			_, port, _ := net.SplitHostPort(p.addr.String())
 			header := http.Header{"Host": {strings.ReplaceAll(c.host, "PORT", port)}}
@@ -231,7 +231,7 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 			if p.open {
 				want = own
 			}
-			a := w.doWithHeader(p.method, p.addr, p.path, header)
+			a := e.doWithHeader(p.method, p.addr, p.path, header)
 			if a.status != want {
 				t.Errorf("%s %s for %s, page of %q: %d %.80s, want %d", p.method, p.path, c.host, c.origin,
 					a.status, a.body, want)
@@ -242,42 +242,42 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 		}
 	}
 	select {
-	case <-w.quitCalls:
+	case <-e.quitCalls:
 		t.Error("a rejected request took effect, want none")
-	case <-w.drainCalls:
+	case <-e.drainCalls:
 		t.Error("a rejected request took effect, want none")
 	default:
 	}
 }
 
 func TestPrometheusPortServesOnlyProxyMetrics(t *testing.T) {
-	w := newTestEnv(t)
-	a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), "/stats/prometheus")
+	e := newTestEnv(t)
+	a := e.do(http.MethodGet, e.adminServer.PrometheusAddr(), "/stats/prometheus")
 	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||
 		strings.Contains(a.body, "istio_agent_") {
 		t.Errorf("GET /stats/prometheus = %+v, want 200 with istio_build and without agent metrics", a)
 	}
 	for _, path := range []string{"/", "/metrics", "/config_dump", "/stats"} {
-		if a := w.do(http.MethodGet, w.adminServer.PrometheusAddr(), path); a.status != http.StatusNotFound {
+		if a := e.do(http.MethodGet, e.adminServer.PrometheusAddr(), path); a.status != http.StatusNotFound {
 			t.Errorf("GET %s = %d, want 404", path, a.status)
 		}
 	}
 }
 
 func TestListenAddresses(t *testing.T) {
-	w := newTestEnv(t)
-	src := w.adminDataSources()
+	e := newTestEnv(t)
+	src := e.adminDataSources()
 	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil ||
 		!strings.Contains(err.Error(), "loopback") {
 		t.Errorf("Listen() on 0.0.0.0 = %v, want an error that requires loopback", err)
 	}
-	src = w.adminDataSources()
-	taken := New(src, Options{StatusAddr: w.adminServer.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
+	src = e.adminDataSources()
+	taken := New(src, Options{StatusAddr: e.adminServer.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
 	var op *net.OpError
 	if err := taken.Run(t.Context()); !errors.As(err, &op) || !strings.Contains(err.Error(), "status port") {
 		t.Errorf("Run() on an address in use = %v, want an error that names the status port", err)
 	}
-	src = w.adminDataSources()
+	src = e.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
 	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthListenerAddr() == nil {
 		t.Errorf("Listen() = %v with admin address %v and health address %v, want only a health address",

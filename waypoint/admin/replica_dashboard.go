@@ -51,13 +51,13 @@ type ReplicaMissingFromResponse struct {
 
 // String returns a summary of how many replicas are included, followed by one
 // line for each missing replica.
-func (c *ReplicaSummary) String() string {
-	lines := []string{fmt.Sprintf("%d of %d replicas", c.IncludedPodCount, c.TotalPodCount)}
-	for _, m := range c.MissingPods {
+func (s *ReplicaSummary) String() string {
+	lines := []string{fmt.Sprintf("%d of %d replicas", s.IncludedPodCount, s.TotalPodCount)}
+	for _, m := range s.MissingPods {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
 	}
-	if c.PodListError != "" {
-		lines = append(lines, c.PodListError)
+	if s.PodListError != "" {
+		lines = append(lines, s.PodListError)
 	}
 	return strings.Join(lines, "\n")
 }

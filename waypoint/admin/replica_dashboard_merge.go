@@ -103,25 +103,25 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 
 // merge adds another replica's view of the service. All replicas share the same
 // endpoints, so the request counts are added and the worst health is kept.
-func (v *serviceStatus) merge(other *serviceStatus) {
-	v.EndpointCount, v.HealthyEndpoints = max(v.EndpointCount, other.EndpointCount),
-		min(v.HealthyEndpoints, other.HealthyEndpoints)
-	v.ConfigErrors, v.Policies = appendUnique(v.ConfigErrors, other.ConfigErrors),
-		appendUnique(v.Policies, other.Policies)
-	v.Routes = appendUnique(v.Routes, other.Routes)
-	v.Rules = appendUnique(v.Rules, other.Rules)
-	v.Skipped = appendUnique(v.Skipped, other.Skipped)
+func (s *serviceStatus) merge(other *serviceStatus) {
+	s.EndpointCount, s.HealthyEndpoints = max(s.EndpointCount, other.EndpointCount),
+		min(s.HealthyEndpoints, other.HealthyEndpoints)
+	s.ConfigErrors, s.Policies = appendUnique(s.ConfigErrors, other.ConfigErrors),
+		appendUnique(s.Policies, other.Policies)
+	s.Routes = appendUnique(s.Routes, other.Routes)
+	s.Rules = appendUnique(s.Rules, other.Rules)
+	s.Skipped = appendUnique(s.Skipped, other.Skipped)
 	index := map[[2]string]int{}
-	for i, e := range v.EndpointDetails {
+	for i, e := range s.EndpointDetails {
 		index[[2]string{e.Cluster, e.Address}] = i
 	}
 	for _, e := range other.EndpointDetails {
 		i, known := index[[2]string{e.Cluster, e.Address}]
 		if !known {
-			v.EndpointDetails = append(v.EndpointDetails, e)
+			s.EndpointDetails = append(s.EndpointDetails, e)
 			continue
 		}
-		sum := &v.EndpointDetails[i]
+		sum := &s.EndpointDetails[i]
 		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests,
 			sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
 		if e.Health != healthyHostFlagText {

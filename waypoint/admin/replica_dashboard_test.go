@@ -18,9 +18,9 @@ func (fakeTwoPodWaypoint) MergedTopSnapshot(context.Context) *TopResponse {
 	return &TopResponse{}
 }
 
-func (r fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
+func (w fakeTwoPodWaypoint) GetFromAllPods(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
-	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
+	return map[string][]byte{"a": []byte(w[path][0]), "b": []byte(w[path][1])}, nil
 }
 
 func (fakeTwoPodWaypoint) Recent(context.Context, url.Values, int) (*RecentResponse, error) {

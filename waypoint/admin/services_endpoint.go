@@ -62,14 +62,14 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 		}
 		return all[host]
 	}
-	p := s.dataSources.CompiledConfig()
-	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
+	config := s.dataSources.CompiledConfig()
+	for _, name := range slices.Sorted(maps.Keys(config.Clusters)) {
 		// c is nil for a very new cluster.
 		if v, c := of(name), s.dataSources.Clusters().Get(name); v != nil && c != nil {
 			v.addEndpoints(c, wantHost != "", s.dataSources.Proxy)
 		}
 	}
-	p.EachChain(func(c *compiled.Chain) {
+	config.EachChain(func(c *compiled.Chain) {
 		if v := of(c.Name); v != nil {
 			v.addFilterChain(c, wantHost != "")
 		}
@@ -97,12 +97,12 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	writeJSONValue(w, out)
 }
 
-func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Proxy) {
+func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Proxy) {
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
-		v.EndpointCount++
+		s.EndpointCount++
 		if health == healthyHostFlagText {
-			v.HealthyEndpoints++
+			s.HealthyEndpoints++
 		}
 		if details {
 			e := h.Endpoint()
@@ -110,7 +110,7 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 			if w := proxy.WorkloadOf(e); w != nil && w.Name != "" {
 				pod = w.Name + "." + w.Namespace
 			}
-			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
+			s.EndpointDetails = append(s.EndpointDetails, serviceEndpoint{
 				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Pod: pod, Health: health,
 				ActiveRequests: clampToUint64(h.InFlightCount()), TotalRequests: h.Stats.RequestsTotal.Load(),
 				FailedRequests: h.Stats.RequestsError.Load(),
@@ -119,35 +119,35 @@ func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 	}
 }
 
-func (v *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
+func (s *serviceStatus) addFilterChain(c *compiled.Chain, details bool) {
 	if c.ConfigErr != nil {
-		v.ConfigErrors = append(v.ConfigErrors, c.ConfigErr.Error())
+		s.ConfigErrors = append(s.ConfigErrors, c.ConfigErr.Error())
 	}
 	if !details {
 		return
 	}
 	for _, f := range c.NetworkFilters {
-		v.addPolicies(f)
+		s.addPolicies(f)
 	}
 	if c.HTTP == nil || c.HTTP.Routes == nil { // not HTTP, or the chain fails closed
 		return
 	}
 	for _, f := range c.HTTP.Filters {
-		v.addPolicies(f.HTTPFilter)
+		s.addPolicies(f.HTTPFilter)
 	}
 	var rules []serviceRule
 	for _, h := range c.HTTP.Routes.VirtualHosts {
 		for _, r := range h.Routes {
-			v.Routes = append(v.Routes, r.Name)
+			s.Routes = append(s.Routes, r.Name)
 			rules = append(rules, newServiceRule(c.Name, r))
 		}
 	}
-	v.Rules = appendUnique(v.Rules, rules) // a chain can serve several addresses
+	s.Rules = appendUnique(s.Rules, rules) // a chain can serve several addresses
 }
 
-func (v *serviceStatus) addPolicies(of any) {
+func (s *serviceStatus) addPolicies(of any) {
 	if f, ok := of.(filter.PolicyHolder); ok {
-		v.Policies = append(v.Policies, f.AuthzPolicyNames()...)
+		s.Policies = append(s.Policies, f.AuthzPolicyNames()...)
 	}
 }
 

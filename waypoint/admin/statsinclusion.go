@@ -41,8 +41,8 @@ func newStatsMatcher(requested bootstrap.StatsInclusionPatterns) (list statsIncl
 	return list
 }
 
-func (list statsInclusionPatterns) matches(name string) bool {
-	return slices.ContainsFunc(list, func(p envoyStatNamePattern) bool { return p.matches(name) })
+func (ip statsInclusionPatterns) matches(name string) bool {
+	return slices.ContainsFunc(ip, func(p envoyStatNamePattern) bool { return p.matches(name) })
 }
 
 // warningsForUnmatchedPatterns returns a warning for each of the user's stats
@@ -50,27 +50,27 @@ func (list statsInclusionPatterns) matches(name string) bool {
 // patterns are checked against stats, the statistics that are already
 // registered, and against candidates, the optional statistics that a pattern
 // can enable.
-func (list statsInclusionPatterns) warningsForUnmatchedPatterns(
+func (ip statsInclusionPatterns) warningsForUnmatchedPatterns(
 	stats *metrics.Stats, candidates metrics.Source,
 ) (out []bootstrap.SettingReport) {
-	if len(list) == 0 {
+	if len(ip) == 0 {
 		return nil
 	}
-	matched := make([]bool, len(list))
+	matched := make([]bool, len(ip))
 	markMatches := func(name string) {
-		for i := range list {
-			matched[i] = matched[i] || list[i].matches(name)
+		for i := range ip {
+			matched[i] = matched[i] || ip[i].matches(name)
 		}
 	}
 	stats.Names(markMatches)
 	candidates(func(_ uint64, _ bool, template string, values ...string) {
 		markMatches(envoyStatName(template, values))
 	})
-	for i := range list {
+	for i := range ip {
 		if !matched[i] {
 			out = append(out, bootstrap.SettingReport{
-				Setting: "annotation sidecar.istio.io/" + list[i].settingName + " or ProxyConfig.proxyStatsMatcher",
-				Value:   list[i].patternText,
+				Setting: "annotation sidecar.istio.io/" + ip[i].settingName + " or ProxyConfig.proxyStatsMatcher",
+				Value:   ip[i].patternText,
 				Reason:  "matches no statistic that gowaypoint exports with the active configuration",
 			})
 		}

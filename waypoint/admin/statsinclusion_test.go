@@ -11,16 +11,16 @@ import (
 // TestStatsFromIstioDocsAreExported verifies that the statistics used in
 // Istio's Envoy statistics page and circuit breaking task are available.
 func TestStatsFromIstioDocsAreExported(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	const name = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
-	st := &w.clusters.Get(name).Stats
+	st := &e.clusters.Get(name).Stats
 	for i, c := range []*atomic.Uint64{
 		&st.RequestOverflows, &st.TCPSessionOverflows, &st.RetriesTotal, &st.RetryOverflows, &st.Timeouts,
 	} {
 		c.Store(uint64(i + 1))
 	}
 	st.RequestsActive.Store(3)
-	src := w.adminDataSources()
+	src := e.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
 		Prefixes: []string{
 			"cluster.inbound-vip|5000|http|helloworld.default.svc.cluster.local;.upstream_rq_pending",
@@ -53,12 +53,12 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 // statistics are exported only on request, and that patterns that match nothing
 // are reported.
 func TestStatsInclusionPatterns(t *testing.T) {
-	w := newTestEnv(t)
-	if got := w.getAdminBody("/stats"); strings.Contains(got, "upstream_rq_total") ||
+	e := newTestEnv(t)
+	if got := e.getAdminBody("/stats"); strings.Contains(got, "upstream_rq_total") ||
 		strings.Contains(got, "downstream_cx_active") {
 		t.Errorf("GET /stats includes stats that no pattern selects:\n%s", got)
 	}
-	src := w.adminDataSources()
+	src := e.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
 		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
 		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},

@@ -12,12 +12,12 @@ import (
 // TestTapWatcherLimit verifies that /tap accepts watchers up to the limit, and
 // that a disconnected watcher frees its slot.
 func TestTapWatcherLimit(t *testing.T) {
-	w := newTestEnv(t)
-	all := w.adminServer.dataSources.LiveRequestTap()
+	e := newTestEnv(t)
+	all := e.adminServer.dataSources.LiveRequestTap()
 	watch := func() (status int, leave func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet,
-			"http://"+w.adminServer.AdminAddr().String()+"/tap", nil)
+			"http://"+e.adminServer.AdminAddr().String()+"/tap", nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,6 +50,6 @@ func TestTapWatcherLimit(t *testing.T) {
 		for _, f := range leave {
 			f()
 		}
-		w.waitUntil("that nobody looks", func() bool { return !all.On() })
+		e.waitUntil("that nobody looks", func() bool { return !all.On() })
 	}
 }

@@ -83,78 +83,78 @@ const rejectedListenerName = "bad"
 // newTestEnv starts a control plane that serves the sample resources and extra,
 // and waits until all of them have arrived.
 func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
-	w := &testEnv{
+	e := &testEnv{
 		t: t, sentResources: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}),
 		log:        &testutil.Buffer{},
 		drainCalls: make(chan bool, 1), quitCalls: make(chan struct{}, 1), reopenLogsResult: make(chan error, 1),
 	}
-	logger := slog.New(slog.NewTextHandler(w.log, nil))
+	logger := slog.New(slog.NewTextHandler(e.log, nil))
 	for _, f := range []string{"cds", "eds", "lds"} {
-		w.loadSampleResources("testdata/" + f + ".json")
+		e.loadSampleResources("testdata/" + f + ".json")
 	}
 	// istiod responds for every requested name.
-	for _, m := range w.sentResources[xdsclient.TypeCluster] {
+	for _, m := range e.sentResources[xdsclient.TypeCluster] {
 		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" &&
-			w.sentResources[xdsclient.TypeEndpoint][name] == nil {
-			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
+			e.sentResources[xdsclient.TypeEndpoint][name] == nil {
+			e.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
 		}
 	}
 	for _, m := range extra {
-		w.addResource(m)
+		e.addResource(m)
 	}
-	w.unsupportedConfigReport.Store(&config.Report{})
-	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
-	t.Cleanup(w.clusters.Close)
-	w.secrets = identity.NewStore(identity.StoreOptions{})
-	t.Cleanup(w.secrets.Close)
-	w.storeTestCertificates()
+	e.unsupportedConfigReport.Store(&config.Report{})
+	e.clusters = cluster.NewManager(cluster.Options{Logger: logger})
+	t.Cleanup(e.clusters.Close)
+	e.secrets = identity.NewStore(identity.StoreOptions{})
+	t.Cleanup(e.secrets.Close)
+	e.storeTestCertificates()
 
 	client, err := xdsclient.New(xdsclient.Config{
-		Target: w.startControlPlane(), Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
+		Target: e.startControlPlane(), Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
 		Wildcard: []string{xdsclient.TypeCluster, xdsclient.TypeListener, xdsclient.TypeWorkload},
-	}, w)
+	}, e)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.xdsClient = client
+	e.xdsClient = client
 
 	ctx, cancel := context.WithCancel(context.Background())
-	w.adminServer = New(w.adminDataSources(), Options{
+	e.adminServer = New(e.adminDataSources(), Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: ":0", HealthAddr: ":0", PrometheusAddr: ":0", Logger: logger,
 	})
-	if err := w.adminServer.Listen(); err != nil {
+	if err := e.adminServer.Listen(); err != nil {
 		t.Fatal(err)
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = client.Run(ctx) }) // returns when ctx is canceled
 	wg.Go(func() {
-		if err := w.adminServer.Run(ctx); err != nil {
+		if err := e.adminServer.Run(ctx); err != nil {
 			t.Error(err)
 		}
 	})
 	t.Cleanup(func() { cancel(); wg.Wait() })
-	w.waitUntil("all resources", func() bool {
-		for url, m := range w.sentResources {
+	e.waitUntil("all resources", func() bool {
+		for url, m := range e.sentResources {
 			if len(client.Snapshot(url).Entries) != len(m) {
 				return false
 			}
 		}
 		return true
 	})
-	return w
+	return e
 }
 
-func (w *testEnv) adminDataSources() DataSources {
+func (e *testEnv) adminDataSources() DataSources {
 	return DataSources{
 		Proxy: &fakeProxy{
-			testEnv: w, startTime: time.Now(),
+			testEnv: e, startTime: time.Now(),
 			registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),
 		},
 		Version: "1.2.3", Revision: "0123456789abcdef",
 		IgnoredSettings: []bootstrap.SettingReport{
 			{Setting: "env FOO", Value: "bar", Reason: "has no effect here", ShouldLogAsWarning: true},
 		},
-		Quit:     func() { w.quitCalls <- struct{}{} },
+		Quit:     func() { e.quitCalls <- struct{}{} },
 		LogLevel: &slog.LevelVar{},
 	}
 }
@@ -219,67 +219,67 @@ func (p *fakeProxy) Ready() error {
 
 // loadSampleResources adds the resources of the DiscoveryResponse in the given
 // JSON file.
-func (w *testEnv) loadSampleResources(file string) {
+func (e *testEnv) loadSampleResources(file string) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	var r discoveryv3.DiscoveryResponse
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, &r); err != nil {
-		w.t.Fatalf("parsing %v: %v", file, err)
+		e.t.Fatalf("parsing %v: %v", file, err)
 	}
 	for _, a := range r.GetResources() {
 		m, err := a.UnmarshalNew()
 		if err != nil {
-			w.t.Fatalf("parsing %v: %v", file, err)
+			e.t.Fatalf("parsing %v: %v", file, err)
 		}
-		w.addResource(m)
+		e.addResource(m)
 	}
 }
 
-func (w *testEnv) addResource(m proto.Message) {
+func (e *testEnv) addResource(m proto.Message) {
 	url := typeURLPrefix + string(m.ProtoReflect().Descriptor().FullName())
-	if w.sentResources[url] == nil {
-		w.sentResources[url] = map[string]proto.Message{}
+	if e.sentResources[url] == nil {
+		e.sentResources[url] = map[string]proto.Message{}
 	}
-	w.sentResources[url][cache.GetResourceName(m)] = m
+	e.sentResources[url][cache.GetResourceName(m)] = m
 }
 
 // startControlPlane starts go-control-plane's delta ADS server with the added
 // resources, and returns its address.
-func (w *testEnv) startControlPlane() string {
+func (e *testEnv) startControlPlane() string {
 	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	all := map[string][]types.Resource{}
-	for url, set := range w.sentResources {
+	for url, set := range e.sentResources {
 		for _, m := range set {
 			all[url] = append(all[url], m)
 		}
 	}
 	snapshot, err := cache.NewSnapshot("push-1", all)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	if err := snapshots.SetSnapshot(context.Background(), nodeID, snapshot); err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	g := grpc.NewServer()
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, serverv3.NewServer(ctx, snapshots, nil))
 	go func() { _ = g.Serve(l) }() // Stop always makes it return an error
-	w.t.Cleanup(func() { cancel(); g.Stop() })
+	e.t.Cleanup(func() { cancel(); g.Stop() })
 	return l.Addr().String()
 }
 
 // Apply implements [xdsclient.Handler] with a simplified version of the proxy's
 // update logic.
-func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	set := w.resources.ByType(u.TypeURL, true)
+func (e *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	set := e.resources.ByType(u.TypeURL, true)
 	for _, r := range u.Changed {
 		if r.Name == rejectedListenerName {
 			rejected = append(rejected, r.Reject("address", "must be set"))
@@ -289,31 +289,31 @@ func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 			set[r.Name] = config.Resource{Serialized: r.Value}
 		}
 	}
-	p, report := w.compiler.Compile(w.resources)
-	w.unsupportedConfigReport.Store(report)
-	w.xdsClient.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
-	w.clusters.Update(p)
+	p, report := e.compiler.Compile(e.resources)
+	e.unsupportedConfigReport.Store(report)
+	e.xdsClient.SetNames(xdsclient.TypeEndpoint, e.compiler.EDSNames()...)
+	e.clusters.Update(p)
 	return rejected
 }
 
-func (w *testEnv) storeTestCertificates() {
+func (e *testEnv) storeTestCertificates() {
 	template := testpki.CATemplate("root")
 	template.SerialNumber, template.NotAfter = big.NewInt(0xabc), time.Now().Add(49*time.Hour)
 	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
 	template.KeyUsage |= x509.KeyUsageDigitalSignature
 	c := testpki.SelfSigned(template)
-	if err := errors.Join(w.secrets.SetWorkloadCert(c.PEM(), c.KeyPEM()),
-		w.secrets.SetTrustAnchors(c.PEM())); err != nil {
-		w.t.Fatal(err)
+	if err := errors.Join(e.secrets.SetWorkloadCert(c.PEM(), c.KeyPEM()),
+		e.secrets.SetTrustAnchors(c.PEM())); err != nil {
+		e.t.Fatal(err)
 	}
-	w.secrets.MarkSecretRequired("kubernetes://never")
+	e.secrets.MarkSecretRequired("kubernetes://never")
 }
 
-func (w *testEnv) waitUntil(desc string, ok func() bool) {
-	w.t.Helper()
-	testutil.Eventually(w.t, desc, func() error {
+func (e *testEnv) waitUntil(desc string, ok func() bool) {
+	e.t.Helper()
+	testutil.Eventually(e.t, desc, func() error {
 		if !ok() {
-			return fmt.Errorf("the log is:\n%s", w.log)
+			return fmt.Errorf("the log is:\n%s", e.log)
 		}
 		return nil
 	})
@@ -326,17 +326,17 @@ type testResponse struct {
 	body   string
 }
 
-func (w *testEnv) do(method string, addr net.Addr, path string) testResponse {
-	w.t.Helper()
-	return w.doWithHeader(method, addr, path, nil)
+func (e *testEnv) do(method string, addr net.Addr, path string) testResponse {
+	e.t.Helper()
+	return e.doWithHeader(method, addr, path, nil)
 }
 
-func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header http.Header) testResponse {
-	w.t.Helper()
+func (e *testEnv) doWithHeader(method string, addr net.Addr, path string, header http.Header) testResponse {
+	e.t.Helper()
 	_, port, _ := net.SplitHostPort(addr.String())
 	r, err := http.NewRequest(method, "http://127.0.0.1:"+port+path, nil)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	for k, v := range header {
 		r.Header[k] = v
@@ -345,34 +345,34 @@ func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header
 	// Like istioctl, follow no redirects.
 	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // read to the end below
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	return testResponse{resp.StatusCode, resp.Header, string(body)}
 }
 
 // getAdminBody sends a GET request to the admin port and returns the body. It
 // fails the test unless the status is 200.
-func (w *testEnv) getAdminBody(path string) string {
-	w.t.Helper()
-	a := w.do(http.MethodGet, w.adminServer.AdminAddr(), path)
+func (e *testEnv) getAdminBody(path string) string {
+	e.t.Helper()
+	a := e.do(http.MethodGet, e.adminServer.AdminAddr(), path)
 	if a.status != http.StatusOK {
-		w.t.Fatalf("GET %s = %d %s, want 200", path, a.status, a.body)
+		e.t.Fatalf("GET %s = %d %s, want 200", path, a.status, a.body)
 	}
 	return a.body
 }
 
 // expectStatus sends a request to the admin port, checks the status, and
 // returns the body.
-func (w *testEnv) expectStatus(status int, method, path string) string {
-	w.t.Helper()
-	a := w.do(method, w.adminServer.AdminAddr(), path)
+func (e *testEnv) expectStatus(status int, method, path string) string {
+	e.t.Helper()
+	a := e.do(method, e.adminServer.AdminAddr(), path)
 	if a.status != status {
-		w.t.Errorf("%s %s: status %d, want %d: %s", method, path, a.status, status, a.body)
+		e.t.Errorf("%s %s: status %d, want %d: %s", method, path, a.status, status, a.body)
 	}
 	return a.body
 }
@@ -397,4 +397,4 @@ func clusterWithoutEndpoints() *clusterv3.Cluster {
 	}
 }
 
-func (w *testEnv) TrafficHistory() *history.Recorder { return &history.Recorder{} }
+func (e *testEnv) TrafficHistory() *history.Recorder { return &history.Recorder{} }

@@ -133,11 +133,11 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 
 func sendGet(h *Host) error { return sendGETWithPoolKey(h, nil) }
 
-func sendGETWithPoolKey(h *Host, b *PoolKey) error {
-	l, ok := h.TryAcquireStream(message.HTTP11, b)
+func sendGETWithPoolKey(h *Host, k *PoolKey) error {
+	l, ok := h.TryAcquireStream(message.HTTP11, k)
 	if !ok {
 		var err error
-		if l, err = h.AcquireStream(context.Background(), message.HTTP11, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), message.HTTP11, k); err != nil {
 			return err
 		}
 	}

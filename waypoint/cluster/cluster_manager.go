@@ -109,19 +109,21 @@ func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 // TunnelConnCount returns the number of pooled HBONE connections to endpoints.
 func (m *Manager) TunnelConnCount() int { return m.hboneConnPool.NumConns() }
 
-// Update applies the cluster configurations in p. Existing clusters get their
+// Update applies the cluster configurations in config. Existing clusters get their
 // new configuration and keep their hosts and connections. Clusters that are
-// missing from p stay until [Manager.PruneRemovedClusters], because requests
+// missing from config stay until [Manager.PruneRemovedClusters], because requests
 // that started with the previous configuration may still need them.
-func (m *Manager) Update(p *compiled.Config) { m.UpdateNamedClusters(p, maps.Keys(p.Clusters)) }
+func (m *Manager) Update(config *compiled.Config) {
+	m.UpdateNamedClusters(config, maps.Keys(config.Clusters))
+}
 
 // UpdateNamedClusters is like [Manager.Update], but applies only the named
 // clusters. The caller must know that no other cluster has changed since the
 // last update. The cost is proportional to the number of names.
-func (m *Manager) UpdateNamedClusters(p *compiled.Config, names iter.Seq[string]) {
+func (m *Manager) UpdateNamedClusters(config *compiled.Config, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	clusters := p.Clusters
+	clusters := config.Clusters
 	m.configuredClusters = clusters
 	known := *m.clusters.Load()
 	shared := true // known is still visible to readers

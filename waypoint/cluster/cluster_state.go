@@ -127,7 +127,7 @@ func (c *Cluster) applyConfig(cfg *compiled.Cluster) {
 func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compiled.Endpoint) {
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
-	v := &snapshot{
+	s := &snapshot{
 		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)),
 		warmingState: c.computeNextWarmingState(cur.warmingState, cfg),
 	}
@@ -152,29 +152,29 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 		if cur.cfg.Headers != cfg.Headers {
 			h.closeIdleConns()
 		}
-		v.hosts = append(v.hosts, h)
+		s.hosts = append(s.hosts, h)
 	}
 	if cfg.Outlier == nil { // it may just have been removed
-		for _, h := range v.hosts {
+		for _, h := range s.hosts {
 			h.outlierState.uneject()
 			h.outlierState.ejectionMultiplier = 0
 		}
 		c.ejectedHostCount = 0
 	}
-	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, cfg)
+	s.priorityLevels = c.buildPriorityLevelsLocked(s.hosts, cfg)
 	if cfg.OriginalDst != nil {
 		if cur.originalDstHosts != nil && cur.cfg.OriginalDst == cfg.OriginalDst {
-			v.originalDstHosts = cur.originalDstHosts
+			s.originalDstHosts = cur.originalDstHosts
 		} else {
-			v.originalDstHosts = &sync.Map{}
+			s.originalDstHosts = &sync.Map{}
 		}
 	}
 	if cfg.DynamicDNS != nil {
-		if v.dnsCache = cur.dnsCache; cur.dnsCache == nil || cur.cfg.DynamicDNS != cfg.DynamicDNS {
-			v.dnsCache = &dnsCache{cluster: c, cfg: cfg.DynamicDNS, entries: map[string]*dnsCacheEntry{}}
+		if s.dnsCache = cur.dnsCache; cur.dnsCache == nil || cur.cfg.DynamicDNS != cfg.DynamicDNS {
+			s.dnsCache = &dnsCache{cluster: c, cfg: cfg.DynamicDNS, entries: map[string]*dnsCacheEntry{}}
 		}
 	}
-	if len(c.hosts) > len(v.hosts) {
+	if len(c.hosts) > len(s.hosts) {
 		for key, h := range c.hosts {
 			if h.lastSeen != c.endpointUpdateCount {
 				delete(c.hosts, key)
@@ -182,17 +182,17 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 			}
 		}
 	}
-	prev := c.snapshot.Swap(v)
-	if prev.warmingState != nil && v.warmingState == nil {
+	prev := c.snapshot.Swap(s)
+	if prev.warmingState != nil && s.warmingState == nil {
 		close(prev.warmingState.done)
 	}
-	if prev.originalDstHosts != nil && prev.originalDstHosts != v.originalDstHosts {
+	if prev.originalDstHosts != nil && prev.originalDstHosts != s.originalDstHosts {
 		to := netip.AddrPort{} // any destination will do
 		tighter := cfg.OriginalDst != nil &&
 			tlsChanged(prev.cfg.OriginalDst.Hops(to), cfg.OriginalDst.Hops(to), sanCheckAdded)
 		prev.originalDstHosts.Range(func(_, h any) bool { h.(*Host).closeReplaced(tighter); return true })
 	}
-	if prev.dnsCache != nil && prev.dnsCache != v.dnsCache {
+	if prev.dnsCache != nil && prev.dnsCache != s.dnsCache {
 		prev.dnsCache.close(cfg.DynamicDNS != nil &&
 			tlsChanged(prev.cfg.DynamicDNS.Hops, cfg.DynamicDNS.Hops, sanCheckAdded))
 	}
@@ -211,19 +211,19 @@ func (c *Cluster) close() {
 // removes unused hosts that were created on demand for ORIGINAL_DST or dynamic
 // DNS requests. interval is the time between calls.
 func (c *Cluster) closeExpired(now time.Time, interval time.Duration) {
-	v := c.snapshot.Load()
-	for _, h := range v.hosts {
+	s := c.snapshot.Load()
+	for _, h := range s.hosts {
 		h.closeExpired(now, interval)
 	}
-	if v.dnsCache != nil {
-		v.dnsCache.removeIdleConnsAndEntries(now, interval)
+	if s.dnsCache != nil {
+		s.dnsCache.removeIdleConnsAndEntries(now, interval)
 	}
-	if v.originalDstHosts != nil {
-		v.originalDstHosts.Range(func(key, value any) bool {
+	if s.originalDstHosts != nil {
+		s.originalDstHosts.Range(func(key, value any) bool {
 			h := value.(*Host)
 			h.closeExpired(now, interval)
 			if h.isUnusedPastTTL(now) {
-				v.originalDstHosts.Delete(key)
+				s.originalDstHosts.Delete(key)
 				h.close()
 			}
 			return true

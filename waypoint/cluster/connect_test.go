@@ -98,7 +98,7 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		}}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
-	for b, want := range map[*PoolKey]string{
+	for k, want := range map[*PoolKey]string{
 		c.TCPPoolKey(client,
 			local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
 		c.RequestPoolKey(&message.Head{Authority: "a"}, client,
@@ -106,13 +106,13 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		c.TCPPoolKey(client, netip.AddrPort{}): "PROXY UNKNOWN\r\n",
 		c.TCPPoolKey(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
-		conn, err := c.Hosts()[0].Connect(context.Background(), b)
+		conn, err := c.Hosts()[0].Connect(context.Background(), k)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = conn.Close()
-		if got := <-received; got != want || b.ServerName != "" {
-			t.Errorf("backend %+v received %q, want %q and no server name", b, got, want)
+		if got := <-received; got != want || k.ServerName != "" {
+			t.Errorf("backend %+v received %q, want %q and no server name", k, got, want)
 		}
 	}
 }
@@ -137,13 +137,13 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 		{compiled.Cluster{SendsProxyHeader: true}, PoolKey{ClientAddr: client, LocalAddr: client}},
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
-		b := cluster.RequestPoolKey(&message.Head{
+		k := cluster.RequestPoolKey(&message.Head{
 			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
 		},
 			client, client)
-		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI ||
-			(names.ExpectedServerNames != nil) != b.VerifyServerName {
-			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
+		if names := k.tlsOptions("pod"); *k != c.want || names.HostName != "pod" || (names.SNI != "") != k.SendSNI ||
+			(names.ExpectedServerNames != nil) != k.VerifyServerName {
+			t.Errorf("%+v with %+v, want %+v", k, names, c.want)
 		}
 	}
 	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.TCPPoolKey(client, client) != nil {

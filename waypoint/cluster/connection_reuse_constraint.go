@@ -65,18 +65,18 @@ func (c *Cluster) TCPPoolKey(client, local netip.AddrPort) *PoolKey {
 }
 
 func newConnPoolKey(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *PoolKey {
-	b := &PoolKey{}
+	k := &PoolKey{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
-		b.ServerName, _ = splitAuthority(authority)
-		_, err := netip.ParseAddr(b.ServerName)
+		k.ServerName, _ = splitAuthority(authority)
+		_, err := netip.ParseAddr(k.ServerName)
 		// An IP is not a valid SNI (RFC 6066, 3).
-		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil
-		b.VerifyServerName = cfg.AutoSANValidation
+		k.SendSNI = cfg.AutoSNI && k.ServerName != "" && err != nil
+		k.VerifyServerName = cfg.AutoSANValidation
 	}
 	if cfg.SendsProxyHeader {
-		b.ClientAddr, b.LocalAddr = client, local
+		k.ClientAddr, k.LocalAddr = client, local
 	}
-	return b
+	return k
 }
 
 // splitAuthority splits an authority into its host and port. The host is in
@@ -92,55 +92,55 @@ func splitAuthority(authority string) (host, port string) {
 	return strings.ToLower(host), port
 }
 
-// clone returns a deep copy of b. An upstream connection must store a copy,
-// because b points into the memory of a request and the connection outlives
+// clone returns a deep copy of k. An upstream connection must store a copy,
+// because k points into the memory of a request and the connection outlives
 // that request.
-func (b *PoolKey) clone() *PoolKey {
-	if b == nil {
+func (k *PoolKey) clone() *PoolKey {
+	if k == nil {
 		return nil
 	}
-	own := *b
-	own.ServerName = strings.Clone(b.ServerName)
+	own := *k
+	own.ServerName = strings.Clone(k.ServerName)
 	return &own
 }
 
-// equalConnPoolKeys reports whether a and b have the same TLS server name
+// equalConnPoolKeys reports whether a and k have the same TLS server name
 // settings and client addresses. If so, requests with these constraints may
 // share an upstream connection.
-func equalConnPoolKeys(a, b *PoolKey) bool {
-	return a == b || a != nil && b != nil && *a == *b
+func equalConnPoolKeys(a, k *PoolKey) bool {
+	return a == k || a != nil && k != nil && *a == *k
 }
 
-// poolKey encodes the server name settings and client addresses in b as a
-// connection pool key. Equal constraints have equal keys. The key is empty if b
+// poolKey encodes the server name settings and client addresses in k as a
+// connection pool key. Equal constraints have equal keys. The key is empty if k
 // is nil.
-func (b *PoolKey) poolKey() string {
-	if b == nil {
+func (k *PoolKey) poolKey() string {
+	if k == nil {
 		return ""
 	}
-	key := "|" + b.ServerName
-	if b.SendSNI {
+	key := "|" + k.ServerName
+	if k.SendSNI {
 		key += "|sni"
 	}
-	if b.VerifyServerName {
+	if k.VerifyServerName {
 		key += "|verified"
 	}
-	if b.ClientAddr.IsValid() {
-		key += "|" + b.ClientAddr.String() + "|" + b.LocalAddr.String()
+	if k.ClientAddr.IsValid() {
+		key += "|" + k.ClientAddr.String() + "|" + k.LocalAddr.String()
 	}
 	return key
 }
 
 // tlsOptions returns the options for a TLS handshake with the endpoint named
 // hostname. They include the SNI to send and the name to expect in the
-// certificate, if b requires them. b may be nil.
-func (b *PoolKey) tlsOptions(hostname string) identity.ConnOptions {
+// certificate, if k requires them. k may be nil.
+func (k *PoolKey) tlsOptions(hostname string) identity.ConnOptions {
 	o := identity.ConnOptions{HostName: hostname}
-	if b != nil && b.SendSNI {
-		o.SNI = b.ServerName
+	if k != nil && k.SendSNI {
+		o.SNI = k.ServerName
 	}
-	if b != nil && b.VerifyServerName {
-		o.ExpectedServerNames = []string{b.ServerName}
+	if k != nil && k.VerifyServerName {
+		o.ExpectedServerNames = []string{k.ServerName}
 	}
 	return o
 }
@@ -149,18 +149,18 @@ func (b *PoolKey) tlsOptions(hostname string) identity.ConnOptions {
 const proxyProtocolV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
 // proxyProtocolHeader returns a PROXY protocol header of version v that
-// contains the client and local addresses in b. If b is nil or lacks an
+// contains the client and local addresses in k. If k is nil or lacks an
 // address, the header contains no addresses. That is the case for connections
 // that the proxy opens for itself. See HAProxy's "The PROXY protocol", sections
 // 2.1 and 2.2.
-func proxyProtocolHeader(v compiled.ProxyProtocol, b *PoolKey) []byte {
-	if b == nil || !b.ClientAddr.IsValid() || !b.LocalAddr.IsValid() {
+func proxyProtocolHeader(v compiled.ProxyProtocol, k *PoolKey) []byte {
+	if k == nil || !k.ClientAddr.IsValid() || !k.LocalAddr.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")
 		}
 		return append([]byte(proxyProtocolV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, length 0
 	}
-	from, to := b.ClientAddr.Addr().Unmap(), b.LocalAddr.Addr().Unmap()
+	from, to := k.ClientAddr.Addr().Unmap(), k.LocalAddr.Addr().Unmap()
 	v4 := from.Is4() && to.Is4()
 	if !v4 { // mixed families are both sent as IPv6
 		from, to = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
@@ -171,11 +171,11 @@ func proxyProtocolHeader(v compiled.ProxyProtocol, b *PoolKey) []byte {
 			family = "TCP4"
 		}
 		return fmt.Appendf(nil, "PROXY %s %s %s %d %d\r\n", family, from.WithZone(""), to.WithZone(""),
-			b.ClientAddr.Port(), b.LocalAddr.Port())
+			k.ClientAddr.Port(), k.LocalAddr.Port())
 	}
 	addresses := append(from.AsSlice(), to.AsSlice()...)
-	addresses = binary.BigEndian.AppendUint16(addresses, b.ClientAddr.Port())
-	addresses = binary.BigEndian.AppendUint16(addresses, b.LocalAddr.Port())
+	addresses = binary.BigEndian.AppendUint16(addresses, k.ClientAddr.Port())
+	addresses = binary.BigEndian.AppendUint16(addresses, k.LocalAddr.Port())
 	family := byte(0x21) // IPv6, TCP
 	if v4 {
 		family = 0x11

@@ -190,11 +190,11 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.RequestPoolKey(q, netip.AddrPort{}, netip.AddrPort{})
-	l, ok := h.TryAcquireStream(v, b)
+	h, k := c.Hosts()[0], c.RequestPoolKey(q, netip.AddrPort{}, netip.AddrPort{})
+	l, ok := h.TryAcquireStream(v, k)
 	if !ok {
 		var err error
-		if l, err = h.AcquireStream(context.Background(), v, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), v, k); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -271,9 +271,9 @@ func TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality(t *testing.T) {
 		{ClientAddr: one, LocalAddr: other}, {ClientAddr: other, LocalAddr: one},
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
-		for j, b := range all {
-			if equalConnPoolKeys(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
-				t.Errorf("keys %+v and %+v: equality differs from the expected %v", a, b, i == j)
+		for j, k := range all {
+			if equalConnPoolKeys(a, k.clone()) != (i == j) || (a.poolKey() == k.poolKey()) != (i == j) {
+				t.Errorf("keys %+v and %+v: equality differs from the expected %v", a, k, i == j)
 			}
 		}
 	}

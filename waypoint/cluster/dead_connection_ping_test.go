@@ -20,20 +20,20 @@ type blackholeConn struct {
 	dropsWrites atomic.Bool
 }
 
-func (p *blackholeConn) Write(b []byte) (int, error) {
-	if p.dropsWrites.Load() {
+func (c *blackholeConn) Write(b []byte) (int, error) {
+	if c.dropsWrites.Load() {
 		return len(b), nil
 	}
-	return p.Conn.Write(b)
+	return c.Conn.Write(b)
 }
 
 // A fakeZtunnel is a dialer for an in-memory ztunnel that accepts every tunnel.
 type fakeZtunnel struct{ conns []*blackholeConn }
 
-func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, error) {
+func (z *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
-	p := &blackholeConn{Conn: ours}
-	n.conns = append(n.conns, p)
+	c := &blackholeConn{Conn: ours}
+	z.conns = append(z.conns, c)
 	go func() {
 		_ = h2.NewServer(theirs, h2.Options{}, func(s *h2.Stream) {
 			var head message.Head
@@ -47,7 +47,7 @@ func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, er
 			_, _ = s.Read(make([]byte, 1)) // block until the tunnel ends
 		}).Serve()
 	}()
-	return p, nil
+	return c, nil
 }
 
 // TestDeadConnectionIsReplaced simulates a healthy endpoint whose HBONE
@@ -56,8 +56,8 @@ func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, er
 // must end after 20 seconds.
 func TestDeadConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeZtunnel{}
-		m := NewManager(Options{Dialer: n})
+		z := &fakeZtunnel{}
+		m := NewManager(Options{Dialer: z})
 		defer m.Close()
 		ep := newTestEndpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
 		ep.Hops = []compiled.Hop{
@@ -83,12 +83,12 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		ended := make(chan time.Time, 1)
 		old.OnReset(func(*message.ResetError) { ended <- time.Now() })
 
-		n.conns[0].dropsWrites.Store(true)
+		z.conns[0].dropsWrites.Store(true)
 		start := time.Now()
 		tunnel(3 * time.Second)
 		tunnel(0)
-		if len(n.conns) != 2 {
-			t.Errorf("%d connections, want 2", len(n.conns))
+		if len(z.conns) != 2 {
+			t.Errorf("%d connections, want 2", len(z.conns))
 		}
 		if took := (<-ended).Sub(start); took < 20*time.Second || took > 25*time.Second {
 			t.Errorf("the old connection was closed after %v, want 20s to 25s", took)

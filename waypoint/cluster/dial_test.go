@@ -114,8 +114,8 @@ func dialScripted(ctx context.Context, address string) (net.Conn, error) {
 // set of addresses changes.
 func TestLogicalDNSIsOneHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}})
-		m := NewManager(Options{Resolver: z})
+		r := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}})
+		m := NewManager(Options{Resolver: r})
 		defer m.Close()
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {DNS: &compiled.DNS{
 			Logical: true, RefreshRate: time.Second,
@@ -131,7 +131,7 @@ func TestLogicalDNSIsOneHost(t *testing.T) {
 			{"192.0.2.1 192.0.2.2 192.0.2.1", "[192.0.2.1:80 192.0.2.2:80]", true},
 			{"192.0.2.1 192.0.2.3", "[192.0.2.1:80 192.0.2.3:80]", false},
 		} {
-			z.setAddrs("a", strings.Fields(step.records)...)
+			r.setAddrs("a", strings.Fields(step.records)...)
 			time.Sleep(2 * time.Second)
 			synctest.Wait()
 			if hosts := m.Get("c").Hosts(); len(hosts) != 1 || hosts[0] != h {

@@ -26,9 +26,9 @@ type DialPolicy struct {
 
 // checkAddr returns an error that explains why the given address must not be
 // dialed, or nil if it is allowed.
-func (r *DialPolicy) checkAddr(a netip.Addr) error {
+func (dp *DialPolicy) checkAddr(a netip.Addr) error {
 	a = a.Unmap().WithZone("")
-	if slices.ContainsFunc(r.AllowedRanges, func(p netip.Prefix) bool { return p.Contains(a) }) {
+	if slices.ContainsFunc(dp.AllowedRanges, func(p netip.Prefix) bool { return p.Contains(a) }) {
 		return nil
 	}
 	kind := ""
@@ -43,7 +43,7 @@ func (r *DialPolicy) checkAddr(a netip.Addr) error {
 		kind = "a multicast address"
 	case netguard.IsCloudMetadataAddr(a):
 		kind = "a cloud metadata address"
-	case slices.Contains(r.ForbiddenLocalAddrs, a) || isLocalInterfaceAddr(a):
+	case slices.Contains(dp.ForbiddenLocalAddrs, a) || isLocalInterfaceAddr(a):
 		kind = "an address of this node"
 	default:
 		return nil

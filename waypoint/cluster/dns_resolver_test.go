@@ -182,9 +182,9 @@ func TestResolverRetransmitsLostQuery(t *testing.T) {
 // after its TTL instead of dns_refresh_rate, and that a request to a new
 // cluster waits for the first lookup.
 func TestDNSClusterRespectsTTL(t *testing.T) {
-	z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
-	z.ttl = 30 * time.Millisecond
-	m := NewManager(Options{Resolver: z})
+	r := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
+	r.ttl = 30 * time.Millisecond
+	m := NewManager(Options{Resolver: r})
 	t.Cleanup(m.Close)
 	cluster := func(name string, respect bool) *compiled.Cluster {
 		return &compiled.Cluster{Name: name,
@@ -209,7 +209,7 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 			t.Errorf("first dial(%s) = %s, want 192.0.2.1:80", name, got)
 		}
 	}
-	z.setAddrs("a.example", "192.0.2.2")
+	r.setAddrs("a.example", "192.0.2.2")
 	for end := time.Now().Add(10 * time.Second); dial("respects") != "192.0.2.2:80"; time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("timed out waiting for the new address")
@@ -225,8 +225,8 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 // keeps them.
 func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
-		m := NewManager(Options{Resolver: z})
+		r := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
+		m := NewManager(Options{Resolver: r})
 		t.Cleanup(m.Close)
 		cluster := func(name string, keeps bool) *compiled.Cluster {
 			return &compiled.Cluster{
@@ -243,26 +243,26 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		reaches := func(name string) bool { _, err := m.Get(name).PickHost(&PickContext{}); return err == nil }
 		// waitForLookups waits until each cluster has looked the name up again.
 		waitForLookups := func() {
-			before := z.lookupCount("a.example")
+			before := r.lookupCount("a.example")
 			time.Sleep(50 * time.Millisecond)
-			if synctest.Wait(); z.lookupCount("a.example") < before+6 {
+			if synctest.Wait(); r.lookupCount("a.example") < before+6 {
 				t.Fatal("the name was not looked up again, want at least six more lookups")
 			}
 		}
 		if !reaches("strict") || !reaches("logical") {
 			t.Fatal("a cluster has no endpoint at the start, want both reachable")
 		}
-		z.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
+		r.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
 		if waitForLookups(); !reaches("strict") {
 			t.Error("a DNS server failure removed the endpoint, want it kept")
 		}
-		z.setError(nil)
-		z.setAddrs("a.example")
+		r.setError(nil)
+		r.setAddrs("a.example")
 		if waitForLookups(); reaches("strict") || !reaches("logical") {
 			t.Errorf("after the name's deletion, reachable: strict = %v, logical = %v, want false, true",
 				reaches("strict"), reaches("logical"))
 		}
-		z.setAddrs("a.example", "192.0.2.2")
+		r.setAddrs("a.example", "192.0.2.2")
 		if waitForLookups(); !reaches("strict") {
 			t.Error("the restored name is unreachable, want its endpoint back")
 		}

@@ -47,20 +47,20 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 			{5 * time.Second, 2, "198.51.100.2:80"},
 		} {
 			synctest.Test(t, func(t *testing.T) {
-				z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-				z.ttl = ttl
-				cluster := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) {
+				r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+				r.ttl = ttl
+				cluster := newWildcardCluster(t, r, Options{}, func(d *compiled.DynamicDNS) {
 					d.Refresh, d.MinRefresh, d.MaxPendingRequests = time.Minute, 5*time.Second, 1
 				})
 				pickAddressOrError(cluster, "a.example.com")
-				z.setAddrs("a.example.com", "198.51.100.2")
+				r.setAddrs("a.example.com", "198.51.100.2")
 				time.Sleep(holds + c.after)
-				z.unblockLookups = make(chan struct{})
-				time.AfterFunc(time.Millisecond, func() { close(z.unblockLookups) })
+				r.unblockLookups = make(chan struct{})
+				time.AfterFunc(time.Millisecond, func() { close(r.unblockLookups) })
 				got := pickAddressOrError(cluster, "a.example.com")
-				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
+				if time.Sleep(time.Second); got != c.want || r.lookupCount("a.example.com") != c.lookups {
 					t.Errorf("TTL %v, %v after expiry: got %s after %d lookups, want %v after %v",
-						ttl, c.after, got, z.lookupCount("a.example.com"), c.want, c.lookups)
+						ttl, c.after, got, r.lookupCount("a.example.com"), c.want, c.lookups)
 				}
 			})
 		}
@@ -150,8 +150,8 @@ func TestEmptyDNSResponseIsAnError(t *testing.T) {
 // causes no lookup.
 func TestDNSRefreshFollowsConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}, "b": {"192.0.2.3"}})
-		m := NewManager(Options{Resolver: z, Logger: slog.New(slog.DiscardHandler)})
+		r := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}, "b": {"192.0.2.3"}})
+		m := NewManager(Options{Resolver: r, Logger: slog.New(slog.DiscardHandler)})
 		defer m.Close()
 		tls := compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}}
 		push := func(names ...string) {
@@ -178,9 +178,9 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 						"hostname", when, e)
 				}
 			}
-			if strings.TrimSpace(got) != endpoints || z.lookupCount("a") != a || z.lookupCount("b") != b {
+			if strings.TrimSpace(got) != endpoints || r.lookupCount("a") != a || r.lookupCount("b") != b {
 				t.Errorf("%s: endpoints = %s after %d and %d lookups, want %v after %v and %v",
-					when, got, z.lookupCount("a"), z.lookupCount("b"), endpoints, a, b)
+					when, got, r.lookupCount("a"), r.lookupCount("b"), endpoints, a, b)
 			}
 		}
 		push("a", "b")
@@ -214,10 +214,10 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 		time.Second: "192.0.2.1:80 after 1s", 9 * time.Second: "no healthy upstream after 5s",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			z := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
-			z.unblockLookups = make(chan struct{})
-			time.AfterFunc(takes, func() { close(z.unblockLookups) })
-			m := NewManager(Options{Resolver: z})
+			r := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
+			r.unblockLookups = make(chan struct{})
+			time.AfterFunc(takes, func() { close(r.unblockLookups) })
+			m := NewManager(Options{Resolver: r})
 			defer m.Close()
 			m.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{

@@ -65,10 +65,10 @@ type dnsCacheEntry struct {
 // pickHost returns the host for the DNS name in authority, and resolves the
 // name if necessary. The destination port is the one in authority, if any.
 // Otherwise port applies, or the cluster's default port if port is 0.
-func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
+func (c *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")
-	port = cmp.Or(port, n.cfg.DefaultPort)
+	port = cmp.Or(port, c.cfg.DefaultPort)
 	if text != "" {
 		p, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || p == 0 {
@@ -76,13 +76,13 @@ func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 		}
 		port = uint16(p)
 	}
-	if !matchesWildcard(n.cfg.HostWildcard, host) {
-		return nil, &DNSNameError{Name: host, Err: fmt.Errorf("does not match %s", n.cfg.HostWildcard)}
+	if !matchesWildcard(c.cfg.HostWildcard, host) {
+		return nil, &DNSNameError{Name: host, Err: fmt.Errorf("does not match %s", c.cfg.HostWildcard)}
 	}
 	now := time.Now()
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	e, err := n.getOrCreateEntryLocked(host, port)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e, err := c.getOrCreateEntryLocked(host, port)
 	if err != nil {
 		return nil, err
 	}
@@ -92,23 +92,23 @@ func (n *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	}
 	if e.lookupDone == nil {
 		e.lookupDone = make(chan struct{})
-		go n.resolveEntry(e)
+		go c.resolveEntry(e)
 	}
-	if e.hasAddresses && now.Before(e.expiresAt.Add(n.cfg.MinRefresh)) {
+	if e.hasAddresses && now.Before(e.expiresAt.Add(c.cfg.MinRefresh)) {
 		return e.hostOrError()
 	}
-	if n.pendingRequests >= n.cfg.MaxPendingRequests {
+	if c.pendingRequests >= c.cfg.MaxPendingRequests {
 		return nil, &DNSNameError{
 			Name: host, IsDNSCacheOverflow: true,
-			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests),
+			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", c.pendingRequests),
 		}
 	}
 	done := e.lookupDone
-	n.pendingRequests++
-	n.mu.Unlock()
+	c.pendingRequests++
+	c.mu.Unlock()
 	<-done // limited by cfg.Timeout
-	n.mu.Lock()
-	n.pendingRequests--
+	c.mu.Lock()
+	c.pendingRequests--
 	return e.hostOrError()
 }
 
@@ -124,19 +124,19 @@ func (e *dnsCacheEntry) hostOrError() (*Host, error) {
 }
 
 // containsHost reports whether h is the host of a cached name.
-func (n *dnsCache) containsHost(h *Host) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	e := n.entries[h.EndpointKey]
+func (c *dnsCache) containsHost(h *Host) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.entries[h.EndpointKey]
 	return e != nil && e.Host == h
 }
 
 // hosts returns the hosts of all names that have been resolved.
-func (n *dnsCache) hosts() []*Host {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	hosts := make([]*Host, 0, len(n.entries))
-	for _, e := range n.entries {
+func (c *dnsCache) hosts() []*Host {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	hosts := make([]*Host, 0, len(c.entries))
+	for _, e := range c.entries {
 		if e.hasAddresses {
 			hosts = append(hosts, e.Host)
 		}
@@ -145,30 +145,30 @@ func (n *dnsCache) hosts() []*Host {
 }
 
 // getOrCreateEntryLocked returns the cache entry for host and port, creating it
-// if necessary. The caller must hold n.mu.
-func (n *dnsCache) getOrCreateEntryLocked(host string, port uint16) (*dnsCacheEntry, error) {
+// if necessary. The caller must hold c.mu.
+func (c *dnsCache) getOrCreateEntryLocked(host string, port uint16) (*dnsCacheEntry, error) {
 	key := host + ":" + strconv.Itoa(int(port))
-	if e := n.entries[key]; e != nil {
+	if e := c.entries[key]; e != nil {
 		return e, nil
 	}
-	if len(n.entries) >= n.cfg.MaxNames && !n.evictOldestLocked() {
+	if len(c.entries) >= c.cfg.MaxNames && !c.evictOldestLocked() {
 		return nil, &DNSNameError{
-			Name: host, IsDNSCacheOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries)),
+			Name: host, IsDNSCacheOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(c.entries)),
 		}
 	}
 	e := &dnsCacheEntry{
-		Host: &Host{cluster: n.cluster, EndpointKey: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
+		Host: &Host{cluster: c.cluster, EndpointKey: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
 	}
-	n.entries[key] = e
+	c.entries[key] = e
 	return e, nil
 }
 
 // evictOldestLocked removes the least recently used entry that has no active
 // request or lookup. It returns false if there is none. The caller must hold
-// n.mu.
-func (n *dnsCache) evictOldestLocked() bool {
+// c.mu.
+func (c *dnsCache) evictOldestLocked() bool {
 	var oldest *dnsCacheEntry
-	for _, e := range n.entries {
+	for _, e := range c.entries {
 		if e.lookupDone == nil && e.InFlightCount() == 0 && (oldest == nil || e.lastUsedAt.Before(oldest.lastUsedAt)) {
 			oldest = e
 		}
@@ -176,18 +176,18 @@ func (n *dnsCache) evictOldestLocked() bool {
 	if oldest == nil {
 		return false
 	}
-	n.evictLocked(oldest)
+	c.evictLocked(oldest)
 	return true
 }
 
-func (n *dnsCache) evictLocked(e *dnsCacheEntry) {
-	delete(n.entries, e.EndpointKey)
+func (c *dnsCache) evictLocked(e *dnsCacheEntry) {
+	delete(c.entries, e.EndpointKey)
 	go e.close() // acquires the host's lock
 }
 
 // resolveEntry looks up the name of e, stores the result, and wakes the waiting
 // requests.
-func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
+func (c *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	var addrs []netip.Addr
 	var ttl time.Duration
 	ip, err := netip.ParseAddr(e.hostname)
@@ -196,37 +196,37 @@ func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	} else {
 		// Use a fully qualified name, so that a name chosen by a client is not
 		// expanded with this pod's DNS search list.
-		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family,
-			e.hostname+".", n.cfg.Timeout)
+		addrs, ttl, err = lookupAddrs(context.Background(), c.cluster.manager.opts.Resolver, c.cfg.Family,
+			e.hostname+".", c.cfg.Timeout)
 	}
 	if err == nil && len(addrs) == 0 {
 		err = errors.New("DNS returned no addresses")
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	validFor := n.cfg.Refresh
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	validFor := c.cfg.Refresh
 	if err == nil {
-		e.setEndpoint(n.newEndpointFromResolvedIPs(e, addrs), false)
+		e.setEndpoint(c.newEndpointFromResolvedIPs(e, addrs), false)
 		e.hasAddresses = true
 		if ttl > 0 {
-			validFor = max(ttl, n.cfg.MinRefresh)
+			validFor = max(ttl, c.cfg.MinRefresh)
 		}
 	} // on error, keep the addresses, like Envoy
 	e.err, e.expiresAt = err, time.Now().Add(validFor)
 	close(e.lookupDone)
 	e.lookupDone = nil
-	if n.closed {
+	if c.closed {
 		go e.close()
 	}
 }
 
-func (n *dnsCache) newEndpointFromResolvedIPs(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
+func (c *dnsCache) newEndpointFromResolvedIPs(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
 	dial := dialHop(addrs, e.port)
 	dial.ClientChosen = true
 	return &compiled.Endpoint{
 		Key: e.EndpointKey, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
 		Hostname: e.hostname,
-		Hops:     append([]compiled.Hop{dial}, n.cfg.Hops...),
+		Hops:     append([]compiled.Hop{dial}, c.cfg.Hops...),
 	}
 }
 
@@ -245,23 +245,23 @@ func matchesWildcard(wildcard, host string) bool {
 
 // removeIdleConnsAndEntries closes idle connections and removes the DNS names
 // that no client has requested within the cache's configured expiry time.
-func (n *dnsCache) removeIdleConnsAndEntries(now time.Time, interval time.Duration) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, e := range n.entries {
-		if e.lookupDone == nil && e.InFlightCount() == 0 && now.Sub(e.lastUsedAt) > n.cfg.HostTTL {
-			n.evictLocked(e)
+func (c *dnsCache) removeIdleConnsAndEntries(now time.Time, interval time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, e := range c.entries {
+		if e.lookupDone == nil && e.InFlightCount() == 0 && now.Sub(e.lastUsedAt) > c.cfg.HostTTL {
+			c.evictLocked(e)
 		} else if e.hasAddresses {
 			e.Host.closeExpired(now, interval)
 		}
 	}
 }
 
-func (n *dnsCache) close(tightened bool) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.closed = true
-	for _, e := range n.entries {
+func (c *dnsCache) close(tightened bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	for _, e := range c.entries {
 		if e.hasAddresses {
 			e.Host.closeReplaced(tightened)
 		}

@@ -26,12 +26,12 @@ type fakeResolver struct {
 	err            error         // if non-nil, all lookups fail
 }
 
-func (z *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
-	z.mu.Lock()
+func (r *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
+	r.mu.Lock()
 	host = strings.TrimSuffix(host, ".")
-	z.lookupCounts[host]++
-	slow, list, ttl, fails := z.unblockLookups, z.addrsByName[host], z.ttl, z.err
-	z.mu.Unlock()
+	r.lookupCounts[host]++
+	slow, list, ttl, fails := r.unblockLookups, r.addrsByName[host], r.ttl, r.err
+	r.mu.Unlock()
 	if slow != nil {
 		select {
 		case <-slow:
@@ -52,22 +52,22 @@ func (z *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr
 	return addrs, ttl, nil
 }
 
-func (z *fakeResolver) setAddrs(host string, addrs ...string) {
-	z.mu.Lock()
-	defer z.mu.Unlock()
-	z.addrsByName[host] = addrs
+func (r *fakeResolver) setAddrs(host string, addrs ...string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.addrsByName[host] = addrs
 }
 
-func (z *fakeResolver) setError(err error) {
-	z.mu.Lock()
-	defer z.mu.Unlock()
-	z.err = err
+func (r *fakeResolver) setError(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.err = err
 }
 
-func (z *fakeResolver) lookupCount(host string) int {
-	z.mu.Lock()
-	defer z.mu.Unlock()
-	return z.lookupCounts[host]
+func (r *fakeResolver) lookupCount(host string) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lookupCounts[host]
 }
 
 func newFakeResolver(names map[string][]string) *fakeResolver {
@@ -76,9 +76,9 @@ func newFakeResolver(names map[string][]string) *fakeResolver {
 
 // newWildcardCluster returns a dynamic DNS cluster for *.example.com with
 // limits low enough for a test to reach.
-func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*compiled.DynamicDNS)) *Cluster {
+func newWildcardCluster(t *testing.T, r *fakeResolver, o Options, change func(*compiled.DynamicDNS)) *Cluster {
 	t.Helper()
-	o.Resolver = z
+	o.Resolver = r
 	m := NewManager(o)
 	t.Cleanup(m.Close)
 	d := &compiled.DynamicDNS{HostWildcard: "*.example.com", DefaultPort: 80, Refresh: time.Hour,
@@ -98,10 +98,10 @@ func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*c
 // TestDynamicDNSResolvesAuthority verifies the endpoint or error that results
 // from various request authorities.
 func TestDynamicDNSResolvesAuthority(t *testing.T) {
-	z := newFakeResolver(map[string][]string{
+	r := newFakeResolver(map[string][]string{
 		"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"},
 	})
-	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.MaxNames = 100 })
+	c := newWildcardCluster(t, r, Options{}, func(d *compiled.DynamicDNS) { d.MaxNames = 100 })
 	for authority, want := range map[string]string{
 		"a.example.com":       "198.51.100.1:80 and [198.51.100.2:80]",
 		"A.Example.com.":      "198.51.100.1:80 and [198.51.100.2:80]",
@@ -125,10 +125,10 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 			t.Errorf("%q leads to %s, want %s", authority, got, want)
 		}
 	}
-	if n := z.lookupCount("a.example.com"); n != 2 { // one for each port
+	if n := r.lookupCount("a.example.com"); n != 2 { // one for each port
 		t.Errorf("the name was looked up %d times within its TTL, want 2", n)
 	}
-	if n := z.lookupCount("example.org"); n != 0 {
+	if n := r.lookupCount("example.org"); n != 0 {
 		t.Error("a name outside of the wildcard was looked up")
 	}
 }
@@ -138,9 +138,9 @@ func TestDynamicDNSResolvesAuthority(t *testing.T) {
 // lookup fails.
 func TestDNSCacheEntriesExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-		z.ttl = 20 * time.Millisecond
-		c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
+		r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+		r.ttl = 20 * time.Millisecond
+		c := newWildcardCluster(t, r, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
 		dial := func(name string) string {
 			time.Sleep(40 * time.Millisecond)
 			h, err := c.PickHost(&PickContext{DynamicDNSHost: name})
@@ -152,20 +152,20 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 		if got := dial("a.example.com"); got != "198.51.100.1:80" {
 			t.Errorf("dial(a.example.com) = %q, want 198.51.100.1:80", got)
 		}
-		z.setAddrs("a.example.com", "198.51.100.9")
+		r.setAddrs("a.example.com", "198.51.100.9")
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
 			t.Errorf("dial() after the TTL = %s, want 198.51.100.9:80", got)
 		}
-		z.mu.Lock()
-		delete(z.addrsByName, "a.example.com")
-		z.mu.Unlock()
+		r.mu.Lock()
+		delete(r.addrsByName, "a.example.com")
+		r.mu.Unlock()
 		if got := dial("a.example.com"); got != "198.51.100.9:80" {
 			t.Errorf("dial() during a DNS failure = %s, want the cached 198.51.100.9:80", got)
 		}
 		if got := dial("b.example.com"); got != "nowhere" {
 			t.Errorf(`dial(b.example.com) = %q, want "nowhere"`, got)
 		}
-		z.setAddrs("b.example.com", "198.51.100.5")
+		r.setAddrs("b.example.com", "198.51.100.5")
 		if got := dial("b.example.com"); got != "198.51.100.5:80" {
 			t.Errorf("dial() of a newly added name = %s, want 198.51.100.5:80", got)
 		}
@@ -176,8 +176,8 @@ func TestDNSCacheEntriesExpire(t *testing.T) {
 // within max_hosts, still admits real names, and never evicts a name with an
 // active request.
 func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
-	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
-	c := newWildcardCluster(t, z, Options{}, nil)
+	r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
+	c := newWildcardCluster(t, r, Options{}, nil)
 	busy, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
 	if err != nil {
 		t.Fatal(err)
@@ -203,9 +203,9 @@ func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 // share a lookup, and that the circuit breaker limits how many may wait.
 func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
-		z.unblockLookups = make(chan struct{})
-		c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
+		r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+		r.unblockLookups = make(chan struct{})
+		c := newWildcardCluster(t, r, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
 		done := make(chan error, 2)
 		for range 2 {
 			go func() {
@@ -219,14 +219,14 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 			!ne.IsDNSCacheOverflow {
 			t.Errorf("third PickHost() = %v, want a DNS cache overflow", err)
 		}
-		close(z.unblockLookups)
+		close(r.unblockLookups)
 		for range 2 {
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
 		}
-		if z.lookupCount("a.example.com") != 1 {
-			t.Errorf("got %d lookups, want 1", z.lookupCount("a.example.com"))
+		if r.lookupCount("a.example.com") != 1 {
+			t.Errorf("got %d lookups, want 1", r.lookupCount("a.example.com"))
 		}
 	})
 }

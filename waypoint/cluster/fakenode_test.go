@@ -215,12 +215,12 @@ func (f *fakeKubernetesNode) servePod(v *fakeTunnelToPod, number int) error {
 
 // acquireUpstreamStream acquires a stream to h for a downstream HTTP/1.1
 // request.
-func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, b *PoolKey) *Lease {
+func (f *fakeKubernetesNode) acquireUpstreamStream(h *Host, k *PoolKey) *Lease {
 	f.t.Helper()
-	l, ok := h.TryAcquireStream(message.HTTP11, b)
+	l, ok := h.TryAcquireStream(message.HTTP11, k)
 	if !ok {
 		var err error
-		if l, err = h.AcquireStream(context.Background(), message.HTTP11, b); err != nil {
+		if l, err = h.AcquireStream(context.Background(), message.HTTP11, k); err != nil {
 			f.t.Fatal(err)
 		}
 	}
@@ -251,9 +251,9 @@ func sendRequestAndReleaseStream(l *Lease, path string) string {
 // checkRequestUsesConn sends a request to h and verifies that it is carried by
 // the expected connection. The fake pod numbers its connections in sequence,
 // and the last argument is the expected number.
-func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, b *PoolKey, want string) {
+func (f *fakeKubernetesNode) checkRequestUsesConn(h *Host, k *PoolKey, want string) {
 	f.t.Helper()
-	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, b), "/"); got != want {
+	if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, k), "/"); got != want {
 		f.t.Errorf("the request used connection %s, want %s", got, want)
 	}
 	synctest.Wait()

@@ -21,14 +21,14 @@ import (
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
 func (h *Host) OpenForwardProxyTunnel(
-	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, k *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	h.lastUsedNanos.Store(time.Now().UnixNano())
 	open := h.openHTTP1Tunnel
 	if h.usesHTTP2(message.HTTP2) {
 		open = h.openHTTP2Tunnel
 	}
-	conn, err := open(ctx, b, t)
+	conn, err := open(ctx, k, t)
 	if _, ok := errors.AsType[*ConnectError](err); ok || err == nil || errors.Is(err, ErrHostUnreachable) {
 		return conn, err
 	}
@@ -53,14 +53,14 @@ func (h *Host) tunnelTimeout() time.Duration { return max(h.ConnectTimeout(), mi
 // openHTTP2Tunnel opens a tunnel through the forward proxy h by sending the
 // request t as a stream on a pooled HTTP/2 connection.
 func (h *Host) openHTTP2Tunnel(
-	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, k *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.TransportConn, error) {
-		return h.connect(ctx, dialParams{connPoolKey: b, alpnProtocol: "h2"})
+		return h.connect(ctx, dialParams{connPoolKey: k, alpnProtocol: "h2"})
 	}
 	for {
-		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+b.poolKey(), dial, poolConfig{
+		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, poolConfig{
 			http2: cfg.HTTP2, headerOptions: cfg.Headers, idleTimeout: cfg.IdleTimeout,
 			maxRequests: cfg.MaxRequests, maxAge: cfg.MaxConnectionDuration,
 		})
@@ -79,9 +79,9 @@ func (h *Host) openHTTP2Tunnel(
 // openHTTP1Tunnel opens a tunnel through the forward proxy h by sending the
 // request t on a new HTTP/1.1 connection.
 func (h *Host) openHTTP1Tunnel(
-	ctx context.Context, b *PoolKey, t *compiled.ConnectRequest,
+	ctx context.Context, k *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
-	conn, err := h.connect(ctx, dialParams{connPoolKey: b, alpnProtocol: "http/1.1"})
+	conn, err := h.connect(ctx, dialParams{connPoolKey: k, alpnProtocol: "http/1.1"})
 	if err != nil {
 		return nil, err
 	}

@@ -40,20 +40,20 @@ const googleGRPCIdleTimeout = 5 * time.Minute
 // specifies by address, creating it if necessary. Like a gRPC channel, the
 // cluster has no circuit breakers. name is used in logs.
 func (m *Manager) GoogleGRPCCluster(name string, to GoogleGRPCTarget) *Cluster {
-	d := &m.googleGRPCClusters
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	c := d.byTarget[to]
+	s := &m.googleGRPCClusters
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.byTarget[to]
 	if c == nil {
 		c = &googleGRPCCluster{Cluster: m.newCluster(name)}
-		if d.closed {
+		if s.closed {
 			return c.Cluster // a cluster without endpoints
 		}
 		c.applyConfig(to.clusterConfig(name))
-		if d.byTarget == nil {
-			d.byTarget = map[GoogleGRPCTarget]*googleGRPCCluster{}
+		if s.byTarget == nil {
+			s.byTarget = map[GoogleGRPCTarget]*googleGRPCCluster{}
 		}
-		d.byTarget[to] = c
+		s.byTarget[to] = c
 	}
 	c.usedSinceSweep = true
 	return c.Cluster
@@ -80,26 +80,26 @@ func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 // evictIdleConnsAndClusters closes idle connections and removes the clusters
 // that have been unused for googleGRPCIdleTimeout. It is called once per
 // interval.
-func (d *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval time.Duration) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for to, c := range d.byTarget {
+func (s *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for to, c := range s.byTarget {
 		c.closeExpired(now, interval)
 		if c.timeSinceLastUse += interval; c.usedSinceSweep || c.isBusy() {
 			c.usedSinceSweep, c.timeSinceLastUse = false, 0
 		}
 		if c.timeSinceLastUse >= googleGRPCIdleTimeout {
-			delete(d.byTarget, to)
+			delete(s.byTarget, to)
 			c.close()
 		}
 	}
 }
 
-func (d *googleGRPCClusterSet) close() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, c := range d.byTarget {
+func (s *googleGRPCClusterSet) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.byTarget {
 		c.close()
 	}
-	d.byTarget, d.closed = nil, true
+	s.byTarget, s.closed = nil, true
 }

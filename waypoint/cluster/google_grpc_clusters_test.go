@@ -12,8 +12,8 @@ import (
 // minutes after its last use.
 func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
-		m := NewManager(Options{Resolver: z})
+		r := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
+		m := NewManager(Options{Resolver: r})
 		defer m.Close()
 		pick := func(want string) *Cluster {
 			t.Helper()
@@ -25,12 +25,12 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		}
 		lookups := func() int {
 			synctest.Wait()
-			z.mu.Lock()
-			defer z.mu.Unlock()
-			return z.lookupCounts["opa"]
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			return r.lookupCounts["opa"]
 		}
 		first := pick("192.0.2.1:9191")
-		z.setAddrs("opa", "192.0.2.2")
+		r.setAddrs("opa", "192.0.2.2")
 		for range 3 {
 			time.Sleep(googleGRPCIdleTimeout - time.Minute)
 			if pick("192.0.2.2:9191") != first {

@@ -31,8 +31,8 @@ const (
 	Unresponsive
 )
 
-func (s HostLiveness) String() string {
-	switch s {
+func (l HostLiveness) String() string {
+	switch l {
 	case Unreachable:
 		return "does not accept connections"
 	case Unresponsive:
@@ -181,22 +181,22 @@ type dialAttempt struct {
 // that has stopped responding to PINGs. Another connection may work.
 var errTunnelStalled = errors.New("tunnel connection is stalled")
 
-func (l *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
+func (t *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
 	c := &dialAttempt{cancel: cancel, isRedial: redialed}
-	l.mu.Lock()
-	l.attempts = append(l.attempts, c)
-	l.mu.Unlock()
+	t.mu.Lock()
+	t.attempts = append(t.attempts, c)
+	t.mu.Unlock()
 	return c
 }
 
 // endAttempt stops tracking the finished connection attempt c. It returns the
 // reason why c was canceled, or nil if c was not canceled. The caller sets
 // timedOut if the attempt failed without any response from the host.
-func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.attempts = slices.DeleteFunc(l.attempts, func(e *dialAttempt) bool { return e == c })
-	l.timedOut = l.timedOut || timedOut && c.cancelCause == nil
+func (t *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.attempts = slices.DeleteFunc(t.attempts, func(e *dialAttempt) bool { return e == c })
+	t.timedOut = t.timedOut || timedOut && c.cancelCause == nil
 	return c.cancelCause
 }
 
@@ -204,11 +204,11 @@ func (l *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 // reports whether the host looks unreachable. The host looks unreachable if a
 // dial is more than graceTicks old, or if a dial has timed out since the
 // previous call.
-func (l *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	unreachable, l.timedOut = l.timedOut, false
-	for _, c := range l.attempts {
+func (t *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	unreachable, t.timedOut = t.timedOut, false
+	for _, c := range t.attempts {
 		c.ageInTimerTicks++
 		unreachable = unreachable || c.ageInTimerTicks > graceTicks
 	}
@@ -219,10 +219,10 @@ func (l *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
 // The cause errTunnelStalled makes the caller of a dial try again. With that
 // cause, a dial that is itself such a retry is not canceled, so each caller
 // retries at most once.
-func (l *dialTracker) cancelAll(cause error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, c := range l.attempts {
+func (t *dialTracker) cancelAll(cause error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, c := range t.attempts {
 		if c.cancelCause == nil && (!errors.Is(cause, errTunnelStalled) || !c.isRedial) {
 			c.cancelCause = cause
 			c.cancel()
@@ -243,16 +243,16 @@ type livenessLog struct {
 
 const maxLivenessLogLines = 20
 
-func (r *livenessLog) logChange(h *Host, s HostLiveness) {
-	r.mu.Lock()
+func (l *livenessLog) logChange(h *Host, s HostLiveness) {
+	l.mu.Lock()
 	now := time.Now()
 	suppressed := 0
-	if now.Sub(r.rateLimitWindowStart) > time.Minute {
-		suppressed, r.rateLimitWindowStart, r.lineCount = max(r.lineCount-maxLivenessLogLines, 0), now, 0
+	if now.Sub(l.rateLimitWindowStart) > time.Minute {
+		suppressed, l.rateLimitWindowStart, l.lineCount = max(l.lineCount-maxLivenessLogLines, 0), now, 0
 	}
-	r.lineCount++
-	shouldLog := r.lineCount <= maxLivenessLogLines
-	r.mu.Unlock()
+	l.lineCount++
+	shouldLog := l.lineCount <= maxLivenessLogLines
+	l.mu.Unlock()
 	if !shouldLog {
 		return
 	}
@@ -262,12 +262,12 @@ func (r *livenessLog) logChange(h *Host, s HostLiveness) {
 	}
 	switch {
 	case s == Responsive:
-		r.manager.opts.Logger.Info("endpoint is responding again", args...)
+		l.manager.opts.Logger.Info("endpoint is responding again", args...)
 	case h.IsExcluded():
-		r.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
+		l.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:
-		r.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is "+
+		l.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is "+
 			"available, or the configuration requires it", append(args, "because_it", s.String())...)
 	}
 }

@@ -21,49 +21,49 @@ type balancer struct {
 	orcaWeights *loadReportWeightCache
 }
 
-func (g *balancer) add(h *Host) {
-	g.hosts = append(g.hosts, h)
+func (b *balancer) add(h *Host) {
+	b.hosts = append(b.hosts, h)
 	share := uint64(max(h.Endpoint().Weight, 1))
-	g.totalWeight += share
-	g.cumulativeWeights = append(g.cumulativeWeights, g.totalWeight)
-	g.weightGCD = gcd(g.weightGCD, share)
-	if h.createdAt.After(g.newestHostAddedAt) {
-		g.newestHostAddedAt = h.createdAt
+	b.totalWeight += share
+	b.cumulativeWeights = append(b.cumulativeWeights, b.totalWeight)
+	b.weightGCD = gcd(b.weightGCD, share)
+	if h.createdAt.After(b.newestHostAddedAt) {
+		b.newestHostAddedAt = h.createdAt
 	}
 }
 
 // hasEqualWeights reports whether all hosts have the same weight, so that
 // weights can be ignored.
-func (g *balancer) hasEqualWeights() bool {
-	return g.totalWeight == g.weightGCD*uint64(len(g.hosts))
+func (b *balancer) hasEqualWeights() bool {
+	return b.totalWeight == b.weightGCD*uint64(len(b.hosts))
 }
 
-func (g *balancer) pickRandom() *Host {
-	if g.hasEqualWeights() {
-		return g.hosts[rand.IntN(len(g.hosts))]
+func (b *balancer) pickRandom() *Host {
+	if b.hasEqualWeights() {
+		return b.hosts[rand.IntN(len(b.hosts))]
 	}
-	return g.hostAtCumulativeWeight(rand.Uint64N(g.totalWeight))
+	return b.hostAtCumulativeWeight(rand.Uint64N(b.totalWeight))
 }
 
 // hostAtCumulativeWeight maps x to a host for weighted selection. The numbers
-// from 0 to g.totalWeight-1 are divided into consecutive ranges, one per host
+// from 0 to b.totalWeight-1 are divided into consecutive ranges, one per host
 // and as long as its weight. It returns the host whose range contains x, which
-// must be less than g.totalWeight.
-func (g *balancer) hostAtCumulativeWeight(x uint64) *Host {
-	i, found := slices.BinarySearch(g.cumulativeWeights, x)
+// must be less than b.totalWeight.
+func (b *balancer) hostAtCumulativeWeight(x uint64) *Host {
+	i, found := slices.BinarySearch(b.cumulativeWeights, x)
 	if found { // x is the start of the next host's range
 		i++
 	}
-	return g.hosts[i]
+	return b.hosts[i]
 }
 
 // pickWeightedRoundRobin returns the host for the nth pick of a weighted round
 // robin. In each cycle, every host is picked in proportion to its weight, and
 // its picks are spread evenly.
-func (g *balancer) pickWeightedRoundRobin(n uint64) *Host {
-	turns := g.totalWeight / g.weightGCD
+func (b *balancer) pickWeightedRoundRobin(n uint64) *Host {
+	turns := b.totalWeight / b.weightGCD
 	high, low := bits.Mul64(n%turns, weightedRoundRobinStepSize(turns))
-	return g.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * g.weightGCD)
+	return b.hostAtCumulativeWeight(bits.Rem64(high, low, turns) * b.weightGCD)
 }
 
 // weightedRoundRobinStepSize returns the step size with which weighted round

@@ -8,13 +8,13 @@ import (
 )
 
 func newWeightedHostSet(weights ...uint32) *balancer {
-	g := &balancer{}
+	b := &balancer{}
 	for i, w := range weights {
 		h := &Host{EndpointKey: fmt.Sprint(i)}
 		h.setEndpoint(&compiled.Endpoint{Key: h.EndpointKey, Weight: w}, false)
-		g.add(h)
+		b.add(h)
 	}
-	return g
+	return b
 }
 
 // TestWeightedRoundRobinSpreadsPicks verifies that each host is picked in
@@ -33,12 +33,12 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 		{[]uint32{80, 20, 7}, 107, 5},
 		{[]uint32{4000000000, 4000000000, 4000000000, 2000000000}, 7, 2},
 	} {
-		g := newWeightedHostSet(c.weights...)
+		b := newWeightedHostSet(c.weights...)
 		got := map[*Host]int{}
 		var last *Host
 		row := 0
 		for n := range c.turns {
-			h := g.pickWeightedRoundRobin(uint64(n))
+			h := b.pickWeightedRoundRobin(uint64(n))
 			got[h]++
 			if h != last {
 				last, row = h, 0
@@ -48,8 +48,8 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 					c.weights, h.EndpointKey, row, c.longest)
 			}
 		}
-		for i, h := range g.hosts {
-			if want := int(uint64(c.weights[i]) / g.weightGCD); got[h] != want {
+		for i, h := range b.hosts {
+			if want := int(uint64(c.weights[i]) / b.weightGCD); got[h] != want {
 				t.Errorf("%v: host %d has %d turns of %d, want %d", c.weights, i, got[h], c.turns, want)
 			}
 		}

@@ -76,11 +76,10 @@ type rstStreamLimiter struct {
 // updateCountsAndCheckLimit records the new totals of reset and completed
 // streams, and reports whether resets exceed completions by more than
 // maxNetStreamResetsPerConn.
-func (w *rstStreamLimiter) updateCountsAndCheckLimit(resets, completed int64) bool {
-	w.netResetCount = max(0,
-		w.netResetCount+resets-w.resetStreams-(completed-w.completedStreams))
-	w.resetStreams, w.completedStreams = resets, completed
-	return w.netResetCount > maxNetStreamResetsPerConn
+func (l *rstStreamLimiter) updateCountsAndCheckLimit(resets, completed int64) bool {
+	l.netResetCount = max(0, l.netResetCount+resets-l.resetStreams-(completed-l.completedStreams))
+	l.resetStreams, l.completedStreams = resets, completed
+	return l.netResetCount > maxNetStreamResetsPerConn
 }
 
 // drainIfTooManyResets reports whether the connection has had too many resets

@@ -20,17 +20,17 @@ const maxWeightedPickCandidates = 32
 // Like Envoy, it has two modes. If all weights are equal, it returns the least
 // busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
 // each host gets traffic in proportion to weight / (active requests + 1).
-func (g *balancer) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
+func (b *balancer) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
 	slowStart := lb.SlowStart
-	if slowStart != nil && time.Since(g.newestHostAddedAt) >= slowStart.Window {
+	if slowStart != nil && time.Since(b.newestHostAddedAt) >= slowStart.Window {
 		slowStart = nil
 	}
-	if slowStart != nil || !g.hasEqualWeights() {
-		return g.pickByEffectiveWeight(slowStart, turn.Add(1))
+	if slowStart != nil || !b.hasEqualWeights() {
+		return b.pickByEffectiveWeight(slowStart, turn.Add(1))
 	}
-	best := g.pickRandom()
+	best := b.pickRandom()
 	for range max(lb.ChoiceCount, 2) - 1 {
-		if h := g.pickRandom(); h.InFlightCount() < best.InFlightCount() {
+		if h := b.pickRandom(); h.InFlightCount() < best.InFlightCount() {
 			best = h
 		}
 	}
@@ -40,14 +40,14 @@ func (g *balancer) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) 
 // pickByEffectiveWeight picks a host in proportion to its effective weight: the
 // configured weight, reduced by the host's active requests and by slow start.
 // slowStart may be nil. turn is the number of picks that the cluster has made.
-func (g *balancer) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
+func (b *balancer) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxWeightedPickCandidates]*Host
 	var upTo [maxWeightedPickCandidates]float64
-	n, sum := min(len(g.hosts), maxWeightedPickCandidates), 0.0
+	n, sum := min(len(b.hosts), maxWeightedPickCandidates), 0.0
 	for i := range n {
-		h, weight := g.hosts[i], 1.0
-		if len(g.hosts) > maxWeightedPickCandidates {
-			h = g.pickRandom() // the draw already applies the weight
+		h, weight := b.hosts[i], 1.0
+		if len(b.hosts) > maxWeightedPickCandidates {
+			h = b.pickRandom() // the draw already applies the weight
 		} else {
 			weight = float64(max(h.Endpoint().Weight, 1))
 		}

@@ -62,18 +62,16 @@ func weightFromReport(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReportConfig) 
 
 // getWeightIfValid returns the host's reported weight. It returns false if the
 // host is still in its blackout period or its last report has expired.
-func (r *orcaHostWeight) getWeightIfValid(
-	now int64, cfg *compiled.LoadReportConfig,
-) (weight uint32, ok bool) {
-	since := r.firstReportNanos.Load()
+func (w *orcaHostWeight) getWeightIfValid(now int64, cfg *compiled.LoadReportConfig) (weight uint32, ok bool) {
+	since := w.firstReportNanos.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
 		return 0, false
-	case now-r.lastReportNanos.Load() > int64(cfg.Expiration):
-		r.firstReportNanos.CompareAndSwap(since, 0) // the next report starts a new blackout
+	case now-w.lastReportNanos.Load() > int64(cfg.Expiration):
+		w.firstReportNanos.CompareAndSwap(since, 0) // the next report starts a new blackout
 		return 0, false
 	}
-	return r.weight.Load(), true
+	return w.weight.Load(), true
 }
 
 // loadReportWeightCache caches the load-based weights of the hosts in a
@@ -91,25 +89,25 @@ type loadReportWeightCache struct {
 // example, a host with half the highest weight is skipped every second turn.
 // The host with the highest weight is never skipped, so one call examines each
 // host at most once.
-func (l *balancer) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
+func (b *balancer) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := l.orcaWeights.nextRecomputeUnixNano.Load(); now >= due &&
-		l.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
-		l.orcaWeights.weights.Store(computeLoadWeights(l.hosts, now, cfg))
+	if due := b.orcaWeights.nextRecomputeUnixNano.Load(); now >= due &&
+		b.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
+		b.orcaWeights.weights.Store(computeLoadWeights(b.hosts, now, cfg))
 	}
-	weights := l.orcaWeights.weights.Load()
-	for n := uint64(len(l.hosts)); ; {
+	weights := b.orcaWeights.weights.Load()
+	for n := uint64(len(b.hosts)); ; {
 		turn := counter.Add(1)
 		i, round := turn%n, turn/n
 		if weights == nil {
-			return l.hosts[i]
+			return b.hosts[i]
 		}
 		// The credit of host i grows by its weight in each round. The second
 		// term keeps hosts with equal weights from being picked in the same
 		// rounds.
 		weight := uint64((*weights)[i])
 		if (weight*round+i*math.MaxUint16/2)%math.MaxUint16 >= math.MaxUint16-weight {
-			return l.hosts[i]
+			return b.hosts[i]
 		}
 	}
 }

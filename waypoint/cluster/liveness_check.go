@@ -115,8 +115,8 @@ func (c *Cluster) isBusy() bool {
 // that received a response.
 type trafficCounts struct{ startedRequests, respondedRequests uint64 }
 
-func (f trafficCounts) sub(g trafficCounts) trafficCounts {
-	return trafficCounts{f.startedRequests - g.startedRequests, f.respondedRequests - g.respondedRequests}
+func (c trafficCounts) sub(g trafficCounts) trafficCounts {
+	return trafficCounts{c.startedRequests - g.startedRequests, c.respondedRequests - g.respondedRequests}
 }
 
 // A hostLivenessHistory holds a host's request counters and PING state from
@@ -210,11 +210,11 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 // connection or respond before they are marked as down. The cluster grants
 // extra time when a host that seemed down turns out to be only slow. The method
 // is called once a minute, so the limits gradually return to their defaults.
-func (c *Cluster) halveGracePeriods(v *snapshot) {
+func (c *Cluster) halveGracePeriods(s *snapshot) {
 	if n := c.slowDialTicks.Load(); n > 0 {
 		c.slowDialTicks.Store(n / 2)
 	}
-	for _, h := range v.hosts {
+	for _, h := range s.hosts {
 		h.liveness.responseHistory.thresholdTicks /= 2
 	}
 }

@@ -56,16 +56,16 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 // Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
 // An error is either [ErrNoHealthyHost] or a *DNSNameError.
 func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
-	v := c.snapshot.Load()
-	if v.warmingState != nil {
-		v.warmingState.waitUntilWarmOrDeadline()
-		v = c.snapshot.Load()
+	s := c.snapshot.Load()
+	if s.warmingState != nil {
+		s.warmingState.waitUntilWarmOrDeadline()
+		s = c.snapshot.Load()
 	}
-	if v.originalDstHosts != nil {
-		return c.pickOriginalDst(v, p)
+	if s.originalDstHosts != nil {
+		return c.pickOriginalDst(s, p)
 	}
-	if v.dnsCache != nil {
-		return v.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
+	if s.dnsCache != nil {
+		return s.dnsCache.pickHost(p.DynamicDNSHost, p.DynamicDNSPort)
 	}
 	if c.trialHost.Load() != nil {
 		if h := c.trialHost.Swap(nil); h != nil && h.IsExcluded() && h.Liveness() == Unresponsive {
@@ -73,10 +73,10 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 		}
 	}
 	for attempt := 0; ; attempt++ {
-		h := c.pickNonEjectedHost(v, p, attempt)
+		h := c.pickNonEjectedHost(s, p, attempt)
 		if h == nil && c.waitForFirstDNSLookup() {
-			v = c.snapshot.Load()
-			h = c.pickNonEjectedHost(v, p, attempt)
+			s = c.snapshot.Load()
+			h = c.pickNonEjectedHost(s, p, attempt)
 		}
 		if h == nil {
 			c.Stats.NoHealthyHostErrors.Add(1)
@@ -88,16 +88,16 @@ func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	}
 }
 
-func (c *Cluster) pickOriginalDst(v *snapshot, p *PickContext) (*Host, error) {
+func (c *Cluster) pickOriginalDst(s *snapshot, p *PickContext) (*Host, error) {
 	dst := p.OriginalDst
 	if !dst.IsValid() {
 		c.Stats.NoHealthyHostErrors.Add(1)
 		return nil, ErrNoHealthyHost
 	}
-	if h, ok := v.originalDstHosts.Load(dst); ok {
+	if h, ok := s.originalDstHosts.Load(dst); ok {
 		return h.(*Host), nil
 	}
-	o := v.cfg.OriginalDst
+	o := s.cfg.OriginalDst
 	display := dst.String()
 	if o.DisplayName != nil {
 		display = o.DisplayName(dst)
@@ -106,7 +106,7 @@ func (c *Cluster) pickOriginalDst(v *snapshot, p *PickContext) (*Host, error) {
 	h.setEndpoint(&compiled.Endpoint{
 		Key: h.EndpointKey, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
 	}, false)
-	got, _ := v.originalDstHosts.LoadOrStore(dst, h)
+	got, _ := s.originalDstHosts.LoadOrStore(dst, h)
 	return got.(*Host), nil
 }
 
@@ -115,21 +115,21 @@ func (c *Cluster) pickOriginalDst(v *snapshot, p *PickContext) (*Host, error) {
 // of the remaining traffic as its health allows. Levels whose bits are set in
 // skipMask are excluded, unless no other level has capacity. It may return nil
 // if no level has capacity.
-func (v *snapshot) choosePriority(randomValue float64, skipMask uint16) *lbPriorityLevel {
-	if len(v.priorityLevels) == 1 {
-		return &v.priorityLevels[0]
+func (s *snapshot) choosePriority(randomValue float64, skipMask uint16) *lbPriorityLevel {
+	if len(s.priorityLevels) == 1 {
+		return &s.priorityLevels[0]
 	}
 	var health [16]float64
 	total := 0.0
-	n := min(len(v.priorityLevels), len(health))
+	n := min(len(s.priorityLevels), len(health))
 	for i := range n {
 		if skipMask&(1<<i) == 0 {
-			health[i] = v.priorityLevels[i].maxTrafficFraction
+			health[i] = s.priorityLevels[i].maxTrafficFraction
 			total += health[i]
 		}
 	}
 	if total == 0 && skipMask != 0 {
-		return v.choosePriority(randomValue, 0)
+		return s.choosePriority(randomValue, 0)
 	}
 	if total == 0 {
 		return nil
@@ -139,13 +139,13 @@ func (v *snapshot) choosePriority(randomValue float64, skipMask uint16) *lbPrior
 	x := randomValue * min(1, total)
 	for i := range n {
 		if x < health[i] {
-			return &v.priorityLevels[i]
+			return &s.priorityLevels[i]
 		}
 		x -= health[i]
 	}
 	for i := n - 1; i >= 0; i-- { // reached only through rounding errors
 		if health[i] > 0 {
-			return &v.priorityLevels[i]
+			return &s.priorityLevels[i]
 		}
 	}
 	return nil
@@ -205,15 +205,15 @@ func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
 // pickFromHostSet picks one of the hosts in l for a load balancing policy that
 // does not depend on the number of active requests, such as ROUND_ROBIN or
 // RANDOM. It does not apply slow start.
-func (c *Cluster) pickFromHostSet(v *snapshot, l *balancer) *Host {
-	switch v.cfg.LB.Policy {
+func (c *Cluster) pickFromHostSet(s *snapshot, l *balancer) *Host {
+	switch s.cfg.LB.Policy {
 	case compiled.RoundRobin:
 		if l.hasEqualWeights() {
 			return l.hosts[c.roundRobinCounter.Add(1)%uint64(len(l.hosts))]
 		}
 		return l.pickWeightedRoundRobin(c.roundRobinCounter.Add(1))
 	case compiled.ClientSideWRR:
-		return l.pickByLoadReportWeight(&c.roundRobinCounter, v.cfg.LB.LoadReports)
+		return l.pickByLoadReportWeight(&c.roundRobinCounter, s.cfg.LB.LoadReports)
 	default:
 		return l.hosts[rand.IntN(len(l.hosts))]
 	}
@@ -221,12 +221,12 @@ func (c *Cluster) pickFromHostSet(v *snapshot, l *balancer) *Host {
 
 // pickHostByHash picks a host for RING_HASH or MAGLEV. As in Envoy, the hash
 // also selects the priority, so equal hashes use the same level.
-func (v *snapshot) pickHostByHash(p *PickContext, attempt int) *Host {
+func (s *snapshot) pickHostByHash(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {
 		hash = rand.Uint64()
 	}
-	l := v.choosePriority(float64(hash%100)/100, p.ExcludedPriorities)
+	l := s.choosePriority(float64(hash%100)/100, p.ExcludedPriorities)
 	if l == nil || len(l.hosts) == 0 {
 		return nil
 	}

@@ -162,17 +162,17 @@ func (h *Host) Ejected() bool { return h.outlierState.ejected.Load() }
 func (c *Cluster) eject(h *Host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	v := c.snapshot.Load()
-	if c.containsHostLocked(v, h) && c.ejectLocked(v, h, len(c.outlierDetectionHostsLocked(v))) {
-		c.onEjectedLocked(v)
-		c.scheduleOutlierCheckLocked(v.cfg.Outlier)
+	s := c.snapshot.Load()
+	if c.containsHostLocked(s, h) && c.ejectLocked(s, h, len(c.outlierDetectionHostsLocked(s))) {
+		c.onEjectedLocked(s)
+		c.scheduleOutlierCheckLocked(s.cfg.Outlier)
 	}
 }
 
 // containsHostLocked reports whether h still belongs to the cluster.
-func (c *Cluster) containsHostLocked(v *snapshot, h *Host) bool {
-	if v.dnsCache != nil {
-		return v.dnsCache.containsHost(h)
+func (c *Cluster) containsHostLocked(s *snapshot, h *Host) bool {
+	if s.dnsCache != nil {
+		return s.dnsCache.containsHost(h)
 	}
 	return c.hosts[h.EndpointKey] == h
 }
@@ -180,11 +180,11 @@ func (c *Cluster) containsHostLocked(v *snapshot, h *Host) bool {
 // outlierDetectionHostsLocked returns the hosts that outlier detection applies
 // to. For a DYNAMIC_DNS cluster, it also updates the count of ejected hosts,
 // because such a cluster gains and loses hosts without a configuration update.
-func (c *Cluster) outlierDetectionHostsLocked(v *snapshot) []*Host {
-	if v.dnsCache == nil {
-		return v.hosts
+func (c *Cluster) outlierDetectionHostsLocked(s *snapshot) []*Host {
+	if s.dnsCache == nil {
+		return s.hosts
 	}
-	hosts := v.dnsCache.hosts()
+	hosts := s.dnsCache.hosts()
 	c.ejectedHostCount = 0
 	for _, h := range hosts {
 		if h.Ejected() {
@@ -285,10 +285,10 @@ func (c *Cluster) checkOutliers() {
 // detection interval.
 type outlierDetectionCounters struct{ total, failed atomic.Uint32 }
 
-func (t *outlierDetectionCounters) add(failed bool) {
-	t.total.Add(1)
+func (c *outlierDetectionCounters) add(failed bool) {
+	c.total.Add(1)
 	if failed {
-		t.failed.Add(1)
+		c.failed.Add(1)
 	}
 }
 
@@ -324,8 +324,8 @@ func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 // reached the threshold in the past outlier detection interval. It sets
 // *changed to true if it ejects a host. The result busy is true if any host had
 // requests in the interval.
-func (c *Cluster) ejectByFailurePercentage(v *snapshot, hosts []*Host, changed *bool) (busy bool) {
-	cfg := v.cfg.Outlier.FailurePercentage
+func (c *Cluster) ejectByFailurePercentage(s *snapshot, hosts []*Host, changed *bool) (busy bool) {
+	cfg := s.cfg.Outlier.FailurePercentage
 	responses, attempts := func(o *outlierState) *outlierDetectionCounters { return &o.responseCounts },
 		func(o *outlierState) *outlierDetectionCounters { return &o.connectAttempts }
 	for _, kind := range []struct {
@@ -352,7 +352,7 @@ func (c *Cluster) ejectByFailurePercentage(v *snapshot, hosts []*Host, changed *
 			continue
 		}
 		for _, h := range failing {
-			if rand.Uint32N(100) < kind.enforcePercent && c.ejectLocked(v, h, len(hosts)) {
+			if rand.Uint32N(100) < kind.enforcePercent && c.ejectLocked(s, h, len(hosts)) {
 				*changed = true
 			}
 		}

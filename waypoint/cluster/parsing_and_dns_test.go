@@ -63,8 +63,8 @@ func TestParseTextLoadReport(t *testing.T) {
 // on the name and the requested network.
 type dualStackResolver struct{ lastNetwork string }
 
-func (b *dualStackResolver) Lookup(_ context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
-	b.lastNetwork = network
+func (r *dualStackResolver) Lookup(_ context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
+	r.lastNetwork = network
 	v4, v6 := netip.MustParseAddr("::ffff:192.0.2.1"), netip.MustParseAddr("2001:db8::1")
 	switch {
 	case host == "none":
@@ -93,16 +93,16 @@ func TestDNSLookupFamily(t *testing.T) {
 		{clusterv3.Cluster_V4_ONLY, "both", v4, "ip4"}, {clusterv3.Cluster_V6_ONLY, "both", v6, "ip6"},
 		{clusterv3.Cluster_ALL, "both", v4 + " " + v6, "ip"},
 	} {
-		b := &dualStackResolver{}
-		addrs, ttl, err := lookupAddrs(t.Context(), b, c.family, c.host, time.Second)
+		r := &dualStackResolver{}
+		addrs, ttl, err := lookupAddrs(t.Context(), r, c.family, c.host, time.Second)
 		var got []string
 		for _, a := range addrs {
 			got = append(got, a.String())
 		}
 		slices.Sort(got)
-		if err != nil || ttl != time.Minute || strings.Join(got, " ") != c.want || b.lastNetwork != c.network {
+		if err != nil || ttl != time.Minute || strings.Join(got, " ") != c.want || r.lastNetwork != c.network {
 			t.Errorf("lookupAddrs(family %d, %s) = %v, %v over %s, want %v over %v",
-				c.family, c.host, got, err, b.lastNetwork, c.want, c.network)
+				c.family, c.host, got, err, r.lastNetwork, c.want, c.network)
 		}
 	}
 	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",

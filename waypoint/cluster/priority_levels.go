@@ -189,9 +189,9 @@ func (l *lbPriorityLevel) normalizedHostWeights() []normalizedHostWeight {
 // appendNormalizedWeights appends to out the fraction of a consistent hash
 // table that each host in the set should get. size is the fraction for the
 // whole set, and it is divided among the hosts by weight.
-func (g *balancer) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
-	for _, h := range g.hosts {
-		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.totalWeight)})
+func (b *balancer) appendNormalizedWeights(out []normalizedHostWeight, size float64) []normalizedHostWeight {
+	for _, h := range b.hosts {
+		out = append(out, normalizedHostWeight{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(b.totalWeight)})
 	}
 	return out
 }
@@ -228,8 +228,8 @@ const (
 // outlier detection has ejected a host. A small cluster is rebuilt immediately,
 // and a large cluster after priorityLevelRebuildDelay. The caller must hold
 // c.mu.
-func (c *Cluster) onEjectedLocked(v *snapshot) {
-	if n := c.pendingEjections.Add(1); len(v.hosts) < largeClusterSize {
+func (c *Cluster) onEjectedLocked(s *snapshot) {
+	if n := c.pendingEjections.Add(1); len(s.hosts) < largeClusterSize {
 		c.rebuildLevelsLocked()
 	} else if n == 1 {
 		time.AfterFunc(priorityLevelRebuildDelay, c.refreshLevels)
@@ -238,17 +238,17 @@ func (c *Cluster) onEjectedLocked(v *snapshot) {
 
 // pickNonEjectedHost picks a host that is not ejected, unless its priority
 // level is in panic mode.
-func (c *Cluster) pickNonEjectedHost(v *snapshot, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickNonEjectedHost(s *snapshot, p *PickContext, attempt int) *Host {
 	// At most one draw in four hits an ejected host, so this many draws rarely
 	// force a rebuild.
 	const draws = 8
-	h := c.pickByPolicy(v, p, attempt)
+	h := c.pickByPolicy(s, p, attempt)
 	for i := 1; h != nil && h.Ejected() && c.pendingEjections.Load() > 0; i++ {
 		if i == draws {
 			c.refreshLevels()
-			v = c.snapshot.Load()
+			s = c.snapshot.Load()
 		}
-		h = c.pickByPolicy(v, p, attempt+i)
+		h = c.pickByPolicy(s, p, attempt+i)
 	}
 	return h
 }
@@ -266,7 +266,7 @@ func (c *Cluster) refreshLevels() {
 // rebuildLevelsLocked installs a snapshot whose priority levels reflect the
 // hosts' current health. The caller must hold c.mu.
 func (c *Cluster) rebuildLevelsLocked() {
-	v := *c.snapshot.Load()
-	v.priorityLevels = c.buildPriorityLevelsLocked(v.hosts, v.cfg)
-	c.snapshot.Store(&v)
+	s := *c.snapshot.Load()
+	s.priorityLevels = c.buildPriorityLevelsLocked(s.hosts, s.cfg)
+	c.snapshot.Store(&s)
 }

@@ -32,7 +32,7 @@ type livenessFixture struct {
 	log       strings.Builder
 }
 
-func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(w *livenessFixture)) {
+func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(f *livenessFixture)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		w := &livenessFixture{startTime: time.Now()}
@@ -48,26 +48,26 @@ func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(w *liveness
 	})
 }
 
-func (w *livenessFixture) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.log.Write(p)
+func (f *livenessFixture) Write(p []byte) (int, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.log.Write(p)
 }
 
 // setDialResult sets the duration and the error of later dials to the first
 // endpoint.
-func (w *livenessFixture) setDialResult(takes time.Duration, fails error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.dialDelay, w.dialErr = takes, fails
+func (f *livenessFixture) setDialResult(takes time.Duration, fails error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.dialDelay, f.dialErr = takes, fails
 }
 
-func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
-	if address == w.hostUnderTest.EndpointKey {
-		w.mu.Lock()
-		takes, fails := w.dialDelay, w.dialErr
-		w.dialTimes = append(w.dialTimes, time.Since(w.startTime).String())
-		w.mu.Unlock()
+func (f *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if address == f.hostUnderTest.EndpointKey {
+		f.mu.Lock()
+		takes, fails := f.dialDelay, f.dialErr
+		f.dialTimes = append(f.dialTimes, time.Since(f.startTime).String())
+		f.mu.Unlock()
 		select {
 		case <-time.After(takes):
 		case <-ctx.Done():
@@ -83,21 +83,21 @@ func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (n
 
 // collectNewDialsAndLogs returns the times at which the first endpoint was
 // dialed and the log output, both since the previous call.
-func (w *livenessFixture) collectNewDialsAndLogs() (dialed, log string) {
+func (f *livenessFixture) collectNewDialsAndLogs() (dialed, log string) {
 	synctest.Wait()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	dialed, log = strings.Join(w.dialTimes, " "), w.log.String()
-	w.dialTimes = nil
-	w.log.Reset()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	dialed, log = strings.Join(f.dialTimes, " "), f.log.String()
+	f.dialTimes = nil
+	f.log.Reset()
 	return dialed, log
 }
 
 // advanceUntilLivenessState advances the clock tick by tick until the first
-// endpoint is in state s, and returns the elapsed time. It stops after a
+// endpoint is in state l, and returns the elapsed time. It stops after a
 // minute.
-func (w *livenessFixture) advanceUntilLivenessState(s HostLiveness) (d time.Duration) {
-	for synctest.Wait(); w.hostUnderTest.Liveness() != s && d < time.Minute; synctest.Wait() {
+func (f *livenessFixture) advanceUntilLivenessState(l HostLiveness) (d time.Duration) {
+	for synctest.Wait(); f.hostUnderTest.Liveness() != l && d < time.Minute; synctest.Wait() {
 		time.Sleep(livenessTickInterval)
 		d += livenessTickInterval
 	}
@@ -116,10 +116,10 @@ func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 	for err, unreachable := range map[error]bool{
 		syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false,
 	} {
-		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
-			w.setDialResult(0, err)
-			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			if got := w.advanceUntilLivenessState(Unreachable); (got == livenessTickInterval) != unreachable {
+		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+			f.setDialResult(0, err)
+			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
+			if got := f.advanceUntilLivenessState(Unreachable); (got == livenessTickInterval) != unreachable {
 				t.Errorf("dial error %v: waited %v for the state, want unreachable = %v", err, got, unreachable)
 			}
 		})
@@ -144,30 +144,30 @@ func TestDialMarksHostUnreachableOnlyIfNoResponse(t *testing.T) {
 // "Connection refused" counts as a response.
 func TestProbeBackoffAndRecovery(t *testing.T) {
 	for _, back := range []error{nil, syscall.ECONNREFUSED} {
-		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
-			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
+		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+			f.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
-			dialed, log := w.collectNewDialsAndLogs()
+			dialed, log := f.collectNewDialsAndLogs()
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" ||
 				!strings.Contains(log,
 					`sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
 				t.Errorf("dial times = %s with log %s, want a backoff up to 8s and the outage logged", dialed, log)
 			}
-			w.setDialResult(0, back)
-			took := w.advanceUntilLivenessState(Responsive)
-			if _, log = w.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
-				w.hostUnderTest.IsExcluded() ||
+			f.setDialResult(0, back)
+			took := f.advanceUntilLivenessState(Responsive)
+			if _, log = f.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
+				f.hostUnderTest.IsExcluded() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("recovered after %v with log %s, want 6.5s and the recovery logged", took, log)
 			}
-			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.monitored.Load() {
+			if time.Sleep(time.Second); f.Stats.ConnectionsActive.Load() != 0 || f.monitored.Load() {
 				t.Errorf("got %d connections with checks registered = %v, want 0 and false",
-					w.Stats.ConnectionsActive.Load(), w.monitored.Load())
+					f.Stats.ConnectionsActive.Load(), f.monitored.Load())
 			}
-			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			if took := w.advanceUntilLivenessState(Unreachable); took != livenessTickInterval {
+			f.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
+			if took := f.advanceUntilLivenessState(Unreachable); took != livenessTickInterval {
 				t.Errorf("unreachable after %v following an idle period, want %v", took, livenessTickInterval)
 			}
 		})
@@ -179,21 +179,21 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 // be in progress. A dial that has been pending for long must be restarted when
 // another endpoint recovers.
 func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
-	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
-		w.setDialResult(time.Hour, nil)
-		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
-			time.Since(w.startTime) != 1250*time.Millisecond {
-			t.Errorf("Connect() = %v after %v, want ErrHostUnreachable after 1.25s", err, time.Since(w.startTime))
+	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(f *livenessFixture) {
+		f.setDialResult(time.Hour, nil)
+		if _, err := f.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
+			time.Since(f.startTime) != 1250*time.Millisecond {
+			t.Errorf("Connect() = %v after %v, want ErrHostUnreachable after 1.25s", err, time.Since(f.startTime))
 		}
 		time.Sleep(13850 * time.Millisecond)
 		synctest.Wait()
 		// Synchronize with the previous and next liveness ticks, which access
 		// the same state.
-		w.manager.livenessChecker.mu.Lock()
-		w.updateHostLivenessStates([]livenessChange{{w.healthyHost, Responsive}})
-		w.manager.livenessChecker.mu.Unlock()
+		f.manager.livenessChecker.mu.Lock()
+		f.updateHostLivenessStates([]livenessChange{{f.healthyHost, Responsive}})
+		f.manager.livenessChecker.mu.Unlock()
 		time.Sleep(time.Second)
-		if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s 12.25s 15.25s" {
+		if dialed, _ := f.collectNewDialsAndLogs(); dialed != "0s 1.25s 12.25s 15.25s" {
 			t.Errorf("dial times = %s, want 0s 1.25s 12.25s 15.25s", dialed)
 		}
 	})
@@ -204,23 +204,23 @@ func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 // learns to wait for three times the measured dial time, and then halves that
 // wait every minute.
 func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
-	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
-		w.setDialResult(2100*time.Millisecond, nil)
-		if _, err := w.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
+	withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+		f.setDialResult(2100*time.Millisecond, nil)
+		if _, err := f.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("first Connect() = %v, want ErrHostUnreachable", err)
 		}
-		if took := w.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(w.slowDialTicks.Load()) != 6*livenessTicksPerSecond {
+		if took := f.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
+			int(f.slowDialTicks.Load()) != 6*livenessTicksPerSecond {
 			t.Errorf("recovered after %v with a threshold of %d ticks, want 4.25s and %v",
-				took, w.slowDialTicks.Load(), 6*livenessTicksPerSecond)
+				took, f.slowDialTicks.Load(), 6*livenessTicksPerSecond)
 		}
-		if _, err := w.hostUnderTest.Connect(context.Background(), nil); err != nil {
+		if _, err := f.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("second Connect() failed: %v", err)
 		}
-		w.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(w.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
+		f.healthyHost.BeginRequest()
+		if time.Sleep(time.Minute); int(f.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
 			t.Errorf("threshold a minute later = %d ticks, want %v",
-				w.slowDialTicks.Load(), 3*livenessTicksPerSecond)
+				f.slowDialTicks.Load(), 3*livenessTicksPerSecond)
 		}
 	})
 	// An interruption adds no grace.
@@ -246,22 +246,22 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
 		withLivenessFixture(t, compiled.Cluster{
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
-		}, func(w *livenessFixture) {
-			w.hostUnderTest.TryBeginTCPSession()
-			w.setDialResult(0, syscall.EHOSTUNREACH)
-			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			w.advanceUntilLivenessState(Unreachable)
-			if _, err := w.hostUnderTest.AcquireStream(context.Background(), message.HTTP11,
+		}, func(f *livenessFixture) {
+			f.hostUnderTest.TryBeginTCPSession()
+			f.setDialResult(0, syscall.EHOSTUNREACH)
+			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
+			f.advanceUntilLivenessState(Unreachable)
+			if _, err := f.hostUnderTest.AcquireStream(context.Background(), message.HTTP11,
 				nil); !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: AcquireStream() = %v, want ErrHostUnreachable", limit, err)
 			}
-			if time.Sleep(5 * time.Second); w.hostUnderTest.Liveness() != Unreachable ||
-				w.hostUnderTest.Stats.ConnectActive.Load() != 1 {
+			if time.Sleep(5 * time.Second); f.hostUnderTest.Liveness() != Unreachable ||
+				f.hostUnderTest.Stats.ConnectActive.Load() != 1 {
 				t.Errorf("max_connections %d: the host %v with %d connections, want unreachable with 1",
-					limit, w.hostUnderTest.Liveness(), w.hostUnderTest.Stats.ConnectActive.Load())
+					limit, f.hostUnderTest.Liveness(), f.hostUnderTest.Stats.ConnectActive.Load())
 			}
-			w.hostUnderTest.MarkResponsive()
-			if took := w.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
+			f.hostUnderTest.MarkResponsive()
+			if took := f.advanceUntilLivenessState(Responsive); (took == livenessTickInterval) != back {
 				t.Errorf("max_connections %d: waited %v, want a prompt recovery = %v", limit, took, back)
 			}
 		})
@@ -272,13 +272,13 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 // count against max_connections.
 func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}},
-		func(w *livenessFixture) {
-			w.setDialResult(time.Hour, nil)
-			_, _ = w.hostUnderTest.Connect(context.Background(), nil)
-			if dialed, _ := w.collectNewDialsAndLogs(); dialed != "0s 1.25s" {
+		func(f *livenessFixture) {
+			f.setDialResult(time.Hour, nil)
+			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
+			if dialed, _ := f.collectNewDialsAndLogs(); dialed != "0s 1.25s" {
 				t.Fatalf(`dial times = %s, want "0s 1.25s" with a probe in progress`, dialed)
 			}
-			if !w.healthyHost.TryBeginTCPSession() || w.healthyHost.TryBeginTCPSession() {
+			if !f.healthyHost.TryBeginTCPSession() || f.healthyHost.TryBeginTCPSession() {
 				t.Error("TryBeginTCPSession() did not admit exactly one session, want one")
 			}
 		})
@@ -288,17 +288,17 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 // healthy host. For example, the arguments (5, 100, 2) leave 5 requests pending
 // on the hung host. On the healthy host, they complete 100 requests and leave 2
 // pending.
-func (w *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
-	w.healthyHost.BeginRequest() // so that the check observes both hosts
+func (f *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
+	f.healthyHost.BeginRequest() // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
 	synctest.Wait()
-	completeRequest(w.healthyHost)
+	completeRequest(f.healthyHost)
 	for range requests {
-		w.hostUnderTest.BeginRequest()
+		f.hostUnderTest.BeginRequest()
 	}
 	for i := range responded + waiting {
-		if w.healthyHost.BeginRequest(); i < responded {
-			completeRequest(w.healthyHost)
+		if f.healthyHost.BeginRequest(); i < responded {
+			completeRequest(f.healthyHost)
 		}
 	}
 }
@@ -324,9 +324,9 @@ func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 		{compiled.RingHash, 50, 500, 0, false},
 		{compiled.Maglev, 50, 500, 0, false},
 	} {
-		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(w *livenessFixture) {
-			w.simulateRequestsWithoutResponse(c.requests, c.responded, c.waiting)
-			if took := w.advanceUntilLivenessState(Unresponsive); took != map[bool]time.Duration{
+		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(f *livenessFixture) {
+			f.simulateRequestsWithoutResponse(c.requests, c.responded, c.waiting)
+			if took := f.advanceUntilLivenessState(Unresponsive); took != map[bool]time.Duration{
 				true:  1250 * time.Millisecond,
 				false: time.Minute,
 			}[c.unresponsive] {
@@ -345,31 +345,31 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 	for waits, want := range map[bool]string{
 		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
 	} {
-		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
-			w.simulateRequestsWithoutResponse(5, 100, 0)
-			w.advanceUntilLivenessState(Unresponsive)
+		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+			f.simulateRequestsWithoutResponse(5, 100, 0)
+			f.advanceUntilLivenessState(Unresponsive)
 			for i := 0; i < 4 || i == 4 && !waits; i++ {
-				w.hostUnderTest.EndRequest()
+				f.hostUnderTest.EndRequest()
 			}
 			var tried []string
 			for start := time.Now(); time.Since(start) < 70*time.Second; time.Sleep(livenessTickInterval) {
 				for synctest.Wait(); ; {
-					if h, _ := w.PickHost(&PickContext{}); h != w.hostUnderTest {
+					if h, _ := f.PickHost(&PickContext{}); h != f.hostUnderTest {
 						break
 					}
 					tried = append(tried, time.Since(start).String())
 				}
 			}
-			dialed, log := w.collectNewDialsAndLogs()
+			dialed, log := f.collectNewDialsAndLogs()
 			if got := strings.Join(tried, " "); got != want || dialed != "" ||
 				!strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
-			w.hostUnderTest.MarkResponsive()
-			if took := w.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
-				w.advanceUntilLivenessState(Unresponsive) != time.Minute {
+			f.hostUnderTest.MarkResponsive()
+			if took := f.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
+				f.advanceUntilLivenessState(Unresponsive) != time.Minute {
 				t.Errorf("recovered after %v and then the host %v, want %v and unresponsive after a minute",
-					took, w.hostUnderTest.Liveness(), livenessTickInterval)
+					took, f.hostUnderTest.Liveness(), livenessTickInterval)
 			}
 		})
 	}
@@ -379,23 +379,23 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 // unresponsive and then responds after all. Each time, the proxy must wait
 // longer for a response before it marks the endpoint again, up to five seconds.
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
-	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+	withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
 		var took []time.Duration
-		w.simulateRequestsWithoutResponse(20, 500, 0)
+		f.simulateRequestsWithoutResponse(20, 500, 0)
 		for range 5 {
-			took = append(took, w.advanceUntilLivenessState(Unresponsive))
+			took = append(took, f.advanceUntilLivenessState(Unresponsive))
 			for range 20 {
-				completeRequest(w.hostUnderTest)
+				completeRequest(f.hostUnderTest)
 			}
-			w.healthyHost.BeginRequest() // keep the liveness check running
-			w.advanceUntilLivenessState(Responsive)
-			completeRequest(w.healthyHost)
+			f.healthyHost.BeginRequest() // keep the liveness check running
+			f.advanceUntilLivenessState(Responsive)
+			completeRequest(f.healthyHost)
 			for i := range 500 {
 				if i < 20 {
-					w.hostUnderTest.BeginRequest()
+					f.hostUnderTest.BeginRequest()
 				}
-				w.healthyHost.BeginRequest()
-				completeRequest(w.healthyHost)
+				f.healthyHost.BeginRequest()
+				completeRequest(f.healthyHost)
 			}
 		}
 		if got := fmt.Sprint(took); got != "[1.25s 2s 4s 5s 5s]" {
@@ -494,7 +494,7 @@ func TestMaxEjectionPercentIncludesUnresponsiveHosts(t *testing.T) {
 // twenty log lines per minute, and that the next line reports how many were
 // suppressed.
 func TestLivenessLogIsRateLimited(t *testing.T) {
-	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+	withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
 		for _, c := range []struct {
 			changes, lines int
 			left           string
@@ -503,10 +503,10 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 			{maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""},
 		} {
 			for range c.changes {
-				w.manager.livenessLog.logChange(w.hostUnderTest, Responsive)
+				f.manager.livenessLog.logChange(f.hostUnderTest, Responsive)
 				time.Sleep(time.Second)
 			}
-			_, log := w.collectNewDialsAndLogs()
+			_, log := f.collectNewDialsAndLogs()
 			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
 				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: log = %s, want %v lines and further_lines_left_out=%q", c, log, c.lines, c.left)

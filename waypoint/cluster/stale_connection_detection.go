@@ -29,16 +29,16 @@ func (h *Host) SettingsVersion() SettingsVersion {
 
 // HasCurrentTLS reports whether a long-lived stream, such as a WebSocket or a
 // TCP session, may continue on a connection that was opened with the settings
-// version w. It returns false if TLS to the endpoint has since been enabled or
+// version v. It returns false if TLS to the endpoint has since been enabled or
 // made stricter.
-func (w SettingsVersion) HasCurrentTLS() bool {
-	return w.dialedHost == nil || w.versionNumber >= w.dialedHost.minTLSSettings.Load()
+func (v SettingsVersion) HasCurrentTLS() bool {
+	return v.dialedHost == nil || v.versionNumber >= v.dialedHost.minTLSSettings.Load()
 }
 
-// isUpToDate reports whether w is still the latest version of the host's
+// isUpToDate reports whether v is still the latest version of the host's
 // connection settings, such as its TLS configuration.
-func (w SettingsVersion) isUpToDate() bool {
-	return w.versionNumber == w.dialedHost.dialConfigVersion.Load()
+func (v SettingsVersion) isUpToDate() bool {
+	return v.versionNumber == v.dialedHost.dialConfigVersion.Load()
 }
 
 // setEndpoint replaces the host's endpoint configuration with ep. If the

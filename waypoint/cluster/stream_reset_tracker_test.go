@@ -3,18 +3,18 @@ package cluster
 import "testing"
 
 func TestTrackerDetectsTooManyStreamResets(t *testing.T) {
-	var w rstStreamLimiter
-	if w.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 0) {
+	var l rstStreamLimiter
+	if l.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 0) {
 		t.Error("updateCountsAndCheckLimit() at the limit = true, want false")
 	}
-	if w.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 500) {
+	if l.updateCountsAndCheckLimit(maxNetStreamResetsPerConn, 500) {
 		t.Error("the reset limit was reached despite completed streams, want them credited")
 	}
 	// As on the peer, earlier completions reduce the debt only to zero.
-	if w.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn, 500) {
+	if l.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn, 500) {
 		t.Error("updateCountsAndCheckLimit() at the limit = true, want false")
 	}
-	if !w.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn+1, 500) {
+	if !l.updateCountsAndCheckLimit(2*maxNetStreamResetsPerConn+1, 500) {
 		t.Error("updateCountsAndCheckLimit() over the limit = false, want true")
 	}
 }

@@ -41,8 +41,8 @@ type Config struct {
 // traffic now. That is normally c itself. While c is still waiting for a
 // resource such as a Wasm module, the result is the previous version of c. c
 // may be nil.
-func (p *Config) ServingChain(c *Chain) *Chain {
-	if previous := p.WarmingChains[c]; previous != nil {
+func (config *Config) ServingChain(c *Chain) *Chain {
+	if previous := config.WarmingChains[c]; previous != nil {
 		return previous
 	}
 	return c
@@ -50,9 +50,9 @@ func (p *Config) ServingChain(c *Chain) *Chain {
 
 // EachFilter calls f with each network and HTTP filter of the chains that serve
 // traffic inside tunnels.
-func (p *Config) EachFilter(f func(any)) {
-	p.EachChain(func(c *Chain) {
-		c = p.ServingChain(c)
+func (config *Config) EachFilter(f func(any)) {
+	config.EachChain(func(c *Chain) {
+		c = config.ServingChain(c)
 		for _, n := range c.NetworkFilters {
 			f(n)
 		}

@@ -20,9 +20,9 @@ type HTTP2Settings struct {
 
 // ApplyTo copies into o the settings that apply to both client and server
 // connections: the flow control windows and the keepalive.
-func (p *HTTP2Settings) ApplyTo(o *h2.Options) {
-	o.InitialWindow, o.ConnWindow = p.InitialStreamWindow, p.InitialConnectionWindow
-	o.KeepaliveInterval, o.KeepaliveTimeout = p.KeepaliveInterval, p.KeepaliveTimeout
+func (s *HTTP2Settings) ApplyTo(o *h2.Options) {
+	o.InitialWindow, o.ConnWindow = s.InitialStreamWindow, s.InitialConnectionWindow
+	o.KeepaliveInterval, o.KeepaliveTimeout = s.KeepaliveInterval, s.KeepaliveTimeout
 }
 
 // HTTP2Options returns the HTTP/2 options for downstream connections: a copy of

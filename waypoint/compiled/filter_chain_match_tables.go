@@ -38,41 +38,41 @@ func NewAddressTable(n int) *AddressTable {
 
 // Add maps the prefix p to m. If the table already contains p, Add keeps the
 // existing entry and returns false.
-func (r *AddressTable) Add(p netip.Prefix, m *PortMatch) bool {
+func (t *AddressTable) Add(p netip.Prefix, m *PortMatch) bool {
 	if a := p.Addr(); a.Is4In6() && p.Bits() >= 96 {
 		p = netip.PrefixFrom(a.Unmap(), p.Bits()-96)
 	}
 	p = p.Masked()
 	if p.IsSingleIP() {
-		_, exists := r.exactAddrs[p.Addr()]
+		_, exists := t.exactAddrs[p.Addr()]
 		if !exists {
-			r.exactAddrs[p.Addr()] = m
+			t.exactAddrs[p.Addr()] = m
 		}
 		return !exists
 	}
-	if !slices.Contains(r.prefixLengths, p.Bits()) {
-		r.prefixLengths = append(r.prefixLengths, p.Bits())
-		slices.SortFunc(r.prefixLengths, func(a, b int) int { return b - a })
+	if !slices.Contains(t.prefixLengths, p.Bits()) {
+		t.prefixLengths = append(t.prefixLengths, p.Bits())
+		slices.SortFunc(t.prefixLengths, func(a, b int) int { return b - a })
 	}
-	_, exists := r.prefixes[p]
+	_, exists := t.prefixes[p]
 	if !exists {
-		r.prefixes[p] = m
+		t.prefixes[p] = m
 	}
 	return !exists
 }
 
 // Lookup returns the match of the longest prefix that contains a, or nil if
 // there is none.
-func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
-	if r == nil {
+func (t *AddressTable) Lookup(a netip.Addr) *PortMatch {
+	if t == nil {
 		return nil
 	}
-	if m, ok := r.exactAddrs[a]; ok {
+	if m, ok := t.exactAddrs[a]; ok {
 		return m
 	}
-	for _, bits := range r.prefixLengths {
+	for _, bits := range t.prefixLengths {
 		if p, err := a.Prefix(bits); err == nil {
-			if m, ok := r.prefixes[p]; ok {
+			if m, ok := t.prefixes[p]; ok {
 				return m
 			}
 		}
@@ -81,11 +81,11 @@ func (r *AddressTable) Lookup(a netip.Addr) *PortMatch {
 }
 
 // ForEach calls f for each prefix in the table, in unspecified order.
-func (r *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
-	for a, m := range r.exactAddrs {
+func (t *AddressTable) ForEach(f func(netip.Prefix, *PortMatch)) {
+	for a, m := range t.exactAddrs {
 		f(netip.PrefixFrom(a, a.BitLen()), m)
 	}
-	for p, m := range r.prefixes {
+	for p, m := range t.prefixes {
 		f(p, m)
 	}
 }
@@ -135,18 +135,18 @@ func (m *ProtocolMatch) ForProtocol(s SniffedProtocol) *Chain {
 // tunnel with the given CONNECT authority and destination address (local). If
 // the listener matches on authorities, the authority is tried before the
 // address. The result is nil if no chain matches.
-func (d *InternalListener) Lookup(authority string, local netip.AddrPort) *ProtocolMatch {
-	if d.Authorities != nil {
-		if m := d.Authorities[authority].lookupPort(local.Port()); m != nil {
+func (l *InternalListener) Lookup(authority string, local netip.AddrPort) *ProtocolMatch {
+	if l.Authorities != nil {
+		if m := l.Authorities[authority].lookupPort(local.Port()); m != nil {
 			return m
 		}
 	}
 	if local.IsValid() {
-		if m := d.Addresses.Lookup(local.Addr().Unmap()); m != nil {
+		if m := l.Addresses.Lookup(local.Addr().Unmap()); m != nil {
 			return m.lookupPort(local.Port())
 		}
 	}
-	return d.DefaultMatch.lookupPort(local.Port())
+	return l.DefaultMatch.lookupPort(local.Port())
 }
 
 func (m *PortMatch) lookupPort(p uint16) *ProtocolMatch {
@@ -160,18 +160,18 @@ func (m *PortMatch) lookupPort(p uint16) *ProtocolMatch {
 }
 
 // InspectsHTTP reports whether the http_inspector runs on connections to port.
-func (d *InternalListener) InspectsHTTP(port uint16) bool {
-	return d.HTTPInspector && !d.HTTPInspectorDisabled.Contains(port)
+func (l *InternalListener) InspectsHTTP(port uint16) bool {
+	return l.HTTPInspector && !l.HTTPInspectorDisabled.Contains(port)
 }
 
 // InspectsTLS reports whether the tls_inspector runs on connections to port.
-func (d *InternalListener) InspectsTLS(port uint16) bool {
-	return d.TLSInspector && !d.TLSInspectorDisabled.Contains(port)
+func (l *InternalListener) InspectsTLS(port uint16) bool {
+	return l.TLSInspector && !l.TLSInspectorDisabled.Contains(port)
 }
 
 // EachChain calls f once for each filter chain that an internal listener can
 // select.
-func (p *Config) EachChain(f func(*Chain)) {
+func (config *Config) EachChain(f func(*Chain)) {
 	seen := map[*Chain]bool{nil: true}
 	leaf := func(m *ProtocolMatch) {
 		if m == nil {
@@ -193,13 +193,13 @@ func (p *Config) EachChain(f func(*Chain)) {
 			leaf(next)
 		}
 	}
-	for _, d := range p.InternalListeners {
-		ports(d.DefaultMatch)
-		for _, m := range d.Authorities {
+	for _, l := range config.InternalListeners {
+		ports(l.DefaultMatch)
+		for _, m := range l.Authorities {
 			ports(m)
 		}
-		if d.Addresses != nil {
-			d.Addresses.ForEach(func(_ netip.Prefix, m *PortMatch) { ports(m) })
+		if l.Addresses != nil {
+			l.Addresses.ForEach(func(_ netip.Prefix, m *PortMatch) { ports(m) })
 		}
 	}
 }

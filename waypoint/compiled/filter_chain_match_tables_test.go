@@ -40,14 +40,14 @@ func TestAddressTableLookup(t *testing.T) {
 // TestInternalListenerLookup verifies that ports are matched exactly and that
 // the chain can depend on the sniffed protocol.
 func TestInternalListenerLookup(t *testing.T) {
-	d := &InternalListener{
+	l := &InternalListener{
 		Addresses: NewAddressTable(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}},
 	}
 	sniffed := &ProtocolMatch{HTTP11: &Chain{Name: "http"}, H2C: &Chain{Name: "http"}, Default: &Chain{Name: "tcp"}}
-	d.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{
+	l.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{
 		Ports: map[uint16]*ProtocolMatch{80: matchAnyProtocolToChain("web"), 7000: sniffed},
 	})
-	d.Authorities = map[string]*PortMatch{"svc.test:80": {AnyPort: matchAnyProtocolToChain("by name")}}
+	l.Authorities = map[string]*PortMatch{"svc.test:80": {AnyPort: matchAnyProtocolToChain("by name")}}
 	for _, c := range []struct {
 		authority, local string
 		protocol         SniffedProtocol
@@ -63,7 +63,7 @@ func TestInternalListenerLookup(t *testing.T) {
 		{"10.96.0.2:80", "10.96.0.2:80", NotSniffed, ""},
 	} {
 		got := ""
-		if m := d.Lookup(c.authority, netip.MustParseAddrPort(c.local)); m != nil {
+		if m := l.Lookup(c.authority, netip.MustParseAddrPort(c.local)); m != nil {
 			if chain := m.ForProtocol(c.protocol); chain != nil {
 				got = chain.Name
 			}
@@ -72,11 +72,11 @@ func TestInternalListenerLookup(t *testing.T) {
 			t.Errorf("Lookup(%s, %s, %d) = %q, want %q", c.authority, c.local, c.protocol, got, c.want)
 		}
 	}
-	if d.Lookup("svc.other:80", netip.AddrPort{}) != nil {
+	if l.Lookup("svc.other:80", netip.AddrPort{}) != nil {
 		t.Error("Lookup() of an unknown name without an address matched, want nil")
 	}
 	for port, want := range map[uint16]bool{79: true, 80: false, 81: true, 443: false, 444: true} {
-		if d.InspectsHTTP(port) != want {
+		if l.InspectsHTTP(port) != want {
 			t.Errorf("InspectsHTTP(%d) = %v, want %v", port, !want, want)
 		}
 	}

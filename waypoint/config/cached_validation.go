@@ -51,9 +51,9 @@ func NewResourceValidator() *Validator {
 // mesh of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
 
-func (c *Validator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
+func (va *Validator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
 	var h maphash.Hash
-	h.SetSeed(c.hashSeed)
+	h.SetSeed(va.hashSeed)
 	_ = h.WriteByte(kind) // never fails
 	for _, p := range parts {
 		_, _ = h.Write(p) // never fails
@@ -61,34 +61,34 @@ func (c *Validator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
 	return h.Sum64()
 }
 
-func (c *Validator) isKnownValid(h uint64) bool {
-	if _, ok := c.validHashes[h]; ok {
+func (va *Validator) isKnownValid(h uint64) bool {
+	if _, ok := va.validHashes[h]; ok {
 		return true
 	}
-	if _, ok := c.olderValidConfigHashes[h]; !ok {
+	if _, ok := va.olderValidConfigHashes[h]; !ok {
 		return false
 	}
-	c.markValid(h)
+	va.markValid(h)
 	return true
 }
 
-func (c *Validator) markValid(h uint64) {
-	if len(c.validHashes) >= maxValidationCacheEntries {
-		c.validHashes, c.olderValidConfigHashes = map[uint64]struct{}{}, c.validHashes
+func (va *Validator) markValid(h uint64) {
+	if len(va.validHashes) >= maxValidationCacheEntries {
+		va.validHashes, va.olderValidConfigHashes = map[uint64]struct{}{}, va.validHashes
 	}
-	c.validHashes[h] = struct{}{}
+	va.validHashes[h] = struct{}{}
 }
 
 // validateCached calls the function check unless the piece of configuration
-// with hash h is known to be valid. If that function adds no error to v, h is
+// with hash h is known to be valid. If that function adds no error to ec, h is
 // cached as valid.
-func (c *Validator) validateCached(v *errorCollector, h uint64, check func()) {
-	if c.isKnownValid(h) {
+func (va *Validator) validateCached(ec *errorCollector, h uint64, check func()) {
+	if va.isKnownValid(h) {
 		return
 	}
-	before := len(v.errs)
-	if check(); len(v.errs) == before && before < maxValidationErrors {
-		c.markValid(h)
+	before := len(ec.errs)
+	if check(); len(ec.errs) == before && before < maxValidationErrors {
+		va.markValid(h)
 	}
 }
 
@@ -125,39 +125,39 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become
 // active.
-func (c *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
+func (va *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
 	// Normally only listeners are large.
 	if r.Fields != nil && typeURL != TypeListener {
 		r = Resource{Serialized: bytes.Join(r.Fields, nil)}
 	}
-	v := &errorCollector{needsWalk: c.needsWalk}
-	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
+	ec := &errorCollector{needsWalk: va.needsWalk}
+	ec.onExtension = func(a *anypb.Any) bool { return va.checkExtension(ec, a) }
 	var err error
 	switch typeURL {
 	case TypeListener:
-		r.lazyListener, err = c.checkListener(v, name, r, old)
+		r.lazyListener, err = va.checkListener(ec, name, r, old)
 	case TypeCluster:
-		err = c.checkCluster(v, name, r.Serialized)
+		err = va.checkCluster(ec, name, r.Serialized)
 	case TypeEndpoint:
-		r.lazyLoadAssignment, err = c.checkAssignment(v, name, r.Serialized)
+		r.lazyLoadAssignment, err = va.checkAssignment(ec, name, r.Serialized)
 	default:
-		err = c.decodeAndValidate(v, typeURL, name, r.Serialized)
+		err = va.decodeAndValidate(ec, typeURL, name, r.Serialized)
 	}
 	if err != nil {
 		return Resource{},
 			[]*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
 	}
-	if len(v.errs) > 0 {
-		return Resource{}, append(v.errs, filterChainValidationErrors(r)...)
+	if len(ec.errs) > 0 {
+		return Resource{}, append(ec.errs, filterChainValidationErrors(r)...)
 	}
 	return r, nil
 }
 
 // decodeAndValidate decodes the serialized xDS resource raw and validates it.
-// Validation errors are added to v. The returned error reports an unsupported
+// Validation errors are added to ec. The returned error reports an unsupported
 // type or a decoding failure. Nested extension configurations that are cached
 // as valid are skipped, and everything else is checked in full.
-func (c *Validator) decodeAndValidate(v *errorCollector, typeURL, name string, raw []byte) error {
+func (va *Validator) decodeAndValidate(ec *errorCollector, typeURL, name string, raw []byte) error {
 	m := NewMessage(typeURL)
 	if m == nil {
 		return errUnsupportedType
@@ -165,11 +165,11 @@ func (c *Validator) decodeAndValidate(v *errorCollector, typeURL, name string, r
 	if err := proto.Unmarshal(raw, m); err != nil {
 		return err
 	}
-	v.checkResource(name, m)
+	ec.checkResource(name, m)
 	return nil
 }
 
-func (c *Validator) checkListener(v *errorCollector, name string, r, old Resource) (*lazyDecodedListener, error) {
+func (va *Validator) checkListener(ec *errorCollector, name string, r, old Resource) (*lazyDecodedListener, error) {
 	var before []rawChain
 	if old.lazyListener != nil {
 		before = old.lazyListener.rawChains
@@ -178,123 +178,123 @@ func (c *Validator) checkListener(v *errorCollector, name string, r, old Resourc
 	if err != nil {
 		return nil, err
 	}
-	v.checkResourceName(name, l)
-	v.checkListener(l, len(chains))
+	ec.checkResourceName(name, l)
+	ec.checkListener(l, len(chains))
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
 		ch := &chains[i]
 		if !ch.passedValidation { // otherwise validated in the old listener
 			raw := ch.messageBytes()
-			if h := c.validationCacheKey(validationCacheKindChain, raw); !c.isKnownValid(h) {
-				ch.validationErr = c.validateFilterChain(v, i, raw, h)
+			if h := va.validationCacheKey(validationCacheKindChain, raw); !va.isKnownValid(h) {
+				ch.validationErr = va.validateFilterChain(ec, i, raw, h)
 			}
-			ch.nameHash, ch.passedValidation = c.computeFilterChainNameHash(raw), ch.validationErr == nil
+			ch.nameHash, ch.passedValidation = va.computeFilterChainNameHash(raw), ch.validationErr == nil
 		}
 		names[ch.nameHash] = struct{}{}
 	}
 	if _, unnamed := names[0]; l.GetFilterChainMatcher() != nil && (unnamed || len(names) < len(chains)) {
 		seen := map[string]bool{}
 		for i := range chains {
-			v.checkChainName(i, string(chainName(chains[i].messageBytes())), seen)
+			ec.checkChainName(i, string(chainName(chains[i].messageBytes())), seen)
 		}
 	}
-	v.checkMessage(l)
+	ec.checkMessage(l)
 	return &lazyDecodedListener{listener: l, rawChains: chains}, nil
 }
 
 // computeFilterChainNameHash returns the hash of a serialized filter chain's
 // name, or 0 if it has no name.
-func (c *Validator) computeFilterChainNameHash(chain []byte) uint64 {
+func (va *Validator) computeFilterChainNameHash(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
 		return 0
 	}
-	return maphash.Bytes(c.hashSeed, name)
+	return maphash.Bytes(va.hashSeed, name)
 }
 
 // validateFilterChain validates the serialized filter chain raw and returns its
-// errors, without adding them to v. i is the chain's index in its listener, for
-// error messages. If the chain is valid, its hash h is added to the cache of
-// valid chains.
-func (c *Validator) validateFilterChain(v *errorCollector, i int, raw []byte, h uint64) error {
+// errors, without adding them to ec. i is the chain's index in its listener,
+// for error messages. If the chain is valid, its hash h is added to the cache
+// of valid chains.
+func (va *Validator) validateFilterChain(ec *errorCollector, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
 		return multiValidationError{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
 	}
-	others := v.errs
-	defer func() { v.errs = others }()
-	v.errs = nil
-	if v.checkChain(i, fc); len(v.errs) > 0 {
-		return multiValidationError(v.errs)
+	others := ec.errs
+	defer func() { ec.errs = others }()
+	ec.errs = nil
+	if ec.checkChain(i, fc); len(ec.errs) > 0 {
+		return multiValidationError(ec.errs)
 	}
-	c.markValid(h)
+	va.markValid(h)
 	return nil
 }
 
-func (c *Validator) checkCluster(v *errorCollector, name string, raw []byte) error {
-	if _, _, err := c.partition(raw, uniqueClusterFields); err != nil {
+func (va *Validator) checkCluster(ec *errorCollector, name string, raw []byte) error {
+	if _, _, err := va.partition(raw, uniqueClusterFields); err != nil {
 		return err
 	}
-	h := c.validationCacheKey(validationCacheKindCluster, c.remainingFields)
-	if !c.isKnownValid(h) {
-		if err := c.decodeAndValidate(v, TypeCluster, name, raw); err != nil {
+	h := va.validationCacheKey(validationCacheKindCluster, va.remainingFields)
+	if !va.isKnownValid(h) {
+		if err := va.decodeAndValidate(ec, TypeCluster, name, raw); err != nil {
 			return err
 		}
-		if len(v.errs) == 0 {
-			c.markValid(h)
+		if len(ec.errs) == 0 {
+			va.markValid(h)
 		}
 		return nil
 	}
 	// The generated protobuf rules apply to one field at a time, so the fields
 	// that are known to be valid can be omitted.
 	own, rest := &clusterv3.Cluster{}, &clusterv3.Cluster{}
-	if err := proto.Unmarshal(c.selectedFields, own); err != nil {
+	if err := proto.Unmarshal(va.selectedFields, own); err != nil {
 		return err
 	}
-	if err := proto.Unmarshal(c.remainingFields, rest); err != nil {
+	if err := proto.Unmarshal(va.remainingFields, rest); err != nil {
 		return err
 	}
-	v.checkResourceName(name, own)
-	v.checkCluster(own, rest)
-	v.checkMessage(own)
+	ec.checkResourceName(name, own)
+	ec.checkCluster(own, rest)
+	ec.checkMessage(own)
 	return nil
 }
 
 // checkExtension validates the extension configuration a, such as a filter's
-// typed_config, and adds errors to v. It skips the parts that an earlier call
+// typed_config, and adds errors to ec. It skips the parts that an earlier call
 // found valid. It returns false if it cannot split the configuration into
 // cacheable parts. The caller must then validate the whole configuration.
-func (c *Validator) checkExtension(v *errorCollector, a *anypb.Any) bool {
+func (va *Validator) checkExtension(ec *errorCollector, a *anypb.Any) bool {
 	switch messageNameFromURL(a.GetTypeUrl()) {
 	case typeHCM:
-		return c.checkHCM(v, a)
+		return va.checkHCM(ec, a)
 	case typeIPMatcher:
-		return c.isValidIPMatcher(v, a)
+		return va.isValidIPMatcher(ec, a)
 	}
-	c.validateCached(v,
-		c.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
-		func() { v.checkAny(a) })
+	va.validateCached(ec,
+		va.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
+		func() { ec.checkAny(a) })
 	return true
 }
 
-// checkHCM validates the HttpConnectionManager in a, and adds errors to v. If
+// checkHCM validates the HttpConnectionManager in a, and adds errors to ec. If
 // all settings other than the routes were found valid earlier, only the routes
 // are validated. checkHCM returns false, and validates nothing, if the message
 // is malformed or has no inline route_config.
-func (c *Validator) checkHCM(v *errorCollector, a *anypb.Any) bool {
-	if _, _, err := c.partition(a.GetValue(), hcmRouteFieldNumbers); err != nil {
+func (va *Validator) checkHCM(ec *errorCollector, a *anypb.Any) bool {
+	if _, _, err := va.partition(a.GetValue(), hcmRouteFieldNumbers); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}
-	if proto.Unmarshal(c.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
+	if proto.Unmarshal(va.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
 		return false
 	}
-	h := c.validationCacheKey(validationCacheKindHCM, c.remainingFields)
-	if !c.isKnownValid(h) {
-		c.validateCached(v, h, func() { v.checkAny(a) })
+	h := va.validationCacheKey(validationCacheKindHCM, va.remainingFields)
+	if !va.isKnownValid(h) {
+		va.validateCached(ec, h, func() { ec.checkAny(a) })
 		return true
 	}
-	v.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
+	ec.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
 	return true
 }
 
@@ -302,22 +302,22 @@ func (c *Validator) checkHCM(v *errorCollector, a *anypb.Any) bool {
 // range at a time, and skips the ranges that are cached as valid. It returns
 // true if the whole matcher is valid. Otherwise the caller must validate the
 // matcher without the cache, which yields precise error messages.
-func (c *Validator) isValidIPMatcher(v *errorCollector, a *anypb.Any) bool {
-	before, i := len(v.errs), 0
+func (va *Validator) isValidIPMatcher(ec *errorCollector, a *anypb.Any) bool {
+	before, i := len(ec.errs), 0
 	rest, err := extractProtoFields(a.GetValue(), rangeMatchersFieldNumber, func(_, raw []byte) {
-		c.validateCached(v, c.validationCacheKey(validationCacheKindIPRange, raw), func() {
+		va.validateCached(ec, va.validationCacheKey(validationCacheKindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
-				v.addError("", "%v", err) // discarded below; the caller reports it
+				ec.addError("", "%v", err) // discarded below; the caller reports it
 				return
 			}
-			v.checkNestedMessage(fieldPathSegment{field: "range_matchers", listIndex: i}, r)
+			ec.checkNestedMessage(fieldPathSegment{field: "range_matchers", listIndex: i}, r)
 		})
 		i++
 	})
-	if err == nil && len(rest) == 0 && len(v.errs) == before && i > 0 {
+	if err == nil && len(rest) == 0 && len(ec.errs) == before && i > 0 {
 		return true
 	}
-	v.errs = v.errs[:before]
+	ec.errs = ec.errs[:before]
 	return false // the caller produces precise messages
 }

@@ -25,29 +25,29 @@ func formatErrors(ps []*ValidationError) string {
 
 // validateResourceAndChains returns the validation errors of a serialized
 // resource, including those of its filter chains.
-func (c *Validator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
-	r, problems := c.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
+func (va *Validator) validateResourceAndChains(typeURL, name string, raw []byte) []*ValidationError {
+	r, problems := va.ValidateUpdate(typeURL, name, Resource{Serialized: raw}, Resource{})
 	return append(problems, filterChainValidationErrors(r)...)
 }
 
 // validateUncached is the reference implementation for testing the Validator.
 // It validates a fully decoded message without caching.
 func validateUncached(name string, m proto.Message) []*ValidationError {
-	v := &errorCollector{needsWalk: map[protoreflect.FullName]bool{}}
+	ec := &errorCollector{needsWalk: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
-		v.checkListener(l, len(l.GetFilterChains()))
+		ec.checkListener(l, len(l.GetFilterChains()))
 		seen := map[string]bool{}
 		for i, c := range l.GetFilterChains() {
 			if l.GetFilterChainMatcher() != nil {
-				v.checkChainName(i, c.GetName(), seen)
+				ec.checkChainName(i, c.GetName(), seen)
 			}
 			if len(c.GetFilters()) == 0 {
-				v.addError(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
+				ec.addError(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
 			}
 		}
 	}
-	v.checkResource(name, m)
-	return v.errs
+	ec.checkResource(name, m)
+	return ec.errs
 }
 
 // TestCachedValidationMatchesUncached verifies that a Validator reports the
@@ -77,14 +77,14 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 				before := base.ByType(typeURL, false)[name].Serialized
 				replacing := NewResourceValidator()
 				replacing.validateResourceAndChains(typeURL, name, before)
-				for variant, c := range map[string]*Validator{
+				for variant, va := range map[string]*Validator{
 					"new": NewResourceValidator(), "old": old, "again": old, "replacing": replacing,
 				} {
 					var in []byte // the active version
 					if variant == "replacing" {
 						in = before
 					}
-					accepted, got := c.ValidateUpdate(typeURL, name, r, Resource{Serialized: in})
+					accepted, got := va.ValidateUpdate(typeURL, name, r, Resource{Serialized: in})
 					got = append(got, filterChainValidationErrors(accepted)...)
 					switch {
 					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool {
@@ -110,26 +110,26 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 }
 
 func TestValidationCacheIsBounded(t *testing.T) {
-	c := NewResourceValidator()
+	va := NewResourceValidator()
 	for i := range uint64(3 * maxValidationCacheEntries) {
-		c.markValid(i)
+		va.markValid(i)
 	}
-	if len(c.validHashes)+len(c.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
-		c.isKnownValid(0) ||
-		!c.isKnownValid(3*maxValidationCacheEntries-1) || !c.isKnownValid(2*maxValidationCacheEntries) {
+	if len(va.validHashes)+len(va.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
+		va.isKnownValid(0) ||
+		!va.isKnownValid(3*maxValidationCacheEntries-1) || !va.isKnownValid(2*maxValidationCacheEntries) {
 		t.Errorf("the cache has %d and %d entries, want only the most recent, at most %v",
-			len(c.validHashes), len(c.olderValidConfigHashes), 2*maxValidationCacheEntries)
+			len(va.validHashes), len(va.olderValidConfigHashes), 2*maxValidationCacheEntries)
 	}
 }
 
 func BenchmarkCheck(b *testing.B) {
 	res := generateMeshResources(b, 10_000)
-	check := func(b *testing.B, c *Validator) {
+	check := func(b *testing.B, va *Validator) {
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
-				if ps := c.validateResourceAndChains(typeURL, name, r.Serialized); len(ps) > 0 {
+				if ps := va.validateResourceAndChains(typeURL, name, r.Serialized); len(ps) > 0 {
 					b.Fatalf("validating %v: problems = %v, want none", name, ps)
 				}
 			}

@@ -62,9 +62,9 @@ func (c *compiledChain) warmingDeadline() time.Time {
 	return c.warmingState.startedAt.Add(resourceWaitTimeout)
 }
 
-// updateWarmingChains records in p which filter chains of the listener ls are
-// still waiting for resources, and ends the waits that have timed out.
-func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config) {
+// updateWarmingChains records in config which filter chains of the listener ls
+// are still waiting for resources, and ends the waits that have timed out.
+func (c *Compiler) updateWarmingChains(ls *compiledListener, config *compiled.Config) {
 	for _, ch := range ls.chainsWithProblems {
 		if ch.warmingState == nil {
 			continue
@@ -74,10 +74,10 @@ func (c *Compiler) updateWarmingChains(ls *compiledListener, p *compiled.Config)
 			ch.warmingState = nil
 			continue
 		}
-		if p.WarmingChains == nil {
-			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
+		if config.WarmingChains == nil {
+			config.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
 		}
-		p.WarmingChains[ch.runtimeChain] = ch.warmingState.previousActiveChain
+		config.WarmingChains[ch.runtimeChain] = ch.warmingState.previousActiveChain
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
 			c.nextWarmingDeadline = deadline
 		}

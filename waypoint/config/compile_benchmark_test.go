@@ -116,12 +116,12 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 }
 
 func TestGeneratedLargeConfigCompiles(t *testing.T) {
-	p, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
-	if len(rep.FailClosedResources) > 0 || len(p.Clusters) < 300 {
+	config, rep := New(fakeOptions()).Compile(generateMeshResources(t, 300))
+	if len(rep.FailClosedResources) > 0 || len(config.Clusters) < 300 {
 		t.Errorf("compiled %d clusters with fail-closed resources %v, want at least 300 and none",
-			len(p.Clusters), rep.FailClosedResources)
+			len(config.Clusters), rep.FailClosedResources)
 	}
-	if m := chainsByName(p); len(m) != 300 {
+	if m := chainsByName(config); len(m) != 300 {
 		t.Errorf("compiled %d chains, want 300", len(m))
 	}
 }
@@ -137,11 +137,11 @@ func BenchmarkInitialCompile(b *testing.B) {
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)
 				c := New(fakeOptions())
-				p, _ := c.Compile(res)
+				config, _ := c.Compile(res)
 				b.StopTimer()
 				runtime.GC()
 				runtime.ReadMemStats(&after)
-				keep = append(keep[:0], c, p)
+				keep = append(keep[:0], c, config)
 				b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/float64(n), "heapB/service")
 				b.StartTimer()
 			}

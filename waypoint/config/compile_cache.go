@@ -131,10 +131,10 @@ func (r *depRecorder) lookupListener(listener string) resolvedInternalListener {
 //
 // As a side effect, it makes inputs refer to the latest copy of each unchanged
 // resource, so that older copies can be garbage collected.
-func (g *compilation) depsUnchanged(inputs *resourceDependencies) bool {
+func (co *compilation) depsUnchanged(inputs *resourceDependencies) bool {
 	for i := range inputs.resourceLookups {
 		prev := &inputs.resourceLookups[i]
-		r, exists := g.resources.ByType(prev.typeURL, false)[prev.name]
+		r, exists := co.resources.ByType(prev.typeURL, false)[prev.name]
 		if exists != prev.resourceExisted || !equalBytes(r.Serialized, prev.serializedResource) {
 			return false
 		}
@@ -142,15 +142,15 @@ func (g *compilation) depsUnchanged(inputs *resourceDependencies) bool {
 	}
 	return !slices.ContainsFunc(inputs.awaited,
 		func(p *filter.AwaitedResource) bool { return p.IsDoneLoading() }) &&
-		g.listenersUnchanged(inputs)
+		co.listenersUnchanged(inputs)
 }
 
 // listenersUnchanged reports whether the internal listeners that a compiled
 // filter chain or cluster depends on still resolve to the same compiled
 // listener or tunnel forwarder.
-func (g *compilation) listenersUnchanged(inputs *resourceDependencies) bool {
+func (co *compilation) listenersUnchanged(inputs *resourceDependencies) bool {
 	return !slices.ContainsFunc(inputs.listeners, func(prev internalListenerLookup) bool {
-		return g.internalListeners[prev.listenerName] != prev.resolvedInternalListener
+		return co.internalListeners[prev.listenerName] != prev.resolvedInternalListener
 	})
 }
 
@@ -158,7 +158,7 @@ func (g *compilation) listenersUnchanged(inputs *resourceDependencies) bool {
 // recompiled. A cluster is affected if it changed, if its endpoints changed, if
 // an internal listener that it refers to changed, or if its wait for secrets is
 // over.
-func (g *compilation) clustersToRecompile(changed Changes) map[string]bool {
+func (co *compilation) clustersToRecompile(changed Changes) map[string]bool {
 	touched := map[string]bool{}
 	add := func(names []string) {
 		for _, name := range names {
@@ -167,24 +167,24 @@ func (g *compilation) clustersToRecompile(changed Changes) map[string]bool {
 	}
 	add(changed[TypeCluster])
 	for _, name := range changed[TypeEndpoint] {
-		add(g.clustersByEDSName[name])
+		add(co.clustersByEDSName[name])
 	}
-	if !maps.Equal(g.internalListeners, g.prevListeners) {
-		for name, c := range g.clusters {
-			if !g.listenersUnchanged(&c.dependencies) {
+	if !maps.Equal(co.internalListeners, co.prevListeners) {
+		for name, c := range co.clusters {
+			if !co.listenersUnchanged(&c.dependencies) {
 				touched[name] = true
 			}
 		}
 	}
-	for name := range g.awaitingSecrets {
-		if g.secretWaitOver(g.clusters[name].settings) {
+	for name := range co.awaitingSecrets {
+		if co.secretWaitOver(co.clusters[name].settings) {
 			touched[name] = true
 		}
 	}
 	// Resolving a forwarder may already have replaced the base of its cluster.
-	for _, t := range g.internalListeners {
+	for _, t := range co.internalListeners {
 		if t.tunnelingListener != nil {
-			if c := g.clusters[t.tunnelingListener.upstreamCluster.name]; c != nil && c.cluster == nil {
+			if c := co.clusters[t.tunnelingListener.upstreamCluster.name]; c != nil && c.cluster == nil {
 				touched[t.tunnelingListener.upstreamCluster.name] = true
 			}
 		}
@@ -194,51 +194,51 @@ func (g *compilation) clustersToRecompile(changed Changes) map[string]bool {
 
 // storeCluster adds the named cluster to the cache, replacing any entry with
 // that name, and returns the new entry. raw is the serialized Cluster resource,
-// and b holds its compiled settings without endpoints.
-func (m *compileCache) storeCluster(name string, raw []byte, b *clusterSettings) *compiledCluster {
-	m.removeCluster(name)
-	now := &compiledCluster{serializedCluster: raw, settings: b}
-	m.clusters[name] = now
-	for _, s := range b.secrets {
-		m.secretRefCounts[s]++
+// and cs holds its compiled settings without endpoints.
+func (c *compileCache) storeCluster(name string, raw []byte, cs *clusterSettings) *compiledCluster {
+	c.removeCluster(name)
+	now := &compiledCluster{serializedCluster: raw, settings: cs}
+	c.clusters[name] = now
+	for _, s := range cs.secrets {
+		c.secretRefCounts[s]++
 	}
-	if b.edsName != "" {
-		m.markEDSSubscriptionChanged(b.edsName)
-		m.clustersByEDSName[b.edsName] = append(m.clustersByEDSName[b.edsName], name)
+	if cs.edsName != "" {
+		c.markEDSSubscriptionChanged(cs.edsName)
+		c.clustersByEDSName[cs.edsName] = append(c.clustersByEDSName[cs.edsName], name)
 	}
-	if b.fallback != nil && len(b.fallback.awaitedSecrets) > 0 {
-		m.awaitingSecrets[name] = true
+	if cs.fallback != nil && len(cs.fallback.awaitedSecrets) > 0 {
+		c.awaitingSecrets[name] = true
 	}
 	return now
 }
 
 // removeCluster removes the named cluster from the cache and its indexes.
-func (m *compileCache) removeCluster(name string) {
-	old := m.clusters[name]
+func (c *compileCache) removeCluster(name string) {
+	old := c.clusters[name]
 	if old == nil {
 		return
 	}
-	delete(m.clusters, name)
-	delete(m.awaitingSecrets, name)
-	delete(m.internalClusters, name)
-	delete(m.clustersWithIssues, name)
+	delete(c.clusters, name)
+	delete(c.awaitingSecrets, name)
+	delete(c.internalClusters, name)
+	delete(c.clustersWithIssues, name)
 	for _, s := range old.settings.secrets {
-		if m.secretRefCounts[s]--; m.secretRefCounts[s] == 0 {
-			delete(m.secretRefCounts, s)
+		if c.secretRefCounts[s]--; c.secretRefCounts[s] == 0 {
+			delete(c.secretRefCounts, s)
 		}
 	}
 	if eds := old.settings.edsName; eds != "" {
-		m.markEDSSubscriptionChanged(eds)
-		if m.clustersByEDSName[eds] = slices.DeleteFunc(m.clustersByEDSName[eds],
-			func(other string) bool { return other == name }); len(m.clustersByEDSName[eds]) == 0 {
-			delete(m.clustersByEDSName, eds)
+		c.markEDSSubscriptionChanged(eds)
+		if c.clustersByEDSName[eds] = slices.DeleteFunc(c.clustersByEDSName[eds],
+			func(other string) bool { return other == name }); len(c.clustersByEDSName[eds]) == 0 {
+			delete(c.clustersByEDSName, eds)
 		}
 	}
 }
 
-func (m *compileCache) markEDSSubscriptionChanged(name string) {
-	if _, noted := m.prevEDSNames[name]; !noted {
-		m.prevEDSNames[name] = m.clustersByEDSName[name] != nil
+func (c *compileCache) markEDSSubscriptionChanged(name string) {
+	if _, noted := c.prevEDSNames[name]; !noted {
+		c.prevEDSNames[name] = c.clustersByEDSName[name] != nil
 	}
 }
 

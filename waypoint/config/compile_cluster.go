@@ -64,12 +64,12 @@ type clusterSettings struct {
 
 // compileCluster returns the named cluster with its endpoints. It reuses the
 // previous result if the inputs are unchanged.
-func (g *compilation) compileCluster(name string) *compiled.Cluster {
-	c := g.updateCachedClusterSettings(name, g.resources.Clusters[name])
-	if c.cluster != nil && g.depsUnchanged(&c.dependencies) {
+func (co *compilation) compileCluster(name string) *compiled.Cluster {
+	c := co.updateCachedClusterSettings(name, co.resources.Clusters[name])
+	if c.cluster != nil && co.depsUnchanged(&c.dependencies) {
 		return c.cluster
 	}
-	from := &depRecorder{compilation: g}
+	from := &depRecorder{compilation: co}
 	var cla *endpointv3.ClusterLoadAssignment
 	var large *lazyLoadAssignment
 	var usage *fieldStats
@@ -81,13 +81,13 @@ func (g *compilation) compileCluster(name string) *compiled.Cluster {
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
 			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
-				usage = g.fieldCounter.countFields(newAnyDecoder(), cla)
+				usage = co.fieldCounter.countFields(newAnyDecoder(), cla)
 			}
 		}
 	}
 	out := c.settings.buildCluster(cla, from)
 	if large != nil && err == nil {
-		usage, err = g.compileEndpointsIncrementally(c, out, large, from)
+		usage, err = co.compileEndpointsIncrementally(c, out, large, from)
 	}
 	if err == nil && usage != nil {
 		err = checkUnsafeFields(usage)
@@ -96,11 +96,11 @@ func (g *compilation) compileCluster(name string) *compiled.Cluster {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
 	c.cluster, c.dependencies, c.edsStats = out, from.dependenciesSoFar, usage
-	if delete(g.clustersWithIssues, name); c.hasProblems() {
-		g.clustersWithIssues[name] = true
+	if delete(co.clustersWithIssues, name); c.hasProblems() {
+		co.clustersWithIssues[name] = true
 	}
-	if delete(g.internalClusters, name); out.InternalListener != nil {
-		g.internalClusters[name] = out
+	if delete(co.internalClusters, name); out.InternalListener != nil {
+		co.internalClusters[name] = out
 	}
 	return out
 }
@@ -109,24 +109,24 @@ func (g *compilation) compileCluster(name string) *compiled.Cluster {
 // cluster up to date and returns the entry. It recompiles the cluster's
 // settings, but not its endpoints, in two cases: the xDS resource r has
 // changed, or a wait for the cluster's TLS secrets has ended.
-func (g *compilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
-	raw, old := r.Serialized, g.clusters[name]
+func (co *compilation) updateCachedClusterSettings(name string, r Resource) *compiledCluster {
+	raw, old := r.Serialized, co.clusters[name]
 	if old == nil {
-		return g.storeCluster(name, raw, g.compileClusterSettings(name, raw))
+		return co.storeCluster(name, raw, co.compileClusterSettings(name, raw))
 	}
-	if equalBytes(old.serializedCluster, raw) && !g.secretWaitOver(old.settings) {
+	if equalBytes(old.serializedCluster, raw) && !co.secretWaitOver(old.settings) {
 		old.serializedCluster = raw
 		return old
 	}
-	return g.storeCluster(name, raw,
-		g.newestOrLastGoodCluster(old.settings, g.compileClusterSettings(name, raw)))
+	return co.storeCluster(name, raw,
+		co.newestOrLastGoodCluster(old.settings, co.compileClusterSettings(name, raw)))
 }
 
 // compileClusterSettings compiles the serialized xDS Cluster raw, except for
 // its endpoints. Many clusters differ only in a few fields such as the name
 // (see [uniqueClusterFields]). The settings that such clusters have in common
 // are compiled only once.
-func (g *compilation) compileClusterSettings(name string, raw []byte) *clusterSettings {
+func (co *compilation) compileClusterSettings(name string, raw []byte) *clusterSettings {
 	failed := func(err error) *clusterSettings {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
 		return &clusterSettings{
@@ -135,11 +135,11 @@ func (g *compilation) compileClusterSettings(name string, raw []byte) *clusterSe
 			securityFailed:  true,
 		}
 	}
-	own, rest, err := g.commonSettingsCache.partition(raw, uniqueClusterFields)
+	own, rest, err := co.commonSettingsCache.partition(raw, uniqueClusterFields)
 	if err != nil {
 		return failed(err)
 	}
-	shared := g.commonSettingsCache.clusterSettingsByConfig[string(rest)]
+	shared := co.commonSettingsCache.clusterSettingsByConfig[string(rest)]
 	if shared == nil {
 		m := &clusterv3.Cluster{}
 		if err := proto.Unmarshal(rest, m); err != nil {
@@ -147,21 +147,21 @@ func (g *compilation) compileClusterSettings(name string, raw []byte) *clusterSe
 		}
 		d := newAnyDecoder()
 		shared = d.compileCommonClusterFields(m)
-		shared.xdsFieldStats = []*fieldStats{g.fieldCounter.countFields(d, m)}
+		shared.xdsFieldStats = []*fieldStats{co.fieldCounter.countFields(d, m)}
 		shared.clusterTemplate.ConfigErr = errors.Join(shared.clusterTemplate.ConfigErr,
 			checkUnsafeFields(shared.xdsFieldStats...))
-		g.commonSettingsCache.clusterSettingsByConfig[string(rest)] = shared
+		co.commonSettingsCache.clusterSettingsByConfig[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
 	if err := proto.Unmarshal(own, m); err != nil {
 		return failed(err)
 	}
-	b := shared.cloneWithNameAndEndpoints(m)
-	b.clusterTemplate.Name = name
-	b.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), g.fieldCounter.countFields(newAnyDecoder(), m))
-	b.clusterTemplate.ConfigErr = errors.Join(b.clusterTemplate.ConfigErr,
-		checkUnsafeFields(b.xdsFieldStats[1:]...))
-	return b
+	cs := shared.cloneWithNameAndEndpoints(m)
+	cs.clusterTemplate.Name = name
+	cs.xdsFieldStats = append(slices.Clip(shared.xdsFieldStats), co.fieldCounter.countFields(newAnyDecoder(), m))
+	cs.clusterTemplate.ConfigErr = errors.Join(cs.clusterTemplate.ConfigErr,
+		checkUnsafeFields(cs.xdsFieldStats[1:]...))
+	return cs
 }
 
 // uniqueClusterFields lists the protobuf field numbers of the xDS Cluster
@@ -176,36 +176,36 @@ var uniqueClusterFields = protoFieldNumbers(&clusterv3.Cluster{}, "name", "alt_s
 // fields such as the name (see [uniqueClusterFields]). After any error, the
 // whole cluster fails closed, and requests to it get a 503.
 func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSettings {
-	b := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
-	out := &b.clusterTemplate
-	errs := []error{b.setType(d, c)}
+	cs := &clusterSettings{originalDstConfig: c.GetOriginalDstLbConfig()}
+	out := &cs.clusterTemplate
+	errs := []error{cs.setType(d, c)}
 	out.ConnectTimeout = xdsvalue.DurationOr(c.GetConnectTimeout(), defaultClusterConnectTimeout)
 	out.TCPKeepalive = compileTCPKeepalive(c.GetUpstreamConnectionOptions().GetTcpKeepalive())
 
-	out.LB, b.reportNotes = d.compileLBConfig(c)
+	out.LB, cs.reportNotes = d.compileLBConfig(c)
 	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
 	out.Outlier = compileOutlierDetection(c.GetOutlierDetection())
 
 	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
-	b.reportNotes = append(b.reportNotes, notes...)
-	b.securityFailed = err != nil || c.GetTransportSocketMatcher() != nil
+	cs.reportNotes = append(cs.reportNotes, notes...)
+	cs.securityFailed = err != nil || c.GetTransportSocketMatcher() != nil
 
-	b.defaultSocket = d.compileSocket(c.GetTransportSocket())
-	errs = append(errs, b.defaultSocket.configErr)
-	b.securityFailed = b.securityFailed || b.defaultSocket.configErr != nil
+	cs.defaultSocket = d.compileSocket(c.GetTransportSocket())
+	errs = append(errs, cs.defaultSocket.configErr)
+	cs.securityFailed = cs.securityFailed || cs.defaultSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
 		t := d.compileSocket(m.GetTransportSocket())
 		errs = append(errs, t.configErr)
-		b.securityFailed = b.securityFailed || t.configErr != nil
+		cs.securityFailed = cs.securityFailed || t.configErr != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
 		}
-		b.socketMatches = append(b.socketMatches, transportSocketMatch{m.GetName(), match, t})
+		cs.socketMatches = append(cs.socketMatches, transportSocketMatch{m.GetName(), match, t})
 	}
 	if out.DynamicDNS != nil {
-		b.configureDynamicDNSDialing()
+		cs.configureDynamicDNSDialing()
 	}
 	if c.GetTransportSocketMatcher() != nil {
 		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
@@ -222,13 +222,13 @@ func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSe
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.TypeName))
 		}
 	}
-	b.secrets, out.SendsProxyHeader = b.defaultSocket.secrets, b.defaultSocket.sendsProxyProtocolHeader()
-	for _, m := range b.socketMatches {
-		b.secrets = append(b.secrets, m.secrets...)
+	cs.secrets, out.SendsProxyHeader = cs.defaultSocket.secrets, cs.defaultSocket.sendsProxyProtocolHeader()
+	for _, m := range cs.socketMatches {
+		cs.secrets = append(cs.secrets, m.secrets...)
 		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyProtocolHeader()
 	}
 	out.ConfigErr = errors.Join(errs...)
-	return b
+	return cs
 }
 
 func compileTCPKeepalive(k *corev3.TcpKeepalive) *net.KeepAliveConfig {
@@ -238,12 +238,12 @@ func compileTCPKeepalive(k *corev3.TcpKeepalive) *net.KeepAliveConfig {
 	return xdsvalue.TCPKeepalive(k.GetKeepaliveTime(), k.GetKeepaliveInterval(), k.GetKeepaliveProbes())
 }
 
-// cloneWithNameAndEndpoints returns a copy of b with the name, metadata and
-// endpoint source of the cluster c filled in. The receiver b holds only the
+// cloneWithNameAndEndpoints returns a copy of cs with the name, metadata and
+// endpoint source of the cluster c filled in. The receiver cs holds only the
 // settings that many clusters have in common. See [uniqueClusterFields] for the
 // fields that come from c.
-func (b *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clusterSettings {
-	clone := *b
+func (cs *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clusterSettings {
+	clone := *cs
 	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
 		c.GetAltStatName(), c.GetMetadata()
 	if clone.discoveryType == clusterv3.Cluster_EDS {
@@ -265,14 +265,14 @@ func (b *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clust
 	return &clone
 }
 
-func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
+func (cs *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
-		return b.compileDynamicDNS(d, ct)
+		return cs.compileDynamicDNS(d, ct)
 	}
-	switch b.discoveryType = c.GetType(); b.discoveryType {
+	switch cs.discoveryType = c.GetType(); cs.discoveryType {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
-		b.clusterTemplate.DNS = &compiled.DNS{
+		cs.clusterTemplate.DNS = &compiled.DNS{
 			// Envoy's default.
 			RefreshRate: xdsvalue.DurationOr(c.GetDnsRefreshRate(), 5*time.Second),
 			Jitter:      c.GetDnsJitter().AsDuration(),
@@ -288,32 +288,32 @@ func (b *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 
 // setServiceNameForTelemetry records, for telemetry, the Service that istiod
 // names in the cluster metadata m.
-func (b *clusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
+func (cs *clusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
-		b.clusterTemplate.Service = telemetry.Service{
+		cs.clusterTemplate.Service = telemetry.Service{
 			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(),
 			Namespace: s["namespace"].GetStringValue(),
 		}
 	}
 }
 
-// buildCluster combines the cluster settings b with the endpoints in cla and
+// buildCluster combines the cluster settings cs with the endpoints in cla and
 // returns the complete cluster. cla is nil if no EDS assignment has arrived.
-func (b *clusterSettings) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *depRecorder) *compiled.Cluster {
-	c := b.clusterTemplate
+func (cs *clusterSettings) buildCluster(cla *endpointv3.ClusterLoadAssignment, from *depRecorder) *compiled.Cluster {
+	c := cs.clusterTemplate
 	c.Warm = true
-	if b.edsName != "" {
+	if cs.edsName != "" {
 		c.Warm = cla != nil
 	} else {
-		cla = b.inlineAssignment
+		cla = cs.inlineAssignment
 	}
 	if c.DynamicDNS != nil {
 		return &c
 	}
-	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
-		c.OriginalDst = b.buildOriginalDst()
+	if cs.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		c.OriginalDst = cs.buildOriginalDst()
 		return &c
 	}
 	if cla == nil {
@@ -323,16 +323,16 @@ func (b *clusterSettings) buildCluster(cla *endpointv3.ClusterLoadAssignment, fr
 		dns := *c.DNS
 		c.DNS = &dns
 	}
-	b.compileEndpoints(&c, cla, from)
+	cs.compileEndpoints(&c, cla, from)
 	c.DropFraction = dropFraction(cla.GetPolicy().GetDropOverloads())
 	return &c
 }
 
 // buildOriginalDst returns the dialing settings of an ORIGINAL_DST cluster,
 // which dials the tunnel's own destination without HBONE.
-func (b *clusterSettings) buildOriginalDst() *compiled.OriginalDst {
-	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
-	layers := b.defaultSocket.layers
+func (cs *clusterSettings) buildOriginalDst() *compiled.OriginalDst {
+	port := uint16(cs.originalDstConfig.GetUpstreamPortOverride().GetValue())
+	layers := cs.defaultSocket.layers
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
 			return append(plainTCPConnectionLayers(withPort(dst, port)), layers...)

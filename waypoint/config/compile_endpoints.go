@@ -29,7 +29,7 @@ func plainTCPConnectionLayers(a netip.AddrPort) []compiled.Hop {
 }
 
 // compileEndpoints fills c with the endpoints of the assignment cla.
-func (b *clusterSettings) compileEndpoints(
+func (cs *clusterSettings) compileEndpoints(
 	c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *depRecorder,
 ) {
 	total := 0
@@ -38,7 +38,7 @@ func (b *clusterSettings) compileEndpoints(
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
-		clusterSettings: b, cluster: c, depRecorder: from, seenEndpointKeys: map[string]bool{},
+		clusterSettings: cs, cluster: c, depRecorder: from, seenEndpointKeys: map[string]bool{},
 		clusterHasOneEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
@@ -60,17 +60,17 @@ type endpointBuilder struct {
 
 // add compiles the endpoint lb of the locality loc. It returns the endpoint if
 // it was appended to the cluster's Endpoints, and nil otherwise.
-func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
-	ep := l.clusterSettings.newEndpoint(loc, lb)
-	if l.seenEndpointKeys[ep.Key] {
+func (b *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
+	ep := b.clusterSettings.newEndpoint(loc, lb)
+	if b.seenEndpointKeys[ep.Key] {
 		return nil
 	}
-	l.seenEndpointKeys[ep.Key] = true
-	before := len(l.cluster.Endpoints)
-	if ep.ConfigErr = l.resolveEndpoint(ep, lb); ep.ConfigErr != nil {
-		l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
+	b.seenEndpointKeys[ep.Key] = true
+	before := len(b.cluster.Endpoints)
+	if ep.ConfigErr = b.resolveEndpoint(ep, lb); ep.ConfigErr != nil {
+		b.cluster.Endpoints = append(b.cluster.Endpoints, ep)
 	}
-	if len(l.cluster.Endpoints) == before {
+	if len(b.cluster.Endpoints) == before {
 		return nil
 	}
 	return ep
@@ -78,24 +78,24 @@ func (l *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv
 
 // addCachedEndpoint adds an endpoint that was compiled for a previous
 // assignment, unless it is a duplicate.
-func (l *endpointBuilder) addCachedEndpoint(ep *compiled.Endpoint) {
-	if !l.seenEndpointKeys[ep.Key] {
-		l.seenEndpointKeys[ep.Key] = true
-		l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
+func (b *endpointBuilder) addCachedEndpoint(ep *compiled.Endpoint) {
+	if !b.seenEndpointKeys[ep.Key] {
+		b.seenEndpointKeys[ep.Key] = true
+		b.cluster.Endpoints = append(b.cluster.Endpoints, ep)
 	}
 }
 
 // sortByPriority sorts the cluster's endpoints by priority, keeping the order
 // of equal ones.
-func (l *endpointBuilder) sortByPriority() {
-	slices.SortStableFunc(l.cluster.Endpoints, func(x, y *compiled.Endpoint) int {
+func (b *endpointBuilder) sortByPriority() {
+	slices.SortStableFunc(b.cluster.Endpoints, func(x, y *compiled.Endpoint) int {
 		return cmp.Compare(x.Priority, y.Priority)
 	})
 }
 
 // newEndpoint converts the xDS endpoint lb in the locality loc to a compiled
 // endpoint. The caller still has to set its connection layers (Hops).
-func (b *clusterSettings) newEndpoint(
+func (cs *clusterSettings) newEndpoint(
 	loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint,
 ) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
@@ -162,23 +162,23 @@ func healthFromXDSStatus(h corev3.HealthStatus) compiled.Health {
 //     destination, makes the cluster an original destination cluster.
 //   - A host name is added to the names that the cluster resolves with DNS.
 //   - Any other address is appended to the cluster's Endpoints.
-func (l *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
-	t := l.clusterSettings.socketForEndpoint(lb)
+func (b *endpointBuilder) resolveEndpoint(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
+	t := b.clusterSettings.socketForEndpoint(lb)
 	if t.configErr != nil {
 		return t.configErr
 	}
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_SocketAddress:
-		return l.addSocketEndpoint(ep, lb.GetEndpoint(), t)
+		return b.addSocketEndpoint(ep, lb.GetEndpoint(), t)
 	case *corev3.Address_EnvoyInternalAddress:
-		return l.addInternalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
+		return b.addInternalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
 	}
 	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address are supported",
 		lb.GetEndpoint().GetAddress())
 }
 
-func (l *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, e *endpointv3.Endpoint, t *transportSocket) error {
-	c := l.cluster
+func (b *endpointBuilder) addSocketEndpoint(ep *compiled.Endpoint, e *endpointv3.Endpoint, t *transportSocket) error {
+	c := b.cluster
 	a := e.GetAddress().GetSocketAddress()
 	if err := checkSocketAddress(a, c.DNS != nil); err != nil {
 		return err
@@ -214,17 +214,17 @@ func additionalAddresses(e *endpointv3.Endpoint) ([]string, error) {
 	return out, nil
 }
 
-func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
-	switch to := l.depRecorder.lookupListener(listener); {
+func (b *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener string, t *transportSocket) error {
+	switch to := b.depRecorder.lookupListener(listener); {
 	case to.tunnelingListener != nil:
-		return l.addHBONEEndpoint(ep, to.tunnelingListener, t)
+		return b.addHBONEEndpoint(ep, to.tunnelingListener, t)
 	case to.listenerWithFilterChains == nil:
 		return fmt.Errorf("internal listener %q does not exist", listener)
-	case !l.clusterHasOneEndpoint:
+	case !b.clusterHasOneEndpoint:
 		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's "+
 			"only endpoint", listener)
 	default:
-		l.cluster.InternalListener = to.listenerWithFilterChains
+		b.cluster.InternalListener = to.listenerWithFilterChains
 		return nil
 	}
 }
@@ -232,12 +232,12 @@ func (l *endpointBuilder) addInternalEndpoint(ep *compiled.Endpoint, listener st
 // addHBONEEndpoint adds an endpoint that is reached through an HBONE tunnel to
 // the cluster. p is the internal listener that opens the tunnel, and determines
 // the endpoint's connection layers.
-func (l *endpointBuilder) addHBONEEndpoint(
+func (b *endpointBuilder) addHBONEEndpoint(
 	ep *compiled.Endpoint, p *tunnelingListener, t *transportSocket,
 ) (err error) {
 	env := internalListenerConnInfo{endpointMetadata: ep.Metadata, upstreamTransportSocket: t}
-	if l.clusterHasOneEndpoint && !t.isInPassthroughMetadata(originalDstNamespace) {
-		l.cluster.OriginalDst, err = compileTunnelToOriginalDst(p, t)
+	if b.clusterHasOneEndpoint && !t.isInPassthroughMetadata(originalDstNamespace) {
+		b.cluster.OriginalDst, err = compileTunnelToOriginalDst(p, t)
 		return err
 	}
 	hops, err := p.buildHops(env)
@@ -248,17 +248,17 @@ func (l *endpointBuilder) addHBONEEndpoint(
 	local, _ := env.lookupMetadata(originalDstNamespace, originalDstKey)
 	// If local is not an address, peer metadata is found by other means.
 	ep.Address, _ = netip.ParseAddrPort(local)
-	l.cluster.Endpoints = append(l.cluster.Endpoints, ep)
+	b.cluster.Endpoints = append(b.cluster.Endpoints, ep)
 	return nil
 }
 
 // compileTunnelToOriginalDst returns the settings for a cluster that tunnels
 // each connection to the client's original destination, such as Istio's "encap"
-// cluster. The only endpoint of such a cluster is the internal listener p,
+// cluster. The only endpoint of such a cluster is the internal listener l,
 // which opens the CONNECT tunnel. t is the cluster's transport socket.
-func compileTunnelToOriginalDst(p *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
+func compileTunnelToOriginalDst(l *tunnelingListener, t *transportSocket) (*compiled.OriginalDst, error) {
 	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
-		h, err := p.buildHops(internalListenerConnInfo{
+		h, err := l.buildHops(internalListenerConnInfo{
 			upstreamTransportSocket: t,
 			filterState:             map[string]filterStateValue{filter.OriginalDstLocalKey: {value: dst.String()}},
 		})
@@ -274,11 +274,11 @@ func compileTunnelToOriginalDst(p *tunnelingListener, t *transportSocket) (*comp
 	}
 	return &compiled.OriginalDst{
 		Hops: func(dst netip.AddrPort) []compiled.Hop {
-			// Errors depend only on p, which was checked above.
+			// Errors depend only on l, which was checked above.
 			h, _ := hops(dst)
 			return h
 		},
-		DisplayName: func(dst netip.AddrPort) string { return "envoy://" + p.listenerName + "/" + dst.String() },
+		DisplayName: func(dst netip.AddrPort) string { return "envoy://" + l.listenerName + "/" + dst.String() },
 	}, nil
 }
 

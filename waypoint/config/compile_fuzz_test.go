@@ -63,9 +63,9 @@ func FuzzCompile(f *testing.F) {
 		}
 		c := New(fakeOptions())
 		c.Compile(base)
-		p, _ := c.Compile(res)
+		config, _ := c.Compile(res)
 		checkRBACFiltersPresent(t, res, c)
-		assertFailedResourcesCannotServe(t, p)
+		assertFailedResourcesCannotServe(t, config)
 		for typeURL, set := range map[string]ResourceSet{
 			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
 		} {
@@ -137,11 +137,11 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	}
 }
 
-// assertFailedResourcesCannotServe verifies that the resources in p that fail
-// closed cannot serve traffic, even if a caller forgets to check their
+// assertFailedResourcesCannotServe verifies that the resources in config that
+// fail closed cannot serve traffic, even if a caller forgets to check their
 // ConfigErr.
-func assertFailedResourcesCannotServe(t *testing.T, p *compiled.Config) {
-	for _, c := range p.Clusters {
+func assertFailedResourcesCannotServe(t *testing.T, config *compiled.Config) {
+	for _, c := range config.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {
 				t.Errorf("cluster %s, endpoint %s: ConfigErr = %v with hops %v, want exactly one of them",

@@ -61,9 +61,9 @@ func runFixture(t *testing.T, file string) {
 			t.Fatalf("%s: unknown section %q", file, name)
 		}
 		if name == "samples" || name == "resources" {
-			p, rep := c.Compile(res)
+			config, rep := c.Compile(res)
 			checkProblemReportIsComplete(t, c)
-			program, report = dumpConfig(p), dumpReport(rep)
+			program, report = dumpConfig(config), dumpReport(rep)
 		}
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
 	}

@@ -56,7 +56,7 @@ func (l *compiledListener) configErr() error {
 
 // compileListener compiles the Listener r and its chains. It reuses the
 // unchanged parts of old, the previous version, which may be nil.
-func (g *compilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
+func (co *compilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
 		serializedProtoChunks: r.serializedChunks(),
 		wasPreviouslyValid:    old != nil && (old.wasPreviouslyValid || old.configErr() == nil),
@@ -70,7 +70,7 @@ func (g *compilation) compileListener(name string, r Resource, old *compiledList
 		return out
 	}
 	c := &listenerCompiler{
-		decoder: newAnyDecoder(), comp: g, listener: l, result: out, previousListener: old,
+		decoder: newAnyDecoder(), comp: co, listener: l, result: out, previousListener: old,
 	}
 	if old == nil {
 		c.previousListener = &compiledListener{}
@@ -108,14 +108,14 @@ func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.decoder) {
 		return false
 	}
-	p := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
+	l := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
 	if err := errors.Join(chain.validationErr,
 		checkUnsafeFields(c.result.stats...)); err != nil &&
-		p.err == nil {
-		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
+		l.err == nil {
+		l.err = fmt.Errorf("listener %q: %w", l.listenerName, err)
 	}
-	c.result.tunnel = p
+	c.result.tunnel = l
 	return true
 }
 

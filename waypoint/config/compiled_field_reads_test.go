@@ -17,10 +17,10 @@ import (
 // field, and assignments do not count. If the entry has the form "a + b", b
 // must also be used outside its own package.
 func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
-	l := getPackageIndex(t)
+	si := getPackageIndex(t)
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")
-		for path, used := range l.symbolsUsedByEachPackage {
+		for path, used := range si.symbolsUsedByEachPackage {
 			if path == modulePath+"waypoint/config" || hook && path == modulePath+"waypoint/"+pkg {
 				continue
 			}

@@ -115,30 +115,30 @@ func (c *Compiler) Compile(res Resources) (*compiled.Config, *Report) {
 // resources in changed. All other resources must be the same as in the previous
 // compilation.
 func (c *Compiler) CompileIncrementally(res Resources, changed Changes) *compiled.Config {
-	g := c.newResourceGraph(&res)
+	co := c.newResourceGraph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
-		g.compileListeners()
+		co.compileListeners()
 		c.pruneExtensions()
 	}
-	g.classifyInternalListeners()
-	p := &compiled.Config{
+	co.classifyInternalListeners()
+	config := &compiled.Config{
 		Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{},
 	}
-	p.Clusters = g.compileClusters(changed)
-	g.breakRoutingCycles(p)
+	config.Clusters = co.compileClusters(changed)
+	co.breakRoutingCycles(config)
 	c.nextWarmingDeadline = time.Time{}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
 		ls := c.listeners[name]
-		c.updateWarmingChains(ls, p)
+		c.updateWarmingChains(ls, config)
 		if ls.socketListener != nil {
-			p.Listeners = append(p.Listeners, ls.socketListener)
+			config.Listeners = append(config.Listeners, ls.socketListener)
 		}
 		if ls.internalListener != nil {
-			p.InternalListeners[name] = ls.internalListener
+			config.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = g.internalListeners, p, nil, nil
-	return p
+	c.prevListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = co.internalListeners, config, nil, nil
+	return config
 }
 
 // RecompiledClusterNames returns the names of the clusters that the last
@@ -165,37 +165,37 @@ func (c *Compiler) newResourceGraph(res *Resources) *compilation {
 // compileListeners brings the compiled listeners up to date. It drops the
 // removed listeners. It recompiles a listener if its resource has changed, or
 // if a resource that one of its filter chains depends on has changed.
-func (g *compilation) compileListeners() {
-	maps.DeleteFunc(g.listeners, func(name string, _ *compiledListener) bool {
-		_, exists := g.resources.Listeners[name]
+func (co *compilation) compileListeners() {
+	maps.DeleteFunc(co.listeners, func(name string, _ *compiledListener) bool {
+		_, exists := co.resources.Listeners[name]
 		return !exists
 	})
-	for name, r := range g.resources.Listeners {
-		old := g.listeners[name]
+	for name, r := range co.resources.Listeners {
+		old := co.listeners[name]
 		if old != nil && equalByteSliceLists(old.serializedProtoChunks, r.serializedChunks()) &&
 			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
-				return !g.depsUnchanged(&ch.dependencies)
+				return !co.depsUnchanged(&ch.dependencies)
 			}) {
 			continue
 		}
-		g.listeners[name] = g.compileListener(name, r, old)
+		co.listeners[name] = co.compileListener(name, r, old)
 	}
 }
 
 // compileClusters returns all clusters by name. It recompiles only the clusters
 // that the resources in changed can affect.
-func (g *compilation) compileClusters(changed Changes) map[string]*compiled.Cluster {
-	g.changedClusterNames = slices.Collect(maps.Keys(g.clustersToRecompile(changed)))
-	if len(g.changedClusterNames) == 0 {
-		return g.latestConfig.Clusters
+func (co *compilation) compileClusters(changed Changes) map[string]*compiled.Cluster {
+	co.changedClusterNames = slices.Collect(maps.Keys(co.clustersToRecompile(changed)))
+	if len(co.changedClusterNames) == 0 {
+		return co.latestConfig.Clusters
 	}
-	all := maps.Clone(g.latestConfig.Clusters) // requests are reading the old map
-	for _, name := range g.changedClusterNames {
-		if _, ok := g.resources.Clusters[name]; ok {
-			all[name] = g.compileCluster(name)
+	all := maps.Clone(co.latestConfig.Clusters) // requests are reading the old map
+	for _, name := range co.changedClusterNames {
+		if _, ok := co.resources.Clusters[name]; ok {
+			all[name] = co.compileCluster(name)
 		} else {
 			delete(all, name)
-			g.removeCluster(name)
+			co.removeCluster(name)
 		}
 	}
 	return all

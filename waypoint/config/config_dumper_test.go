@@ -14,9 +14,9 @@ import (
 
 // dumpConfig formats a compiled configuration as readable text, for fixtures
 // and comparisons.
-func dumpConfig(p *compiled.Config) string {
+func dumpConfig(config *compiled.Config) string {
 	d := &configDumper{seenChains: map[*compiled.Chain]bool{}}
-	for _, l := range p.Listeners {
+	for _, l := range config.Listeners {
 		d.writeLine(0, "listener %s %v", l.Name, l.Addresses)
 		d.writeError(1, l.ConfigErr)
 		if l.TLS != nil {
@@ -26,8 +26,8 @@ func dumpConfig(p *compiled.Config) string {
 			d.writeChain(1, l.Chain)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
-		d.writeCluster(p.Clusters[name])
+	for _, name := range slices.Sorted(maps.Keys(config.Clusters)) {
+		d.writeCluster(config.Clusters[name])
 	}
 	return d.buf.String()
 }

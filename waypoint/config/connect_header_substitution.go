@@ -62,20 +62,20 @@ func parseFormatString(s string) (substitutionFormatString, error) {
 }
 
 // eval expands the Envoy format string f, using the local address, endpoint
-// metadata and filter state in e. If an operator such as %FILTER_STATE(key)%
+// metadata and filter state in ci. If an operator such as %FILTER_STATE(key)%
 // has no value, it expands to "-" as in Envoy, and ok is false.
-func (f substitutionFormatString) eval(e *internalListenerConnInfo) (value string, ok bool) {
+func (f substitutionFormatString) eval(ci *internalListenerConnInfo) (value string, ok bool) {
 	var b strings.Builder
 	ok = true
 	for _, p := range f {
 		v, found := p.literal, true
 		switch p.operator {
 		case "DOWNSTREAM_LOCAL_ADDRESS":
-			v, found = e.localAddr.String(), e.localAddr.IsValid()
+			v, found = ci.localAddr.String(), ci.localAddr.IsValid()
 		case "DYNAMIC_METADATA":
-			v, found = e.lookupMetadata(p.args[0], p.args[1:]...)
+			v, found = ci.lookupMetadata(p.args[0], p.args[1:]...)
 		case "FILTER_STATE":
-			v, found = e.filterState[p.args[0]].value, e.filterState[p.args[0]].value != ""
+			v, found = ci.filterState[p.args[0]].value, ci.filterState[p.args[0]].value != ""
 		}
 		if !found {
 			ok = false
@@ -128,11 +128,11 @@ type filterStateValue struct {
 // lookupMetadata returns the string at the given namespace and path in the
 // endpoint's metadata. It returns false if there is no such string, or if
 // namespace is not listed in the transport socket's passthrough_metadata.
-func (e *internalListenerConnInfo) lookupMetadata(namespace string, path ...string) (string, bool) {
-	if e.upstreamTransportSocket == nil || !e.upstreamTransportSocket.isInPassthroughMetadata(namespace) {
+func (ci *internalListenerConnInfo) lookupMetadata(namespace string, path ...string) (string, bool) {
+	if ci.upstreamTransportSocket == nil || !ci.upstreamTransportSocket.isInPassthroughMetadata(namespace) {
 		return "", false
 	}
-	return metadataString(e.endpointMetadata, namespace, path...)
+	return metadataString(ci.endpointMetadata, namespace, path...)
 }
 
 // metadataString returns the string at path in the given namespace of m. It

@@ -16,7 +16,7 @@ import (
 // compileDynamicDNS compiles the custom cluster type that istiod generates for
 // a ServiceEntry with resolution DYNAMIC_DNS.
 // [clusterSettings.configureDynamicDNSDialing] adds the transport socket later.
-func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
+func (cs *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
 	e, err := d.unpack(ct.GetTypedConfig())
 	if err != nil {
 		return fmt.Errorf("cluster_type %q: %w", ct.GetName(), err)
@@ -29,7 +29,7 @@ func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster
 		return fmt.Errorf("cluster_type %q: sub_clusters_config is not supported", ct.GetName())
 	}
 	cache := m.GetDnsCacheConfig()
-	b.clusterTemplate.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
+	cs.clusterTemplate.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
 		Family:             cache.GetDnsLookupFamily(),
 		Refresh:            xdsvalue.DurationOr(cache.GetDnsRefreshRate(), time.Minute),
 		MinRefresh:         xdsvalue.DurationOr(cache.GetDnsMinRefreshRate(), 5*time.Second),
@@ -45,9 +45,9 @@ func (b *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster
 // dynamic DNS cluster adds on top of TCP. It also sets the cluster's default
 // port. As in Envoy, that port is 443 if the connection uses TLS, and 80
 // otherwise.
-func (b *clusterSettings) configureDynamicDNSDialing() {
-	d := b.clusterTemplate.DynamicDNS
-	d.Hops, d.DefaultPort = b.defaultSocket.layers, 80
+func (cs *clusterSettings) configureDynamicDNSDialing() {
+	d := cs.clusterTemplate.DynamicDNS
+	d.Hops, d.DefaultPort = cs.defaultSocket.layers, 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443

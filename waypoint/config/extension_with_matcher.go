@@ -91,7 +91,7 @@ func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.Extension
 func (c *chainCompiler) compileFilterMatcher(
 	name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager,
 ) (*withmatcher.FilterSelector, error) {
-	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
+	s, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
 		e, err := c.unpack(config)
 		if err != nil {
 			return nil, err
@@ -110,7 +110,7 @@ func (c *chainCompiler) compileFilterMatcher(
 	if err != nil {
 		return nil, fmt.Errorf("xds_matcher: %w", err)
 	}
-	return m, nil
+	return s, nil
 }
 
 // compileExecuteAction compiles the filters that a composite filter delegates

@@ -28,16 +28,16 @@ type fakeHTTPFilter struct {
 	config proto.Message
 }
 
-func (d *fakeHTTPFilter) Name() string                           { return d.name }
-func (d *fakeHTTPFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (f *fakeHTTPFilter) Name() string                           { return f.name }
+func (f *fakeHTTPFilter) Request(*filter.Exchange) filter.Action { return filter.Continue }
 
 type fakeNetworkFilter struct {
 	name   string
 	config proto.Message
 }
 
-func (d *fakeNetworkFilter) Name() string                        { return d.name }
-func (d *fakeNetworkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
+func (f *fakeNetworkFilter) Name() string                        { return f.name }
+func (f *fakeNetworkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 
 const (
 	typeHTTPRBAC    = "envoy.extensions.filters.http.rbac.v3.RBAC"

@@ -85,7 +85,7 @@ func (c *chainCompiler) addReportNote(format string, args ...any) {
 
 // compileSerializedChain decodes and compiles the serialized filter chain f.
 // The chain fails closed if it is malformed or a Validator rejected it.
-func (g *compilation) compileSerializedChain(f *rawChain) *compiledChain {
+func (co *compilation) compileSerializedChain(f *rawChain) *compiledChain {
 	fc, err := decodeChain(f.messageBytes())
 	if err != nil {
 		name := string(chainName(f.messageBytes()))
@@ -93,7 +93,7 @@ func (g *compilation) compileSerializedChain(f *rawChain) *compiledChain {
 			name: name, serializedChain: f.messageBytes(), runtimeChain: newFailClosedChain(name, err),
 		}
 	}
-	ch := g.compileChain(fc)
+	ch := co.compileChain(fc)
 	ch.serializedChain = f.messageBytes()
 	if f.validationErr != nil {
 		ch.failedValidation = true
@@ -104,9 +104,9 @@ func (g *compilation) compileSerializedChain(f *rawChain) *compiledChain {
 
 // compileChain compiles the filter chain fc. Any error is recorded in the
 // result's ConfigErr, which makes the chain fail closed.
-func (g *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
+func (co *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
 	c := &chainCompiler{
-		anyDecoder: newAnyDecoder(), depRecorder: &depRecorder{compilation: g},
+		anyDecoder: newAnyDecoder(), depRecorder: &depRecorder{compilation: co},
 		chainBeingBuilt: &compiledChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
 	}
 	c.chainBeingBuilt.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
@@ -122,7 +122,7 @@ func (g *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
 	c.addDryRunProbe()
 	c.chainBeingBuilt.dependencies = c.depRecorder.dependenciesSoFar
 	c.chainBeingBuilt.xdsFieldStats = append(c.chainBeingBuilt.xdsFieldStats,
-		g.fieldCounter.countFields(c.anyDecoder, append(c.externalProtos, fc)...))
+		co.fieldCounter.countFields(c.anyDecoder, append(c.externalProtos, fc)...))
 	if err := errors.Join(append(c.errs,
 		checkUnsafeFields(c.chainBeingBuilt.xdsFieldStats...))...); err != nil {
 		c.chainBeingBuilt.failClosed(err)

@@ -33,9 +33,9 @@ func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, i
 	set[name] = Resource{Serialized: raw}
 }
 
-func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
+func chainsByName(config *compiled.Config) map[string]*compiled.Chain {
 	out := map[string]*compiled.Chain{}
-	p.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, m *compiled.PortMatch) {
+	config.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, m *compiled.PortMatch) {
 		for _, leaf := range m.Ports {
 			for _, c := range []*compiled.Chain{leaf.Chain, leaf.H2C, leaf.Default} {
 				if c != nil {
@@ -164,19 +164,19 @@ func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 	res := loadSampleResources(t)
 	cla := res.Endpoints[helloworldClusterName]
 	delete(res.Endpoints, helloworldClusterName)
-	p, _ := c.Compile(res)
-	if p.Clusters[helloworldClusterName].Warm {
+	config, _ := c.Compile(res)
+	if config.Clusters[helloworldClusterName].Warm {
 		t.Error("the cluster is warm without endpoints, want it warming")
 	}
 	res.Endpoints[helloworldClusterName] = cla
-	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
-		len(p.Clusters[helloworldClusterName].Endpoints) != 2 {
+	if config, _ = c.Compile(res); !config.Clusters[helloworldClusterName].Warm ||
+		len(config.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Error("the cluster is not warm with two endpoints, want it warm")
 	}
 	// Sent instead of a removal.
 	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}}
-	if p, _ = c.Compile(res); !p.Clusters[helloworldClusterName].Warm ||
-		len(p.Clusters[helloworldClusterName].Endpoints) != 0 {
+	if config, _ = c.Compile(res); !config.Clusters[helloworldClusterName].Warm ||
+		len(config.Clusters[helloworldClusterName].Endpoints) != 0 {
 		t.Error("the cluster is not warm and empty after an empty assignment, want both")
 	}
 }
@@ -187,15 +187,15 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	c.Compile(res)
 	delete(res.Clusters, helloworldClusterName)
 	delete(res.Listeners, "connect_originate")
-	p, _ := c.Compile(res)
-	if p.Clusters[helloworldClusterName] != nil || slices.Contains(c.EDSNames(), helloworldClusterName) {
+	config, _ := c.Compile(res)
+	if config.Clusters[helloworldClusterName] != nil || slices.Contains(c.EDSNames(), helloworldClusterName) {
 		t.Error("the removed cluster is still compiled or subscribed, want it gone")
 	}
-	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
+	if ep := config.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
 		nil || len(ep.Hops) > 0 {
 		t.Error("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 	}
-	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {
+	if config, _ = c.Compile(Resources{}); len(config.Clusters)+len(config.Listeners) != 0 || len(c.SecretNames()) != 0 {
 		t.Error("Compile() of no resources kept clusters, listeners or secrets, want none")
 	}
 }

@@ -124,22 +124,22 @@ func hashPluginName(name string) recheck.ConfigHash {
 	return recheck.ConfigHash(computeDigest([]byte("plugin " + name)))
 }
 
-// addToPlan adds the filter that e describes to p. After a configuration
+// addToPlan adds the filter that ci describes to p. After a configuration
 // change, the proxy compares the old and new p to decide whether in-flight
 // requests may continue. The result is true if the filter was added as one that
 // can reject requests or change their attributes.
-func (e filterAccessControlInfo) addToPlan(p *recheck.Plan) (isStage bool) {
-	if e.rbacPolicy != nil {
-		p.AddRBAC(e.configHash, e.rbacPolicy)
+func (ci filterAccessControlInfo) addToPlan(p *recheck.Plan) (isStage bool) {
+	if ci.rbacPolicy != nil {
+		p.AddRBAC(ci.configHash, ci.rbacPolicy)
 	}
-	switch e.accessControlRole {
+	switch ci.accessControlRole {
 	case filterRoleAccessControl:
-		p.AddGuard(e.configHash)
+		p.AddGuard(ci.configHash)
 	case filterRoleChangesAttributes:
-		p.AddTransformer(e.configHash)
+		p.AddTransformer(ci.configHash)
 	case filterRolePassive:
 	}
-	return e.accessControlRole != filterRolePassive
+	return ci.accessControlRole != filterRolePassive
 }
 
 // trackPerRouteFilterConfig makes changes to per-route filter settings apply to

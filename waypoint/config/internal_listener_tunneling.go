@@ -77,41 +77,41 @@ type connectTunnelCluster struct {
 }
 
 // buildHops returns the connection layers (TCP, TLS, CONNECT), outermost first,
-// that the tunneling listener p uses to reach an endpoint. e holds the
+// that the tunneling listener l uses to reach an endpoint. ci holds the
 // endpoint's address, metadata and filter state.
-func (p *tunnelingListener) buildHops(e internalListenerConnInfo) ([]compiled.Hop, error) {
-	if p.err != nil {
-		return nil, p.err
+func (l *tunnelingListener) buildHops(ci internalListenerConnInfo) ([]compiled.Hop, error) {
+	if l.err != nil {
+		return nil, l.err
 	}
-	e.localAddr = netip.AddrPort{}
-	if p.hasOriginalDstFilter {
+	ci.localAddr = netip.AddrPort{}
+	if l.hasOriginalDstFilter {
 		// Like Envoy, try metadata first and then filter state.
-		s, ok := e.lookupMetadata(originalDstNamespace, originalDstKey)
+		s, ok := ci.lookupMetadata(originalDstNamespace, originalDstKey)
 		if !ok {
-			s = e.filterState[filter.OriginalDstLocalKey].value
+			s = ci.filterState[filter.OriginalDstLocalKey].value
 		}
 		if s != "" {
 			dst, err := netip.ParseAddrPort(s)
 			if err != nil {
 				return nil, fmt.Errorf("original destination %q is not ip:port", s)
 			}
-			e.localAddr = dst
+			ci.localAddr = dst
 		}
 	}
-	if len(p.filterStateEntries) > 0 {
-		e.filterState = maps.Clone(e.filterState)
-		if e.filterState == nil {
-			e.filterState = map[string]filterStateValue{}
+	if len(l.filterStateEntries) > 0 {
+		ci.filterState = maps.Clone(ci.filterState)
+		if ci.filterState == nil {
+			ci.filterState = map[string]filterStateValue{}
 		}
 	}
 	shared := map[string]filterStateValue{}
-	for k, v := range e.filterState {
+	for k, v := range ci.filterState {
 		if v.isSharedTransitively {
 			shared[k] = v
 		}
 	}
-	for _, s := range p.filterStateEntries {
-		v, ok := s.value.eval(&e)
+	for _, s := range l.filterStateEntries {
+		v, ok := s.value.eval(&ci)
 		if !ok && s.skipIfEmpty {
 			continue
 		}
@@ -119,33 +119,33 @@ func (p *tunnelingListener) buildHops(e internalListenerConnInfo) ([]compiled.Ho
 			// Envoy's object factory creates nothing from a missing value.
 			v = ""
 		}
-		e.filterState[s.key] = filterStateValue{v, s.transitive}
+		ci.filterState[s.key] = filterStateValue{v, s.transitive}
 		if s.shareUpstream {
-			shared[s.key] = e.filterState[s.key]
+			shared[s.key] = ci.filterState[s.key]
 		}
 	}
-	hops, err := p.buildDialStepsToCluster(e, shared)
+	hops, err := l.buildDialStepsToCluster(ci, shared)
 	if err != nil {
 		return nil, err
 	}
-	hops = append(hops, p.upstreamCluster.transportSocket.layers...)
-	authority, ok := p.authorityHeaderTemplate.eval(&e)
+	hops = append(hops, l.upstreamCluster.transportSocket.layers...)
+	authority, ok := l.authorityHeaderTemplate.eval(&ci)
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its "+
-			"metadata has no destination", p.listenerName)
+			"metadata has no destination", l.listenerName)
 	}
 	c := &compiled.ConnectRequest{
-		Authority: authority, UsePost: p.usePOST, WantsPeerInfo: p.readsPeerHeaders,
-		Cluster: p.upstreamCluster.name,
+		Authority: authority, UsePost: l.usePOST, WantsPeerInfo: l.readsPeerHeaders,
+		Cluster: l.upstreamCluster.name,
 	}
-	for _, h := range p.connectHeaders {
-		v, ok := h.value.eval(&e)
+	for _, h := range l.connectHeaders {
+		v, ok := h.value.eval(&ci)
 		if !ok { // omit it; Envoy would send "-"
 			continue
 		}
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, WellKnownID: header.Lookup(h.name)})
 	}
-	to := &p.upstreamCluster.clusterSettings.clusterTemplate
+	to := &l.upstreamCluster.clusterSettings.clusterTemplate
 	return append(hops, compiled.Hop{
 		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
 		ConnectTimeout: to.ConnectTimeout, TCPKeepalive: to.TCPKeepalive,
@@ -153,13 +153,13 @@ func (p *tunnelingListener) buildHops(e internalListenerConnInfo) ([]compiled.Ho
 }
 
 // buildDialStepsToCluster returns the steps (TCP dial, TLS handshake, outer
-// CONNECT tunnel) that connect the internal listener p to its upstream cluster.
+// CONNECT tunnel) that connect the internal listener l to its upstream cluster.
 // The listener sends its own CONNECT request over the resulting connection.
 // shared holds the filter state that is shared with the upstream.
-func (p *tunnelingListener) buildDialStepsToCluster(
-	e internalListenerConnInfo, shared map[string]filterStateValue,
+func (l *tunnelingListener) buildDialStepsToCluster(
+	ci internalListenerConnInfo, shared map[string]filterStateValue,
 ) ([]compiled.Hop, error) {
-	c := &p.upstreamCluster
+	c := &l.upstreamCluster
 	switch {
 	case c.listener != nil:
 		return c.listener.buildHops(internalListenerConnInfo{
@@ -171,15 +171,15 @@ func (p *tunnelingListener) buildDialStepsToCluster(
 	}
 	// Envoy's precedence for ORIGINAL_DST is filter state, then metadata, then
 	// the restored local address.
-	dst := e.localAddr
-	if s, ok := originalDstFromMetadata(&e, c.clusterSettings.originalDstConfig); ok {
+	dst := ci.localAddr
+	if s, ok := originalDstFromMetadata(&ci, c.clusterSettings.originalDstConfig); ok {
 		a, err := netip.ParseAddrPort(s)
 		if err != nil {
 			return nil, fmt.Errorf("original destination %q is not ip:port", s)
 		}
 		dst = a
 	}
-	if s := e.filterState[originalDstOverrideKey].value; s != "" {
+	if s := ci.filterState[originalDstOverrideKey].value; s != "" {
 		a, err := netip.ParseAddrPort(s)
 		if err != nil {
 			return nil, fmt.Errorf("original destination %q is not ip:port", s)
@@ -195,7 +195,7 @@ func (p *tunnelingListener) buildDialStepsToCluster(
 	return plainTCPConnectionLayers(dst), nil
 }
 
-func originalDstFromMetadata(e *internalListenerConnInfo, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
+func originalDstFromMetadata(ci *internalListenerConnInfo, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {
 	k := c.GetMetadataKey()
 	if k == nil {
 		return "", false
@@ -204,5 +204,5 @@ func originalDstFromMetadata(e *internalListenerConnInfo, c *clusterv3.Cluster_O
 	for _, s := range k.GetPath() {
 		keys = append(keys, s.GetKey())
 	}
-	return e.lookupMetadata(k.GetKey(), keys...)
+	return ci.lookupMetadata(k.GetKey(), keys...)
 }

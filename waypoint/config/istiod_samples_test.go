@@ -7,7 +7,7 @@ import (
 )
 
 func TestIstiodSamplesAreFullySupported(t *testing.T) {
-	p, rep := New(fakeOptions()).Compile(loadSampleResources(t))
+	config, rep := New(fakeOptions()).Compile(loadSampleResources(t))
 	for _, r := range rep.FailClosedResources {
 		t.Errorf("%s unexpectedly fails closed: %s", r.KindAndName, r.Reason)
 	}
@@ -20,8 +20,8 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 	for _, n := range rep.Notes {
 		t.Errorf("unexpected warning about %s: %s", n.Resource, n.Text)
 	}
-	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
-		t.Fatalf("listeners = %+v, want only connect_terminate, with TLS", p.Listeners)
+	if len(config.Listeners) != 1 || config.Listeners[0].Name != "connect_terminate" || config.Listeners[0].TLS == nil {
+		t.Fatalf("listeners = %+v, want only connect_terminate, with TLS", config.Listeners)
 	}
 	t.Logf("%d honoured, %d inert", rep.FieldCounts[xdsfields.Supported],
 		rep.FieldCounts[xdsfields.IgnoredWithoutEffect])

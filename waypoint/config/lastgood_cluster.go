@@ -45,47 +45,47 @@ type pendingClusterUpdate struct {
 
 // timedOut reports whether the cluster has waited too long for its TLS secrets.
 // Its newest version then becomes active without them.
-func (h *pendingClusterUpdate) timedOut() bool {
-	return !h.deadline.IsZero() && !time.Now().Before(h.deadline)
+func (u *pendingClusterUpdate) timedOut() bool {
+	return !u.deadline.IsZero() && !time.Now().Before(u.deadline)
 }
 
 // newestOrLastGoodCluster decides which version of a cluster to activate. It
-// normally returns the newest version, b. It keeps the previous version if that
-// one is usable and b is unsupported or is missing TLS secrets.
-func (g *compilation) newestOrLastGoodCluster(previous, b *clusterSettings) *clusterSettings {
-	if previous.clusterTemplate.ConfigErr != nil || g.noFallback {
-		return b
+// normally returns the newest version, cs. It keeps the previous version if
+// that one is usable and cs is unsupported or is missing TLS secrets.
+func (co *compilation) newestOrLastGoodCluster(previous, cs *clusterSettings) *clusterSettings {
+	if previous.clusterTemplate.ConfigErr != nil || co.noFallback {
+		return cs
 	}
-	h := &pendingClusterUpdate{
-		newestVersionErr: b.clusterTemplate.ConfigErr, tlsSecretsInUse: previous.listTLSSecretsInUse(),
+	u := &pendingClusterUpdate{
+		newestVersionErr: cs.clusterTemplate.ConfigErr, tlsSecretsInUse: previous.listTLSSecretsInUse(),
 	}
 	out := *previous
-	if h.newestVersionErr != nil {
-		if !out.copySecuritySettingsFrom(b) {
-			return b
+	if u.newestVersionErr != nil {
+		if !out.copySecuritySettingsFrom(cs) {
+			return cs
 		}
-		h.tlsSecretsInUse = out.secrets
+		u.tlsSecretsInUse = out.secrets
 	} else {
-		if h.newestVersionErr = g.checkSecrets(b.secrets); h.newestVersionErr == nil ||
-			g.checkSecrets(h.tlsSecretsInUse) != nil {
-			return b
+		if u.newestVersionErr = co.checkSecrets(cs.secrets); u.newestVersionErr == nil ||
+			co.checkSecrets(u.tlsSecretsInUse) != nil {
+			return cs
 		}
-		if previous.securitySettingsKey() != b.securitySettingsKey() {
-			h.deadline = time.Now().Add(secretWaitTimeout)
+		if previous.securitySettingsKey() != cs.securitySettingsKey() {
+			u.deadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
 			if previous.fallback != nil && !previous.fallback.deadline.IsZero() {
-				h.deadline = previous.fallback.deadline
+				u.deadline = previous.fallback.deadline
 			}
-			if h.timedOut() {
-				return b
+			if u.timedOut() {
+				return cs
 			}
 		}
-		h.awaitedSecrets = b.secrets
+		u.awaitedSecrets = cs.secrets
 	}
-	out.fallback, out.xdsFieldStats = h, b.xdsFieldStats
-	out.secrets = slices.Clone(h.tlsSecretsInUse)
-	for _, s := range b.secrets { // request them, to keep the wait short
+	out.fallback, out.xdsFieldStats = u, cs.xdsFieldStats
+	out.secrets = slices.Clone(u.tlsSecretsInUse)
+	for _, s := range cs.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
 			out.secrets = append(out.secrets, s)
 		}
@@ -94,24 +94,24 @@ func (g *compilation) newestOrLastGoodCluster(previous, b *clusterSettings) *clu
 }
 
 // copySecuritySettingsFrom copies the upstream TLS, SNI and PROXY protocol
-// settings from newest, the latest version of a cluster, into b. It returns
-// false and leaves b unchanged if those settings failed to compile in newest.
-func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
+// settings from newest, the latest version of a cluster, into cs. It returns
+// false and leaves cs unchanged if those settings failed to compile in newest.
+func (cs *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool {
 	if newest.securityFailed {
 		return false
 	}
-	if b.securitySettingsKey() == newest.securitySettingsKey() {
+	if cs.securitySettingsKey() == newest.securitySettingsKey() {
 		return true
 	}
-	b.defaultSocket, b.socketMatches = newest.defaultSocket, newest.socketMatches
-	b.secrets, b.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
-	b.clusterTemplate.AutoSNI = newest.clusterTemplate.AutoSNI
-	b.clusterTemplate.AutoSANValidation = newest.clusterTemplate.AutoSANValidation
-	b.clusterTemplate.SNIHeader = newest.clusterTemplate.SNIHeader
-	if b.clusterTemplate.DynamicDNS != nil {
-		own := *b.clusterTemplate.DynamicDNS
-		b.clusterTemplate.DynamicDNS = &own
-		b.configureDynamicDNSDialing()
+	cs.defaultSocket, cs.socketMatches = newest.defaultSocket, newest.socketMatches
+	cs.secrets, cs.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
+	cs.clusterTemplate.AutoSNI = newest.clusterTemplate.AutoSNI
+	cs.clusterTemplate.AutoSANValidation = newest.clusterTemplate.AutoSANValidation
+	cs.clusterTemplate.SNIHeader = newest.clusterTemplate.SNIHeader
+	if cs.clusterTemplate.DynamicDNS != nil {
+		own := *cs.clusterTemplate.DynamicDNS
+		cs.clusterTemplate.DynamicDNS = &own
+		cs.configureDynamicDNSDialing()
 	}
 	return true
 }
@@ -119,7 +119,7 @@ func (b *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) bool
 // securitySettingsKey returns a string that is equal for clusters with the same
 // upstream security settings. It excludes the client certificate that the proxy
 // presents.
-func (b *clusterSettings) securitySettingsKey() string {
+func (cs *clusterSettings) securitySettingsKey() string {
 	var s strings.Builder
 	writeHops := func(hops []compiled.Hop) {
 		for i := range hops {
@@ -133,11 +133,11 @@ func (b *clusterSettings) securitySettingsKey() string {
 			s.WriteByte('/')
 		}
 	}
-	fmt.Fprint(&s, b.clusterTemplate.AutoSANValidation,
-		b.clusterTemplate.AutoSNI && b.clusterTemplate.AutoSANValidation,
-		b.clusterTemplate.SNIHeader)
-	writeHops(b.defaultSocket.layers)
-	for _, m := range b.socketMatches {
+	fmt.Fprint(&s, cs.clusterTemplate.AutoSANValidation,
+		cs.clusterTemplate.AutoSNI && cs.clusterTemplate.AutoSANValidation,
+		cs.clusterTemplate.SNIHeader)
+	writeHops(cs.defaultSocket.layers)
+	for _, m := range cs.socketMatches {
 		fmt.Fprintf(&s, "|%q ", m.criteria) // fmt sorts the map keys
 		writeHops(m.layers)
 	}
@@ -146,34 +146,34 @@ func (b *clusterSettings) securitySettingsKey() string {
 
 // listTLSSecretsInUse returns the secrets that the active version of the
 // cluster needs.
-func (b *clusterSettings) listTLSSecretsInUse() []SecretRef {
-	if b.fallback != nil {
-		return b.fallback.tlsSecretsInUse
+func (cs *clusterSettings) listTLSSecretsInUse() []SecretRef {
+	if cs.fallback != nil {
+		return cs.fallback.tlsSecretsInUse
 	}
-	return b.secrets
+	return cs.secrets
 }
 
 // checkSecrets returns an error that lists the missing secrets, or nil if all
 // are available.
-func (g *compilation) checkSecrets(secrets []SecretRef) error {
-	if g.opt.CheckSecret == nil {
+func (co *compilation) checkSecrets(secrets []SecretRef) error {
+	if co.opt.CheckSecret == nil {
 		return nil
 	}
 	var errs []error
 	for _, s := range secrets {
-		if err := g.opt.CheckSecret(s.Name); err != nil {
+		if err := co.opt.CheckSecret(s.Name); err != nil {
 			errs = append(errs, fmt.Errorf("secret %q is missing: %w", s.Name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// secretWaitOver reports whether the cluster b was waiting for secrets and they
-// have now arrived, or the wait has timed out.
-func (g *compilation) secretWaitOver(b *clusterSettings) bool {
-	return b.fallback != nil && len(b.fallback.awaitedSecrets) > 0 &&
-		(b.fallback.timedOut() ||
-			g.checkSecrets(b.fallback.awaitedSecrets) == nil)
+// secretWaitOver reports whether the cluster cs was waiting for secrets and
+// they have now arrived, or the wait has timed out.
+func (co *compilation) secretWaitOver(cs *clusterSettings) bool {
+	return cs.fallback != nil && len(cs.fallback.awaitedSecrets) > 0 &&
+		(cs.fallback.timedOut() ||
+			co.checkSecrets(cs.fallback.awaitedSecrets) == nil)
 }
 
 // NextWarmingDeadline returns the earliest time at which a cluster stops

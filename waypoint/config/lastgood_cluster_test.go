@@ -47,8 +47,8 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 		func(m *endpointv3.ClusterLoadAssignment) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
-	p, report := c.Compile(res)
-	if x := p.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
+	config, report := c.Compile(res)
+	if x := config.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
 		c.clusters[helloworldClusterName].settings.discoveryType !=
 			clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Errorf("cluster = %+v, want the last good EDS settings with the one new endpoint", x)
@@ -57,7 +57,7 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 		t.Errorf("unapplied resource = %+v, want cluster %v", b, helloworldClusterName)
 	}
 	delete(res.Clusters, helloworldClusterName)
-	if p, report = c.Compile(res); p.Clusters[helloworldClusterName] != nil || len(report.Unapplied) > 0 {
+	if config, report = c.Compile(res); config.Clusters[helloworldClusterName] != nil || len(report.Unapplied) > 0 {
 		t.Error("a deleted cluster is still compiled or reported, want it removed")
 	}
 }
@@ -85,28 +85,28 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		m.TransportSocketMatches = append(m.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
 	})
-	p, report := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}}), c.Report()
+	config, report := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
-		p.Clusters[helloworldClusterName].ConfigErr != nil {
+		config.Clusters[helloworldClusterName].ConfigErr != nil {
 		t.Errorf("unapplied resource = %+v, want a reason that names missing.pem, and the cluster still in use", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
 		t.Error("SecretNames() lacks file-root:/missing.pem, want it listed")
 	}
-	held := p.Clusters[helloworldClusterName]
-	if p = c.CompileIncrementally(res, Changes{}); p.Clusters[helloworldClusterName] != held {
+	held := config.Clusters[helloworldClusterName]
+	if config = c.CompileIncrementally(res, Changes{}); config.Clusters[helloworldClusterName] != held {
 		t.Error("the cluster was recompiled without a change, want the held version")
 	}
 	available = true
-	p, report = c.CompileIncrementally(res, Changes{}), c.Report()
+	config, report = c.CompileIncrementally(res, Changes{}), c.Report()
 	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.
 	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
 		return b.ServesLastGood
 	}) ||
-		p.Clusters[helloworldClusterName] == held {
+		config.Clusters[helloworldClusterName] == held {
 		t.Errorf("unapplied resources after the secret arrived = %+v, want the new cluster applied",
 			report.Unapplied)
 	}
@@ -126,9 +126,9 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		editResource(t, res.Listeners, name, &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 			l.ListenerFilters = append(l.ListenerFilters, typo)
 		})
-		p, report := c.Compile(res)
+		config, report := c.Compile(res)
 		fresh, _ := New(fakeOptions()).Compile(res)
-		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
+		if got, want := dumpConfig(config), dumpConfig(fresh); got != want {
 			t.Errorf("%s: the config differs from a freshly compiled one: %s", name, firstDifference(want, got))
 		}
 		if !slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
@@ -162,8 +162,8 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 						ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}},
 				}})}}
 	})
-	trusts := func(p *compiled.Config) []string {
-		for _, h := range p.Clusters[helloworldClusterName].Endpoints[0].Hops {
+	trusts := func(config *compiled.Config) []string {
+		for _, h := range config.Clusters[helloworldClusterName].Endpoints[0].Hops {
 			if h.TLS != nil {
 				return tlsSecretNames(h.TLS.Context)
 			}
@@ -204,11 +204,11 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 }
 
 // firstEndpointTLSSecretNames returns the names of the secrets used for TLS to
-// the first endpoint of the helloworld test cluster in p. It ignores the TLS of
-// an enclosing HBONE tunnel, and returns nil if the connection to the endpoint
-// itself has no TLS.
-func firstEndpointTLSSecretNames(p *compiled.Config) []string {
-	hops := p.Clusters[helloworldClusterName].Endpoints[0].Hops
+// the first endpoint of the helloworld test cluster in config. It ignores the
+// TLS of an enclosing HBONE tunnel, and returns nil if the connection to the
+// endpoint itself has no TLS.
+func firstEndpointTLSSecretNames(config *compiled.Config) []string {
+	hops := config.Clusters[helloworldClusterName].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return tlsSecretNames(t.Context)
 	}
@@ -231,8 +231,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		c, res := New(o), loadSampleResources(t)
 		c.Compile(res)
 		push := func() *compiled.Config {
-			p := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}})
-			return p
+			config := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}})
+			return config
 		}
 		setClientCertificate(t, res, "missing")
 		if got := firstEndpointTLSSecretNames(push()); got != nil {
@@ -273,11 +273,11 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo")}}
 	})
-	p, report := c.Compile(res)
-	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"there"}) ||
-		p.Clusters[helloworldClusterName].ConfigErr != nil {
+	config, report := c.Compile(res)
+	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(config), []string{"there"}) ||
+		config.Clusters[helloworldClusterName].ConfigErr != nil {
 		t.Errorf(`secrets in use = %v with ConfigErr %v, want "there" and no error`,
-			firstEndpointTLSSecretNames(p), p.Clusters[helloworldClusterName].ConfigErr)
+			firstEndpointTLSSecretNames(config), config.Clusters[helloworldClusterName].ConfigErr)
 	}
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{
@@ -286,7 +286,7 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 			},
 		}
 	})
-	if p, _ = c.Compile(res); p.Clusters[helloworldClusterName].ConfigErr == nil {
+	if config, _ = c.Compile(res); config.Clusters[helloworldClusterName].ConfigErr == nil {
 		t.Error("the cluster has no ConfigErr despite unusable TLS settings, want it to fail closed")
 	}
 }

@@ -38,16 +38,16 @@ import (
 // chain ch. If ch is invalid, it tries to keep serving with the last valid
 // routes. If ch needs a resource that has not arrived, it marks ch as waiting
 // (warming). last is the previous version of the chain, or nil.
-func (g *compilation) applyFallbacks(ch, last *compiledChain) {
+func (co *compilation) applyFallbacks(ch, last *compiledChain) {
 	if last != nil {
 		if ch.failedValidation {
-			g.applyLastGoodRoutes(ch, last)
+			co.applyLastGoodRoutes(ch, last)
 		}
 		ch.wasPreviouslyValid = last.wasPreviouslyValid ||
 			errors.Join(last.runtimeChain.ConfigErr, last.routeErr) == nil
 	}
 	ch.hasIssues = ch.status("").hasIssues()
-	if g.opt.EnableFilterChainWarming {
+	if co.opt.EnableFilterChainWarming {
 		startChainWarming(ch, last)
 	}
 }
@@ -66,18 +66,18 @@ type lastGoodRoutes struct {
 // is outside the routes, or if the new routes have changes that
 // [compilation.revertInvalidRoutes] cannot undo. last is the previous chain
 // with the same name.
-func (g *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
+func (co *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
 	good := last.lastGoodRoutes.routeConfigOrNil()
 	if !last.failedValidation {
 		_, m := decodeChainAndHCM(last.serializedChain)
 		good = m.GetRouteConfig()
 	}
 	fc, m := decodeChainAndHCM(ch.serializedChain)
-	if g.noFallback || good == nil || m.GetRouteConfig() == nil {
+	if co.noFallback || good == nil || m.GetRouteConfig() == nil {
 		return
 	}
 	ch.lastGoodRoutes = &lastGoodRoutes{config: good}
-	rc := g.revertInvalidRoutes(good, m.GetRouteConfig())
+	rc := co.revertInvalidRoutes(good, m.GetRouteConfig())
 	if rc == nil {
 		return
 	}
@@ -90,7 +90,7 @@ func (g *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
 	if !isValidMessage(fc) { // the chain has another error
 		return
 	}
-	x := g.compileChain(fc)
+	x := co.compileChain(fc)
 	if x.runtimeChain.ConfigErr != nil {
 		return
 	}
@@ -99,11 +99,11 @@ func (g *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
 	*ch = *x
 }
 
-func (h *lastGoodRoutes) routeConfigOrNil() *routev3.RouteConfiguration {
-	if h == nil {
+func (r *lastGoodRoutes) routeConfigOrNil() *routev3.RouteConfiguration {
+	if r == nil {
 		return nil
 	}
-	return h.config
+	return r.config
 }
 
 // decodeChainAndHCM decodes a serialized filter chain and its terminal
@@ -130,7 +130,7 @@ func decodeChainAndHCM(chain []byte) (*listenerv3.FilterChain, *hcmv3.HttpConnec
 // The result must equal the old configuration, apart from added routes that
 // send a direct response. If any other difference remains, revertInvalidRoutes
 // returns nil.
-func (g *compilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
+func (co *compilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) *routev3.RouteConfiguration {
 	if len(old.GetVirtualHosts()) != len(new.GetVirtualHosts()) {
 		return nil
 	}
@@ -142,7 +142,7 @@ func (g *compilation) revertInvalidRoutes(old, new *routev3.RouteConfiguration) 
 			switch ok := isValidMessage(r); {
 			case len(before) > 0 && (proto.Equal(r, before[0]) || !ok && routesEqualIgnoringMatch(r, before[0])):
 				r, before = before[0], before[1:]
-			case !ok && g.isPlainForwardingRoute(r):
+			case !ok && co.isPlainForwardingRoute(r):
 				continue
 			case !ok || r.GetDirectResponse() == nil:
 				return nil
@@ -168,11 +168,11 @@ func routesEqualIgnoringMatch(a, b *routev3.Route) bool {
 // isPlainForwardingRoute reports whether r only forwards requests. Such a route
 // has no rate limit, no per-filter configuration and no field that fails
 // closed.
-func (g *compilation) isPlainForwardingRoute(r *routev3.Route) bool {
+func (co *compilation) isPlainForwardingRoute(r *routev3.Route) bool {
 	if r.GetRoute() == nil || len(r.GetRoute().GetRateLimits()) > 0 || len(r.GetTypedPerFilterConfig()) > 0 {
 		return false
 	}
-	return !slices.ContainsFunc(g.fieldCounter.countFields(newAnyDecoder(), r).unsupportedFields,
+	return !slices.ContainsFunc(co.fieldCounter.countFields(newAnyDecoder(), r).unsupportedFields,
 		func(f unsupportedFieldOccurrences) bool {
 			return f.SupportLevel == xdsfields.FailClosed
 		})

@@ -146,39 +146,39 @@ func (r Resource) decodeLoadAssignmentLazily() (*lazyLoadAssignment, error) {
 }
 
 // checkAssignment validates the serialized ClusterLoadAssignment raw and adds
-// errors to v. For a large, valid resource, it returns the partly decoded
+// errors to ec. For a large, valid resource, it returns the partly decoded
 // message, with the endpoints still serialized, so that the compiler need not
 // decode it again. Otherwise the first result is nil.
-func (c *Validator) checkAssignment(v *errorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
+func (va *Validator) checkAssignment(ec *errorCollector, name string, raw []byte) (*lazyLoadAssignment, error) {
 	if len(raw) >= largeAssignmentBytes {
-		if a, err := splitLoadAssignment(raw); err == nil && c.isValidLoadAssignment(name, a) {
+		if a, err := splitLoadAssignment(raw); err == nil && va.isValidLoadAssignment(name, a) {
 			return a, nil
 		}
 	}
 	// Validate the whole message to get precise error messages.
-	return nil, c.decodeAndValidate(v, TypeEndpoint, name, raw)
+	return nil, va.decodeAndValidate(ec, TypeEndpoint, name, raw)
 }
 
-func (c *Validator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
-	v := &errorCollector{needsWalk: c.needsWalk}
-	v.checkResource(name, a.ClusterLoadAssignment)
+func (va *Validator) isValidLoadAssignment(name string, a *lazyLoadAssignment) bool {
+	ec := &errorCollector{needsWalk: va.needsWalk}
+	ec.checkResource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
-		h := c.validationCacheKey(validationCacheKindEndpoint, s.fullHash[:])
-		if c.isKnownValid(h) {
+		h := va.validationCacheKey(validationCacheKindEndpoint, s.fullHash[:])
+		if va.isKnownValid(h) {
 			continue
 		}
 		ep := &endpointv3.LbEndpoint{}
 		if proto.Unmarshal(s.protoBytes, ep) != nil {
 			return false
 		}
-		v.checkEndpoint(func() string { return "" }, ep, false)
-		v.checkMessage(ep)
-		if len(v.errs) > 0 {
+		ec.checkEndpoint(func() string { return "" }, ep, false)
+		ec.checkMessage(ep)
+		if len(ec.errs) > 0 {
 			return false
 		}
-		c.markValid(h)
+		va.markValid(h)
 	}
-	return len(v.errs) == 0
+	return len(ec.errs) == 0
 }
 
 // A compiledEndpoint is a cache entry for one compiled endpoint of a large
@@ -195,16 +195,16 @@ type compiledEndpoint struct {
 // that they refer to has changed. The result counts the xDS fields that a sets,
 // for the report of unsupported configuration.
 // [clusterSettings.compileEndpoints] handles small resources.
-func (g *compilation) compileEndpointsIncrementally(
+func (co *compilation) compileEndpointsIncrementally(
 	c *compiledCluster, out *compiled.Cluster, a *lazyLoadAssignment, from *depRecorder,
 ) (*fieldStats, error) {
 	before := c.endpointCache
-	if !g.listenersUnchanged(&c.dependencies) {
+	if !co.listenersUnchanged(&c.dependencies) {
 		before = nil
 	}
 	c.endpointCache = make(map[serializedConfigHash]compiledEndpoint, len(a.endpoints))
 	usages := make([]*fieldStats, 0, len(a.endpoints)+1)
-	usages = append(usages, g.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
+	usages = append(usages, co.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
 		clusterSettings: c.settings, cluster: out, depRecorder: from,
 		seenEndpointKeys:      make(map[string]bool, len(a.endpoints)),
@@ -221,7 +221,7 @@ func (g *compilation) compileEndpointsIncrementally(
 				return nil, err
 			}
 			entry = compiledEndpoint{
-				list.add(a.Endpoints[s.localityIndex], lb), g.fieldCounter.countFields(newAnyDecoder(), lb),
+				list.add(a.Endpoints[s.localityIndex], lb), co.fieldCounter.countFields(newAnyDecoder(), lb),
 			}
 		}
 		c.endpointCache[s.fullHash], usages = entry, append(usages, entry.xdsFieldStats)

@@ -142,10 +142,10 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
-	p := c.CompileIncrementally(res, Changes{
+	config := c.CompileIncrementally(res, Changes{
 		TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"},
 	})
-	for _, ep := range p.Clusters[helloworldClusterName].Endpoints {
+	for _, ep := range config.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
 			t.Fatal("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 		}

@@ -24,32 +24,32 @@ const maxLinearSearches = 4
 
 // findByKey returns the filter chain or IP range with the given key that was
 // compiled for the previous push. It returns nil if there is none.
-func (e *previousItems[T]) findByKey(key []byte) *T {
-	has := func(part *T) bool { return e.keyOf(part) == string(key) }
-	at := e.nextExpectedPosition
-	if at >= len(e.elements) || !has(e.elements[at]) {
-		if e.lookupMissCount++; e.lookupMissCount <= maxLinearSearches {
-			at = slices.IndexFunc(e.elements, has)
+func (pi *previousItems[T]) findByKey(key []byte) *T {
+	has := func(part *T) bool { return pi.keyOf(part) == string(key) }
+	at := pi.nextExpectedPosition
+	if at >= len(pi.elements) || !has(pi.elements[at]) {
+		if pi.lookupMissCount++; pi.lookupMissCount <= maxLinearSearches {
+			at = slices.IndexFunc(pi.elements, has)
 		} else {
-			at = e.ensureIndex()[string(key)] - 1
+			at = pi.ensureIndex()[string(key)] - 1
 		}
 	}
 	if at < 0 {
 		return nil
 	}
-	e.nextExpectedPosition = at + 1
-	return e.elements[at]
+	pi.nextExpectedPosition = at + 1
+	return pi.elements[at]
 }
 
-// ensureIndex returns a map from each key to its index in e.elements plus one,
+// ensureIndex returns a map from each key to its index in pi.elements plus one,
 // so that 0 means not found. For a duplicate key, the first element wins. The
 // map is built on first use.
-func (e *previousItems[T]) ensureIndex() map[string]int {
-	if e.positionByKey == nil {
-		e.positionByKey = make(map[string]int, len(e.elements))
-		for i, part := range slices.Backward(e.elements) {
-			e.positionByKey[e.keyOf(part)] = i + 1
+func (pi *previousItems[T]) ensureIndex() map[string]int {
+	if pi.positionByKey == nil {
+		pi.positionByKey = make(map[string]int, len(pi.elements))
+		for i, part := range slices.Backward(pi.elements) {
+			pi.positionByKey[pi.keyOf(part)] = i + 1
 		}
 	}
-	return e.positionByKey
+	return pi.positionByKey
 }

@@ -52,18 +52,18 @@ type serializedProtoSplitter struct{ selectedFields, remainingFields []byte }
 
 // partition separates the fields of raw that have the given numbers from the
 // rest, preserving their order. The results are valid until the next call.
-func (c *serializedProtoSplitter) partition(
+func (s *serializedProtoSplitter) partition(
 	raw []byte, numbers []protowire.Number,
 ) (selected, rest []byte, err error) {
-	c.selectedFields, c.remainingFields = c.selectedFields[:0], c.remainingFields[:0]
+	s.selectedFields, s.remainingFields = s.selectedFields[:0], s.remainingFields[:0]
 	err = ForEachWireField(raw, func(f SerializedProtoField) {
 		if slices.Contains(numbers, f.Number) {
-			c.selectedFields = append(c.selectedFields, f.BytesWithTag...)
+			s.selectedFields = append(s.selectedFields, f.BytesWithTag...)
 		} else {
-			c.remainingFields = append(c.remainingFields, f.BytesWithTag...)
+			s.remainingFields = append(s.remainingFields, f.BytesWithTag...)
 		}
 	})
-	return c.selectedFields, c.remainingFields, err
+	return s.selectedFields, s.remainingFields, err
 }
 
 // extractProtoFields calls f for each length-delimited field of raw that has

@@ -69,7 +69,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 					}
 				}
 			}
-			p, rep := c.CompileIncrementally(in, changes), c.Report()
+			config, rep := c.CompileIncrementally(in, changes), c.Report()
 			checkProblemReportIsComplete(t, c)
 			fresh := Resources{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
@@ -81,11 +81,11 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			}
 			freshCompiler := New(fakeOptions())
 			p2, rep2 := freshCompiler.Compile(fresh)
-			if got, want := dumpConfig(p)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
+			if got, want := dumpConfig(config)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
 				t.Fatalf("seed %d, after %v: the config differs from a freshly compiled one:\n%s",
 					seed, trail, firstDifference(want, got))
 			}
-			older[p] = dumpConfig(p)
+			older[config] = dumpConfig(config)
 			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) ||
 				!slices.Equal(c.SecretNames(), freshCompiler.SecretNames()) {
 				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(),

@@ -23,47 +23,47 @@ type routingLoopDetector struct {
 
 var errRoutingLoop = errors.New("internal listeners form a routing loop")
 
-// breakRoutingCycles replaces each cluster of p that is on a routing cycle with
-// a version that fails closed.
-func (g *compilation) breakRoutingCycles(p *compiled.Config) {
-	if !maps.Equal(g.internalClusters, g.loops.clustersToInternalListeners) {
-		g.findRoutingCycles(p)
+// breakRoutingCycles replaces each cluster of config that is on a routing cycle
+// with a version that fails closed.
+func (co *compilation) breakRoutingCycles(config *compiled.Config) {
+	if !maps.Equal(co.internalClusters, co.loops.clustersToInternalListeners) {
+		co.findRoutingCycles(config)
 	}
-	for name, c := range g.loops.failClosed {
+	for name, c := range co.loops.failClosed {
 		// Otherwise the map may be shared with the previous Config, which
 		// requests are reading.
-		if p.Clusters[name] != c {
-			p.Clusters[name] = c
+		if config.Clusters[name] != c {
+			config.Clusters[name] = c
 		}
 	}
 }
 
-func (g *compilation) findRoutingCycles(p *compiled.Config) {
-	for name := range g.loops.failClosed {
-		if c := g.clusters[name]; c != nil { // it may no longer be on a cycle
-			p.Clusters[name] = c.cluster
-			g.changedClusterNames = append(g.changedClusterNames, name)
+func (co *compilation) findRoutingCycles(config *compiled.Config) {
+	for name := range co.loops.failClosed {
+		if c := co.clusters[name]; c != nil { // it may no longer be on a cycle
+			config.Clusters[name] = c.cluster
+			co.changedClusterNames = append(co.changedClusterNames, name)
 		}
 	}
 	successors := map[*compiled.InternalListener][]*compiled.InternalListener{}
-	for _, ls := range g.listeners {
+	for _, ls := range co.listeners {
 		for _, ch := range ls.chains {
 			for _, name := range ch.clusterNames {
-				if c := g.internalClusters[name]; c != nil && ls.internalListener != nil {
+				if c := co.internalClusters[name]; c != nil && ls.internalListener != nil {
 					successors[ls.internalListener] = append(successors[ls.internalListener], c.InternalListener)
 				}
 			}
 		}
 	}
-	g.loops = routingLoopDetector{
-		maps.Clone(g.internalClusters), map[string]*compiled.Cluster{},
+	co.loops = routingLoopDetector{
+		maps.Clone(co.internalClusters), map[string]*compiled.Cluster{},
 	}
-	for name, c := range g.internalClusters {
+	for name, c := range co.internalClusters {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c
 			failed.InternalListener, failed.ConfigErr = nil, errors.Join(c.ConfigErr, errRoutingLoop)
-			g.loops.failClosed[name] = &failed
-			g.changedClusterNames = append(g.changedClusterNames, name)
+			co.loops.failClosed[name] = &failed
+			co.changedClusterNames = append(co.changedClusterNames, name)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func canReachListener(
 		return false
 	}
 	seen[source] = true
-	return slices.ContainsFunc(successors[source], func(d *compiled.InternalListener) bool {
-		return d == target || canReachListener(d, target, successors, seen)
+	return slices.ContainsFunc(successors[source], func(l *compiled.InternalListener) bool {
+		return l == target || canReachListener(l, target, successors, seen)
 	})
 }

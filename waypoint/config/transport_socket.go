@@ -173,10 +173,10 @@ const socketMatchNamespace = "envoy.transport_socket_match"
 
 // socketForEndpoint returns the first transport socket whose criteria all match
 // the metadata of ep, or the cluster's default socket if none does.
-func (b *clusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+func (cs *clusterSettings) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
 	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:
-	for _, m := range b.socketMatches {
+	for _, m := range cs.socketMatches {
 		for k, want := range m.criteria {
 			if have[k] == nil || have[k].GetStringValue() != want {
 				continue next
@@ -184,5 +184,5 @@ next:
 		}
 		return m.transportSocket
 	}
-	return b.defaultSocket
+	return cs.defaultSocket
 }

@@ -95,27 +95,27 @@ func (d *anyDecoder) compileTunnelingListener(
 // proxy's baggage in filter state, for use in a CONNECT header.
 const peerMetadataFilterType = "envoy.extensions.network_filters.peer_metadata.Config"
 
-func (p *tunnelingListener) addBaggage(e decodedAny, baggage string) {
+func (l *tunnelingListener) addBaggage(e decodedAny, baggage string) {
 	c, _ := e.Message.(*structpb.Struct)
 	for _, name := range []string{"baggage_key", "baggageKey"} {
 		if key := c.GetFields()[name].GetStringValue(); key != "" && baggage != "" {
-			p.filterStateEntries = append(p.filterStateEntries,
+			l.filterStateEntries = append(l.filterStateEntries,
 				filterStateEntry{key: key, value: substitutionFormatString{{literal: baggage}}})
 		}
 	}
 }
 
 // compileSetFilterStateConfig compiles m, the configuration of a
-// set_filter_state network filter. It adds the filter's keys and values to p,
+// set_filter_state network filter. It adds the filter's keys and values to l,
 // an internal listener that opens CONNECT tunnels.
-func (p *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) error {
+func (l *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) error {
 	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
 		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
 		if err != nil {
 			return fmt.Errorf("set_filter_state %q: %w", v.GetObjectKey(), err)
 		}
 		share := v.GetSharedWithUpstream().Number()
-		p.filterStateEntries = append(p.filterStateEntries, filterStateEntry{
+		l.filterStateEntries = append(l.filterStateEntries, filterStateEntry{
 			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
 			transitive: share == 2,
 		})
@@ -123,19 +123,19 @@ func (p *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) er
 	return nil
 }
 
-// compileTunnelingTCPProxy compiles the final tcp_proxy filter of p, an
+// compileTunnelingTCPProxy compiles the final tcp_proxy filter of l, an
 // internal listener that opens CONNECT tunnels. It stores the upstream
-// cluster's name in p, along with the CONNECT authority and headers from
+// cluster's name in l, along with the CONNECT authority and headers from
 // tunneling_config.
-func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error {
+func (l *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
 		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
 	}
-	p.upstreamCluster.name = tcp.GetCluster()
+	l.upstreamCluster.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
-	p.usePOST, p.readsPeerHeaders = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	l.usePOST, l.readsPeerHeaders = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
-	if p.authorityHeaderTemplate, err = parseFormatString(t.GetHostname()); err != nil {
+	if l.authorityHeaderTemplate, err = parseFormatString(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)
 	}
 	for i, h := range t.GetHeadersToAdd() {
@@ -144,22 +144,22 @@ func (p *tunnelingListener) compileTunnelingTCPProxy(tcp *tcpv3.TcpProxy) error 
 		if err != nil {
 			return fmt.Errorf("tunneling_config.headers_to_add[%d] (%s): %w", i, name, err)
 		}
-		p.connectHeaders = append(p.connectHeaders, connectHeader{name, f})
+		l.connectHeaders = append(l.connectHeaders, connectHeader{name, f})
 	}
 	return nil
 }
 
 // classifyInternalListeners determines for each internal listener whether it
 // selects a filter chain or sends connections into a CONNECT tunnel. It stores
-// the results in g.internalListeners.
-func (g *compilation) classifyInternalListeners() {
-	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
-		switch ls := g.listeners[name]; {
+// the results in co.internalListeners.
+func (co *compilation) classifyInternalListeners() {
+	for _, name := range slices.Sorted(maps.Keys(co.listeners)) {
+		switch ls := co.listeners[name]; {
 		case ls.internalListener != nil:
-			g.internalListeners[name] = resolvedInternalListener{listenerWithFilterChains: ls.internalListener}
+			co.internalListeners[name] = resolvedInternalListener{listenerWithFilterChains: ls.internalListener}
 		case ls.tunnel != nil:
-			g.internalListeners[name] = resolvedInternalListener{
-				tunnelingListener: g.resolveTunnelingListener(name, nil),
+			co.internalListeners[name] = resolvedInternalListener{
+				tunnelingListener: co.resolveTunnelingListener(name, nil),
 			}
 		}
 	}
@@ -170,7 +170,7 @@ func (g *compilation) classifyInternalListeners() {
 // cluster leads to another such listener, the function recurses. visiting lists
 // the listeners on the current path, to detect loops. If nothing has changed
 // since the previous compilation, the same pointer is returned.
-func (g *compilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
+func (co *compilation) resolveTunnelingListener(name string, visiting []string) *tunnelingListener {
 	if slices.Contains(visiting, name) {
 		cycle := append(slices.Clone(visiting), name)
 		return &tunnelingListener{
@@ -178,44 +178,44 @@ func (g *compilation) resolveTunnelingListener(name string, visiting []string) *
 			err:          fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → ")),
 		}
 	}
-	ls := g.listeners[name]
+	ls := co.listeners[name]
 	if ls == nil || ls.tunnel == nil {
 		return &tunnelingListener{
 			listenerName: name,
 			err:          fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name),
 		}
 	}
-	if t, ok := g.internalListeners[name]; ok {
+	if t, ok := co.internalListeners[name]; ok {
 		return t.tunnelingListener
 	}
-	p := *ls.tunnel
-	if p.err == nil {
-		p.err = g.resolveConnectTunnelCluster(&p, append(visiting, name))
+	l := *ls.tunnel
+	if l.err == nil {
+		l.err = co.resolveConnectTunnelCluster(&l, append(visiting, name))
 	}
 	if last := ls.tunnelingListener; last == nil ||
-		last.upstreamCluster.clusterSettings != p.upstreamCluster.clusterSettings ||
-		last.upstreamCluster.listener != p.upstreamCluster.listener ||
-		!equalBytes(last.upstreamCluster.rawAssignment, p.upstreamCluster.rawAssignment) ||
-		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
-		ls.tunnelingListener = &p
+		last.upstreamCluster.clusterSettings != l.upstreamCluster.clusterSettings ||
+		last.upstreamCluster.listener != l.upstreamCluster.listener ||
+		!equalBytes(last.upstreamCluster.rawAssignment, l.upstreamCluster.rawAssignment) ||
+		fmt.Sprint(last.err) != fmt.Sprint(l.err) {
+		ls.tunnelingListener = &l
 	}
 	return ls.tunnelingListener
 }
 
-// resolveConnectTunnelCluster looks up the upstream cluster of p, an internal
-// listener that opens CONNECT tunnels. It stores the cluster's endpoint in p.
+// resolveConnectTunnelCluster looks up the upstream cluster of l, an internal
+// listener that opens CONNECT tunnels. It stores the cluster's endpoint in l.
 // The endpoint is either a socket address or another such listener.
-func (g *compilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting []string) error {
-	to := &p.upstreamCluster
-	res, ok := g.resources.Clusters[to.name]
+func (co *compilation) resolveConnectTunnelCluster(l *tunnelingListener, visiting []string) error {
+	to := &l.upstreamCluster
+	res, ok := co.resources.Clusters[to.name]
 	if !ok {
-		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
+		return fmt.Errorf("listener %q: cluster %q does not exist", l.listenerName, to.name)
 	}
-	b := g.updateCachedClusterSettings(to.name, res).settings
-	to.clusterSettings = b
-	cla := b.inlineAssignment
-	if b.edsName != "" {
-		e, ok := g.resources.Endpoints[b.edsName]
+	cs := co.updateCachedClusterSettings(to.name, res).settings
+	to.clusterSettings = cs
+	cla := cs.inlineAssignment
+	if cs.edsName != "" {
+		e, ok := co.resources.Endpoints[cs.edsName]
 		if to.rawAssignment = e.Serialized; !ok {
 			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
 		}
@@ -224,22 +224,22 @@ func (g *compilation) resolveConnectTunnelCluster(p *tunnelingListener, visiting
 			return fmt.Errorf("endpoints of cluster %q: %w", to.name, err)
 		}
 	}
-	if b.clusterTemplate.ConfigErr != nil {
-		return fmt.Errorf("cluster %q: %w", to.name, b.clusterTemplate.ConfigErr)
+	if cs.clusterTemplate.ConfigErr != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, cs.clusterTemplate.ConfigErr)
 	}
-	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
-		to.transportSocket = b.defaultSocket
+	if cs.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		to.transportSocket = cs.defaultSocket
 		return nil
 	}
 	lb, err := singleEndpointOf(cla)
 	if err != nil {
 		return fmt.Errorf("cluster %q: %w", to.name, err)
 	}
-	to.transportSocket = b.socketForEndpoint(lb)
+	to.transportSocket = cs.socketForEndpoint(lb)
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.listener, to.internalEndpointMetadata = g.resolveTunnelingListener(next, visiting),
+		to.listener, to.internalEndpointMetadata = co.resolveTunnelingListener(next, visiting),
 			lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {

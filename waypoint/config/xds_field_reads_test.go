@@ -33,7 +33,7 @@ const modulePath = "github.com/gowaypoint/gowaypoint/"
 // getter, selecting the field, or referring to its oneof type. The packages are
 // type-checked, so a getter of the same name on another message does not count.
 func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
-	l := getPackageIndex(t)
+	si := getPackageIndex(t)
 	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
 		r := xdsfields.Load().Rules[path]
 		if r.SupportLevel != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
@@ -52,7 +52,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
 			continue // splitRawListener reads the wire format
 		}
-		dirs, err := l.findPackagesImplementingField(where)
+		dirs, err := si.findPackagesImplementingField(where)
 		if err != nil {
 			t.Errorf("finding the packages that implement %s: %v", path, err)
 			continue
@@ -63,7 +63,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 			continue
 		}
 		if !slices.ContainsFunc(dirs, func(d string) bool {
-			return slices.ContainsFunc(names, func(n string) bool { return l.symbolsUsedByEachPackage[d][n] })
+			return slices.ContainsFunc(names, func(n string) bool { return si.symbolsUsedByEachPackage[d][n] })
 		}) {
 			t.Errorf("%s: %q uses none of %v, want the field read", path, where, names)
 		}
@@ -78,7 +78,7 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 // For a name in package config or compiled, the result is just package config.
 // For other names, the result is the named package and the packages of this
 // module that it imports.
-func (l *goSourceIndex) findPackagesImplementingField(where string) ([]string, error) {
+func (si *goSourceIndex) findPackagesImplementingField(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
 		kind, _, _ = strings.Cut(where, ".")
@@ -87,11 +87,11 @@ func (l *goSourceIndex) findPackagesImplementingField(where string) ([]string, e
 	case "config", "compiled":
 		return []string{modulePath + "waypoint/config"}, nil
 	case "route", "identity":
-		return l.transitiveImports(modulePath + "waypoint/" + kind)
+		return si.transitiveImports(modulePath + "waypoint/" + kind)
 	case "filter":
-		return l.transitiveImports(modulePath + "waypoint/filters/" + name)
+		return si.transitiveImports(modulePath + "waypoint/filters/" + name)
 	case "telemetry":
-		return l.transitiveImports(modulePath + "telemetry/" + name)
+		return si.transitiveImports(modulePath + "telemetry/" + name)
 	}
 	return nil, fmt.Errorf("%q names no package", where)
 }
@@ -182,29 +182,29 @@ func loadPackages(t *testing.T) *goSourceIndex {
 		}
 		all[p.ImportPath] = p
 	}
-	l := &goSourceIndex{imports: map[string][]string{}, symbolsUsedByEachPackage: map[string]map[string]bool{}}
+	si := &goSourceIndex{imports: map[string][]string{}, symbolsUsedByEachPackage: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
 	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) {
 		return os.Open(all[path].Export)
 	})
 	for path, p := range all {
 		if strings.HasPrefix(path, modulePath) {
-			l.imports[path] = p.Imports
-			l.symbolsUsedByEachPackage[path] = collectUsedNames(t, fset, imp, p)
+			si.imports[path] = p.Imports
+			si.symbolsUsedByEachPackage[path] = collectUsedNames(t, fset, imp, p)
 		}
 	}
-	return l
+	return si
 }
 
 // transitiveImports returns path and all packages of this module that it
 // imports, directly or indirectly.
-func (l *goSourceIndex) transitiveImports(path string) ([]string, error) {
-	if l.symbolsUsedByEachPackage[path] == nil {
+func (si *goSourceIndex) transitiveImports(path string) ([]string, error) {
+	if si.symbolsUsedByEachPackage[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
 	}
 	out := []string{path}
 	for i := 0; i < len(out); i++ {
-		for _, p := range l.imports[out[i]] {
+		for _, p := range si.imports[out[i]] {
 			if strings.HasPrefix(p, modulePath) && !slices.Contains(out, p) {
 				out = append(out, p)
 			}

@@ -28,8 +28,8 @@ func IsApplicationError(r *telemetry.Record) bool {
 type backendResponseLogEvent struct{ entry *LogEntry }
 
 // LogLine implements [eventlog.LoggableEvent].
-func (n backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
-	_, _, attrs := n.entry.LogLine()
+func (e backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
+	_, _, attrs := e.entry.LogLine()
 	out := attrs[:0]
 	for _, a := range attrs {
 		if a.Key != "cause" {
@@ -39,21 +39,22 @@ func (n backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "application responded with an error", out
 }
 
-// LogApplicationResponse logs that the HTTP status of the request in c came
-// from the application and not from the proxy. It does nothing on a nil Log.
-func (l *Log) LogApplicationResponse(c *Failure) {
+// LogApplicationResponse logs that the HTTP status of the request in failure
+// came from the application and not from the proxy. It does nothing on a nil
+// Log.
+func (l *Log) LogApplicationResponse(failure *Failure) {
 	if l == nil {
 		return
 	}
-	r := c.Record
+	r := failure.Record
 	l.Recent.Add(r)
 	kind := eventlog.Key{
 		Cause: "application " + strconv.Itoa(r.ResponseCode), Subject: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain, Route: r.RouteName,
 	}
 	if example := l.eventLog.CountEvent(kind); example != nil {
-		c.Cause = failures.EndpointError
-		example.Enqueue(backendResponseLogEvent{newLogEntry(r, c.DiagnoseFailure())})
+		failure.Cause = failures.EndpointError
+		example.Enqueue(backendResponseLogEvent{newLogEntry(r, failure.DiagnoseFailure())})
 	}
 }
 
@@ -63,9 +64,9 @@ func (l *Log) LogApplicationResponse(c *Failure) {
 func (l *Log) BackendResponseCountsByStatus() []FailureCount {
 	all := []FailureCount{}
 	for _, seen := range l.eventLog.Summaries() {
-		if n, ok := seen.LatestSampleEvent.(backendResponseLogEvent); ok {
+		if e, ok := seen.LatestSampleEvent.(backendResponseLogEvent); ok {
 			all = append(all, FailureCount{
-				LogEntry: *n.entry, FailureGroupID: strconv.Itoa(n.entry.Status), Count: seen.Count,
+				LogEntry: *e.entry, FailureGroupID: strconv.Itoa(e.entry.Status), Count: seen.Count,
 				LastFailureAt: seen.LastEventAt,
 			})
 		}

@@ -13,32 +13,32 @@ import (
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be
 // established, and stores the more specific cause in f.
-func (c *Failure) diagnoseConnectFailure(f *failures.Failure) {
-	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
+func (failure *Failure) diagnoseConnectFailure(f *failures.Failure) {
+	connectErr, ok := errors.AsType[*cluster.ConnectError](failure.Err)
 	if !ok {
 		return
 	}
 	f.Said = failures.Clean(connectErr.Err.Error())
 	if connectErr.TimedOut {
 		f.Said = ""
-		if c.Host != nil {
-			f.Limit = c.Host.ConnectTimeout()
+		if failure.Host != nil {
+			f.Limit = failure.Host.ConnectTimeout()
 		}
 	}
-	throughTunnel, withTLS := c.endpointUsesTunnelAndTLS()
-	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](c.Err); {
+	throughTunnel, withTLS := failure.endpointUsesTunnelAndTLS()
+	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](failure.Err); {
 	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
-			c.diagnoseClosedPort(f)
+			failure.diagnoseClosedPort(f)
 		case http.StatusUnauthorized, http.StatusForbidden:
 			f.Cause = failures.EndpointDenied
 		}
-	case errors.Is(c.Err, syscall.ECONNREFUSED) && !throughTunnel:
-		c.diagnoseClosedPort(f)
+	case errors.Is(failure.Err, syscall.ECONNREFUSED) && !throughTunnel:
+		failure.diagnoseClosedPort(f)
 	case connectErr.Step == "TLS" && withTLS:
-		f.Cause = classifyTLSError(c.Err)
-		if verifyErr, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
+		f.Cause = classifyTLSError(failure.Err)
+		if verifyErr, ok := errors.AsType[*identity.VerifyError](failure.Err); ok {
 			f.Said = failures.Clean(verifyErr.Err.Error())
 		}
 	}
@@ -47,11 +47,11 @@ func (c *Failure) diagnoseConnectFailure(f *failures.Failure) {
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
-func (c *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
-	if c.Host == nil {
+func (failure *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
+	if failure.Host == nil {
 		return false, false
 	}
-	for _, h := range c.Host.Endpoint().Hops {
+	for _, h := range failure.Host.Endpoint().Hops {
 		throughTunnel = throughTunnel || h.Connect != nil
 		withTLS = h.TLS != nil // only the last hop counts
 	}
@@ -77,16 +77,16 @@ const maxEndpointsPerDiagnosis = 100
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
 // is probably wrong. Otherwise, the application is down.
-func (c *Failure) diagnoseClosedPort(f *failures.Failure) {
+func (failure *Failure) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
-	if c.Host == nil || c.Cluster == nil {
+	if failure.Host == nil || failure.Cluster == nil {
 		return
 	}
-	if f.Seen = c.Host.LastConnected(); !f.Seen.IsZero() {
+	if f.Seen = failure.Host.LastConnected(); !f.Seen.IsZero() {
 		f.Cause = failures.EndpointDown
 		return
 	}
-	for i, h := range c.Cluster.Hosts() {
+	for i, h := range failure.Cluster.Hosts() {
 		if i == maxEndpointsPerDiagnosis {
 			return
 		}

@@ -66,40 +66,40 @@ type Failure struct {
 
 // DiagnoseFailure determines why the request or TCP session failed and returns
 // a description. It uses the configuration and the state of the endpoints, and
-// may return a more specific cause than c.Cause.
-func (c *Failure) DiagnoseFailure() *failures.Failure {
-	r := c.Record
+// may return a more specific cause than failure.Cause.
+func (failure *Failure) DiagnoseFailure() *failures.Failure {
+	r := failure.Record
 	f := &failures.Failure{
-		Cause: c.Cause, Session: r.Protocol == "", Limit: c.ExpiredTimeout, Setting: c.LimitSettingName,
-		Status: c.LocalReplyStatus,
-		Said:   failures.Clean(c.Detail),
+		Cause: failure.Cause, Session: r.Protocol == "", Limit: failure.ExpiredTimeout, Setting: failure.LimitSettingName,
+		Status: failure.LocalReplyStatus,
+		Said:   failures.Clean(failure.Detail),
 	}
-	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
+	if m, ok := errors.AsType[*message.MalformedError](failure.Err); ok {
 		// The surrounding sentence already calls the message invalid.
 		f.Said = failures.Clean(m.Reason)
-	} else if c.Err != nil {
-		f.Said = failures.Clean(c.Err.Error())
+	} else if failure.Err != nil {
+		f.Said = failures.Clean(failure.Err.Error())
 	}
 	if took, ok := r.Duration.Get(); ok {
 		f.After = took
 	}
-	if c.Route != nil {
-		f.Rule = RouteSource(c.Route)
-		f.Setting = userFacingNameOfTimeout(f.Rule, c.LimitSettingName)
+	if failure.Route != nil {
+		f.Rule = RouteSource(failure.Route)
+		f.Setting = userFacingNameOfTimeout(f.Rule, failure.LimitSettingName)
 	}
 	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0
-	if c.Cluster != nil {
-		f.Pool, _ = kubeObjectFromMetadata(c.Cluster.Config().Metadata)
+	if failure.Cluster != nil {
+		f.Pool, _ = kubeObjectFromMetadata(failure.Cluster.Config().Metadata)
 	}
-	c.setAffectedService(f)
-	c.setFailureEndpoint(f)
-	switch c.Cause {
+	failure.setAffectedService(f)
+	failure.setFailureEndpoint(f)
+	switch failure.Cause {
 	case failures.Unknown:
 		f.Said = failures.Clean(r.ResponseCodeDetails)
 	case failures.NoService:
-		c.diagnoseNoService(f)
+		failure.diagnoseNoService(f)
 	case failures.NoRoute:
-		c.diagnoseNoRoute(f)
+		failure.diagnoseNoRoute(f)
 	case failures.NoDestination:
 		// istiod uses placeholder clusters for destinations that do not exist
 		// (UnknownService) and for backends with zero weight.
@@ -109,20 +109,20 @@ func (c *Failure) DiagnoseFailure() *failures.Failure {
 			f.Cause, f.Service, f.Subset = failures.ConfiguredAnswer, failures.Service{}, ""
 		}
 	case failures.CircuitBreaker:
-		f.Most = c.circuitBreakerLimit()
+		f.Most = failure.circuitBreakerLimit()
 	case failures.NoEndpoints:
-		c.diagnoseNoEndpoints(f)
+		failure.diagnoseNoEndpoints(f)
 	case failures.EndpointUnreachable:
-		c.diagnoseConnectFailure(f)
+		failure.diagnoseConnectFailure(f)
 	case failures.EndpointReset, failures.BadAnswer, failures.WrongProtocol:
-		c.diagnoseProtocolMismatch(f)
-		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
+		failure.diagnoseProtocolMismatch(f)
+		f.ReusedConnection = f.Cause == failures.EndpointReset && failure.isKeepAliveRace(f)
 	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
-		if c.LimitSettingName != recheck.DrainSettingName {
-			c.identifyCauseOfDelay(f)
+		if failure.LimitSettingName != recheck.DrainSettingName {
+			failure.identifyCauseOfDelay(f)
 		}
 	case failures.ConfiguredAnswer:
-		f.RedirectLoop = c.IsRedirectLoop
+		f.RedirectLoop = failure.IsRedirectLoop
 	case failures.EndpointError:
 		f.Status = r.ResponseCode
 		if path, _, _ := strings.Cut(r.Path, "?"); r.Path != r.OriginalPath() {
@@ -137,15 +137,15 @@ func (c *Failure) DiagnoseFailure() *failures.Failure {
 
 // diagnoseNoService looks for a service at the tunnel's destination address,
 // and lists its ports in f, since the client may have used the wrong port.
-func (c *Failure) diagnoseNoService(f *failures.Failure) {
-	f.Service = failures.Service{Port: c.TunnelDst.Port()}
-	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
+func (failure *Failure) diagnoseNoService(f *failures.Failure) {
+	f.Service = failures.Service{Port: failure.TunnelDst.Port()}
+	if f.Said = failure.TunnelDst.String(); !failure.TunnelDst.IsValid() {
 		f.Said = ""
 	}
-	if c.Listener == nil || c.Listener.Addresses == nil || !c.TunnelDst.IsValid() {
+	if failure.Listener == nil || failure.Listener.Addresses == nil || !failure.TunnelDst.IsValid() {
 		return
 	}
-	at := c.Listener.Addresses.Lookup(c.TunnelDst.Addr().Unmap())
+	at := failure.Listener.Addresses.Lookup(failure.TunnelDst.Addr().Unmap())
 	if at == nil {
 		return
 	}
@@ -162,15 +162,15 @@ func (c *Failure) diagnoseNoService(f *failures.Failure) {
 // request is reported. That is normally the Service that the route selected. If
 // the client or a filter caused the failure, it is the Service that the client
 // addressed.
-func (c *Failure) setAffectedService(f *failures.Failure) {
-	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
-	useRequested := c.Cause.OfAskedService() && requested.host != ""
+func (failure *Failure) setAffectedService(f *failures.Failure) {
+	name, requested := parseClusterName(failure.Record.UpstreamCluster), parseClusterName(failure.Record.FilterChain)
+	useRequested := failure.Cause.OfAskedService() && requested.host != ""
 	if name.host == "" || useRequested {
 		name = requested
 	}
 	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
-		cmp.Or(name.port, c.Record.DownstreamLocal.Port())
-	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
+		cmp.Or(name.port, failure.Record.DownstreamLocal.Port())
+	if s := failure.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
 	}
 	setService(&f.Service)
@@ -214,8 +214,8 @@ func parseClusterName(name string) (n parsedClusterName) {
 
 // setFailureEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
-func (c *Failure) setFailureEndpoint(f *failures.Failure) {
-	r := c.Record
+func (failure *Failure) setFailureEndpoint(f *failures.Failure) {
+	r := failure.Record
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
 	}
@@ -237,13 +237,13 @@ const (
 )
 
 // circuitBreakerLimit returns the cluster's value for the circuit breaker named
-// by c.LimitSettingName, or 0 if it is unknown.
-func (c *Failure) circuitBreakerLimit() uint32 {
-	if c.Cluster == nil {
+// by failure.LimitSettingName, or 0 if it is unknown.
+func (failure *Failure) circuitBreakerLimit() uint32 {
+	if failure.Cluster == nil {
 		return 0
 	}
-	limits := &c.Cluster.Config().CircuitBreakers
-	switch c.LimitSettingName {
+	limits := &failure.Cluster.Config().CircuitBreakers
+	switch failure.LimitSettingName {
 	case MaxRequestsSetting:
 		return limits.MaxRequests
 	case MaxPendingSetting:
@@ -257,20 +257,20 @@ func (c *Failure) circuitBreakerLimit() uint32 {
 // diagnoseNoEndpoints refines the cause in f when the cluster has no usable
 // endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
 // name may not resolve.
-func (c *Failure) diagnoseNoEndpoints(f *failures.Failure) {
-	if c.Cluster == nil {
+func (failure *Failure) diagnoseNoEndpoints(f *failures.Failure) {
+	if failure.Cluster == nil {
 		return
 	}
-	hosts := c.Cluster.Hosts()
+	hosts := failure.Cluster.Hosts()
 	f.Endpoints = len(hosts)
 	switch {
 	case len(hosts) > 0:
 		f.Cause = failures.EndpointsEjected
 	case f.Subset != "":
 		f.Cause = failures.EmptySubset
-	case c.Cluster.Config().DNS != nil:
+	case failure.Cluster.Config().DNS != nil:
 		f.Cause = failures.NameNotFound
-		for _, n := range c.Cluster.Config().DNS.Names[:1] {
+		for _, n := range failure.Cluster.Config().DNS.Names[:1] {
 			f.Said = failures.Clean(n.Host)
 		}
 	}

@@ -47,14 +47,14 @@ type FailureCount struct {
 // NewLog returns a Log that writes its lines through events.
 func NewLog(events *eventlog.Log) *Log { return &Log{eventLog: events} }
 
-// Diagnose determines why the request in c failed, stores the result in
-// c.Record, counts it, and keeps it among the recent requests. A nil Log only
-// stores the result.
-func (l *Log) Diagnose(c *Failure) {
-	c.Record.Failure = c.DiagnoseFailure()
+// Diagnose determines why the request in failure failed, stores the result in
+// failure.Record, counts it, and keeps it among the recent requests. A nil Log
+// only stores the result.
+func (l *Log) Diagnose(failure *Failure) {
+	failure.Record.Failure = failure.DiagnoseFailure()
 	if l != nil {
-		l.RecordFailure(c.Record, c.Record.Failure)
-		l.Recent.Add(c.Record)
+		l.RecordFailure(failure.Record, failure.Record.Failure)
+		l.Recent.Add(failure.Record)
 	}
 }
 

@@ -16,29 +16,29 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (c *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
-	if c.Cause == failures.EndpointReset {
+func (failure *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
+	if failure.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.
 		f.Said = ""
 	}
 	expected := "HTTP/1.1"
-	if c.Record.UpstreamProtocol == "HTTP/2" {
+	if failure.Record.UpstreamProtocol == "HTTP/2" {
 		expected = "HTTP/2"
 	}
-	m := message.AsMalformed(c.Err)
+	m := message.AsMalformed(failure.Err)
 	switch {
-	case c.Cause == failures.WrongProtocol:
-		f.Protocol, f.Speaks = expected, c.Detail
+	case failure.Cause == failures.WrongProtocol:
+		f.Protocol, f.Speaks = expected, failure.Detail
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
 	case m != nil && strings.HasSuffix(m.Details, ".too_many_headers"):
 		f.Setting = "max_headers_count"
 	case m != nil && strings.HasSuffix(m.Details, ".headers_too_large"):
 		f.Setting = "max_response_headers_kb"
-	case errors.Is(c.Err, h2.ErrNotHTTP2):
+	case errors.Is(failure.Err, h2.ErrNotHTTP2):
 		f.Cause, f.Protocol, f.Said = failures.WrongProtocol, expected, ""
-	case c.Host != nil && !HasClusterResponded(c.Host.Cluster()):
+	case failure.Host != nil && !HasClusterResponded(failure.Host.Cluster()):
 		f.Protocol = expected
 	}
 }

@@ -51,11 +51,11 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		c := Failure{
+		failure := Failure{
 			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
-		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
+		if f := failure.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", path, f.Cause, f.Reason(), want)
 		}
 	}
@@ -78,8 +78,8 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		c := Failure{Cause: failures.NoDestination, Record: r, LocalReplyStatus: 500, Route: to}
-		if f := c.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
+		failure := Failure{Cause: failures.NoDestination, Record: r, LocalReplyStatus: 500, Route: to}
+		if f := failure.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", cluster, f.Cause, f.Reason(), want)
 		}
 	}
@@ -92,24 +92,24 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	c := Failure{
+	failure := Failure{
 		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		c.DiagnoseFailure()
+		failure.DiagnoseFailure()
 	}
 }
 
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		c := Failure{
+		failure := Failure{
 			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}
-		if got, want := c.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
+		if got, want := failure.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {
 			t.Errorf("diagnosed rule = %q, want %q", got, want)
 		}
 	}

@@ -22,13 +22,13 @@ const (
 // delay and a slow upload by the client. If so, it stores the source of the
 // delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
-func (c *Failure) identifyCauseOfDelay(f *failures.Failure) {
-	r := c.Record
+func (failure *Failure) identifyCauseOfDelay(f *failures.Failure) {
+	r := failure.Record
 	if f.Session || f.Begun {
 		return
 	}
-	firstAttempt := cmp.Or(c.FirstAttemptStart, r.Timing.PoolWait)
-	firstSent := cmp.Or(c.FirstAttemptStart, r.Timing.UpstreamFirstTx)
+	firstAttempt := cmp.Or(failure.FirstAttemptStart, r.Timing.PoolWait)
+	firstSent := cmp.Or(failure.FirstAttemptStart, r.Timing.UpstreamFirstTx)
 	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
 	cause := f.Cause
 	switch {
@@ -38,7 +38,7 @@ func (c *Failure) identifyCauseOfDelay(f *failures.Failure) {
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
-	case c.AwaitingRequestBody,
+	case failure.AwaitingRequestBody,
 		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
 		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
 	}
@@ -49,6 +49,6 @@ func (c *Failure) identifyCauseOfDelay(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (c *Failure) isKeepAliveRace(f *failures.Failure) bool {
-	return c.ReusedConnection && f.After-c.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+func (failure *Failure) isKeepAliveRace(f *failures.Failure) bool {
+	return failure.ReusedConnection && f.After-failure.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

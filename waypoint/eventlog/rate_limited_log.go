@@ -122,25 +122,25 @@ func (l *Log) CountEvent(k Key) *Counter {
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := l.getOrCreateCounterLocked(k, now)
-	t.count++
-	t.countSinceLastLine++
-	t.lastEventAt = now
-	if t.sampled {
+	c := l.getOrCreateCounterLocked(k, now)
+	c.count++
+	c.countSinceLastLine++
+	c.lastEventAt = now
+	if c.sampled {
 		return nil
 	}
-	t.sampled = true
-	return t
+	c.sampled = true
+	return c
 }
 
 // Enqueue sets e as the example event to show in the counter's next log line,
 // and queues that line for writing. Call it when [Log.CountEvent] returns a
 // counter.
-func (t *Counter) Enqueue(e LoggableEvent) {
-	l := t.log
+func (c *Counter) Enqueue(e LoggableEvent) {
+	l := c.log
 	l.mu.Lock()
-	t.nextEventToLog, t.latestSampleEvent = e, e
-	l.pending = append(l.pending, t)
+	c.nextEventToLog, c.latestSampleEvent = e, e
+	l.pending = append(l.pending, c)
 	l.mu.Unlock()
 	select {
 	case l.wakeWriter <- struct{}{}:
@@ -155,8 +155,8 @@ func (t *Counter) Enqueue(e LoggableEvent) {
 // maxEventKeys counters, only the field k.Cause is used. Once
 // maxReasonsPerCause keys differ only in k.ReasonHash, that field is ignored.
 func (l *Log) getOrCreateCounterLocked(k Key, now time.Time) *Counter {
-	if t := l.counters[k]; t != nil {
-		return t
+	if c := l.counters[k]; c != nil {
+		return c
 	}
 	// A sweep is costly, so limit its rate.
 	if len(l.counters) >= maxEventKeys && now.Sub(l.lastCleanupTime) >= time.Minute {
@@ -186,8 +186,8 @@ func (l *Log) getOrCreateCounterLocked(k Key, now time.Time) *Counter {
 // eventKeyTTL. The caller must hold l.mu.
 func (l *Log) removeExpiredCountersLocked(now time.Time) {
 	l.lastCleanupTime = now
-	maps.DeleteFunc(l.counters, func(_ Key, t *Counter) bool {
-		return !t.sampled && now.Sub(t.lastEventAt) > eventKeyTTL
+	maps.DeleteFunc(l.counters, func(_ Key, c *Counter) bool {
+		return !c.sampled && now.Sub(c.lastEventAt) > eventKeyTTL
 	})
 	clear(l.reasons)
 	used := map[*time.Time]bool{}
@@ -204,8 +204,8 @@ func (l *Log) Run(ctx context.Context) error {
 	timer := time.NewTimer(repeatedEventLogInterval)
 	defer timer.Stop()
 	for {
-		t, times, event, wait := l.dequeueLogLine(time.Now())
-		if t != nil {
+		c, times, event, wait := l.dequeueLogLine(time.Now())
+		if c != nil {
 			l.writeLine(event, times)
 			continue
 		}
@@ -232,10 +232,10 @@ func (l *Log) writeLine(e LoggableEvent, times int) {
 }
 
 // dequeueLogLine removes the next log line that the rate limits allow from the
-// queue. It returns the line's counter t, the number of events that the line
-// summarizes, and one example event. If no line may be written now, t is nil,
+// queue. It returns the line's counter c, the number of events that the line
+// summarizes, and one example event. If no line may be written now, c is nil,
 // and wait is how long the caller should wait before trying again.
-func (l *Log) dequeueLogLine(now time.Time) (t *Counter, times int, event LoggableEvent, wait time.Duration) {
+func (l *Log) dequeueLogLine(now time.Time) (c *Counter, times int, event LoggableEvent, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait = time.Hour
@@ -262,11 +262,11 @@ func (l *Log) dequeueLogLine(now time.Time) (t *Counter, times int, event Loggab
 	default:
 		return nil, 0, nil, wait
 	}
-	t = l.pending[i]
+	c = l.pending[i]
 	l.pending = slices.Delete(l.pending, i, i+1)
-	times, event = t.countSinceLastLine, t.nextEventToLog
-	t.nextEventToLog, t.countSinceLastLine, t.sampled, t.lastLoggedAt, *t.lastLogged = nil, 0, false, now, now
-	return t, times, event, 0
+	times, event = c.countSinceLastLine, c.nextEventToLog
+	c.nextEventToLog, c.countSinceLastLine, c.sampled, c.lastLoggedAt, *c.lastLogged = nil, 0, false, now, now
+	return c, times, event, 0
 }
 
 // Summaries returns one summary for each tracked [Key], most recent first. At
@@ -276,9 +276,9 @@ func (l *Log) Summaries() []EventGroupSummary {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := make([]EventGroupSummary, 0, len(l.counters))
-	for _, t := range l.counters {
-		if t.latestSampleEvent != nil {
-			all = append(all, EventGroupSummary{t.key, t.latestSampleEvent, t.count, t.lastEventAt})
+	for _, c := range l.counters {
+		if c.latestSampleEvent != nil {
+			all = append(all, EventGroupSummary{c.key, c.latestSampleEvent, c.count, c.lastEventAt})
 		}
 	}
 	slices.SortFunc(all, func(a, b EventGroupSummary) int { return b.LastEventAt.Compare(a.LastEventAt) })

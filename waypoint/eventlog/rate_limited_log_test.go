@@ -19,15 +19,15 @@ type lineRecorder struct {
 	times []time.Time
 }
 
-func (b *lineRecorder) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.lines, b.times = append(b.lines, string(p)), append(b.times, time.Now())
+func (r *lineRecorder) Write(p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.lines, r.times = append(r.lines, string(p)), append(r.times, time.Now())
 	return len(p), nil
 }
 
 // withRunningLog calls f with a running Log inside a synctest bubble.
-func withRunningLog(t *testing.T, f func(l *Log, b *lineRecorder)) {
+func withRunningLog(t *testing.T, f func(l *Log, r *lineRecorder)) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &lineRecorder{}
 		l := New(slog.New(slog.NewTextHandler(b, nil)))
@@ -48,8 +48,8 @@ type testEvent string
 func (e testEvent) LogLine() (slog.Level, string, []slog.Attr) { return slog.LevelWarn, string(e), nil }
 
 func recordEvent(l *Log, k Key, text string) {
-	if t := l.CountEvent(k); t != nil {
-		t.Enqueue(testEvent(text))
+	if c := l.CountEvent(k); c != nil {
+		c.Enqueue(testEvent(text))
 	}
 }
 
@@ -57,20 +57,20 @@ func recordEvent(l *Log, k Key, text string) {
 // logged immediately, and that later events are logged as a count with one
 // example.
 func TestFirstEventLoggedThenAggregated(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, r *lineRecorder) {
 		a := Key{Cause: "no_endpoints", Subject: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
-		if len(b.lines) != 1 || !strings.Contains(b.lines[0], "msg=first") || strings.Contains(b.lines[0], "times=") {
-			t.Fatalf("log = %q, want only the first event, without a count", b.lines)
+		if len(r.lines) != 1 || !strings.Contains(r.lines[0], "msg=first") || strings.Contains(r.lines[0], "times=") {
+			t.Fatalf("log = %q, want only the first event, without a count", r.lines)
 		}
 		for i := range 1000 {
 			recordEvent(l, a, fmt.Sprint("then", i))
 		}
 		time.Sleep(repeatedEventLogInterval + time.Second)
 		synctest.Wait()
-		if len(b.lines) != 2 || !strings.Contains(b.lines[1], "msg=then0 times=1000") {
-			t.Fatalf(`log = %q, want a second line with "msg=then0 times=1000"`, b.lines)
+		if len(r.lines) != 2 || !strings.Contains(r.lines[1], "msg=then0 times=1000") {
+			t.Fatalf(`log = %q, want a second line with "msg=then0 times=1000"`, r.lines)
 		}
 		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 ||
 			all[0].LatestSampleEvent != testEvent("then0") {
@@ -83,7 +83,7 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 // a new kind of event while forty services keep failing with the same error. An
 // event is new if its key has an unseen Cause or an unseen ReasonHash.
 func TestNewCausesAreLoggedImmediately(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, r *lineRecorder) {
 		for range 600 {
 			for s := range 40 {
 				recordEvent(l, Key{Cause: "no_endpoints", Subject: fmt.Sprint("service", s)}, "old")
@@ -96,10 +96,10 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 		} {
 			recordEvent(l, kind, "new")
 			synctest.Wait()
-			if !strings.Contains(strings.Join(b.lines, ""), "msg=new") {
+			if !strings.Contains(strings.Join(r.lines, ""), "msg=new") {
 				t.Errorf("the new cause %+v was not logged, want it logged at once", kind)
 			}
-			b.lines = nil
+			r.lines = nil
 		}
 	})
 }
@@ -107,7 +107,7 @@ func TestNewCausesAreLoggedImmediately(t *testing.T) {
 // TestLineRateIsLimited verifies that only a few lines per second are written,
 // regardless of the number of kinds and events.
 func TestLineRateIsLimited(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, r *lineRecorder) {
 		for range 60 {
 			for cause := range 50 {
 				for s := range 40 {
@@ -117,7 +117,7 @@ func TestLineRateIsLimited(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		synctest.Wait()
-		if n := len(b.lines); n < 60 || n > repeatedEventLineBurst+newCauseLineBurst+60*2*linesPerSecond {
+		if n := len(r.lines); n < 60 || n > repeatedEventLineBurst+newCauseLineBurst+60*2*linesPerSecond {
 			t.Errorf("logged %d lines in a minute, want at least 60 and within the rate limit", n)
 		}
 		if n := len(l.counters); n > maxEventKeys+50 {
@@ -130,7 +130,7 @@ func TestLineRateIsLimited(t *testing.T) {
 // that triggers 10,000 errors, each with a different message. It verifies that
 // other errors, and the errors of other services, are still logged.
 func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
-	withRunningLog(t, func(l *Log, b *lineRecorder) {
+	withRunningLog(t, func(l *Log, r *lineRecorder) {
 		for i := range 10_000 {
 			recordEvent(l, Key{Cause: "token_refused", Subject: "a", ReasonHash: uint64(i + 1)}, "made up")
 		}
@@ -140,8 +140,8 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		text, all := strings.Join(b.lines, ""), 0
-		for _, line := range b.lines {
+		text, all := strings.Join(r.lines, ""), 0
+		for _, line := range r.lines {
 			if _, times, ok := strings.Cut(strings.TrimSpace(line), "times="); ok {
 				n, err := strconv.Atoi(times)
 				if err != nil {
@@ -152,7 +152,7 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 				all++
 			}
 		}
-		if !strings.Contains(text, "msg=other") || all != 10_000 || len(b.lines) > maxReasonsPerCause+5 {
+		if !strings.Contains(text, "msg=other") || all != 10_000 || len(r.lines) > maxReasonsPerCause+5 {
 			t.Errorf("logged %d events, want all 10000 in a bounded number of lines, and msg=other: %s", all, text)
 		}
 	})

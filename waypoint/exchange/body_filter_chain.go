@@ -45,31 +45,31 @@ type bodyReader interface {
 // runFilters passes chunk through the body filters, starting with the filter at
 // the given index, and returns their output. The argument trailers is nil
 // except for the last chunk.
-func (p *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fields) (_ []byte, err error) {
+func (c *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fields) (_ []byte, err error) {
 	received := len(chunk)
-	for _, b := range p.filters[from:] {
+	for _, b := range c.filters[from:] {
 		if chunk, err = b.Data(chunk, trailers); err != nil {
-			p.filterFailed = true
+			c.filterFailed = true
 			return nil, err
 		}
 	}
-	p.sizeDelta += int64(len(chunk) - received)
+	c.sizeDelta += int64(len(chunk) - received)
 	return chunk, nil
 }
 
 // filterChunk passes a chunk that was read from the given source through all
 // body filters, and returns their output. If eof is true, it also passes the
 // trailers and marks the body complete.
-func (p *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (_ []byte, err error) {
+func (c *bodyFilterChain) filterChunk(chunk []byte, eof bool, from bodyReader) (_ []byte, err error) {
 	var trailers *header.Fields
 	if eof {
-		trailers = p.finalTrailers(from.Trailer())
+		trailers = c.finalTrailers(from.Trailer())
 	}
-	if len(p.filters) > 0 {
-		chunk, err = p.runFilters(0, chunk, trailers)
+	if len(c.filters) > 0 {
+		chunk, err = c.runFilters(0, chunk, trailers)
 	}
 	if eof && err == nil {
-		p.markComplete(trailers)
+		c.markComplete(trailers)
 	}
 	return chunk, err
 }
@@ -80,8 +80,8 @@ const maxFilterChunkBytes = message.LargeChunkSize
 
 // maxChunkSize returns how many bytes of the body may be read at once. There is
 // a limit only if the body has filters.
-func (p *bodyFilterChain) maxChunkSize() int64 {
-	if len(p.filters) > 0 {
+func (c *bodyFilterChain) maxChunkSize() int64 {
+	if len(c.filters) > 0 {
 		return maxFilterChunkBytes
 	}
 	return math.MaxInt64
@@ -90,46 +90,46 @@ func (p *bodyFilterChain) maxChunkSize() int64 {
 // finalTrailers returns the trailers to pass to the filters with the last
 // chunk. They are the received trailers, or an empty set to which filters can
 // add.
-func (p *bodyFilterChain) finalTrailers(received *header.Fields) *header.Fields {
-	if received == nil && len(p.filters) > 0 {
-		p.none.Reset()
-		return &p.none
+func (c *bodyFilterChain) finalTrailers(received *header.Fields) *header.Fields {
+	if received == nil && len(c.filters) > 0 {
+		c.none.Reset()
+		return &c.none
 	}
 	return received
 }
 
 // markComplete records that the whole body has passed the filters, and stores
 // the resulting trailers.
-func (p *bodyFilterChain) markComplete(trailers *header.Fields) {
-	p.complete, p.trailer = true, trailers
-	if trailers != nil && trailers.Len() == 0 && len(p.filters) > 0 {
-		p.trailer = nil
+func (c *bodyFilterChain) markComplete(trailers *header.Fields) {
+	c.complete, c.trailer = true, trailers
+	if trailers != nil && trailers.Len() == 0 && len(c.filters) > 0 {
+		c.trailer = nil
 	}
 }
 
 // applyNewFilters passes the buffered bytes through the filters that were added
 // after those bytes were read.
-func (p *bodyFilterChain) applyNewFilters() error {
-	from := p.filtersApplied
-	if p.filtersApplied = len(p.filters); from == p.filtersApplied || len(p.buffered) == 0 && !p.complete {
+func (c *bodyFilterChain) applyNewFilters() error {
+	from := c.filtersApplied
+	if c.filtersApplied = len(c.filters); from == c.filtersApplied || len(c.buffered) == 0 && !c.complete {
 		return nil
 	}
 	var trailers *header.Fields
-	if p.complete {
-		trailers = p.finalTrailers(p.trailer)
+	if c.complete {
+		trailers = c.finalTrailers(c.trailer)
 	}
 	var out []byte // nil until a filter changes a chunk
 	for done, all := 0, false; !all; {
-		chunk, now := p.buffered[done:min(len(p.buffered), done+maxFilterChunkBytes)], (*header.Fields)(nil)
-		if all = done+len(chunk) == len(p.buffered); all {
+		chunk, now := c.buffered[done:min(len(c.buffered), done+maxFilterChunkBytes)], (*header.Fields)(nil)
+		if all = done+len(chunk) == len(c.buffered); all {
 			now = trailers
 		}
-		changed, err := p.runFilters(from, chunk, now)
+		changed, err := c.runFilters(from, chunk, now)
 		if err != nil {
 			return err
 		}
 		if out == nil && !message.SameSlice(changed, chunk) {
-			out = append(make([]byte, 0, len(p.buffered)), p.buffered[:done]...)
+			out = append(make([]byte, 0, len(c.buffered)), c.buffered[:done]...)
 		}
 		if out != nil {
 			out = append(out, changed...)
@@ -137,10 +137,10 @@ func (p *bodyFilterChain) applyNewFilters() error {
 		done += len(chunk)
 	}
 	if out != nil {
-		p.buffered = out
+		c.buffered = out
 	}
-	if p.complete {
-		p.markComplete(trailers)
+	if c.complete {
+		c.markComplete(trailers)
 	}
 	return nil
 }
@@ -149,23 +149,23 @@ func (p *bodyFilterChain) applyNewFilters() error {
 // requests share for buffered bodies is used up.
 var errNoMemory = filter.ErrNoMemory
 
-// readAhead reads the body into p's buffer until the buffer holds limit bytes
+// readAhead reads the body into c's buffer until the buffer holds limit bytes
 // or the body ends. After each Read, it calls the function received with the
 // byte count and error. The count is taken before the body filters change the
 // data.
-func (p *bodyFilterChain) readAhead(
+func (c *bodyFilterChain) readAhead(
 	from bodyReader, limit int, budget clientBudget, received func(n int, err error),
 ) error {
-	if err := p.applyNewFilters(); err != nil {
+	if err := c.applyNewFilters(); err != nil {
 		return err
 	}
 	// The final size is unknown, or only the client's claim. The bytes are
 	// therefore collected in pooled buffers and joined at the end.
 	var chunks message.ChunkList
 	defer chunks.Free()
-	for !p.complete {
+	for !c.complete {
 		available, all := from.Buffered()
-		room := limit - len(p.buffered) - chunks.Len()
+		room := limit - len(c.buffered) - chunks.Len()
 		if room <= 0 && (available > 0 || !all) {
 			break
 		}
@@ -175,30 +175,30 @@ func (p *bodyFilterChain) readAhead(
 		received(len(chunk.Bytes), err)
 		var out []byte
 		if err == nil || err == io.EOF {
-			out, err = p.filterChunk(chunk.Bytes, err == io.EOF, from)
+			out, err = c.filterChunk(chunk.Bytes, err == io.EOF, from)
 		}
 		chunks.Append(out)
 		chunk.Free()
-		if err == nil && !p.held.resize(budget, len(p.buffered)+chunks.Cap()) {
-			p.complete, p.trailer = false, nil // the buffer lacks these chunks
+		if err == nil && !c.held.resize(budget, len(c.buffered)+chunks.Cap()) {
+			c.complete, c.trailer = false, nil // the buffer lacks these chunks
 			err = errNoMemory
 		}
 		if err != nil {
-			p.truncated = true
+			c.truncated = true
 			return err
 		}
 	}
-	if size := len(p.buffered) + chunks.Len(); size > cap(p.buffered) {
-		p.buffered = append(make([]byte, 0, size), p.buffered...)
+	if size := len(c.buffered) + chunks.Len(); size > cap(c.buffered) {
+		c.buffered = append(make([]byte, 0, size), c.buffered...)
 	}
-	p.buffered = chunks.AppendTo(p.buffered)
-	return p.reserveBuffer(budget)
+	c.buffered = chunks.AppendTo(c.buffered)
+	return c.reserveBuffer(budget)
 }
 
-// reserveBuffer adjusts p's reservation to the size of its buffer. It returns
+// reserveBuffer adjusts c's reservation to the size of its buffer. It returns
 // errNoMemory if the buffer has grown by more than the budget allows.
-func (p *bodyFilterChain) reserveBuffer(budget clientBudget) error {
-	if !p.held.resize(budget, len(p.buffered)) {
+func (c *bodyFilterChain) reserveBuffer(budget clientBudget) error {
+	if !c.held.resize(budget, len(c.buffered)) {
 		return errNoMemory
 	}
 	return nil
@@ -206,26 +206,26 @@ func (p *bodyFilterChain) reserveBuffer(budget clientBudget) error {
 
 // peek returns at most limit bytes of the buffer, and reports whether they are
 // the whole body.
-func (p *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
-	return p.buffered[:min(len(p.buffered), limit)], p.complete && len(p.buffered) <= limit
+func (c *bodyFilterChain) peek(limit int) (body []byte, complete bool) {
+	return c.buffered[:min(len(c.buffered), limit)], c.complete && len(c.buffered) <= limit
 }
 
-// release clears p for the next message.
-func (p *bodyFilterChain) release() {
-	p.freeBuffer()
-	clear(p.filters)
-	p.filters = p.filters[:0]
-	p.filtersApplied, p.sizeDelta = 0, 0
-	p.complete, p.truncated, p.filterFailed = false, false, false
-	p.trailer, p.readErr, p.detached = nil, nil, nil
+// release clears c for the next message.
+func (c *bodyFilterChain) release() {
+	c.freeBuffer()
+	clear(c.filters)
+	c.filters = c.filters[:0]
+	c.filtersApplied, c.sizeDelta = 0, 0
+	c.complete, c.truncated, c.filterFailed = false, false, false
+	c.trailer, c.readErr, c.detached = nil, nil, nil
 }
 
-// freeBuffer empties p's buffer and returns its memory to the budget. It keeps
+// freeBuffer empties c's buffer and returns its memory to the budget. It keeps
 // a small buffer for reuse.
-func (p *bodyFilterChain) freeBuffer() {
-	p.held.release()
-	if cap(p.buffered) > maxFilterChunkBytes {
-		p.buffered = nil
+func (c *bodyFilterChain) freeBuffer() {
+	c.held.release()
+	if cap(c.buffered) > maxFilterChunkBytes {
+		c.buffered = nil
 	}
-	p.buffered = p.buffered[:0]
+	c.buffered = c.buffered[:0]
 }

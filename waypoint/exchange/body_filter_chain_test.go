@@ -62,16 +62,16 @@ func TestBufferedBodyIsReservedAtItsSize(t *testing.T) {
 func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
-		p := &bodyFilterChain{
+		c := &bodyFilterChain{
 			buffered: []byte(body), complete: true,
 			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
 		}
 		for range 2 {
-			if err := p.applyNewFilters(); err != nil || string(p.buffered) != strings.ToUpper(body) ||
-				p.trailer == nil || p.trailer.Len() != 1 {
+			if err := c.applyNewFilters(); err != nil || string(c.buffered) != strings.ToUpper(body) ||
+				c.trailer == nil || c.trailer.Len() != 1 {
 				t.Errorf("filtering %s = %s with trailers%s (error: %v), want upper case and one trailer",
-					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(p.buffered)),
-					formatHeaderFields(p.trailer), err)
+					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(c.buffered)),
+					formatHeaderFields(c.trailer), err)
 			}
 		}
 	}

@@ -39,11 +39,11 @@ func TestExchangeCacheFootprint(t *testing.T) {
 	const maxLines, maxBytes = 31, 3896
 	l := &cacheLineCountingAccessLogger{}
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestEnv(t)
-		w.endpointScript = []string{"200 hello"}
-		w.compileRoute(`"route":{"cluster":"c"}`, "")
-		w.httpManager.AccessLogs = []filter.AccessLogger{l}
-		w.sendRequests([]string{"GET /"})
+		e := newTestEnv(t)
+		e.endpointScript = []string{"200 hello"}
+		e.compileRoute(`"route":{"cluster":"c"}`, "")
+		e.httpManager.AccessLogs = []filter.AccessLogger{l}
+		e.sendRequests([]string{"GET /"})
 	})
 	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.usedCacheLines),
 		unsafe.Sizeof(exchange{})/cacheLineSize, l.usedCacheLines)

@@ -44,9 +44,9 @@ type ChainResolver interface {
 // open a new one for its next request. That is the case while the proxy is
 // shutting down. It is also the case after certain configuration pushes, such
 // as one that changes an access control filter of c.
-func (env *Proxy) isDraining(c *DownstreamConn) bool {
+func (proxy *Proxy) isDraining(c *DownstreamConn) bool {
 	_, result := c.ChainResolver.RecheckChain()
-	return env.Draining.Load() || result.Action != recheck.Keep
+	return proxy.Draining.Load() || result.Action != recheck.Keep
 }
 
 // ErrSuspended is returned by [Proxy.ServeConn] when an idle connection has
@@ -66,14 +66,14 @@ type suspender interface {
 // ServeConn serves HTTP requests on c until the connection ends. If the
 // connection becomes idle and releases its goroutine, ServeConn returns
 // [ErrSuspended] early, and the connection stays open.
-func (env *Proxy) ServeConn(c *DownstreamConn) error {
+func (proxy *Proxy) ServeConn(c *DownstreamConn) error {
 	chain := c.ChainResolver.ChainForNewRequest()
 	if chain == nil || chain.HTTP == nil {
 		c.Conn.Reset(message.ConnectError)
 		return errors.New("no HTTP filter chain matches the connection")
 	}
 	if c.IsHTTP2 {
-		return env.serveHTTP2(c, chain.HTTP)
+		return proxy.serveHTTP2(c, chain.HTTP)
 	}
 	var used connUsage
 	if age, _ := chain.HTTP.Lifetime.JitteredLimits(); age > 0 {
@@ -86,23 +86,23 @@ func (env *Proxy) ServeConn(c *DownstreamConn) error {
 	o := h1.Options{
 		Prefix: c.Prefix, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
 		MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
-		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: env.MemoryBudget,
+		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: proxy.MemoryBudget,
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
 	}
 	if ignored := chain.HTTP.IgnoredUpgrades; ignored != nil {
 		o.StripUpgrades = ignored
 	}
 	c.Prefix = nil
-	return env.serveHTTP1(c, o, used)
+	return proxy.serveHTTP1(c, o, used)
 }
 
 // serveHTTP1 serves HTTP/1.1 requests on the connection c. It is called for a
 // new connection, and again on a new goroutine when an idle connection that had
 // released its goroutine receives data. The argument used holds the
 // connection's request count so far and its expiry time.
-func (env *Proxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connUsage) error {
+func (proxy *Proxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
-	l.proxy, l.conn, l.connUsage = env, c, used
+	l.proxy, l.conn, l.connUsage = proxy, c, used
 	l.codec.Reset(c.Conn, o)
 	l.suspender, _ = c.Conn.(suspender)
 	return l.run()
@@ -216,20 +216,20 @@ func (l *http1Loop) serveNext() (bool, error) {
 
 // addRequest counts a request and reports whether the connection has reached
 // its maximum age or its limit of requests. A limit of 0 means unlimited.
-func (l *connUsage) addRequest(requests uint32) bool {
+func (u *connUsage) addRequest(requests uint32) bool {
 	if requests > 0 {
-		l.requestCount++
+		u.requestCount++
 	}
-	return requests > 0 && l.requestCount >= requests || !l.expiry.IsZero() && !time.Now().Before(l.expiry)
+	return requests > 0 && u.requestCount >= requests || !u.expiry.IsZero() && !time.Now().Before(u.expiry)
 }
 
-func (env *Proxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
+func (proxy *Proxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) error {
 	o := http.HTTP2Options(*c.H2Options, compiled.ConnectionLifetime{})
 	o.EnableConnectProtocol = http.HTTP2.AllowConnect
 	var conn *h2.Conn
 	conn = h2.NewServer(c.Conn, o, func(s *h2.Stream) {
 		chain := c.ChainResolver.ChainForNewRequest()
-		if env.isDraining(c) {
+		if proxy.isDraining(c) {
 			// The client sends its next request in a new tunnel, to another
 			// replica if it knows one.
 			conn.Shutdown(0)
@@ -241,7 +241,7 @@ func (env *Proxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) erro
 			s.Reset(message.RefusedStream)
 			return
 		}
-		env.serveRequest(s, c.ConnInfo, false, chain, c.ChainResolver)
+		proxy.serveRequest(s, c.ConnInfo, false, chain, c.ChainResolver)
 	})
 	return conn.ServeBuffered(c.Prefix)
 }
@@ -253,6 +253,6 @@ func (env *Proxy) serveHTTP2(c *DownstreamConn, http *compiled.HTTPManager) erro
 //
 // The argument info describes the connection. Filters work on a copy of it, so
 // concurrent streams may share it. info.State must not be modified.
-func (env *Proxy) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
-	env.serveRequest(s, info, true, chain, chains)
+func (proxy *Proxy) ServeStream(s message.Stream, info *filter.Conn, chain *compiled.Chain, chains ChainResolver) {
+	proxy.serveRequest(s, info, true, chain, chains)
 }

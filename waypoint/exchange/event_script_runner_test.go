@@ -70,7 +70,7 @@ func TestScriptedRequestEventOrder(t *testing.T) {
 }
 
 func runTestScriptSection(t *testing.T, section string) string {
-	d := &testScriptRunner{
+	sr := &testScriptRunner{
 		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}),
 		latestPeerByRole: map[string]*scriptedPeer{},
 		connCounts:       map[string]int{},
@@ -82,20 +82,20 @@ func runTestScriptSection(t *testing.T, section string) string {
 			continue
 		}
 		out.WriteString(line)
-		if word == "#" || d.env == nil && d.applyConfigLine(word, rest) {
+		if word == "#" || sr.env == nil && sr.applyConfigLine(word, rest) {
 			continue
 		}
-		if d.env == nil {
-			d.startProxy()
+		if sr.env == nil {
+			sr.startProxy()
 		}
-		before := elapsedTruncatedTo100ms(d.startTime)
-		d.runStep(word, rest)
+		before := elapsedTruncatedTo100ms(sr.startTime)
+		sr.runStep(word, rest)
 		synctest.Wait()
-		out.WriteString(d.formatEvents(before))
+		out.WriteString(sr.formatEvents(before))
 	}
-	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") +
-		d.formatClusterCounters("m", "copy.") + d.formatTelemetryCounts() + "\n")
-	d.close()
+	out.WriteString("  counted" + formatCounters("", &sr.env.Stats) + sr.formatClusterCounters("c", "") +
+		sr.formatClusterCounters("m", "copy.") + sr.formatTelemetryCounts() + "\n")
+	sr.close()
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
 	}
@@ -128,10 +128,10 @@ type testScriptRunner struct {
 	lastTunnelAuthzState *TunnelAuthzState // of the last CONNECT request
 }
 
-func (d *testScriptRunner) ChainForNewRequest() *compiled.Chain { return d.activeChain.Load() }
+func (sr *testScriptRunner) ChainForNewRequest() *compiled.Chain { return sr.activeChain.Load() }
 
-func (d *testScriptRunner) RecheckChain() (*compiled.Chain, recheck.Decision) {
-	return d.ChainForNewRequest(), recheck.Decision{}
+func (sr *testScriptRunner) RecheckChain() (*compiled.Chain, recheck.Decision) {
+	return sr.ChainForNewRequest(), recheck.Decision{}
 }
 
 var discardLogger = slog.New(slog.DiscardHandler)
@@ -145,36 +145,36 @@ func addHBONETunnelToEndpoint(e *compiled.Endpoint) *compiled.Endpoint {
 	return e
 }
 
-func (d *testScriptRunner) pushClusters() {
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers,
-		Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+func (sr *testScriptRunner) pushClusters() {
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: sr.cluster.CircuitBreakers,
+		Protocol: sr.cluster.Protocol, Endpoints: []*compiled.Endpoint{
 			addHBONETunnelToEndpoint(&compiled.Endpoint{
 				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
 			}),
 		}}
-	d.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": mirrorCluster}})
+	sr.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": sr.cluster, "m": mirrorCluster}})
 }
 
 // startProxy starts the proxy and connects the client.
-func (d *testScriptRunner) startProxy() {
-	d.compileConfiguredRoute()
-	d.proxyEventLog = d.addPeer("log", nil, nil)
-	d.httpManager.AccessLogs, d.chain.Name = []filter.AccessLogger{d}, "chain"
-	d.activeChain.Store(&d.chain)
-	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
-	for _, e := range d.cluster.Endpoints {
+func (sr *testScriptRunner) startProxy() {
+	sr.compileConfiguredRoute()
+	sr.proxyEventLog = sr.addPeer("log", nil, nil)
+	sr.httpManager.AccessLogs, sr.chain.Name = []filter.AccessLogger{sr}, "chain"
+	sr.activeChain.Store(&sr.chain)
+	sr.cluster.AltStatName, sr.cluster.Service.Host = "short", "service"
+	for _, e := range sr.cluster.Endpoints {
 		addHBONETunnelToEndpoint(e)
 	}
-	if d.memoryBudget == nil {
-		d.memoryBudget = h2.NewBudget(1 << 30)
+	if sr.memoryBudget == nil {
+		sr.memoryBudget = h2.NewBudget(1 << 30)
 	}
-	d.env = &Proxy{
-		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger,
+	sr.env = &Proxy{
+		Clusters: cluster.NewManager(cluster.Options{Dialer: sr, Logger: discardLogger,
 			ClientTLS: func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
 			}}),
-		Logger: discardLogger, MemoryBudget: d.memoryBudget, NewRequestID: func() string { return "new" },
-		NewTunnelHandler: d.newTunnelHandler,
+		Logger: discardLogger, MemoryBudget: sr.memoryBudget, NewRequestID: func() string { return "new" },
+		NewTunnelHandler: sr.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 			if info != nil {
 				return &telemetry.Peer{Name: info.Baggage}
@@ -182,62 +182,62 @@ func (d *testScriptRunner) startProxy() {
 			return &telemetry.Peer{Name: "pod of " + e.Key}
 		},
 	}
-	if d.memoryExhausted {
-		d.env.Admission = newOutOfMemoryLimiter(&d.env.Stats.Active)
+	if sr.memoryExhausted {
+		sr.env.Admission = newOutOfMemoryLimiter(&sr.env.Stats.Active)
 	}
-	if slices.Contains(d.responseHeadersToPrint, "watchers") {
-		d.enableTelemetryObservers()
+	if slices.Contains(sr.responseHeadersToPrint, "watchers") {
+		sr.enableTelemetryObservers()
 	}
-	d.pushClusters()
-	d.connInfo = filter.Conn{
+	sr.pushClusters()
+	sr.connInfo = filter.Conn{
 		ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
-		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.usesTLS,
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: sr.usesTLS,
 	}
-	if slices.Contains(d.responseHeadersToPrint, "record") {
-		d.connInfo.StartUnixNanos, d.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
+	if slices.Contains(sr.responseHeadersToPrint, "record") {
+		sr.connInfo.StartUnixNanos, sr.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
 			telemetry.WantPolicyTime
 	}
-	local, remote := d.newInMemoryConnPair()
-	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
-	d.clientConn = h2.NewClient(remote, h2.Options{})
-	d.serveInBackground(d.proxyConn)
-	d.serveInBackground(d.clientConn)
-	if d.onHBONEPort {
+	local, remote := sr.newInMemoryConnPair()
+	sr.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, sr.serveHBONEStream)
+	sr.clientConn = h2.NewClient(remote, h2.Options{})
+	sr.serveInBackground(sr.proxyConn)
+	sr.serveInBackground(sr.clientConn)
+	if sr.onHBONEPort {
 		return
 	}
-	s, err := d.clientConn.Open()
+	s, err := sr.clientConn.Open()
 	if err == nil {
-		d.clientTunnel, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
+		sr.clientTunnel, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
 	}
 	if err != nil {
-		d.t.Fatal(err)
+		sr.t.Fatal(err)
 	}
-	if d.clientUsesHTTP2 {
-		d.clientConn = h2.NewClient(d.clientTunnel, h2.Options{})
-		d.serveInBackground(d.clientConn)
+	if sr.clientUsesHTTP2 {
+		sr.clientConn = h2.NewClient(sr.clientTunnel, h2.Options{})
+		sr.serveInBackground(sr.clientConn)
 	} else {
-		go d.addPeer("client", d.clientTunnel, nil).receiveHTTP1()
+		go sr.addPeer("client", sr.clientTunnel, nil).receiveHTTP1()
 	}
 	synctest.Wait()
 }
 
 // serveInBackground serves the HTTP/2 connection c on a new goroutine. It
 // ignores the connection's error, because errors surface on the streams.
-func (d *testScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
+func (sr *testScriptRunner) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() }
 
-func (d *testScriptRunner) newInMemoryConnPair() (local, remote net.Conn) {
+func (sr *testScriptRunner) newInMemoryConnPair() (local, remote net.Conn) {
 	local, remote = net.Pipe()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.remotePipeEnds = append(d.remotePipeEnds, remote)
+	sr.mu.Lock()
+	defer sr.mu.Unlock()
+	sr.remotePipeEnds = append(sr.remotePipeEnds, remote)
 	return local, remote
 }
 
 // serveHBONEStream is the proxy's handler for a stream of the client's HBONE
 // connection.
-func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
-	if d.onHBONEPort {
-		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ChainForNewRequest(), d)
+func (sr *testScriptRunner) serveHBONEStream(s *h2.Stream) {
+	if sr.onHBONEPort {
+		sr.env.ServeStream(failingStream{s, sr}, &sr.connInfo, sr.ChainForNewRequest(), sr)
 		return
 	}
 	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
@@ -245,31 +245,31 @@ func (d *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	c := &DownstreamConn{
-		Conn: s.AsTunnelConn(), ConnInfo: &d.connInfo, ChainResolver: d, IsHTTP2: d.clientUsesHTTP2,
+		Conn: s.AsTunnelConn(), ConnInfo: &sr.connInfo, ChainResolver: sr, IsHTTP2: sr.clientUsesHTTP2,
 		H2Options: &h2.Options{Logger: discardLogger},
 		Prefix:    make([]byte, 3),
 	}
 	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
 		return
 	}
-	if err := d.env.ServeConn(c); errors.Is(err, ErrSuspended) {
-		d.proxyEventLog.recordEvent("the connection is suspended", false)
+	if err := sr.env.ServeConn(c); errors.Is(err, ErrSuspended) {
+		sr.proxyEventLog.recordEvent("the connection is suspended", false)
 	}
 }
 
 // newTunnelHandler simulates the internal listeners that receive CONNECT
 // tunnels. Only the listener named "echo" accepts tunnels, and it echoes their
 // data.
-func (d *testScriptRunner) newTunnelHandler(
+func (sr *testScriptRunner) newTunnelHandler(
 	x *filter.Exchange, a *TunnelAuthzState, to *compiled.InternalListener,
 ) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.lastTunnelAuthzState = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.HBONEConn != &d.connInfo {
-		d.t.Error("want a copy of the connection for the CONNECT, and the original in its authorization state")
+	sr.mu.Lock()
+	defer sr.mu.Unlock()
+	if sr.lastTunnelAuthzState = a; x.Conn == &sr.connInfo || x.Conn.ID != sr.connInfo.ID || a.HBONEConn != &sr.connInfo {
+		sr.t.Error("want a copy of the connection for the CONNECT, and the original in its authorization state")
 	}
 	return echoHandler{}
 }
@@ -281,32 +281,32 @@ func (echoHandler) Serve(t message.TransportConn) {
 	_ = t.Close()
 }
 
-func (d *testScriptRunner) addPeer(name string, tunnel message.TransportConn, s *h2.Stream) *scriptedPeer {
-	p := &scriptedPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
+func (sr *testScriptRunner) addPeer(name string, tunnel message.TransportConn, s *h2.Stream) *scriptedPeer {
+	p := &scriptedPeer{name: name, startTime: sr.startTime, tunnel: tunnel, stream: s}
 	role, _, _ := strings.Cut(name, " ")
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.peers, d.latestPeerByRole[role] = append(d.peers, p), p
+	sr.mu.Lock()
+	defer sr.mu.Unlock()
+	sr.peers, sr.latestPeerByRole[role] = append(sr.peers, p), p
 	return p
 }
 
 // DialContext connects to the simulated node that hosts all endpoints.
-func (d *testScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
-	local, remote := d.newInMemoryConnPair()
-	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
+func (sr *testScriptRunner) DialContext(context.Context, string, string) (net.Conn, error) {
+	local, remote := sr.newInMemoryConnPair()
+	sr.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, sr.serveEndpointTunnel))
 	return local, nil
 }
 
 // serveEndpointTunnel serves the endpoint's side of an upstream tunnel.
-func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
+func (sr *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
 	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
-	d.mu.Lock()
-	behavior := d.upstreamDialBehavior
-	d.mu.Unlock()
+	sr.mu.Lock()
+	behavior := sr.upstreamDialBehavior
+	sr.mu.Unlock()
 	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:told"})}
 	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
 		time.Sleep(delay)
@@ -319,62 +319,62 @@ func (d *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	if n, _ := s.Buffered(); n == 0 { // the tunnel carried no request
 		return
 	}
-	d.mu.Lock()
-	d.connCounts[role]++
-	name := fmt.Sprint(role, " ", d.connCounts[role])
-	d.mu.Unlock()
-	if tunnel := s.AsTunnelConn(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
+	sr.mu.Lock()
+	sr.connCounts[role]++
+	name := fmt.Sprint(role, " ", sr.connCounts[role])
+	sr.mu.Unlock()
+	if tunnel := s.AsTunnelConn(); sr.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
 		_ = h2.NewServer(tunnel, h2.Options{Logger: discardLogger}, func(s *h2.Stream) {
-			d.addPeer(name, tunnel, s).receiveHTTP2()
-			<-d.done
+			sr.addPeer(name, tunnel, s).receiveHTTP2()
+			<-sr.done
 		}).Serve()
 	} else {
-		d.addPeer(name, tunnel, nil).receiveHTTP1()
-		<-d.done
+		sr.addPeer(name, tunnel, nil).receiveHTTP1()
+		<-sr.done
 	}
 }
 
-func (d *testScriptRunner) runStep(word, rest string) {
+func (sr *testScriptRunner) runStep(word, rest string) {
 	switch word {
 	case "wait":
 		time.Sleep(mustParseDuration(rest))
 	case "tunnels":
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.upstreamDialBehavior = rest
+		sr.mu.Lock()
+		defer sr.mu.Unlock()
+		sr.upstreamDialBehavior = rest
 	case "fails":
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.writeOperationToFail = rest
+		sr.mu.Lock()
+		defer sr.mu.Unlock()
+		sr.writeOperationToFail = rest
 	case "push":
-		d.pushConfig(rest)
+		sr.pushConfig(rest)
 	case "recheck":
-		go d.applyNewConfigToOpenTraffic()
+		go sr.applyNewConfigToOpenTraffic()
 	case "drain":
-		d.env.Draining.Store(true)
+		sr.env.Draining.Store(true)
 	case "suspend":
-		d.proxyConn.SuspendIdle() // the first call only marks idle streams
-		d.proxyConn.SuspendIdle()
+		sr.proxyConn.SuspendIdle() // the first call only marks idle streams
+		sr.proxyConn.SuspendIdle()
 	default:
-		d.runPeerStep(word, rest)
+		sr.runPeerStep(word, rest)
 	}
 }
 
-func (d *testScriptRunner) runPeerStep(role, line string) {
-	begins := role == "client" && d.clientUsesHTTP2 && line[0] >= 'A' && line[0] <= 'Z'
+func (sr *testScriptRunner) runPeerStep(role, line string) {
+	begins := role == "client" && sr.clientUsesHTTP2 && line[0] >= 'A' && line[0] <= 'Z'
 	if begins {
-		s, err := d.clientConn.Open()
+		s, err := sr.clientConn.Open()
 		if err != nil {
-			d.proxyEventLog.recordEvent("the client's connection takes no more requests", false)
+			sr.proxyEventLog.recordEvent("the client's connection takes no more requests", false)
 			return
 		}
-		d.addPeer(role, d.clientTunnel, s)
+		sr.addPeer(role, sr.clientTunnel, s)
 	}
-	d.mu.Lock()
-	p := d.latestPeerByRole[role]
-	d.mu.Unlock()
+	sr.mu.Lock()
+	p := sr.latestPeerByRole[role]
+	sr.mu.Unlock()
 	if p == nil {
-		d.proxyEventLog.recordEvent("there is no "+role, false)
+		sr.proxyEventLog.recordEvent("there is no "+role, false)
 		return
 	}
 	go func() {
@@ -384,39 +384,39 @@ func (d *testScriptRunner) runPeerStep(role, line string) {
 	}()
 }
 
-func (d *testScriptRunner) pushConfig(spec string) {
+func (sr *testScriptRunner) pushConfig(spec string) {
 	switch spec {
 	case "nothing":
-		d.activeChain.Store(nil)
+		sr.activeChain.Store(nil)
 	case "tcp":
-		d.activeChain.Store(&compiled.Chain{TCP: &compiled.TCPProxy{}})
+		sr.activeChain.Store(&compiled.Chain{TCP: &compiled.TCPProxy{}})
 	case "tls":
-		c, e := *d.cluster, *d.cluster.Endpoints[0]
+		c, e := *sr.cluster, *sr.cluster.Endpoints[0]
 		e.Hops = append(slices.Clone(e.Hops), compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
-		c.Endpoints, d.cluster = []*compiled.Endpoint{&e}, &c
-		d.pushClusters()
+		c.Endpoints, sr.cluster = []*compiled.Endpoint{&e}, &c
+		sr.pushClusters()
 	default:
-		next := *d.httpManager
+		next := *sr.httpManager
 		next.Filters, next.RecheckPlan = nil, nil
 		for name := range strings.SplitSeq(spec, ", ") {
 			if name != "" {
 				addTestFilterFromSpec(&next, name)
 			}
 		}
-		d.activeChain.Store(&compiled.Chain{Name: "new", HTTP: &next})
+		sr.activeChain.Store(&compiled.Chain{Name: "new", HTTP: &next})
 	}
 }
 
-func (d *testScriptRunner) applyNewConfigToOpenTraffic() {
-	d.env.Recheck()
-	d.mu.Lock()
-	a := d.lastTunnelAuthzState
-	d.mu.Unlock()
+func (sr *testScriptRunner) applyNewConfigToOpenTraffic() {
+	sr.env.Recheck()
+	sr.mu.Lock()
+	a := sr.lastTunnelAuthzState
+	sr.mu.Unlock()
 	if a == nil {
 		return
 	}
-	if r := a.Recheck(d.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
-		d.proxyEventLog.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
+	if r := a.Recheck(sr.ChainForNewRequest().HTTP); r.Action == recheck.Deny {
+		sr.proxyEventLog.recordEvent("the tunnel is denied: "+r.PolicyDenial.TerminationDetails, false)
 	}
 }
 
@@ -424,15 +424,15 @@ func (d *testScriptRunner) applyNewConfigToOpenTraffic() {
 // first those of the endpoints, then those of the client, then the log entries.
 // Its argument is the simulated time at which the step began. An event's time
 // is printed only if it differs from that.
-func (d *testScriptRunner) formatEvents(before time.Duration) (out string) {
-	d.mu.Lock()
-	all := slices.Clone(d.peers)
-	d.mu.Unlock()
+func (sr *testScriptRunner) formatEvents(before time.Duration) (out string) {
+	sr.mu.Lock()
+	all := slices.Clone(sr.peers)
+	sr.mu.Unlock()
 	order := func(p *scriptedPeer) int { return strings.Index("en sp co cl lo", p.name[:2]) }
 	slices.SortStableFunc(all, func(a, b *scriptedPeer) int { return order(a) - order(b) })
 	for _, p := range all {
 		for _, e := range p.takeEvents() {
-			if slices.Contains(d.responseHeadersToPrint, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
+			if slices.Contains(sr.responseHeadersToPrint, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
 				continue
 			}
 			if out += "  "; e.sinceStart != before {
@@ -446,28 +446,28 @@ func (d *testScriptRunner) formatEvents(before time.Duration) (out string) {
 
 // close closes all connections, and checks that their requests left no
 // counters, reservations or data behind.
-func (d *testScriptRunner) close() {
-	d.mu.Lock()
-	pipes := d.remotePipeEnds
-	d.mu.Unlock()
+func (sr *testScriptRunner) close() {
+	sr.mu.Lock()
+	pipes := sr.remotePipeEnds
+	sr.mu.Unlock()
 	for _, p := range pipes {
 		_ = p.Close()
 	}
-	close(d.done)
-	c, copied := d.env.Clusters.Get("c"), d.env.Clusters.Get("m")
-	d.env.Clusters.Close()
+	close(sr.done)
+	c, copied := sr.env.Clusters.Get("c"), sr.env.Clusters.Get("m")
+	sr.env.Clusters.Close()
 	time.Sleep(time.Hour) // let blocked goroutines and timers finish
 	synctest.Wait()
-	assertAllGaugesAreZero(d.t, &d.env.Stats)
-	assertAllGaugesAreZero(d.t, &c.Stats)
-	assertAllGaugesAreZero(d.t, &copied.Stats)
-	if n := d.memoryBudget.HeldBytes(); n != 0 {
-		d.t.Errorf("%d bytes are held at the end of the test, want 0", n)
+	assertAllGaugesAreZero(sr.t, &sr.env.Stats)
+	assertAllGaugesAreZero(sr.t, &c.Stats)
+	assertAllGaugesAreZero(sr.t, &copied.Stats)
+	if n := sr.memoryBudget.HeldBytes(); n != 0 {
+		sr.t.Errorf("%d bytes are held at the end of the test, want 0", n)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	for _, e := range d.usedExchanges {
-		checkExchangeCleared(d.t, e)
+	sr.mu.Lock()
+	defer sr.mu.Unlock()
+	for _, e := range sr.usedExchanges {
+		checkExchangeCleared(sr.t, e)
 	}
 }
 

@@ -69,7 +69,7 @@ func (e *exchange) diagnoseFailure() {
 			t.cause = failures.EndpointError
 		}
 	}
-	c := diagnosis.Failure{
+	failure := diagnosis.Failure{
 		Cause: t.cause, Record: r, LocalReplyStatus: t.status, Detail: t.reason, Err: t.err,
 		Request: &e.fwd.req,
 		Routes:  e.hcm.Routes, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: t.host,
@@ -78,11 +78,11 @@ func (e *exchange) diagnoseFailure() {
 		FirstAttemptStart: t.firstAttemptStart,
 	}
 	if t.cause == failures.NoService {
-		c.TunnelDst, _ = netip.ParseAddrPort(e.fwd.req.Authority)
-		c.Listener = e.fwd.cluster.Config().InternalListener
+		failure.TunnelDst, _ = netip.ParseAddrPort(e.fwd.req.Authority)
+		failure.Listener = e.fwd.cluster.Config().InternalListener
 	}
-	c.ExpiredTimeout, c.LimitSettingName = e.exceededLimit()
-	e.fwd.proxy.FailureLog.Diagnose(&c)
+	failure.ExpiredTimeout, failure.LimitSettingName = e.exceededLimit()
+	e.fwd.proxy.FailureLog.Diagnose(&failure)
 }
 
 // recordRetriedAttempt diagnoses the failed attempt f, which is about to be
@@ -141,11 +141,11 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	if e.fwd.route != nil && e.fwd.route.Forward != nil {
 		forward = *e.fwd.route.Forward
 	}
-	k := e.optional.timeoutEndReason
-	if k != nil {
-		setting = k.explanationForLog
+	er := e.optional.timeoutEndReason
+	if er != nil {
+		setting = er.explanationForLog
 	}
-	switch k {
+	switch er {
 	case endReasonRouteTimeout:
 		if limit = e.fwd.deadlines.routeLimit; forward.Timeout != limit {
 			setting = "grpc-timeout"

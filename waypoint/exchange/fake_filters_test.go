@@ -166,8 +166,8 @@ func (localReplyObserverFilter) Name() string { return "test" }
 func (localReplyObserverFilter) Request(*filter.Exchange) filter.Action {
 	return filter.Continue
 }
-func (b localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
-	if b.replacesReply {
+func (f localReplyObserverFilter) OnLocalReply(x *filter.Exchange) {
+	if f.replacesReply {
 		x.SendLocalReply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
 		return
 	}
@@ -233,8 +233,8 @@ func (f bodyReadingFilter) Response(x *filter.Exchange) {
 
 type requestBodyRejecter struct{ testFilterBase }
 
-func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
-	x.AddBodyFilter(f)
+func (r requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(r)
 	return filter.Continue
 }
 func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
@@ -266,12 +266,12 @@ func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) 
 
 type bodyReplacer struct{ testFilterBase }
 
-func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
+func (r bodyReplacer) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 	return filter.Continue
 }
-func (f bodyReplacer) Response(x *filter.Exchange) {
+func (r bodyReplacer) Response(x *filter.Exchange) {
 	x.Response.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 }

@@ -57,8 +57,8 @@ func (e *exchange) activeBodyFilters() *bodyFilterChain {
 
 func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
 	if e.HasBody() {
-		p := e.activeBodyFilters()
-		p.filters = append(p.filters, b)
+		c := e.activeBodyFilters()
+		c.filters = append(c.filters, b)
 	}
 }
 
@@ -124,11 +124,11 @@ func (e *exchange) ensureResponseFilters() *bodyFilterChain {
 // readResponseBody implements ReadBody while the filters are processing the
 // response headers.
 func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
-	p := e.ensureResponseFilters()
-	if p.readErr == nil {
-		from := p.currentBody(e.fwd.lease.Stream)
-		p.readErr = p.readAhead(from, limit, e.budget(), func(n int, err error) {
-			if !p.hasReplacementBody() {
+	c := e.ensureResponseFilters()
+	if c.readErr == nil {
+		from := c.currentBody(e.fwd.lease.Stream)
+		c.readErr = c.readAhead(from, limit, e.budget(), func(n int, err error) {
+			if !c.hasReplacementBody() {
 				e.fwd.rec.UpstreamWireBytesReceived += uint64(n)
 			}
 			e.fwd.deadlines.markActivity()
@@ -138,10 +138,10 @@ func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err 
 			}
 		})
 	}
-	if p.readErr != nil {
-		return nil, false, p.readErr
+	if c.readErr != nil {
+		return nil, false, c.readErr
 	}
-	body, complete = p.peek(limit)
+	body, complete = c.peek(limit)
 	return body, complete, nil
 }
 

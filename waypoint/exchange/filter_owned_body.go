@@ -44,68 +44,68 @@ var errReadAfterEnd = errors.New("message has already ended")
 
 // takeBody hands the body over to a filter, and returns the reader for that
 // filter to use. The reader takes over the buffered bytes and the body filters
-// of p. It reads the rest of the body from src, the client's or upstream's
+// of c. It reads the rest of the body from src, the client's or upstream's
 // stream.
-func (p *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filterBodyReader {
-	t := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead}
-	p.readErr = p.applyNewFilters()
-	t.bodyFilterChain = *p
-	t.detached = nil
-	if p.trailer != nil { // the trailers may point into p
-		t.trailer = new(p.trailer.Clone())
+func (c *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filterBodyReader {
+	r := &filterBodyReader{unbufferedSource: src, afterEachRead: onRead}
+	c.readErr = c.applyNewFilters()
+	r.bodyFilterChain = *c
+	r.detached = nil
+	if c.trailer != nil { // the trailers may point into c
+		r.trailer = new(c.trailer.Clone())
 	}
-	*p = bodyFilterChain{detached: p.detached}
-	if p.detached == nil {
-		p.detached = &filterOwnedBody{}
-	} else if p.detached.replacementBody != nil {
-		t.unbufferedSource, t.afterEachRead = p.detached.replacementBody, func() {}
+	*c = bodyFilterChain{detached: c.detached}
+	if c.detached == nil {
+		c.detached = &filterOwnedBody{}
+	} else if c.detached.replacementBody != nil {
+		r.unbufferedSource, r.afterEachRead = c.detached.replacementBody, func() {}
 	}
-	p.detached.readers = append(p.detached.readers, t)
-	return t
+	c.detached.readers = append(c.detached.readers, r)
+	return r
 }
 
 // Read implements [filter.BodySource].
-func (t *filterBodyReader) Read(p []byte) (_ int, readErr error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (r *filterBodyReader) Read(p []byte) (_ int, readErr error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	defer func() {
 		// Earlier filters run here, on a goroutine of the filter that took the
 		// body.
 		if v := recover(); v != nil {
-			t.readErr = fmt.Errorf("filter panicked while processing the body: %v", v)
-			readErr = t.readErr
+			r.readErr = fmt.Errorf("filter panicked while processing the body: %v", v)
+			readErr = r.readErr
 		}
 	}()
 	p = p[:min(len(p), maxFilterChunkBytes)]
 	for {
 		switch {
-		case t.closed.Load():
+		case r.closed.Load():
 			return 0, errReadAfterEnd
-		case t.readErr != nil:
-			return 0, t.readErr
-		case len(t.buffered) > 0:
-			n := copy(p, t.buffered)
-			t.buffered = t.buffered[n:]
-			if len(t.buffered) == 0 {
-				t.buffered = nil
-				t.held.release()
+		case r.readErr != nil:
+			return 0, r.readErr
+		case len(r.buffered) > 0:
+			n := copy(p, r.buffered)
+			r.buffered = r.buffered[n:]
+			if len(r.buffered) == 0 {
+				r.buffered = nil
+				r.held.release()
 			}
 			return n, nil
-		case t.complete:
+		case r.complete:
 			return 0, io.EOF
 		}
-		n, err := t.unbufferedSource.Read(p)
-		t.bytesReadFromSource += uint64(n) // n is never negative
-		t.afterEachRead()
+		n, err := r.unbufferedSource.Read(p)
+		r.bytesReadFromSource += uint64(n) // n is never negative
+		r.afterEachRead()
 		if err != nil && err != io.EOF {
-			t.readErr = err
-			t.sourceReadFailed.Store(!t.closed.Load())
+			r.readErr = err
+			r.sourceReadFailed.Store(!r.closed.Load())
 			continue
 		}
 		var out []byte
-		out, t.readErr = t.filterChunk(p[:n], err == io.EOF, t.unbufferedSource)
+		out, r.readErr = r.filterChunk(p[:n], err == io.EOF, r.unbufferedSource)
 		if n = copy(p, out); n < len(out) { // the rest is in a filter's buffer
-			t.buffered = append([]byte(nil), out[n:]...)
+			r.buffered = append([]byte(nil), out[n:]...)
 		}
 		if n > 0 {
 			return n, nil
@@ -114,100 +114,100 @@ func (t *filterBodyReader) Read(p []byte) (_ int, readErr error) {
 }
 
 // Buffered implements [filter.BodySource].
-func (t *filterBodyReader) Buffered() (n int, complete bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.buffered) > 0 || t.complete || len(t.filters) > 0 {
-		return len(t.buffered), t.complete
+func (r *filterBodyReader) Buffered() (n int, complete bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.buffered) > 0 || r.complete || len(r.filters) > 0 {
+		return len(r.buffered), r.complete
 	}
-	return t.unbufferedSource.Buffered()
+	return r.unbufferedSource.Buffered()
 }
 
 // Trailer implements [filter.BodySource].
-func (t *filterBodyReader) Trailer() *header.Fields {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.trailer
+func (r *filterBodyReader) Trailer() *header.Fields {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.trailer
 }
 
 // Close implements [filter.BodySource]. It waits for a concurrent Read to
 // return, and abandons the part of the body that has not arrived.
-func (t *filterBodyReader) Close() {
-	if t.closed.Swap(true) {
+func (r *filterBodyReader) Close() {
+	if r.closed.Swap(true) {
 		return
 	}
-	if !t.mu.TryLock() {
-		t.unbufferedSource.Close()
-		t.mu.Lock()
-	} else if !t.complete && t.readErr == nil && t.unbufferedSource != nil {
-		t.unbufferedSource.Close()
+	if !r.mu.TryLock() {
+		r.unbufferedSource.Close()
+		r.mu.Lock()
+	} else if !r.complete && r.readErr == nil && r.unbufferedSource != nil {
+		r.unbufferedSource.Close()
 	}
-	defer t.mu.Unlock()
-	t.held.release()
+	defer r.mu.Unlock()
+	r.held.release()
 }
 
 // closeAllReaders closes all body readers that filters obtained from TakeBody.
 // It returns the number of body bytes read from the client or upstream. Filters
 // may still be reading on other goroutines, so closeAllReaders must be called
-// before the request's state is reused. d may be nil.
-func (d *filterOwnedBody) closeAllReaders() (read uint64) {
-	if d == nil {
+// before the request's state is reused. b may be nil.
+func (b *filterOwnedBody) closeAllReaders() (read uint64) {
+	if b == nil {
 		return 0
 	}
-	for _, t := range d.readers {
-		t.Close()
+	for _, r := range b.readers {
+		r.Close()
 	}
-	if d.replacementBody != nil {
-		d.replacementBody.Close()
+	if b.replacementBody != nil {
+		b.replacementBody.Close()
 	}
-	if len(d.readers) > 0 {
-		read = d.readers[0].bytesReadFromSource
+	if len(b.readers) > 0 {
+		read = b.readers[0].bytesReadFromSource
 	}
-	d.readers = nil
+	b.readers = nil
 	return read
 }
 
 // hasSourceReachedEOF reports whether the filter that took over the body has
 // read all of it from the client or upstream. It returns true if no filter has
 // taken the body.
-func (d *filterOwnedBody) hasSourceReachedEOF() bool {
-	if len(d.readers) == 0 {
+func (b *filterOwnedBody) hasSourceReachedEOF() bool {
+	if len(b.readers) == 0 {
 		return true
 	}
-	t := d.readers[0]
-	if !t.mu.TryLock() { // a Read is waiting for more
+	r := b.readers[0]
+	if !r.mu.TryLock() { // a Read is waiting for more
 		return false
 	}
-	defer t.mu.Unlock()
-	return t.complete
+	defer r.mu.Unlock()
+	return r.complete
 }
 
 // hasReplacementBody reports whether a filter supplies the body through
 // SetBodySource.
-func (p *bodyFilterChain) hasReplacementBody() bool {
-	return p.detached != nil && p.detached.replacementBody != nil
+func (c *bodyFilterChain) hasReplacementBody() bool {
+	return c.detached != nil && c.detached.replacementBody != nil
 }
 
 // currentBody returns the reader for the body to forward. If a filter has
 // replaced the body, the result is the replacement. Otherwise it is the
 // argument peer, the client's or upstream's stream with the original body.
-func (p *bodyFilterChain) currentBody(peer message.Stream) bodyReader {
-	if p.hasReplacementBody() {
-		return p.detached.replacementBody
+func (c *bodyFilterChain) currentBody(peer message.Stream) bodyReader {
+	if c.hasReplacementBody() {
+		return c.detached.replacementBody
 	}
 	return peer
 }
 
 // isLocalError reports whether the body read error err was caused by a filter
 // or a lack of memory, rather than by the client or upstream that sends the
-// body. p may be nil.
-func (p *bodyFilterChain) isLocalError(err error) bool {
-	if p == nil {
+// body. c may be nil.
+func (c *bodyFilterChain) isLocalError(err error) bool {
+	if c == nil {
 		return false
 	}
-	d := p.detached
-	return p.filterFailed || errors.Is(err, errNoMemory) ||
-		d != nil && len(d.readers) > 0 && !d.readers[0].sourceReadFailed.Load()
+	b := c.detached
+	return c.filterFailed || errors.Is(err, errNoMemory) ||
+		b != nil && len(b.readers) > 0 && !b.readers[0].sourceReadFailed.Load()
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].
@@ -217,7 +217,7 @@ type streamBodySource struct {
 }
 
 // Close implements [filter.BodySource].
-func (p streamBodySource) Close() { p.onClose() }
+func (s streamBodySource) Close() { s.onClose() }
 
 // TakeBody implements [filter.Callbacks.TakeBody].
 func (e *exchange) TakeBody() filter.BodySource {
@@ -231,12 +231,12 @@ func (e *exchange) TakeBody() filter.BodySource {
 		down := e.downstream
 		return e.fwd.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.fwd.deadlines.storeActivityTime)
 	}
-	p := e.ensureResponseFilters()
-	if p.complete {
-		return p.takeBody(nil, nil)
+	c := e.ensureResponseFilters()
+	if c.complete {
+		return c.takeBody(nil, nil)
 	}
 	up := e.fwd.lease.Stream
-	return p.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.fwd.deadlines.storeActivityTime)
+	return c.takeBody(streamBodySource{up, func() { up.Reset(message.Cancel) }}, e.fwd.deadlines.storeActivityTime)
 }
 
 // SetBodySource implements [filter.Callbacks.SetBodySource].
@@ -256,22 +256,22 @@ func (e *exchange) SetBody(b []byte) {
 	if e.isHEAD || statusForbidsBody(e.x.Response.Status) {
 		return
 	}
-	p := e.ensureResponseFilters()
+	c := e.ensureResponseFilters()
 	if e.noResponseBody {
-		e.noResponseBody, p.complete = false, true
+		e.noResponseBody, c.complete = false, true
 	}
-	p.readErr = p.replaceBody(b, e.budget())
+	c.readErr = c.replaceBody(b, e.budget())
 }
 
 // replaceBody makes b the body that later filters and the peer receive.
-func (p *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
-	if !p.complete {
-		p.filters = append(p.filters, &bodyReplacingFilter{body: b})
+func (c *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
+	if !c.complete {
+		c.filters = append(c.filters, &bodyReplacingFilter{body: b})
 		return nil
 	}
-	err := p.applyNewFilters()
-	p.buffered, p.filtersApplied = b, len(p.filters)
-	return cmp.Or(err, p.reserveBuffer(budget))
+	err := c.applyNewFilters()
+	c.buffered, c.filtersApplied = b, len(c.filters)
+	return cmp.Or(err, c.reserveBuffer(budget))
 }
 
 // A bodyReplacingFilter is a body filter that discards its input and emits a
@@ -279,7 +279,7 @@ func (p *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
 type bodyReplacingFilter struct{ body []byte }
 
 // Data implements [filter.BodyFilter].
-func (s *bodyReplacingFilter) Data([]byte, *header.Fields) (out []byte, _ error) {
-	out, s.body = s.body, nil
+func (f *bodyReplacingFilter) Data([]byte, *header.Fields) (out []byte, _ error) {
+	out, f.body = f.body, nil
 	return out, nil
 }

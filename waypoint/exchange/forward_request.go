@@ -57,8 +57,8 @@ func (e *exchange) sendRouteLocalReply(r *route.Route) bool {
 }
 
 // respondDirectly sends a route's redirect or direct response.
-func (e *exchange) respondDirectly(k *endReason, status int, body, location string) {
-	a := k.localReply()
+func (e *exchange) respondDirectly(er *endReason, status int, body, location string) {
+	a := er.localReply()
 	a.Status, a.Body = status, body
 	if location != "" {
 		a.Headers = []string{"location", location}

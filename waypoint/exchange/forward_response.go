@@ -117,8 +117,8 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 	for {
 		if long && blocks != nil {
 			e.fwd.deadlines.markClockStale()
-			if p, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
-				if !e.forwardChunk(p, up) {
+			if c, ok := message.ReadChunkZeroCopy(blocks, maxSize); ok {
+				if !e.forwardChunk(c, up) {
 					return
 				}
 				expected = 0
@@ -173,10 +173,10 @@ func (e *exchange) copyResponseBody(up message.Stream) {
 // readResponseChunk reads about size bytes of the response body. If size is 0,
 // it reads into e.readBuffer. full is true if the read filled the buffer, so
 // that more bytes may be waiting.
-func (e *exchange) readResponseChunk(from bodyReader, size int) (p message.Chunk, full bool, err error) {
+func (e *exchange) readResponseChunk(from bodyReader, size int) (c message.Chunk, full bool, err error) {
 	if size > 0 {
-		p, err = message.ReadChunk(from.Read, size)
-		return p, len(p.Bytes) == cap(p.Bytes), err
+		c, err = message.ReadChunk(from.Read, size)
+		return c, len(c.Bytes) == cap(c.Bytes), err
 	}
 	n, err := from.Read(e.readBuffer[:])
 	return message.Chunk{Bytes: e.readBuffer[:n]}, n == len(e.readBuffer), err
@@ -184,15 +184,15 @@ func (e *exchange) readResponseChunk(from bodyReader, size int) (p message.Chunk
 
 // forwardChunk sends a chunk of the response body through the body filters to
 // the client. It returns false if an error has aborted the response.
-func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
+func (e *exchange) forwardChunk(c message.Chunk, up message.Stream) bool {
 	var err error
-	if len(p.Bytes) > 0 {
-		p.Bytes, err = e.filterResponseChunk(p.Bytes)
+	if len(c.Bytes) > 0 {
+		c.Bytes, err = e.filterResponseChunk(c.Bytes)
 	}
 	if err != nil {
-		p.Free()
+		c.Free()
 		e.abortResponse(err)
-	} else if err = p.Send(e.downstream); err != nil {
+	} else if err = c.Send(e.downstream); err != nil {
 		up.Reset(message.Cancel)
 	}
 	return err == nil
@@ -201,23 +201,23 @@ func (e *exchange) forwardChunk(p message.Chunk, up message.Stream) bool {
 // sendBufferedResponse sends the part of the response body that filters have
 // read ahead. It returns false if that was the whole body or if sending failed.
 func (e *exchange) sendBufferedResponse(up message.Stream) (more bool) {
-	p := e.responseFilters
-	if err := p.applyNewFilters(); err != nil {
+	c := e.responseFilters
+	if err := c.applyNewFilters(); err != nil {
 		e.abortResponse(err)
 		return false
 	}
-	if len(p.buffered) > 0 {
-		e.fwd.rec.BytesSent += uint64(len(p.buffered))
-		if _, err := e.downstream.Write(p.buffered); err != nil {
+	if len(c.buffered) > 0 {
+		e.fwd.rec.BytesSent += uint64(len(c.buffered))
+		if _, err := e.downstream.Write(c.buffered); err != nil {
 			up.Reset(message.Cancel)
 			return false
 		}
-		p.freeBuffer()
+		c.freeBuffer()
 	}
-	if p.complete {
-		e.closeResponse(p.trailer)
+	if c.complete {
+		e.closeResponse(c.trailer)
 	}
-	return !p.complete
+	return !c.complete
 }
 
 // filterResponseChunk counts a chunk of the response body for telemetry, passes
@@ -247,8 +247,8 @@ func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 func (e *exchange) finishResponseBody(from bodyReader) {
 	trailer := from.Trailer()
 	e.recordResponseEnd(trailer)
-	if p := e.responseFilters; p != nil && len(p.filters) > 0 {
-		rest, err := p.filterChunk(nil, true, from)
+	if c := e.responseFilters; c != nil && len(c.filters) > 0 {
+		rest, err := c.filterChunk(nil, true, from)
 		if err == nil && len(rest) > 0 {
 			e.fwd.rec.BytesSent += uint64(len(rest))
 			_, err = e.downstream.Write(rest)
@@ -257,7 +257,7 @@ func (e *exchange) finishResponseBody(from bodyReader) {
 			e.abortResponse(err)
 			return
 		}
-		trailer = p.trailer
+		trailer = c.trailer
 	}
 	e.closeResponse(trailer)
 }

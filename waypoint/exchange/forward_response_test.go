@@ -48,23 +48,23 @@ type chunkedResponseStream struct {
 	chunks []string
 }
 
-func (a *chunkedResponseStream) Buffered() (int, bool) {
-	if len(a.chunks) == 0 {
+func (s *chunkedResponseStream) Buffered() (int, bool) {
+	if len(s.chunks) == 0 {
 		return 0, true
 	}
-	return len(a.chunks[0]), len(a.chunks) == 1
+	return len(s.chunks[0]), len(s.chunks) == 1
 }
 
-func (a *chunkedResponseStream) Read(p []byte) (int, error) {
-	if len(a.chunks) == 0 {
+func (s *chunkedResponseStream) Read(p []byte) (int, error) {
+	if len(s.chunks) == 0 {
 		return 0, io.EOF
 	}
-	n := copy(p, a.chunks[0])
-	a.chunks = a.chunks[1:]
+	n := copy(p, s.chunks[0])
+	s.chunks = s.chunks[1:]
 	return n, nil
 }
 
-func (a *chunkedResponseStream) Trailer() *header.Fields { return nil }
+func (s *chunkedResponseStream) Trailer() *header.Fields { return nil }
 
 // A slowClientStream is a downstream stream on which each Write blocks for a
 // fixed time.

@@ -16,11 +16,11 @@ import (
 // and an access log.
 func TestPlainGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestEnv(t)
-		w.endpointScript = []string{"200 hello"}
-		w.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+
+		e := newTestEnv(t)
+		e.endpointScript = []string{"200 hello"}
+		e.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+
 			`","num_retries":2}}`, "")
-		if got := w.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
+		if got := e.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
 			t.Errorf("GET / = %q, want 200", got)
 		}
 	})

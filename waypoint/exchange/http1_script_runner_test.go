@@ -109,29 +109,29 @@ func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) 
 // section's text with the expected responses and log entries replaced by the
 // actual ones.
 func runHTTP1Script(t *testing.T, section string) string {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	var out strings.Builder
 	var requests []string
 	for line := range strings.Lines(section) {
 		word, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		switch word {
 		case "endpoint":
-			w.endpointScript = append(w.endpointScript, rest)
+			e.endpointScript = append(e.endpointScript, rest)
 		case "copy":
-			w.mirrorScript = append(w.mirrorScript, rest)
+			e.mirrorScript = append(e.mirrorScript, rest)
 		case ">":
 			requests = append(requests, rest)
 		case "<", "=", "~":
 			continue
 		default:
-			w.applyConfigLine(word, rest)
+			e.applyConfigLine(word, rest)
 		}
 		if word != "" {
 			out.WriteString(line)
 		}
 	}
-	w.compileConfiguredRoute()
-	out.WriteString(w.sendRequests(requests))
+	e.compileConfiguredRoute()
+	out.WriteString(e.sendRequests(requests))
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
 	}
@@ -140,22 +140,22 @@ func runHTTP1Script(t *testing.T, section string) string {
 
 // applyConfigLine applies one configuration line of a script. It returns false
 // if word is not a configuration keyword.
-func (w *testEnv) applyConfigLine(word, rest string) bool {
+func (e *testEnv) applyConfigLine(word, rest string) bool {
 	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
 	switch word {
 	case "route":
-		w.routeActionJSON = "," + bare
+		e.routeActionJSON = "," + bare
 	case "answers":
-		w.routeJSON = bare
+		e.routeJSON = bare
 	case "host":
-		w.virtualHostJSON = "," + bare
+		e.virtualHostJSON = "," + bare
 	case "chain", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
-		scriptSettingFuncsByName[word+" "+name](w, value)
+		scriptSettingFuncsByName[word+" "+name](e, value)
 	case "shows":
-		w.responseHeadersToPrint = strings.Fields(rest)
+		e.responseHeadersToPrint = strings.Fields(rest)
 	case "filter":
-		addTestFilterFromSpec(w.httpManager, rest)
+		addTestFilterFromSpec(e.httpManager, rest)
 	default:
 		return false
 	}
@@ -172,8 +172,8 @@ func testFilterByName(words string) compiled.Filter {
 
 // compileConfiguredRoute compiles the route and virtual host that the
 // configuration lines of the test script have specified.
-func (w *testEnv) compileConfiguredRoute() {
-	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.routeActionJSON+`}`), w.virtualHostJSON)
+func (e *testEnv) compileConfiguredRoute() {
+	e.compileRoute(cmp.Or(e.routeJSON, `"route":{"cluster":"c"`+e.routeActionJSON+`}`), e.virtualHostJSON)
 }
 
 // A testEnv provides the filter chain, the endpoint and the access log for a
@@ -201,8 +201,8 @@ type testEnv struct {
 }
 
 func newTestEnv(t *testing.T) *testEnv {
-	w := &testEnv{t: t}
-	w.cluster = &compiled.Cluster{Name: "c",
+	e := &testEnv{t: t}
+	e.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
 			MaxConnections: veryHighCircuitBreakerLimit, MaxPending: veryHighCircuitBreakerLimit,
 			MaxRequests: veryHighCircuitBreakerLimit, MaxRetries: veryHighCircuitBreakerLimit,
@@ -212,11 +212,11 @@ func newTestEnv(t *testing.T) *testEnv {
 			Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	w.httpManager = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
+	e.httpManager = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
 		ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
-		AccessLogs: []filter.AccessLogger{w}}
-	w.chain.HTTP = w.httpManager
-	return w
+		AccessLogs: []filter.AccessLogger{e}}
+	e.chain.HTTP = e.httpManager
+	return e
 }
 
 // veryHighCircuitBreakerLimit is a circuit breaker limit that tests never
@@ -225,7 +225,7 @@ const veryHighCircuitBreakerLimit = 1 << 30
 
 // compileRoute compiles a virtual host with one route. action and host are JSON
 // fields of the route and the virtual host.
-func (w *testEnv) compileRoute(action, host string) {
+func (e *testEnv) compileRoute(action, host string) {
 	rc := &routev3.RouteConfiguration{}
 	if !strings.HasPrefix(action, `"match"`) {
 		action = `"match":{"prefix":"/"},` + action
@@ -233,31 +233,31 @@ func (w *testEnv) compileRoute(action, host string) {
 	routes := `[{` + action + `}]`
 	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":`+routes+host+`}]}`),
 		rc); err != nil {
-		w.t.Fatal(err)
+		e.t.Fatal(err)
 	}
 	var err error
-	if w.httpManager.Routes, _, err = route.Compile(rc, route.Options{}); err != nil {
-		w.t.Fatal(err)
+	if e.httpManager.Routes, _, err = route.Compile(rc, route.Options{}); err != nil {
+		e.t.Fatal(err)
 	}
 }
 
-func (w *testEnv) ChainForNewRequest() *compiled.Chain { return &w.chain }
+func (e *testEnv) ChainForNewRequest() *compiled.Chain { return &e.chain }
 
-func (w *testEnv) RecheckChain() (*compiled.Chain, recheck.Decision) {
-	return &w.chain, recheck.Decision{}
+func (e *testEnv) RecheckChain() (*compiled.Chain, recheck.Decision) {
+	return &e.chain, recheck.Decision{}
 }
 
-func (w *testEnv) Log(r *telemetry.Record) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.logLines = append(w.logLines, fmt.Sprintf("= %d %v %s attempts=%d received=%d sent=%d",
+func (e *testEnv) Log(r *telemetry.Record) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.logLines = append(e.logLines, fmt.Sprintf("= %d %v %s attempts=%d received=%d sent=%d",
 		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
 }
 
 // takeNextScriptedAction removes and returns the first action of script.
-func (w *testEnv) takeNextScriptedAction(script *[]string) string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (e *testEnv) takeNextScriptedAction(script *[]string) string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
 	if len(*script) == 0 {
 		return "nothing was said of this attempt"
 	}
@@ -267,34 +267,34 @@ func (w *testEnv) takeNextScriptedAction(script *[]string) string {
 }
 
 // DialContext connects to the scripted endpoint at address.
-func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
-	script := &w.endpointScript
+func (e *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	script := &e.endpointScript
 	if address == mirrorAddress {
-		script = &w.mirrorScript
+		script = &e.mirrorScript
 	}
-	w.mu.Lock()
+	e.mu.Lock()
 	action := ""
 	if len(*script) > 0 {
 		action = (*script)[0]
 	}
-	w.mu.Unlock()
+	e.mu.Unlock()
 	switch action {
 	case "refuses":
-		w.takeNextScriptedAction(script)
+		e.takeNextScriptedAction(script)
 		return nil, errors.New("connection refused")
 	case "hangs":
-		w.takeNextScriptedAction(script)
+		e.takeNextScriptedAction(script)
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	local, remote := net.Pipe()
-	w.activeConnsWaitGroup.Go(func() { w.serveEndpoint(remote, script) })
+	e.activeConnsWaitGroup.Go(func() { e.serveEndpoint(remote, script) })
 	return local, nil
 }
 
 // serveEndpoint reads requests from c and handles each with the next action of
 // script.
-func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
+func (e *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 	defer func() { _ = c.Close() }()
 	in := bufio.NewReader(c)
 	for {
@@ -306,14 +306,14 @@ func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		if err != nil {
 			return
 		}
-		if script == &w.mirrorScript {
-			w.mu.Lock()
-			w.mirroredRequestLines = append(w.mirroredRequestLines,
+		if script == &e.mirrorScript {
+			e.mu.Lock()
+			e.mirroredRequestLines = append(e.mirroredRequestLines,
 				strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method,
 					r.RequestURI, r.Host, abbreviateTrailingRepeat(string(body)))))
-			w.mu.Unlock()
+			e.mu.Unlock()
 		}
-		action, rest, _ := strings.Cut(w.takeNextScriptedAction(script), " ")
+		action, rest, _ := strings.Cut(e.takeNextScriptedAction(script), " ")
 		switch action {
 		case "closes":
 			return
@@ -358,19 +358,19 @@ const mirrorAddress = "10.0.0.2:80"
 // sendRequests sends the given requests on one connection. It returns the
 // responses, log entries and mirrored requests as lines in the format of the
 // test scripts (see [TestScriptedHTTP1Connections]).
-func (w *testEnv) sendRequests(requests []string) string {
+func (e *testEnv) sendRequests(requests []string) string {
 	var out strings.Builder
-	w.withClientConn(func(client net.Conn) {
+	e.withClientConn(func(client net.Conn) {
 		in := bufio.NewReader(client)
 		for _, r := range requests {
-			out.WriteString(w.roundTrip(client, in, r))
+			out.WriteString(e.roundTrip(client, in, r))
 			synctest.Wait()
-			w.mu.Lock()
-			for _, l := range slices.Concat(w.logLines, w.mirroredRequestLines) {
+			e.mu.Lock()
+			for _, l := range slices.Concat(e.logLines, e.mirroredRequestLines) {
 				out.WriteString(l + "\n")
 			}
-			w.logLines, w.mirroredRequestLines = nil, nil
-			w.mu.Unlock()
+			e.logLines, e.mirroredRequestLines = nil, nil
+			e.mu.Unlock()
 		}
 	})
 	return out.String()
@@ -378,17 +378,17 @@ func (w *testEnv) sendRequests(requests []string) string {
 
 // withClientConn starts the proxy and calls the given function with a client
 // connection. It then checks that no gauge or memory reservation has leaked.
-func (w *testEnv) withClientConn(do func(client net.Conn)) {
+func (e *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
-	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: w.cluster.CircuitBreakers,
+	m := cluster.NewManager(cluster.Options{Dialer: e, Logger: logger})
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: e.cluster.CircuitBreakers,
 		Endpoints: []*compiled.Endpoint{{
 			Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
 			Hops: []compiled.Hop{{Dial: mirrorAddress}},
 		}}}
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": e.cluster, "m": mirrorCluster}})
 	env := &Proxy{
-		Clusters: m, Logger: logger, MemoryBudget: w.memoryBudget,
+		Clusters: m, Logger: logger, MemoryBudget: e.memoryBudget,
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	client, server := net.Pipe()
@@ -398,7 +398,7 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 			ConnInfo: &filter.Conn{
 				LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
 				RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
-			}, ChainResolver: w, IsHTTP2: w.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
+			}, ChainResolver: e, IsHTTP2: e.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
 		close(served)
 	}()
 	do(client)
@@ -407,14 +407,14 @@ func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	<-served
 	c, copied := m.Get("c"), m.Get("m")
 	m.Close()
-	w.activeConnsWaitGroup.Wait()
+	e.activeConnsWaitGroup.Wait()
 	synctest.Wait() // a mirror may still be releasing its stream
-	assertAllGaugesAreZero(w.t, &env.Stats)
-	assertAllGaugesAreZero(w.t, &c.Stats)
-	assertAllGaugesAreZero(w.t, &copied.Stats)
-	if w.memoryBudget != nil && (w.memoryBudget.HeldBytes() != 0 || w.memoryBudget.QueuedBytes() != 0) {
-		w.t.Errorf("%d bytes are held and %d queued at the end of the test, want none",
-			w.memoryBudget.HeldBytes(), w.memoryBudget.QueuedBytes())
+	assertAllGaugesAreZero(e.t, &env.Stats)
+	assertAllGaugesAreZero(e.t, &c.Stats)
+	assertAllGaugesAreZero(e.t, &copied.Stats)
+	if e.memoryBudget != nil && (e.memoryBudget.HeldBytes() != 0 || e.memoryBudget.QueuedBytes() != 0) {
+		e.t.Errorf("%d bytes are held and %d queued at the end of the test, want none",
+			e.memoryBudget.HeldBytes(), e.memoryBudget.QueuedBytes())
 	}
 }
 
@@ -426,7 +426,7 @@ type readStoppingConn struct {
 }
 
 // StopReading implements [message.ReadSideCloser].
-func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
+func (c readStoppingConn) StopReading() bool { return c.c.SetReadDeadline(time.Unix(1, 0)) == nil }
 
 // assertAllGaugesAreZero fails the test unless every atomic.Int64 field of the
 // struct that stats points to is zero.
@@ -440,7 +440,7 @@ func assertAllGaugesAreZero(t *testing.T, stats any) {
 	}
 }
 
-func (w *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string {
+func (e *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string {
 	words := strings.Fields(request)
 	head, host, body, more := words[0]+" "+words[1]+" HTTP/1.1\r\n", "a", "", false
 	for _, word := range words[2:] {
@@ -477,7 +477,7 @@ func (w *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string
 	text, err := io.ReadAll(resp.Body)
 	out := before + fmt.Sprint("< ", resp.StatusCode)
 	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"},
-		w.responseHeadersToPrint...) {
+		e.responseHeadersToPrint...) {
 		if v := resp.Header.Get(name); v != "" {
 			out += " " + strings.ToLower(name) + ":" + v
 		}

@@ -171,18 +171,18 @@ func (e *exchange) filterLocalReply(h *message.Head, body string) (text []byte, 
 	if !e.runResponseFilters(h, body == "") || e.noResponseBody {
 		return nil, nil, true
 	}
-	p := e.responseFilters
+	c := e.responseFilters
 	// No filter has accessed the body.
-	if p == nil || e.ensureOptional().replyBody != "" {
+	if c == nil || e.ensureOptional().replyBody != "" {
 		return []byte(body), nil, true
 	}
-	if p.readErr == nil {
-		p.readErr = p.applyNewFilters()
+	if c.readErr == nil {
+		c.readErr = c.applyNewFilters()
 	}
-	if p.readErr == nil && p.hasReplacementBody() {
-		p.readErr = p.readAhead(p.detached.replacementBody, math.MaxInt32, e.budget(), func(int, error) {})
+	if c.readErr == nil && c.hasReplacementBody() {
+		c.readErr = c.readAhead(c.detached.replacementBody, math.MaxInt32, e.budget(), func(int, error) {})
 	}
-	return p.buffered, p.trailer, p.readErr == nil
+	return c.buffered, c.trailer, c.readErr == nil
 }
 
 // statusForbidsBody reports whether responses with the given status must not

@@ -40,12 +40,12 @@ func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 // and can list all headers with the pseudo-headers first.
 func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newTestEnv(t)
-		w.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,
+		e := newTestEnv(t)
+		e.compileRoute(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`,
 			`,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
-		w.cluster.Metadata = newTestMetadata(t, "cluster")
-		w.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
-		w.httpManager.Filters = []compiled.Filter{
+		e.cluster.Metadata = newTestMetadata(t, "cluster")
+		e.cluster.Endpoints[0].Metadata = newTestMetadata(t, "endpoint")
+		e.httpManager.Filters = []compiled.Filter{
 			compiled.NewFilter(requestFilterFunc(func(x *filter.Exchange) filter.Action {
 				x.Metadata.SetString("mine", "from", "filter")
 				x.State.Set("who", "me", filter.NotShared)
@@ -53,7 +53,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 			})),
 		}
 		seen := 0
-		w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
+		e.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 			seen++
 			for source, want := range map[telemetry.MetadataSource]string{
 				telemetry.MetadataRequest: "filter", telemetry.MetadataRoute: "route",
@@ -95,17 +95,17 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				}
 			}
 		})}
-		w.endpointScript = []string{"200 hello"}
-		w.sendRequests([]string{"POST /a x-a:1 x-a:2"})
+		e.endpointScript = []string{"200 hello"}
+		e.sendRequests([]string{"POST /a x-a:1 x-a:2"})
 		if seen != 1 {
 			t.Errorf("got %d records, want 1", seen)
 		}
 
 		// A request that is rejected before routing has no route, cluster or
 		// endpoint metadata.
-		w = newTestEnv(t)
-		w.compileRoute(`"route":{"cluster":"c"}`, "")
-		w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
+		e = newTestEnv(t)
+		e.compileRoute(`"route":{"cluster":"c"}`, "")
+		e.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 			for _, source := range []telemetry.MetadataSource{
 				telemetry.MetadataRoute, telemetry.MetadataVirtualHost, telemetry.MetadataCluster,
 				telemetry.MetadataUpstreamHost,
@@ -115,7 +115,7 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 				}
 			}
 		})}
-		w.sendRequests([]string{"GET / upgrade:other connection:upgrade"})
+		e.sendRequests([]string{"GET / upgrade:other connection:upgrade"})
 	})
 }
 
@@ -133,13 +133,13 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 	} {
 		status, details := "", ""
 		synctest.Test(t, func(t *testing.T) {
-			w := newTestEnv(t)
-			w.compileRoute(`"route":{"cluster":"c"}`, "")
-			w.endpointScript, w.clientUsesHTTP2 = []string{"200"}, true
-			w.httpManager.AccessLogs = []filter.AccessLogger{
+			e := newTestEnv(t)
+			e.compileRoute(`"route":{"cluster":"c"}`, "")
+			e.endpointScript, e.clientUsesHTTP2 = []string{"200"}, true
+			e.httpManager.AccessLogs = []filter.AccessLogger{
 				accessLogFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
 			}
-			w.withClientConn(func(client net.Conn) {
+			e.withClientConn(func(client net.Conn) {
 				status = sendHTTP2Request(t, client, c.method, c.authority, c.path)
 			})
 		})

@@ -175,69 +175,69 @@ func (b *requestBody) cancelMirrors() {
 
 // enqueue adds p to the queue. It cancels the mirrored request instead if the
 // backlog or the memory budget would be exceeded.
-func (c *mirrorBody) enqueue(p []byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (b *mirrorBody) enqueue(p []byte) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	switch {
-	case c.ctx.Err() != nil || len(p) == 0:
-	case len(c.pendingBytes)+len(p) > maxMirrorBacklogBytes || !c.memoryBudget.TryReserve(int64(len(p))):
-		c.cancel()
+	case b.ctx.Err() != nil || len(p) == 0:
+	case len(b.pendingBytes)+len(p) > maxMirrorBacklogBytes || !b.memoryBudget.TryReserve(int64(len(p))):
+		b.cancel()
 	default:
-		c.pendingBytes = append(c.pendingBytes, p...)
-		c.cond.Signal()
+		b.pendingBytes = append(b.pendingBytes, p...)
+		b.cond.Signal()
 	}
 }
 
 // isComplete reports whether the whole body has been queued.
-func (c *mirrorBody) isComplete() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.bodyFullyQueued
+func (b *mirrorBody) isComplete() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.bodyFullyQueued
 }
 
-func (c *mirrorBody) markComplete(trailer *header.Fields) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (b *mirrorBody) markComplete(trailer *header.Fields) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	if trailer != nil {
-		c.trailer = new(trailer.Clone())
+		b.trailer = new(trailer.Clone())
 	}
-	c.bodyFullyQueued = true
-	timer := time.AfterFunc(mirrorTimeout, c.cancel)
-	context.AfterFunc(c.ctx, func() { timer.Stop() })
-	c.cond.Signal()
+	b.bodyFullyQueued = true
+	timer := time.AfterFunc(mirrorTimeout, b.cancel)
+	context.AfterFunc(b.ctx, func() { timer.Stop() })
+	b.cond.Signal()
 }
 
 // release cancels the mirrored request and releases the memory of its queue.
-func (c *mirrorBody) release() {
-	c.cancel()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.memoryBudget.Release(int64(len(c.pendingBytes)))
-	c.pendingBytes = nil
+func (b *mirrorBody) release() {
+	b.cancel()
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.memoryBudget.Release(int64(len(b.pendingBytes)))
+	b.pendingBytes = nil
 }
 
 // send writes the body to the mirror's upstream stream as it arrives. It does
 // not return errors, because they surface when the response is read.
-func (c *mirrorBody) send(up message.Stream) {
+func (b *mirrorBody) send(up message.Stream) {
 	if up.Flush() != nil {
 		return
 	}
 	var spare []byte
 	for {
-		c.mu.Lock()
-		for len(c.pendingBytes) == 0 && !c.bodyFullyQueued && c.ctx.Err() == nil {
-			c.cond.Wait()
+		b.mu.Lock()
+		for len(b.pendingBytes) == 0 && !b.bodyFullyQueued && b.ctx.Err() == nil {
+			b.cond.Wait()
 		}
-		p, last := c.pendingBytes, c.bodyFullyQueued
-		c.pendingBytes = spare[:0]
-		c.mu.Unlock()
+		p, last := b.pendingBytes, b.bodyFullyQueued
+		b.pendingBytes = spare[:0]
+		b.mu.Unlock()
 		_, err := up.Write(p)
-		c.memoryBudget.Release(int64(len(p)))
+		b.memoryBudget.Release(int64(len(p)))
 		switch {
-		case err != nil || c.ctx.Err() != nil:
+		case err != nil || b.ctx.Err() != nil:
 			return
 		case last:
-			_ = up.CloseWrite(c.trailer) // errors surface when reading the response
+			_ = up.CloseWrite(b.trailer) // errors surface when reading the response
 			return
 		case up.Flush() != nil:
 			return

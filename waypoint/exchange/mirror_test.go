@@ -13,17 +13,17 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
 	e.fwd.proxy, e.downstream = &Proxy{MemoryBudget: h2.NewBudget(1 << 30)},
 		&chunkedResponseStream{chunks: []string{"more", "to come"}}
-	c := e.fwd.body.newMirrorBody()
-	c.enqueue(make([]byte, maxMirrorBacklogBytes-1))
-	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
+	b := e.fwd.body.newMirrorBody()
+	b.enqueue(make([]byte, maxMirrorBacklogBytes-1))
+	if b.enqueue([]byte("x")); b.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
 		t.Errorf("at the backlog limit: error = %v with %d bytes held, want nil and %v",
-			c.ctx.Err(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
+			b.ctx.Err(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
 	}
-	if c.enqueue([]byte("x")); c.ctx.Err() == nil {
+	if b.enqueue([]byte("x")); b.ctx.Err() == nil {
 		t.Error("the mirror is still running over the backlog limit, want it canceled")
 	}
-	c.release()
-	if c.enqueue([]byte("x")); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
+	b.release()
+	if b.enqueue([]byte("x")); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
 		t.Errorf("the canceled mirror holds %d bytes, want 0", e.fwd.proxy.MemoryBudget.HeldBytes())
 	}
 }

@@ -38,20 +38,20 @@ type relay struct {
 	trailer   *header.Fields
 }
 
-// newRelay returns a relay that takes over the buffered bytes of p, and keeps
+// newRelay returns a relay that takes over the buffered bytes of c, and keeps
 // up to limit bytes of the body for retries.
-func newRelay(p *bodyFilterChain, budget clientBudget, limit int) *relay {
+func newRelay(c *bodyFilterChain, budget clientBudget, limit int) *relay {
 	r := &relay{
-		prefix:    p.buffered,
-		held:      p.held,
+		prefix:    c.buffered,
+		held:      c.held,
 		budget:    budget,
 		limit:     limit,
-		discarded: len(p.buffered) > limit,
-		complete:  p.complete,
-		trailer:   p.trailer,
+		discarded: len(c.buffered) > limit,
+		complete:  c.complete,
+		trailer:   c.trailer,
 	}
 	r.changed.L = &r.mu
-	p.buffered, p.held = nil, reservation{}
+	c.buffered, c.held = nil, reservation{}
 	return r
 }
 
@@ -106,23 +106,23 @@ func (r *relay) writeKept(upstream message.Stream) error {
 	return nil
 }
 
-// send keeps p, writes it to the current attempt if there is one, and frees it.
-// from is the filter chain that p has passed, and source is its reader.
+// send keeps c, writes it to the current attempt if there is one, and frees it.
+// from is the filter chain that c has passed, and source is its reader.
 //
 // Write errors are not returned, because the same failure surfaces when the
 // proxy reads the upstream's response.
-func (r *relay) send(p message.Chunk, from *bodyFilterChain, source bodyReader) {
+func (r *relay) send(c message.Chunk, from *bodyFilterChain, source bodyReader) {
 	r.mu.Lock()
 	for r.paused || r.replaying {
 		r.changed.Wait()
 	}
 	r.complete, r.trailer = from.complete, from.trailer
-	r.keepLocked(p)
+	r.keepLocked(c)
 	upstream := r.upstream
 	r.writing = upstream != nil
 	r.mu.Unlock()
 	if upstream == nil {
-		p.Free()
+		c.Free()
 		return
 	}
 
@@ -133,7 +133,7 @@ func (r *relay) send(p message.Chunk, from *bodyFilterChain, source bodyReader) 
 		r.writing = false
 		r.finishWriteLocked(err)
 	}()
-	if err = p.Send(upstream); err != nil {
+	if err = c.Send(upstream); err != nil {
 		return
 	}
 	if from.complete {
@@ -150,14 +150,14 @@ func (r *relay) finishWriteLocked(err error) {
 	r.changed.Broadcast()
 }
 
-// keepLocked adds p to the kept bytes, or discards them all if p does not fit.
+// keepLocked adds c to the kept bytes, or discards them all if c does not fit.
 // Retries leave half of the budget to filters, because a retry is optional,
 // whereas a filter that gets no memory fails its request.
-func (r *relay) keepLocked(p message.Chunk) {
-	if r.discarded || len(p.Bytes) == 0 {
+func (r *relay) keepLocked(c message.Chunk) {
+	if r.discarded || len(c.Bytes) == 0 {
 		return
 	}
-	size := len(r.prefix) + r.chunks.Len() + len(p.Bytes)
+	size := len(r.prefix) + r.chunks.Len() + len(c.Bytes)
 	if size > r.limit {
 		r.discardLocked()
 		return
@@ -165,16 +165,16 @@ func (r *relay) keepLocked(p message.Chunk) {
 	// The start of an unfinished body is not exempt, because thousands of
 	// stalled uploads would keep that much each.
 	if r.complete && size <= maxSmallBodyBytes {
-		r.chunks.Keep(p)
+		r.chunks.Keep(c)
 		return
 	}
-	// Check first, because keeping p may allocate a block.
+	// Check first, because keeping c may allocate a block.
 	shared := r.budget.env.MemoryBudget
 	if shared != nil && shared.HeldBytes()+int64(max(size-r.held.bytes, 0)) > shared.MaxReservableBytes()/2 {
 		r.discardLocked()
 		return
 	}
-	r.chunks.Keep(p)
+	r.chunks.Keep(c)
 	if !r.held.resize(r.budget, len(r.prefix)+r.chunks.Cap()) {
 		r.discardLocked()
 	}

@@ -217,19 +217,19 @@ func (b *requestBody) pump() {
 	}()
 	b.relay.replay()
 	for !b.complete && b.errorReply.Load() == nil {
-		p, err := b.readChunk()
-		out, err := b.processChunk(p.Bytes, err)
-		if len(p.Bytes) > 0 {
+		c, err := b.readChunk()
+		out, err := b.processChunk(c.Bytes, err)
+		if len(c.Bytes) > 0 {
 			e.fwd.deadlines.markActivity()
 		}
-		p.Bytes = out
+		c.Bytes = out
 		switch {
 		case b.complete:
 			e.fwd.deadlines.markRequestComplete(time.Since(e.fwd.rec.Start))
 		case err != nil:
 			// The client disconnected or violated the protocol in the middle of
 			// the body.
-			p.Free()
+			c.Free()
 			// A connection that closes in the middle of a request is treated
 			// like a client reset.
 			if r, ok := errors.AsType[*message.ResetError](err); ok && r.ConnLost {
@@ -241,7 +241,7 @@ func (b *requestBody) pump() {
 			b.relay.fail(message.Cancel)
 			return
 		}
-		b.relay.send(p, &b.bodyFilterChain, b.source())
+		b.relay.send(c, &b.bodyFilterChain, b.source())
 	}
 }
 
@@ -254,8 +254,8 @@ func (b *requestBody) readChunk() (message.Chunk, error) {
 		return message.ReadChunk(b.detached.replacementBody.Read, maxFilterChunkBytes)
 	}
 	blocks, _ := b.e.downstream.(message.ZeroCopyReader)
-	if p, ok := message.ReadChunkZeroCopy(blocks, b.maxChunkSize()); ok {
-		return p, nil
+	if c, ok := message.ReadChunkZeroCopy(blocks, b.maxChunkSize()); ok {
+		return c, nil
 	}
 	available, _ := b.e.downstream.Buffered()
 	return message.ReadChunk(b.e.downstream.Read, available)

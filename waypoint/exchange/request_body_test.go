@@ -33,19 +33,19 @@ type writeRecordingUpstream struct {
 	writeErr error // returned by Write
 }
 
-func (s *writeRecordingUpstream) Write(p []byte) (int, error) {
-	if s.writeErr != nil {
-		return 0, s.writeErr
+func (u *writeRecordingUpstream) Write(p []byte) (int, error) {
+	if u.writeErr != nil {
+		return 0, u.writeErr
 	}
-	return s.Builder.Write(p)
+	return u.Builder.Write(p)
 }
-func (s *writeRecordingUpstream) WriteHead(*message.Head, bool) error {
-	s.WriteString("(head)")
+func (u *writeRecordingUpstream) WriteHead(*message.Head, bool) error {
+	u.WriteString("(head)")
 	return nil
 }
-func (s *writeRecordingUpstream) Flush() error                    { s.WriteString("(flush)"); return nil }
-func (s *writeRecordingUpstream) CloseWrite(*header.Fields) error { s.WriteString("(end)"); return nil }
-func (s *writeRecordingUpstream) Reset(message.ResetCode)         { s.WriteString("(reset)") }
+func (u *writeRecordingUpstream) Flush() error                    { u.WriteString("(flush)"); return nil }
+func (u *writeRecordingUpstream) CloseWrite(*header.Fields) error { u.WriteString("(end)"); return nil }
+func (u *writeRecordingUpstream) Reset(message.ResetCode)         { u.WriteString("(reset)") }
 
 // newExchangeWithBody returns an exchange whose request body has arrived but
 // has not been read.

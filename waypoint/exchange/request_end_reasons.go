@@ -182,36 +182,36 @@ func newEndReason(
 	if err != nil && flag != "" {
 		panic(err)
 	}
-	k := &endReason{status, f, details, text, cause, explanation, kind, retry}
-	allEndReasons = append(allEndReasons, k)
-	return k
+	er := &endReason{status, f, details, text, cause, explanation, kind, retry}
+	allEndReasons = append(allEndReasons, er)
+	return er
 }
 
-func (k *endReason) hasFlag(class failureCategorySet) bool {
-	return k != nil && k.failureCategories&class != 0
+func (er *endReason) hasFlag(class failureCategorySet) bool {
+	return er != nil && er.failureCategories&class != 0
 }
 
 // localReply returns the local reply that the client receives when its request
-// ends for the reason k.
-func (k *endReason) localReply() filter.Reply {
-	if k.responseCodeDetails == "{}" {
-		return k.resetReply("", false)
+// ends for the reason er.
+func (er *endReason) localReply() filter.Reply {
+	if er.responseCodeDetails == "{}" {
+		return er.resetReply("", false)
 	}
 	a := filter.Reply{
-		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, Details: k.responseCodeDetails,
-		Body: k.replyBody, Cause: k.cause,
+		Status: er.localReplyStatus, ResponseFlag: er.responseFlag, Details: er.responseCodeDetails,
+		Body: er.replyBody, Cause: er.cause,
 	}
-	if !k.hasFlag(reasonIsTimeout) {
-		a.Reason = k.explanationForLog
+	if !er.hasFlag(reasonIsTimeout) {
+		a.Reason = er.explanationForLog
 	}
 	return a
 }
 
-// explainedReply returns the local reply for the failure k, with a custom
+// explainedReply returns the local reply for the failure er, with a custom
 // explanation for the failure log. The string argument replaces the default
-// explanation of k.
-func (k *endReason) explainedReply(reason string) filter.Reply {
-	r := k.localReply()
+// explanation of er.
+func (er *endReason) explainedReply(reason string) filter.Reply {
+	r := er.localReply()
 	r.Reason = reason
 	return r
 }
@@ -219,8 +219,8 @@ func (k *endReason) explainedReply(reason string) filter.Reply {
 // resetReply returns the local reply for an attempt that was reset. transport
 // is the connection's error, or "". retried is true if there were earlier
 // attempts.
-func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
-	reported, details := "reset reason: ", k.replyBody
+func (er *endReason) resetReply(transport string, retried bool) filter.Reply {
+	reported, details := "reset reason: ", er.replyBody
 	if retried {
 		reported = "retried and the latest reset reason: "
 	}
@@ -228,19 +228,19 @@ func (k *endReason) resetReply(transport string, retried bool) filter.Reply {
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: k.localReplyStatus, ResponseFlag: k.responseFlag, Cause: k.cause,
+		Status: er.localReplyStatus, ResponseFlag: er.responseFlag, Cause: er.cause,
 		Details: resetDetails("before", details),
-		Body:    "upstream connect error or disconnect/reset before headers. " + reported + k.replyBody,
+		Body:    "upstream connect error or disconnect/reset before headers. " + reported + er.replyBody,
 	}
 }
 
 // lateResetDetails returns the response code details for an attempt that was
 // reset after its response had started.
-func (k *endReason) lateResetDetails() string {
-	if k.responseCodeDetails != "{}" {
-		return k.responseCodeDetails
+func (er *endReason) lateResetDetails() string {
+	if er.responseCodeDetails != "{}" {
+		return er.responseCodeDetails
 	}
-	return resetDetails("after", k.replyBody)
+	return resetDetails("after", er.replyBody)
 }
 
 func resetDetails(when, reason string) string {
@@ -268,12 +268,12 @@ func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	return r
 }
 
-// timeoutReply returns the local reply for a request whose timeout k has
-// expired. It also remembers k for the failure log.
-func (e *exchange) timeoutReply(k *endReason) filter.Reply {
-	e.ensureOptional().timeoutEndReason = k
-	r := k.localReply()
-	if k.hasFlag(reasonIsStreamTimeout) && k != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
+// timeoutReply returns the local reply for a request whose timeout er has
+// expired. It also remembers er for the failure log.
+func (e *exchange) timeoutReply(er *endReason) filter.Reply {
+	e.ensureOptional().timeoutEndReason = er
+	r := er.localReply()
+	if er.hasFlag(reasonIsStreamTimeout) && er != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
 	return r
@@ -490,12 +490,12 @@ func (e *exchange) recordBodyFilterError(err error) {
 // disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
 	e.fwd.proxy.Stats.DownstreamReset.Add(1)
-	k := endReasonClientDisconnected
+	er := endReasonClientDisconnected
 	if reason := e.fwd.deadlines.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
 		!reason.ConnLost {
-		k = endReasonClientReset
+		er = endReasonClientReset
 	}
-	e.recordReason(k.responseFlag, k.responseCodeDetails)
+	e.recordReason(er.responseFlag, er.responseCodeDetails)
 }
 
 // recordReason adds the response flag to the telemetry record, and sets the

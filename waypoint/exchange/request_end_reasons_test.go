@@ -52,10 +52,10 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 func TestDropOverloadDropsFraction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const requests = 300
-		w := newTestEnv(t)
-		w.compileConfiguredRoute()
-		w.cluster.DropFraction, w.endpointScript = 0.25, slices.Repeat([]string{"200"}, requests)
-		got := w.sendRequests(slices.Repeat([]string{"GET /"}, requests))
+		e := newTestEnv(t)
+		e.compileConfiguredRoute()
+		e.cluster.DropFraction, e.endpointScript = 0.25, slices.Repeat([]string{"200"}, requests)
+		got := e.sendRequests(slices.Repeat([]string{"GET /"}, requests))
 		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 ||
 			strings.Count(got, "= 200") != requests-dropped {
 			t.Errorf("dropped %d of %d requests, want 25 to 135 and the rest served", dropped, requests)

@@ -127,15 +127,15 @@ func newExchange() *exchange {
 // The argument shared must be true if other streams use conn concurrently.
 // Filters then get a copy of conn. The argument chains looks up the request's
 // filter chain again after a configuration push, and may be nil.
-func (env *Proxy) serveRequest(
+func (proxy *Proxy) serveRequest(
 	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
 ) {
-	e := env.pool.get()
+	e := proxy.pool.get()
 	if e.x.Conn = conn; shared {
 		e.connCopy, e.recheck.sharedConn = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
-	e.fwd.proxy, e.downstream, e.chain, e.hcm, e.recheck.chains = env, down, chain, chain.HTTP, chains
+	e.fwd.proxy, e.downstream, e.chain, e.hcm, e.recheck.chains = proxy, down, chain, chain.HTTP, chains
 	handler := e.run()
 	// A tunnel may stay open for hours, and must not hold on to its exchange.
 	e.release()

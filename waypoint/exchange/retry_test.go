@@ -28,10 +28,10 @@ func TestRetryOnMatchesResets(t *testing.T) {
 		"reset":         any, "retriable-4xx": nil, "": nil,
 	} {
 		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
-		for _, k := range allEndReasons {
-			if got := s.retryOn&k.retryOnConditions != 0; got != slices.Contains(want, k) {
+		for _, er := range allEndReasons {
+			if got := s.retryOn&er.retryOnConditions != 0; got != slices.Contains(want, er) {
 				t.Errorf("retry_on %q: retries %s (%s) = %v, want %v",
-					on, k.responseCodeDetails, k.replyBody, got, !got)
+					on, er.responseCodeDetails, er.replyBody, got, !got)
 			}
 		}
 	}
@@ -317,12 +317,12 @@ func TestClassifySendError(t *testing.T) {
 		{err: io.ErrClosedPipe, expired: endReasonRouteTimeout},
 		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
-		a := &forwarder{}
-		if a.lease.Stream, a.deadlines.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
-			a.deadlines.downstreamReset.Store(&message.ResetError{})
+		fo := &forwarder{}
+		if fo.lease.Stream, fo.deadlines.expired = (resetRecordingStream{}), c.expired; c.clientAborted {
+			fo.deadlines.downstreamReset.Store(&message.ResetError{})
 		}
 		got := ""
-		if f := a.classifySendError(c.err); f != nil {
+		if f := fo.classifySendError(c.err); f != nil {
 			got = f.replyBody + map[bool]string{true: ", unsent"}[f.requestNotSent]
 		}
 		if got != c.want {

@@ -17,22 +17,22 @@ import (
 
 // Log implements [filter.AccessLogger]. It adds the telemetry record r to the
 // output of the test script.
-func (d *testScriptRunner) Log(r *telemetry.Record) {
-	d.mu.Lock()
-	d.usedExchanges = append(d.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
-	d.mu.Unlock()
-	d.proxyEventLog.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags,
+func (sr *testScriptRunner) Log(r *telemetry.Record) {
+	sr.mu.Lock()
+	sr.usedExchanges = append(sr.usedExchanges, (*exchange)(r.Metadata.(*accessLogMetadata)))
+	sr.mu.Unlock()
+	sr.proxyEventLog.recordEvent(fmt.Sprintf("%d %v %s attempts=%d received=%d sent=%d", r.ResponseCode, r.Flags,
 		r.ResponseCodeDetails,
 		r.Attempts, r.BytesReceived, r.BytesSent), false)
 	if f := r.Failure; f != nil {
-		d.proxyEventLog.recordEvent("failure"+
+		sr.proxyEventLog.recordEvent("failure"+
 			formatNonZeroFields(reflect.ValueOf(*f), "Service", "Endpoint", "After", "Seen", "Protocol"), false)
 	}
-	if slices.Contains(d.responseHeadersToPrint, "record") {
-		d.proxyEventLog.recordEvent("record"+
+	if slices.Contains(sr.responseHeadersToPrint, "record") {
+		sr.proxyEventLog.recordEvent("record"+
 			formatNonZeroFields(reflect.ValueOf(*r), "Start", "Timing", "Failure", "Flags",
 				"Metadata", "FilterState", "RequestHeaders", "ResponseHeaders"), false)
-		d.proxyEventLog.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
+		sr.proxyEventLog.recordEvent("timing"+formatNonZeroFields(reflect.ValueOf(r.Timing)), false)
 	}
 }
 
@@ -86,8 +86,8 @@ func formatCounters(prefix string, stats any, names ...string) (s string) {
 
 // formatClusterCounters formats the request counters of the named cluster and
 // its hosts.
-func (d *testScriptRunner) formatClusterCounters(name, prefix string) string {
-	c := d.env.Clusters.Get(name)
+func (sr *testScriptRunner) formatClusterCounters(name, prefix string) string {
+	c := sr.env.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
 	for _, h := range c.Hosts() {
 		s += formatCounters(h.EndpointKey+".", &h.Stats, "RequestsSuccess", "RequestsError", "RequestsTimeout")
@@ -97,29 +97,29 @@ func (d *testScriptRunner) formatClusterCounters(name, prefix string) string {
 
 // enableTelemetryObservers enables the route metrics, the tap and the failure
 // log.
-func (d *testScriptRunner) enableTelemetryObservers() {
-	d.env.RouteMetrics, d.env.Tap, d.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
+func (sr *testScriptRunner) enableTelemetryObservers() {
+	sr.env.RouteMetrics, sr.env.Tap, sr.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
 		diagnosis.NewLog(eventlog.New(discardLogger))
-	d.env.RouteMetrics.Snapshot()
+	sr.env.RouteMetrics.Snapshot()
 	var err error
-	if d.tapWatcher, err = d.env.Tap.Watch(tap.Filter{}); err != nil {
-		d.t.Fatal(err)
+	if sr.tapWatcher, err = sr.env.Tap.Watch(tap.Filter{}); err != nil {
+		sr.t.Fatal(err)
 	}
 }
 
 // formatTelemetryCounts formats the number of requests that the route metrics,
 // the tap and the failure log have received.
-func (d *testScriptRunner) formatTelemetryCounts() string {
-	if d.tapWatcher == nil {
+func (sr *testScriptRunner) formatTelemetryCounts() string {
+	if sr.tapWatcher == nil {
 		return ""
 	}
 	var requests, failed uint64
-	routes, _ := d.env.RouteMetrics.Snapshot()
+	routes, _ := sr.env.RouteMetrics.Snapshot()
 	for _, r := range routes {
 		requests += r.Requests
 	}
-	for _, n := range d.env.FailureLog.CountsByCause() {
+	for _, n := range sr.env.FailureLog.CountsByCause() {
 		failed += n
 	}
-	return fmt.Sprintf(" routes=%d tap=%d failures=%d", requests, len(d.tapWatcher.Requests), failed)
+	return fmt.Sprintf(" routes=%d tap=%d failures=%d", requests, len(sr.tapWatcher.Requests), failed)
 }

@@ -277,13 +277,13 @@ func (m *accessLogMetadata) Namespaces(yield func(string, *structpb.Struct) bool
 // repeated header, as Envoy does in expressions and access log filters.
 type telemetryHeaderView message.Head
 
-func (j *telemetryHeaderView) Get(name string) (string, bool) {
-	return (*message.Head)(j).JoinedHeaderValues(name)
+func (v *telemetryHeaderView) Get(name string) (string, bool) {
+	return (*message.Head)(v).JoinedHeaderValues(name)
 }
 
 // First implements [telemetry.FirstLine].
-func (j *telemetryHeaderView) First(name string) (string, bool) {
-	return (*message.Head)(j).NthHeaderValue(name, 0)
+func (v *telemetryHeaderView) First(name string) (string, bool) {
+	return (*message.Head)(v).NthHeaderValue(name, 0)
 }
 
 // HeaderGetter returns a fast lookup function for the first value of the named
@@ -299,27 +299,27 @@ func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 		return nil
 	}
 	return func(h telemetry.Headers) (string, bool) {
-		if j, ok := h.(*telemetryHeaderView); ok {
-			return j.Fields.LookupFirst(id)
+		if v, ok := h.(*telemetryHeaderView); ok {
+			return v.Fields.LookupFirst(id)
 		}
 		return telemetry.First(h, name)
 	}
 }
 
 // Lines implements [telemetry.HeaderLines]. It yields the pseudo-headers first.
-func (j *telemetryHeaderView) Lines(yield func(name, value string) bool) {
+func (v *telemetryHeaderView) Lines(yield func(name, value string) bool) {
 	pseudo := [...][2]string{
-		{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""},
+		{":authority", v.Authority}, {":path", v.Path}, {":method", v.Method}, {":scheme", v.Scheme}, {":status", ""},
 	}
-	if j.Status != 0 {
-		pseudo[4][1] = strconv.Itoa(j.Status)
+	if v.Status != 0 {
+		pseudo[4][1] = strconv.Itoa(v.Status)
 	}
 	for _, p := range pseudo {
 		if p[1] != "" && !yield(p[0], p[1]) {
 			return
 		}
 	}
-	j.Fields.Lines(yield)
+	v.Fields.Lines(yield)
 }
 
 // accessLogFilterState exposes an exchange's filter state to the

@@ -46,25 +46,25 @@ type forwardState struct {
 
 // release clears the upstream attempt a so that another request can reuse it.
 // Allocated buffers are kept.
-func (a *forwarder) release() {
-	a.deadlines.release()
-	a.retry.release()
-	if !a.body.none {
-		a.body.release()
+func (fo *forwarder) release() {
+	fo.deadlines.release()
+	fo.retry.release()
+	if !fo.body.none {
+		fo.body.release()
 	}
-	a.body.none = false
-	a.req.Reset()
-	a.resp.Reset()
-	a.rec = telemetry.Record{}
-	a.forwardState = forwardState{}
+	fo.body.none = false
+	fo.req.Reset()
+	fo.resp.Reset()
+	fo.rec = telemetry.Record{}
+	fo.forwardState = forwardState{}
 }
 
 // pickHost selects the endpoint for the next attempt, stores it in the
 // telemetry record and counts the request against the circuit breaker.
-func (a *forwarder) pickHost(pick *cluster.PickContext) (*cluster.Host, *failure) {
-	a.rec.Attempts = int(a.attemptIndex) + 1
-	pick.TriedHosts, pick.ExcludedPriorities = a.retry.triedHosts, a.retry.priorities.nextExcludedPriorities()
-	host, err := a.cluster.PickHost(pick)
+func (fo *forwarder) pickHost(pick *cluster.PickContext) (*cluster.Host, *failure) {
+	fo.rec.Attempts = int(fo.attemptIndex) + 1
+	pick.TriedHosts, pick.ExcludedPriorities = fo.retry.triedHosts, fo.retry.priorities.nextExcludedPriorities()
+	host, err := fo.cluster.PickHost(pick)
 	switch n, unknown := errors.AsType[*cluster.DNSNameError](err); {
 	case unknown && n.IsDNSCacheOverflow:
 		return nil, &failure{endReason: endReasonDNSCacheOverflow, err: n}
@@ -76,13 +76,13 @@ func (a *forwarder) pickHost(pick *cluster.PickContext) (*cluster.Host, *failure
 		return nil, &failure{endReason: endReasonNoHealthyUpstream}
 	}
 	endpoint := host.Endpoint()
-	a.retry.priorities.recordAttempt(endpoint.Priority)
-	if a.retry.policy.SkipPreviousHosts {
-		a.retry.triedHosts = append(a.retry.triedHosts, host)
+	fo.retry.priorities.recordAttempt(endpoint.Priority)
+	if fo.retry.policy.SkipPreviousHosts {
+		fo.retry.triedHosts = append(fo.retry.triedHosts, host)
 	}
-	a.recordEndpoint(endpoint)
-	if a.route.Forward.AutoHostRewrite && endpoint.Hostname != "" { // auto_host_rewrite
-		a.req.Authority = endpoint.Hostname
+	fo.recordEndpoint(endpoint)
+	if fo.route.Forward.AutoHostRewrite && endpoint.Hostname != "" { // auto_host_rewrite
+		fo.req.Authority = endpoint.Hostname
 	}
 	if !host.TryBeginRequest() {
 		return nil, &failure{
@@ -95,67 +95,67 @@ func (a *forwarder) pickHost(pick *cluster.PickContext) (*cluster.Host, *failure
 // recordEndpoint stores ep as the upstream host in the request's telemetry
 // record. On a retry, it first moves the previous host to the record's list of
 // earlier hosts, provided that the proxy had connected to that host.
-func (a *forwarder) recordEndpoint(ep *compiled.Endpoint) {
-	r := &a.rec
+func (fo *forwarder) recordEndpoint(ep *compiled.Endpoint) {
+	r := &fo.rec
 	if l := r.Link; l != nil {
 		r.EarlierHosts += r.UpstreamHost + ","
 		r.EarlierLinks += strconv.FormatUint(l.ID, 10) + ","
 		r.Link = nil
 	}
 	r.UpstreamHost, r.UpstreamAddress = ep.DisplayName, ep.Address
-	r.Destination = a.proxy.LookupPeer(ep, nil)
+	r.Destination = fo.proxy.LookupPeer(ep, nil)
 }
 
 // connect reserves a stream to the given host on a pooled or new connection,
 // and returns nil on success. version is the downstream HTTP version, for
 // clusters that use the downstream protocol.
-func (a *forwarder) connect(host *cluster.Host, version message.Version) *failure {
-	timing := &a.rec.Timing
-	timing.PoolWait = telemetry.At(a.deadlines.elapsed())
+func (fo *forwarder) connect(host *cluster.Host, version message.Version) *failure {
+	timing := &fo.rec.Timing
+	timing.PoolWait = telemetry.At(fo.deadlines.elapsed())
 	timing.PoolReady = timing.PoolWait
 	var ok bool
-	if a.lease, ok = host.TryAcquireStream(version, a.poolKey); !ok {
+	if fo.lease, ok = host.TryAcquireStream(version, fo.poolKey); !ok {
 		var err error
-		if a.lease, err = a.dial(host, version); err != nil {
-			if a.deadlines.expiredTimeout() == endReasonRouteTimeout {
+		if fo.lease, err = fo.dial(host, version); err != nil {
+			if fo.deadlines.expiredTimeout() == endReasonRouteTimeout {
 				// The handshake may take longer than any request can wait.
-				host.Preconnect(version, a.poolKey)
+				host.Preconnect(version, fo.poolKey)
 			}
-			return a.classifyDialError(host, err)
+			return fo.classifyDialError(host, err)
 		}
-		timing.PoolReady = telemetry.At(a.deadlines.elapsed())
-		if a.lease.IsNewConn {
+		timing.PoolReady = telemetry.At(fo.deadlines.elapsed())
+		if fo.lease.IsNewConn {
 			timing.ConnectStart, timing.ConnectEnd = timing.PoolWait, timing.PoolReady
-			if a.lease.ConnTelemetry.TLS != nil {
+			if fo.lease.ConnTelemetry.TLS != nil {
 				timing.HandshakeEnd = timing.ConnectEnd
 			}
 		}
 	}
 	host.ReportOutcome(cluster.OutcomeConnected)
-	if peerInfo := a.lease.PeerInfo(); peerInfo != nil {
-		a.rec.Destination = a.proxy.LookupPeer(host.Endpoint(), peerInfo)
+	if peerInfo := fo.lease.PeerInfo(); peerInfo != nil {
+		fo.rec.Destination = fo.proxy.LookupPeer(host.Endpoint(), peerInfo)
 	}
-	a.rec.Link = a.lease.ConnTelemetry
-	a.rec.UpstreamProtocol = telemetry.Protocol(a.lease.Stream.Version().String())
+	fo.rec.Link = fo.lease.ConnTelemetry
+	fo.rec.UpstreamProtocol = telemetry.Protocol(fo.lease.Stream.Version().String())
 	return nil
 }
 
 // dial waits for a connection to host. A client reset or a timeout cancels the
 // wait.
-func (a *forwarder) dial(host *cluster.Host, version message.Version) (cluster.Lease, error) {
-	defer a.deadlines.markClockStale()
+func (fo *forwarder) dial(host *cluster.Host, version message.Version) (cluster.Lease, error) {
+	defer fo.deadlines.markClockStale()
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if !a.deadlines.onAbort(cancel) {
+	if !fo.deadlines.onAbort(cancel) {
 		return cluster.Lease{}, &cluster.ConnectError{Step: "dial", Err: context.Canceled}
 	}
-	defer a.deadlines.onAbort(nil)
-	return host.AcquireStream(ctx, version, a.poolKey)
+	defer fo.deadlines.onAbort(nil)
+	return host.AcquireStream(ctx, version, fo.poolKey)
 }
 
 // classifyDialError converts a connection error to a failure. It reports the
 // error to outlier detection if host is at fault.
-func (a *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
+func (fo *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
 	f := &failure{
 		endReason: endReasonConnectFailure, transportReason: cluster.TransportFailureReason(err),
 		host: host, err: err,
@@ -163,14 +163,14 @@ func (a *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
 		f.endReason = endReasonConnectTimeout
 	}
-	switch expired := a.deadlines.expiredTimeout(); {
+	switch expired := fo.deadlines.expiredTimeout(); {
 	case expired != nil:
 		return &failure{endReason: expired}
 	case errors.Is(err, cluster.ErrOverflow):
 		return &failure{
 			endReason: endReasonConnPoolOverflow, breaker: diagnosis.MaxPendingSetting,
 		}
-	case a.deadlines.clientAborted():
+	case fo.deadlines.clientAborted():
 	case errors.Is(err, cluster.ErrHostUnreachable):
 		f.endpointUnresponsive = true
 	default:
@@ -181,30 +181,30 @@ func (a *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
 
 // sendRequest writes the request headers and the part of the body that has
 // arrived to the upstream. A separate goroutine forwards the rest of the body.
-func (a *forwarder) sendRequest() *failure {
-	up, none := a.lease.Stream, a.body.none
-	wire, head := sentHeaderSize(&a.req, up.Version())
-	a.rec.Timing.UpstreamFirstTx = a.rec.Timing.PoolReady
-	a.rec.UpstreamWireBytesSent += wire
-	a.rec.UpstreamHeaderBytesSent += head
-	if a.route.VirtualHost != nil && a.route.VirtualHost.AttemptCountInRequest {
-		a.req.Fields.Set(header.XEnvoyAttemptCount, strconv.Itoa(int(a.attemptIndex)+1))
+func (fo *forwarder) sendRequest() *failure {
+	up, none := fo.lease.Stream, fo.body.none
+	wire, head := sentHeaderSize(&fo.req, up.Version())
+	fo.rec.Timing.UpstreamFirstTx = fo.rec.Timing.PoolReady
+	fo.rec.UpstreamWireBytesSent += wire
+	fo.rec.UpstreamHeaderBytesSent += head
+	if fo.route.VirtualHost != nil && fo.route.VirtualHost.AttemptCountInRequest {
+		fo.req.Fields.Set(header.XEnvoyAttemptCount, strconv.Itoa(int(fo.attemptIndex)+1))
 	}
-	err := up.WriteHead(&a.req, none && a.req.Upgrade == "")
+	err := up.WriteHead(&fo.req, none && fo.req.Upgrade == "")
 	switch {
-	case none || a.req.Upgrade != "":
+	case none || fo.req.Upgrade != "":
 		if err == nil {
 			err = up.Flush()
 		}
-		a.deadlines.markRequestComplete(a.deadlines.elapsed())
+		fo.deadlines.markRequestComplete(fo.deadlines.elapsed())
 	case err == nil:
-		err = a.body.send(up)
+		err = fo.body.send(up)
 	}
 	if err == nil {
 		return nil
 	}
-	a.proxy.Logger.Debug("failed to send the complete request upstream", "endpoint", a.rec.UpstreamHost, "error", err)
-	return a.classifySendError(err)
+	fo.proxy.Logger.Debug("failed to send the complete request upstream", "endpoint", fo.rec.UpstreamHost, "error", err)
+	return fo.classifySendError(err)
 }
 
 // classifySendError examines an error from sending a request upstream. It
@@ -216,9 +216,9 @@ func (a *forwarder) sendRequest() *failure {
 // It returns nil for a transport error. The endpoint may have responded and
 // closed its side before reading the whole request, so the caller must still
 // try to read a response.
-func (a *forwarder) classifySendError(err error) *failure {
+func (fo *forwarder) classifySendError(err error) *failure {
 	switch r, reset := errors.AsType[*message.ResetError](err); {
-	case a.deadlines.expiredTimeout() != nil || a.deadlines.clientAborted():
+	case fo.deadlines.expiredTimeout() != nil || fo.deadlines.clientAborted():
 		return nil
 	case reset && r.IsRefusedStream():
 		// A GOAWAY arrived after the connection was picked and before the
@@ -227,30 +227,30 @@ func (a *forwarder) classifySendError(err error) *failure {
 	case reset:
 		return nil
 	}
-	a.lease.Stream.Reset(message.Cancel)
+	fo.lease.Stream.Reset(message.Cancel)
 	return &failure{
 		endReason: endReasonUnsendableRequest, transportReason: err.Error(), err: err,
 	}
 }
 
-// receiveHeaders waits for the next response headers and stores them in a.resp.
-// Informational responses (100, 103) arrive first. end is true if the response
-// has no body.
-func (a *forwarder) receiveHeaders() (end bool, _ *failure) {
-	up, h := a.lease.Stream, a.lease.Host
-	end, err := up.ReadHead(&a.resp)
-	a.deadlines.markClockStale()
+// receiveHeaders waits for the next response headers and stores them in
+// fo.resp. Informational responses (100, 103) arrive first. end is true if the
+// response has no body.
+func (fo *forwarder) receiveHeaders() (end bool, _ *failure) {
+	up, h := fo.lease.Stream, fo.lease.Host
+	end, err := up.ReadHead(&fo.resp)
+	fo.deadlines.markClockStale()
 	if err == nil {
 		return end, nil
 	}
 	up.Reset(message.Cancel)
-	f := a.classifyStreamError(err)
+	f := fo.classifyStreamError(err)
 	if f.err == nil {
 		f.err = err
 	}
 	f.host = h
 	switch {
-	case f.hasFlag(reasonIsStreamTimeout) && a.deadlines.requestDuration() == 0:
+	case f.hasFlag(reasonIsStreamTimeout) && fo.deadlines.requestDuration() == 0:
 		// The request timed out waiting for the client, which must not get the
 		// endpoint ejected.
 	case f.endReason == endReasonUpstreamMaxDuration:
@@ -273,16 +273,16 @@ func (a *forwarder) receiveHeaders() (end bool, _ *failure) {
 
 // recordResponse stops the per-try timer and reports the response status to
 // outlier detection and the endpoint's statistics.
-func (a *forwarder) recordResponse() {
-	if a.deadlines.perTryTimeout > 0 {
-		a.deadlines.stopPerTryTimeout()
+func (fo *forwarder) recordResponse() {
+	if fo.deadlines.perTryTimeout > 0 {
+		fo.deadlines.stopPerTryTimeout()
 	}
-	h := a.lease.Host
-	status := a.resp.Status
+	h := fo.lease.Host
+	status := fo.resp.Status
 	// As in Envoy, only a gRPC status in the headers counts. A server puts it
 	// there when a call fails before its first message.
-	if a.rec.GRPC {
-		if text := a.resp.Fields.Value(header.GRPCStatus); text != "" {
+	if fo.rec.GRPC {
+		if text := fo.resp.Fields.Value(header.GRPCStatus); text != "" {
 			status = http.StatusInternalServerError
 			if code, err := strconv.Atoi(text); err == nil {
 				status = message.HTTPStatusFromGRPC(code)
@@ -298,11 +298,11 @@ func (a *forwarder) recordResponse() {
 }
 
 // classifyStreamError converts an error from the upstream stream to a failure.
-func (a *forwarder) classifyStreamError(err error) *failure {
-	if expired := a.deadlines.expiredTimeout(); expired != nil {
+func (fo *forwarder) classifyStreamError(err error) *failure {
+	if expired := fo.deadlines.expiredTimeout(); expired != nil {
 		return &failure{endReason: expired}
 	}
-	if a.deadlines.clientAborted() || a.body.errorReply.Load() != nil {
+	if fo.deadlines.clientAborted() || fo.body.errorReply.Load() != nil {
 		return &failure{endReason: endReasonDownstreamAborted}
 	}
 	switch r, reset := errors.AsType[*message.ResetError](err); {
@@ -310,7 +310,7 @@ func (a *forwarder) classifyStreamError(err error) *failure {
 		return &failure{endReason: endReasonProtocolError, err: message.AsMalformed(err)}
 	case reset && r.IsRefusedStream():
 		return &failure{endReason: endReasonRefusedStream}
-	case reset && r.ResetByPeer && a.lease.Stream.Version() != message.HTTP2:
+	case reset && r.ResetByPeer && fo.lease.Stream.Version() != message.HTTP2:
 		// HTTP/1.1 has no stream resets, so this is a reset of the enclosing
 		// tunnel, which ends the connection. The endpoint did this
 		// deliberately, so it is not a stale keep-alive connection.
@@ -322,6 +322,6 @@ func (a *forwarder) classifyStreamError(err error) *failure {
 	}
 	return &failure{
 		endReason: endReasonConnTerminated,
-		staleConn: !a.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
+		staleConn: !fo.lease.IsNewConn && !errors.Is(err, io.ErrUnexpectedEOF),
 	}
 }

@@ -18,25 +18,25 @@ import (
 // retried request lists each earlier attempt that had an upstream connection
 // exactly once.
 func TestTelemetryListsEarlierAttempts(t *testing.T) {
-	a := &forwarder{
+	fo := &forwarder{
 		forwardState: forwardState{
 			proxy: &Proxy{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }},
 		},
 	}
-	a.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
-	a.rec.Link = &telemetry.UpstreamConn{ID: 12}
-	a.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
-	a.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
-	if r := &a.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
+	fo.recordEndpoint(&compiled.Endpoint{DisplayName: "first"})
+	fo.rec.Link = &telemetry.UpstreamConn{ID: 12}
+	fo.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
+	fo.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
+	if r := &fo.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
 		t.Errorf(`earlier hosts %q and connections %q, last host %s on %v, want "first,", "12,", last and nil`,
 			r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
 	}
 }
 
 func TestDialSkippedAfterClientAbort(t *testing.T) {
-	a := &forwarder{}
-	a.deadlines.onDownstreamReset(&message.ResetError{})
-	if _, err := a.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
+	fo := &forwarder{}
+	fo.deadlines.onDownstreamReset(&message.ResetError{})
+	if _, err := fo.dial(nil, message.HTTP2); !errors.Is(err, context.Canceled) {
 		t.Errorf("dial() = %v, want context.Canceled", err)
 	}
 }
@@ -47,9 +47,9 @@ func TestDialSkippedAfterClientAbort(t *testing.T) {
 func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &writeRecordingUpstream{}
-		a := &forwarder{forwardState: forwardState{route: &route.Route{}}}
-		a.lease.Stream, a.body.none, a.req.Upgrade = up, upgrade == "", upgrade
-		if f := a.sendRequest(); f != nil || up.String() != "(head)(flush)" || a.deadlines.requestDuration() == 0 {
+		fo := &forwarder{forwardState: forwardState{route: &route.Route{}}}
+		fo.lease.Stream, fo.body.none, fo.req.Upgrade = up, upgrade == "", upgrade
+		if f := fo.sendRequest(); f != nil || up.String() != "(head)(flush)" || fo.deadlines.requestDuration() == 0 {
 			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
 				upgrade, up.String(), f)
 		}
@@ -59,9 +59,9 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 // TestUnsendableRequestIsReset verifies that the upstream stream is reset if
 // its codec rejects the request.
 func TestUnsendableRequestIsReset(t *testing.T) {
-	a, up := &forwarder{}, &writeRecordingUpstream{}
-	a.lease.Stream = up
-	if f := a.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
+	fo, up := &forwarder{}, &writeRecordingUpstream{}
+	fo.lease.Stream = up
+	if f := fo.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
 		up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and endReasonUnsendableRequest", up.String(), f)
 	}
@@ -76,10 +76,10 @@ func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, i
 // TestNoResponseFailureIdentifiesEndpoint verifies that a stream without a
 // response is reset, and that the failure identifies the endpoint.
 func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
-	a, up, host := &forwarder{}, &noResponseStream{}, &cluster.Host{}
-	a.lease.Stream, a.lease.Host = up, host
-	a.deadlines.onDownstreamReset(&message.ResetError{})
-	if _, f := a.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
+	fo, up, host := &forwarder{}, &noResponseStream{}, &cluster.Host{}
+	fo.lease.Stream, fo.lease.Host = up, host
+	fo.deadlines.onDownstreamReset(&message.ResetError{})
+	if _, f := fo.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and EOF from the picked host", up.String(), f)
 	}
 }
@@ -105,12 +105,12 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, want: endReasonDownstreamAborted},
 		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
-		a := &forwarder{}
-		if a.lease.Stream, a.lease.IsNewConn, a.deadlines.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
+		fo := &forwarder{}
+		if fo.lease.Stream, fo.lease.IsNewConn, fo.deadlines.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
 			c.expired; c.clientAborted {
-			a.deadlines.onDownstreamReset(&message.ResetError{})
+			fo.deadlines.onDownstreamReset(&message.ResetError{})
 		}
-		if f := a.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {
+		if f := fo.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {
 			t.Errorf("classifyStreamError(%+v) = %+v, want reason %v and stale = %v", c, f, c.want, c.stale)
 		}
 	}

@@ -42,29 +42,29 @@ var errOutOfFDs = errors.New(
 // NewReserve returns a Reserve based on the process's current file descriptor
 // limit.
 func NewReserve(log *slog.Logger) *ConnLimiter {
-	r := &ConnLimiter{fdLimit: openFileLimit(), log: log}
-	if r.fdLimit > 0 {
-		r.maxConnFD = r.fdLimit - min(reservedFDs, r.fdLimit/4)
+	cl := &ConnLimiter{fdLimit: openFileLimit(), log: log}
+	if cl.fdLimit > 0 {
+		cl.maxConnFD = cl.fdLimit - min(reservedFDs, cl.fdLimit/4)
 	}
-	return r
+	return cl
 }
 
 // rejectSocketOnReservedFD returns an error if the socket c uses one of the
 // file descriptors that are kept free for health probes and other non-proxy
 // uses. It logs the condition at most once a minute.
-func (r *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
-	if r.maxConnFD == 0 {
+func (cl *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
+	if cl.maxConnFD == 0 {
 		return nil
 	}
 	var number uint64
-	if err := c.Control(func(fd uintptr) { number = uint64(fd) }); err != nil || number < r.maxConnFD {
+	if err := c.Control(func(fd uintptr) { number = uint64(fd) }); err != nil || number < cl.maxConnFD {
 		return nil //nolint:nilerr // a closed socket uses no descriptor
 	}
-	r.RejectedConns.Add(1)
-	if now := time.Now().Unix(); now-r.lastLoggedAt.Load() >= 60 {
-		r.lastLoggedAt.Store(now)
-		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.fdLimit, "kept",
-			r.fdLimit-r.maxConnFD,
+	cl.RejectedConns.Add(1)
+	if now := time.Now().Unix(); now-cl.lastLoggedAt.Load() >= 60 {
+		cl.lastLoggedAt.Store(now)
+		cl.log.Error("out of file descriptors; rejecting new connections", "limit", cl.fdLimit, "kept",
+			cl.fdLimit-cl.maxConnFD,
 			"raise", "the container runtime's open file limit (LimitNOFILE, ulimit -n)")
 	}
 	return errOutOfFDs
@@ -76,16 +76,16 @@ func (r *ConnLimiter) rejectSocketOnReservedFD(c syscall.RawConn) error {
 //
 // The dialer uses Go's default TCP keep-alive period. For tunnels, HTTP/2 PINGs
 // detect a dead pod sooner than keep-alive does.
-func (r *ConnLimiter) NewLimitedDialer() *net.Dialer {
+func (cl *ConnLimiter) NewLimitedDialer() *net.Dialer {
 	return &net.Dialer{
 		KeepAlive: 15 * time.Second,
-		Control:   func(_, _ string, c syscall.RawConn) error { return r.rejectSocketOnReservedFD(c) },
+		Control:   func(_, _ string, c syscall.RawConn) error { return cl.rejectSocketOnReservedFD(c) },
 	}
 }
 
 // WrapListener wraps l so that it closes accepted connections that would use a
 // reserved file descriptor.
-func (r *ConnLimiter) WrapListener(l net.Listener) net.Listener { return fdLimitedListener{l, r} }
+func (cl *ConnLimiter) WrapListener(l net.Listener) net.Listener { return fdLimitedListener{l, cl} }
 
 type fdLimitedListener struct {
 	net.Listener

@@ -186,7 +186,7 @@ func (n Named) Name() string { return string(n) }
 type ConfigWarningList []string
 
 // ConfigWarnings implements [ConfigWarningReporter].
-func (n ConfigWarningList) ConfigWarnings() []string { return n }
+func (l ConfigWarningList) ConfigWarnings() []string { return l }
 
 // Noop is a placeholder for a configured filter that has no effect in this
 // proxy. The warnings in its ConfigWarningList explain why.

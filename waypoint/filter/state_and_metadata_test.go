@@ -154,19 +154,19 @@ func TestPerFilterValuesAreIndependent(t *testing.T) {
 // A fakeConn stores the callback passed to OnReset.
 type fakeConn struct{ onReset func(*message.ResetError) }
 
-func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
+func (c *fakeConn) OnReset(f func(*message.ResetError)) { c.onReset = f }
 
 // TestDeniedConnectionWaitsForCloseDelay verifies that Denial.WaitCloseDelay
 // blocks for the whole delay before a denied connection is closed, but returns
 // early if the peer resets the connection.
 func TestDeniedConnectionWaitsForCloseDelay(t *testing.T) {
-	p := &fakeConn{}
+	c := &fakeConn{}
 	start := time.Now()
-	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(p)
+	(&Denial{CloseDelay: 30 * time.Millisecond}).WaitCloseDelay(c)
 	if took := time.Since(start); took < 30*time.Millisecond {
 		t.Errorf("the connection was held for %v, want at least 30ms", took)
 	}
-	if p.onReset != nil {
+	if c.onReset != nil {
 		t.Error("the reset callback is still registered, want it removed")
 	}
 	held := make(chan struct{})

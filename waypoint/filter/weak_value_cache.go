@@ -17,45 +17,45 @@ type WeakMap[K comparable, V any] struct {
 
 // GetOrCreate returns the value for key. If there is none, it calls create and
 // caches the result.
-func (s *WeakMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v := s.entries[key].Value(); v != nil {
+func (m *WeakMap[K, V]) GetOrCreate(key K, create func() (*V, error)) (*V, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if v := m.entries[key].Value(); v != nil {
 		return v, nil
 	}
 	v, err := create()
 	if err != nil {
 		return nil, err
 	}
-	if s.entries == nil {
-		s.entries = map[K]weak.Pointer[V]{}
+	if m.entries == nil {
+		m.entries = map[K]weak.Pointer[V]{}
 	}
-	s.entries[key] = weak.Make(v)
-	runtime.AddCleanup(v, s.deleteCollected, key)
+	m.entries[key] = weak.Make(v)
+	runtime.AddCleanup(v, m.deleteCollected, key)
 	return v, nil
 }
 
 // Lookup returns the value for key, or nil if there is none.
-func (s *WeakMap[K, V]) Lookup(key K) *V {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.entries[key].Value()
+func (m *WeakMap[K, V]) Lookup(key K) *V {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.entries[key].Value()
 }
 
-func (s *WeakMap[K, V]) deleteCollected(key K) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.entries[key].Value() == nil { // otherwise it has been created again
-		delete(s.entries, key)
+func (m *WeakMap[K, V]) deleteCollected(key K) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.entries[key].Value() == nil { // otherwise it has been created again
+		delete(m.entries, key)
 	}
 }
 
 // All yields the values that are still in use, in no particular order. yield
-// must not call methods of s.
-func (s *WeakMap[K, V]) All(yield func(K, *V) bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for key, p := range s.entries {
+// must not call methods of m.
+func (m *WeakMap[K, V]) All(yield func(K, *V) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for key, p := range m.entries {
 		if v := p.Value(); v != nil && !yield(key, v) {
 			return
 		}
@@ -64,8 +64,8 @@ func (s *WeakMap[K, V]) All(yield func(K, *V) bool) {
 
 // Len returns the number of entries, including any whose value has been
 // released but not yet removed.
-func (s *WeakMap[K, V]) Len() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.entries)
+func (m *WeakMap[K, V]) Len() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.entries)
 }

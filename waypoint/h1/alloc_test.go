@@ -38,48 +38,48 @@ type proxyBenchmark struct {
 
 type benchmarkConn struct{ memConn }
 
-func (p *benchmarkConn) CanReadWithoutBlocking() bool { return len(p.unreadInput) > 0 }
+func (c *benchmarkConn) CanReadWithoutBlocking() bool { return len(c.unreadInput) > 0 }
 
 // Write discards b, because the recorded output would grow without limit.
-func (p *benchmarkConn) Write(b []byte) (int, error) { p.writeCount++; return len(b), nil }
+func (c *benchmarkConn) Write(b []byte) (int, error) { c.writeCount++; return len(b), nil }
 
 func newProxyBenchmark() *proxyBenchmark {
-	l := &proxyBenchmark{downstreamConn: &benchmarkConn{}, upstreamConn: &benchmarkConn{}}
-	l.server, l.client = newServerConn(l.downstreamConn, Options{}), NewClientConn(l.upstreamConn, Options{})
-	l.requestBytes = []byte(sampleRequest)
-	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
-	return l
+	b := &proxyBenchmark{downstreamConn: &benchmarkConn{}, upstreamConn: &benchmarkConn{}}
+	b.server, b.client = newServerConn(b.downstreamConn, Options{}), NewClientConn(b.upstreamConn, Options{})
+	b.requestBytes = []byte(sampleRequest)
+	b.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
+	return b
 }
 
-func (l *proxyBenchmark) runExchange(t testing.TB) {
+func (b *proxyBenchmark) runExchange(t testing.TB) {
 	fail := func(err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	l.downstreamConn.unreadInput = l.requestBytes
-	s, err := l.server.WaitForNextRequest()
+	b.downstreamConn.unreadInput = b.requestBytes
+	s, err := b.server.WaitForNextRequest()
 	fail(err)
-	end, err := s.ReadHead(&l.requestHead)
+	end, err := s.ReadHead(&b.requestHead)
 	fail(err)
-	u := l.client.NewStream()
-	fail(u.WriteHead(&l.requestHead, end))
-	l.upstreamConn.unreadInput = l.responseBytes
-	_, err = u.ReadHead(&l.responseHead)
+	u := b.client.NewStream()
+	fail(u.WriteHead(&b.requestHead, end))
+	b.upstreamConn.unreadInput = b.responseBytes
+	_, err = u.ReadHead(&b.responseHead)
 	fail(err)
-	l.responseHead.Fields.Set(header.Server, "istio-envoy")
-	fail(s.WriteHead(&l.responseHead, false))
+	b.responseHead.Fields.Set(header.Server, "istio-envoy")
+	fail(s.WriteHead(&b.responseHead, false))
 	for {
-		n, err := u.Read(l.body[:])
+		n, err := u.Read(b.body[:])
 		if err == io.EOF {
 			break
 		}
 		fail(err)
-		_, err = s.Write(l.body[:n])
+		_, err = s.Write(b.body[:n])
 		fail(err)
 	}
 	fail(s.CloseWrite(nil))
-	if !l.server.FinishRequest() || !l.client.Reusable() {
+	if !b.server.FinishRequest() || !b.client.Reusable() {
 		t.Fatal("the connection is not reusable after the exchange, want it kept")
 	}
 }
@@ -88,14 +88,14 @@ func (l *proxyBenchmark) runExchange(t testing.TB) {
 // its response averages less than one allocation. Only the header strings are
 // allocated, and several messages share one buffer for them.
 func TestRequestAveragesUnderOneAllocation(t *testing.T) {
-	l := newProxyBenchmark()
+	b := newProxyBenchmark()
 	// AllocsPerRun rounds down.
-	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 {
+	if n := testing.AllocsPerRun(1000, func() { b.runExchange(t) }); n > 0 {
 		t.Errorf("%v allocations for an exchange, want less than one", n)
 	}
-	if l.upstreamConn.writeCount != l.downstreamConn.writeCount || l.upstreamConn.writeCount < 1000 {
+	if b.upstreamConn.writeCount != b.downstreamConn.writeCount || b.upstreamConn.writeCount < 1000 {
 		t.Errorf("got %d writes upstream, %d downstream, want the same number, at least 1000",
-			l.upstreamConn.writeCount, l.downstreamConn.writeCount)
+			b.upstreamConn.writeCount, b.downstreamConn.writeCount)
 	}
 }
 

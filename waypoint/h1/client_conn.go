@@ -44,39 +44,39 @@ func NewClientConn(c message.TransportConn, o Options) *ClientConn {
 // NewStream starts a new request on the connection and returns the stream for
 // that request and its response. The same object is returned each time. Call
 // [ClientConn.Reusable] first.
-func (s *ClientConn) NewStream() message.Stream {
-	s.beginExchange()
-	s.request = requestInfo{}
-	s.gotInterim = false
-	s.hasStartedExchange = true
-	return s
+func (c *ClientConn) NewStream() message.Stream {
+	c.beginExchange()
+	c.request = requestInfo{}
+	c.gotInterim = false
+	c.hasStartedExchange = true
+	return c
 }
 
 // Reusable reports whether the connection can carry another request. The
 // previous request and response must be complete, neither side may have
 // requested a close, and no data may have arrived since. Call it again after
 // the connection has been idle, because the backend may have closed it.
-func (s *ClientConn) Reusable() bool {
-	if s.resetErr.Load() != nil || s.reader.buf != nil ||
-		s.hasStartedExchange && (!s.keepAlive || !s.ExchangeComplete()) {
+func (c *ClientConn) Reusable() bool {
+	if c.resetErr.Load() != nil || c.reader.buf != nil ||
+		c.hasStartedExchange && (!c.keepAlive || !c.ExchangeComplete()) {
 		return false
 	}
-	p, ok := s.conn.(ConnWithReadinessCheck)
+	p, ok := c.conn.(ConnWithReadinessCheck)
 	if !ok {
-		return !s.hasStartedExchange
+		return !c.hasStartedExchange
 	}
 	return !p.CanReadWithoutBlocking()
 }
 
 // EndExchange releases the memory reserved for the finished exchange. Its
 // stream must no longer be in use.
-func (s *ClientConn) EndExchange() { s.reader.releaseBudget() }
+func (c *ClientConn) EndExchange() { c.reader.releaseBudget() }
 
 // ExchangeComplete reports whether the last exchange completed normally in both
 // directions. If so, the connection can be closed gracefully and need not be
 // reset.
-func (s *ClientConn) ExchangeComplete() bool {
-	return s.resetErr.Load() == nil && s.isComplete() && s.writer.err == nil
+func (c *ClientConn) ExchangeComplete() bool {
+	return c.resetErr.Load() == nil && c.isComplete() && c.writer.err == nil
 }
 
 // WriteHead writes the request headers. The target is h.Path, or h.Authority
@@ -87,14 +87,14 @@ func (s *ClientConn) ExchangeComplete() bool {
 // if end is true, or if the backend must respond first because of an upgrade or
 // an Expect header. If the headers are invalid, WriteHead sends nothing and
 // returns an error.
-func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
-	if err := s.localResetErr(); err != nil {
+func (c *ClientConn) WriteHead(h *message.Head, end bool) error {
+	if err := c.localResetErr(); err != nil {
 		return err
 	}
-	w := &s.writer
+	w := &c.writer
 	switch {
 	case w.err != nil:
-		return s.resetCauseOr(w.err)
+		return c.resetCauseOr(w.err)
 	case w.headersWritten:
 		return errHeadersAlreadySent
 	}
@@ -109,7 +109,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
 		return w.discardHeaders(errInvalidHeaders)
 	}
-	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgradeProtocol: h.Upgrade}
+	c.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgradeProtocol: h.Upgrade}
 
 	hw := w.beginHeaders(h.NameCasing)
 	hw.serialized = append(hw.serialized, method...)
@@ -121,15 +121,15 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	hw.addFields(&h.Fields)
 	w.headersWritten = true
 
-	switchesProtocol := s.request.isCONNECT || s.request.upgradeProtocol != ""
+	switchesProtocol := c.request.isCONNECT || c.request.upgradeProtocol != ""
 	switch {
 	case (end || switchesProtocol) && n > 0:
 		return w.discardHeaders(errBodyTooShort)
 	case switchesProtocol:
 		w.bodyKind, end, n = noBody, true, -1
-		if s.request.upgradeProtocol != "" {
+		if c.request.upgradeProtocol != "" {
 			hw.addField("connection", "upgrade")
-			hw.addField("upgrade", s.request.upgradeProtocol)
+			hw.addField("upgrade", c.request.upgradeProtocol)
 		}
 	case end:
 		w.bodyKind = noBody
@@ -143,7 +143,7 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	}
 	w.remainingBodyBytes = n
 	w.done.Store(end)
-	return s.resetCauseOr(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
+	return c.resetCauseOr(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
 // isBodilessMethod reports whether a request with this method and no body may
@@ -167,49 +167,49 @@ func isBodilessMethod(method string) bool {
 //
 // After a 101 response, or a 2xx response to CONNECT, Read and Write carry raw
 // bytes. The caller must not write while ReadHead makes that switch.
-func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
+func (c *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	h.Reset()
-	if err = s.localResetErr(); err != nil {
+	if err = c.localResetErr(); err != nil {
 		return false, err
 	}
-	s.keepAlive = false
-	b, err := s.reader.readHeaderBlock(checkStatusLine)
+	c.keepAlive = false
+	b, err := c.reader.readHeaderBlock(checkStatusLine)
 	var fr framing
 	if err == nil {
-		fr, err = parseResponse(b, s.reader.buf, h, s.reader.opts, s.request)
+		fr, err = parseResponse(b, c.reader.buf, h, c.reader.opts, c.request)
 	}
 	size := len(b)
 	if err != nil {
-		size, fr, err = s.readRepairedResponse(h, err)
+		size, fr, err = c.readRepairedResponse(h, err)
 	}
 	if err == nil && h.IsInformational() {
-		s.gotInterim = true
+		c.gotInterim = true
 	}
 	if err != nil {
 		switch {
-		case !s.gotInterim && looksLikeTLS(s.reader.bufferedBytes()):
+		case !c.gotInterim && looksLikeTLS(c.reader.bufferedBytes()):
 			err = asBadGateway(badRequest(UnexpectedTLSRecordReason))
-		case err == io.EOF && s.gotInterim:
+		case err == io.EOF && c.gotInterim:
 			err = truncatedError(err)
 		case err == io.EOF:
 			err = connLostError(err)
 		default:
 			err = asBadGateway(err)
 		}
-		s.reader.err = err
-		return false, s.resetCauseOr(err)
+		c.reader.err = err
+		return false, c.resetCauseOr(err)
 	}
-	s.reader.skip(size)
-	s.version = fr.version
+	c.reader.skip(size)
+	c.version = fr.version
 	if h.IsInformational() {
 		return false, nil
 	}
-	end = s.reader.beginBody(&fr)
+	end = c.reader.beginBody(&fr)
 	if fr.bodyKind == upgradedConnectionBody {
-		s.writer.bodyKind = upgradedConnectionBody
-		s.writer.done.Store(false)
+		c.writer.bodyKind = upgradedConnectionBody
+		c.writer.done.Store(false)
 	}
-	s.keepAlive = fr.keepAlive
+	c.keepAlive = fr.keepAlive
 	return end, nil
 }
 
@@ -230,8 +230,8 @@ func checkStatusLine(u []byte) error {
 
 // Read implements [message.Stream.Read]. The error for a malformed body has
 // Status 502.
-func (s *ClientConn) Read(p []byte) (int, error) {
-	n, err := s.stream.Read(p)
+func (c *ClientConn) Read(p []byte) (int, error) {
+	n, err := c.stream.Read(p)
 	if err != nil && err != io.EOF {
 		err = asBadGateway(err)
 	}

@@ -47,7 +47,7 @@ type framingHeaders struct {
 // with lowercase names, and returns the block as a string. size is the length
 // of the request line or status line, which counts toward the header size
 // limit.
-func (c *framingHeaders) parseHeaders(
+func (fh *framingHeaders) parseHeaders(
 	b []byte, buf *connBuffer, size int, h *message.Head, l *Options,
 ) (text string, err error) {
 	original := ""
@@ -65,62 +65,62 @@ func (c *framingHeaders) parseHeaders(
 		}
 	}
 	text = copyToPooledString(b)
-	return text, c.collectHeaders(text, buf.headerLines, &h.Fields)
+	return text, fh.collectHeaders(text, buf.headerLines, &h.Fields)
 }
 
 // collectHeaders adds the header lines of text to f, except for
 // connection-specific headers. It rejects repeated headers that implementations
 // could interpret differently.
-func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
+func (fh *framingHeaders) collectHeaders(text string, lines []headerLine, f *header.Fields) error {
 	for _, l := range lines {
 		name, value := text[l.nameStart:l.nameEnd], text[l.valueStart:l.valueEnd]
 		switch id := header.Lookup(name); id {
 		case header.Host:
-			c.hostCount++
-			c.host = value
+			fh.hostCount++
+			fh.host = value
 		case header.ContentLength:
-			c.contentLengthCount++
-			c.contentLength = value
+			fh.contentLengthCount++
+			fh.contentLength = value
 			f.AppendByID(id, value)
 		case header.TransferEncoding:
-			c.encodingCount++
-			c.transferEncoding = value
+			fh.encodingCount++
+			fh.transferEncoding = value
 		case header.Connection:
-			if c.connection != "" {
-				c.connection += ","
+			if fh.connection != "" {
+				fh.connection += ","
 			}
-			c.connection += value
+			fh.connection += value
 		case header.ProxyConnection:
 			// This nonstandard header cannot list other headers for removal, as
 			// in Envoy.
-			c.close = c.close || hasToken(value, "close")
+			fh.close = fh.close || hasToken(value, "close")
 		case header.KeepAlive:
 		case header.Upgrade:
-			c.upgradeCount++
-			c.upgrade = value
+			fh.upgradeCount++
+			fh.upgrade = value
 		case header.TE:
-			c.acceptsTrailers = c.acceptsTrailers || hasToken(value, "trailers")
+			fh.acceptsTrailers = fh.acceptsTrailers || hasToken(value, "trailers")
 		case header.Other:
 			f.Append(name, value)
 		default:
 			f.AppendByID(id, value)
 		}
 	}
-	if c.acceptsTrailers {
+	if fh.acceptsTrailers {
 		f.AppendByID(header.TE, "trailers")
 	}
-	if c.connection != "" {
-		if err := c.applyConnectionHeader(c.connection, f); err != nil {
+	if fh.connection != "" {
+		if err := fh.applyConnectionHeader(fh.connection, f); err != nil {
 			return err
 		}
 	}
-	if !c.connectionOptions.upgrade {
+	if !fh.connectionOptions.upgrade {
 		// Upgrade is hop-by-hop, and is valid only if Connection lists it (RFC
 		// 9110, 7.8).
-		c.upgrade, c.upgradeCount = "", 0
+		fh.upgrade, fh.upgradeCount = "", 0
 	}
 	// A response may list other protocols that its server supports.
-	if c.upgradeCount > 1 && !c.isResponse {
+	if fh.upgradeCount > 1 && !fh.isResponse {
 		return badRequest("multiple Upgrade headers")
 	}
 	return nil
@@ -128,24 +128,24 @@ func (c *framingHeaders) collectHeaders(text string, lines []headerLine, f *head
 
 // bodyFraming determines how the body is delimited, using the rules that apply
 // to both requests and responses.
-func (c *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
+func (fh *framingHeaders) bodyFraming(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
-	case c.encodingCount > 0 && c.contentLengthCount > 0:
+	case fh.encodingCount > 0 && fh.contentLengthCount > 0:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailLengthAndChunked,
 			"both Transfer-Encoding and Content-Length are set")
-	case c.encodingCount > 0 && v == message.HTTP10 && !c.isResponse:
+	case fh.encodingCount > 0 && v == message.HTTP10 && !fh.isResponse:
 		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidTransferEncoding,
 			"Transfer-Encoding in HTTP/1.0")
-	case c.encodingCount > 1 || c.encodingCount == 1 && !strings.EqualFold(c.transferEncoding, "chunked"):
+	case fh.encodingCount > 1 || fh.encodingCount == 1 && !strings.EqualFold(fh.transferEncoding, "chunked"):
 		return 0, 0, newMalformedError(http.StatusNotImplemented, detailInvalidTransferEncoding,
 			"unsupported Transfer-Encoding: only chunked is allowed")
-	case c.encodingCount == 1:
+	case fh.encodingCount == 1:
 		return chunkedBody, 0, nil
-	case c.contentLengthCount > 1:
+	case fh.contentLengthCount > 1:
 		// Even if they are equal, as in Envoy.
 		return 0, 0, badRequest("multiple Content-Length headers")
-	case c.contentLengthCount == 1:
-		n, ok := header.ParseContentLength(c.contentLength)
+	case fh.contentLengthCount == 1:
+		n, ok := header.ParseContentLength(fh.contentLength)
 		if !ok {
 			return 0, 0, badRequest("Content-Length is not a single decimal number")
 		}

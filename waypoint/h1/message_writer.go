@@ -46,46 +46,46 @@ type headerBuilder struct {
 
 // addFields writes the headers in f, except content-length and the
 // connection-specific headers, which the writer sets itself.
-func (w *headerBuilder) addFields(f *header.Fields) {
+func (b *headerBuilder) addFields(f *header.Fields) {
 	for i := range f.All() {
 		e := f.At(i)
 		if e.IsConnectionSpecific() || e.WellKnownID == header.ContentLength {
 			continue
 		}
-		w.invalid = w.invalid || e.WellKnownID == header.Other && !header.ValidName(e.Name)
-		w.addField(e.Name, e.Value)
+		b.invalid = b.invalid || e.WellKnownID == header.Other && !header.ValidName(e.Name)
+		b.addField(e.Name, e.Value)
 	}
 }
 
-func (w *headerBuilder) addField(name, value string) {
-	if w.casing != nil {
-		name = w.casing.Format(name)
+func (b *headerBuilder) addField(name, value string) {
+	if b.casing != nil {
+		name = b.casing.Format(name)
 	}
-	w.serialized = append(w.serialized, name...)
-	w.serialized = append(w.serialized, ": "...)
-	w.serialized = append(w.serialized, value...)
-	w.endLine()
+	b.serialized = append(b.serialized, name...)
+	b.serialized = append(b.serialized, ": "...)
+	b.serialized = append(b.serialized, value...)
+	b.endLine()
 }
 
-func (w *headerBuilder) addContentLength(n int64) {
-	w.serialized = append(w.serialized, w.casing.Format("content-length")...)
-	w.serialized = append(w.serialized, ": "...)
-	w.serialized = strconv.AppendInt(w.serialized, n, 10)
-	w.endLine()
+func (b *headerBuilder) addContentLength(n int64) {
+	b.serialized = append(b.serialized, b.casing.Format("content-length")...)
+	b.serialized = append(b.serialized, ": "...)
+	b.serialized = strconv.AppendInt(b.serialized, n, 10)
+	b.endLine()
 }
 
-func (w *headerBuilder) endLine() {
-	w.serialized = append(w.serialized, "\r\n"...)
-	w.lineCount++
+func (b *headerBuilder) endLine() {
+	b.serialized = append(b.serialized, "\r\n"...)
+	b.lineCount++
 }
 
 // isValid reports whether the serialized header block has exactly one CR and
 // one LF per line, no NUL, and only valid names. It is the final defense
 // against header injection, and covers names and values from every source.
-func (w *headerBuilder) isValid() bool {
-	return !w.invalid && bytes.Count(w.serialized, lf) == w.lineCount &&
-		bytes.Count(w.serialized, carriageReturn) == w.lineCount &&
-		bytes.IndexByte(w.serialized, 0) < 0
+func (b *headerBuilder) isValid() bool {
+	return !b.invalid && bytes.Count(b.serialized, lf) == b.lineCount &&
+		bytes.Count(b.serialized, carriageReturn) == b.lineCount &&
+		bytes.IndexByte(b.serialized, 0) < 0
 }
 
 var carriageReturn, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")

@@ -268,9 +268,9 @@ type streamVerifyingBufferedLen struct{ message.Stream }
 // method predicted the result. It returns an error if fewer bytes were
 // available than Buffered reported, or if Buffered wrongly reported the end of
 // the body.
-func (r streamVerifyingBufferedLen) Read(p []byte) (int, error) {
-	want, complete := r.Buffered()
-	n, err := r.Stream.Read(p)
+func (l streamVerifyingBufferedLen) Read(p []byte) (int, error) {
+	want, complete := l.Buffered()
+	n, err := l.Stream.Read(p)
 	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
 		return n, fmt.Errorf("Buffered said %d, Read gave %d of %d", want, n, len(p))
 	}

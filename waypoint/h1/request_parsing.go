@@ -24,8 +24,8 @@ func parseRequest(b []byte, buf *connBuffer, h *message.Head, l *Options) (frami
 	}
 	fr.version = version
 
-	var c framingHeaders
-	text, err := c.parseHeaders(b, buf, target[1]-target[0], h, l)
+	var fh framingHeaders
+	text, err := fh.parseHeaders(b, buf, target[1]-target[0], h, l)
 	if err != nil {
 		return fr, err
 	}
@@ -34,30 +34,30 @@ func parseRequest(b []byte, buf *connBuffer, h *message.Head, l *Options) (frami
 	} else if err = parseTarget(t, h); err != nil {
 		return fr, err
 	}
-	if err = c.setAuthorityFromHost(h); err != nil {
+	if err = fh.setAuthorityFromHost(h); err != nil {
 		return fr, err
 	}
-	if fr.bodyKind, fr.contentLength, err = c.bodyFraming(version); err != nil {
+	if fr.bodyKind, fr.contentLength, err = fh.bodyFraming(version); err != nil {
 		return fr, err
 	}
-	fr.keepAlive = version == message.HTTP11 && !c.connectionOptions.close
+	fr.keepAlive = version == message.HTTP11 && !fh.connectionOptions.close
 	fr.expectsContinue = h.Fields.Has(header.Expect) && strings.EqualFold(h.Fields.Value(header.Expect), "100-continue")
-	if c.upgrade != "" && l.StripUpgrades != nil {
-		c.removeIgnoredUpgrades(l.StripUpgrades.Match)
+	if fh.upgrade != "" && l.StripUpgrades != nil {
+		fh.removeIgnoredUpgrades(l.StripUpgrades.Match)
 	}
-	return fr, c.applyUpgrade(h, &fr)
+	return fr, fh.applyUpgrade(h, &fr)
 }
 
 // removeIgnoredUpgrades removes the ignored protocols from the Upgrade header.
-func (c *framingHeaders) removeIgnoredUpgrades(ignored func(protocol string) bool) {
+func (fh *framingHeaders) removeIgnoredUpgrades(ignored func(protocol string) bool) {
 	var kept []string
-	for protocol := range strings.SplitSeq(c.upgrade, ",") {
+	for protocol := range strings.SplitSeq(fh.upgrade, ",") {
 		if protocol = strings.Trim(protocol, " \t"); protocol != "" && !ignored(protocol) {
 			kept = append(kept, protocol)
 		}
 	}
-	if c.upgrade = strings.Join(kept, ","); c.upgrade == "" {
-		c.upgradeCount = 0
+	if fh.upgrade = strings.Join(kept, ","); fh.upgrade == "" {
+		fh.upgradeCount = 0
 	}
 }
 
@@ -179,19 +179,19 @@ func parseTarget(t string, h *message.Head) error {
 // target has an authority, Host is ignored and that authority is forwarded as
 // Host (RFC 9112, 3.2.2), as in Envoy. Unlike this package, Envoy joins
 // repeated Host headers with a comma and accepts an empty one.
-func (c *framingHeaders) setAuthorityFromHost(h *message.Head) error {
+func (fh *framingHeaders) setAuthorityFromHost(h *message.Head) error {
 	switch {
-	case c.hostCount == 0:
+	case fh.hostCount == 0:
 		return newMalformedError(http.StatusBadRequest, detailMissingHost, "the Host header is missing")
-	case c.hostCount > 1:
+	case fh.hostCount > 1:
 		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority, "multiple Host headers")
-	case c.host == "" && h.Authority != "":
+	case fh.host == "" && h.Authority != "":
 		return nil
-	case !ValidAuthority(c.host):
+	case !ValidAuthority(fh.host):
 		return newMalformedError(http.StatusBadRequest, detailInvalidAuthority,
 			"Host header is not a valid host[:port]")
 	}
-	h.Authority = cmp.Or(h.Authority, c.host)
+	h.Authority = cmp.Or(h.Authority, fh.host)
 	return nil
 }
 
@@ -237,28 +237,28 @@ func hasPort(a string) bool { return strings.LastIndexByte(a, ':') > strings.Las
 
 // applyUpgrade validates an upgrade or CONNECT request, and stores the
 // requested protocol in h.
-func (c *framingHeaders) applyUpgrade(h *message.Head, fr *framing) error {
-	if strings.EqualFold(c.upgrade, "h2c") {
+func (fh *framingHeaders) applyUpgrade(h *message.Head, fr *framing) error {
+	if strings.EqualFold(fh.upgrade, "h2c") {
 		// RFC 9113 removed the upgrade to h2c, so the request is served as
 		// plain HTTP/1.1, as in Envoy.
 		h.Fields.DelByName("http2-settings")
-		c.upgrade, c.upgradeCount = "", 0
+		fh.upgrade, fh.upgradeCount = "", 0
 	}
 	connect := h.Method == "CONNECT"
 	switch {
-	case c.upgradeCount > 0 && c.upgrade == "":
+	case fh.upgradeCount > 0 && fh.upgrade == "":
 		return badRequest("empty Upgrade header") // Envoy treats it as a disallowed protocol
 	case connect && fr.bodyKind == chunkedBody:
 		return newMalformedError(http.StatusNotImplemented, detailInvalidTransferEncoding, "CONNECT with a body")
-	case (connect || c.upgrade != "") && (fr.bodyKind == chunkedBody || fr.contentLength > 0):
+	case (connect || fh.upgrade != "") && (fr.bodyKind == chunkedBody || fr.contentLength > 0):
 		// Envoy treats all bytes after the headers of an upgrade as the new
 		// protocol, while a server would first read the body.
 		return newMalformedError(http.StatusBadRequest, detailBodyDisallowed, "upgrade request has a body")
 	case connect:
 		h.Fields.Del(header.ContentLength) // its value was 0
 		fr.bodyKind, fr.contentLength = noBody, 0
-	case c.upgrade != "":
-		h.Upgrade, h.ConnectionHeader = c.upgrade, c.connection
+	case fh.upgrade != "":
+		h.Upgrade, h.ConnectionHeader = fh.upgrade, fh.connection
 	}
 	return nil
 }

@@ -27,12 +27,12 @@ func parseResponse(b []byte, buf *connBuffer, h *message.Head, l *Options, q req
 	}
 	h.Status, fr.version = status, version
 
-	c := framingHeaders{connectionOptions: connectionOptions{isResponse: true}}
-	if _, err = c.parseHeaders(b, buf, 0, h, l); err != nil {
+	fh := framingHeaders{connectionOptions: connectionOptions{isResponse: true}}
+	if _, err = fh.parseHeaders(b, buf, 0, h, l); err != nil {
 		return fr, err
 	}
-	if c.hostCount > 0 {
-		h.Fields.AppendByID(header.Host, c.host) // meaningless but harmless in a response
+	if fh.hostCount > 0 {
+		h.Fields.AppendByID(header.Host, fh.host) // meaningless but harmless in a response
 	}
 	if q.isCONNECT && status >= 200 && status < 300 {
 		// A client must ignore the framing headers here (RFC 9110, 9.3.6).
@@ -40,18 +40,18 @@ func parseResponse(b []byte, buf *connBuffer, h *message.Head, l *Options, q req
 		fr.bodyKind = upgradedConnectionBody
 		return fr, nil
 	}
-	if fr.bodyKind, fr.contentLength, err = c.bodyFraming(version); err != nil {
+	if fr.bodyKind, fr.contentLength, err = fh.bodyFraming(version); err != nil {
 		return fr, err
 	}
 	if version == message.HTTP11 {
-		fr.keepAlive = !c.connectionOptions.close
+		fr.keepAlive = !fh.connectionOptions.close
 	} else {
 		// HTTP/1.0 has no chunked coding, so the connection must end after a
 		// response that uses it (RFC 9112, 6.1).
-		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close && fr.bodyKind != chunkedBody
+		fr.keepAlive = fh.connectionOptions.keepAlive && !fh.connectionOptions.close && fr.bodyKind != chunkedBody
 	}
 	h.Chunked = fr.bodyKind == chunkedBody
-	return fr, c.adjustResponseFraming(h, &fr, q)
+	return fr, fh.adjustResponseFraming(h, &fr, q)
 }
 
 // parseStatusLine parses the first line of b: version SP status [SP reason]. As
@@ -86,17 +86,17 @@ func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 // delimited, for the cases in which Content-Length and Transfer-Encoding do not
 // decide that. For example, a response to a HEAD request and a 204 response
 // have no body. q describes the request. See RFC 9112, 6.3, rules 1, 2 and 8.
-func (c *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
+func (fh *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {
 	case s == http.StatusSwitchingProtocols:
-		if q.upgradeProtocol == "" || c.upgrade == "" || c.upgradeCount > 1 || !hasToken(q.upgradeProtocol, c.upgrade) {
+		if q.upgradeProtocol == "" || fh.upgrade == "" || fh.upgradeCount > 1 || !hasToken(q.upgradeProtocol, fh.upgrade) {
 			return badRequest("101 response switches to a protocol that was not requested")
 		}
 		if fr.bodyKind == chunkedBody || fr.contentLength > 0 {
 			return newMalformedError(http.StatusBadRequest, detailTransferEncodingNotAllowed, "101 response has a body")
 		}
-		h.Upgrade = c.upgrade
+		h.Upgrade = fh.upgrade
 		h.Fields.Del(header.ContentLength)
 		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
 	case s < 200 || s == 204:

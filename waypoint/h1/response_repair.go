@@ -62,13 +62,13 @@ func repairResponse(b []byte) ([]byte, error) {
 // readRepairedResponse reads and parses response headers that the strict parser
 // has rejected with err. It returns the length of the header section on the
 // wire, or err itself if the headers cannot be repaired.
-func (s *ClientConn) readRepairedResponse(h *message.Head, err error) (int, framing, error) {
+func (c *ClientConn) readRepairedResponse(h *message.Head, err error) (int, framing, error) {
 	if m := message.AsMalformed(err); m == nil || m.Reason != reasonBareLF && m.Reason != reasonObsFold {
 		return 0, framing{}, err
 	}
-	s.reader.acceptsBareLF = true
-	b, err := s.reader.readHeaderBlock(checkStatusLine)
-	s.reader.acceptsBareLF = false
+	c.reader.acceptsBareLF = true
+	b, err := c.reader.readHeaderBlock(checkStatusLine)
+	c.reader.acceptsBareLF = false
 	if err != nil {
 		return 0, framing{}, err
 	}
@@ -76,7 +76,7 @@ func (s *ClientConn) readRepairedResponse(h *message.Head, err error) (int, fram
 	if err != nil {
 		return 0, framing{}, err
 	}
-	fr, err := parseResponse(repaired, s.reader.buf, h, s.reader.opts, s.request)
+	fr, err := parseResponse(repaired, c.reader.buf, h, c.reader.opts, c.request)
 	// If the server meant the headers to end elsewhere, the rest must not become
 	// another client's response.
 	fr.keepAlive = false

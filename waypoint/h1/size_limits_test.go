@@ -123,15 +123,15 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 // A fakeBudget is a [HeaderMemoryBudget] with a fixed number of bytes.
 type fakeBudget struct{ available int64 }
 
-func (r *fakeBudget) TryReserve(n int64) bool {
-	if n > r.available {
+func (b *fakeBudget) TryReserve(n int64) bool {
+	if n > b.available {
 		return false
 	}
-	r.available -= n
+	b.available -= n
 	return true
 }
 
-func (r *fakeBudget) Release(n int64) { r.available += n }
+func (b *fakeBudget) Release(n int64) { b.available += n }
 
 // TestLargeHeadersCountAgainstMemoryBudget verifies that large headers reserve
 // memory for the duration of their exchange, and are rejected if the budget is
@@ -139,10 +139,10 @@ func (r *fakeBudget) Release(n int64) { r.available += n }
 func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
-	r := &fakeBudget{available: size}
+	b := &fakeBudget{available: size}
 	sc := newServerConn(&memConn{
 		unreadInput: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
-	}, Options{Budget: r})
+	}, Options{Budget: b})
 	for i := range 3 {
 		s, err := sc.WaitForNextRequest()
 		if err == nil {
@@ -152,10 +152,10 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 			t.Fatalf("WaitForNextRequest() for request %v failed: %v", i, err)
 		}
 		if i == 0 {
-			if r.available == size {
+			if b.available == size {
 				t.Error("large headers were not charged to the budget, want a charge")
 			}
-			err := readRequestHeaders(t, long, Options{Budget: r})
+			err := readRequestHeaders(t, long, Options{Budget: b})
 			checkStatus(t, "no room", err, 503, detailOverload)
 		}
 		if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
@@ -165,7 +165,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 			t.Fatal("the connection was closed")
 		}
 	}
-	if sc.currentStream.reader.buf != nil || r.available != size {
-		t.Errorf("the idle connection holds %d bytes, want 0 and no buffer", size-r.available)
+	if sc.currentStream.reader.buf != nil || b.available != size {
+		t.Errorf("the idle connection holds %d bytes, want 0 and no buffer", size-b.available)
 	}
 }

@@ -224,10 +224,10 @@ func (s *stream) StopReading() bool {
 // at a time may call Store, but any may call Load.
 type singleWriterAtomicBool struct{ value atomic.Bool }
 
-func (f *singleWriterAtomicBool) Load() bool { return f.value.Load() }
+func (b *singleWriterAtomicBool) Load() bool { return b.value.Load() }
 
-func (f *singleWriterAtomicBool) Store(v bool) {
-	if f.value.Load() != v {
-		f.value.Store(v)
+func (b *singleWriterAtomicBool) Store(v bool) {
+	if b.value.Load() != v {
+		b.value.Store(v)
 	}
 }

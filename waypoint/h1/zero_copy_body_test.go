@@ -29,24 +29,24 @@ type testZeroCopyBuffer struct {
 func (b *testZeroCopyBuffer) Bytes() []byte { return b.data }
 func (b *testZeroCopyBuffer) Free()         { b.conn.unfreedBufferCount-- }
 
-func (t *fakeZeroCopyConn) ReadBlock(limit int64) (message.Block, error) {
-	n := min(len(t.unreadInput), 1+t.rng.IntN(9000))
+func (c *fakeZeroCopyConn) ReadBlock(limit int64) (message.Block, error) {
+	n := min(len(c.unreadInput), 1+c.rng.IntN(9000))
 	if n == 0 {
 		return nil, io.EOF
 	}
 	if int64(n) > limit {
 		return nil, nil //nolint:nilnil // the caller falls back to Read
 	}
-	b := &testZeroCopyBuffer{t.unreadInput[:n], t}
-	t.unreadInput = t.unreadInput[n:]
-	t.zeroCopyReadCount++
-	t.unfreedBufferCount++
+	b := &testZeroCopyBuffer{c.unreadInput[:n], c}
+	c.unreadInput = c.unreadInput[n:]
+	c.zeroCopyReadCount++
+	c.unfreedBufferCount++
 	return b, nil
 }
 
-func (t *fakeZeroCopyConn) WriteBlock(b message.Block) error {
-	t.writtenOutput = append(t.writtenOutput, b.Bytes()...)
-	t.zeroCopyWriteCount++
+func (c *fakeZeroCopyConn) WriteBlock(b message.Block) error {
+	c.writtenOutput = append(c.writtenOutput, b.Bytes()...)
+	c.zeroCopyWriteCount++
 	b.Free()
 	return nil
 }

@@ -60,10 +60,10 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 // applySetting applies one of the peer's settings. The caller must hold
 // c.writer.mu.
 func (c *Conn) applySetting(s setting) error {
-	o := &c.writer
+	fw := &c.writer
 	switch s.id {
 	case settingHeaderTableSize:
-		o.headerEncoder.setTableSize(s.value)
+		fw.headerEncoder.setTableSize(s.value)
 	case settingEnablePush:
 		if s.value > 1 || c.isClient && s.value != 0 {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")
@@ -81,12 +81,12 @@ func (c *Conn) applySetting(s setting) error {
 		if s.value < defaultMaxFrameSize || s.value > maxFrameSize {
 			return newConnError(message.ProtocolError, "SETTINGS_MAX_FRAME_SIZE out of range")
 		}
-		o.peerMaxFrameSize = int(min(s.value, maxSendFrameSize))
+		fw.peerMaxFrameSize = int(min(s.value, maxSendFrameSize))
 	case settingEnableConnectProtocol:
-		if s.value > 1 || s.value == 0 && o.extendedConnect {
+		if s.value > 1 || s.value == 0 && fw.extendedConnect {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
-		o.extendedConnect = s.value == 1
+		fw.extendedConnect = s.value == 1
 	}
 	return nil
 }
@@ -137,19 +137,19 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		return err
 	}
 	n := int64(binary.BigEndian.Uint32(p) & maxWindow)
-	o := &c.writer
+	fw := &c.writer
 	if h.streamID == 0 {
 		if n == 0 {
 			return newConnError(message.ProtocolError, "WINDOW_UPDATE of 0 on the connection")
 		}
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		if o.connSendWindow += n; o.connSendWindow > maxWindow {
+		fw.mu.Lock()
+		defer fw.mu.Unlock()
+		if fw.connSendWindow += n; fw.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		o.sendWindowFairness.update(o.connSendWindow)
+		fw.sendWindowFairness.update(fw.connSendWindow)
 		c.wakeShareWaiters()
-		o.wakeNextWaiter()
+		fw.wakeNextWaiter()
 		return nil
 	}
 	s := c.lookupStream(h.streamID)
@@ -162,10 +162,10 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 	if n == 0 {
 		return c.resetForPeerError(s, message.ProtocolError, "WINDOW_UPDATE of 0")
 	}
-	o.mu.Lock()
+	fw.mu.Lock()
 	s.increaseSendWindow(n)
 	overflow := s.send.window > maxWindow
-	o.mu.Unlock()
+	fw.mu.Unlock()
 	if overflow {
 		return c.resetForPeerError(s, message.FlowControlError, "the stream's window exceeds 2^31-1")
 	}

@@ -87,7 +87,7 @@ type streamEventCounts struct {
 // recordReset counts a reset of the stream. It also sets the count of received
 // body bytes to zero, because the test cannot predict how much of the body was
 // read before the reset.
-func (v *streamEventCounts) recordReset() { v.bodyBytes, v.resetCount = 0, v.resetCount+1 }
+func (c *streamEventCounts) recordReset() { c.bodyBytes, c.resetCount = 0, c.resetCount+1 }
 
 // A scriptedPeerInput holds the bytes that a peer sends and their expected
 // effects.
@@ -286,28 +286,28 @@ type scriptTransport struct {
 	partialOutgoingFrame []byte // an incomplete outgoing frame
 }
 
-func (p *scriptTransport) updateObservedState(change func(*observedConnState)) {
-	p.mu.Lock()
-	change(&p.observedState)
-	p.mu.Unlock()
-	p.observedStateChanged.Broadcast()
+func (st *scriptTransport) updateObservedState(change func(*observedConnState)) {
+	st.mu.Lock()
+	change(&st.observedState)
+	st.mu.Unlock()
+	st.observedStateChanged.Broadcast()
 }
 
 // readStreamAndRecordEvents reads s to its end and records the headers, body
 // bytes, trailers and resets that it receives.
-func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
+func (st *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
 	note := func(change func(*streamEventCounts)) {
-		p.updateObservedState(func(v *observedConnState) { change(&v.countsPerStream[index]) })
+		st.updateObservedState(func(v *observedConnState) { change(&v.countsPerStream[index]) })
 	}
-	defer func() { <-p.done }() // returning early would reset the stream
-	if !p.isInputForClient && s.WriteHead(okResponse(), false) != nil {
+	defer func() { <-st.done }() // returning early would reset the stream
+	if !st.isInputForClient && s.WriteHead(okResponse(), false) != nil {
 		return
 	}
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return // the connection ended first
 	}
-	note(func(v *streamEventCounts) { v.headerBlockCount++ })
+	note(func(c *streamEventCounts) { c.headerBlockCount++ })
 	if index == 1 {
 		go func() { _, _ = s.Write(make([]byte, 1000)) }() // sends only as much as credit allows
 	}
@@ -334,65 +334,65 @@ func (p *scriptTransport) readStreamAndRecordEvents(s *Stream, index int) {
 
 // Read returns the next bytes of the script. At a pause, where a real transport
 // would block, it first verifies the observed state.
-func (p *scriptTransport) Read(b []byte) (int, error) {
-	if p.isPaused() {
-		if !p.waitForExpected() || p.inputByteOffset == len(p.wireBytes) {
+func (st *scriptTransport) Read(b []byte) (int, error) {
+	if st.isPaused() {
+		if !st.waitForExpected() || st.inputByteOffset == len(st.wireBytes) {
 			return 0, io.EOF
 		}
-		p.pauseReadsAtOffsets = p.pauseReadsAtOffsets[1:]
+		st.pauseReadsAtOffsets = st.pauseReadsAtOffsets[1:]
 	}
-	return p.readNext(b), nil
+	return st.readNext(b), nil
 }
 
-func (p *scriptTransport) isPaused() bool {
-	return p.inputByteOffset == len(p.wireBytes) ||
-		len(p.pauseReadsAtOffsets) > 0 && p.pauseReadsAtOffsets[0] == p.inputByteOffset
+func (st *scriptTransport) isPaused() bool {
+	return st.inputByteOffset == len(st.wireBytes) ||
+		len(st.pauseReadsAtOffsets) > 0 && st.pauseReadsAtOffsets[0] == st.inputByteOffset
 }
 
-func (p *scriptTransport) readNext(b []byte) int {
-	end := min(len(p.wireBytes), p.inputByteOffset/p.tlsRecordSize*p.tlsRecordSize+p.tlsRecordSize)
-	if len(p.pauseReadsAtOffsets) > 0 {
-		end = min(end, p.pauseReadsAtOffsets[0])
+func (st *scriptTransport) readNext(b []byte) int {
+	end := min(len(st.wireBytes), st.inputByteOffset/st.tlsRecordSize*st.tlsRecordSize+st.tlsRecordSize)
+	if len(st.pauseReadsAtOffsets) > 0 {
+		end = min(end, st.pauseReadsAtOffsets[0])
 	}
-	n := copy(b, p.wireBytes[p.inputByteOffset:end])
-	p.inputByteOffset += n
+	n := copy(b, st.wireBytes[st.inputByteOffset:end])
+	st.inputByteOffset += n
 	return n
 }
 
 // waitForExpected waits up to five seconds for the observed state to match the
 // expected state, and reports whether it did.
-func (p *scriptTransport) waitForExpected() bool {
-	want := p.wantStateAfterReadingBytes(p.inputByteOffset)
+func (st *scriptTransport) waitForExpected() bool {
+	want := st.wantStateAfterReadingBytes(st.inputByteOffset)
 	late := time.AfterFunc(5*time.Second, func() {
-		p.updateObservedState(func(*observedConnState) { p.failure = "late" })
+		st.updateObservedState(func(*observedConnState) { st.failure = "late" })
 	})
 	defer late.Stop()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for p.observedState != want && p.failure == "" {
-		p.observedStateChanged.Wait()
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	for st.observedState != want && st.failure == "" {
+		st.observedStateChanged.Wait()
 	}
-	if p.failure != "" {
-		p.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v",
-			p.inputByteOffset,
-			len(p.wireBytes), p.observedState, want)
+	if st.failure != "" {
+		st.failure = fmt.Sprintf("when %d bytes of %d have come and the reader waits\nseen %+v\nwant %+v",
+			st.inputByteOffset,
+			len(st.wireBytes), st.observedState, want)
 		return false
 	}
 	return true
 }
 
-func (p *scriptTransport) SupportsVectoredIO() bool { return p.supportsZeroCopyIO }
+func (st *scriptTransport) SupportsVectoredIO() bool { return st.supportsZeroCopyIO }
 
-func (p *scriptTransport) ReadNonBlocking(b []byte) (int, error) {
-	if p.isPaused() {
+func (st *scriptTransport) ReadNonBlocking(b []byte) (int, error) {
+	if st.isPaused() {
 		return 0, ErrWouldBlock
 	}
-	return p.readNext(b), nil
+	return st.readNext(b), nil
 }
 
-func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
+func (st *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 	for _, b := range bufs {
-		k, _ := p.Write(b)
+		k, _ := st.Write(b)
 		n += int64(k)
 	}
 	return n, nil
@@ -401,16 +401,16 @@ func (p *scriptTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 // Write receives the bytes that the connection under test sends to the
 // simulated peer. It parses them into frames, and records frames such as PING
 // acknowledgments for the test to check.
-func (p *scriptTransport) Write(b []byte) (int, error) {
-	p.partialOutgoingFrame = append(p.partialOutgoingFrame, b...)
-	p.partialOutgoingFrame = bytes.TrimPrefix(p.partialOutgoingFrame, []byte(http2.ClientPreface))
-	for len(p.partialOutgoingFrame) >= frameHeaderLen {
-		h := parseFrameHeader(p.partialOutgoingFrame)
-		if len(p.partialOutgoingFrame) < frameHeaderLen+h.length {
+func (st *scriptTransport) Write(b []byte) (int, error) {
+	st.partialOutgoingFrame = append(st.partialOutgoingFrame, b...)
+	st.partialOutgoingFrame = bytes.TrimPrefix(st.partialOutgoingFrame, []byte(http2.ClientPreface))
+	for len(st.partialOutgoingFrame) >= frameHeaderLen {
+		h := parseFrameHeader(st.partialOutgoingFrame)
+		if len(st.partialOutgoingFrame) < frameHeaderLen+h.length {
 			break
 		}
-		p.partialOutgoingFrame = p.partialOutgoingFrame[frameHeaderLen+h.length:]
-		p.updateObservedState(func(v *observedConnState) {
+		st.partialOutgoingFrame = st.partialOutgoingFrame[frameHeaderLen+h.length:]
+		st.updateObservedState(func(v *observedConnState) {
 			switch {
 			case h.typ == framePing && h.has(flagAck):
 				v.pingAcks++
@@ -424,6 +424,6 @@ func (p *scriptTransport) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (p *scriptTransport) Close() error { return nil }
+func (st *scriptTransport) Close() error { return nil }
 
 var _ LargeBodyTransport = (*scriptTransport)(nil)

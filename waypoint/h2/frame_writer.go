@@ -91,28 +91,28 @@ func freeOutputBuffer(b *outputBuffer) {
 	}
 }
 
-func (o *frameWriter) init(bulk LargeBodyTransport) {
-	o.vectored = bulk
-	o.writerCond.L, o.dataWritableCond.L, o.headersWritableCond.L = &o.mu, &o.mu, &o.mu
-	o.connSendWindow, o.peerInitialWindow, o.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
-	o.sendWindowFairness.update(defaultWindow)
-	o.headerEncoder.init(o)
+func (fw *frameWriter) init(bulk LargeBodyTransport) {
+	fw.vectored = bulk
+	fw.writerCond.L, fw.dataWritableCond.L, fw.headersWritableCond.L = &fw.mu, &fw.mu, &fw.mu
+	fw.connSendWindow, fw.peerInitialWindow, fw.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
+	fw.sendWindowFairness.update(defaultWindow)
+	fw.headerEncoder.init(fw)
 }
 
 // ensureBuffer returns the buffer to which frames are appended, allocating it
-// if necessary. The caller must hold o.mu.
-func (o *frameWriter) ensureBuffer() *outputBuffer {
-	if o.buf == nil {
-		o.buf = newOutputBuffer(o.nextBufferSizeHint)
+// if necessary. The caller must hold fw.mu.
+func (fw *frameWriter) ensureBuffer() *outputBuffer {
+	if fw.buf == nil {
+		fw.buf = newOutputBuffer(fw.nextBufferSizeHint)
 	}
-	return o.buf
+	return fw.buf
 }
 
 // reserveBufferSpace ensures that the output buffer can hold n more bytes. The
-// caller must hold o.mu. Small writes may skip this call, because append grows
+// caller must hold fw.mu. Small writes may skip this call, because append grows
 // the buffer if necessary.
-func (o *frameWriter) reserveBufferSpace(n int) {
-	b := o.ensureBuffer()
+func (fw *frameWriter) reserveBufferSpace(n int) {
+	b := fw.ensureBuffer()
 	if len(b.b)+n <= cap(b.b) {
 		return
 	}
@@ -121,33 +121,33 @@ func (o *frameWriter) reserveBufferSpace(n int) {
 		return // huge header block; let append grow it
 	}
 	larger.b = append(larger.b, b.b...)
-	o.buf = larger
+	fw.buf = larger
 	freeOutputBuffer(b)
 }
 
 // Write appends p to the pending buffer and never fails. The HPACK encoder
 // writes its output here.
-func (o *frameWriter) Write(p []byte) (int, error) {
-	b := o.ensureBuffer()
+func (fw *frameWriter) Write(p []byte) (int, error) {
+	b := fw.ensureBuffer()
 	b.b = append(b.b, p...)
 	return len(p), nil
 }
 
 // hasBufferSpace reports whether fewer than maxPendingOutput bytes are queued
 // for sending, so that streams may append frames.
-func (o *frameWriter) hasBufferSpace() bool {
-	return o.buf == nil || len(o.buf.b)+o.queuedZeroCopyBytes < maxPendingOutput
+func (fw *frameWriter) hasBufferSpace() bool {
+	return fw.buf == nil || len(fw.buf.b)+fw.queuedZeroCopyBytes < maxPendingOutput
 }
 
 // wakeWriter wakes the writer goroutine after frames were appended. The caller
-// must hold o.mu.
-func (o *frameWriter) wakeWriter() {
-	if o.writerSleeping {
-		o.writerSleeping = false
-		o.writerCond.Signal()
+// must hold fw.mu.
+func (fw *frameWriter) wakeWriter() {
+	if fw.writerSleeping {
+		fw.writerSleeping = false
+		fw.writerCond.Signal()
 	}
-	if !o.hasBufferSpace() {
-		o.bufferFull.Store(true)
+	if !fw.hasBufferSpace() {
+		fw.bufferFull.Store(true)
 	}
 }
 
@@ -157,40 +157,40 @@ func (o *frameWriter) wakeWriter() {
 //
 // When space becomes free, only as many streams are woken as can proceed. A
 // woken stream that leaves space unused must therefore call wakeNextWaiter.
-func (o *frameWriter) waitForSendCapacity() {
-	o.blockedDataWriters++
-	o.dataWritableCond.Wait()
-	o.blockedDataWriters--
+func (fw *frameWriter) waitForSendCapacity() {
+	fw.blockedDataWriters++
+	fw.dataWritableCond.Wait()
+	fw.blockedDataWriters--
 }
 
-func (o *frameWriter) wakeNextWaiter() {
-	if o.blockedDataWriters > 0 && o.connSendWindow > 0 && o.hasBufferSpace() {
-		o.dataWritableCond.Signal()
+func (fw *frameWriter) wakeNextWaiter() {
+	if fw.blockedDataWriters > 0 && fw.connSendWindow > 0 && fw.hasBufferSpace() {
+		fw.dataWritableCond.Signal()
 	}
 }
 
 // queueControlFrame queues a control frame for sending, even if the output
 // buffer is full. The callback appends the encoded frame. It returns false if
 // the number of queued control frames has already reached limit.
-func (o *frameWriter) queueControlFrame(limit int, add func(b []byte) []byte) bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.queueControlFrameLocked(limit, add)
+func (fw *frameWriter) queueControlFrame(limit int, add func(b []byte) []byte) bool {
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	return fw.queueControlFrameLocked(limit, add)
 }
 
 // queueControlFrameLocked is like queueControlFrame, but the caller must hold
-// o.mu.
-func (o *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []byte) bool {
-	if o.err != nil || o.closing {
+// fw.mu.
+func (fw *frameWriter) queueControlFrameLocked(limit int, add func(b []byte) []byte) bool {
+	if fw.err != nil || fw.closing {
 		return true
 	}
-	if o.queuedControlFrames >= limit {
+	if fw.queuedControlFrames >= limit {
 		return false
 	}
-	o.queuedControlFrames++
-	b := o.ensureBuffer()
+	fw.queuedControlFrames++
+	b := fw.ensureBuffer()
 	b.b = add(b.b)
-	o.wakeWriter()
+	fw.wakeWriter()
 	return true
 }
 
@@ -198,72 +198,72 @@ var errWriterClosed = errors.New("h2: the connection's output is closed")
 
 // writeLoop is the body of the writer goroutine. It writes pending output to w
 // until the output is closed and flushed, or until a write fails.
-func (o *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+func (fw *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
 	for {
-		for o.buf == nil || o.inlineWrites.isWriteInProgress {
-			if o.inlineWrites.err != nil {
-				return o.fail(o.inlineWrites.err)
+		for fw.buf == nil || fw.inlineWrites.isWriteInProgress {
+			if fw.inlineWrites.err != nil {
+				return fw.fail(fw.inlineWrites.err)
 			}
-			if o.closing && !o.inlineWrites.isWriteInProgress {
-				o.err = errWriterClosed
+			if fw.closing && !fw.inlineWrites.isWriteInProgress {
+				fw.err = errWriterClosed
 				return nil
 			}
-			o.writerSleeping = true
-			o.writerCond.Wait()
-			o.writerSleeping = false
+			fw.writerSleeping = true
+			fw.writerCond.Wait()
+			fw.writerSleeping = false
 		}
-		o.mu.Unlock()
+		fw.mu.Unlock()
 		runtime.Gosched() // let newly woken streams add frames
-		o.mu.Lock()
+		fw.mu.Lock()
 
-		buf, blocks := o.buf, o.zeroCopy
-		o.buf, o.queuedControlFrames = nil, 0
-		o.zeroCopy, o.queuedZeroCopyBytes, o.spareZeroCopy = o.spareZeroCopy, 0, nil
-		o.bufferSwapCount++
-		o.inlineWrites.updateAllowanceOnFlush()
-		o.wakeNextWaiter()
-		o.headersWritableCond.Broadcast()
-		o.bufferFull.Store(false)
-		o.mu.Unlock()
+		buf, blocks := fw.buf, fw.zeroCopy
+		fw.buf, fw.queuedControlFrames = nil, 0
+		fw.zeroCopy, fw.queuedZeroCopyBytes, fw.spareZeroCopy = fw.spareZeroCopy, 0, nil
+		fw.bufferSwapCount++
+		fw.inlineWrites.updateAllowanceOnFlush()
+		fw.wakeNextWaiter()
+		fw.headersWritableCond.Broadcast()
+		fw.bufferFull.Store(false)
+		fw.mu.Unlock()
 		size := len(buf.b)
-		n, err := o.writeBatch(w, buf.b, blocks)
+		n, err := fw.writeBatch(w, buf.b, blocks)
 		wrote.Add(n)
 		freeOutputBuffer(buf)
-		o.mu.Lock()
+		fw.mu.Lock()
 		// Remember the batch size, so that the next buffer starts large enough.
 		// The value decays slowly, because batch sizes vary.
-		o.nextBufferSizeHint = max(size, o.nextBufferSizeHint-o.nextBufferSizeHint/8)
-		o.spareZeroCopy = blocks[:0]
+		fw.nextBufferSizeHint = max(size, fw.nextBufferSizeHint-fw.nextBufferSizeHint/8)
+		fw.spareZeroCopy = blocks[:0]
 		if err != nil {
-			return o.fail(err)
+			return fw.fail(err)
 		}
 	}
 }
 
 // fail records that a write to the transport has failed with err, and returns
-// err. The caller must hold o.mu.
-func (o *frameWriter) fail(err error) error {
-	o.err = err
-	o.headersWritableCond.Broadcast() // wake streams that have no ID yet
+// err. The caller must hold fw.mu.
+func (fw *frameWriter) fail(err error) error {
+	fw.err = err
+	fw.headersWritableCond.Broadcast() // wake streams that have no ID yet
 	return err
 }
 
 // close queues the connection's final frame, which the callback appends. The
 // writer goroutine stops after it has sent all queued frames.
-func (o *frameWriter) close(last func(b []byte) []byte) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.closing || o.err != nil {
+func (fw *frameWriter) close(last func(b []byte) []byte) {
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	if fw.closing || fw.err != nil {
 		return
 	}
-	b := o.ensureBuffer()
+	b := fw.ensureBuffer()
 	b.b = last(b.b)
-	o.closing = true
-	o.writerCond.Signal()
-	o.dataWritableCond.Broadcast()
-	o.headersWritableCond.Broadcast()
+	fw.closing = true
+	fw.writerCond.Signal()
+	fw.dataWritableCond.Broadcast()
+	fw.headersWritableCond.Broadcast()
 }
 
 // A zeroCopyPayload is a buffer of body data that is sent without being copied
@@ -275,23 +275,23 @@ type zeroCopyPayload struct {
 }
 
 // queueZeroCopyChunk queues c after the bytes that are currently in the output.
-// The caller must hold o.mu.
-func (o *frameWriter) queueZeroCopyChunk(c *chunk) {
-	o.zeroCopy = append(o.zeroCopy, zeroCopyPayload{len(o.ensureBuffer().b), c})
-	o.queuedZeroCopyBytes += c.len()
+// The caller must hold fw.mu.
+func (fw *frameWriter) queueZeroCopyChunk(c *chunk) {
+	fw.zeroCopy = append(fw.zeroCopy, zeroCopyPayload{len(fw.ensureBuffer().b), c})
+	fw.queuedZeroCopyBytes += c.len()
 }
 
 // writeBatch writes the queued frames in b to the transport. It inserts each of
 // the given zero-copy buffers at its offset, and then frees those buffers. The
-// caller must not hold o.mu.
-func (o *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload) (int64, error) {
+// caller must not hold fw.mu.
+func (fw *frameWriter) writeBatch(w io.Writer, b []byte, blocks []zeroCopyPayload) (int64, error) {
 	if len(blocks) == 0 {
 		n, err := w.Write(b)
 		return int64(n), err
 	}
-	o.vectoredWriteBufs = buildVectoredWriteBuffers(o.vectoredWriteBufs[:0], b, blocks)
-	n, err := o.vectored.WriteBuffers(o.vectoredWriteBufs)
-	clear(o.vectoredWriteBufs)
+	fw.vectoredWriteBufs = buildVectoredWriteBuffers(fw.vectoredWriteBufs[:0], b, blocks)
+	n, err := fw.vectored.WriteBuffers(fw.vectoredWriteBufs)
+	clear(fw.vectoredWriteBufs)
 	for _, p := range blocks {
 		p.pooledBuffer.free()
 	}

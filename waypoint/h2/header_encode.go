@@ -26,7 +26,7 @@ type headerEncoder struct {
 	resizePending bool
 }
 
-func (e *headerEncoder) init(o *frameWriter) { e.hpack, e.out = hpack.NewEncoder(o), o }
+func (e *headerEncoder) init(fw *frameWriter) { e.hpack, e.out = hpack.NewEncoder(fw), fw }
 
 func (e *headerEncoder) setTableSize(n uint32) {
 	e.hpack.SetMaxDynamicTableSize(min(n, encoderTableSize))
@@ -193,36 +193,36 @@ type hpackIndexCacheSlot struct {
 
 // slotFor returns the cache slot for a header. The slot may hold a different
 // header; use slotMatchesHeader to check.
-func (m *encodedHeaderCache) slotFor(name, value string) *hpackIndexCacheSlot {
-	if m.slots == nil {
-		m.slots, m.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), m.tableGeneration+1
+func (c *encodedHeaderCache) slotFor(name, value string) *hpackIndexCacheSlot {
+	if c.slots == nil {
+		c.slots, c.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), c.tableGeneration+1
 	}
 	h := mixStringIntoHash(mixStringIntoHash(0, name), value)
-	return &m.slots[h>>(32-indexCacheBits)]
+	return &c.slots[h>>(32-indexCacheBits)]
 }
 
-func (m *encodedHeaderCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value string) bool {
-	return s.tableGeneration == m.tableGeneration && s.name == name && s.value == value
+func (c *encodedHeaderCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, value string) bool {
+	return s.tableGeneration == c.tableGeneration && s.name == name && s.value == value
 }
 
 // recordEncoding updates the cache after package hpack has encoded a header.
 // code holds the encoded bytes. If they are a table index, they are stored in
 // the slot s. If they add the header to the HPACK table, the whole cache is
 // invalidated. The cache retains name and value.
-func (m *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
+func (c *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
 		if len(code) <= len(s.encoded) {
-			s.name, s.value, s.tableGeneration = name, value, m.tableGeneration
+			s.name, s.value, s.tableGeneration = name, value, c.tableGeneration
 			s.encodedLen = uint8(copy(s.encoded[:], code)) // at most 3
 		}
 	case code[0]&0x40 != 0: // added to the table (RFC 7541, 6.2.1)
-		m.invalidate()
+		c.invalidate()
 	}
 }
 
-func (m *encodedHeaderCache) invalidate() { m.tableGeneration++ }
+func (c *encodedHeaderCache) invalidate() { c.tableGeneration++ }
 
 // appendNeverIndexedLiteral appends a header as a never-indexed literal (RFC
 // 7541, 6.2.3). It does not use Huffman coding, which would save a dozen bytes

@@ -23,8 +23,8 @@ func FuzzHeads(f *testing.F) {
 	// table.
 	text := string(make([]byte, 1024))
 	f.Fuzz(func(t *testing.T, steps []byte) {
-		var o frameWriter
-		o.init(nil)
+		var fw frameWriter
+		fw.init(nil)
 		d := hpack.NewDecoder(encoderTableSize, nil)
 		h := &message.Head{Status: 200}
 		resized := false
@@ -33,8 +33,8 @@ func FuzzHeads(f *testing.F) {
 			switch {
 			case kind == 0:
 				h.Status = 200 + int(a)
-				o.headerEncoder.writeResponse(h, false)
-				got, err := d.DecodeFull(o.buf.b)
+				fw.headerEncoder.writeResponse(h, false)
+				got, err := d.DecodeFull(fw.buf.b)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -46,13 +46,13 @@ func FuzzHeads(f *testing.F) {
 						t.Fatalf("field %d is %v, want %v", i, got[i+1], f)
 					}
 				}
-				o.buf.b, resized = o.buf.b[:0], false
+				fw.buf.b, resized = fw.buf.b[:0], false
 				h.Reset()
 			case kind == 255:
 				// Resize at most once per block. Package hpack's decoder treats
 				// a second size update as one in the middle of the block.
 				if !resized {
-					o.headerEncoder.setTableSize(uint32(a) * uint32(b))
+					fw.headerEncoder.setTableSize(uint32(a) * uint32(b))
 				}
 				resized = true
 			case h.Fields.Len() < 50:

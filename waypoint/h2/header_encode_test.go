@@ -18,14 +18,14 @@ import (
 func TestHeaderEncodingRoundTrip(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var o frameWriter
-		o.init(nil)
+		var fw frameWriter
+		fw.init(nil)
 		d := hpack.NewDecoder(4096, nil)
 		for i := range 300 {
 			if r.IntN(40) == 0 {
 				// Resize at most once per block. Package hpack's decoder treats
 				// a second size update as one in the middle of the block.
-				o.headerEncoder.setTableSize(uint32(r.IntN(300))) // the value is small
+				fw.headerEncoder.setTableSize(uint32(r.IntN(300))) // the value is small
 			}
 			h := message.Head{Method: "GET", Path: fmt.Sprint("/", r.IntN(4)), Authority: "a"}
 			if r.IntN(3) == 0 {
@@ -48,12 +48,12 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 				h.Fields.Append(name, value)
 				want = append(want, hpack.HeaderField{Name: name, Value: value})
 			}
-			o.headerEncoder.writeRequest(&h)
-			got, err := d.DecodeFull(o.buf.b)
+			fw.headerEncoder.writeRequest(&h)
+			got, err := d.DecodeFull(fw.buf.b)
 			if err != nil {
 				t.Fatalf("seed %d: decoding header block %d: %v", seed, i, err)
 			}
-			o.buf.b = o.buf.b[:0]
+			fw.buf.b = fw.buf.b[:0]
 			if len(got) != len(want) {
 				t.Fatalf("seed %d, head %d: %v, want %v", seed, i, got, want)
 			}
@@ -69,22 +69,22 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 // TestHPACKIndexCacheIsUsed verifies that repeated headers are encoded as one
 // index each, and that sensitive headers are marked as never indexed.
 func TestHPACKIndexCacheIsUsed(t *testing.T) {
-	var o frameWriter
-	o.init(nil)
+	var fw frameWriter
+	fw.init(nil)
 	h := message.Head{Method: "POST", Path: "/hello.World/Hi", Authority: "hello:80"}
 	h.Fields.AppendByID(header.UserAgent, "grpc-go/1.80")
 	h.Fields.Append("grpc-encoding", "identity")
 	for range 3 {
-		o.headerEncoder.writeRequest(&h)
-		o.buf.b = o.buf.b[:0]
+		fw.headerEncoder.writeRequest(&h)
+		fw.buf.b = fw.buf.b[:0]
 	}
-	o.headerEncoder.writeRequest(&h)
-	if n := len(o.buf.b); n != 6 {
-		t.Errorf("six indexed fields were encoded in %d bytes, want 6: %x", n, o.buf.b)
+	fw.headerEncoder.writeRequest(&h)
+	if n := len(fw.buf.b); n != 6 {
+		t.Errorf("six indexed fields were encoded in %d bytes, want 6: %x", n, fw.buf.b)
 	}
 	known := 0
-	for i := range o.headerEncoder.cache.slots {
-		if o.headerEncoder.cache.slots[i].tableGeneration == o.headerEncoder.cache.tableGeneration {
+	for i := range fw.headerEncoder.cache.slots {
+		if fw.headerEncoder.cache.slots[i].tableGeneration == fw.headerEncoder.cache.tableGeneration {
 			known++
 		}
 	}
@@ -92,8 +92,8 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 		t.Errorf("the index cache has %d of 6 fields, want at least 4", known)
 	}
 	h.Fields.AppendByID(header.Authorization, "secret")
-	o.buf.b = o.buf.b[:0]
-	o.headerEncoder.writeRequest(&h)
+	fw.buf.b = fw.buf.b[:0]
+	fw.headerEncoder.writeRequest(&h)
 	d := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
 		if f.Sensitive != (f.Name == "authorization") {
 			t.Errorf("decoded field = %v, want only authorization marked as sensitive", f)
@@ -101,7 +101,7 @@ func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	})
 	// This decoder has not seen the table entries, but the last header does not
 	// refer to any.
-	if _, err := d.Write(o.buf.b[6:]); err != nil {
+	if _, err := d.Write(fw.buf.b[6:]); err != nil {
 		t.Error(err)
 	}
 }

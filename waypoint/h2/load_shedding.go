@@ -41,9 +41,9 @@ func (c *Conn) ShedStream() bool {
 }
 
 func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
-	o := &c.writer
-	o.mu.Lock()
-	defer o.mu.Unlock()
+	fw := &c.writer
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {

@@ -30,88 +30,88 @@ type memoryTransport struct {
 var errFakeTransportBroken = errors.New("the wire is broken")
 
 func newMemoryTransport(onWrite func([]byte), onClose func(string)) *memoryTransport {
-	w := &memoryTransport{onWrite: onWrite, onClose: onClose}
-	w.stateChanged.L = &w.mu
-	return w
+	mt := &memoryTransport{onWrite: onWrite, onClose: onClose}
+	mt.stateChanged.L = &mt.mu
+	return mt
 }
 
-func (w *memoryTransport) mutateAndWakeWaiters(f func(*memoryTransport)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	f(w)
-	w.stateChanged.Broadcast()
+func (mt *memoryTransport) mutateAndWakeWaiters(f func(*memoryTransport)) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	f(mt)
+	mt.stateChanged.Broadcast()
 }
 
-func (w *memoryTransport) Read(p []byte) (int, error) { return w.readInput(p, true) }
+func (mt *memoryTransport) Read(p []byte) (int, error) { return mt.readInput(p, true) }
 
-func (w *memoryTransport) ReadNonBlocking(p []byte) (int, error) { return w.readInput(p, false) }
+func (mt *memoryTransport) ReadNonBlocking(p []byte) (int, error) { return mt.readInput(p, false) }
 
-func (w *memoryTransport) readInput(p []byte, wait bool) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for w.lastReadSize = len(p); ; w.stateChanged.Wait() {
+func (mt *memoryTransport) readInput(p []byte, wait bool) (int, error) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	for mt.lastReadSize = len(p); ; mt.stateChanged.Wait() {
 		switch {
-		case w.closed:
+		case mt.closed:
 			return 0, io.ErrClosedPipe
-		case len(w.unreadInput) > 0:
-			n := copy(p, w.unreadInput)
-			w.unreadInput = w.unreadInput[n:]
-			w.bytesRead += int64(n)
+		case len(mt.unreadInput) > 0:
+			n := copy(p, mt.unreadInput)
+			mt.unreadInput = mt.unreadInput[n:]
+			mt.bytesRead += int64(n)
 			return n, nil
-		case w.readErr != nil:
-			return 0, w.readErr
+		case mt.readErr != nil:
+			return 0, mt.readErr
 		case !wait:
 			return 0, ErrWouldBlock
 		}
 	}
 }
 
-func (w *memoryTransport) Write(p []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for ; ; w.stateChanged.Wait() {
+func (mt *memoryTransport) Write(p []byte) (int, error) {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	for ; ; mt.stateChanged.Wait() {
 		switch {
-		case w.closed:
+		case mt.closed:
 			return 0, io.ErrClosedPipe
-		case w.writeErr != nil:
-			return 0, w.writeErr
-		case !w.peerStoppedReading:
-			w.bytesWritten += int64(len(p))
-			w.onWrite(p)
+		case mt.writeErr != nil:
+			return 0, mt.writeErr
+		case !mt.peerStoppedReading:
+			mt.bytesWritten += int64(len(p))
+			mt.onWrite(p)
 			return len(p), nil
 		}
 	}
 }
 
-func (w *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
-	w.mutateAndWakeWaiters(func(w *memoryTransport) {
+func (mt *memoryTransport) WriteBuffers(bufs [][]byte) (int64, error) {
+	mt.mutateAndWakeWaiters(func(w *memoryTransport) {
 		w.lastWriteSizes = nil
 		for _, b := range bufs {
 			w.lastWriteSizes = append(w.lastWriteSizes, len(b))
 		}
 	})
-	n, err := w.Write(bytes.Join(bufs, nil))
+	n, err := mt.Write(bytes.Join(bufs, nil))
 	return int64(n), err
 }
 
-func (w *memoryTransport) SupportsVectoredIO() bool { return w.supportsBulkIO }
+func (mt *memoryTransport) SupportsVectoredIO() bool { return mt.supportsBulkIO }
 
-func (w *memoryTransport) RoundTripTime() time.Duration {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.rtt
+func (mt *memoryTransport) RoundTripTime() time.Duration {
+	mt.mu.Lock()
+	defer mt.mu.Unlock()
+	return mt.rtt
 }
 
-func (w *memoryTransport) CloseWrite() error {
-	if !w.supportsHalfClose {
+func (mt *memoryTransport) CloseWrite() error {
+	if !mt.supportsHalfClose {
 		return errors.ErrUnsupported
 	}
-	w.onClose("half-closed")
+	mt.onClose("half-closed")
 	return nil
 }
 
-func (w *memoryTransport) Close() error {
-	w.mutateAndWakeWaiters(func(w *memoryTransport) {
+func (mt *memoryTransport) Close() error {
+	mt.mutateAndWakeWaiters(func(w *memoryTransport) {
 		if !w.closed {
 			w.closed = true
 			w.onClose("closed")

@@ -56,62 +56,62 @@ const (
 
 // updateAllowanceOnFlush updates the number of permitted direct writes when the
 // writer goroutine takes a batch of frames.
-func (d *inlineWriteState) updateAllowanceOnFlush() {
-	switch d.queuedFrames {
+func (s *inlineWriteState) updateAllowanceOnFlush() {
+	switch s.queuedFrames {
 	case 0: // control frames reveal nothing about the load
 		return
 	case 1:
-		d.singleFlushes = min(d.singleFlushes+1, batchesBeforeDirectWrites+maxDirectWritesPerBatch)
+		s.singleFlushes = min(s.singleFlushes+1, batchesBeforeDirectWrites+maxDirectWritesPerBatch)
 	default:
-		d.singleFlushes = 0
+		s.singleFlushes = 0
 	}
-	d.queuedFrames, d.inlineWritesAllowed = 0, max(d.singleFlushes-batchesBeforeDirectWrites, 0)
+	s.queuedFrames, s.inlineWritesAllowed = 0, max(s.singleFlushes-batchesBeforeDirectWrites, 0)
 }
 
 // canWriteDirectly reports whether a stream that has just appended a frame to
-// the output buffer may send that buffer itself. The caller must hold o.mu.
-func (o *frameWriter) canWriteDirectly() bool {
-	d := &o.inlineWrites
+// the output buffer may send that buffer itself. The caller must hold fw.mu.
+func (fw *frameWriter) canWriteDirectly() bool {
+	s := &fw.inlineWrites
 	// The writer goroutine sleeps with frames queued only during a direct
 	// write, so these conditions imply that the buffer holds just the caller's
 	// frame.
-	return d.inlineWritesAllowed > 0 && d.transport != nil && o.writerSleeping && !d.isWriteInProgress && !o.closing &&
-		len(o.buf.b) <= maxDirectWriteSize
+	return s.inlineWritesAllowed > 0 && s.transport != nil && fw.writerSleeping && !s.isWriteInProgress && !fw.closing &&
+		len(fw.buf.b) <= maxDirectWriteSize
 }
 
 // writeDirectly sends the output buffer from the calling goroutine, and adds
 // its size to bytesWritten. It does not wait for the peer, because a timeout or
-// a reset could not interrupt that wait. The caller must hold o.mu, which is
+// a reset could not interrupt that wait. The caller must hold fw.mu, which is
 // released during the write.
-func (o *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
-	d, buf := &o.inlineWrites, o.buf
-	o.buf = nil
-	o.bufferSwapCount++
-	d.inlineWritesAllowed--
-	d.queuedFrames, d.isWriteInProgress = 0, true
-	o.mu.Unlock()
-	sent := d.transport.WriteNonBlocking(buf.b)
+func (fw *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
+	s, buf := &fw.inlineWrites, fw.buf
+	fw.buf = nil
+	fw.bufferSwapCount++
+	s.inlineWritesAllowed--
+	s.queuedFrames, s.isWriteInProgress = 0, true
+	fw.mu.Unlock()
+	sent := s.transport.WriteNonBlocking(buf.b)
 	bytesWritten.Add(int64(len(buf.b)))
 	freeOutputBuffer(buf)
-	o.mu.Lock()
+	fw.mu.Lock()
 	if sent {
-		o.endDirectWrite(nil)
+		fw.endDirectWrite(nil)
 		return
 	}
 	go func() {
-		err := d.transport.FinishWrite()
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.endDirectWrite(err)
+		err := s.transport.FinishWrite()
+		fw.mu.Lock()
+		defer fw.mu.Unlock()
+		fw.endDirectWrite(err)
 	}()
 }
 
 // endDirectWrite returns the transport to the writer goroutine. It wakes that
 // goroutine if frames were queued in the meantime, or if the write has failed.
-// The caller must hold o.mu.
-func (o *frameWriter) endDirectWrite(err error) {
-	o.inlineWrites.isWriteInProgress, o.inlineWrites.err = err != nil, err
-	if o.buf != nil || err != nil {
-		o.wakeWriter()
+// The caller must hold fw.mu.
+func (fw *frameWriter) endDirectWrite(err error) {
+	fw.inlineWrites.isWriteInProgress, fw.inlineWrites.err = err != nil, err
+	if fw.buf != nil || err != nil {
+		fw.wakeWriter()
 	}
 }

@@ -22,20 +22,20 @@ type fakeNonBlockingTransport struct {
 	output       []byte
 }
 
-func (w *fakeNonBlockingTransport) WriteNonBlocking(p []byte) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.directWrites++
-	if w.peerStoppedReading || w.writeErr != nil {
-		w.unsent = bytes.Clone(p)
+func (bt *fakeNonBlockingTransport) WriteNonBlocking(p []byte) bool {
+	bt.mu.Lock()
+	defer bt.mu.Unlock()
+	bt.directWrites++
+	if bt.peerStoppedReading || bt.writeErr != nil {
+		bt.unsent = bytes.Clone(p)
 		return false
 	}
-	w.onWrite(p)
+	bt.onWrite(p)
 	return true
 }
 
-func (w *fakeNonBlockingTransport) FinishWrite() error {
-	_, err := w.Write(w.unsent)
+func (bt *fakeNonBlockingTransport) FinishWrite() error {
+	_, err := bt.Write(bt.unsent)
 	return err
 }
 
@@ -52,10 +52,10 @@ func withDirectWriteFixture(t *testing.T, threads int, run func(*directWriteFixt
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(threads))
 	synctest.Test(t, func(t *testing.T) {
-		w := &fakeNonBlockingTransport{}
-		w.memoryTransport = newMemoryTransport(func(p []byte) { w.output = append(w.output, p...) }, func(string) {})
-		w.supportsBulkIO = true
-		f := &directWriteFixture{t: t, transport: w, conn: NewClient(w, Options{})}
+		bt := &fakeNonBlockingTransport{}
+		bt.memoryTransport = newMemoryTransport(func(p []byte) { bt.output = append(bt.output, p...) }, func(string) {})
+		bt.supportsBulkIO = true
+		f := &directWriteFixture{t: t, transport: bt, conn: NewClient(bt, Options{})}
 		go func() { _ = f.conn.Serve() }()
 		defer func() {
 			f.conn.Close(nil)
@@ -99,7 +99,7 @@ func (f *directWriteFixture) enableDirectWrites() {
 }
 
 func (f *directWriteFixture) setPeerStalled(stalled bool) {
-	f.transport.mutateAndWakeWaiters(func(w *memoryTransport) { w.peerStoppedReading = stalled })
+	f.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { mt.peerStoppedReading = stalled })
 	synctest.Wait()
 }
 
@@ -182,7 +182,7 @@ func TestWriterGoroutineTakesOverWhenFramesAreBatched(t *testing.T) {
 func TestFailedDirectWriteClosesConnection(t *testing.T) {
 	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
-		f.transport.mutateAndWakeWaiters(func(w *memoryTransport) { w.writeErr = errFakeTransportBroken })
+		f.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { mt.writeErr = errFakeTransportBroken })
 		if !f.write("lost") {
 			f.t.Error("the write was not direct")
 		}

@@ -191,8 +191,8 @@ type initialWindowSetting struct {
 // hasOldSize reports whether an unacknowledged change of
 // SETTINGS_INITIAL_WINDOW_SIZE must be applied to the stream with the given ID.
 // That is the case if the stream was opened with the old window size.
-func (f *initialWindowSetting) hasOldSize(c *Conn, id uint32) bool {
-	return !c.isClient || id < f.firstStreamID
+func (s *initialWindowSetting) hasOldSize(c *Conn, id uint32) bool {
+	return !c.isClient || id < s.firstStreamID
 }
 
 // minInitialWindow is the smallest initial stream window, in bytes. It fits the
@@ -204,21 +204,21 @@ const minInitialWindow = 2 << 10
 // acknowledged an earlier change. The caller must hold the lock of the
 // connection's [frameWriter].
 func (c *Conn) announceWindow() {
-	o := &c.writer
-	f := &o.announcedWindow
+	fw := &c.writer
+	s := &fw.announcedWindow
 	size := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
-	if size == f.size || f.unacked || o.err != nil || o.closing {
+	if size == s.size || s.unacked || fw.err != nil || fw.closing {
 		return
 	}
 	c.mu.Lock()
 	below := c.nextStreamID
 	c.mu.Unlock()
-	*f = initialWindowSetting{
-		size: size, unacked: true, delta: size - f.size, firstStreamID: below,
+	*s = initialWindowSetting{
+		size: size, unacked: true, delta: size - s.size, firstStreamID: below,
 	}
-	b := o.ensureBuffer()
+	b := fw.ensureBuffer()
 	b.b = appendSettings(b.b, setting{settingInitialWindowSize, uint32(size)})
-	o.wakeWriter()
+	fw.wakeWriter()
 }
 
 // unackedInitialWindowDelta returns the pending change, in bytes, to the

@@ -77,8 +77,8 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 // streamAsConn adapts a non-tunnel Stream to [message.TransportConn].
 type streamAsConn struct{ *Stream }
 
-func (w streamAsConn) CloseWrite() error { return w.Stream.CloseWrite(nil) }
-func (w streamAsConn) Close() error      { w.Reset(message.Cancel); return nil }
+func (c streamAsConn) CloseWrite() error { return c.Stream.CloseWrite(nil) }
+func (c streamAsConn) Close() error      { c.Reset(message.Cancel); return nil }
 
 // doRandomOperations performs a random sequence of reads, writes, closes and
 // resets on c.

@@ -48,9 +48,9 @@ type rttEstimator struct {
 
 // recordSample records an RTT sample. Only the shortest sample is kept, because
 // it is the least affected by load.
-func (p *rttEstimator) recordSample(rtt time.Duration) {
-	if old := p.minRTTNanos.Load(); old == 0 || int64(rtt) < old {
-		p.minRTTNanos.Store(int64(rtt))
+func (e *rttEstimator) recordSample(rtt time.Duration) {
+	if old := e.minRTTNanos.Load(); old == 0 || int64(rtt) < old {
+		e.minRTTNanos.Store(int64(rtt))
 	}
 }
 
@@ -58,10 +58,10 @@ func (p *rttEstimator) recordSample(rtt time.Duration) {
 // slower. If even the fastest of the recent PINGs took much longer than
 // knownRTT, the result is that PING's round-trip time. Otherwise the result is
 // knownRTT.
-func (p *rttEstimator) raiseToPingRTT(knownRTT time.Duration) time.Duration {
-	least := time.Duration(p.recentProbeRTTNanos[0].Load())
-	for i := range p.recentProbeRTTNanos {
-		least = min(least, time.Duration(p.recentProbeRTTNanos[i].Load()))
+func (e *rttEstimator) raiseToPingRTT(knownRTT time.Duration) time.Duration {
+	least := time.Duration(e.recentProbeRTTNanos[0].Load())
+	for i := range e.recentProbeRTTNanos {
+		least = min(least, time.Duration(e.recentProbeRTTNanos[i].Load()))
 	}
 	if least >= minRTTToDetectIncrease && least >= rttIncreaseFactor*knownRTT {
 		return least
@@ -84,12 +84,12 @@ type RTTReporter interface {
 // the transport reports is only a lower bound, because it covers only the next
 // network hop. now is the time since c.startTime, in nanoseconds.
 func (c *Conn) currentRTT(now int64) time.Duration {
-	p := &c.rttStats
-	if t, ok := c.transport.(RTTReporter); ok && now >= p.nextPoll.Load() {
-		p.nextPoll.Store(now + int64(transportRTTQueryInterval))
-		p.transportRTT.Store(int64(t.RoundTripTime()))
+	e := &c.rttStats
+	if t, ok := c.transport.(RTTReporter); ok && now >= e.nextPoll.Load() {
+		e.nextPoll.Store(now + int64(transportRTTQueryInterval))
+		e.transportRTT.Store(int64(t.RoundTripTime()))
 	}
-	return p.raiseToPingRTT(max(c.RTT(), time.Duration(p.transportRTT.Load())))
+	return e.raiseToPingRTT(max(c.RTT(), time.Duration(e.transportRTT.Load())))
 }
 
 // maybeProbeRTT sends a PING to measure the round-trip time if a measurement is
@@ -101,35 +101,35 @@ func (c *Conn) currentRTT(now int64) time.Duration {
 // GOAWAY "too_many_pings" if they receive more than two PINGs without sending
 // DATA or HEADERS in between.
 func (c *Conn) maybeProbeRTT() {
-	p, now := &c.rttStats, int64(time.Since(c.startTime))
-	sent := p.probeSentAt.Load()
-	if now-sent < int64(rttProbeInterval) || p.probePending.Load() || p.idleSinceAck.Load() ||
-		!p.probeSentAt.CompareAndSwap(sent, now) {
+	e, now := &c.rttStats, int64(time.Since(c.startTime))
+	sent := e.probeSentAt.Load()
+	if now-sent < int64(rttProbeInterval) || e.probePending.Load() || e.idleSinceAck.Load() ||
+		!e.probeSentAt.CompareAndSwap(sent, now) {
 		return
 	}
-	p.probePending.Store(true)
+	e.probePending.Store(true)
 	c.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendPing(b, false, rttProbePing) })
 }
 
 // allowNextPingAfterData records that a DATA frame arrived, which allows
 // maybeProbeRTT to send the next PING.
-func (p *rttEstimator) allowNextPingAfterData() {
-	if p.idleSinceAck.Load() {
-		p.idleSinceAck.Store(false)
+func (e *rttEstimator) allowNextPingAfterData() {
+	if e.idleSinceAck.Load() {
+		e.idleSinceAck.Store(false)
 	}
 }
 
 // recordRTTFromPingAck records the round-trip time of the PING sent by
 // maybeProbeRTT, when its acknowledgment arrives.
-func (p *rttEstimator) recordRTTFromPingAck(c *Conn) {
-	if !p.probePending.Load() {
+func (e *rttEstimator) recordRTTFromPingAck(c *Conn) {
+	if !e.probePending.Load() {
 		return
 	}
 	// Set this flag first, or maybeProbeRTT could see neither flag set.
-	p.idleSinceAck.Store(true)
-	p.probePending.Store(false)
-	rtt := time.Since(c.startTime) - time.Duration(p.probeSentAt.Load())
-	p.recordSample(rtt)
-	p.recentProbeRTTNanos[p.nextRTTSampleIndex].Store(int64(rtt))
-	p.nextRTTSampleIndex = (p.nextRTTSampleIndex + 1) % len(p.recentProbeRTTNanos)
+	e.idleSinceAck.Store(true)
+	e.probePending.Store(false)
+	rtt := time.Since(c.startTime) - time.Duration(e.probeSentAt.Load())
+	e.recordSample(rtt)
+	e.recentProbeRTTNanos[e.nextRTTSampleIndex].Store(int64(rtt))
+	e.nextRTTSampleIndex = (e.nextRTTSampleIndex + 1) % len(e.recentProbeRTTNanos)
 }

@@ -28,7 +28,7 @@ type delayedWrite struct {
 }
 
 func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
-	f := &delayedConn{
+	c := &delayedConn{
 		Conn: nc, oneWayDelay: oneWayDelay, exposesRoundTripTime: reportsRTT,
 		pendingWrites: make(chan delayedWrite, 1<<16),
 		closed:        make(chan struct{}),
@@ -36,40 +36,40 @@ func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *de
 	go func() {
 		for {
 			select {
-			case p := <-f.pendingWrites:
+			case p := <-c.pendingWrites:
 				time.Sleep(time.Until(p.deliverAt))
 				if _, err := nc.Write(p.data); err != nil {
 					return
 				}
-			case <-f.closed:
+			case <-c.closed:
 				return
 			}
 		}
 	}()
-	return f
+	return c
 }
 
-func (f *delayedConn) Write(b []byte) (int, error) {
+func (c *delayedConn) Write(b []byte) (int, error) {
 	select {
-	case f.pendingWrites <- delayedWrite{
-		append([]byte(nil), b...), time.Now().Add(time.Duration(f.oneWayDelay.Load())),
+	case c.pendingWrites <- delayedWrite{
+		append([]byte(nil), b...), time.Now().Add(time.Duration(c.oneWayDelay.Load())),
 	}:
 		return len(b), nil
-	case <-f.closed:
+	case <-c.closed:
 		return 0, net.ErrClosed
 	}
 }
 
-func (f *delayedConn) Close() error {
-	f.once.Do(func() { close(f.closed) })
-	return f.Conn.Close()
+func (c *delayedConn) Close() error {
+	c.once.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }
 
-func (f *delayedConn) RoundTripTime() time.Duration {
-	if !f.exposesRoundTripTime {
+func (c *delayedConn) RoundTripTime() time.Duration {
+	if !c.exposesRoundTripTime {
 		return 0
 	}
-	return 2 * time.Duration(f.oneWayDelay.Load())
+	return 2 * time.Duration(c.oneWayDelay.Load())
 }
 
 // TestUploadAdaptsToRTT verifies that an upload takes few round trips

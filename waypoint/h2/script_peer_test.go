@@ -35,8 +35,8 @@ type writeBufferingConn struct {
 	bufferedBytes []byte
 }
 
-func (s *writeBufferingConn) Write(p []byte) (int, error) {
-	s.bufferedBytes = append(s.bufferedBytes, p...)
+func (c *writeBufferingConn) Write(p []byte) (int, error) {
+	c.bufferedBytes = append(c.bufferedBytes, p...)
 	return len(p), nil
 }
 
@@ -86,7 +86,7 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 		n := slices.Index(append(slices.Clip(words), ";"), ";")
 		switch one := words[:n]; one[0] {
 		case "stalls":
-			sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { w.peerStoppedReading = true })
+			sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { mt.peerStoppedReading = true })
 			// Block the writer on this PING, so that all later output forms one
 			// batch.
 			sc.conn.Ping()

@@ -256,8 +256,8 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	sc.mu.Lock()
 	users := sc.streamDrivers
 	sc.mu.Unlock()
-	for _, u := range users {
-		u.finishUsingStream()
+	for _, d := range users {
+		d.finishUsingStream()
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
@@ -282,11 +282,11 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 			sc.t.Errorf("counter %s = %d at the end of the test, want 0", name, n)
 		}
 	}
-	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
-		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose ||
-			s.BytesWritten != w.bytesWritten { // bytes discarded by linger are not counted
+	sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) {
+		if s := sc.conn.Stats(); !mt.closed || s.BytesRead != mt.bytesRead && !mt.supportsHalfClose ||
+			s.BytesWritten != mt.bytesWritten { // bytes discarded by linger are not counted
 			sc.t.Errorf("Stats() = %+v with closed = %v, want it closed with %d bytes read and %d written",
-				s, w.closed, w.bytesRead, w.bytesWritten)
+				s, mt.closed, mt.bytesRead, mt.bytesWritten)
 		}
 	})
 }

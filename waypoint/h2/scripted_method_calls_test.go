@@ -24,22 +24,22 @@ func (sc *scriptRunner) runCallLine(words []string) {
 		}
 		return
 	}
-	u := sc.driverFor(uint32(id))
+	d := sc.driverFor(uint32(id))
 	switch verb := words[1]; {
-	case u == nil, verb == "open":
+	case d == nil, verb == "open":
 	case verb == "return", verb == "panic", verb == "suspend", verb == "suspend-slowly", verb == "go-on":
-		u.commands <- verb
+		d.commands <- verb
 	default:
 		var returned atomic.Bool
 		go func() {
-			result := u.callStreamMethod(verb, words[2:])
-			if returned.Store(true); result != "ok" || u.unmarkCommandAsBlocked(verb) {
-				sc.appendOutputLinef(u.id, "= %d %s: %s", id, verb, result)
+			result := d.callStreamMethod(verb, words[2:])
+			if returned.Store(true); result != "ok" || d.unmarkCommandAsBlocked(verb) {
+				sc.appendOutputLinef(d.id, "= %d %s: %s", id, verb, result)
 			}
 		}()
 		if synctest.Wait(); !returned.Load() {
-			sc.appendOutputLinef(u.id, "= %d %s waits", id, verb)
-			u.markCommandAsBlocked(verb)
+			sc.appendOutputLinef(d.id, "= %d %s waits", id, verb)
+			d.markCommandAsBlocked(verb)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "refused-early":
 		c.reader.earlyRefusals = sc.parseInt(arg)
 	case "read-buffer":
-		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { result = w.lastReadSize })
+		sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { result = mt.lastReadSize })
 	case "pieces":
 		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { result, w.lastWriteSizes = w.lastWriteSizes, nil })
 	default:
@@ -111,22 +111,22 @@ type streamDriver struct {
 }
 
 func (sc *scriptRunner) newStreamDriver(id uint32, s *Stream) *streamDriver {
-	u := &streamDriver{runner: sc, id: id, stream: s, commands: make(chan string, 1), blockedCalls: map[string]bool{}}
+	d := &streamDriver{runner: sc, id: id, stream: s, commands: make(chan string, 1), blockedCalls: map[string]bool{}}
 	sc.mu.Lock()
-	sc.streamDrivers[id] = u
+	sc.streamDrivers[id] = d
 	sc.mu.Unlock()
-	u.registerResetLogger()
-	return u
+	d.registerResetLogger()
+	return d
 }
 
 // driverFor returns the driver of the stream with the given ID, and opens a new
 // stream if there is none. It returns nil if Open fails.
 func (sc *scriptRunner) driverFor(id uint32) *streamDriver {
 	sc.mu.Lock()
-	u := sc.streamDrivers[id]
+	d := sc.streamDrivers[id]
 	sc.mu.Unlock()
-	if u != nil {
-		return u
+	if d != nil {
+		return d
 	}
 	s, err := sc.conn.Open()
 	if err != nil {
@@ -136,86 +136,86 @@ func (sc *scriptRunner) driverFor(id uint32) *streamDriver {
 	return sc.newStreamDriver(id, s)
 }
 
-func (u *streamDriver) markCommandAsBlocked(verb string) {
-	u.runner.mu.Lock()
-	defer u.runner.mu.Unlock()
-	u.blockedCalls[verb] = true
+func (d *streamDriver) markCommandAsBlocked(verb string) {
+	d.runner.mu.Lock()
+	defer d.runner.mu.Unlock()
+	d.blockedCalls[verb] = true
 }
 
-func (u *streamDriver) unmarkCommandAsBlocked(verb string) bool {
-	u.runner.mu.Lock()
-	defer u.runner.mu.Unlock()
-	defer delete(u.blockedCalls, verb)
-	return u.blockedCalls[verb]
+func (d *streamDriver) unmarkCommandAsBlocked(verb string) bool {
+	d.runner.mu.Lock()
+	defer d.runner.mu.Unlock()
+	defer delete(d.blockedCalls, verb)
+	return d.blockedCalls[verb]
 }
 
-func (u *streamDriver) registerResetLogger() {
-	u.stream.OnReset(func(e *message.ResetError) {
-		u.runner.appendOutputLinef(u.id, "= %d is told: %s", u.id, formatError(e))
+func (d *streamDriver) registerResetLogger() {
+	d.stream.OnReset(func(e *message.ResetError) {
+		d.runner.appendOutputLinef(d.id, "= %d is told: %s", d.id, formatError(e))
 	})
 }
 
 func (sc *scriptRunner) handleStream(s *Stream) { sc.newStreamDriver(s.id, s).runCommands() }
 
 // runCommands is the body of a server's handler. It executes the commands sent
-// on u.commands.
-func (u *streamDriver) runCommands() {
-	for order := range u.commands {
+// on d.commands.
+func (d *streamDriver) runCommands() {
+	for order := range d.commands {
 		switch order {
 		case "return":
 			return
 		case "panic":
 			panic("as asked")
 		}
-		u.shouldBlockWhenSuspending = order == "suspend-slowly"
-		if (tunnel{u.stream}).WaitOrSuspend(u) {
-			u.runner.appendOutputLinef(u.id, "= %d is suspended", u.id)
+		d.shouldBlockWhenSuspending = order == "suspend-slowly"
+		if (tunnel{d.stream}).WaitOrSuspend(d) {
+			d.runner.appendOutputLinef(d.id, "= %d is suspended", d.id)
 			return
 		}
-		u.runner.appendOutputLinef(u.id, "= %d is awake", u.id)
+		d.runner.appendOutputLinef(d.id, "= %d is awake", d.id)
 	}
 }
 
-func (u *streamDriver) Suspend() func() {
-	if u.shouldBlockWhenSuspending {
-		<-u.commands
+func (d *streamDriver) Suspend() func() {
+	if d.shouldBlockWhenSuspending {
+		<-d.commands
 	}
 	return func() {
-		u.runner.appendOutputLinef(u.id, "= %d is resumed", u.id)
-		u.runCommands()
+		d.runner.appendOutputLinef(d.id, "= %d is resumed", d.id)
+		d.runCommands()
 	}
 }
 
 // finishUsingStream simulates the application finishing with the stream under
 // test. On a server connection, the stream's handler returns. On a client
 // connection, the stream is reset with CANCEL.
-func (u *streamDriver) finishUsingStream() {
-	if close(u.commands); u.runner.conn.isClient {
-		u.stream.Reset(message.Cancel)
+func (d *streamDriver) finishUsingStream() {
+	if close(d.commands); d.runner.conn.isClient {
+		d.stream.Reset(message.Cancel)
 	}
 }
 
-func (u *streamDriver) callStreamMethod(verb string, args []string) string {
-	s, t := u.stream, tunnel{u.stream}
-	n := func(i int) int { return u.runner.parseInt(args[i]) }
+func (d *streamDriver) callStreamMethod(verb string, args []string) string {
+	s, t := d.stream, tunnel{d.stream}
+	n := func(i int) int { return d.runner.parseInt(args[i]) }
 	switch verb {
 	case "head":
-		return u.readHead()
+		return d.readHead()
 	case "read":
 		p := make([]byte, n(0))
 		k, err := s.Read(p)
-		return u.describeRead(p[:k], err)
+		return d.describeRead(p[:k], err)
 	case "read-block":
 		b, err := s.ReadBlock(int64(n(0)))
 		if b == nil {
 			return "none, " + formatError(err)
 		}
 		defer b.Free()
-		return u.describeRead(b.Bytes(), err)
+		return d.describeRead(b.Bytes(), err)
 	case "await":
 		return formatError(s.WaitReadable())
 	case "await-for":
-		return fmt.Sprint(t.WaitReadableWithTimeout(u.runner.parseDuration(args[0])))
+		return fmt.Sprint(t.WaitReadableWithTimeout(d.runner.parseDuration(args[0])))
 	case "buffered":
 		k, complete := s.Buffered()
 		return fmt.Sprintf("%d, complete %v, readable %v", k, complete, t.CanReadWithoutBlocking())
@@ -225,27 +225,27 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 		}
 		return "none"
 	case "send":
-		return formatError(s.WriteHead(u.parseHead(args)))
+		return formatError(s.WriteHead(d.parseHead(args)))
 	case "write":
-		k, err := s.Write(u.nextBodyBytes(n(0)))
+		k, err := s.Write(d.nextBodyBytes(n(0)))
 		if k != n(0) {
-			u.bytesWritten.Add(int64(k - n(0)))
+			d.bytesWritten.Add(int64(k - n(0)))
 			return fmt.Sprintf("%d bytes, %s", k, formatError(err))
 		}
 		return formatError(err)
 	case "write-block":
-		return formatError(s.WriteBlock(u.fillPooledBufferWithTestData(n(0))))
+		return formatError(s.WriteBlock(d.fillPooledBufferWithTestData(n(0))))
 	case "write-other-block":
-		return formatError(s.WriteBlock(callerOwnedBodyBuffer{u, u.nextBodyBytes(n(0))}))
+		return formatError(s.WriteBlock(callerOwnedBodyBuffer{d, d.nextBodyBytes(n(0))}))
 	case "write-framed":
-		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
+		return formatError(t.WriteFramed(d.nextBodyBytes(n(0)), d.nextBodyBytes(n(1)), nil, d.nextBodyBytes(n(2))))
 	case "write-framed-block":
-		before, b := u.nextBodyBytes(n(0)), u.fillPooledBufferWithTestData(n(1))
-		return formatError(t.WriteFramed(before, b.Bytes(), b, u.nextBodyBytes(n(2))))
+		before, b := d.nextBodyBytes(n(0)), d.fillPooledBufferWithTestData(n(1))
+		return formatError(t.WriteFramed(before, b.Bytes(), b, d.nextBodyBytes(n(2))))
 	case "flush":
 		return formatError(s.Flush())
 	case "end":
-		h, _ := u.parseHead(append([]string{"200"}, args...))
+		h, _ := d.parseHead(append([]string{"200"}, args...))
 		return formatError(s.CloseWrite(&h.Fields))
 	case "close":
 		return formatError(t.Close())
@@ -254,22 +254,22 @@ func (u *streamDriver) callStreamMethod(verb string, args []string) string {
 	case "stop-reading":
 		return fmt.Sprint(s.StopReading())
 	case "close-idle":
-		t.SetIdleTimeout(u.runner.parseDuration(args[0]))
+		t.SetIdleTimeout(d.runner.parseDuration(args[0]))
 	case "grown":
 		return fmt.Sprint(t.RecvWindowGrowthBytes())
 	case "watch":
-		u.registerResetLogger()
+		d.registerResetLogger()
 	case "unwatch":
 		s.OnReset(nil)
 	default:
-		u.runner.t.Error("unknown call ", verb)
+		d.runner.t.Error("unknown call ", verb)
 	}
 	return "ok"
 }
 
-func (u *streamDriver) readHead() string {
+func (d *streamDriver) readHead() string {
 	h := message.Head{Method: "stale", Status: 999}
-	end, err := u.stream.ReadHead(&h)
+	end, err := d.stream.ReadHead(&h)
 	if err != nil && h.Status == 999 {
 		if end {
 			return "end, " + formatError(err)
@@ -289,7 +289,7 @@ func (u *streamDriver) readHead() string {
 
 // parseHead builds headers from words, which hold a method or status followed
 // by name=value pairs and an optional "end".
-func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
+func (d *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
 	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
 	if status, err := strconv.Atoi(words[0]); err == nil {
 		h = &message.Head{Status: status}
@@ -300,7 +300,7 @@ func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
 	for _, w := range words[1:] {
 		name, value, _ := strings.Cut(w, "=")
 		if count, ok := strings.CutPrefix(value, "x*"); ok {
-			value = strings.Repeat("x", u.runner.parseInt(count))
+			value = strings.Repeat("x", d.runner.parseInt(count))
 		}
 		switch {
 		case w == "end":
@@ -314,15 +314,15 @@ func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
 	return h, end
 }
 
-func (u *streamDriver) nextBodyBytes(n int) []byte {
-	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
+func (d *streamDriver) nextBodyBytes(n int) []byte {
+	return patternBytes(int(d.bytesWritten.Add(int64(n)))-n, n)
 }
 
 // fillPooledBufferWithTestData returns the next n bytes of the test body in a
 // pooled [chunk], the buffer type that a stream can send without copying.
-func (u *streamDriver) fillPooledBufferWithTestData(n int) message.Block {
+func (d *streamDriver) fillPooledBufferWithTestData(n int) message.Block {
 	c := newChunk(largeChunkSize)
-	c.writePos += copy(c.freeSpace(), u.nextBodyBytes(n))
+	c.writePos += copy(c.freeSpace(), d.nextBodyBytes(n))
 	return c
 }
 
@@ -340,9 +340,9 @@ func (b callerOwnedBodyBuffer) Free() {
 	b.owner.runner.appendOutputLinef(b.owner.id, "= %d: the block is given back", b.owner.id)
 }
 
-func (u *streamDriver) describeRead(p []byte, err error) string {
-	if !bytes.Equal(p, patternBytes(int(u.bytesRead.Add(int64(len(p))))-len(p), len(p))) {
-		u.runner.t.Errorf("stream %d: the read bytes differ from those sent", u.id)
+func (d *streamDriver) describeRead(p []byte, err error) string {
+	if !bytes.Equal(p, patternBytes(int(d.bytesRead.Add(int64(len(p))))-len(p), len(p))) {
+		d.runner.t.Errorf("stream %d: the read bytes differ from those sent", d.id)
 	}
 	if err != nil && len(p) == 0 {
 		return formatError(err)

@@ -71,41 +71,41 @@ const (
 // If the window is small, one stream may use seven eighths of it. The gRPC
 // clients for Go, Java and C++ start with 64 KiB, and enlarge the window only
 // when two thirds of it are used in one round trip.
-func (h *perStreamSendLimits) update(window int64) {
-	if window <= h.maxConnWindow {
+func (l *perStreamSendLimits) update(window int64) {
+	if window <= l.maxConnWindow {
 		return
 	}
-	h.maxConnWindow, h.reserveThreshold = window, window/2-minSmallStreamQuota
+	l.maxConnWindow, l.reserveThreshold = window, window/2-minSmallStreamQuota
 	if window < smallConnWindowThresholdBytes {
-		h.reserveThreshold = window / 8
+		l.reserveThreshold = window / 8
 	}
-	h.mediumThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
-	h.fairShareThreshold = max(window/6, h.mediumThreshold)
-	h.smallQuotaThreshold = h.mediumThreshold / 4
-	h.mediumStreamQuota = window / 64
-	h.smallStreamQuota = max(h.mediumThreshold/100, minSmallStreamQuota)
+	l.mediumThreshold = min(window/4, max(window/32, minMediumQuotaThreshold))
+	l.fairShareThreshold = max(window/6, l.mediumThreshold)
+	l.smallQuotaThreshold = l.mediumThreshold / 4
+	l.mediumStreamQuota = window / 64
+	l.smallStreamQuota = max(l.mediumThreshold/100, minSmallStreamQuota)
 }
 
 // windowShare returns the number of bytes of the connection's send window that
 // s may use now. A result of zero or less means that s must wait. The caller
 // must hold s.conn.writer.mu.
 func (s *Stream) windowShare() int64 {
-	w, h, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
+	w, l, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
 	sent := w.maxWindow - w.window // sent but not yet credited
 	limit := left
-	if others := h.maxConnWindow - left - sent; !w.windowUpdateReceived && others > h.maxConnWindow/8 {
+	if others := l.maxConnWindow - left - sent; !w.windowUpdateReceived && others > l.maxConnWindow/8 {
 		limit = w.maxWindow/2 + minSmallStreamQuota - sent
 	}
-	if free := min(left-h.reserveThreshold, limit); free >= maxSendDataSize {
+	if free := min(left-l.reserveThreshold, limit); free >= maxSendDataSize {
 		return free // enough for a full frame
 	}
 	inFlight := sent - w.peerReadBytes
 	return max(
-		min(left-h.reserveThreshold, limit),
-		min(left-h.fairShareThreshold-inFlight, limit),
-		min(left-h.mediumThreshold, h.mediumStreamQuota-inFlight),
-		min(left-h.smallQuotaThreshold, h.smallStreamQuota-inFlight),
-		min(left, h.smallStreamQuota-sent))
+		min(left-l.reserveThreshold, limit),
+		min(left-l.fairShareThreshold-inFlight, limit),
+		min(left-l.mediumThreshold, l.mediumStreamQuota-inFlight),
+		min(left-l.smallQuotaThreshold, l.smallStreamQuota-inFlight),
+		min(left, l.smallStreamQuota-sent))
 }
 
 // estimatePeerRead updates the stream's estimate of how many sent bytes the
@@ -120,7 +120,7 @@ func (s *Stream) windowShare() int64 {
 // therefore capped at the amount that a normal peer reads before it sends a
 // WINDOW_UPDATE.
 func (s *Stream) estimatePeerRead() {
-	w, h := &s.send, &s.conn.writer.sendWindowFairness
+	w, l := &s.send, &s.conn.writer.sendWindowFairness
 	frames := s.dataFramesReceived.Load()
 	if frames == w.framesAtReply {
 		return
@@ -128,24 +128,24 @@ func (s *Stream) estimatePeerRead() {
 	w.framesAtReply = frames
 	w.peerReadBytes = max(w.peerReadBytes,
 		min(w.unackedAtReply,
-			max(w.maxWindow/3, min(h.maxIncrement, w.maxWindow/2))))
+			max(w.maxWindow/3, min(l.maxIncrement, w.maxWindow/2))))
 	w.unackedAtReply = w.maxWindow - w.window
 }
 
 // initWindow sets the stream's initial send window.
-func (w *streamSendState) initWindow(window int64) {
-	w.window, w.maxWindow = window, window
+func (s *streamSendState) initWindow(window int64) {
+	s.window, s.maxWindow = window, window
 }
 
 // increaseSendWindow adds n bytes from the peer's WINDOW_UPDATE to the stream's
 // send window and wakes its writer. The caller must hold s.conn.writer.mu.
 func (s *Stream) increaseSendWindow(n int64) {
-	w, h := &s.send, &s.conn.writer.sendWindowFairness
+	w, l := &s.send, &s.conn.writer.sendWindowFairness
 	w.window += n
 	w.maxWindow = max(w.maxWindow, w.window)
 	w.windowUpdateReceived = true
 	w.unackedAtReply, w.peerReadBytes = max(w.unackedAtReply-n, 0), max(w.peerReadBytes-n, 0)
-	h.maxIncrement = max(h.maxIncrement, n)
+	l.maxIncrement = max(l.maxIncrement, n)
 	w.sendWindowCond.Signal()
 }
 
@@ -154,11 +154,11 @@ func (s *Stream) increaseSendWindow(n int64) {
 // take from the connection's send window. The caller must hold
 // s.conn.writer.mu.
 func (s *Stream) waitForShare() {
-	o := &s.conn.writer
-	o.wakeNextWaiter()
-	o.sendWindowFairness.numStreamsAtLimit++
+	fw := &s.conn.writer
+	fw.wakeNextWaiter()
+	fw.sendWindowFairness.numStreamsAtLimit++
 	s.send.sendWindowCond.Wait()
-	o.sendWindowFairness.numStreamsAtLimit--
+	fw.sendWindowFairness.numStreamsAtLimit--
 }
 
 // wakeShareWaiters wakes the streams blocked in waitForShare after the

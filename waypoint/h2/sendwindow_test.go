@@ -206,17 +206,17 @@ func (c *manualFlowControlClient) startReading(stream uint32) *autoFlowControlCl
 	return r
 }
 
-func (r *autoFlowControlClient) nextDataFrame(description string) *http2.DataFrame {
-	r.t.Helper()
-	f := r.manualFlowControlClient.nextDataFrame(description)
+func (c *autoFlowControlClient) nextDataFrame(description string) *http2.DataFrame {
+	c.t.Helper()
+	f := c.manualFlowControlClient.nextDataFrame(description)
 	for _, on := range []uint32{0, f.StreamID} {
-		if r.windowLeft[on] -= int(f.Length); r.unreadStreams[f.StreamID] {
+		if c.windowLeft[on] -= int(f.Length); c.unreadStreams[f.StreamID] {
 			continue
 		}
-		if r.pendingWindowUpdateBytes[on] += int(f.Length); r.pendingWindowUpdateBytes[on] >= r.windowLeft[on]/2 {
-			r.failTestOnError(r.framer.WriteWindowUpdate(on, uint32(r.pendingWindowUpdateBytes[on])))
-			r.windowLeft[on] += r.pendingWindowUpdateBytes[on]
-			r.pendingWindowUpdateBytes[on] = 0
+		if c.pendingWindowUpdateBytes[on] += int(f.Length); c.pendingWindowUpdateBytes[on] >= c.windowLeft[on]/2 {
+			c.failTestOnError(c.framer.WriteWindowUpdate(on, uint32(c.pendingWindowUpdateBytes[on])))
+			c.windowLeft[on] += c.pendingWindowUpdateBytes[on]
+			c.pendingWindowUpdateBytes[on] = 0
 		}
 	}
 	return f

@@ -313,7 +313,7 @@ var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 // for a DATA frame and false for a HEADERS frame. It returns an error if the
 // stream can no longer write. The caller must hold s.conn.writer.mu.
 func (s *Stream) waitWritable(data bool) error {
-	o, w := &s.conn.writer, &s.send
+	fw, w := &s.conn.writer, &s.send
 	for {
 		switch {
 		case w.err != nil:
@@ -323,22 +323,22 @@ func (s *Stream) waitWritable(data bool) error {
 		case data && !w.headersSent:
 			return errors.New("h2: body written before headers")
 		case data && w.window <= 0:
-			o.wakeNextWaiter()
+			fw.wakeNextWaiter()
 			w.writeBlockedOnPeer = true
 			w.sendWindowCond.Wait()
 			w.writeBlockedOnPeer = false
-		case !data && !o.hasBufferSpace() && (o.closing || o.err != nil):
+		case !data && !fw.hasBufferSpace() && (fw.closing || fw.err != nil):
 			// The buffer will never drain.
 			return notSentError(errClosedBeforeSend)
-		case !data && !o.hasBufferSpace():
+		case !data && !fw.hasBufferSpace():
 			w.waitingForBuffer = true
 			// Do not use dataWritableCond, whose waiters may be blocked on flow
 			// control. Headers do not need window credit.
-			o.headersWritableCond.Wait()
+			fw.headersWritableCond.Wait()
 			w.waitingForBuffer = false
-		case data && (!o.hasBufferSpace() || o.connSendWindow <= 0):
+		case data && (!fw.hasBufferSpace() || fw.connSendWindow <= 0):
 			w.waitingForBuffer, w.writeBlockedOnPeer = true, true
-			o.waitForSendCapacity()
+			fw.waitForSendCapacity()
 			w.waitingForBuffer, w.writeBlockedOnPeer = false, false
 		case data && s.windowShare() <= 0:
 			w.writeBlockedOnPeer = true
@@ -372,30 +372,30 @@ func (p *vectoredPayload) appendTo(b []byte, n int) []byte {
 func (s *Stream) Write(p []byte) (int, error) { return s.write(&vectoredPayload{p}) }
 
 func (s *Stream) write(p *vectoredPayload) (n int, err error) {
-	o := &s.conn.writer
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	defer o.wakeNextWaiter()
+	fw := &s.conn.writer
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	defer fw.wakeNextWaiter()
 	s.estimatePeerRead()
 	s.conn.announceWindow()
 	for left := p.len(); left > 0; {
 		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.windowShare(), int64(min(o.peerMaxFrameSize, maxSendDataSize)))
+		k := min(int64(left), s.send.window, s.windowShare(), int64(min(fw.peerMaxFrameSize, maxSendDataSize)))
 		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
 		s.send.sentData = s.send.sentData || k > 0
-		o.connSendWindow -= k
+		fw.connSendWindow -= k
 		n += int(k)
 		if left -= int(k); left == 0 || k >= minQuotaFrameSize {
-			o.dataFramesSent.Add(1)
+			fw.dataFramesSent.Add(1)
 		}
-		if left == 0 && o.canWriteDirectly() {
-			o.writeDirectly(&s.conn.stats.bytesWritten)
+		if left == 0 && fw.canWriteDirectly() {
+			fw.writeDirectly(&s.conn.stats.bytesWritten)
 		} else {
-			o.wakeWriter()
+			fw.wakeWriter()
 		}
 	}
 	return n, nil
@@ -427,33 +427,33 @@ func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error 
 //   - The transport is not a [LargeBodyTransport].
 //   - The frame would exceed a send window or the peer's maximum frame size.
 func (s *Stream) tryQueueZeroCopy(before []byte, b message.Block, after []byte) (placed bool, err error) {
-	o := &s.conn.writer
+	fw := &s.conn.writer
 	k, ok := b.(*chunk)
-	if !ok || o.vectored == nil || k.len() < minZeroCopyBytes {
+	if !ok || fw.vectored == nil || k.len() < minZeroCopyBytes {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	defer o.wakeNextWaiter()
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	defer fw.wakeNextWaiter()
 	s.estimatePeerRead()
 	s.conn.announceWindow()
 	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.windowShare() || n > int64(o.peerMaxFrameSize) {
+	if n > s.send.window || n > s.windowShare() || n > int64(fw.peerMaxFrameSize) {
 		return false, nil
 	}
 	h := s.beginFrame(len(before)+len(after), frameData, 0)
 	putFrameLength(h.b[s.send.lastFrameOffset:], int(n))
 	h.b = append(h.b, before...)
-	o.queueZeroCopyChunk(k)
+	fw.queueZeroCopyChunk(k)
 	h.b = append(h.b, after...)
 	s.send.window -= n
 	s.send.sentData = true
-	o.connSendWindow -= n
-	o.dataFramesSent.Add(1)
-	o.wakeWriter()
+	fw.connSendWindow -= n
+	fw.dataFramesSent.Add(1)
+	fw.wakeWriter()
 	return true, nil
 }
 
@@ -464,12 +464,12 @@ const typicalHeaderBlockSize = 512
 // beginFrame appends a frame header to the output, records its position, and
 // returns the buffer for the payload. The caller must hold s.conn.writer.mu.
 func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
-	o, w := &s.conn.writer, &s.send
-	o.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
-	b := o.ensureBuffer()
-	w.lastFrameOffset, w.lastFrameGeneration, w.hasQueuedAnyFrame = int32(len(b.b)), o.bufferSwapCount, true
+	fw, w := &s.conn.writer, &s.send
+	fw.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
+	b := fw.ensureBuffer()
+	w.lastFrameOffset, w.lastFrameGeneration, w.hasQueuedAnyFrame = int32(len(b.b)), fw.bufferSwapCount, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
-	o.inlineWrites.queuedFrames++
+	fw.inlineWrites.queuedFrames++
 	return b
 }
 
@@ -502,10 +502,10 @@ func (s *Stream) WriteHead(h *message.Head, end bool) error {
 }
 
 func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
-	o := &s.conn.writer
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	defer o.wakeNextWaiter()
+	fw := &s.conn.writer
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	defer fw.wakeNextWaiter()
 	if s.send.headersSent {
 		return false, errors.New("h2: headers written twice")
 	}
@@ -514,7 +514,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	}
 	s.conn.announceWindow()
 	if s.conn.isClient {
-		if h.Upgrade != "" && !o.extendedConnect {
+		if h.Upgrade != "" && !fw.extendedConnect {
 			return false, errors.New("h2: server does not support extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
 		}
 		s.isHEADRequest = h.Method == "HEAD"
@@ -530,13 +530,13 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	s.writeHeaderBlock(end, func() {
 		switch {
 		case s.conn.isClient:
-			o.headerEncoder.writeRequest(h)
+			fw.headerEncoder.writeRequest(h)
 		case s.isExtendedConnect && h.Status == 101:
 			granted := *h
 			granted.Status = 200
-			o.headerEncoder.writeResponse(&granted, true)
+			fw.headerEncoder.writeResponse(&granted, true)
 		default:
-			o.headerEncoder.writeResponse(h, s.isConnect)
+			fw.headerEncoder.writeResponse(h, s.isConnect)
 		}
 	})
 	return end && s.markHalfClosed(closedSend), nil
@@ -546,7 +546,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 // It adds CONTINUATION frames if the block exceeds the peer's frame size. The
 // caller must hold s.conn.writer.mu.
 func (s *Stream) writeHeaderBlock(end bool, encode func()) {
-	o := &s.conn.writer
+	fw := &s.conn.writer
 	flags := uint8(flagEndHeaders)
 	if end {
 		flags |= flagEndStream
@@ -555,9 +555,9 @@ func (s *Stream) writeHeaderBlock(end bool, encode func()) {
 	b := s.beginFrame(0, frameHeaders, flags)
 	at := int(s.send.lastFrameOffset)
 	encode()
-	finishHeaderBlock(b, at, s.id, o.peerMaxFrameSize)
-	o.dataFramesSent.Add(1)
-	o.wakeWriter()
+	finishHeaderBlock(b, at, s.id, fw.peerMaxFrameSize)
+	fw.dataFramesSent.Add(1)
+	fw.wakeWriter()
 }
 
 // finishHeaderBlock sets the length of the HEADERS frame that starts at the
@@ -594,10 +594,10 @@ func (s *Stream) CloseWrite(trailer *header.Fields) error {
 }
 
 func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
-	o, w := &s.conn.writer, &s.send
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	defer o.wakeNextWaiter()
+	fw, w := &s.conn.writer, &s.send
+	fw.mu.Lock()
+	defer fw.mu.Unlock()
+	defer fw.wakeNextWaiter()
 	if w.err != nil {
 		return false, w.err
 	}
@@ -609,22 +609,22 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 	}
 	switch {
 	case trailer != nil && trailer.Len() > 0:
-		s.writeHeaderBlock(true, func() { o.headerEncoder.writeFields(trailer, true) })
-	case w.hasQueuedAnyFrame && w.lastFrameGeneration == o.bufferSwapCount && o.buf != nil:
+		s.writeHeaderBlock(true, func() { fw.headerEncoder.writeFields(trailer, true) })
+	case w.hasQueuedAnyFrame && w.lastFrameGeneration == fw.bufferSwapCount && fw.buf != nil:
 		// The last frame has not been sent yet, so set END_STREAM on it instead
 		// of adding an empty frame.
-		o.buf.b[w.lastFrameOffset+4] |= flagEndStream
+		fw.buf.b[w.lastFrameOffset+4] |= flagEndStream
 		// A direct write would have needed a second frame.
-		o.inlineWrites.queuedFrames++
+		fw.inlineWrites.queuedFrames++
 		w.endStreamSent = true
 	default:
 		s.beginFrame(0, frameData, flagEndStream)
 		w.endStreamSent = true
-		o.wakeWriter()
+		fw.wakeWriter()
 	}
 	w.sendWindowCond.Broadcast() // make a blocked Write fail
 	if w.waitingForBuffer {
-		o.dataWritableCond.Broadcast()
+		fw.dataWritableCond.Broadcast()
 	}
 	return s.markHalfClosed(closedSend), nil
 }

@@ -157,25 +157,25 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 		s.discardUnread()
 	}
 
-	o, w := &s.conn.writer, &s.send
-	o.mu.Lock()
+	fw, w := &s.conn.writer, &s.send
+	fw.mu.Lock()
 	flooded := false
-	if rst && s.id != 0 && o.err == nil && !o.closing {
-		b := o.ensureBuffer()
+	if rst && s.id != 0 && fw.err == nil && !fw.closing {
+		b := fw.ensureBuffer()
 		b.b = appendRSTStream(b.b, s.id, e.Code)
-		o.queuedControlFrames++
-		flooded = o.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
-		o.wakeWriter()
+		fw.queuedControlFrames++
+		flooded = fw.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
+		fw.wakeWriter()
 	}
 	if w.err == nil {
 		w.err = e
 	}
 	w.sendWindowCond.Broadcast()
 	if w.waitingForBuffer {
-		o.dataWritableCond.Broadcast()
-		o.headersWritableCond.Broadcast()
+		fw.dataWritableCond.Broadcast()
+		fw.headersWritableCond.Broadcast()
 	}
-	o.mu.Unlock()
+	fw.mu.Unlock()
 	if flooded {
 		s.conn.terminate(errControlFlood)
 	}

@@ -265,11 +265,11 @@ func TestRTTIncreaseDetection(t *testing.T) {
 		{5 * ms, [3]time.Duration{20 * ms, 15 * ms, 20 * ms}, 15 * ms},
 		{5 * ms, [3]time.Duration{15*ms - 1, 20 * ms, 20 * ms}, 5 * ms},
 	} {
-		var p rttEstimator
+		var e rttEstimator
 		for i, d := range c.recent {
-			p.recentProbeRTTNanos[i].Store(int64(d))
+			e.recentProbeRTTNanos[i].Store(int64(d))
 		}
-		if got := p.raiseToPingRTT(c.known); got != c.want {
+		if got := e.raiseToPingRTT(c.known); got != c.want {
 			t.Errorf("raiseToPingRTT(%+v) = %v, want %v", c, got, c.want)
 		}
 	}

@@ -41,21 +41,21 @@ type task struct {
 	resume func() // nil to start the handler
 }
 
-func (j task) run() {
-	j.stream.conn.runHandler(j.stream, j.resume)
+func (t task) run() {
+	t.stream.conn.runHandler(t.stream, t.resume)
 }
 
-// start runs j on an idle worker or a new goroutine. It does not block.
-func (w *WorkerPool) start(j task) {
+// start runs t on an idle worker or a new goroutine. It does not block.
+func (w *WorkerPool) start(t task) {
 	if w == nil {
-		go j.run()
+		go t.run()
 		return
 	}
 	w.mu.Lock()
 	n := len(w.idleWorkers) - 1
 	if n < 0 {
 		w.mu.Unlock()
-		go w.runWorker(j)
+		go w.runWorker(t)
 		return
 	}
 	next := w.idleWorkers[n]
@@ -63,14 +63,14 @@ func (w *WorkerPool) start(j task) {
 	w.idleWorkers = w.idleWorkers[:n]
 	w.minIdle = min(w.minIdle, n)
 	w.mu.Unlock()
-	next <- j
+	next <- t
 }
 
-func (w *WorkerPool) runWorker(j task) {
+func (w *WorkerPool) runWorker(t task) {
 	self := make(chan task, 1)
-	for ok := true; ok; j, ok = <-self {
-		j.run()
-		j = task{} // do not retain the stream while idle
+	for ok := true; ok; t, ok = <-self {
+		t.run()
+		t = task{} // do not retain the stream while idle
 		w.mu.Lock()
 		if w.closed || len(w.idleWorkers) >= maxIdleWorkers {
 			w.mu.Unlock()

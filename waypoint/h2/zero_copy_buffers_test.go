@@ -117,16 +117,16 @@ func TestVectoredWriteDoesNotOverflowBufferHeadroom(t *testing.T) {
 // TestOutputBufferGrowsBySizeClass verifies that the output buffer moves to a
 // larger size class when necessary and keeps its contents.
 func TestOutputBufferGrowsBySizeClass(t *testing.T) {
-	var o frameWriter
-	o.init(nil)
-	_, _ = o.Write([]byte("x"))
+	var fw frameWriter
+	fw.init(nil)
+	_, _ = fw.Write([]byte("x"))
 	largest := outputBufferSizes[len(outputBufferSizes)-1]
 	for _, c := range []struct{ more, size int }{
 		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
 	} {
-		if o.reserveBufferSpace(c.more); cap(o.buf.b) != c.size || string(o.buf.b) != "x" {
+		if fw.reserveBufferSpace(c.more); cap(fw.buf.b) != c.size || string(fw.buf.b) != "x" {
 			t.Errorf(`after reserveBufferSpace(%d), the buffer has %q and capacity %d, want "x" and %d`,
-				c.more, o.buf.b, cap(o.buf.b), c.size)
+				c.more, fw.buf.b, cap(fw.buf.b), c.size)
 		}
 	}
 }
@@ -135,17 +135,17 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 // reference to a zero-copy buffer after sending it, because another connection
 // may reuse that buffer.
 func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
-	w := newMemoryTransport(func([]byte) {}, nil)
-	var o frameWriter
-	o.init(w)
+	mt := newMemoryTransport(func([]byte) {}, nil)
+	var fw frameWriter
+	fw.init(mt)
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
 	blocks := []zeroCopyPayload{{1, c}}
-	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
+	if n, err := fw.writeBatch(mt, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
 		blocks[0].pooledBuffer != nil ||
-		o.vectoredWriteBufs[0] != nil {
+		fw.vectoredWriteBufs[0] != nil {
 		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing "+
-			"retained", n, err, blocks[0].pooledBuffer != nil, o.vectoredWriteBufs[0] != nil)
+			"retained", n, err, blocks[0].pooledBuffer != nil, fw.vectoredWriteBufs[0] != nil)
 	}
 }
 

@@ -35,24 +35,24 @@ type testAcceptor struct {
 	callbackEvents []string
 }
 
-func (p *testAcceptor) Accept() (net.Conn, error) {
+func (a *testAcceptor) Accept() (net.Conn, error) {
 	select {
-	case v := <-p.acceptResults:
+	case v := <-a.acceptResults:
 		if err, ok := v.(error); ok {
 			return nil, err
 		}
 		return v.(net.Conn), nil
-	case <-p.closed:
+	case <-a.closed:
 		return nil, net.ErrClosed
 	}
 }
 
-func (p *testAcceptor) Close() error {
-	p.once.Do(func() { close(p.closed) })
+func (a *testAcceptor) Close() error {
+	a.once.Do(func() { close(a.closed) })
 	return nil
 }
 
-func (p *testAcceptor) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
+func (a *testAcceptor) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 
 // withTestAcceptor runs f with an acceptor that accepts every CONNECT. It then
 // checks that no connection is still counted and no goroutine has leaked.
@@ -61,10 +61,10 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 	cfg := newServerTLSConfig()
 	cfg.SessionTicketsDisabled = true // the client would not read the tickets
 	synctest.Test(t, func(t *testing.T) {
-		p := &testAcceptor{
+		a := &testAcceptor{
 			t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1),
 		}
-		p.Acceptor = &Acceptor{
+		a.Acceptor = &Acceptor{
 			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
 			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{MaxPendingConns: 100},
@@ -75,25 +75,25 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 				}).WaitOrSuspend(noopTunnelHandler{})
 			},
 		}
-		set(p)
+		set(a)
 		var ctx context.Context
-		ctx, p.stop = context.WithCancel(t.Context())
-		go func() { p.serveErr <- p.Serve(ctx, p) }()
-		f(p)
-		p.stop()
-		for _, c := range p.clients {
+		ctx, a.stop = context.WithCancel(t.Context())
+		go func() { a.serveErr <- a.Serve(ctx, a) }()
+		f(a)
+		a.stop()
+		for _, c := range a.clients {
 			_ = c.Close()
 		}
 		time.Sleep(time.Minute)
-		if err := <-p.serveErr; err != nil {
+		if err := <-a.serveErr; err != nil {
 			t.Error(err)
 		}
-		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 ||
-			p.ConnLimit.openConns.Load() != 0 ||
-			n.pendingCount != 0 || len(n.pendingByClientIP) != 0 {
+		if cl := a.PendingConns; a.Stats.Active.Load() != 0 || len(a.Conns()) != 0 ||
+			a.ConnLimit.openConns.Load() != 0 ||
+			cl.pendingCount != 0 || len(cl.pendingByClientIP) != 0 {
 			t.Errorf("%d active, %d tracked, %d counted and %d pending connections of %d clients remain, want none",
-				p.Stats.Active.Load(), len(p.Conns()), p.ConnLimit.openConns.Load(), n.pendingCount,
-				len(n.pendingByClientIP))
+				a.Stats.Active.Load(), len(a.Conns()), a.ConnLimit.openConns.Load(), cl.pendingCount,
+				len(cl.pendingByClientIP))
 		}
 	})
 }
@@ -106,56 +106,56 @@ type connWithRemoteIP struct {
 func (c connWithRemoteIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
 
 // dial opens a connection from ip without sending any data.
-func (p *testAcceptor) dial(ip string) net.Conn {
+func (a *testAcceptor) dial(ip string) net.Conn {
 	local, remote := net.Pipe()
-	p.clients = append(p.clients, remote)
-	p.acceptResults <- connWithRemoteIP{local, ip}
+	a.clients = append(a.clients, remote)
+	a.acceptResults <- connWithRemoteIP{local, ip}
 	synctest.Wait()
 	return remote
 }
 
-func (p *testAcceptor) newClient() *h2.Conn {
-	c := h2.NewClient(tls.Client(p.dial("10.0.0.1"), &tls.Config{InsecureSkipVerify: true}), h2.Options{})
+func (a *testAcceptor) newClient() *h2.Conn {
+	c := h2.NewClient(tls.Client(a.dial("10.0.0.1"), &tls.Config{InsecureSkipVerify: true}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	synctest.Wait()
 	return c
 }
 
-func (p *testAcceptor) openTunnel(c *h2.Conn) (message.TransportConn, error) {
+func (a *testAcceptor) openTunnel(c *h2.Conn) (message.TransportConn, error) {
 	defer synctest.Wait()
 	s, err := c.Open()
 	if err != nil {
 		return nil, err
 	}
-	return Connect(p.t.Context(), s, "10.0.0.2:80", nil, false)
+	return Connect(a.t.Context(), s, "10.0.0.2:80", nil, false)
 }
 
-func (p *testAcceptor) mustOpenTunnel(c *h2.Conn) message.TransportConn {
-	p.t.Helper()
-	conn, err := p.openTunnel(c)
+func (a *testAcceptor) mustOpenTunnel(c *h2.Conn) message.TransportConn {
+	a.t.Helper()
+	conn, err := a.openTunnel(c)
 	if err != nil {
-		p.t.Fatal(err)
+		a.t.Fatal(err)
 	}
 	return conn
 }
 
-func (p *testAcceptor) recordEvent(words ...any) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.callbackEvents = append(p.callbackEvents, fmt.Sprint(words...))
+func (a *testAcceptor) recordEvent(words ...any) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.callbackEvents = append(a.callbackEvents, fmt.Sprint(words...))
 }
 
 // checkEvents verifies the callback events that were recorded since the last
 // call.
-func (p *testAcceptor) checkEvents(want ...string) {
-	p.t.Helper()
+func (a *testAcceptor) checkEvents(want ...string) {
+	a.t.Helper()
 	synctest.Wait()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if !slices.Equal(p.callbackEvents, want) {
-		p.t.Errorf("heard %q, want %q", p.callbackEvents, want)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if !slices.Equal(a.callbackEvents, want) {
+		a.t.Errorf("heard %q, want %q", a.callbackEvents, want)
 	}
-	p.callbackEvents = nil
+	a.callbackEvents = nil
 }
 
 func isClosed(c net.Conn) bool {
@@ -164,9 +164,9 @@ func isClosed(c net.Conn) bool {
 }
 
 func TestAcceptorTracksConnections(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnOpen = func(c *Conn) {
-			p.recordEvent("opened ", c.ID, " from ", c.RemoteAddr, " at ", c.LocalAddr, " ", c.TLS.HandshakeComplete)
+	withTestAcceptor(t, func(a *testAcceptor) {
+		a.OnOpen = func(c *Conn) {
+			a.recordEvent("opened ", c.ID, " from ", c.RemoteAddr, " at ", c.LocalAddr, " ", c.TLS.HandshakeComplete)
 		}
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
@@ -192,11 +192,11 @@ func TestAcceptorTracksConnections(t *testing.T) {
 }
 
 func TestFailedHandshakesAreReported(t *testing.T) {
-	failed := func(p *testAcceptor) {
-		p.OnHandshakeError = func(from net.Addr, err error) {
-			p.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded))
+	failed := func(a *testAcceptor) {
+		a.OnHandshakeError = func(from net.Addr, err error) {
+			a.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded))
 		}
-		p.OnOpen = func(*Conn) { p.recordEvent("opened") }
+		a.OnOpen = func(*Conn) { a.recordEvent("opened") }
 	}
 	check := func(p *testAcceptor, c net.Conn, events ...string) {
 		p.t.Helper()
@@ -233,30 +233,30 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 // TestAcceptErrorBackoff verifies that the pause after an Accept error doubles
 // from 5 ms up to one second, and is reset by a successful accept.
 func TestAcceptErrorBackoff(t *testing.T) {
-	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
+	withTestAcceptor(t, func(*testAcceptor) {}, func(a *testAcceptor) {
 		for _, pauses := range [][]time.Duration{{0, 5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000}, {0, 5, 10}} {
 			for _, ms := range pauses {
 				began := time.Now()
-				if p.acceptResults <- syscall.EMFILE; time.Since(began) != ms*time.Millisecond {
-					p.t.Errorf("a pause of %v, want %v", time.Since(began), ms*time.Millisecond)
+				if a.acceptResults <- syscall.EMFILE; time.Since(began) != ms*time.Millisecond {
+					a.t.Errorf("a pause of %v, want %v", time.Since(began), ms*time.Millisecond)
 				}
 			}
-			p.dial("10.0.0.1")
+			a.dial("10.0.0.1")
 		}
 	})
 }
 
 func TestServeReturnsWhenListenerCloses(t *testing.T) {
-	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
-		_ = p.Close()
-		if time.Sleep(time.Second); len(p.serveErr) == 0 {
-			p.t.Error("Serve() is still running after the listener closed, want it to return")
+	withTestAcceptor(t, func(*testAcceptor) {}, func(a *testAcceptor) {
+		_ = a.Close()
+		if time.Sleep(time.Second); len(a.serveErr) == 0 {
+			a.t.Error("Serve() is still running after the listener closed, want it to return")
 		}
 	})
 }
 
 func TestConnLimitCountsFromAcceptToClose(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) { p.ConnLimit.Max = 2 }, func(p *testAcceptor) {
+	withTestAcceptor(t, func(a *testAcceptor) { a.ConnLimit.Max = 2 }, func(p *testAcceptor) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
 			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
@@ -282,7 +282,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
 		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
-		withTestAcceptor(t, func(p *testAcceptor) { p.PendingConns.MaxPendingConns = c.limit }, func(p *testAcceptor) {
+		withTestAcceptor(t, func(a *testAcceptor) { a.PendingConns.MaxPendingConns = c.limit }, func(p *testAcceptor) {
 			p.mustOpenTunnel(p.newClient()) // this connection is no longer pending
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
@@ -302,10 +302,10 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 }
 
 func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) {
+	withTestAcceptor(t, func(a *testAcceptor) {
 		// Exhausted from the start.
-		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
-		p.ShouldRejectStream = func(c *Conn) bool { return c.ID == 1 }
+		a.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} }
+		a.ShouldRejectStream = func(c *Conn) bool { return c.ID == 1 }
 	}, func(p *testAcceptor) {
 		_, err := p.openTunnel(p.newClient())
 		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
@@ -320,8 +320,8 @@ func TestCallbackRejectsStreamsUnderOverload(t *testing.T) {
 // report each such tunnel to its OnTunnelsReleased callback. It must also
 // report the tunnels of a connection that closes.
 func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsReleased = func(n int) { p.recordEvent(n) }
+	withTestAcceptor(t, func(a *testAcceptor) {
+		a.OnTunnelsReleased = func(n int) { a.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		first, second := p.newClient(), p.newClient()
 		p.mustOpenTunnel(first)
@@ -340,8 +340,8 @@ func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 }
 
 func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
-	withTestAcceptor(t, func(p *testAcceptor) {
-		p.OnTunnelsReleased = func(n int) { p.recordEvent(n) }
+	withTestAcceptor(t, func(a *testAcceptor) {
+		a.OnTunnelsReleased = func(n int) { a.recordEvent(n) }
 	}, func(p *testAcceptor) {
 		for range highLoadGoroutineThreshold {
 			go time.Sleep(time.Second)
@@ -357,20 +357,20 @@ func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 // connections get it after NewConnGoAwayDelay. On each connection, open streams
 // then have StreamGracePeriod to finish.
 func TestDrainSendsGoAwayToBusyConnsFirst(t *testing.T) {
-	withTestAcceptor(t, func(*testAcceptor) {}, func(p *testAcceptor) {
-		used, unused := p.newClient(), p.newClient()
-		tunnels := []message.TransportConn{p.mustOpenTunnel(used)}
+	withTestAcceptor(t, func(*testAcceptor) {}, func(a *testAcceptor) {
+		used, unused := a.newClient(), a.newClient()
+		tunnels := []message.TransportConn{a.mustOpenTunnel(used)}
 		began := time.Now()
-		p.Drain(DrainOptions{StreamGracePeriod: 20 * time.Second, NewConnGoAwayDelay: 7 * time.Second})
+		a.Drain(DrainOptions{StreamGracePeriod: 20 * time.Second, NewConnGoAwayDelay: 7 * time.Second})
 		time.Sleep(time.Second)
-		late := p.newClient()
+		late := a.newClient()
 		if used.CanOpenStream() {
-			p.t.Error("the used connection can still open streams, want a GOAWAY")
+			a.t.Error("the used connection can still open streams, want a GOAWAY")
 		}
-		tunnels = append(tunnels, p.mustOpenTunnel(unused), p.mustOpenTunnel(late))
+		tunnels = append(tunnels, a.mustOpenTunnel(unused), a.mustOpenTunnel(late))
 		for i, want := range []time.Duration{20 * time.Second, 27 * time.Second, 28 * time.Second} {
 			if _, err := io.ReadAll(tunnels[i]); err == nil || time.Since(began) != want {
-				p.t.Errorf("tunnel %d ends after %v with %v, want %v", i, time.Since(began), err, want)
+				a.t.Errorf("tunnel %d ends after %v with %v, want %v", i, time.Since(began), err, want)
 			}
 		}
 	})

@@ -20,20 +20,20 @@ type idleTunnel interface {
 // when its tunnel resumes.
 type tunnelResumeCallback func()
 
-func (f tunnelResumeCallback) Suspend() func() { return f }
+func (c tunnelResumeCallback) Suspend() func() { return c }
 
 // TestIdleTimeoutFiresWhileAllTunnelsAreSuspended verifies that each tunnel's
 // idle timeout expires on time, although no scan runs while all tunnels are
 // suspended.
 func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 	timeouts := make(map[int]time.Duration)
-	withTestAcceptor(t, func(p *testAcceptor) {
-		p.Handler = func(s *h2.Stream, conn *Conn) {
+	withTestAcceptor(t, func(a *testAcceptor) {
+		a.Handler = func(s *h2.Stream, conn *Conn) {
 			timeout := timeouts[int(conn.ID)]
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
 			tunnel := s.AsTunnelConn().(idleTunnel)
 			tunnel.SetIdleTimeout(timeout)
-			tunnel.WaitOrSuspend(tunnelResumeCallback(func() { p.recordEvent(timeout) }))
+			tunnel.WaitOrSuspend(tunnelResumeCallback(func() { a.recordEvent(timeout) }))
 		}
 		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
 	}, func(p *testAcceptor) {

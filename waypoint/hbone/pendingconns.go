@@ -35,37 +35,37 @@ type pendingConn struct {
 
 // add registers c as pending, and evicts another pending connection if the
 // limit is exceeded.
-func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
+func (cl *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	w := &pendingConn{conn: c}
-	if n == nil || n.MaxPendingConns <= 0 {
+	if cl == nil || cl.MaxPendingConns <= 0 {
 		return w
 	}
 	w.clientIP = AddrPort(c.RemoteAddr()).Addr()
-	n.mu.Lock()
-	if n.pendingByClientIP == nil {
-		n.pendingByClientIP = map[netip.Addr]*list.List{}
+	cl.mu.Lock()
+	if cl.pendingByClientIP == nil {
+		cl.pendingByClientIP = map[netip.Addr]*list.List{}
 	}
-	largest := n.pendingByClientIP[w.clientIP]
+	largest := cl.pendingByClientIP[w.clientIP]
 	if largest == nil {
 		largest = list.New()
-		n.pendingByClientIP[w.clientIP] = largest
+		cl.pendingByClientIP[w.clientIP] = largest
 	}
 	w.element = largest.PushBack(w)
 	w.countedByLimiter.Store(true)
-	n.pendingCount++
+	cl.pendingCount++
 	var evicted *pendingConn
-	if n.pendingCount > n.MaxPendingConns {
-		for _, other := range n.pendingByClientIP {
+	if cl.pendingCount > cl.MaxPendingConns {
+		for _, other := range cl.pendingByClientIP {
 			if other.Len() > largest.Len() {
 				largest = other
 			}
 		}
 		evicted = largest.Front().Value.(*pendingConn)
-		n.removeLocked(evicted)
+		cl.removeLocked(evicted)
 	}
-	n.mu.Unlock()
+	cl.mu.Unlock()
 	if evicted != nil {
-		n.EvictedCount.Add(1)
+		cl.EvictedCount.Add(1)
 		_ = evicted.conn.Close() // its serving goroutine sees the error
 	}
 	return w
@@ -74,23 +74,23 @@ func (n *PendingConnLimiter) add(c net.Conn) *pendingConn {
 // remove stops counting w against the limit on connections that have not opened
 // a stream yet. It is called when the connection opens a stream, and again when
 // the connection closes. Repeated calls do nothing.
-func (n *PendingConnLimiter) remove(w *pendingConn) {
+func (cl *PendingConnLimiter) remove(w *pendingConn) {
 	if !w.countedByLimiter.Load() {
 		return
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
 	if w.countedByLimiter.Load() {
-		n.removeLocked(w)
+		cl.removeLocked(w)
 	}
 }
 
-// removeLocked removes w from its client's list. The caller must hold n.mu.
-func (n *PendingConnLimiter) removeLocked(w *pendingConn) {
+// removeLocked removes w from its client's list. The caller must hold cl.mu.
+func (cl *PendingConnLimiter) removeLocked(w *pendingConn) {
 	w.countedByLimiter.Store(false)
-	n.pendingCount--
-	l := n.pendingByClientIP[w.clientIP]
+	cl.pendingCount--
+	l := cl.pendingByClientIP[w.clientIP]
 	if l.Remove(w.element); l.Len() == 0 {
-		delete(n.pendingByClientIP, w.clientIP)
+		delete(cl.pendingByClientIP, w.clientIP)
 	}
 }

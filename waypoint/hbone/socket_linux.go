@@ -101,31 +101,31 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 
 // read reads the available data from fd. It returns false if there is none,
 // which makes the poller wait.
-func (t *socketSyscallState) read(fd uintptr) bool {
+func (s *socketSyscallState) read(fd uintptr) bool {
 	for {
-		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
+		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&s.buf[0])), uintptr(len(s.buf)))
 		switch {
 		case e == syscall.EINTR:
 			continue
 		case e == syscall.EAGAIN:
 			return false
 		case e != 0:
-			t.err = os.NewSyscallError("read", e)
+			s.err = os.NewSyscallError("read", e)
 		case n == 0:
-			t.err = io.EOF
+			s.err = io.EOF
 		default:
-			t.n = int(n)
+			s.n = int(n)
 		}
 		return true
 	}
 }
 
-// write writes as much of t.buf to the socket fd as the kernel accepts. It is
+// write writes as much of s.buf to the socket fd as the kernel accepts. It is
 // the callback for [syscall.RawConn.Write]. It returns false if the socket's
 // send buffer is full, and Go then calls it again once the socket is writable.
-func (t *socketSyscallState) write(fd uintptr) bool {
-	for t.n < len(t.buf) {
-		rest := t.buf[t.n:]
+func (s *socketSyscallState) write(fd uintptr) bool {
+	for s.n < len(s.buf) {
+		rest := s.buf[s.n:]
 		n, _, e := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))
 		switch {
 		case e == syscall.EINTR:
@@ -133,10 +133,10 @@ func (t *socketSyscallState) write(fd uintptr) bool {
 		case e == syscall.EAGAIN:
 			return false
 		case e != 0:
-			t.err = os.NewSyscallError("write", e)
+			s.err = os.NewSyscallError("write", e)
 			return true
 		}
-		t.n += int(n)
+		s.n += int(n)
 	}
 	return true
 }

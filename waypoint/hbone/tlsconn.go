@@ -181,85 +181,85 @@ type tlsRecordBatcher struct {
 	err               error   // sticky write error from the socket
 }
 
-func (c *tlsRecordBatcher) Read(p []byte) (int, error) {
-	if c.readsMustNotBlock {
-		return c.socket.readNonBlocking(p)
+func (b *tlsRecordBatcher) Read(p []byte) (int, error) {
+	if b.readsMustNotBlock {
+		return b.socket.readNonBlocking(p)
 	}
-	return c.socket.Read(p)
+	return b.socket.Read(p)
 }
 
-func (c *tlsRecordBatcher) Write(p []byte) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.err != nil {
-		return 0, c.err
+func (b *tlsRecordBatcher) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.err != nil {
+		return 0, b.err
 	}
-	if !c.isBufferingWrites {
-		return c.socket.Write(p)
+	if !b.isBufferingWrites {
+		return b.socket.Write(p)
 	}
 	// Send only when the next record does not fit. A batch often ends with a
 	// short record, which then needs no system call of its own.
-	if c.buf != nil && len(*c.buf)+len(p) > maxRecordBatchBytes {
-		if err := c.sendLocked(); err != nil {
+	if b.buf != nil && len(*b.buf)+len(p) > maxRecordBatchBytes {
+		if err := b.sendLocked(); err != nil {
 			return 0, err
 		}
 	}
-	if c.buf == nil {
-		c.buf = batchBufferPool.Get().(*[]byte)
+	if b.buf == nil {
+		b.buf = batchBufferPool.Get().(*[]byte)
 	}
-	*c.buf = append(*c.buf, p...)
+	*b.buf = append(*b.buf, p...)
 	return len(p), nil
 }
 
-func (c *tlsRecordBatcher) beginBatch() {
-	c.mu.Lock()
-	c.isBufferingWrites = true
-	c.mu.Unlock()
+func (b *tlsRecordBatcher) beginBatch() {
+	b.mu.Lock()
+	b.isBufferingWrites = true
+	b.mu.Unlock()
 }
 
-func (c *tlsRecordBatcher) flush() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.isBufferingWrites = false
-	return c.sendLocked()
+func (b *tlsRecordBatcher) flush() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.isBufferingWrites = false
+	return b.sendLocked()
 }
 
 // tryFlush sends as much of the batch as the socket accepts without blocking,
 // and reports whether that was all of it. Otherwise the batch stays open until
 // flush is called. A non-nil tlsErr fails the batch, and flush returns it.
-func (c *tlsRecordBatcher) tryFlush(tlsErr error) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.err = cmp.Or(c.err, tlsErr); c.err != nil {
+func (b *tlsRecordBatcher) tryFlush(tlsErr error) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.err = cmp.Or(b.err, tlsErr); b.err != nil {
 		return false
 	}
-	if c.buf != nil {
+	if b.buf != nil {
 		var n int
-		if n, c.err = c.socket.writeReady(*c.buf); c.err != nil || n < len(*c.buf) {
-			*c.buf = slices.Delete(*c.buf, 0, n)
+		if n, b.err = b.socket.writeReady(*b.buf); b.err != nil || n < len(*b.buf) {
+			*b.buf = slices.Delete(*b.buf, 0, n)
 			return false
 		}
-		c.releaseBuffer()
+		b.releaseBuffer()
 	}
-	c.isBufferingWrites = false
+	b.isBufferingWrites = false
 	return true
 }
 
-func (c *tlsRecordBatcher) sendLocked() error {
-	if c.buf == nil || c.err != nil {
-		return c.err
+func (b *tlsRecordBatcher) sendLocked() error {
+	if b.buf == nil || b.err != nil {
+		return b.err
 	}
-	c.flushing.Store(true)
-	_, c.err = c.socket.Write(*c.buf)
-	c.flushing.Store(false)
-	c.releaseBuffer()
-	return c.err
+	b.flushing.Store(true)
+	_, b.err = b.socket.Write(*b.buf)
+	b.flushing.Store(false)
+	b.releaseBuffer()
+	return b.err
 }
 
-func (c *tlsRecordBatcher) releaseBuffer() {
-	*c.buf = (*c.buf)[:0]
-	batchBufferPool.Put(c.buf)
-	c.buf = nil
+func (b *tlsRecordBatcher) releaseBuffer() {
+	*b.buf = (*b.buf)[:0]
+	batchBufferPool.Put(b.buf)
+	b.buf = nil
 }
 
 var (

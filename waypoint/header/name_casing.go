@@ -37,22 +37,22 @@ func NewNameCasing(properOthers bool) *NameCasing {
 // Add records the original spelling of a header name. lower is the name in
 // lowercase, and written is the name as it was received. As in Envoy, the first
 // spelling of a repeated name is used.
-func (s *NameCasing) Add(lower, written string) {
-	if _, ok := s.originalByLowerName[lower]; !ok {
-		s.originalByLowerName[lower] = written
+func (nc *NameCasing) Add(lower, written string) {
+	if _, ok := nc.originalByLowerName[lower]; !ok {
+		nc.originalByLowerName[lower] = written
 	}
 }
 
 // Format converts a lower-case header name to the letter case in which it must
 // be sent.
-func (s *NameCasing) Format(name string) string {
-	if s == nil {
+func (nc *NameCasing) Format(name string) string {
+	if nc == nil {
 		return name
 	}
-	if w, ok := s.originalByLowerName[name]; ok {
+	if w, ok := nc.originalByLowerName[name]; ok {
 		return w
 	}
-	if !s.properCase {
+	if !nc.properCase {
 		return name
 	}
 	b := []byte(name)

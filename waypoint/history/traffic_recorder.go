@@ -79,13 +79,13 @@ type Recorder struct {
 // Observe adds the finished request or TCP connection r to the recent traffic
 // statistics of its Service. handle caches which Service that is. Use one
 // handle per filter chain, and pass it with every record of that chain.
-func (h *Recorder) Observe(handle *CachedServiceCounters, r *telemetry.Record) {
-	if h == nil {
+func (re *Recorder) Observe(handle *CachedServiceCounters, r *telemetry.Record) {
+	if re == nil {
 		return
 	}
 	s := handle.cachedCounters.Load()
 	if s == nil || s.noLongerTracked.Load() {
-		s = h.countersForChain(r.FilterChain)
+		s = re.countersForChain(r.FilterChain)
 		handle.cachedCounters.Store(s)
 	}
 	s.countRequestOrTCPSession(r)
@@ -103,64 +103,64 @@ func serviceHostFromName(name string) string {
 
 // countersForChain returns the counters of a filter chain's Service. It starts
 // periodic sampling if this is the first Service that the Recorder tracks.
-func (h *Recorder) countersForChain(chain string) *serviceCounters {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+func (re *Recorder) countersForChain(chain string) *serviceCounters {
+	re.mu.Lock()
+	defer re.mu.Unlock()
 	host := serviceHostFromName(chain)
-	if h.services[host] == nil && len(h.services) >= maxServices {
+	if re.services[host] == nil && len(re.services) >= maxServices {
 		host = "" // collects the traffic that no report includes
 	}
-	if s := h.services[host]; s != nil {
+	if s := re.services[host]; s != nil {
 		return s
 	}
-	if len(h.services) == 0 {
-		h.services, h.lastSampleTime = map[string]*serviceCounters{}, time.Now()
-		if !h.closed {
-			h.timer = time.AfterFunc(SampleInterval, h.sampleAllServices)
+	if len(re.services) == 0 {
+		re.services, re.lastSampleTime = map[string]*serviceCounters{}, time.Now()
+		if !re.closed {
+			re.timer = time.AfterFunc(SampleInterval, re.sampleAllServices)
 		}
 	}
 	s := &serviceCounters{}
-	h.services[host] = s
+	re.services[host] = s
 	return s
 }
 
 // sampleAllServices ends the current sampling interval by adding a data point
 // to the traffic history of every Service. It stops tracking the Services that
 // have had no traffic during the retained history.
-func (h *Recorder) sampleAllServices() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.lastSampleTime = h.lastSampleTime.Add(SampleInterval)
-	for host, s := range h.services {
+func (re *Recorder) sampleAllServices() {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	re.lastSampleTime = re.lastSampleTime.Add(SampleInterval)
+	for host, s := range re.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
 		if s.flushCountsToHistory(); s.idleIntervals >= PointsPerSeries ||
-			host == "" && len(h.services) < maxServices {
+			host == "" && len(re.services) < maxServices {
 			s.noLongerTracked.Store(true)
-			delete(h.services, host)
+			delete(re.services, host)
 		}
 	}
-	if len(h.services) > 0 && !h.closed {
-		h.timer.Reset(time.Until(h.lastSampleTime.Add(SampleInterval)))
+	if len(re.services) > 0 && !re.closed {
+		re.timer.Reset(time.Until(re.lastSampleTime.Add(SampleInterval)))
 	}
 }
 
 // IsEmpty reports whether the Recorder holds no traffic history for any
 // Service.
-func (h *Recorder) IsEmpty() bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return len(h.services) == 0
+func (re *Recorder) IsEmpty() bool {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	return len(re.services) == 0
 }
 
 // RecordConfigChange records that the filter chain or cluster with the given
 // name has changed.
-func (h *Recorder) RecordConfigChange(name string) {
+func (re *Recorder) RecordConfigChange(name string) {
 	now := time.Now()
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.configChangeTimes = appendChangeTime(h.configChangeTimes, now)
-	if s := h.services[serviceHostFromName(name)]; s != nil {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	re.configChangeTimes = appendChangeTime(re.configChangeTimes, now)
+	if s := re.services[serviceHostFromName(name)]; s != nil {
 		s.configChangeTimes = appendChangeTime(s.configChangeTimes, now)
 	}
 }
@@ -187,20 +187,20 @@ func recentConfigChangeTimes(changes []time.Time, now time.Time) []time.Time {
 }
 
 // Report returns the history of the Services with the given host names.
-func (h *Recorder) Report(hosts []string) *TrafficReport {
+func (re *Recorder) Report(hosts []string) *TrafficReport {
 	now := time.Now()
-	h.mu.Lock()
-	defer h.mu.Unlock()
+	re.mu.Lock()
+	defer re.mu.Unlock()
 	report := &TrafficReport{
 		EndTime: now, StepSeconds: SampleInterval.Seconds(),
-		ConfigChangeTimes: recentConfigChangeTimes(h.configChangeTimes, now),
+		ConfigChangeTimes: recentConfigChangeTimes(re.configChangeTimes, now),
 		Services:          map[string]Series{},
 	}
-	if len(h.services) > 0 {
-		report.EndTime = h.lastSampleTime
+	if len(re.services) > 0 {
+		report.EndTime = re.lastSampleTime
 	}
 	for _, host := range hosts {
-		if s := h.services[host]; s != nil && host != "" {
+		if s := re.services[host]; s != nil && host != "" {
 			report.Services[host] = Series{
 				Points: s.points(), ConfigChangeTimes: recentConfigChangeTimes(s.configChangeTimes, now),
 			}
@@ -210,10 +210,10 @@ func (h *Recorder) Report(hosts []string) *TrafficReport {
 }
 
 // Close stops sampling.
-func (h *Recorder) Close() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.closed = true; h.timer != nil {
-		h.timer.Stop()
+func (re *Recorder) Close() {
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if re.closed = true; re.timer != nil {
+		re.timer.Stop()
 	}
 }

@@ -21,27 +21,27 @@ func newRequestRecord(chain string, status int, duration time.Duration) *telemet
 
 func TestRecorderAggregatesRequestsPerInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var h Recorder
-		defer h.Close()
+		var re Recorder
+		defer re.Close()
 		var handle CachedServiceCounters
 		for range 98 {
-			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Millisecond))
+			re.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Millisecond))
 		}
-		h.Observe(&handle, newRequestRecord(cartFilterChainName, 503, 100*time.Millisecond))
-		h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Minute))
+		re.Observe(&handle, newRequestRecord(cartFilterChainName, 503, 100*time.Millisecond))
+		re.Observe(&handle, newRequestRecord(cartFilterChainName, 200, time.Minute))
 		denied := newRequestRecord(cartFilterChainName, 403, time.Hour)
 		denied.Authz.Verdict = &telemetry.Verdict{}
-		h.Observe(&handle, denied)
+		re.Observe(&handle, denied)
 		// TCP.
-		h.Observe(&handle, &telemetry.Record{FilterChain: cartFilterChainName, Duration: telemetry.MillisOf(time.Hour)})
+		re.Observe(&handle, &telemetry.Record{FilterChain: cartFilterChainName, Duration: telemetry.MillisOf(time.Hour)})
 		time.Sleep(SampleInterval + time.Second)
-		h.RecordConfigChange("inbound-vip|80|http/v2|cart")
-		h.RecordConfigChange(cartFilterChainName)
+		re.RecordConfigChange("inbound-vip|80|http/v2|cart")
+		re.RecordConfigChange(cartFilterChainName)
 		changed := time.Now()
 		time.Sleep(SampleInterval)
-		h.RecordConfigChange("inbound-vip|80|http|catalog")
+		re.RecordConfigChange("inbound-vip|80|http|catalog")
 
-		report := h.Report([]string{"cart", "catalog"})
+		report := re.Report([]string{"cart", "catalog"})
 		want := map[string]Series{"cart": {
 			Points:            []TrafficSample{{Requests: 102, Errors: 1, Denied: 1, P99LatencyMicros: 114_687}, {}},
 			ConfigChangeTimes: []time.Time{changed},
@@ -54,47 +54,47 @@ func TestRecorderAggregatesRequestsPerInterval(t *testing.T) {
 
 func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var h Recorder
-		defer h.Close()
+		var re Recorder
+		defer re.Close()
 		var handle CachedServiceCounters
 		for range 2 * PointsPerSeries {
-			h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
+			re.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 			time.Sleep(SampleInterval)
 			synctest.Wait()
 		}
-		if n := len(h.Report([]string{"cart"}).Services["cart"].Points); n != PointsPerSeries {
+		if n := len(re.Report([]string{"cart"}).Services["cart"].Points); n != PointsPerSeries {
 			t.Errorf("%d points, want %d", n, PointsPerSeries)
 		}
 		time.Sleep((PointsPerSeries + 1) * SampleInterval)
-		if !h.IsEmpty() {
+		if !re.IsEmpty() {
 			t.Fatal("an idle Service was kept")
 		}
-		h.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
+		re.Observe(&handle, newRequestRecord(cartFilterChainName, 200, 0))
 		time.Sleep(SampleInterval + time.Second)
-		if got := h.Report([]string{"cart"}).Services["cart"].Points; len(got) != 1 || got[0].Requests != 1 {
+		if got := re.Report([]string{"cart"}).Services["cart"].Points; len(got) != 1 || got[0].Requests != 1 {
 			t.Errorf("points = %+v, want one with one request", got)
 		}
 	})
 }
 
 func TestNumberOfServicesIsLimited(t *testing.T) {
-	var h Recorder
-	defer h.Close()
+	var re Recorder
+	defer re.Close()
 	for i := range maxServices + 100 {
-		h.Observe(&CachedServiceCounters{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
+		re.Observe(&CachedServiceCounters{}, newRequestRecord(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
 	}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(h.services) > maxServices+1 {
-		t.Errorf("%d Services, want at most %d", len(h.services), maxServices+1)
+	re.mu.Lock()
+	defer re.mu.Unlock()
+	if len(re.services) > maxServices+1 {
+		t.Errorf("%d Services, want at most %d", len(re.services), maxServices+1)
 	}
 }
 
 func TestObserveDoesNotAllocate(t *testing.T) {
-	var h Recorder
-	defer h.Close()
+	var re Recorder
+	defer re.Close()
 	handle, r := &CachedServiceCounters{}, newRequestRecord(cartFilterChainName, 200, time.Millisecond)
-	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() { re.Observe(handle, r) }); n != 0 {
 		t.Errorf("got %v allocations, want 0", n)
 	}
 }

@@ -127,14 +127,14 @@ type combinedSource struct {
 	certsFromCA *csrSource
 }
 
-func (p *combinedSource) String() string {
-	return p.files.String() + " and " + p.certsFromCA.String()
+func (s *combinedSource) String() string {
+	return s.files.String() + " and " + s.certsFromCA.String()
 }
 
 // Run implements [CertificateSource].
-func (p *combinedSource) Run(ctx context.Context, store *SecretStore) error {
-	p.files.loadAndWatch(ctx, store)
-	return p.certsFromCA.Run(ctx, store)
+func (s *combinedSource) Run(ctx context.Context, store *SecretStore) error {
+	s.files.loadAndWatch(ctx, store)
+	return s.certsFromCA.Run(ctx, store)
 }
 
 // isListening reports whether a server accepts connections on the Unix socket

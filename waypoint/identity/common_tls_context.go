@@ -23,13 +23,13 @@ type commonTLSContext struct {
 	peerVerifierSource *validationContextProvider // nil if peers are not verified
 }
 
-func (e *secretHolder) certificate() (*tls.Certificate, error) {
-	sec, err := e.load()
+func (h *secretHolder) certificate() (*tls.Certificate, error) {
+	sec, err := h.load()
 	if err != nil {
 		return nil, err
 	}
 	if sec.certificate == nil {
-		return nil, fmt.Errorf("secret %q is not a certificate", e.name)
+		return nil, fmt.Errorf("secret %q is not a certificate", h.name)
 	}
 	return sec.certificate, nil
 }
@@ -53,33 +53,33 @@ type cachedPeerCertVerifier struct {
 	err          error
 }
 
-func (r *validationContextProvider) currentVerifier() (*peerVerifier, error) {
-	if r.secretEntry == nil {
-		return r.staticVerifier, nil
+func (p *validationContextProvider) currentVerifier() (*peerVerifier, error) {
+	if p.secretEntry == nil {
+		return p.staticVerifier, nil
 	}
-	sec, err := r.secretEntry.load()
+	sec, err := p.secretEntry.load()
 	if err != nil {
 		return nil, err
 	}
-	if c := r.cachedVerifierForSDSSecret.Load(); c != nil && c.sourceSecret == sec {
+	if c := p.cachedVerifierForSDSSecret.Load(); c != nil && c.sourceSecret == sec {
 		return c.verifier, c.err
 	}
 	// Concurrent handshakes may both compile the verifier. Their results are
 	// equal.
 	m := &cachedPeerCertVerifier{sourceSecret: sec}
-	m.verifier, m.err = r.buildVerifierFromSecret(sec)
-	r.cachedVerifierForSDSSecret.Store(m)
+	m.verifier, m.err = p.buildVerifierFromSecret(sec)
+	p.cachedVerifierForSDSSecret.Store(m)
 	return m.verifier, m.err
 }
 
-func (r *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) (*peerVerifier, error) {
+func (p *validationContextProvider) buildVerifierFromSecret(sec *secretVersion) (*peerVerifier, error) {
 	if sec.validationContext == nil {
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
 	merged := &tlsv3.CertificateValidationContext{}
-	proto.Merge(merged, r.defaults)
+	proto.Merge(merged, p.defaults)
 	proto.Merge(merged, sec.validationContext)
-	v, err := newVerifier(r.rootDir, r.fieldPath, merged)
+	v, err := newVerifier(p.rootDir, p.fieldPath, merged)
 	if err != nil {
 		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
 	}
@@ -115,9 +115,9 @@ func (s *SecretStore) compileCommonContext(
 		if err != nil {
 			return nil, err
 		}
-		e := &secretHolder{}
-		e.current.Store(&secretVersion{certificate: pair})
-		c.certificateSecrets = append(c.certificateSecrets, e)
+		h := &secretHolder{}
+		h.current.Store(&secretVersion{certificate: pair})
+		c.certificateSecrets = append(c.certificateSecrets, h)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
 		e, err := c.subscribeToSDSSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name",
@@ -165,11 +165,11 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 		return nil, fieldErrorf(commonContextPath+".validation_context_type", "%T is not supported", t)
 	}
 	if sds != nil {
-		e, err := c.subscribeToSDSSecret(ref.fieldPath+".name", sds)
+		h, err := c.subscribeToSDSSecret(ref.fieldPath+".name", sds)
 		if err != nil {
 			return nil, err
 		}
-		ref.secretEntry = e
+		ref.secretEntry = h
 		return ref, ref.checkDefaultValidationContext()
 	}
 	var err error
@@ -187,17 +187,17 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 // SDS. This lets the proxy reject an invalid SAN matcher when the configuration
 // arrives, instead of at the first handshake. A missing trusted_ca is accepted,
 // because the SDS secret may supply it.
-func (r *validationContextProvider) checkDefaultValidationContext() error {
-	if r.defaults == nil {
+func (p *validationContextProvider) checkDefaultValidationContext() error {
+	if p.defaults == nil {
 		return nil
 	}
-	probe := proto.Clone(r.defaults).(*tlsv3.CertificateValidationContext)
+	probe := proto.Clone(p.defaults).(*tlsv3.CertificateValidationContext)
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
-	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
+	if _, err := newVerifier(p.rootDir, p.fieldPath, probe); err != nil {
 		return err
 	}
-	return new(peerVerifier).setSANMatchers(r.fieldPath, r.defaults)
+	return new(peerVerifier).setSANMatchers(p.fieldPath, p.defaults)
 }
 
 // CheckSecrets returns nil if all secrets of the context are available.
@@ -223,8 +223,8 @@ func (c *commonTLSContext) CheckSecrets() error {
 func (c *commonTLSContext) selectCertificate(
 	supports func(*tls.Certificate) error,
 ) (first *tls.Certificate, err error) {
-	for _, e := range c.certificateSecrets {
-		cert, err := e.certificate()
+	for _, h := range c.certificateSecrets {
+		cert, err := h.certificate()
 		if err != nil {
 			return nil, err
 		}

@@ -30,26 +30,26 @@ var systemBundlePaths = []string{
 	"/etc/ssl/cert.pem", // Alpine, BSD
 }
 
-// watchFileSecret loads the file-based secret of e and reloads it when its
+// watchFileSecret loads the file-based secret of h and reloads it when its
 // files change. If loading fails, the last good version is kept, or the secret
 // stays not ready if there is none. The next change to the files causes another
 // attempt.
-func (s *SecretStore) watchFileSecret(e *secretHolder) {
-	paths, err := fileSecretPaths(e.name)
+func (s *SecretStore) watchFileSecret(h *secretHolder) {
+	paths, err := fileSecretPaths(h.name)
 	if err != nil {
-		e.notReadyErr.Store(&err)
+		h.notReadyErr.Store(&err)
 		return
 	}
 	for i, p := range paths {
 		paths[i] = resolvePath(s.rootDir, p)
 	}
 	load := func() {
-		if err := s.loadFileSecret(e, paths); err != nil {
-			if e.current.Load() == nil {
-				e.notReadyErr.Store(&err)
+		if err := s.loadFileSecret(h, paths); err != nil {
+			if h.current.Load() == nil {
+				h.notReadyErr.Store(&err)
 			}
-			s.log.Warn("failed to read a secret from its files", "secret", e.name, "error", err,
-				"kept", e.current.Load() != nil)
+			s.log.Warn("failed to read a secret from its files", "secret", h.name, "error", err,
+				"kept", h.current.Load() != nil)
 		}
 	}
 	load()
@@ -76,12 +76,12 @@ func fileSecretPaths(name string) ([]string, error) {
 	return []string{cert, key}, nil
 }
 
-func (s *SecretStore) loadFileSecret(e *secretHolder, paths []string) error {
-	if e.name == systemRootsName {
+func (s *SecretStore) loadFileSecret(h *secretHolder, paths []string) error {
+	if h.name == systemRootsName {
 		for _, p := range paths {
 			if pem, err := readSecretFile(s.rootDir, p); err == nil {
-				return s.setSecret(e.name, computeSecretVersionHash(pem),
-					newTrustAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
+				return s.setSecret(h.name, computeSecretVersionHash(pem),
+					newTrustAnchorSecret(h.name, dropUnparsableCerts(pem), nil))
 			}
 		}
 		return fmt.Errorf("no system CA bundle found in %s; add one to the image", strings.Join(paths, ", "))
@@ -91,13 +91,13 @@ func (s *SecretStore) loadFileSecret(e *secretHolder, paths []string) error {
 		return err
 	}
 	if len(paths) == 1 {
-		return s.setSecret(e.name, computeSecretVersionHash(certs), newTrustAnchorSecret(e.name, certs, nil))
+		return s.setSecret(h.name, computeSecretVersionHash(certs), newTrustAnchorSecret(h.name, certs, nil))
 	}
 	key, err := readSecretFile(s.rootDir, paths[1])
 	if err != nil {
 		return err
 	}
-	return s.setSecret(e.name, computeSecretVersionHash(certs), newCertificateSecret(e.name, certs, key))
+	return s.setSecret(h.name, computeSecretVersionHash(certs), newCertificateSecret(h.name, certs, key))
 }
 
 // dropUnparsableCerts returns the PEM bundle data without the certificates that

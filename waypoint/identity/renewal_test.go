@@ -123,7 +123,7 @@ func TestUnresponsiveCAIsRetried(t *testing.T) {
 // jitter.
 type delayRange struct{ shortest, longest time.Duration }
 
-func (s delayRange) contains(d time.Duration) bool { return s.shortest <= d && d <= s.longest }
+func (r delayRange) contains(d time.Duration) bool { return r.shortest <= d && d <= r.longest }
 
 // backoffRange returns the range of a jittered backoff delay, from half the
 // given number of seconds to the full number.

@@ -44,25 +44,25 @@ type flakySDSServer struct {
 	requestTimes []time.Time
 }
 
-func (a *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
+func (s *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
 	request, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	n := len(a.streamEndCodes)
+	n := len(s.streamEndCodes)
 	if slices.Contains(request.GetResourceNames(), WorkloadSecret) {
-		a.mu.Lock()
-		n, a.requestTimes = len(a.requestTimes), append(a.requestTimes, time.Now())
-		a.mu.Unlock()
+		s.mu.Lock()
+		n, s.requestTimes = len(s.requestTimes), append(s.requestTimes, time.Now())
+		s.mu.Unlock()
 	}
 	switch {
-	case n >= len(a.streamEndCodes):
+	case n >= len(s.streamEndCodes):
 		<-stream.Context().Done()
 		return stream.Context().Err()
-	case a.streamEndCodes[n] == codes.OK:
-		return stream.Send(newSDSResponse("1", a.certificate))
+	case s.streamEndCodes[n] == codes.OK:
+		return stream.Send(newSDSResponse("1", s.certificate))
 	}
-	return status.Error(a.streamEndCodes[n], "no")
+	return status.Error(s.streamEndCodes[n], "no")
 }
 
 // TestSDSReconnectDelays verifies that the source reconnects to an SDS server

@@ -46,12 +46,12 @@ func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 // secret is ready.
 func (s *SecretStore) Status(name string) SecretStatus {
 	s.mu.Lock()
-	e := s.entries[name]
+	h := s.entries[name]
 	s.mu.Unlock()
-	if e == nil {
-		e = &secretHolder{name: name}
+	if h == nil {
+		h = &secretHolder{name: name}
 	}
-	return e.status()
+	return h.status()
 }
 
 // SecretError returns nil if the named secret is ready, and otherwise the
@@ -61,20 +61,20 @@ func (s *SecretStore) SecretError(name string) error { return s.Status(name).Err
 // Secrets returns the status of every secret that is present or required,
 // sorted by name.
 func (s *SecretStore) Secrets() (out []SecretStatus) {
-	for _, e := range s.sortedEntries() {
-		if status := e.status(); status.Err == nil || status.Warming {
+	for _, h := range s.sortedEntries() {
+		if status := h.status(); status.Err == nil || status.Warming {
 			out = append(out, status)
 		}
 	}
 	return out
 }
 
-func (e *secretHolder) status() SecretStatus {
-	sec, err := e.load()
+func (h *secretHolder) status() SecretStatus {
+	sec, err := h.load()
 	if err != nil {
 		return SecretStatus{
-			Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name},
-			Warming: e.isNeededByTLSConfig.Load(), Err: err,
+			Name: h.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: h.name},
+			Warming: h.isNeededByTLSConfig.Load(), Err: err,
 		}
 	}
 	return sec.SecretStatus

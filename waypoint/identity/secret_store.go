@@ -96,22 +96,22 @@ func (s *SecretStore) Close() { s.watcher.close() }
 // and starts watching them.
 func (s *SecretStore) ensure(name string, required bool) *secretHolder {
 	s.mu.Lock()
-	e := s.ensureLocked(name)
-	first := required && !e.isNeededByTLSConfig.Swap(true)
+	h := s.ensureLocked(name)
+	first := required && !h.isNeededByTLSConfig.Swap(true)
 	s.mu.Unlock()
 	if first && isFileSecret(name) {
-		s.watchFileSecret(e)
+		s.watchFileSecret(h)
 	}
-	return e
+	return h
 }
 
 func (s *SecretStore) ensureLocked(name string) *secretHolder {
-	e := s.entries[name]
-	if e == nil {
-		e = &secretHolder{name: name}
-		s.entries[name] = e
+	h := s.entries[name]
+	if h == nil {
+		h = &secretHolder{name: name}
+		s.entries[name] = h
 	}
-	return e
+	return h
 }
 
 // MarkSecretRequired marks the named secret as required. The store then loads
@@ -120,19 +120,19 @@ func (s *SecretStore) ensureLocked(name string) *secretHolder {
 // required.
 func (s *SecretStore) MarkSecretRequired(name string) { s.ensure(name, true) }
 
-func (e *secretHolder) load() (*secretVersion, error) {
-	if sec := e.current.Load(); sec != nil {
+func (h *secretHolder) load() (*secretVersion, error) {
+	if sec := h.current.Load(); sec != nil {
 		return sec, nil
 	}
 	cause := errSecretNotReceived
-	switch p := e.notReadyErr.Load(); {
+	switch p := h.notReadyErr.Load(); {
 	case p != nil:
 		cause = *p
-	case strings.HasPrefix(e.name, "invalid://"):
+	case strings.HasPrefix(h.name, "invalid://"):
 		cause = errors.New("istiod could not resolve the secret reference; check the status of the " +
 			"BackendTLSPolicy or DestinationRule")
 	}
-	return nil, fmt.Errorf("secret %q is not ready: %w", e.name, cause)
+	return nil, fmt.Errorf("secret %q is not ready: %w", h.name, cause)
 }
 
 // Subscribe registers fn to be called with the name of a secret after each
@@ -198,10 +198,10 @@ func (s *SecretStore) MarkXDSSecretRemoved(name string) {
 	if isLocalSecret(name) {
 		return
 	}
-	e := s.ensure(name, false)
+	h := s.ensure(name, false)
 	removedErr := errors.New("removed by the control plane")
-	e.notReadyErr.Store(&removedErr)
-	if e.current.Load() != nil {
+	h.notReadyErr.Store(&removedErr)
+	if h.current.Load() != nil {
 		s.log.Warn("istiod removed a secret that the configuration still refers to; keeping its last version",
 			"secret", name)
 	}
@@ -211,9 +211,9 @@ func (s *SecretStore) MarkXDSSecretRemoved(name string) {
 // list the secrets that the configuration refers to. A discarded secret must be
 // pushed again before it can be used.
 func (s *SecretStore) RetainXDSSecrets(names []string) {
-	for _, e := range s.sortedEntries() {
-		if !isLocalSecret(e.name) && !slices.Contains(names, e.name) && e.current.Swap(nil) != nil {
-			s.notifySecretChanged(e.name)
+	for _, h := range s.sortedEntries() {
+		if !isLocalSecret(h.name) && !slices.Contains(names, h.name) && h.current.Swap(nil) != nil {
+			s.notifySecretChanged(h.name)
 		}
 	}
 }
@@ -229,14 +229,14 @@ func (s *SecretStore) notifySecretUpdated(sec *secretVersion) {
 	s.notifySecretChanged(sec.Name)
 }
 
-func (e *secretHolder) set(sec *secretVersion) (changed bool) {
-	old := e.current.Load()
+func (h *secretHolder) set(sec *secretVersion) (changed bool) {
+	old := h.current.Load()
 	if old != nil && old.Version == sec.Version && old.certDigest == sec.certDigest &&
 		proto.Equal(old.Secret, sec.Secret) {
 		return false
 	}
-	e.current.Store(sec)
-	e.notReadyErr.Store(nil)
+	h.current.Store(sec)
+	h.notReadyErr.Store(nil)
 	return true
 }
 

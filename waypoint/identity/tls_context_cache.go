@@ -83,24 +83,24 @@ type cachedTLSContext[C any] struct {
 // to compile it if there is none. Errors are not cached. A context that fails
 // to compile fails on every call, so its listener accepts no connections and
 // its cluster opens none.
-func (s *compiledTLSContextMap[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (m *compiledTLSContextMap[C]) getOrCompile(key string, compile func() (C, error)) (C, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	now := time.Now()
-	u := s.entries[key]
+	u := m.entries[key]
 	if u == nil {
 		context, err := compile()
 		if err != nil {
 			return context, err
 		}
 		u = &cachedTLSContext[C]{context: context}
-		if s.entries == nil {
-			s.entries = map[string]*cachedTLSContext[C]{}
+		if m.entries == nil {
+			m.entries = map[string]*cachedTLSContext[C]{}
 		}
-		maps.DeleteFunc(s.entries, func(_ string, old *cachedTLSContext[C]) bool {
+		maps.DeleteFunc(m.entries, func(_ string, old *cachedTLSContext[C]) bool {
 			return now.Sub(old.lastUsed) > contextIdleTimeout
 		})
-		s.entries[key] = u
+		m.entries[key] = u
 	}
 	u.lastUsed = now
 	return u.context, nil

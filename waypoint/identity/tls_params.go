@@ -142,34 +142,34 @@ func resolveNames[T any](all map[string]T, names []string) (out []T) {
 //
 // crypto/tls cannot disable ChaCha20 in TLS 1.3, so a connection that
 // negotiates it is closed after the handshake.
-func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
+func (p *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
 	const path = tlsParamsFieldPath + ".compliance_policies"
 	if policy != tlsv3.TlsParameters_FIPS_202205 {
 		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
 	}
-	o.minVersion = max(o.minVersion, tls.VersionTLS12)
-	o.compliantSuites = aesGCMSuites
-	if len(o.cipherSuites) == 0 {
-		o.cipherSuites = aesGCMSuites[2:]
+	p.minVersion = max(p.minVersion, tls.VersionTLS12)
+	p.compliantSuites = aesGCMSuites
+	if len(p.cipherSuites) == 0 {
+		p.cipherSuites = aesGCMSuites[2:]
 	}
-	o.cipherSuites = slices.DeleteFunc(slices.Clone(o.cipherSuites), func(id uint16) bool {
+	p.cipherSuites = slices.DeleteFunc(slices.Clone(p.cipherSuites), func(id uint16) bool {
 		return !slices.Contains(aesGCMSuites, id)
 	})
-	o.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
-	if o.minVersion > o.maxVersion {
-		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.maxVersion))
+	p.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
+	if p.minVersion > p.maxVersion {
+		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(p.maxVersion))
 	}
 	return nil
 }
 
 // baseConfig returns a tls.Config with the settings that servers and clients
 // share, and with the given ALPN protocols.
-func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
+func (p *tlsParams) baseConfig(alpn []string) *tls.Config {
 	return &tls.Config{
-		MinVersion:       o.minVersion,
-		MaxVersion:       o.maxVersion,
-		CipherSuites:     o.cipherSuites,
-		CurvePreferences: o.curves,
+		MinVersion:       p.minVersion,
+		MaxVersion:       p.maxVersion,
+		CipherSuites:     p.cipherSuites,
+		CurvePreferences: p.curves,
 		NextProtos:       slices.Clone(alpn),
 		// Disable session resumption, so that every connection presents its
 		// certificate and withdrawn trust is not carried over. ztunnel does not
@@ -184,8 +184,8 @@ func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 // checkNegotiatedCipherSuite returns an error if cs uses a cipher suite that
 // the compliance policy forbids. crypto/tls cannot be configured to avoid all
 // such suites.
-func (o *tlsParams) checkNegotiatedCipherSuite(cs *tls.ConnectionState) error {
-	if len(o.compliantSuites) > 0 && !slices.Contains(o.compliantSuites, cs.CipherSuite) {
+func (p *tlsParams) checkNegotiatedCipherSuite(cs *tls.ConnectionState) error {
+	if len(p.compliantSuites) > 0 && !slices.Contains(p.compliantSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy",
 			tls.CipherSuiteName(cs.CipherSuite))
 	}

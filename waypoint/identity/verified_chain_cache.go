@@ -73,33 +73,33 @@ func intersectValidityPeriods(path []*x509.Certificate) (v validityPeriod) {
 // isVerified reports whether the chain with key k was accepted before and all
 // certificates of its path are valid at now. It evicts the entry if it has
 // expired.
-func (p *verifiedChainCache) isVerified(k certChainCacheKey, now time.Time) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	v, ok := p.validityByChain[k]
+func (c *verifiedChainCache) isVerified(k certChainCacheKey, now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	v, ok := c.validityByChain[k]
 	if !ok {
 		return false
 	}
 	if now.After(v.notAfter) {
-		delete(p.validityByChain, k)
+		delete(c.validityByChain, k)
 		return false
 	}
 	return !now.Before(v.notBefore)
 }
 
-func (p *verifiedChainCache) add(k certChainCacheKey, v validityPeriod) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.validityByChain == nil {
-		p.validityByChain = map[certChainCacheKey]validityPeriod{}
+func (c *verifiedChainCache) add(k certChainCacheKey, v validityPeriod) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.validityByChain == nil {
+		c.validityByChain = map[certChainCacheKey]validityPeriod{}
 	}
-	if len(p.validityByChain) >= maxCachedChains {
+	if len(c.validityByChain) >= maxCachedChains {
 		// Evict an arbitrary entry. That chain is verified again on its next
 		// use.
-		for old := range p.validityByChain {
-			delete(p.validityByChain, old)
+		for old := range c.validityByChain {
+			delete(c.validityByChain, old)
 			break
 		}
 	}
-	p.validityByChain[k] = v
+	c.validityByChain[k] = v
 }

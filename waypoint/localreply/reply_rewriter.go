@@ -106,13 +106,13 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 // given body. It modifies h and returns the new body. The request's telemetry
 // record rec temporarily holds the reply's status, headers and body, so that
 // access log filters and formats can use them.
-func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
+func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
 	defer func() { rec.ResponseCode, rec.ResponseHeaders, rec.LocalReplyBody = status, headers, "" }()
-	use, text, oldType := p.defaultFormat, body, h.Fields.Value(header.ContentType)
-	if i := slices.IndexFunc(p.mappers, func(m responseMapper) bool { return m.matches(rec) }); i >= 0 {
-		m := &p.mappers[i]
+	use, text, oldType := r.defaultFormat, body, h.Fields.Value(header.ContentType)
+	if i := slices.IndexFunc(r.mappers, func(m responseMapper) bool { return m.matches(rec) }); i >= 0 {
+		m := &r.mappers[i]
 		m.headers.Apply(h, rec) // the headers see the original status
 		if m.statusOverride != 0 {
 			h.Status, rec.ResponseCode = m.statusOverride, m.statusOverride

@@ -45,12 +45,12 @@ func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, notes, err := Compile(filtertest.ParseJSON(t, &hcmv3.LocalReplyConfig{}, c.config), route.Options{})
+			r, notes, err := Compile(filtertest.ParseJSON(t, &hcmv3.LocalReplyConfig{}, c.config), route.Options{})
 			if err != nil || len(notes) > 0 {
 				t.Fatalf("Compile(): warnings = %v, error = %v, want neither", notes, err)
 			}
 			h, rec := &message.Head{Status: c.status}, &telemetry.Record{}
-			body := p.Rewrite(h, "no", rec)
+			body := r.Rewrite(h, "no", rec)
 			contentType, _ := h.Get("content-type")
 			if h.Status != c.want || body != c.body || contentType != c.contentType {
 				t.Errorf("status, body, content type = %d %q %q, want %v %q %q",

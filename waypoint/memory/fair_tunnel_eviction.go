@@ -68,49 +68,49 @@ func NewEvictor(connections func() []Conn) *Evictor {
 const recountInterval = 250 * time.Millisecond
 
 // recountTunnelsLocked counts the non-idle tunnels of each connection and each
-// client identity. It also updates s.connsOverFairShare, the set of connections
+// client identity. It also updates e.connsOverFairShare, the set of connections
 // that already have too many tunnels to be given memory at another connection's
-// expense. The caller must hold s.mu.
-func (s *Evictor) recountTunnelsLocked() {
-	s.tunnelCountsByConn, s.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
-	for _, c := range s.listConnections() {
-		l := s.addConnLocked(c)
+// expense. The caller must hold e.mu.
+func (e *Evictor) recountTunnelsLocked() {
+	e.tunnelCountsByConn, e.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
+	for _, c := range e.listConnections() {
+		l := e.addConnLocked(c)
 		l.busyStreams, l.stalledStreams = c.TunnelShedder.CountStreamsForLoadShedding()
 		l.totalsForClient.busyTunnelCount += l.busyStreams
 	}
-	s.lastTunnelCountTime = time.Now()
+	e.lastTunnelCountTime = time.Now()
 	overShare := map[netip.AddrPort]time.Time{}
-	if busiest, victim := s.busiestClientLocked(); busiest != nil && victim.stalledStreams == 0 {
-		for a := range s.tunnelCountsByConn {
-			if !s.isBelowFairShareLocked(a, busiest, victim) {
-				overShare[a] = s.lastTunnelCountTime
+	if busiest, victim := e.busiestClientLocked(); busiest != nil && victim.stalledStreams == 0 {
+		for a := range e.tunnelCountsByConn {
+			if !e.isBelowFairShareLocked(a, busiest, victim) {
+				overShare[a] = e.lastTunnelCountTime
 			}
 		}
 	}
-	s.connsOverFairShare.Store(&overShare)
+	e.connsOverFairShare.Store(&overShare)
 }
 
-// addConnLocked starts tracking c under its client. The caller must hold s.mu.
-func (s *Evictor) addConnLocked(c Conn) *tunnelCountsForConn {
-	owner := s.loadByClient[c.ClientIdentity]
+// addConnLocked starts tracking c under its client. The caller must hold e.mu.
+func (e *Evictor) addConnLocked(c Conn) *tunnelCountsForConn {
+	owner := e.loadByClient[c.ClientIdentity]
 	if owner == nil {
 		owner = &clientTunnelCounts{}
-		s.loadByClient[c.ClientIdentity] = owner
+		e.loadByClient[c.ClientIdentity] = owner
 	}
 	l := &tunnelCountsForConn{Conn: c, totalsForClient: owner}
 	owner.conns = append(owner.conns, l)
-	s.tunnelCountsByConn[c.RemoteAddr] = l
+	e.tunnelCountsByConn[c.RemoteAddr] = l
 	return l
 }
 
 // incrementTunnelCountLocked counts one more busy tunnel on the connection from
-// addr. The caller must hold s.mu.
-func (s *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
-	l := s.tunnelCountsByConn[addr]
+// addr. The caller must hold e.mu.
+func (e *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
+	l := e.tunnelCountsByConn[addr]
 	if l == nil { // connected after the last count
-		for _, c := range s.listConnections() {
+		for _, c := range e.listConnections() {
 			if c.RemoteAddr == addr {
-				l = s.addConnLocked(c)
+				l = e.addConnLocked(c)
 			}
 		}
 		if l == nil {
@@ -130,12 +130,12 @@ func (s *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 // The result is true if the requesting client has fewer than half as many
 // non-idle tunnels as busiest. If the requester is itself the client busiest,
 // the tunnel counts of the two connections are compared instead. The caller
-// must hold s.mu.
-func (s *Evictor) isBelowFairShareLocked(
+// must hold e.mu.
+func (e *Evictor) isBelowFairShareLocked(
 	requesterAddr netip.AddrPort, busiest *clientTunnelCounts, victim *tunnelCountsForConn,
 ) bool {
 	mine, theirs := 0, victim.busyStreams
-	if l := s.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
+	if l := e.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		if mine = l.busyStreams; l.totalsForClient != busiest {
 			mine, theirs = l.totalsForClient.busyTunnelCount, busiest.busyTunnelCount
 		}
@@ -151,32 +151,32 @@ func (s *Evictor) isBelowFairShareLocked(
 // It prefers a tunnel whose client has stopped reading. Any other tunnel is
 // reset only if its client or connection has more than twice as many non-idle
 // tunnels as the requester.
-func (s *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
+func (e *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
-	if overShare := s.connsOverFairShare.Load(); overShare != nil {
+	if overShare := e.connsOverFairShare.Load(); overShare != nil {
 		at, isOverShare = (*overShare)[requesterAddr]
 	}
 	if isOverShare && time.Since(at) < recountInterval {
 		return false
 	}
-	if !s.mu.TryLock() {
+	if !e.mu.TryLock() {
 		if isOverShare {
 			return false
 		}
-		s.mu.Lock()
+		e.mu.Lock()
 	}
-	defer s.mu.Unlock()
-	if time.Since(s.lastTunnelCountTime) > recountInterval {
-		s.recountTunnelsLocked()
+	defer e.mu.Unlock()
+	if time.Since(e.lastTunnelCountTime) > recountInterval {
+		e.recountTunnelsLocked()
 	}
 	for {
-		busiest, victim := s.busiestClientLocked()
-		if busiest == nil || victim.stalledStreams == 0 && !s.isBelowFairShareLocked(requesterAddr, busiest, victim) {
+		busiest, victim := e.busiestClientLocked()
+		if busiest == nil || victim.stalledStreams == 0 && !e.isBelowFairShareLocked(requesterAddr, busiest, victim) {
 			return false
 		}
-		if s.evictTunnelLocked(victim) {
-			s.incrementTunnelCountLocked(requesterAddr)
+		if e.evictTunnelLocked(victim) {
+			e.incrementTunnelCountLocked(requesterAddr)
 			return true
 		}
 	}
@@ -184,18 +184,18 @@ func (s *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 
 // shedTunnels resets up to n tunnels to free memory. Each time, it picks the
 // client that currently has the most non-idle tunnels.
-func (s *Evictor) shedTunnels(n int64) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if time.Since(s.lastTunnelCountTime) > recountInterval {
-		s.recountTunnelsLocked()
+func (e *Evictor) shedTunnels(n int64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if time.Since(e.lastTunnelCountTime) > recountInterval {
+		e.recountTunnelsLocked()
 	}
 	for n > 0 {
-		busiest, victim := s.busiestClientLocked()
+		busiest, victim := e.busiestClientLocked()
 		if busiest == nil {
 			return
 		}
-		if s.evictTunnelLocked(victim) {
+		if e.evictTunnelLocked(victim) {
 			n--
 		}
 	}
@@ -204,9 +204,9 @@ func (s *Evictor) shedTunnels(n int64) {
 // busiestClientLocked returns the client with the most busy tunnels. It also
 // returns that client's connection with the most stalled tunnels, from which a
 // tunnel should be evicted. It returns nil if no tunnel is busy. The caller
-// must hold s.mu.
-func (s *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
-	for _, c := range s.loadByClient {
+// must hold e.mu.
+func (e *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
+	for _, c := range e.loadByClient {
 		if busiest == nil || c.busyTunnelCount > busiest.busyTunnelCount {
 			busiest = c
 		}
@@ -226,8 +226,8 @@ func (s *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tu
 // evictTunnelLocked resets one non-idle tunnel of the given connection to free
 // memory, and updates the tunnel counts. It returns false if all of the
 // connection's tunnels have closed or become idle since they were counted. The
-// caller must hold s.mu.
-func (s *Evictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
+// caller must hold e.mu.
+func (e *Evictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
 	if !victim.TunnelShedder.ShedStream() {
 		victim.totalsForClient.busyTunnelCount -= victim.busyStreams
 		victim.busyStreams, victim.stalledStreams = 0, 0
@@ -236,6 +236,6 @@ func (s *Evictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
 	victim.busyStreams--
 	victim.stalledStreams = max(victim.stalledStreams-1, 0)
 	victim.totalsForClient.busyTunnelCount--
-	s.EvictedTunnels.Add(1)
+	e.EvictedTunnels.Add(1)
 	return true
 }

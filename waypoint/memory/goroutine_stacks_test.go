@@ -20,8 +20,8 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	m := NewMonitor(Options{LimitBytes: limit})
 	// Keep the test's GC limit unchanged.
 	m.gcMemoryLimitBytes.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
-	k := m.NewAdmissionLimiter(cost, &inFlight)
-	before := k.limit.Load()
+	l := m.NewAdmissionLimiter(cost, &inFlight)
+	before := l.limit.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
@@ -31,11 +31,11 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {
-		if !k.Admit(inFlight.Add(1), netip.AddrPort{}) {
+		if !l.Admit(inFlight.Add(1), netip.AddrPort{}) {
 			t.Fatalf("request %d was rejected, want %d admitted", inFlight.Load(), before)
 		}
 	}
-	if now := k.limit.Load(); now > before-tunnels/4 {
+	if now := l.limit.Load(); now > before-tunnels/4 {
 		t.Errorf("request limit with tunnels = %d, want well below the initial %d", now, before)
 	}
 }

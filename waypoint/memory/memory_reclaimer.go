@@ -55,11 +55,11 @@ const (
 // because they closed or became idle. When the total reaches
 // releaseAfterTunnels, it schedules a return of free memory to the operating
 // system.
-func (g *Releaser) TunnelsReleased(n int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.freedTunnels += n; g.freedTunnels >= releaseAfterTunnels {
-		g.scheduleReleaseLocked()
+func (r *Releaser) TunnelsReleased(n int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.freedTunnels += n; r.freedTunnels >= releaseAfterTunnels {
+		r.scheduleReleaseLocked()
 	}
 }
 
@@ -70,14 +70,14 @@ func (g *Releaser) TunnelsReleased(n int) {
 // After the first configuration, it schedules a return of free memory to the
 // operating system. After a later one, it schedules a garbage collection only
 // if the update was large or slow to compile.
-func (g *Releaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if !g.firstConfigLoaded {
-		g.firstConfigLoaded = true
-		g.scheduleReleaseLocked()
+func (r *Releaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.firstConfigLoaded {
+		r.firstConfigLoaded = true
+		r.scheduleReleaseLocked()
 	} else if compileTime >= slowCompileThreshold || bytes >= largeUpdateThresholdBytes {
-		g.scheduleGCLocked()
+		r.scheduleGCLocked()
 	}
 }
 
@@ -87,44 +87,44 @@ func (g *Releaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
 //
 // The freed memory is returned to the operating system only if no other large
 // update arrives within maxReleaseDelay. Another update would just have to
-// allocate it again. The caller must hold g.mu.
-func (g *Releaser) scheduleGCLocked() {
-	if !g.gcScheduled {
-		g.gcScheduled = true
+// allocate it again. The caller must hold r.mu.
+func (r *Releaser) scheduleGCLocked() {
+	if !r.gcScheduled {
+		r.gcScheduled = true
 		time.AfterFunc(postUpdateGCDelay, func() {
 			runtime.GC()
-			g.mu.Lock()
-			g.gcScheduled = false
-			g.mu.Unlock()
+			r.mu.Lock()
+			r.gcScheduled = false
+			r.mu.Unlock()
 		})
 	}
-	g.largeUpdates++
-	n := g.largeUpdates
+	r.largeUpdates++
+	n := r.largeUpdates
 	time.AfterFunc(maxReleaseDelay, func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if g.largeUpdates == n {
-			g.scheduleReleaseLocked()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if r.largeUpdates == n {
+			r.scheduleReleaseLocked()
 		}
 	})
 }
 
 // scheduleReleaseLocked arranges for free memory to be returned to the
-// operating system soon. The caller must hold g.mu.
-func (g *Releaser) scheduleReleaseLocked() {
-	if g.releaseScheduled {
+// operating system soon. The caller must hold r.mu.
+func (r *Releaser) scheduleReleaseLocked() {
+	if r.releaseScheduled {
 		return
 	}
-	g.releaseScheduled = true
-	pause := min(releaseDelayToDurationRatio*g.timeSpentInLastRelease, maxReleaseDelay)
-	time.AfterFunc(max(minReleaseDelay, pause-time.Since(g.lastReleaseAt)), func() {
-		g.mu.Lock()
+	r.releaseScheduled = true
+	pause := min(releaseDelayToDurationRatio*r.timeSpentInLastRelease, maxReleaseDelay)
+	time.AfterFunc(max(minReleaseDelay, pause-time.Since(r.lastReleaseAt)), func() {
+		r.mu.Lock()
 		began := time.Now()
-		g.freedTunnels, g.lastReleaseAt, g.releaseScheduled = 0, began, false
-		g.mu.Unlock()
+		r.freedTunnels, r.lastReleaseAt, r.releaseScheduled = 0, began, false
+		r.mu.Unlock()
 		debug.FreeOSMemory()
-		g.mu.Lock()
-		g.timeSpentInLastRelease = time.Since(began)
-		g.mu.Unlock()
+		r.mu.Lock()
+		r.timeSpentInLastRelease = time.Since(began)
+		r.mu.Unlock()
 	})
 }

@@ -143,16 +143,16 @@ func (m *Monitor) SetLimit(limit int64) {
 // the maximum memory use of one request or session, in bytes. The second is the
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
-	k := &AdmissionLimiter{
+	l := &AdmissionLimiter{
 		monitor: m, inFlight: inFlight, costBytes: cost,
 		remeasureAt: math.MaxInt64,
 	}
-	k.limit.Store(math.MaxInt64)
+	l.limit.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.limiters = append(m.limiters, k)
+	m.limiters = append(m.limiters, l)
 	m.measureLocked()
-	return k
+	return l
 }
 
 // StartMeasuringMemoryAfterGC makes the Monitor measure memory after each
@@ -185,10 +185,10 @@ func (m *Monitor) measureLocked() {
 		for _, s := range m.runtimeMetrics {
 			live += int64(s.Value.Uint64()) // a memory size fits in int64
 		}
-		for _, k := range m.limiters {
-			inFlight := k.inFlight.Load()
+		for _, l := range m.limiters {
+			inFlight := l.inFlight.Load()
 			work += inFlight
-			rampingUp += k.recentCount(inFlight) * k.costBytes
+			rampingUp += l.recentCount(inFlight) * l.costBytes
 		}
 		for _, k := range m.limiters {
 			inFlight, more := k.inFlight.Load(), max(m.maxBytesInUse-live-rampingUp, 0)/k.costBytes
@@ -224,11 +224,11 @@ const requestMemoryRampUpTime = time.Second
 // recentCount estimates how many of the given number of in-flight requests or
 // sessions are too new to have reached their full memory use. The caller must
 // hold the Monitor's lock.
-func (k *AdmissionLimiter) recentCount(inFlight int64) int64 {
-	if now := time.Now(); now.Sub(k.inFlightCountSampledAt) >= requestMemoryRampUpTime {
-		k.olderSample, k.newerSample, k.inFlightCountSampledAt = k.newerSample, inFlight, now
+func (l *AdmissionLimiter) recentCount(inFlight int64) int64 {
+	if now := time.Now(); now.Sub(l.inFlightCountSampledAt) >= requestMemoryRampUpTime {
+		l.olderSample, l.newerSample, l.inFlightCountSampledAt = l.newerSample, inFlight, now
 	}
-	return max(inFlight-k.olderSample, 0)
+	return max(inFlight-l.olderSample, 0)
 }
 
 // updateGCLimit sets the garbage collector's memory limit based on the given
@@ -282,8 +282,8 @@ const loadCallbackInterval = time.Second
 // admitted without further checks. The caller must hold m.mu.
 func (m *Monitor) publishLoadLocked() {
 	work := int64(0)
-	for _, k := range m.limiters {
-		work += k.inFlight.Load()
+	for _, l := range m.limiters {
+		work += l.inFlight.Load()
 	}
 	upTo, usual := m.opts.OnLoadChange(work)
 	for _, k := range m.limiters {
@@ -303,8 +303,8 @@ func (m *Monitor) publishLoadLocked() {
 // Admit reports whether there is enough memory for a request or session that
 // has just started. n is the number of this kind in flight, including the new
 // one. The address is the remote address of the connection that it arrived on.
-func (k *AdmissionLimiter) Admit(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.fastLimit.Load() || k.admitSlow(client)
+func (l *AdmissionLimiter) Admit(n int64, client netip.AddrPort) bool {
+	return l == nil || n <= l.fastLimit.Load() || l.admitSlow(client)
 }
 
 // forcedGCCooldownMultiplier sets the minimum time between forced garbage
@@ -319,11 +319,11 @@ const forcedGCCooldownMultiplier = 20
 // reset another client's tunnel. Only one caller runs the collection.
 // Concurrent callers do not wait for it, because the waiting requests would use
 // more memory than it frees.
-func (k *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
-	m := k.monitor
-	if k.withinLimit() {
+func (l *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
+	m := l.monitor
+	if l.withinLimit() {
 		if m.mu.TryLock() { // else another goroutine is doing this
-			if k.inFlight.Load() > k.remeasureAt {
+			if l.inFlight.Load() > l.remeasureAt {
 				m.measureLocked()
 			} else {
 				m.publishLoadLocked()
@@ -332,13 +332,13 @@ func (k *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
 		}
 		return true
 	}
-	return m.tryForceGC() && k.withinLimit() || m.opts.Evictor != nil && m.opts.Evictor.EvictTunnelFor(client)
+	return m.tryForceGC() && l.withinLimit() || m.opts.Evictor != nil && m.opts.Evictor.EvictTunnelFor(client)
 }
 
 // withinLimit reports whether the number of in-flight requests or sessions that
-// k counts is at most the limit computed from the last memory measurement.
-func (k *AdmissionLimiter) withinLimit() bool {
-	return k.inFlight.Load() <= k.limit.Load()
+// l counts is at most the limit computed from the last memory measurement.
+func (l *AdmissionLimiter) withinLimit() bool {
+	return l.inFlight.Load() <= l.limit.Load()
 }
 
 // tryForceGC runs a garbage collection, measures memory again, and returns

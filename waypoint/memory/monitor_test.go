@@ -36,9 +36,9 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	})})
 	r.forcedGCRunning = true // disable forced collections
 	var inFlight atomic.Int64
-	k := r.NewAdmissionLimiter(32<<10, &inFlight)
+	l := r.NewAdmissionLimiter(32<<10, &inFlight)
 	begin := func() (n int64) {
-		for ; k.Admit(inFlight.Add(1), testClientAddr); n++ {
+		for ; l.Admit(inFlight.Add(1), testClientAddr); n++ {
 			if n > limit/(32<<10) {
 				t.Fatalf("admitted %v requests, want a rejection within the memory limit", n)
 			}
@@ -70,7 +70,7 @@ func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	runtime.KeepAlive(held)
 	others = 10
 	time.Sleep(recountInterval)
-	if !k.Admit(inFlight.Add(1), testClientAddr) {
+	if !l.Admit(inFlight.Add(1), testClientAddr) {
 		t.Error("a request that others made room for was rejected, want it admitted")
 	}
 }

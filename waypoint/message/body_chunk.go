@@ -69,24 +69,24 @@ func ReadChunkZeroCopy(from ZeroCopyReader, limit int64) (Chunk, bool) {
 	return Chunk{}, false
 }
 
-// Send writes the bytes of p, if any, and frees p.
-func (p Chunk) Send(to io.Writer) (err error) {
-	if p.zeroCopyBlock != nil && SameSlice(p.Bytes, p.zeroCopyBlock.Bytes()) {
-		return WriteBlock(to, p.zeroCopyBlock)
+// Send writes the bytes of c, if any, and frees c.
+func (c Chunk) Send(to io.Writer) (err error) {
+	if c.zeroCopyBlock != nil && SameSlice(c.Bytes, c.zeroCopyBlock.Bytes()) {
+		return WriteBlock(to, c.zeroCopyBlock)
 	}
-	if len(p.Bytes) > 0 {
-		_, err = to.Write(p.Bytes)
+	if len(c.Bytes) > 0 {
+		_, err = to.Write(c.Bytes)
 	}
-	p.Free()
+	c.Free()
 	return err
 }
 
-// Free releases the memory of p.
-func (p Chunk) Free() {
-	if p.zeroCopyBlock != nil {
-		p.zeroCopyBlock.Free()
-	} else if p.pooledBuf != nil {
-		chunkPools[slices.Index(chunkSizes[:], len(*p.pooledBuf))].Put(p.pooledBuf)
+// Free releases the memory of c.
+func (c Chunk) Free() {
+	if c.zeroCopyBlock != nil {
+		c.zeroCopyBlock.Free()
+	} else if c.pooledBuf != nil {
+		chunkPools[slices.Index(chunkSizes[:], len(*c.pooledBuf))].Put(c.pooledBuf)
 	}
 }
 

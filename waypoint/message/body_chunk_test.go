@@ -41,9 +41,9 @@ func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 		"":       func([]byte) []byte { return nil },
 	} {
 		from, to := &singleBlockReader{data: []byte("body")}, &recordingBlockWriter{}
-		p, ok := ReadChunkZeroCopy(from, 10)
-		p.Bytes = filter(p.Bytes)
-		if err := p.Send(to); !ok || err != nil || to.String() != want || from.freeCount != 1 {
+		c, ok := ReadChunkZeroCopy(from, 10)
+		c.Bytes = filter(c.Bytes)
+		if err := c.Send(to); !ok || err != nil || to.String() != want || from.freeCount != 1 {
 			t.Errorf("%q, want %q; freed %d times; %v", to.String(), want, from.freeCount, err)
 		}
 	}
@@ -63,9 +63,9 @@ func TestReadChunkUsesPooledBuffer(t *testing.T) {
 		from := &strings.Reader{}
 		allocations := testing.AllocsPerRun(100, func() {
 			from.Reset(text)
-			p, err := ReadChunk(from.Read, size)
-			if len(p.Bytes) != want || err != nil || p.Send(io.Discard) != nil {
-				t.Fatalf("ReadChunk(%d) = %d bytes, %v, want %v", size, len(p.Bytes), err, want)
+			c, err := ReadChunk(from.Read, size)
+			if len(c.Bytes) != want || err != nil || c.Send(io.Discard) != nil {
+				t.Fatalf("ReadChunk(%d) = %d bytes, %v, want %v", size, len(c.Bytes), err, want)
 			}
 		})
 		if allocations > 0 {

@@ -21,17 +21,17 @@ func (l *ChunkList) Len() int { return l.size }
 // Cap returns the size in bytes of the buffers that l holds.
 func (l *ChunkList) Cap() int { return l.capacity }
 
-// Keep adds the bytes of p to l. It shares p's buffer if it can, and otherwise
-// copies the bytes. The caller still owns p, but must not modify its bytes.
-func (l *ChunkList) Keep(p Chunk) {
-	b, ok := p.zeroCopyBlock.(SharedBlock)
-	if !ok || len(p.Bytes) < minSharedBlockBytes || !SameSlice(p.Bytes, b.Bytes()) {
-		l.Append(p.Bytes)
+// Keep adds the bytes of c to l. It shares c's buffer if it can, and otherwise
+// copies the bytes. The caller still owns c, but must not modify its bytes.
+func (l *ChunkList) Keep(c Chunk) {
+	b, ok := c.zeroCopyBlock.(SharedBlock)
+	if !ok || len(c.Bytes) < minSharedBlockBytes || !SameSlice(c.Bytes, b.Bytes()) {
+		l.Append(c.Bytes)
 		return
 	}
 	l.capacity += b.Retain()
-	l.size += len(p.Bytes)
-	l.chunks = append(l.chunks, p)
+	l.size += len(c.Bytes)
+	l.chunks = append(l.chunks, c)
 }
 
 // Append adds a copy of p to l.

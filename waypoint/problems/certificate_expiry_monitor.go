@@ -148,21 +148,21 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	var chain *tls.CertificateVerificationError
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	r := &h.clientCertRejections
+	f := &h.clientCertRejections
 	switch {
 	case errors.As(err, &verify), errors.As(err, &chain):
 	case strings.Contains(err.Error(), "remote error: tls:") && strings.Contains(err.Error(), "certificate"):
 		// A TLS alert from the client.
-		r = &h.proxyCertRejections
+		f = &h.proxyCertRejections
 	default:
 		return
 	}
 	now := time.Now()
-	if now.Sub(r.lastAt) > handshakeFailureTTL {
-		*r = handshakeFailures{firstAt: now}
+	if now.Sub(f.lastAt) > handshakeFailureTTL {
+		*f = handshakeFailures{firstAt: now}
 	}
-	r.lastAt, r.lastErr, r.count = now, err, r.count+1
-	r.lastClient, _, _ = net.SplitHostPort(remote.String())
+	f.lastAt, f.lastErr, f.count = now, err, f.count+1
+	f.lastClient, _, _ = net.SplitHostPort(remote.String())
 	h.ProblemNotifier.Notify()
 }
 
@@ -175,14 +175,14 @@ func (h *HandshakeMonitor) Problems() []Problem {
 		h.proxyCertRejections.toProblems("clients reject the waypoint's certificate")...)
 }
 
-func (r *handshakeFailures) toProblems(reason string) []Problem {
-	if time.Since(r.lastAt) > handshakeFailureTTL {
+func (f *handshakeFailures) toProblems(reason string) []Problem {
+	if time.Since(f.lastAt) > handshakeFailureTTL {
 		return nil
 	}
 	return []Problem{{
-		Kind: CertificateRejected, Reason: reason, Error: r.lastErr.Error(), AffectedScope: "client " + r.lastClient,
-		TrafficImpact: ServesNone, Since: r.firstAt, Expires: r.lastAt.Add(handshakeFailureTTL),
+		Kind: CertificateRejected, Reason: reason, Error: f.lastErr.Error(), AffectedScope: "client " + f.lastClient,
+		TrafficImpact: ServesNone, Since: f.firstAt, Expires: f.lastAt.Add(handshakeFailureTTL),
 		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
-			"with the older root (" + strconv.Itoa(r.count) + " connections have failed so far).",
+			"with the older root (" + strconv.Itoa(f.count) + " connections have failed so far).",
 	}}
 }

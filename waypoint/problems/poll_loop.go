@@ -14,12 +14,12 @@ type Notifier chan struct{}
 // to each [CheckFunc], which uses it to signal a new problem.
 func NewNotifier() Notifier { return make(Notifier, 1) }
 
-// Notify wakes the goroutine that waits on b, for example because a problem may
+// Notify wakes the goroutine that waits on n, for example because a problem may
 // have begun. It never blocks and may be called from any goroutine. It does
-// nothing if b is nil.
-func (b Notifier) Notify() {
+// nothing if n is nil.
+func (n Notifier) Notify() {
 	select {
-	case b <- struct{}{}:
+	case n <- struct{}{}:
 	default: // a notification is already pending
 	}
 }
@@ -36,7 +36,7 @@ const (
 
 // Run logs problems until ctx is canceled. Each problem is logged within a
 // second after it begins or ends.
-func (l *Tracker) Run(ctx context.Context) error {
+func (t *Tracker) Run(ctx context.Context) error {
 	var last time.Time
 	for {
 		select {
@@ -45,21 +45,21 @@ func (l *Tracker) Run(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-l.notifier: // this poll also covers the notification
+		case <-t.notifier: // this poll also covers the notification
 		default:
 		}
 		last = time.Now()
-		all, due := l.pollSources()
-		l.logChanges(all)
+		all, due := t.pollSources()
+		t.logChanges(all)
 		if len(all) == 0 {
-			l.waitForEvent(ctx, due)
+			t.waitForEvent(ctx, due)
 		}
 	}
 }
 
 // waitForEvent blocks until the list is notified, the given time is reached, or
 // ctx is canceled. A zero time is ignored.
-func (l *Tracker) waitForEvent(ctx context.Context, due time.Time) {
+func (t *Tracker) waitForEvent(ctx context.Context, due time.Time) {
 	var alarm <-chan time.Time
 	if !due.IsZero() {
 		// Wake up at least once a minute, because certificates expire by the
@@ -67,7 +67,7 @@ func (l *Tracker) waitForEvent(ctx context.Context, due time.Time) {
 		alarm = time.After(min(time.Until(due), time.Minute))
 	}
 	select {
-	case <-l.notifier:
+	case <-t.notifier:
 	case <-alarm:
 	case <-ctx.Done():
 	}

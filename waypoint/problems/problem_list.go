@@ -131,8 +131,8 @@ func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {
 }
 
 // ListActiveProblems returns the active problems, oldest first.
-func (l *Tracker) ListActiveProblems() []Problem {
-	all, _ := l.pollSources()
+func (t *Tracker) ListActiveProblems() []Problem {
+	all, _ := t.pollSources()
 	return all
 }
 
@@ -140,9 +140,9 @@ func (l *Tracker) ListActiveProblems() []Problem {
 // first. A CheckFunc can also return a future problem, whose ReportAfter has
 // not been reached. The result due is the earliest such time, or the zero time
 // if there are no future problems.
-func (l *Tracker) pollSources() (all []Problem, due time.Time) {
+func (t *Tracker) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
-	for _, source := range l.sources {
+	for _, source := range t.sources {
 		for _, p := range source() {
 			if !p.ReportAfter.After(time.Now()) {
 				all = append(all, p)
@@ -152,8 +152,8 @@ func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 		}
 	}
 	now := time.Now()
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	since := make(map[problemKey]time.Time, len(all))
 	for i := range all {
 		p := &all[i]
@@ -164,13 +164,13 @@ func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 		}
 		if p.Since.IsZero() {
 			p.Since = now
-			if began, known := l.firstSeen[id]; known {
+			if began, known := t.firstSeen[id]; known {
 				p.Since = began
 			}
 		}
 		since[id] = p.Since
 	}
-	l.firstSeen = since
+	t.firstSeen = since
 	slices.SortStableFunc(all, func(a, b Problem) int {
 		return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.AffectedScope, b.AffectedScope))
 	})
@@ -180,11 +180,11 @@ func (l *Tracker) pollSources() (all []Problem, due time.Time) {
 // LogChanges logs the problems that have begun or been resolved since the last
 // call. Problems with the same reason share one line, even if they affect
 // different parts of the configuration.
-func (l *Tracker) LogChanges() { l.logChanges(l.ListActiveProblems()) }
+func (t *Tracker) LogChanges() { t.logChanges(t.ListActiveProblems()) }
 
-func (l *Tracker) logChanges(all []Problem) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (t *Tracker) logChanges(all []Problem) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	parts, last := map[problemKey]int{}, map[Category]bool{}
 	for i := range all {
 		parts[problemKey{kind: all[i].Kind, reason: all[i].Reason}]++
@@ -194,32 +194,32 @@ func (l *Tracker) logChanges(all []Problem) {
 		p := &all[i]
 		id := problemKey{kind: p.Kind, reason: p.Reason}
 		n := parts[id]
-		if n == 0 || l.loggedProblems[id] {
+		if n == 0 || t.loggedProblems[id] {
 			continue
 		}
 		parts[id] = 0 // one line covers all parts
-		p.logProblem(l.log, n)
+		p.logProblem(t.log, n)
 	}
-	for id := range l.loggedProblems {
+	for id := range t.loggedProblems {
 		if !last[id.kind] {
 			last[id.kind] = true // log each kind only once
 			prefix := "resolved: "
-			if at, ok := l.expires[id.kind]; ok && !time.Now().Before(at) {
+			if at, ok := t.expires[id.kind]; ok && !time.Now().Before(at) {
 				prefix = "not seen recently: " // the requests may only have stopped
 			}
-			l.log.Info(prefix+logMessagesByKind[id.kind], "problem", string(id.kind))
+			t.log.Info(prefix+logMessagesByKind[id.kind], "problem", string(id.kind))
 		}
 	}
-	l.expires = map[Category]time.Time{}
+	t.expires = map[Category]time.Time{}
 	for i := range all {
 		p := &all[i]
-		if at, ok := l.expires[p.Kind]; !p.Expires.IsZero() && (!ok || p.Expires.Before(at)) {
-			l.expires[p.Kind] = p.Expires
+		if at, ok := t.expires[p.Kind]; !p.Expires.IsZero() && (!ok || p.Expires.Before(at)) {
+			t.expires[p.Kind] = p.Expires
 		}
 	}
-	l.loggedProblems = map[problemKey]bool{}
+	t.loggedProblems = map[problemKey]bool{}
 	for id := range parts {
-		l.loggedProblems[id] = true
+		t.loggedProblems[id] = true
 	}
 }
 

@@ -58,25 +58,25 @@ type Collector struct {
 // NewCollector returns a Collector for metrics that prepends prefix to each
 // metric name.
 func NewCollector(prefix string, metrics []Metric) *Collector {
-	t := &Collector{metrics: metrics}
+	c := &Collector{metrics: metrics}
 	for _, f := range metrics {
-		t.descs = append(t.descs, prometheus.NewDesc(prefix+f.Name, f.Help, f.Labels, nil))
+		c.descs = append(c.descs, prometheus.NewDesc(prefix+f.Name, f.Help, f.Labels, nil))
 	}
-	return t
+	return c
 }
 
 // Describe implements prometheus.Collector.
-func (t *Collector) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range t.descs {
+func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
+	for _, d := range c.descs {
 		ch <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (t *Collector) Collect(ch chan<- prometheus.Metric) {
-	for i, f := range t.metrics {
+func (c *Collector) Collect(ch chan<- prometheus.Metric) {
+	for i, f := range c.metrics {
 		f.Collect(func(value float64, labels ...string) {
-			ch <- prometheus.MustNewConstMetric(t.descs[i], f.Type, value, labels...)
+			ch <- prometheus.MustNewConstMetric(c.descs[i], f.Type, value, labels...)
 		})
 	}
 }

@@ -206,15 +206,15 @@ func (u *Updater) Run(ctx context.Context) error {
 		case <-waitOver:
 			u.forceCompile.Store(true)
 		}
-		p := u.compilePendingXDSChanges()
+		config := u.compilePendingXDSChanges()
 		waitOver = u.nextWarmingDeadlineChan()
-		if wait := u.emptyConfigDelayer.computeRemainingDelay(u.ActiveConfig.Load(), p,
+		if wait := u.emptyConfigDelayer.computeRemainingDelay(u.ActiveConfig.Load(), config,
 			u.XDS.Status().Streams); wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}
-		if u.ActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(p) {
-			u.activateConfig(p)
+		if u.ActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(config) {
+			u.activateConfig(config)
 		}
 	}
 }
@@ -225,10 +225,10 @@ func (u *Updater) Run(ctx context.Context) error {
 func (u *Updater) compilePendingXDSChanges() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	p := u.compile()
+	config := u.compile()
 	maps.Copy(u.changedClusters, u.recompiledClusters)
 	u.recompiledClusters = map[string]bool{}
-	return p
+	return config
 }
 
 // nextWarmingDeadlineChan returns a channel that fires at the next deadline of
@@ -304,15 +304,15 @@ func (u *Updater) setSubscription(typeURL string, names []string) {
 	})
 }
 
-// isInitialConfigComplete reports whether p is complete enough to become the
-// proxy's first active configuration. Like Envoy, the proxy waits indefinitely
-// for its first listeners, clusters and endpoints.
-func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
-	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
-	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
+// isInitialConfigComplete reports whether config is complete enough to become
+// the proxy's first active configuration. Like Envoy, the proxy waits
+// indefinitely for its first listeners, clusters and endpoints.
+func (u *Updater) isInitialConfigComplete(config *compiled.Config) bool {
+	hasClusters := len(config.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
+	if len(config.Listeners) == 0 || !hasClusters || len(config.WarmingChains) > 0 {
 		return false
 	}
-	for _, c := range p.Clusters {
+	for _, c := range config.Clusters {
 		if !c.Warm {
 			return false
 		}
@@ -320,8 +320,8 @@ func (u *Updater) isInitialConfigComplete(p *compiled.Config) bool {
 	return true
 }
 
-func (u *Updater) activateConfig(p *compiled.Config) {
-	err := u.ActivateConfig(p, maps.Keys(u.changedClusters))
+func (u *Updater) activateConfig(config *compiled.Config) {
+	err := u.ActivateConfig(config, maps.Keys(u.changedClusters))
 	u.changedClusters = map[string]bool{}
 	u.bindErr.Store(&err)
 	// Readiness depends on this, so set it only after the ports are open.

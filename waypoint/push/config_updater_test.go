@@ -62,8 +62,8 @@ func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixt
 			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
 			MemoryReclaimer: &memory.Releaser{}, ProblemNotifier: problems.NewNotifier(),
 			Log: slog.New(slog.DiscardHandler),
-			ActivateConfig: func(p *compiled.Config, clusters iter.Seq[string]) error {
-				u.ActiveConfig.Store(p)
+			ActivateConfig: func(config *compiled.Config, clusters iter.Seq[string]) error {
+				u.ActiveConfig.Store(config)
 				u.changedClusters = slices.Sorted(clusters)
 				return u.activateErr
 			},

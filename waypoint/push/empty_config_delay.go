@@ -57,27 +57,27 @@ func emptiesConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedR
 // removes all listeners or all clusters. The first call with such a
 // configuration starts the delay. stream is the sequence number of the current
 // xDS stream, for detecting reconnects.
-func (w *emptyConfigDelayer) computeRemainingDelay(
+func (d *emptyConfigDelayer) computeRemainingDelay(
 	activeConfig, nextConfig *compiled.Config, stream uint64,
 ) time.Duration {
 	removed, empty := emptiesConfig(activeConfig, nextConfig)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	began := w.delayed.Resource != ""
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	began := d.delayed.Resource != ""
 	switch {
 	case !empty:
-		w.delayed = config.UnappliedResource{}
+		d.delayed = config.UnappliedResource{}
 		return 0
 	case !began:
-		w.applyEmptyConfigAt, w.receivedOnXDSStreamID, w.resent = time.Now().Add(w.delay), stream, false
-	case w.resent || !time.Now().Before(w.applyEmptyConfigAt):
-		w.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
-			"confirmed", w.resent)
-		w.delayed = config.UnappliedResource{}
+		d.applyEmptyConfigAt, d.receivedOnXDSStreamID, d.resent = time.Now().Add(d.delay), stream, false
+	case d.resent || !time.Now().Before(d.applyEmptyConfigAt):
+		d.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
+			"confirmed", d.resent)
+		d.delayed = config.UnappliedResource{}
 		return 0
 	}
-	w.delayed = removed
-	return max(time.Until(w.applyEmptyConfigAt), time.Millisecond)
+	d.delayed = removed
+	return max(time.Until(d.applyEmptyConfigAt), time.Millisecond)
 }
 
 // confirmEmptyConfig reports whether an xDS response of type typeURL confirms a
@@ -87,32 +87,32 @@ func (w *emptyConfigDelayer) computeRemainingDelay(
 //
 // nextConfig is the configuration that results from the response, and stream is
 // the sequence number of the xDS stream that delivered it.
-func (w *emptyConfigDelayer) confirmEmptyConfig(
+func (d *emptyConfigDelayer) confirmEmptyConfig(
 	typeURL string, activeConfig, nextConfig *compiled.Config, stream uint64,
 ) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.delayed.TypeURL != typeURL || w.delayed.Resource == "" ||
-		w.resent ||
-		stream == w.receivedOnXDSStreamID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.delayed.TypeURL != typeURL || d.delayed.Resource == "" ||
+		d.resent ||
+		stream == d.receivedOnXDSStreamID {
 		return false
 	}
 	removed, empty := emptiesConfig(activeConfig, nextConfig)
-	w.resent = empty && removed.TypeURL == typeURL
-	return w.resent
+	d.resent = empty && removed.TypeURL == typeURL
+	return d.resent
 }
 
 // describeDelayedConfig returns one entry if the proxy is postponing a push
 // that removes all listeners or all clusters. The entry explains when the push
 // will be applied. If no push is being postponed, the result is nil.
-func (w *emptyConfigDelayer) describeDelayedConfig() []config.UnappliedResource {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.delayed.Resource == "" {
+func (d *emptyConfigDelayer) describeDelayedConfig() []config.UnappliedResource {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.delayed.Resource == "" {
 		return nil
 	}
-	held := w.delayed
+	held := d.delayed
 	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again "+
-		"after a reconnect", held.Reason, w.applyEmptyConfigAt.Format(time.RFC3339))
+		"after a reconnect", held.Reason, d.applyEmptyConfigAt.Format(time.RFC3339))
 	return []config.UnappliedResource{held}
 }

@@ -18,7 +18,7 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 	noListener, noCluster := &compiled.Config{Clusters: full.Clusters}, &compiled.Config{Listeners: full.Listeners}
 	for name, c := range map[string]struct {
 		next       *compiled.Config
-		event      func(w *emptyConfigDelayer)
+		event      func(d *emptyConfigDelayer)
 		wantActive bool // whether next is active afterward
 	}{
 		"nothing": {noListener, func(*emptyConfigDelayer) {}, false},

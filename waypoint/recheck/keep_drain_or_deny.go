@@ -29,13 +29,13 @@ type Decision struct {
 	PolicyDenial *filter.Denial
 }
 
-// Stricter returns the more severe of two results, or r if they are equally
+// Stricter returns the more severe of two results, or d if they are equally
 // severe.
-func (r Decision) Stricter(other Decision) Decision {
-	if other.Action > r.Action {
+func (d Decision) Stricter(other Decision) Decision {
+	if other.Action > d.Action {
 		return other
 	}
-	return r
+	return d
 }
 
 // DefaultDrainTime is the default of Istio's ProxyConfig.drainDuration, after

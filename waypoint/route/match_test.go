@@ -148,11 +148,11 @@ func TestStatusHeaderMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
-		for _, b := range parseGoldenFileIntoSections(f, "testdata/"+name+".txt") {
-			if b.kind != "config" {
+		for _, s := range parseGoldenFileIntoSections(f, "testdata/"+name+".txt") {
+			if s.kind != "config" {
 				continue
 			}
-			cfg, _, err := compileYAML(f, b.body())
+			cfg, _, err := compileYAML(f, s.body())
 			if err != nil {
 				f.Fatal(err)
 			}

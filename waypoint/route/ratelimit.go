@@ -135,11 +135,11 @@ type rateLimitRequestCost struct {
 // maxHitsAddend is the maximum cost of one request, as in Envoy.
 const maxHitsAddend = 1_000_000_000
 
-func (h *rateLimitRequestCost) evaluate(x *filter.Exchange) (uint64, bool) {
-	if h.costFormatString == nil {
-		return h.fixedCost, true
+func (c *rateLimitRequestCost) evaluate(x *filter.Exchange) (uint64, bool) {
+	if c.costFormatString == nil {
+		return c.fixedCost, true
 	}
-	v, _ := h.costFormatString.Value(x.Record)
+	v, _ := c.costFormatString.Value(x.Record)
 	n, err := strconv.ParseFloat(v, 64)
 	if err != nil || !(n >= 0 && n <= maxHitsAddend) {
 		return 0, false

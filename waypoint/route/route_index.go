@@ -90,12 +90,12 @@ func newRouteIndex(routes []*Route) *routeLookupIndex {
 		rarest := slices.MinFunc(keys, func(a, b literalMatchCondition) int {
 			return cmp.Or(cmp.Compare(count[a], count[b]), cmp.Compare(len(b.valueOrPrefix), len(a.valueOrPrefix)))
 		})
-		if p := x.ensureIndexForAttribute(rarest); p == nil {
+		if ri := x.ensureIndexForAttribute(rarest); ri == nil {
 			x.unindexedRoutes = append(x.unindexedRoutes, int32(i))
 		} else if rarest.mustMatchExactly {
-			p.routesByExactValue.add(rarest.valueOrPrefix, int32(i))
+			ri.routesByExactValue.add(rarest.valueOrPrefix, int32(i))
 		} else {
-			p.routesByPrefix.add(rarest.valueOrPrefix, int32(i))
+			ri.routesByPrefix.add(rarest.valueOrPrefix, int32(i))
 		}
 	}
 	return x
@@ -103,8 +103,8 @@ func newRouteIndex(routes []*Route) *routeLookupIndex {
 
 func (x *routeLookupIndex) ensureIndexForAttribute(k literalMatchCondition) *singleAttributeRouteIndex {
 	for i := range x.indexes {
-		if p := &x.indexes[i]; p.attributeKind == k.kind && p.name == k.name {
-			return p
+		if ri := &x.indexes[i]; ri.attributeKind == k.kind && ri.name == k.name {
+			return ri
 		}
 	}
 	if len(x.indexes) == maxIndexedAttributes {
@@ -154,18 +154,18 @@ const (
 
 func hashByte(hash uint64, c byte) uint64 { return (hash ^ uint64(lowerASCII(c))) * fnvPrime }
 
-func (t *routesByMatchString) add(text string, route int32) {
-	if i, found := slices.BinarySearch(t.sortedKeyLengths, len(text)); !found {
-		t.sortedKeyLengths = slices.Insert(t.sortedKeyLengths, i, len(text))
+func (s *routesByMatchString) add(text string, route int32) {
+	if i, found := slices.BinarySearch(s.sortedKeyLengths, len(text)); !found {
+		s.sortedKeyLengths = slices.Insert(s.sortedKeyLengths, i, len(text))
 	}
-	if t.positions == nil {
-		t.positions = map[uint64][]int32{}
+	if s.positions == nil {
+		s.positions = map[uint64][]int32{}
 	}
 	hash := uint64(fnvOffset)
 	for i := range len(text) {
 		hash = hashByte(hash, text[i])
 	}
-	t.positions[hash] = append(t.positions[hash], route)
+	s.positions[hash] = append(s.positions[hash], route)
 }
 
 // find returns the first route that matches r, or nil if there is none. path is
@@ -194,30 +194,30 @@ func (x *routeLookupIndex) find(r *Request, path string) *Route {
 	}
 }
 
-// appendRoutesThatMayMatch looks up the request h in p, which indexes routes by
-// a single attribute: the path, one header or one query parameter. It appends
-// slices of route indexes to lists and returns the result. These routes may
-// match the request, and the caller must still check all their conditions.
-func (p *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, path string, lists [][]int32) [][]int32 {
-	switch p.attributeKind {
+// appendRoutesThatMayMatch looks up the request h in ri, which indexes routes
+// by a single attribute: the path, one header or one query parameter. It
+// appends slices of route indexes to lists and returns the result. These routes
+// may match the request, and the caller must still check all their conditions.
+func (ri *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, path string, lists [][]int32) [][]int32 {
+	switch ri.attributeKind {
 	case attrPath:
-		return p.appendCandidates(path, lists)
+		return ri.appendCandidates(path, lists)
 	case attrQuery:
-		v, _, _ := h.QueryParam(p.name, message.KeepEncoded)
-		return p.appendCandidates(v, lists)
+		v, _, _ := h.QueryParam(ri.name, message.KeepEncoded)
+		return ri.appendCandidates(v, lists)
 	}
-	v, ok := p.headerMatcher.nthValue(h, 0)
+	v, ok := ri.headerMatcher.nthValue(h, 0)
 	if !ok {
 		return lists
 	}
-	next, more := p.headerMatcher.nthValue(h, 1)
-	if more && p.headerMatcher.joinValuesBeforeMatching {
-		return p.appendCandidates(p.headerMatcher.joinedValues(h), lists)
+	next, more := ri.headerMatcher.nthValue(h, 1)
+	if more && ri.headerMatcher.joinValuesBeforeMatching {
+		return ri.appendCandidates(ri.headerMatcher.joinedValues(h), lists)
 	}
-	lists = p.appendCandidates(v, lists)
+	lists = ri.appendCandidates(v, lists)
 	for i := 2; more; i++ {
-		lists = p.appendCandidates(next, lists)
-		next, more = p.headerMatcher.nthValue(h, i)
+		lists = ri.appendCandidates(next, lists)
+		next, more = ri.headerMatcher.nthValue(h, i)
 	}
 	return lists
 }
@@ -227,9 +227,9 @@ func (p *singleAttributeRouteIndex) appendRoutesThatMayMatch(h *message.Head, pa
 // equals v or is a prefix of v. The method appends slices of route indexes to
 // lists and returns the result. Its cost is bounded by the longest indexed
 // string, however long v is.
-func (p *singleAttributeRouteIndex) appendCandidates(v string, lists [][]int32) [][]int32 {
-	_, known := slices.BinarySearch(p.routesByExactValue.sortedKeyLengths, len(v))
-	lengths := p.routesByPrefix.sortedKeyLengths
+func (ri *singleAttributeRouteIndex) appendCandidates(v string, lists [][]int32) [][]int32 {
+	_, known := slices.BinarySearch(ri.routesByExactValue.sortedKeyLengths, len(v))
+	lengths := ri.routesByPrefix.sortedKeyLengths
 	if !known && len(lengths) == 0 {
 		return lists
 	}
@@ -238,7 +238,7 @@ func (p *singleAttributeRouteIndex) appendCandidates(v string, lists [][]int32) 
 		hash = hashByte(hash, v[i])
 		if len(lengths) > 0 && lengths[0] == i+1 {
 			lengths = lengths[1:]
-			if l := p.routesByPrefix.positions[hash]; l != nil {
+			if l := ri.routesByPrefix.positions[hash]; l != nil {
 				lists = append(lists, l)
 			}
 			if len(lengths) == 0 && !known {
@@ -246,7 +246,7 @@ func (p *singleAttributeRouteIndex) appendCandidates(v string, lists [][]int32) 
 			}
 		}
 	}
-	if l := p.routesByExactValue.positions[hash]; known && l != nil {
+	if l := ri.routesByExactValue.positions[hash]; known && l != nil {
 		lists = append(lists, l)
 	}
 	return lists

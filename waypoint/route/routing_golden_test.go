@@ -53,7 +53,7 @@ type fixtureSection struct {
 	lines         []string
 }
 
-func (b fixtureSection) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
+func (s fixtureSection) body() string { return strings.Trim(strings.Join(s.lines, "\n"), "\n") }
 
 func parseGoldenFileIntoSections(t testing.TB, name string) []fixtureSection {
 	f, err := os.Open(name)
@@ -85,9 +85,9 @@ func runFixture(t *testing.T, name string) {
 	var fail error
 	var request fixtureSection
 	var out strings.Builder
-	for _, b := range parseGoldenFileIntoSections(t, name) {
-		got := b.body()
-		switch b.kind {
+	for _, s := range parseGoldenFileIntoSections(t, name) {
+		got := s.body()
+		switch s.kind {
 		case "config":
 			if fail != nil {
 				t.Errorf("%s: unexpected compile error: %v", name, fail)
@@ -101,16 +101,16 @@ func runFixture(t *testing.T, name string) {
 			if fail != nil || cfg == nil {
 				t.Fatalf("%s: no configuration for the request: %v", name, fail)
 			}
-			request = b
+			request = s
 		case "want":
 			got = simulateRequest(t, cfg, request)
 		default:
-			t.Fatalf("%s: unknown block %q", name, b.kind)
+			t.Fatalf("%s: unknown block %q", name, s.kind)
 		}
-		if !golden.Updating() && got != b.body() {
-			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), b.body(), got)
+		if !golden.Updating() && got != s.body() {
+			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), s.body(), got)
 		}
-		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.comment, b.kind, got)
+		fmt.Fprintf(&out, "%s== %s\n%s\n\n", s.comment, s.kind, got)
 	}
 	if fail != nil {
 		t.Errorf("%s: unexpected compile error: %v", name, fail)
@@ -156,9 +156,9 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 	return cfg, notes, err
 }
 
-// simulateRequest routes the request that the test case b describes through
+// simulateRequest routes the request that the test case s describes through
 // cfg, and returns a text description of the outcome.
-func simulateRequest(t testing.TB, cfg *Config, b fixtureSection) string {
+func simulateRequest(t testing.TB, cfg *Config, s fixtureSection) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}
 	metadata := map[string]*structpb.Value{}
@@ -171,7 +171,7 @@ func simulateRequest(t testing.TB, cfg *Config, b fixtureSection) string {
 	}
 	filterName, random := "", uint64(0)
 	head := &req
-	for i, line := range b.lines {
+	for i, line := range s.lines {
 		word, rest, _ := strings.Cut(line, " ")
 		switch {
 		case line == "":

@@ -191,44 +191,44 @@ func acquireStreamFromCluster(
 	if err != nil {
 		return nil, err
 	}
-	l := &pooledUpstreamStream{ctx: ctx, lease: lease}
-	l.stopCancelOnContextDone = context.AfterFunc(ctx, l.cancel)
-	return l, nil
+	s := &pooledUpstreamStream{ctx: ctx, lease: lease}
+	s.stopCancelOnContextDone = context.AfterFunc(ctx, s.cancel)
+	return s, nil
 }
 
-func (l *pooledUpstreamStream) cancel() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.released {
-		l.lease.Stream.Reset(message.Cancel)
+func (s *pooledUpstreamStream) cancel() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.released {
+		s.lease.Stream.Reset(message.Cancel)
 	}
 }
 
 // release returns the stream to its pool, and records the call's result err in
 // the endpoint's statistics and outlier detection.
-func (l *pooledUpstreamStream) release(err error) {
-	l.stopCancelOnContextDone()
-	l.mu.Lock() // cancel may already be running
-	l.released = true
-	l.mu.Unlock()
-	host := l.lease.Host
+func (s *pooledUpstreamStream) release(err error) {
+	s.stopCancelOnContextDone()
+	s.mu.Lock() // cancel may already be running
+	s.released = true
+	s.mu.Unlock()
+	host := s.lease.Host
 	defer host.EndRequest()
-	defer l.lease.Release()
+	defer s.lease.Release()
 	switch _, hasStatus := errors.AsType[*StatusError](err); {
 	case err == nil, hasStatus:
 		host.MarkResponsive()
 		host.ReportOutcome(cluster.OutcomeSucceeded)
 		host.Stats.RequestsSuccess.Add(1)
-	case errors.Is(context.Cause(l.ctx), context.DeadlineExceeded):
+	case errors.Is(context.Cause(s.ctx), context.DeadlineExceeded):
 		host.ReportOutcome(cluster.OutcomeTimedOut)
 		host.Stats.RequestsTimeout.Add(1)
-	case l.ctx.Err() == nil:
+	case s.ctx.Err() == nil:
 		host.MarkResponsive()
 		host.ReportOutcome(cluster.OutcomeConnectFailed)
 		host.Stats.RequestsError.Add(1)
 	}
 	if err != nil {
-		l.lease.Stream.Reset(message.Cancel)
+		s.lease.Stream.Reset(message.Cancel)
 	}
 }
 

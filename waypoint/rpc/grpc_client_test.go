@@ -219,9 +219,9 @@ type resetCountingStream struct {
 	resets atomic.Int32
 }
 
-func (w *resetCountingStream) Reset(code message.ResetCode) {
-	w.resets.Add(1)
-	w.Stream.Reset(code)
+func (s *resetCountingStream) Reset(code message.ResetCode) {
+	s.resets.Add(1)
+	s.Stream.Reset(code)
 }
 
 // TestCancelAfterReleaseDoesNotReset verifies that a context that expires while
@@ -229,15 +229,15 @@ func (w *resetCountingStream) Reset(code message.ResetCode) {
 // may already belong to the next call.
 func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
-	l, err := acquireStreamFromCluster(t.Context(), m.Get("service"), message.HTTP2,
+	s, err := acquireStreamFromCluster(t.Context(), m.Get("service"), message.HTTP2,
 		&message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &resetCountingStream{Stream: l.lease.Stream}
-	l.lease.Stream = w
-	l.release(nil)
-	l.cancel()
+	w := &resetCountingStream{Stream: s.lease.Stream}
+	s.lease.Stream = w
+	s.release(nil)
+	s.cancel()
 	if n := w.resets.Load(); n != 0 {
 		t.Errorf("the stream was reset %d times, want 0", n)
 	}

@@ -101,12 +101,12 @@ func DoHTTPWithLimit(
 		return resp, nil, err
 	}
 	err = retryIfUnprocessed(ctx, func() error {
-		l, err := acquireStreamFromCluster(ctx, c, message.HTTP11, req)
+		s, err := acquireStreamFromCluster(ctx, c, message.HTTP11, req)
 		if err != nil {
 			return err
 		}
-		respBody, err = roundTrip(l.lease.Stream, req, body, resp, limit)
-		l.release(err)
+		respBody, err = roundTrip(s.lease.Stream, req, body, resp, limit)
+		s.release(err)
 		return err
 	})
 	return resp, respBody, wrapCallError(ctx, name, err)

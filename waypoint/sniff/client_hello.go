@@ -38,13 +38,13 @@ const maxHelloSize = 16 << 10
 // returns the ClientHello's server name. It returns [ErrTimeout] or a
 // connection error only if the client has sent nothing. An incomplete
 // ClientHello is [UnreadableHello].
-func (o *Inspector) ReadClientHello() (Hello, error) {
+func (in *Inspector) ReadClientHello() (Hello, error) {
 	for {
-		if h, done := o.helloParser.parse(o.buf); done {
+		if h, done := in.helloParser.parse(in.buf); done {
 			return h, nil
 		}
-		if err := o.readMore(); err != nil {
-			if len(o.buf) == 0 {
+		if err := in.readMore(); err != nil {
+			if len(in.buf) == 0 {
 				return Hello{}, err
 			}
 			return Hello{DetectionResult: UnreadableHello}, nil

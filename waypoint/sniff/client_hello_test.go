@@ -270,7 +270,7 @@ type replayConn struct {
 	r io.Reader
 }
 
-func (s *replayConn) Read(p []byte) (int, error) { return s.r.Read(p) }
+func (c *replayConn) Read(p []byte) (int, error) { return c.r.Read(p) }
 
 // FuzzHello verifies that if Go's TLS server parses a ClientHello, it sees the
 // same server name as policies do. It also verifies that the result does not

@@ -24,35 +24,35 @@ type Inspector struct {
 // spent waiting for the client (listener_filters_timeout), and 0 means no
 // limit.
 func NewInspector(conn message.TransportConn, timeout time.Duration) *Inspector {
-	o := &Inspector{conn: conn}
-	o.SetTimeout(timeout)
-	return o
+	in := &Inspector{conn: conn}
+	in.SetTimeout(timeout)
+	return in
 }
 
 // SetTimeout sets the inspection deadline to the current time plus timeout.
 // Zero means no limit.
-func (o *Inspector) SetTimeout(timeout time.Duration) {
-	o.deadline = time.Time{}
+func (in *Inspector) SetTimeout(timeout time.Duration) {
+	in.deadline = time.Time{}
 	if timeout > 0 {
-		o.deadline = time.Now().Add(timeout)
+		in.deadline = time.Now().Add(timeout)
 	}
 }
 
 // BufferedBytes returns the initial bytes that the Inspector has read from the
-// connection to detect its protocol. It returns nil if o is nil.
-func (o *Inspector) BufferedBytes() []byte {
-	if o == nil {
+// connection to detect its protocol. It returns nil if in is nil.
+func (in *Inspector) BufferedBytes() []byte {
+	if in == nil {
 		return nil
 	}
-	return o.buf
+	return in.buf
 }
 
 // WaitForData blocks until at least one byte has been read from the client.
-func (o *Inspector) WaitForData() error {
-	if len(o.buf) > 0 {
+func (in *Inspector) WaitForData() error {
+	if len(in.buf) > 0 {
 		return nil
 	}
-	return o.readMore()
+	return in.readMore()
 }
 
 // firstReadSize is the size of the first read from a tunnel. It is small
@@ -69,18 +69,18 @@ type timeoutWaitingConn interface {
 
 // readMore reads more bytes from the connection. It returns an error only if it
 // read none.
-func (o *Inspector) readMore() error {
-	if len(o.buf) == cap(o.buf) {
-		grown := make([]byte, len(o.buf), max(firstReadSize, 4*cap(o.buf)))
-		copy(grown, o.buf)
-		o.buf = grown
+func (in *Inspector) readMore() error {
+	if len(in.buf) == cap(in.buf) {
+		grown := make([]byte, len(in.buf), max(firstReadSize, 4*cap(in.buf)))
+		copy(grown, in.buf)
+		in.buf = grown
 	}
-	if p, ok := o.conn.(timeoutWaitingConn); ok && !o.deadline.IsZero() &&
-		!p.WaitReadableWithTimeout(time.Until(o.deadline)) {
+	if p, ok := in.conn.(timeoutWaitingConn); ok && !in.deadline.IsZero() &&
+		!p.WaitReadableWithTimeout(time.Until(in.deadline)) {
 		return ErrTimeout
 	}
-	n, err := o.conn.Read(o.buf[len(o.buf):cap(o.buf)])
-	o.buf = o.buf[:len(o.buf)+n]
+	n, err := in.conn.Read(in.buf[len(in.buf):cap(in.buf)])
+	in.buf = in.buf[:len(in.buf)+n]
 	if n > 0 {
 		return nil // the next Read repeats any error
 	}

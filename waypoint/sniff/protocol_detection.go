@@ -28,23 +28,23 @@ var errFirstLineTooLong = errors.New("cannot detect the protocol: the first line
 //
 // If the error is [ErrTimeout], the connection is still usable. Any other error
 // means that it cannot be served.
-func (o *Inspector) DetectProtocol() (compiled.SniffedProtocol, error) {
+func (in *Inspector) DetectProtocol() (compiled.SniffedProtocol, error) {
 	for {
-		if p, done := classifyProtocol(o.buf); done {
+		if p, done := classifyProtocol(in.buf); done {
 			return p, nil
 		}
-		if len(o.buf) >= maxFirstLineBytes {
+		if len(in.buf) >= maxFirstLineBytes {
 			return compiled.UnknownProtocol, errFirstLineTooLong
 		}
-		if err := o.readMore(); err != nil {
-			if rest, _ := skipEmptyLines(o.buf); bytes.IndexByte(rest, '\n') >= 0 {
+		if err := in.readMore(); err != nil {
+			if rest, _ := skipEmptyLines(in.buf); bytes.IndexByte(rest, '\n') >= 0 {
 				// A complete line that is still ambiguous is a truncated HTTP/2
 				// preface. An HTTP server could interpret it as a request, so
 				// it must not reach the TCP chain. The HTTP/2 server rejects
 				// it.
 				return compiled.H2C, nil
 			}
-			if errors.Is(err, ErrTimeout) || len(o.buf) == 0 {
+			if errors.Is(err, ErrTimeout) || len(in.buf) == 0 {
 				return compiled.UnknownProtocol, err
 			}
 			return compiled.UnknownProtocol, nil

@@ -33,16 +33,16 @@ const clientHelloTimeoutIfDisabled = 24 * time.Hour
 // added after the session started, or if the client sent nothing during
 // protocol detection. In those cases the network filters run again, and may end
 // the session.
-func (s *Session) inspectClientHello(o *sniff.Inspector) {
+func (s *Session) inspectClientHello(in *sniff.Inspector) {
 	if s.clientHelloTimeout == 0 {
 		return
 	}
-	o.SetTimeout(0)
-	if o.WaitForData() != nil {
+	in.SetTimeout(0)
+	if in.WaitForData() != nil {
 		return // the next read returns the same error
 	}
-	o.SetTimeout(s.clientHelloTimeout)
-	h, err := o.ReadClientHello()
+	in.SetTimeout(s.clientHelloTimeout)
+	h, err := in.ReadClientHello()
 	if err != nil || h.DetectionResult == sniff.NotTLS {
 		return
 	}
@@ -72,12 +72,12 @@ func (s *Session) inspectClientHello(o *sniff.Inspector) {
 // so that the access log can show it. It is used if the denial came before the
 // TLS ClientHello was read. It waits at most one second, because a TLS client
 // sends its ClientHello immediately.
-func (s *Session) recordDeniedServerName(o *sniff.Inspector, chain *compiled.Chain) {
+func (s *Session) recordDeniedServerName(in *sniff.Inspector, chain *compiled.Chain) {
 	if s.clientHelloTimeout == 0 || chain.TCP == nil || len(chain.TCP.AccessLogs) == 0 {
 		return
 	}
-	o.SetTimeout(time.Second)
-	if h, err := o.ReadClientHello(); err == nil {
+	in.SetTimeout(time.Second)
+	if h, err := in.ReadClientHello(); err == nil {
 		s.telemetryRecord.RequestedServerName = h.ServerName
 	}
 }

@@ -67,26 +67,26 @@ var (
 // chain is not a TCP chain.
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.telemetryRecord
-	c := diagnosis.Failure{
+	failure := diagnosis.Failure{
 		Cause: d.Cause, Record: r, Detail: d.Reason, Err: s.connectErr, Host: s.failedHost,
 		TunnelDst: s.connInfo.LocalAddr,
 	}
 	if r.UpstreamCluster != "" {
-		c.Cluster = s.env.Clusters.Get(r.UpstreamCluster)
+		failure.Cluster = s.env.Clusters.Get(r.UpstreamCluster)
 	}
 	if tcp != nil {
 		switch d.Cause {
 		case failures.CircuitBreaker:
-			c.LimitSettingName = diagnosis.MaxConnectionsSetting
+			failure.LimitSettingName = diagnosis.MaxConnectionsSetting
 		case failures.IdleTimeout:
-			c.ExpiredTimeout, c.LimitSettingName = tcp.IdleTimeout, "connectionPool.tcp.idleTimeout"
+			failure.ExpiredTimeout, failure.LimitSettingName = tcp.IdleTimeout, "connectionPool.tcp.idleTimeout"
 		case failures.DurationLimit:
-			c.ExpiredTimeout, c.LimitSettingName = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
+			failure.ExpiredTimeout, failure.LimitSettingName = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
 		}
 	}
 	if d == &reasonDrainTimeExpired {
-		c.ExpiredTimeout, c.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime),
+		failure.ExpiredTimeout, failure.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime),
 			recheck.DrainSettingName
 	}
-	s.env.FailureLog.Diagnose(&c)
+	s.env.FailureLog.Diagnose(&failure)
 }

@@ -116,13 +116,13 @@ type Session struct {
 
 // NewSession returns a session for the given downstream tunnel. Call
 // [Session.Serve] to run it.
-func (env *Proxy) NewSession(down message.TransportConn, info *filter.Conn, chains ChainResolver) *Session {
-	return &Session{env: env, downstream: down, connInfo: info, chainResolver: chains}
+func (p *Proxy) NewSession(down message.TransportConn, info *filter.Conn, chains ChainResolver) *Session {
+	return &Session{env: p, downstream: down, connInfo: info, chainResolver: chains}
 }
 
-// Serve runs the session until it ends. o holds the bytes that have already
+// Serve runs the session until it ends. in holds the bytes that have already
 // been read from the client, and is nil if there are none.
-func (s *Session) Serve(o *sniff.Inspector) {
+func (s *Session) Serve(in *sniff.Inspector) {
 	defer s.stopDrain()
 	chain, tunnel := s.chainResolver.RecheckChain()
 	if chain == nil { // removed since the tunnel was dispatched
@@ -155,7 +155,7 @@ func (s *Session) Serve(o *sniff.Inspector) {
 		if chain.TCP != nil {
 			s.selectCluster(chain.TCP)
 		}
-		s.recordDeniedServerName(o, chain)
+		s.recordDeniedServerName(in, chain)
 		d.WaitCloseDelay(s.downstream)
 		s.abort(d)
 		s.emitFinalTelemetry(chain)
@@ -166,7 +166,7 @@ func (s *Session) Serve(o *sniff.Inspector) {
 	r.LocalPrincipal, _ = s.connInfo.FilterState.Get(filter.LocalPrincipalKey)
 	// A push may have arrived during the admission.
 	if s.Recheck(); !s.isClosed() {
-		s.run(chain, o)
+		s.run(chain, in)
 	}
 	s.emitFinalTelemetry(chain)
 }
@@ -257,7 +257,7 @@ func (s *Session) abort(reason *filter.Denial) {
 	}
 }
 
-func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
+func (s *Session) run(chain *compiled.Chain, in *sniff.Inspector) {
 	tcp := chain.TCP
 	r := &s.telemetryRecord
 	c := s.selectCluster(tcp)
@@ -300,7 +300,7 @@ func (s *Session) run(chain *compiled.Chain, o *sniff.Inspector) {
 	}
 	list := findReporters(chain)
 	s.notifyReporters(list, filter.SessionOpened)
-	s.copyBidirectional(tcp, up, o, list)
+	s.copyBidirectional(tcp, up, in, list)
 }
 
 // selectCluster picks the session's cluster and stores it in the telemetry
@@ -413,7 +413,7 @@ func (s *Session) failConnect(reason *filter.Denial, err error) {
 
 // copyBidirectional copies bytes in both directions until the session ends.
 func (s *Session) copyBidirectional(
-	tcp *compiled.TCPProxy, up message.TransportConn, o *sniff.Inspector, list sessionReporters,
+	tcp *compiled.TCPProxy, up message.TransportConn, in *sniff.Inspector, list sessionReporters,
 ) {
 	onClientError := func(error) { s.abort(nil) }
 	var clientDone atomic.Bool // the client has finished sending
@@ -437,8 +437,8 @@ func (s *Session) copyBidirectional(
 		defer close(done)
 		s.copyDirection(up, s.downstream, nil, &s.bytesSent, onError)
 	}()
-	s.inspectClientHello(o)
-	s.copyDirection(s.downstream, up, o.BufferedBytes(), &s.bytesReceived, onClientError)
+	s.inspectClientHello(in)
+	s.copyDirection(s.downstream, up, in.BufferedBytes(), &s.bytesReceived, onClientError)
 	clientDone.Store(true)
 	<-done
 	s.downstream.OnReset(nil)
@@ -469,14 +469,14 @@ func (s *Session) copyDirection(
 ) {
 	// A ZeroCopyReader can be waited on without holding a buffer.
 	blocks, _ := src.(message.ZeroCopyReader)
-	p, err := message.Chunk{Bytes: prefix}, error(nil)
+	c, err := message.Chunk{Bytes: prefix}, error(nil)
 	for {
-		if n := len(p.Bytes); n > 0 {
+		if n := len(c.Bytes); n > 0 {
 			s.lastActiveNanos.Store(time.Now().UnixNano())
 			count.Add(uint64(n))
 		}
 		switch {
-		case p.Send(dst) != nil, err == io.EOF && dst.CloseWrite() != nil:
+		case c.Send(dst) != nil, err == io.EOF && dst.CloseWrite() != nil:
 			s.abort(nil)
 			return
 		case err == io.EOF:
@@ -486,8 +486,8 @@ func (s *Session) copyDirection(
 			return
 		}
 		var ok bool
-		if p, ok = message.ReadChunkZeroCopy(blocks, math.MaxInt64); !ok {
-			p, err = message.ReadChunk(src.Read, message.LargeChunkSize)
+		if c, ok = message.ReadChunkZeroCopy(blocks, math.MaxInt64); !ok {
+			c, err = message.ReadChunk(src.Read, message.LargeChunkSize)
 		}
 	}
 }

@@ -429,7 +429,7 @@ type unwritableConn struct {
 
 func (*unwritableConn) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
 func (*unwritableConn) CloseWrite() error         { return io.ErrClosedPipe }
-func (d *unwritableConn) Reset(message.ResetCode) { d.resets++ }
+func (c *unwritableConn) Reset(message.ResetCode) { c.resets++ }
 
 // A fixedContentConn is a connection that returns a fixed string and then EOF.
 type fixedContentConn struct {
@@ -437,7 +437,7 @@ type fixedContentConn struct {
 	reader *strings.Reader
 }
 
-func (s fixedContentConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
+func (c fixedContentConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
 
 // TestWriteErrorResetsBothSides verifies that a failed write or half-close
 // resets both sides of the session exactly once.

@@ -26,9 +26,9 @@ func findReporters(chain *compiled.Chain) (list sessionReporters) {
 
 // shortestInterval returns the shortest reporting interval that any of the
 // filters needs, or 0 if none needs periodic reports.
-func (list sessionReporters) shortestInterval() time.Duration {
+func (r sessionReporters) shortestInterval() time.Duration {
 	var shortest time.Duration
-	for _, f := range list {
+	for _, f := range r {
 		if d := f.ReportInterval(); d > 0 && (shortest == 0 || d < shortest) {
 			shortest = d
 		}

@@ -36,11 +36,11 @@ func newPipePair() (*pipeConn, *pipeConn) {
 	return &pipeConn{a, toA, fromA}, &pipeConn{b, toB, fromB}
 }
 
-func (e *pipeConn) Read(p []byte) (int, error)  { return e.in.Read(p) }
-func (e *pipeConn) Write(p []byte) (int, error) { return e.out.Write(p) }
-func (e *pipeConn) CloseWrite() error           { return e.out.Close() }
-func (e *pipeConn) Close() error {
-	_, _, _ = e.in.Close(), e.out.Close(), e.Conn.Close()
+func (c *pipeConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
+func (c *pipeConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+func (c *pipeConn) CloseWrite() error           { return c.out.Close() }
+func (c *pipeConn) Close() error {
+	_, _, _ = c.in.Close(), c.out.Close(), c.Conn.Close()
 	return nil
 }
 
@@ -55,7 +55,7 @@ type echoServerFixture struct {
 	logCount               int
 }
 
-func (w *echoServerFixture) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+func (f *echoServerFixture) DialContext(_ context.Context, _, address string) (net.Conn, error) {
 	if address == "10.0.0.3:80" { // this server fails after its first read
 		local, remote := newPipePair()
 		go func() {
@@ -67,7 +67,7 @@ func (w *echoServerFixture) DialContext(_ context.Context, _, address string) (n
 	if address != "10.0.0.1:80" {
 		return nil, errors.New("connection refused")
 	}
-	w.dialCount++
+	f.dialCount++
 	local, remote := newPipePair()
 	go func() {
 		_, _ = io.Copy(remote, remote)
@@ -76,19 +76,19 @@ func (w *echoServerFixture) DialContext(_ context.Context, _, address string) (n
 	return local, nil
 }
 
-func (w *echoServerFixture) Name() string { return "gate" }
-func (w *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
-	if w.deniesConnections {
+func (f *echoServerFixture) Name() string { return "gate" }
+func (f *echoServerFixture) Connect(*filter.Conn) *filter.Denial {
+	if f.deniesConnections {
 		return &filter.Denial{TerminationDetails: "denied by policy"}
 	}
 	return nil
 }
-func (w *echoServerFixture) ReportInterval() time.Duration { return 25 * time.Second }
-func (w *echoServerFixture) ReportTCPSession(*telemetry.Record, filter.TCPSessionPhase) {
-	w.reportCount++
+func (f *echoServerFixture) ReportInterval() time.Duration { return 25 * time.Second }
+func (f *echoServerFixture) ReportTCPSession(*telemetry.Record, filter.TCPSessionPhase) {
+	f.reportCount++
 }
-func (w *echoServerFixture) Log(r *telemetry.Record) {
-	w.lastAccessLogRecord, w.logCount = *r, w.logCount+1
+func (f *echoServerFixture) Log(r *telemetry.Record) {
+	f.lastAccessLogRecord, f.logCount = *r, f.logCount+1
 }
 
 // newTestCluster returns a cluster with the given endpoints that allows one
@@ -105,8 +105,8 @@ func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	return c
 }
 
-func (w *echoServerFixture) newEnv() *Proxy {
-	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
+func (f *echoServerFixture) newEnv() *Proxy {
+	m := cluster.NewManager(cluster.Options{Dialer: f, Logger: slog.New(slog.DiscardHandler)})
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
 			"c": newTestCluster("c", "10.0.0.1:80"), "breaks": newTestCluster("breaks", "10.0.0.3:80"),
@@ -209,12 +209,12 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &echoServerFixture{deniesConnections: tt.denies}
-				env := w.newEnv()
+				f := &echoServerFixture{deniesConnections: tt.denies}
+				env := f.newEnv()
 				m := env.Clusters
 				defer m.Close()
 				m.Get("full").Hosts()[0].TryBeginTCPSession()
-				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.NetworkFilter{w}, []filter.AccessLogger{w}
+				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.NetworkFilter{f}, []filter.AccessLogger{f}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 					filterChainResolverFunc(func() *compiled.Chain { return tt.chain }))
@@ -224,18 +224,18 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 					s.Serve(nil)
 				}()
 				if tt.client != nil {
-					tt.client(t, client, w, s)
+					tt.client(t, client, f, s)
 				}
 				<-done
 				if n, err := client.Read(make([]byte, 1)); err == nil {
 					t.Errorf("the client read %d bytes after the end, want an error", n)
 				}
-				r := &w.lastAccessLogRecord
+				r := &f.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
-				if w.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
+				if f.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
 					tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
 					t.Errorf("logged %d times: %q, flags %v, after %v, want once with %q and flag %v after %v",
-						w.logCount, r.ConnectionTerminationDetails, r.Flags, lasted, tt.details, tt.flag, tt.lasts)
+						f.logCount, r.ConnectionTerminationDetails, r.Flags, lasted, tt.details, tt.flag, tt.lasts)
 				}
 				if r.BytesReceived != r.BytesSent || r.BytesReceived < tt.bytes ||
 					(tt.bytes == 0) != (r.BytesSent == 0) {
@@ -243,9 +243,9 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 						r.BytesReceived, r.BytesSent, tt.bytes)
 				}
 				reached := tt.reports > 1
-				if w.reportCount != tt.reports || (w.dialCount == 1) != reached {
+				if f.reportCount != tt.reports || (f.dialCount == 1) != reached {
 					t.Errorf("got %d reports and %d dials, want %v reports and dialed = %v",
-						w.reportCount, w.dialCount, tt.reports, reached)
+						f.reportCount, f.dialCount, tt.reports, reached)
 				}
 				if st := &env.Stats; st.TotalSessions.Load() != 1 || st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
@@ -298,14 +298,14 @@ func TestInspectedBytesReachServer(t *testing.T) {
 		received <- string(b)
 	}()
 	down := hbone.FromNetConn(local)
-	o := sniff.NewInspector(down, 0)
-	if err := o.WaitForData(); err != nil {
+	in := sniff.NewInspector(down, 0)
+	if err := in.WaitForData(); err != nil {
 		t.Fatal(err)
 	}
 	s := env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))
-	s.Serve(o)
+	s.Serve(in)
 	if got := <-received; got != "first second" {
 		t.Errorf(`server received %q, want "first second"`, got)
 	}

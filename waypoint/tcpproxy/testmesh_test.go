@@ -232,12 +232,12 @@ func (m *testMesh) startSession() {
 	m.pushCluster()
 	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.TransportConn) {
 		m.session = m.env.NewSession(down, &m.connInfo, filterChainResolverFunc(m.chain.Load))
-		var o *sniff.Inspector
+		var in *sniff.Inspector
 		if m.clientHelloTimeout != nil {
-			o = sniff.NewInspector(down, time.Millisecond)
+			in = sniff.NewInspector(down, time.Millisecond)
 			m.session.InspectTLS(*m.clientHelloTimeout)
 		}
-		m.session.Serve(o)
+		m.session.Serve(in)
 	}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	s, err := c.Open()
@@ -279,7 +279,7 @@ func (m *testMesh) checkTranscriptsAndAccessLog(client, server, log string) {
 type networkFilterFunc func(*filter.Conn) *filter.Denial
 
 func (networkFilterFunc) Name() string                            { return "gate" }
-func (g networkFilterFunc) Connect(c *filter.Conn) *filter.Denial { return g(c) }
+func (f networkFilterFunc) Connect(c *filter.Conn) *filter.Denial { return f(c) }
 
 const (
 	resetTranscriptText  = "<CONNECT_ERROR>"

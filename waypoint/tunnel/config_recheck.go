@@ -80,8 +80,8 @@ func (c *tunneledConn) resolveActiveConfig() *view {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, last := c.server.ActiveConfig.Load(), c.current.Load()
-	if last != nil && last.config == p {
+	config, last := c.server.ActiveConfig.Load(), c.current.Load()
+	if last != nil && last.config == config {
 		return last
 	}
 	v := &c.firstView
@@ -89,9 +89,9 @@ func (c *tunneledConn) resolveActiveConfig() *view {
 		v = new(view)
 	}
 	v.connectChain = c.connectAuthz.ChainResolverForCONNECT.ChainForNewRequest()
-	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
-		if leaf := d.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
-			v.destinationChain = p.ServingChain(leaf.ForProtocol(c.protocol))
+	if l := config.InternalListeners[c.listenerName]; l != nil && l.ConfigErr == nil {
+		if leaf := l.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
+			v.destinationChain = config.ServingChain(leaf.ForProtocol(c.protocol))
 		}
 	}
 	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
@@ -99,7 +99,7 @@ func (c *tunneledConn) resolveActiveConfig() *view {
 	} else {
 		c.decideLocked(v)
 	}
-	v.config = p
+	v.config = config
 	c.current.Store(v)
 	return v
 }
@@ -209,40 +209,40 @@ func recheckNetwork(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Cha
 // drainDeadline records the current time as the time of the change. The port
 // must store that time because an idle tunnel notices the change only at its
 // next request.
-func (p *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if chain.ConfigErr == nil && !recheck.EqualExceptRBAC(p.authzFiltersForCONNECT, chain.HTTP.RecheckPlan) {
-		p.authzFiltersForCONNECT, p.guardsChangedAt = chain.HTTP.RecheckPlan, time.Now()
+func (s *listeningSocket) drainDeadline(chain *compiled.Chain) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if chain.ConfigErr == nil && !recheck.EqualExceptRBAC(s.authzFiltersForCONNECT, chain.HTTP.RecheckPlan) {
+		s.authzFiltersForCONNECT, s.guardsChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
-	return p.guardsChangedAt.Add(p.server.DrainTime)
+	return s.guardsChangedAt.Add(s.server.DrainTime)
 }
 
 // drainUntrusted drains the HBONE connections whose handshake would fail under
 // the listener's current TLS settings.
-func (p *listeningSocket) drainUntrusted() {
-	l := p.currentListener()
+func (s *listeningSocket) drainUntrusted() {
+	l := s.currentListener()
 	if l == nil || l.TLS == nil {
 		return
 	}
-	ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
+	ctx, err := s.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
 	if err != nil || ctx.CheckSecrets() != nil {
 		// Without usable settings no client could reconnect, so draining would
 		// only cause an outage. A secret's arrival triggers the next recheck.
 		return
 	}
 	settings := ctx.ClientVerificationSettings()
-	for _, c := range p.acceptor.Conns() {
+	for _, c := range s.acceptor.Conns() {
 		client := c.UserData.(*hboneClient)
 		if client.verifiedWith == settings {
 			continue
 		}
 		client.verifiedWith = settings
 		if err := ctx.ReverifyOpenConnection(c.TLS, client.connectedAt); err != nil {
-			p.server.Log.Warn(
+			s.server.Log.Warn(
 				"draining an HBONE connection because the listener's TLS settings no longer accept the client",
 				"remote", client.RemoteAddrString, "identity", client.PeerURISAN, "error", err)
-			c.HTTP2Conn().Shutdown(p.server.DrainTime)
+			c.HTTP2Conn().Shutdown(s.server.DrainTime)
 		}
 	}
 }

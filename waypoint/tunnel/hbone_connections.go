@@ -24,39 +24,39 @@ import (
 
 // newAcceptor returns the acceptor for the port's HBONE connections. Its
 // callbacks use the configuration that is active when they are called.
-func (p *listeningSocket) newAcceptor() *hbone.Acceptor {
+func (s *listeningSocket) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
-		TLSConfig: p.tlsConfig, H2Options: p.h2Options, OnOpen: p.onConnOpened, Handler: p.serveConnect,
-		ShouldRejectStream: p.shouldRejectTunnel,
-		OnHandshakeError:   p.server.OnHandshakeError,
-		OnTunnelsReleased:  p.server.Releaser.TunnelsReleased,
-		ConnLimit:          &p.server.ConnLimit,
-		PendingConns:       &p.server.PendingConns, Logger: p.server.Log,
+		TLSConfig: s.tlsConfig, H2Options: s.h2Options, OnOpen: s.onConnOpened, Handler: s.serveConnect,
+		ShouldRejectStream: s.shouldRejectTunnel,
+		OnHandshakeError:   s.server.OnHandshakeError,
+		OnTunnelsReleased:  s.server.Releaser.TunnelsReleased,
+		ConnLimit:          &s.server.ConnLimit,
+		PendingConns:       &s.server.PendingConns, Logger: s.server.Log,
 	}
 }
 
 // currentListener returns the port's listener in the active configuration. If
 // the listener has been removed, it returns the last one that the port had.
-func (p *listeningSocket) currentListener() *compiled.Listener {
-	for _, l := range p.server.ActiveConfig.Load().Listeners {
-		if slices.Contains(l.Addresses, p.addr) {
+func (s *listeningSocket) currentListener() *compiled.Listener {
+	for _, l := range s.server.ActiveConfig.Load().Listeners {
+		if slices.Contains(l.Addresses, s.addr) {
 			return l
 		}
 	}
-	return p.lastListener.Load()
+	return s.lastListener.Load()
 }
 
-func (p *listeningSocket) tlsConfig() (*tls.Config, error) {
-	l := p.currentListener()
+func (s *listeningSocket) tlsConfig() (*tls.Config, error) {
+	l := s.currentListener()
 	switch {
 	case l == nil:
-		return nil, fmt.Errorf("the listener for address %s was removed", p.addr)
+		return nil, fmt.Errorf("the listener for address %s was removed", s.addr)
 	case l.ConfigErr != nil:
 		return nil, fmt.Errorf("listener %q: %w", l.Name, l.ConfigErr)
 	case l.TLS == nil:
 		return nil, fmt.Errorf("listener %q has no TLS context, but HBONE requires mTLS to identify clients", l.Name)
 	}
-	contexts := p.server.TLSContexts
+	contexts := s.server.TLSContexts
 	ctx, err := contexts.Server(l.TLS.Key, l.TLS.Context)
 	if err != nil {
 		return nil, fmt.Errorf("listener %q: %w", l.Name, err)
@@ -67,12 +67,12 @@ func (p *listeningSocket) tlsConfig() (*tls.Config, error) {
 	return ctx.Config(), nil
 }
 
-func (p *listeningSocket) h2Options() h2.Options {
-	chain := p.ChainForNewRequest()
+func (s *listeningSocket) h2Options() h2.Options {
+	chain := s.ChainForNewRequest()
 	if chain == nil {
-		return p.server.HTTP2Options
+		return s.server.HTTP2Options
 	}
-	o := chain.HTTP.HTTP2Options(p.server.HTTP2Options, p.server.ConnLifetime)
+	o := chain.HTTP.HTTP2Options(s.server.HTTP2Options, s.server.ConnLifetime)
 	// Allow at least 100 streams. ztunnel ignores the limit, and streams beyond
 	// it would hang in its pool.
 	o.MaxConcurrentStreams = max(o.MaxConcurrentStreams, 100)
@@ -91,18 +91,18 @@ type hboneClient struct {
 
 // onConnOpened stores the addresses and TLS identities of c in c.UserData, for
 // use by all CONNECT requests on the connection.
-func (p *listeningSocket) onConnOpened(c *hbone.Conn) {
+func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.RemoteAddr)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: p.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
+		ID: s.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
 		RemoteAddrString: remote.String(), TLS: true,
 		// Policies and logs must see the name in lower case, as in Envoy.
 		ServerName: sniff.LowercaseSNI(c.TLS.ServerName),
 		Handshake:  &telemetry.TLS{State: &c.TLS},
 	}}
-	if l := p.currentListener(); l != nil && l.TLS != nil {
+	if l := s.currentListener(); l != nil && l.TLS != nil {
 		info.ListenerName = l.Name
-		if ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
+		if ctx, err := s.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
 			peer := ctx.AuthenticatedPeer(&c.TLS)
 			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
 				peer.Subject, peer.DNSSANs
@@ -114,8 +114,8 @@ func (p *listeningSocket) onConnOpened(c *hbone.Conn) {
 
 // serveConnect serves one stream of an HBONE connection, which is normally a
 // CONNECT request.
-func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
-	chain := p.ChainForNewRequest()
+func (s *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
+	chain := s.ChainForNewRequest()
 	if chain == nil {
 		st.Reset(message.InternalError) // no filter chain can serve the stream
 		return
@@ -130,25 +130,25 @@ func (p *listeningSocket) serveConnect(st *h2.Stream, c *hbone.Conn) {
 			return
 		}
 	}
-	p.server.HTTPProxy.ServeStream(st, info, chain, p)
+	s.server.HTTPProxy.ServeStream(st, info, chain, s)
 }
 
 // ChainForNewRequest implements [exchange.ChainResolver]. It returns the filter
 // chain for CONNECT requests on the port, or nil if there is none.
-func (p *listeningSocket) ChainForNewRequest() *compiled.Chain {
-	l := p.currentListener()
+func (s *listeningSocket) ChainForNewRequest() *compiled.Chain {
+	l := s.currentListener()
 	if l == nil || l.ConfigErr != nil {
 		return nil
 	}
-	if chain := p.server.ActiveConfig.Load().ServingChain(l.Chain); chain != nil && chain.HTTP != nil {
+	if chain := s.server.ActiveConfig.Load().ServingChain(l.Chain); chain != nil && chain.HTTP != nil {
 		return chain
 	}
 	return nil
 }
 
 // RecheckChain implements [exchange.ChainResolver].
-func (p *listeningSocket) RecheckChain() (*compiled.Chain, recheck.Decision) {
-	return p.ChainForNewRequest(), recheck.Decision{}
+func (s *listeningSocket) RecheckChain() (*compiled.Chain, recheck.Decision) {
+	return s.ChainForNewRequest(), recheck.Decision{}
 }
 
 // shouldRejectTunnel decides whether to reject a new tunnel on the HBONE
@@ -159,13 +159,13 @@ func (p *listeningSocket) RecheckChain() (*compiled.Chain, recheck.Decision) {
 // If this client has few tunnels, the method resets another client's tunnel and
 // returns false. Otherwise it counts and logs the rejection and returns true.
 // The new tunnel is then reset with REFUSED_STREAM, so the client can retry.
-func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
+func (s *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
-	if p.server.Evictor.EvictTunnelFor(info.RemoteAddr) {
+	if s.server.Evictor.EvictTunnelFor(info.RemoteAddr) {
 		return false
 	}
-	p.server.RejectedTunnels.Add(1)
-	chain := p.ChainForNewRequest()
+	s.server.RejectedTunnels.Add(1)
+	chain := s.ChainForNewRequest()
 	if chain == nil {
 		return true
 	}
@@ -175,7 +175,7 @@ func (p *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	}
 	info.FillRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
+	s.server.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}

@@ -75,21 +75,21 @@ func (s *testServer) wantEvents(t *testing.T, want ...string) {
 	s.events = nil
 }
 
-func (s *testServer) activateConfig(p *compiled.Config) error {
-	s.ActiveConfig.Store(p)
-	return s.SyncListeners(p)
+func (s *testServer) activateConfig(config *compiled.Config) error {
+	s.ActiveConfig.Store(config)
+	return s.SyncListeners(config)
 }
 
 // configWithListeners returns a Config with one listener for each address.
 func configWithListeners(addresses ...string) *compiled.Config {
-	p := &compiled.Config{}
+	config := &compiled.Config{}
 	for _, a := range addresses {
-		p.Listeners = append(p.Listeners, &compiled.Listener{
+		config.Listeners = append(config.Listeners, &compiled.Listener{
 			Name: a, Addresses: []netip.AddrPort{netip.MustParseAddrPort(a)},
 			Chain: &compiled.Chain{HTTP: &compiled.HTTPManager{}},
 		})
 	}
-	return p
+	return config
 }
 
 const hboneAddress, otherAddress = "127.0.0.1:15008", "0.0.0.0:15008"
@@ -112,15 +112,15 @@ func TestBindFollowsListeners(t *testing.T) {
 }
 
 func TestBindRetriesFailedAddress(t *testing.T) {
-	s, p := newTestServer(t), configWithListeners(hboneAddress, otherAddress)
+	s, config := newTestServer(t), configWithListeners(hboneAddress, otherAddress)
 	s.unbindableAddr = hboneAddress
-	if err := s.activateConfig(p); err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(p) {
-		t.Errorf("error = %v, listening = %v; want a failure for %s", err, s.IsListening(p), hboneAddress)
+	if err := s.activateConfig(config); err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(config) {
+		t.Errorf("error = %v, listening = %v; want a failure for %s", err, s.IsListening(config), hboneAddress)
 	}
 	s.wantEvents(t, "open "+otherAddress)
 	s.unbindableAddr = ""
-	if err := s.activateConfig(p); err != nil || !s.IsListening(p) {
-		t.Errorf("error = %v, listening = %v; want both addresses bound", err, s.IsListening(p))
+	if err := s.activateConfig(config); err != nil || !s.IsListening(config) {
+		t.Errorf("error = %v, listening = %v; want both addresses bound", err, s.IsListening(config))
 	}
 }
 

@@ -48,7 +48,7 @@ const (
 // Service's server turns out to send a greeting, a failure is logged. For a
 // Service that has already responded to HTTP requests, the method returns
 // almost immediately.
-func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
+func (d *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chain *compiled.Chain) {
 	if chain == nil {
 		return
 	}
@@ -56,18 +56,18 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 	if upstream == nil || diagnosis.HasClusterResponded(upstream) {
 		return
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	at, now := k.lastProbed[chain.Name], time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	at, now := d.lastProbed[chain.Name], time.Now()
 	isServerFirst := at.After(now)
 	if !isServerFirst && now.Sub(at) < reprobeInterval {
 		return
 	}
-	if k.lastProbed == nil {
-		k.lastProbed = map[string]time.Time{}
+	if d.lastProbed == nil {
+		d.lastProbed = map[string]time.Time{}
 	}
 	if !isServerFirst {
-		k.lastProbed[chain.Name] = now
+		d.lastProbed[chain.Name] = now
 	}
 	// Copy the attributes now, because a push may change them.
 	r := newConnRecord(&c.connInfo, now)
@@ -76,22 +76,22 @@ func (k *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		switch {
 		case c.clientActive.Load():
 			if !isServerFirst { // the next client may be silent
-				k.recordProbe(chain.Name, time.Time{})
+				d.recordProbe(chain.Name, time.Time{})
 			}
 			return
 		case !isServerFirst && !upstreamSendsDataFirst(upstream):
 			return
 		}
-		k.recordProbe(chain.Name, time.Now().Add(neverReprobeDelay))
+		d.recordProbe(chain.Name, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.Failure{Record: r, Cause: failures.ServerFirst})
 	})
 }
 
-func (k *serverFirstDetector) recordProbe(chain string, at time.Time) {
-	k.mu.Lock()
-	k.lastProbed[chain] = at
-	k.mu.Unlock()
+func (d *serverFirstDetector) recordProbe(chain string, at time.Time) {
+	d.mu.Lock()
+	d.lastProbed[chain] = at
+	d.mu.Unlock()
 }
 
 // upstreamSendsDataFirst connects to an endpoint of upstream and reports

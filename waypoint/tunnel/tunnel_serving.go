@@ -203,16 +203,16 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 	// A long-lived tunnel must not keep an old configuration alive.
 	c.internalListener, c.chains = nil, nil
 	port := c.connInfo.LocalAddr.Port()
-	var o *sniff.Inspector
+	var in *sniff.Inspector
 	// Skip protocol detection if the chain does not depend on the protocol.
 	// Envoy inspects in that case too, which delays server-first protocols.
 	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
-		o = sniff.NewInspector(t, to.InspectTimeout)
+		in = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
 			s.serverFirstDetector.watchSilentClient(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
-		c.protocol, err = o.DetectProtocol()
+		c.protocol, err = in.DetectProtocol()
 		c.clientActive.Store(true)
 		if err != nil && !canFallBackToTCP(err, to) {
 			t.Reset(sniffResetCode(err))
@@ -230,18 +230,18 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 	}
 	switch {
 	case chain.HTTP != nil:
-		s.serveHTTP(t, c, chain, o.BufferedBytes())
+		s.serveHTTP(t, c, chain, in.BufferedBytes())
 	case chain.TCP != nil || chain.ConfigErr != nil:
 		session := s.TCPProxy.NewSession(t, &c.connInfo, c)
 		if to.InspectsTLS(port) {
-			if o == nil {
-				o = sniff.NewInspector(t, to.InspectTimeout)
+			if in == nil {
+				in = sniff.NewInspector(t, to.InspectTimeout)
 			}
 			// If only logs need the server name, read it as the ClientHello
 			// passes through instead of waiting for it.
 			if !chain.ReadsServerName {
 				session.InspectTLS(to.InspectTimeout)
-			} else if err := c.readClientHello(o); err != nil {
+			} else if err := c.readClientHello(in); err != nil {
 				if !canFallBackToTCP(err, to) {
 					t.Reset(sniffResetCode(err))
 					return
@@ -252,7 +252,7 @@ func (c *tunneledConn) Serve(t message.TransportConn) {
 		}
 		s.sessions.Store(session, nil)
 		defer s.sessions.Delete(session)
-		session.Serve(o)
+		session.Serve(in)
 	default:
 		t.Reset(message.ConnectError)
 	}
@@ -276,8 +276,8 @@ func sniffResetCode(err error) message.ResetCode {
 
 // readClientHello reads the client's TLS ClientHello and stores its server name
 // in c.connInfo.
-func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
-	h, err := o.ReadClientHello()
+func (c *tunneledConn) readClientHello(in *sniff.Inspector) error {
+	h, err := in.ReadClientHello()
 	c.connInfo.ServerName, c.connInfo.UnreadableHello = h.ServerName,
 		h.DetectionResult == sniff.UnreadableHello
 	return err

@@ -71,9 +71,9 @@ type externalAuthzFilter struct {
 
 func (*externalAuthzFilter) Name() string { return "guard" }
 
-func (g *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
+func (f *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
-		DeduplicationKey: "guard", CallService: func(context.Context) *filter.Denial { g.calls++; return g.denial },
+		DeduplicationKey: "guard", CallService: func(context.Context) *filter.Denial { f.calls++; return f.denial },
 	})
 	return nil
 }
@@ -87,11 +87,11 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newTestServer(t)
 			activate := func(chain *compiled.Chain) {
-				p := configWithListeners(hboneAddress)
-				p.InternalListeners = map[string]*compiled.InternalListener{
+				config := configWithListeners(hboneAddress)
+				config.InternalListeners = map[string]*compiled.InternalListener{
 					"main": {DefaultMatch: &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: chain}}},
 				}
-				testutil.NoError(t, s.activateConfig(p))
+				testutil.NoError(t, s.activateConfig(config))
 			}
 			open := &compiled.Chain{HTTP: &compiled.HTTPManager{}}
 			activate(open)

@@ -38,16 +38,16 @@ const (
 
 var classNames = [...]string{"honoured", "inert", "reported", "refused"}
 
-func (c SupportLevel) String() string { return classNames[c] }
+func (l SupportLevel) String() string { return classNames[l] }
 
 // MarshalText implements encoding.TextMarshaler, for JSON.
-func (c SupportLevel) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
+func (l SupportLevel) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (c *SupportLevel) UnmarshalText(text []byte) error {
+func (l *SupportLevel) UnmarshalText(text []byte) error {
 	for class := Supported; class <= FailClosed; class++ {
 		if class.String() == string(text) {
-			*c = class
+			*l = class
 			return nil
 		}
 	}

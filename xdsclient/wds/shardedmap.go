@@ -57,44 +57,44 @@ type shardedMapTransaction[K comparable, V any] struct {
 	copiedShards map[int]map[K]V
 }
 
-func (e *shardedMapTransaction[K, V]) get(k K) (V, bool) {
-	if m, ok := e.copiedShards[e.base.shardIndex(k)]; ok {
+func (t *shardedMapTransaction[K, V]) get(k K) (V, bool) {
+	if m, ok := t.copiedShards[t.base.shardIndex(k)]; ok {
 		v, ok := m[k]
 		return v, ok
 	}
-	return e.base.get(k)
+	return t.base.get(k)
 }
 
-// writableShard returns a Go map in which the transaction e can modify the key
+// writableShard returns a Go map in which the transaction t can modify the key
 // k. The full map is split by key hash into smaller maps (shards). The first
 // call for a shard copies it, so that readers do not see the changes until
 // commit.
-func (e *shardedMapTransaction[K, V]) writableShard(k K) map[K]V {
-	i := e.base.shardIndex(k)
-	m, ok := e.copiedShards[i]
+func (t *shardedMapTransaction[K, V]) writableShard(k K) map[K]V {
+	i := t.base.shardIndex(k)
+	m, ok := t.copiedShards[i]
 	if !ok {
-		if old := e.base.shards[i].Load(); old != nil {
+		if old := t.base.shards[i].Load(); old != nil {
 			m = maps.Clone(*old)
 		} else {
 			m = make(map[K]V)
 		}
-		e.copiedShards[i] = m
+		t.copiedShards[i] = m
 	}
 	return m
 }
 
-func (e *shardedMapTransaction[K, V]) set(k K, v V) { e.writableShard(k)[k] = v }
-func (e *shardedMapTransaction[K, V]) remove(k K)   { delete(e.writableShard(k), k) }
+func (t *shardedMapTransaction[K, V]) set(k K, v V) { t.writableShard(k)[k] = v }
+func (t *shardedMapTransaction[K, V]) remove(k K)   { delete(t.writableShard(k), k) }
 
 // commit makes the transaction's changes visible to readers of the map. The map
 // is split by key hash into smaller maps, and commit replaces each modified one
 // separately. A concurrent reader may therefore see only some of the changes.
-func (e *shardedMapTransaction[K, V]) commit() {
-	for i, m := range e.copiedShards {
+func (t *shardedMapTransaction[K, V]) commit() {
+	for i, m := range t.copiedShards {
 		if len(m) == 0 {
-			e.base.shards[i].Store(nil)
+			t.base.shards[i].Store(nil)
 		} else {
-			e.base.shards[i].Store(&m)
+			t.base.shards[i].Store(&m)
 		}
 	}
 }

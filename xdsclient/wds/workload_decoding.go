@@ -187,23 +187,23 @@ type stringPacker struct {
 	stringCount int
 }
 
-func (t *stringPacker) addStringField(name string, field *string, value []byte) error {
+func (sp *stringPacker) addStringField(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
-	for i := range t.stringsToAllocate[:t.stringCount] {
-		if t.stringsToAllocate[i].field == field {
-			t.stringsToAllocate[i].value = value // the last occurrence wins
+	for i := range sp.stringsToAllocate[:sp.stringCount] {
+		if sp.stringsToAllocate[i].field == field {
+			sp.stringsToAllocate[i].value = value // the last occurrence wins
 			return nil
 		}
 	}
-	t.stringsToAllocate[t.stringCount].field, t.stringsToAllocate[t.stringCount].value = field, value
-	t.stringCount++
+	sp.stringsToAllocate[sp.stringCount].field, sp.stringsToAllocate[sp.stringCount].value = field, value
+	sp.stringCount++
 	return nil
 }
 
-func (t *stringPacker) packIntoOneAllocation() {
-	parts := t.stringsToAllocate[:t.stringCount]
+func (sp *stringPacker) packIntoOneAllocation() {
+	parts := sp.stringsToAllocate[:sp.stringCount]
 	size := 0
 	for _, p := range parts {
 		size += len(p.value)

@@ -28,23 +28,23 @@ type fakeIstiod struct {
 	protocolErrors chan string
 }
 
-func (s *fakeIstiod) DeltaAggregatedResources(
+func (fi *fakeIstiod) DeltaAggregatedResources(
 	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
 ) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n", Resources: s.workloads}
-	s.streamCount++
-	if s.streamCount == 2 {
+	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n", Resources: fi.workloads}
+	fi.streamCount++
+	if fi.streamCount == 2 {
 		resp.Resources = nil
-		for _, r := range s.workloads {
+		for _, r := range fi.workloads {
 			if first.GetInitialResourceVersions()[r.GetName()] != r.GetVersion() {
-				s.protocolErrors <- "the client does not hold " + r.GetName()
+				fi.protocolErrors <- "the client does not hold " + r.GetName()
 			}
 		}
-		resp.RemovedResources = []string{s.workloads[len(s.workloads)-1].GetName()}
+		resp.RemovedResources = []string{fi.workloads[len(fi.workloads)-1].GetName()}
 	}
 	if err := stream.Send(resp); err != nil {
 		return err
@@ -53,11 +53,11 @@ func (s *fakeIstiod) DeltaAggregatedResources(
 	if err != nil {
 		return err
 	}
-	if s.streamCount == 2 {
+	if fi.streamCount == 2 {
 		<-stream.Context().Done()
 	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got,
 		"Error adding/updating workload(s) bad: ") {
-		s.protocolErrors <- "the first answer says " + got
+		fi.protocolErrors <- "the first answer says " + got
 	}
 	return nil
 }

@@ -37,8 +37,8 @@ type Decision struct {
 }
 
 // LogMessage returns the log message for a denial or a dry-run denial.
-func (v *Decision) LogMessage() string {
-	if v.DeniedByDryRun {
+func (d *Decision) LogMessage() string {
+	if d.DeniedByDryRun {
 		return "request would be denied by a dry-run policy"
 	}
 	return "request denied"

@@ -27,8 +27,8 @@ type condition struct {
 	negated    bool
 }
 
-func (i *condition) equal(j *condition) bool {
-	return i.negated == j.negated && maps.EqualFunc(i.candidates, j.candidates, slices.Equal)
+func (c *condition) equal(j *condition) bool {
+	return c.negated == j.negated && maps.EqualFunc(c.candidates, j.candidates, slices.Equal)
 }
 
 // operationFieldKeys and sourceFieldKeys list the fields of an operation and of
@@ -239,7 +239,7 @@ func splitFieldsAndConditions(
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i condition) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(c condition) bool { return conditionKey(&c) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {

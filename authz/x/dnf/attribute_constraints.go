@@ -46,11 +46,11 @@ const (
 	Unknown       AttributeKind = "unknown" // an unrecognized condition key
 )
 
-func (d RequestAttribute) String() string {
-	if d.Name == "" {
-		return string(d.Kind)
+func (a RequestAttribute) String() string {
+	if a.Name == "" {
+		return string(a.Kind)
 	}
-	return string(d.Kind) + " " + strings.ReplaceAll(d.Name, "][", ".")
+	return string(a.Kind) + " " + strings.ReplaceAll(a.Name, "][", ".")
 }
 
 // sourceFields and operationFields list the positive and negative fields of a
@@ -90,9 +90,9 @@ func ExtractOperationConstraints(fieldPath string, o *securityv1beta1.Operation)
 func WhenConstraints(fieldPath string, when []*securityv1beta1.Condition) []Constraint {
 	var out []Constraint
 	for i, c := range when {
-		d := AttributeForConditionKey(c.GetKey())
+		a := AttributeForConditionKey(c.GetKey())
 		out = append(out, Constraint{
-			Name: c.GetKey(), Attribute: d, HTTPOnly: d.IsHTTPOnly(), Values: c.GetValues(),
+			Name: c.GetKey(), Attribute: a, HTTPOnly: a.IsHTTPOnly(), Values: c.GetValues(),
 			NotValues:     c.GetNotValues(),
 			FieldPath:     fmt.Sprintf("%s.when[%d].values", fieldPath, i),
 			NotValuesPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
@@ -127,9 +127,9 @@ func stringListField(m protoreflect.Message, field string) []string {
 	return out
 }
 
-// IsHTTPOnly reports whether only HTTP requests have the attribute d.
-func (d RequestAttribute) IsHTTPOnly() bool {
-	switch d.Kind {
+// IsHTTPOnly reports whether only HTTP requests have the attribute a.
+func (a RequestAttribute) IsHTTPOnly() bool {
+	switch a.Kind {
 	case Token, Claim, Method, Host, Path, Header:
 		return true
 	}

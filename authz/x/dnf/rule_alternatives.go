@@ -70,25 +70,25 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 		for j, rule := range policies[i].Spec.GetRules() {
 			for _, from := range allIndexesOrMinusOne(len(rule.GetFrom())) {
 				for _, to := range allIndexesOrMinusOne(len(rule.GetTo())) {
-					a := ExpandedRule{
+					r := ExpandedRule{
 						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
 						ruleProto: &securityv1beta1.Rule{When: rule.GetWhen()},
 					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
-						a.ruleProto.From = rule.GetFrom()[from : from+1]
-						a.Constraints = append(a.Constraints,
+						r.ruleProto.From = rule.GetFrom()[from : from+1]
+						r.Constraints = append(r.Constraints,
 							ExtractSourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from),
 								rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
-						a.ruleProto.To = rule.GetTo()[to : to+1]
-						a.Constraints = append(a.Constraints,
+						r.ruleProto.To = rule.GetTo()[to : to+1]
+						r.Constraints = append(r.Constraints,
 							ExtractOperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to),
 								rule.GetTo()[to].GetOperation())...)
 					}
-					a.Constraints = append(a.Constraints, WhenConstraints(at, rule.GetWhen())...)
-					out = append(out, a)
+					r.Constraints = append(r.Constraints, WhenConstraints(at, rule.GetWhen())...)
+					out = append(out, r)
 				}
 			}
 		}
@@ -111,29 +111,29 @@ func allIndexesOrMinusOne(n int) []int {
 
 // Action returns the action, such as ALLOW or DENY, of the AuthorizationPolicy
 // that this part of a rule belongs to.
-func (a *ExpandedRule) Action() securityv1beta1.AuthorizationPolicy_Action {
-	return a.policy.Spec.GetAction()
+func (r *ExpandedRule) Action() securityv1beta1.AuthorizationPolicy_Action {
+	return r.policy.Spec.GetAction()
 }
 
 // Policy returns the AuthorizationPolicy that this part of a rule belongs to.
-func (a *ExpandedRule) Policy() *istio.Policy { return a.policy }
+func (r *ExpandedRule) Policy() *istio.Policy { return r.policy }
 
 // Location returns the name of the policy that a belongs to, followed by the
 // indexes of its rule and of its "from" and "to" entries, such as "shop/readers
 // rules[0] from[1] to[0]".
-func (a *ExpandedRule) Location() string {
-	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
+func (r *ExpandedRule) Location() string {
+	return r.policy.Namespace + "/" + r.policy.Name + " " + r.LocationInPolicy()
 }
 
 // LocationInPolicy is like [ExpandedRule.Location] but omits the name of the
 // policy.
-func (a *ExpandedRule) LocationInPolicy() string {
-	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
-	if a.FromIndex >= 0 {
-		s += fmt.Sprintf(" from[%d]", a.FromIndex)
+func (r *ExpandedRule) LocationInPolicy() string {
+	s := fmt.Sprintf("rules[%d]", r.RuleIndex)
+	if r.FromIndex >= 0 {
+		s += fmt.Sprintf(" from[%d]", r.FromIndex)
 	}
-	if a.ToIndex >= 0 {
-		s += fmt.Sprintf(" to[%d]", a.ToIndex)
+	if r.ToIndex >= 0 {
+		s += fmt.Sprintf(" to[%d]", r.ToIndex)
 	}
 	return s
 }
@@ -141,10 +141,10 @@ func (a *ExpandedRule) LocationInPolicy() string {
 // DeduplicationKey returns a key for detecting duplicate rules. Two
 // ExpandedRule values have the same key if they have the same action, namespace
 // and constraints.
-func (a *ExpandedRule) DeduplicationKey() string {
+func (r *ExpandedRule) DeduplicationKey() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
-	for _, t := range a.Constraints {
+	fmt.Fprintf(&b, "%s\x00%s", r.Action(), r.policy.Namespace)
+	for _, t := range r.Constraints {
 		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.NotValues)
 	}
 	return b.String()
@@ -152,9 +152,9 @@ func (a *ExpandedRule) DeduplicationKey() string {
 
 // TestedRequestAttributes returns the request attributes that the alternative
 // constrains, without duplicates.
-func (a *ExpandedRule) TestedRequestAttributes() []RequestAttribute {
+func (r *ExpandedRule) TestedRequestAttributes() []RequestAttribute {
 	var out []RequestAttribute
-	for _, t := range a.Constraints {
+	for _, t := range r.Constraints {
 		if !slices.Contains(out, t.Attribute) {
 			out = append(out, t.Attribute)
 		}
@@ -176,8 +176,8 @@ func (m Matcher) Match(r *authz.Request) bool { return m.policySet.Decide(r).Pol
 // The Matcher fails closed. For example, a request with an unknown client
 // address does not match an IP condition in an ALLOW policy, but does match it
 // for every other action.
-func (a *ExpandedRule) CompileMatcher(t istio.Target) (Matcher, error) {
-	return compileRule(a.policy.Namespace, a.ruleProto, a.Action(), t)
+func (r *ExpandedRule) CompileMatcher(t istio.Target) (Matcher, error) {
+	return compileRule(r.policy.Namespace, r.ruleProto, r.Action(), t)
 }
 
 // compileRule returns a Matcher that tests requests against a single

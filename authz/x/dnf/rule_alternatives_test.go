@@ -25,9 +25,9 @@ func ExampleExpandRules() {
 			When: []*securityv1beta1.Condition{{Key: "request.headers[X-Team]", Values: []string{"a"}}},
 		}},
 	}}}
-	for _, a := range dnf.ExpandRules(policies) {
-		fmt.Println(a.Location())
-		for _, t := range a.Constraints {
+	for _, r := range dnf.ExpandRules(policies) {
+		fmt.Println(r.Location())
+		for _, t := range r.Constraints {
 			fmt.Printf("  %v: %v, not %v (%s)\n", t.Attribute, t.Values, t.NotValues, t.FieldPath)
 		}
 	}

@@ -30,26 +30,26 @@ type valueKey struct {
 	literal           string
 }
 
-// addPolicyValue records the policy value v for the request attribute d, and
+// addPolicyValue records the policy value v for the request attribute a, and
 // returns the key under which later searches will look for v. For a pattern
 // such as "/api/*", the key is the text without the wildcard. It returns false
 // if v cannot be indexed because it is not a valid IP range.
-func (k *patternIndex) addPolicyValue(d dnf.RequestAttribute, v string) (own valueKey, ok bool) {
-	if own, ok = indexKeyForPolicyValue(d, v); ok {
-		if k.lengths == nil {
-			k.lengths = map[valueKey]bool{}
+func (pi *patternIndex) addPolicyValue(a dnf.RequestAttribute, v string) (own valueKey, ok bool) {
+	if own, ok = indexKeyForPolicyValue(a, v); ok {
+		if pi.lengths == nil {
+			pi.lengths = map[valueKey]bool{}
 		}
-		k.lengths[valueKey{d, own.matchKindChar, own.literalPartLength, ""}] = true
+		pi.lengths[valueKey{a, own.matchKindChar, own.literalPartLength, ""}] = true
 	}
 	return own, ok
 }
 
-func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (valueKey, bool) {
-	if isIPAttribute(d) {
+func indexKeyForPolicyValue(a dnf.RequestAttribute, v string) (valueKey, bool) {
+	if isIPAttribute(a) {
 		p, ok := parseCIDR(v)
-		return valueKey{d, '/', p.Bits(), p.String()}, ok
+		return valueKey{a, '/', p.Bits(), p.String()}, ok
 	}
-	if d.Kind != dnf.Path {
+	if a.Kind != dnf.Path {
 		v = strings.ToLower(v)
 	}
 	form, wild := byte('='), strings.IndexAny(v, "*{")
@@ -59,26 +59,26 @@ func indexKeyForPolicyValue(d dnf.RequestAttribute, v string) (valueKey, bool) {
 	case wild == 0:
 		form, v = '>', v[1:]
 	}
-	return valueKey{d, form, len(v), v}, true
+	return valueKey{a, form, len(v), v}, true
 }
 
-func isIPAttribute(d dnf.RequestAttribute) bool {
-	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
+func isIPAttribute(a dnf.RequestAttribute) bool {
+	return a.Kind == dnf.SourceIP || a.Kind == dnf.RemoteIP || a.Kind == dnf.DestinationIP
 }
 
 // eachCandidate calls f with the lookup key of each pattern that could match
 // everything that v matches, such as a shorter prefix or a wider CIDR range.
-// The string v is a policy value for the request attribute d.
-func (k *patternIndex) eachCandidate(d dnf.RequestAttribute, v string, f func(valueKey)) {
-	own, ok := indexKeyForPolicyValue(d, v)
+// The string v is a policy value for the request attribute a.
+func (pi *patternIndex) eachCandidate(a dnf.RequestAttribute, v string, f func(valueKey)) {
+	own, ok := indexKeyForPolicyValue(a, v)
 	if !ok {
 		return
 	}
 	if own.matchKindChar == '/' {
 		p := netip.MustParsePrefix(own.literal)
 		for n := range own.literalPartLength + 1 {
-			if k.lengths[valueKey{d, '/', n, ""}] {
-				f(valueKey{d, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
+			if pi.lengths[valueKey{a, '/', n, ""}] {
+				f(valueKey{a, '/', n, netip.PrefixFrom(p.Addr(), n).Masked().String()})
 			}
 		}
 		return
@@ -87,14 +87,14 @@ func (k *patternIndex) eachCandidate(d dnf.RequestAttribute, v string, f func(va
 		f(own)
 	}
 	for n := range own.literalPartLength + 1 {
-		if own.matchKindChar != '>' && k.lengths[valueKey{d, '<', n, ""}] {
-			f(valueKey{d, '<', n, own.literal[:n]})
+		if own.matchKindChar != '>' && pi.lengths[valueKey{a, '<', n, ""}] {
+			f(valueKey{a, '<', n, own.literal[:n]})
 		}
-		if own.matchKindChar != '<' && k.lengths[valueKey{d, '>', n, ""}] {
-			f(valueKey{d, '>', n, own.literal[own.literalPartLength-n:]})
+		if own.matchKindChar != '<' && pi.lengths[valueKey{a, '>', n, ""}] {
+			f(valueKey{a, '>', n, own.literal[own.literalPartLength-n:]})
 		}
 	}
 	if own.matchKindChar == '>' { // "*" is the only prefix pattern that covers a suffix pattern.
-		f(valueKey{d, '<', 0, ""})
+		f(valueKey{a, '<', 0, ""})
 	}
 }

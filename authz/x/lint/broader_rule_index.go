@@ -30,11 +30,11 @@ type shadowCandidate struct {
 }
 
 func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
-	c := &broaderRuleFinder{rulesByPolicyValue: map[valueKey][]shadowCandidate{}}
+	f := &broaderRuleFinder{rulesByPolicyValue: map[valueKey][]shadowCandidate{}}
 	count := map[valueKey]int{}
 	for _, p := range policies {
 		for i := range p.expandedRules {
-			for _, anchors := range c.fieldKeys(&p.expandedRules[i]) {
+			for _, anchors := range f.fieldKeys(&p.expandedRules[i]) {
 				for _, anchor := range anchors {
 					count[anchor]++
 				}
@@ -48,7 +48,7 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 			place++
 			var best []valueKey
 			least := 0
-			for _, anchors := range c.fieldKeys(one.ExpandedRule) {
+			for _, anchors := range f.fieldKeys(one.ExpandedRule) {
 				n := 0
 				for _, anchor := range anchors {
 					n += count[anchor]
@@ -58,31 +58,31 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 				}
 			}
 			if best == nil {
-				c.unindexedRules = append(c.unindexedRules, one)
+				f.unindexedRules = append(f.unindexedRules, one)
 			}
 			for _, anchor := range best {
 				// Two values can have the same key.
-				if at := c.rulesByPolicyValue[anchor]; len(at) == 0 ||
+				if at := f.rulesByPolicyValue[anchor]; len(at) == 0 ||
 					at[len(at)-1].inputOrder != one.inputOrder {
-					c.rulesByPolicyValue[anchor] = append(at, one)
+					f.rulesByPolicyValue[anchor] = append(at, one)
 				}
 			}
 		}
 	}
-	return c
+	return f
 }
 
 // fieldKeys returns the possible lookup keys for a policy rule. The result has
 // one list for each field of the rule, such as paths or principals, with one
 // key per value. A field is omitted if lookupKeyForPolicyValue cannot compute a
 // key for one of its values.
-func (c *broaderRuleFinder) fieldKeys(a *dnf.ExpandedRule) [][]valueKey {
+func (f *broaderRuleFinder) fieldKeys(r *dnf.ExpandedRule) [][]valueKey {
 	var out [][]valueKey
-	for i := range a.Constraints {
-		t := &a.Constraints[i]
+	for i := range r.Constraints {
+		t := &r.Constraints[i]
 		var anchors []valueKey
 		for _, v := range t.Values {
-			anchor, ok := c.lookupKeyForPolicyValue(a, t, v)
+			anchor, ok := f.lookupKeyForPolicyValue(r, t, v)
 			if !ok {
 				anchors = nil
 				break
@@ -100,17 +100,17 @@ func (c *broaderRuleFinder) fieldKeys(a *dnf.ExpandedRule) [][]valueKey {
 // redundant, by matching every request that it matches. The results are only
 // candidates, and are in input order. Here, a "rule" is one combination of the
 // "from" and "to" entries of an AuthorizationPolicy rule.
-func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []shadowCandidate {
-	out := slices.Clone(c.unindexedRules)
-	for i := range a.Constraints {
-		t := &a.Constraints[i]
+func (f *broaderRuleFinder) rulesThatMayShadow(r *dnf.ExpandedRule) []shadowCandidate {
+	out := slices.Clone(f.unindexedRules)
+	for i := range r.Constraints {
+		t := &r.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		add := func(k valueKey) { out = append(out, c.rulesByPolicyValue[k]...) }
+		add := func(k valueKey) { out = append(out, f.rulesByPolicyValue[k]...) }
 		switch t.Attribute.Kind {
 		case dnf.Source:
-			if own, ok := c.lookupKeyForPolicyValue(a, t, t.Values[0]); ok {
+			if own, ok := f.lookupKeyForPolicyValue(r, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
 					add(valueKey{t.Attribute, '=', 0, namespace})
@@ -118,7 +118,7 @@ func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []shadowCand
 			}
 		case dnf.Token, dnf.Metadata, dnf.Unknown:
 		default:
-			c.eachCandidate(t.Attribute, t.Values[0], add)
+			f.eachCandidate(t.Attribute, t.Values[0], add)
 		}
 	}
 	slices.SortFunc(out, func(a, b shadowCandidate) int {
@@ -136,14 +136,14 @@ func (c *broaderRuleFinder) rulesThatMayShadow(a *dnf.ExpandedRule) []shadowCand
 //
 // lookupKeyForPolicyValue returns false for values that can be written in
 // several ways and so have no unique key, such as JWT claims and metadata.
-func (c *broaderRuleFinder) lookupKeyForPolicyValue(
-	a *dnf.ExpandedRule, t *dnf.Constraint, v string,
+func (f *broaderRuleFinder) lookupKeyForPolicyValue(
+	r *dnf.ExpandedRule, t *dnf.Constraint, v string,
 ) (valueKey, bool) {
 	switch t.Attribute.Kind {
 	case dnf.Token, dnf.Metadata, dnf.Unknown:
 		return valueKey{}, false
 	case dnf.Source:
-		namespace, account, ok := parseClientIdentityValue(a, t, v)
+		namespace, account, ok := parseClientIdentityValue(r, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
 			return valueKey{}, false
 		}
@@ -152,14 +152,14 @@ func (c *broaderRuleFinder) lookupKeyForPolicyValue(
 		}
 		return valueKey{t.Attribute, '=', 0, namespace}, true
 	}
-	return c.addPolicyValue(t.Attribute, v)
+	return f.addPolicyValue(t.Attribute, v)
 }
 
 // parseClientIdentityValue parses v, a value of the policy field t that
 // identifies clients, such as a principal. It returns the namespace of the
 // matching clients, and their service account if v names one.
 func parseClientIdentityValue(
-	a *dnf.ExpandedRule, t *dnf.Constraint, v string,
+	r *dnf.ExpandedRule, t *dnf.Constraint, v string,
 ) (namespace, account string, ok bool) {
 	switch canonicalFieldName(t) {
 	case "principals":
@@ -174,7 +174,7 @@ func parseClientIdentityValue(
 		if !found {
 			account = v
 		}
-		return serviceAccountNamespace(v, a), account, true
+		return serviceAccountNamespace(v, r), account, true
 	}
 	return "", "", false
 }

@@ -59,21 +59,21 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 			positionInInput: i, expandedRules: dnf.ExpandRules([]istio.Policy{one}),
 		})
 	}
-	c := newBroaderRuleIndex(policies)
+	f := newBroaderRuleIndex(policies)
 	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
 	found, candidates := 0, 0
 	for _, p := range policies {
-		a := &p.expandedRules[0]
-		some := c.rulesThatMayShadow(a)
+		r := &p.expandedRules[0]
+		some := f.rulesThatMayShadow(r)
 		candidates += len(some)
 		for _, o := range policies {
 			b := &o.expandedRules[0]
-			if !pr.ruleSubsumes(b, a) {
+			if !pr.ruleSubsumes(b, r) {
 				continue
 			}
 			found++
 			if !slices.ContainsFunc(some, func(one shadowCandidate) bool { return one.ExpandedRule == b }) {
-				t.Errorf("%v\ncovers\n%v\nbut the index does not return it", b.Constraints, a.Constraints)
+				t.Errorf("%v\ncovers\n%v\nbut the index does not return it", b.Constraints, r.Constraints)
 			}
 		}
 	}

@@ -144,16 +144,16 @@ func (l *linter) reportUnreadableFiles() {
 		return
 	}
 	for i := range l.manifests.SkippedInputs {
-		k := &l.manifests.SkippedInputs[i]
-		if k.Impact == manifest.ImpactNone {
+		skipped := &l.manifests.SkippedInputs[i]
+		if skipped.Impact == manifest.ImpactNone {
 			continue
 		}
 		f := Finding{
-			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + k.File, Location: k.Location(),
-			Message: "the file " + k.Reason,
+			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + skipped.File, Location: skipped.Location(),
+			Message: "the file " + skipped.Reason,
 			Hint:    "to skip the file, pass it to --exclude",
 		}
-		if k.Impact == manifest.ImpactPolicy {
+		if skipped.Impact == manifest.ImpactPolicy {
 			f.Severity = Error
 		}
 		l.findings = append(l.findings, f)

@@ -128,14 +128,14 @@ func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 
 // checkPathNormalized reports a path that no request can have after path
 // normalization. It returns true if it found this problem.
-func (l *linter) checkPathNormalized(x lintedPolicyValue) bool {
-	literal := strings.Trim(x.value, "*")
+func (l *linter) checkPathNormalized(v lintedPolicyValue) bool {
+	literal := strings.Trim(v.value, "*")
 	if literal == "" || !strings.HasPrefix(literal, "/") {
 		return false
 	}
 	normal, _, ok := pathnorm.Normalize(literal, l.pathNormalization)
 	// The wildcard may complete a last segment that starts with dots.
-	if strings.HasSuffix(x.value, "*") {
+	if strings.HasSuffix(v.value, "*") {
 		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
 			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathNormalization)
 			literal = literal[:cut+1]
@@ -144,10 +144,10 @@ func (l *linter) checkPathNormalized(x lintedPolicyValue) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.suggest(l, "path-not-normal",
-		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value,
-			l.manifests.PathNormalization(), x.unmatchableEffect()),
-		strings.Replace(x.value, literal, normal, 1)) // keep the wildcards
+	v.suggest(l, "path-not-normal",
+		fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", v.value,
+			l.manifests.PathNormalization(), v.unmatchableEffect()),
+		strings.Replace(v.value, literal, normal, 1)) // keep the wildcards
 	return true
 }
 

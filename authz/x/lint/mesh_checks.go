@@ -403,21 +403,21 @@ func labelsInSelector(labels, selector map[string]string) map[string]string {
 // to a non-HTTP port of s.
 func (l *linter) checkTCPPorts(p *lintedPolicy, s *istio.Service) {
 	for i := range p.expandedRules {
-		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
+		r := &p.expandedRules[i]
+		http := slices.IndexFunc(r.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
 		var tcp []string
 		for _, port := range s.Ports {
-			if n := strconv.Itoa(int(port.Number)); !port.HTTP && canMatchPort(a, n) {
+			if n := strconv.Itoa(int(port.Number)); !port.HTTP && canMatchPort(r, n) {
 				tcp = append(tcp, n)
 			}
 		}
 		if len(tcp) == 0 {
 			continue
 		}
-		t := &a.Constraints[http]
+		t := &r.Constraints[http]
 		field := t.FieldPath
 		if len(t.Values) == 0 {
 			field = t.NotValuesPath
@@ -434,7 +434,7 @@ func (l *linter) checkTCPPorts(p *lintedPolicy, s *istio.Service) {
 			l.reportFinding(p, "l7-on-tcp-port", field,
 				fmt.Sprintf("%s; on that port the rule is enforced without this "+
 					"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
-					"connections than intended"}[p.isDeny() && len(a.Constraints) == 1]),
+					"connections than intended"}[p.isDeny() && len(r.Constraints) == 1]),
 				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 		}
@@ -444,8 +444,8 @@ func (l *linter) checkTCPPorts(p *lintedPolicy, s *istio.Service) {
 
 // canMatchPort reports whether the rule alternative a can match a request to
 // the given destination port.
-func canMatchPort(a *dnf.ExpandedRule, port string) bool {
-	for _, t := range a.Constraints {
+func canMatchPort(r *dnf.ExpandedRule, port string) bool {
+	for _, t := range r.Constraints {
 		if t.Attribute.Kind == dnf.Port &&
 			(len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
 			return false
@@ -609,8 +609,8 @@ func (l *linter) checkZtunnelTrustDomain(p *lintedPolicy, e *istio.Enforcement) 
 		}
 		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
-				x := lintedPolicyValue{p, value, field, false, nil}
-				x.suggest(l, "foreign-domain-at-ztunnel",
+				v := lintedPolicyValue{p, value, field, false, nil}
+				v.suggest(l, "foreign-domain-at-ztunnel",
 					fmt.Sprintf("%q matches no client: the mesh's trust domain "+
 						"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain),
 					domain+"/"+rest)

@@ -23,8 +23,8 @@ func (l *linter) findMeshAllowAll(p *lintedPolicy) int {
 		return -1
 	}
 	for i := range p.expandedRules {
-		if a := &p.expandedRules[i]; !slices.ContainsFunc(a.Constraints, isRestrictiveConstraint) {
-			return a.RuleIndex
+		if r := &p.expandedRules[i]; !slices.ContainsFunc(r.Constraints, isRestrictiveConstraint) {
+			return r.RuleIndex
 		}
 	}
 	return -1
@@ -67,8 +67,8 @@ func (l *linter) checkSidecarTCPDeny(p *lintedPolicy) {
 	}
 	var ports map[string][]string
 	for i := range p.expandedRules {
-		a := &p.expandedRules[i]
-		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
+		r := &p.expandedRules[i]
+		http := slices.IndexFunc(r.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
@@ -77,17 +77,17 @@ func (l *linter) checkSidecarTCPDeny(p *lintedPolicy) {
 		}
 		for _, service := range slices.Sorted(maps.Keys(ports)) {
 			closed := slices.DeleteFunc(slices.Clone(ports[service]), func(port string) bool {
-				return !canMatchPort(a, port)
+				return !canMatchPort(r, port)
 			})
 			if len(closed) == 0 {
 				continue
 			}
-			t, effect := &a.Constraints[http], "denies every connection"
+			t, effect := &r.Constraints[http], "denies every connection"
 			field := t.FieldPath
 			if len(t.Values) == 0 {
 				field = t.NotValuesPath
 			}
-			if slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
+			if slices.ContainsFunc(r.Constraints, func(t dnf.Constraint) bool {
 				return !t.HTTPOnly && t.Attribute.Kind != dnf.Port
 			}) {
 				effect = "denies every connection that matches its other conditions"

@@ -34,9 +34,9 @@ func newRuleOverlapAnalyzer(t istio.Target) ruleComparer {
 // ruleSubsumes reports whether the policy rule a matches every request that the
 // rule b matches. Each rule is given as one combination of its "from" and "to"
 // entries.
-func (pr ruleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
-	for i := range a.Constraints {
-		if !pr.ruleImpliesConstraint(&a.Constraints[i], a, b) {
+func (c ruleComparer) ruleSubsumes(r, b *dnf.ExpandedRule) bool {
+	for i := range r.Constraints {
+		if !c.ruleImpliesConstraint(&r.Constraints[i], r, b) {
 			return false
 		}
 	}
@@ -46,31 +46,31 @@ func (pr ruleComparer) ruleSubsumes(a, b *dnf.ExpandedRule) bool {
 // ruleImpliesConstraint reports whether every request that matches rule b also
 // satisfies the field t of another rule. For example, a rule with paths:
 // ["/api/v1"] implies the field paths: ["/api/*"]. Rule a contains t.
-func (pr ruleComparer) ruleImpliesConstraint(t *dnf.Constraint, a, b *dnf.ExpandedRule) bool {
-	if len(t.Values) > 0 && !pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
+func (c ruleComparer) ruleImpliesConstraint(t *dnf.Constraint, r, b *dnf.ExpandedRule) bool {
+	if len(t.Values) > 0 && !c.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
 		return len(o.Values) > 0 &&
-			allMatch(o.Values, func(v string) bool { return pr.fieldPatternsCoverValue(t, a, o, b, v) })
+			allMatch(o.Values, func(v string) bool { return c.fieldPatternsCoverValue(t, r, o, b, v) })
 	}) {
 		return false
 	}
 	return allMatch(t.NotValues, func(n string) bool {
-		return pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
-			if comparableAsStrings(t, o, a, b) && anyMatch(o.NotValues, func(v string) bool {
-				return pr.valueSubsumes(o, v, t, n, a.Policy().Namespace)
+		return c.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
+			if comparableAsStrings(t, o, r, b) && anyMatch(o.NotValues, func(v string) bool {
+				return c.valueSubsumes(o, v, t, n, r.Policy().Namespace)
 			}) {
 				return true
 			}
 			return len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) &&
-				allMatch(o.Values, func(v string) bool { return pr.valueIsDisjointFromExclusion(t, a, o, b, n, v) })
+				allMatch(o.Values, func(v string) bool { return c.valueIsDisjointFromExclusion(t, r, o, b, n, v) })
 		})
 	})
 }
 
-func (pr ruleComparer) hasConstraint(
-	b *dnf.ExpandedRule, d dnf.RequestAttribute, f func(*dnf.Constraint) bool,
+func (c ruleComparer) hasConstraint(
+	b *dnf.ExpandedRule, a dnf.RequestAttribute, f func(*dnf.Constraint) bool,
 ) bool {
 	for i := range b.Constraints {
-		if o := &b.Constraints[i]; o.Attribute == d && f(o) {
+		if o := &b.Constraints[i]; o.Attribute == a && f(o) {
 			return true
 		}
 	}
@@ -82,11 +82,11 @@ func (pr ruleComparer) hasConstraint(
 // includes "/api/v1".
 //
 // Rule a contains t, field o contains v, and rule b contains o.
-func (pr ruleComparer) fieldPatternsCoverValue(
+func (c ruleComparer) fieldPatternsCoverValue(
 	t *dnf.Constraint, a *dnf.ExpandedRule, o *dnf.Constraint, b *dnf.ExpandedRule, v string,
 ) bool {
 	if comparableAsStrings(t, o, a, b) {
-		if anyMatch(t.Values, func(mine string) bool { return pr.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
+		if anyMatch(t.Values, func(mine string) bool { return c.valueSubsumes(t, mine, o, v, a.Policy().Namespace) }) {
 			return true
 		}
 		if !strings.ContainsAny(v, "*{") &&
@@ -94,10 +94,10 @@ func (pr ruleComparer) fieldPatternsCoverValue(
 			return false // the values are literal and differ
 		}
 	}
-	if r := pr.requestsMatching(o, v); r != nil {
+	if r := c.requestsMatching(o, v); r != nil {
 		only := *t
 		only.NotValues = nil
-		return pr.countMatches(only, a, r) == len(r)
+		return c.countMatches(only, a, r) == len(r)
 	}
 	if t.Attribute.Kind != dnf.Source {
 		return false
@@ -117,11 +117,11 @@ func (pr ruleComparer) fieldPatternsCoverValue(
 	return false
 }
 
-func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
+func serviceAccountNamespace(account string, r *dnf.ExpandedRule) string {
 	if ns, _, ok := strings.Cut(account, "/"); ok {
 		return ns
 	}
-	return a.Policy().Namespace
+	return r.Policy().Namespace
 }
 
 // valueIsDisjointFromExclusion reports whether one rule's exclusion n certainly
@@ -129,32 +129,32 @@ func serviceAccountNamespace(account string, a *dnf.ExpandedRule) string {
 // excludes no request that matches paths: ["/api"].
 //
 // The value n is in field t of rule a, and v is in field o of rule b.
-func (pr ruleComparer) valueIsDisjointFromExclusion(
+func (c ruleComparer) valueIsDisjointFromExclusion(
 	t *dnf.Constraint, a *dnf.ExpandedRule, o *dnf.Constraint, b *dnf.ExpandedRule, n, v string,
 ) bool {
-	if r := pr.requestsMatching(o, v); r != nil {
+	if r := c.requestsMatching(o, v); r != nil {
 		only := *t
 		only.Values, only.NotValues = []string{n}, nil
-		return pr.countMatches(only, a, r) == 0
+		return c.countMatches(only, a, r) == 0
 	}
-	return comparableAsStrings(t, o, a, b) && pr.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
+	return comparableAsStrings(t, o, a, b) && c.valuesDisjoint(t, n, o, v, a.Policy().Namespace)
 }
 
 // countMatches returns how many of the requests satisfy the single policy field
 // t, such as a list of paths. It returns -1 if the field cannot be compiled.
 // Rule a contains t, and supplies the policy's namespace.
-func (pr ruleComparer) countMatches(t dnf.Constraint, a *dnf.ExpandedRule, requests []*authz.Request) int {
+func (c ruleComparer) countMatches(t dnf.Constraint, a *dnf.ExpandedRule, requests []*authz.Request) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Policy().Namespace, t.Name, t.Values, t.NotValues)
-	m, known := pr.matcherCache[key]
+	m, known := c.matcherCache[key]
 	if !known {
 		var err error
-		if m, err = dnf.CompileConstraints([]dnf.Constraint{t}, a.Policy().Namespace, pr.target); err != nil {
+		if m, err = dnf.CompileConstraints([]dnf.Constraint{t}, a.Policy().Namespace, c.target); err != nil {
 			return -1
 		}
-		if len(pr.matcherCache) >= maxCachedMatchers {
-			clear(pr.matcherCache)
+		if len(c.matcherCache) >= maxCachedMatchers {
+			clear(c.matcherCache)
 		}
-		pr.matcherCache[key] = m
+		c.matcherCache[key] = m
 	}
 	n := 0
 	for _, r := range requests {
@@ -187,11 +187,11 @@ func canonicalFieldName(t *dnf.Constraint) string {
 // can be compared as strings. For example, two paths fields can be compared,
 // but principals and namespaces cannot. Rule a contains t, and rule b contains
 // o.
-func comparableAsStrings(t, o *dnf.Constraint, a, b *dnf.ExpandedRule) bool {
+func comparableAsStrings(t, o *dnf.Constraint, r, b *dnf.ExpandedRule) bool {
 	switch t.Attribute.Kind {
 	case dnf.Source, dnf.Token:
 		return canonicalFieldName(t) == canonicalFieldName(o) &&
-			(canonicalFieldName(t) != "serviceAccounts" || a.Policy().Namespace == b.Policy().Namespace)
+			(canonicalFieldName(t) != "serviceAccounts" || r.Policy().Namespace == b.Policy().Namespace)
 	case dnf.Path, dnf.Method, dnf.Host:
 		// Unlike paths, request.headers[:path] includes the query string.
 		return t.Name == o.Name
@@ -200,9 +200,9 @@ func comparableAsStrings(t, o *dnf.Constraint, a, b *dnf.ExpandedRule) bool {
 }
 
 // isSingleValuedAttribute reports whether a request has at most one value for
-// d. For example, a header can be repeated and a claim can be a list.
-func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
-	switch d.Kind {
+// a. For example, a header can be repeated and a claim can be a list.
+func isSingleValuedAttribute(a dnf.RequestAttribute) bool {
+	switch a.Kind {
 	case dnf.Header, dnf.Claim, dnf.Metadata, dnf.Unknown:
 		return false
 	}
@@ -217,7 +217,7 @@ func isSingleValuedAttribute(d dnf.RequestAttribute) bool {
 // The result is nil if v contains a wildcard, or if the matching values cannot
 // be listed for another reason. For example, a path matches with any query
 // string.
-func (pr ruleComparer) requestsMatching(t *dnf.Constraint, v string) []*authz.Request {
+func (c ruleComparer) requestsMatching(t *dnf.Constraint, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
@@ -226,7 +226,7 @@ func (pr ruleComparer) requestsMatching(t *dnf.Constraint, v string) []*authz.Re
 	switch canonicalFieldName(t) {
 	case "principals":
 		queries = nil
-		for _, id := range pr.expandTrustDomains(v) {
+		for _, id := range c.expandTrustDomains(v) {
 			q.ClientIdentity = id
 			queries = append(queries, q)
 		}
@@ -258,14 +258,14 @@ func (pr ruleComparer) requestsMatching(t *dnf.Constraint, v string) []*authz.Re
 // of the mesh, with the trust domain replaced. Like istiod, it expands only
 // principals of the form domain/ns/namespace/sa/account, where the domain is
 // cluster.local or one of the mesh's. Other values are returned unchanged.
-func (pr ruleComparer) expandTrustDomains(v string) []string {
+func (c ruleComparer) expandTrustDomains(v string) []string {
 	domain, rest, _ := strings.Cut(v, "/")
 	if strings.Count(v, "/") != 4 || strings.Contains(domain, "*") ||
-		domain != "cluster.local" && !slices.Contains(pr.target.TrustDomains, domain) {
+		domain != "cluster.local" && !slices.Contains(c.target.TrustDomains, domain) {
 		return []string{v}
 	}
 	var out []string
-	for _, d := range pr.target.TrustDomains {
+	for _, d := range c.target.TrustDomains {
 		out = append(out, d+"/"+rest)
 	}
 	if len(out) == 0 {
@@ -278,10 +278,10 @@ func (pr ruleComparer) expandTrustDomains(v string) []string {
 // principal is repeated for each trust domain of the mesh, and a service
 // account without a namespace gets the given one. Other values are returned
 // unchanged.
-func (pr ruleComparer) expandIdentity(t *dnf.Constraint, v, namespace string) []string {
+func (c ruleComparer) expandIdentity(t *dnf.Constraint, v, namespace string) []string {
 	switch canonicalFieldName(t) {
 	case "principals":
-		return pr.expandTrustDomains(v)
+		return c.expandTrustDomains(v)
 	case "serviceAccounts":
 		if !strings.Contains(v, "/") {
 			v = namespace + "/" + v
@@ -295,9 +295,9 @@ func (pr ruleComparer) expandIdentity(t *dnf.Constraint, v, namespace string) []
 //
 // t and o are the fields that contain x and y. The fields must use the same
 // value format, as checked by comparableAsStrings.
-func (pr ruleComparer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.expandIdentity(o, y, namespace), func(w string) bool {
-		return anyMatch(pr.expandIdentity(t, x, namespace), func(v string) bool {
+func (c ruleComparer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(c.expandIdentity(o, y, namespace), func(w string) bool {
+		return anyMatch(c.expandIdentity(t, x, namespace), func(v string) bool {
 			return patternSubsumes(t.Attribute, v, w)
 		})
 	})
@@ -308,9 +308,9 @@ func (pr ruleComparer) valueSubsumes(t *dnf.Constraint, x string, o *dnf.Constra
 //
 // t and o are the fields that contain x and y. The fields must use the same
 // value format, as checked by comparableAsStrings.
-func (pr ruleComparer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
-	return allMatch(pr.expandIdentity(o, y, namespace), func(w string) bool {
-		return allMatch(pr.expandIdentity(t, x, namespace), func(v string) bool {
+func (c ruleComparer) valuesDisjoint(t *dnf.Constraint, x string, o *dnf.Constraint, y, namespace string) bool {
+	return allMatch(c.expandIdentity(o, y, namespace), func(w string) bool {
+		return allMatch(c.expandIdentity(t, x, namespace), func(v string) bool {
 			return patternsDisjoint(t.Attribute, v, w)
 		})
 	})

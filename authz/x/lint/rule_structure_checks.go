@@ -186,8 +186,8 @@ func (l *linter) checkNegations(p *lintedPolicy, i int) {
 	if !p.isAllow() {
 		return
 	}
-	for _, a := range p.expandedRules {
-		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints,
+	for _, r := range p.expandedRules {
+		if r.RuleIndex != i || len(r.Constraints) == 0 || slices.ContainsFunc(r.Constraints,
 			func(t dnf.Constraint) bool {
 				return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"})
 			}) {
@@ -195,20 +195,20 @@ func (l *linter) checkNegations(p *lintedPolicy, i int) {
 			// counts as a positive condition.
 			continue
 		}
-		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool {
+		if !slices.ContainsFunc(r.Constraints, func(t dnf.Constraint) bool {
 			return !p.alsoMatchesExcludedValues(&t)
 		}) {
 			continue
 		}
 		var names []string
-		for _, t := range a.Constraints {
+		for _, t := range r.Constraints {
 			name := t.NotValuesPath[strings.LastIndexByte(t.NotValuesPath, '.')+1:]
 			if name == "notValues" {
 				name += " of " + t.Name
 			}
 			names = append(names, name)
 		}
-		l.reportFinding(p, "only-exceptions", a.Constraints[0].NotValuesPath,
+		l.reportFinding(p, "only-exceptions", r.Constraints[0].NotValuesPath,
 			fmt.Sprintf("the rule has only negative fields (%s), so "+
 				"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
@@ -222,8 +222,8 @@ func (l *linter) checkNegations(p *lintedPolicy, i int) {
 // then considered both cases.
 func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.Constraint) bool {
 	return allMatch(t.NotValues, func(v string) bool {
-		return slices.ContainsFunc(p.expandedRules, func(a dnf.ExpandedRule) bool {
-			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool {
+		return slices.ContainsFunc(p.expandedRules, func(r dnf.ExpandedRule) bool {
+			return slices.ContainsFunc(r.Constraints, func(o dnf.Constraint) bool {
 				return o.Attribute == t.Attribute && slices.Contains(o.Values, v)
 			})
 		})
@@ -235,9 +235,9 @@ func (p *lintedPolicy) alsoMatchesExcludedValues(t *dnf.Constraint) bool {
 func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 	pr := newRuleOverlapAnalyzer(l.dummyProxy())
 	for i := range p.expandedRules {
-		a := &p.expandedRules[i]
-		if reason, field := pr.findContradiction(a); reason != "" {
-			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason,
+		r := &p.expandedRules[i]
+		if reason, field := pr.findContradiction(r); reason != "" {
+			l.reportFinding(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", r.LocationInPolicy(), reason,
 				p.unmatchableEffect()), "remove one of the conflicting "+
 				"conditions, or the whole rule")
 		}
@@ -247,22 +247,22 @@ func (l *linter) checkUnmatchableRules(p *lintedPolicy) {
 // findContradiction returns the reason why no request can match the policy rule
 // a, and the field that causes the contradiction. It returns empty strings if
 // it finds none.
-func (pr ruleComparer) findContradiction(a *dnf.ExpandedRule) (reason, field string) {
-	for i := range a.Constraints {
-		t := &a.Constraints[i]
+func (c ruleComparer) findContradiction(r *dnf.ExpandedRule) (reason, field string) {
+	for i := range r.Constraints {
+		t := &r.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		for j := range a.Constraints {
-			o := &a.Constraints[j]
+		for j := range r.Constraints {
+			o := &r.Constraints[j]
 			if o.Attribute != t.Attribute {
 				continue
 			}
 			excluded := allMatch(t.Values, func(v string) bool {
 				return anyMatch(o.NotValues, func(n string) bool {
-					return comparableAsStrings(t, o, a, a) &&
-						pr.valueSubsumes(o, n, t, v, a.Policy().Namespace) ||
-						pr.isValueExcluded(t, o, a, n, v)
+					return comparableAsStrings(t, o, r, r) &&
+						c.valueSubsumes(o, n, t, v, r.Policy().Namespace) ||
+						c.isValueExcluded(t, o, r, n, v)
 				})
 			})
 			if excluded && (isSingleValuedAttribute(t.Attribute) || i == j) && len(o.NotValues) > 0 {
@@ -270,7 +270,7 @@ func (pr ruleComparer) findContradiction(a *dnf.ExpandedRule) (reason, field str
 					quoteList(t.Values),
 					negativeFieldName(o)), o.NotValuesPath
 			}
-			if j > i && len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) && pr.constraintsDisjoint(t, o, a) {
+			if j > i && len(o.Values) > 0 && isSingleValuedAttribute(t.Attribute) && c.constraintsDisjoint(t, o, r) {
 				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name,
 					quoteList(t.Values), o.Name,
 					quoteList(o.Values)), o.FieldPath
@@ -291,35 +291,35 @@ func negativeFieldName(t *dnf.Constraint) string {
 //
 // t and o are the policy fields that contain v and n, and a is the rule that
 // contains both fields.
-func (pr ruleComparer) isValueExcluded(t, o *dnf.Constraint, a *dnf.ExpandedRule, n, v string) bool {
-	r := pr.requestsMatching(t, v)
+func (c ruleComparer) isValueExcluded(t, o *dnf.Constraint, a *dnf.ExpandedRule, n, v string) bool {
+	r := c.requestsMatching(t, v)
 	if r == nil {
 		return false
 	}
 	only := *o
 	only.Values, only.NotValues = []string{n}, nil
-	return pr.countMatches(only, a, r) == len(r)
+	return c.countMatches(only, a, r) == len(r)
 }
 
 // constraintsDisjoint reports whether no request can satisfy both of the policy
 // fields t and o, as with paths: ["/a"] and paths: ["/b"]. Excluded values,
 // such as notPaths, are not considered.
-func (pr ruleComparer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.ExpandedRule) bool {
+func (c ruleComparer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.ExpandedRule) bool {
 	return allMatch(t.Values, func(v string) bool {
 		return allMatch(o.Values, func(w string) bool {
-			if r := pr.requestsMatching(t, v); r != nil {
-				return pr.countMatches(dnf.Constraint{
+			if r := c.requestsMatching(t, v); r != nil {
+				return c.countMatches(dnf.Constraint{
 					Name: o.Name, Attribute: o.Attribute, Values: []string{w},
 				},
 					a, r) == 0
 			}
-			if r := pr.requestsMatching(o, w); r != nil {
-				return pr.countMatches(dnf.Constraint{
+			if r := c.requestsMatching(o, w); r != nil {
+				return c.countMatches(dnf.Constraint{
 					Name: t.Name, Attribute: t.Attribute, Values: []string{v},
 				},
 					a, r) == 0
 			}
-			return comparableAsStrings(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+			return comparableAsStrings(t, o, a, a) && c.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
@@ -327,25 +327,25 @@ func (pr ruleComparer) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Expanded
 // checkDuplicateValues reports each value of a policy field that is redundant,
 // because another value in the same list already matches everything that it
 // matches.
-func (l *linter) checkDuplicateValues(p *lintedPolicy, d dnf.RequestAttribute, values []string, field string) {
+func (l *linter) checkDuplicateValues(p *lintedPolicy, a dnf.RequestAttribute, values []string, field string) {
 	if len(values) < 2 {
 		return
 	}
 	var index patternIndex
 	places := map[valueKey][]int{}
 	for i, v := range values {
-		if own, ok := index.addPolicyValue(d, v); ok {
+		if own, ok := index.addPolicyValue(a, v); ok {
 			places[own] = append(places[own], i)
 		}
 	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
-		index.eachCandidate(d, v, func(k valueKey) {
+		index.eachCandidate(a, v, func(k valueKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
 				}
-				if i != j && patternSubsumes(d, values[j], v) && (i > j || !patternSubsumes(d, v, values[j])) {
+				if i != j && patternSubsumes(a, values[j], v) && (i > j || !patternSubsumes(a, v, values[j])) {
 					by = j
 				}
 			}

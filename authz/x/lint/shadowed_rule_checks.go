@@ -27,8 +27,8 @@ func (l *linter) reportRedundantPolicyRules() {
 	for i, p := range l.policies {
 		for rule := range p.Spec.GetRules() {
 			ownAlternatives := p.ruleAlternatives(rule)
-			if slices.ContainsFunc(ownAlternatives, func(a *dnf.ExpandedRule) bool {
-				reason, _ := pr.findContradiction(a)
+			if slices.ContainsFunc(ownAlternatives, func(r *dnf.ExpandedRule) bool {
+				reason, _ := pr.findContradiction(r)
 				return reason != ""
 			}) {
 				continue
@@ -76,13 +76,13 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
 func (l *linter) checkShadowedRule(pr ruleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
-	for _, a := range ownAlternatives {
+	for _, r := range ownAlternatives {
 		found := ""
-		for _, b := range l.shadowCandidates(p, p.groupKey, a) {
+		for _, b := range l.shadowCandidates(p, p.groupKey, r) {
 			o, j := b.containingPolicy, b.containingPolicy.positionInInput
 			later := j > index || j == index && b.RuleIndex > rule
-			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.ExpandedRule, a) ||
-				later && o.targetsWithin(p) && pr.ruleSubsumes(a, b.ExpandedRule) {
+			if j == index && b.RuleIndex == rule || !pr.ruleSubsumes(b.ExpandedRule, r) ||
+				later && o.targetsWithin(p) && pr.ruleSubsumes(r, b.ExpandedRule) {
 				continue
 			}
 			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
@@ -145,10 +145,10 @@ func (l *linter) checkShadowedAllow(
 		return false
 	}
 	by, apart := "", false
-	for _, a := range ownAlternatives {
+	for _, r := range ownAlternatives {
 		found := ""
-		for _, b := range l.shadowCandidates(p, enforcedDenyKey, a) {
-			if pr.ruleSubsumes(b.ExpandedRule, a) {
+		for _, b := range l.shadowCandidates(p, enforcedDenyKey, r) {
+			if pr.ruleSubsumes(b.ExpandedRule, r) {
 				found, apart = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex),
 					apart || l.policiesAreDeployedSeparately(p, b.containingPolicy)
 				break
@@ -201,13 +201,13 @@ type ruleRedundancyTester struct {
 //
 // kind selects the policies to search, such as enforced DENY policies. It must
 // be a result of actionKey.
-func (l *linter) shadowCandidates(p *lintedPolicy, kind string, a *dnf.ExpandedRule) []shadowCandidate {
+func (l *linter) shadowCandidates(p *lintedPolicy, kind string, r *dnf.ExpandedRule) []shadowCandidate {
 	var out []shadowCandidate
 	for _, peers := range l.coveringPolicies(p, kind) {
 		if peers.finder == nil {
 			peers.finder = newBroaderRuleIndex(peers.policies)
 		}
-		for _, c := range peers.finder.rulesThatMayShadow(a) {
+		for _, c := range peers.finder.rulesThatMayShadow(r) {
 			if p.targetsWithin(c.containingPolicy) {
 				out = append(out, c)
 			}
@@ -244,17 +244,17 @@ func (l *linter) checkRedundantBySampling(
 	}
 	// A small sample shows the effect of most rules. The others need a full
 	// search, and there is time for only a limited number of those.
-	c := l.generateRequests(members, quickRequestSampleSize)
-	if c == nil {
+	t := l.generateRequests(members, quickRequestSampleSize)
+	if t == nil {
 		return
 	}
-	if matters, _ := c.hasUniqueMatch(p, rule, isRedundant); matters {
+	if matters, _ := t.hasUniqueMatch(p, rule, isRedundant); matters {
 		return
 	}
-	if c = l.generateRequests(members, fullRequestSampleSize); c == nil {
+	if t = l.generateRequests(members, fullRequestSampleSize); t == nil {
 		return
 	}
-	if matters, matched := c.hasUniqueMatch(p, rule, isRedundant); !matters && matched > 0 {
+	if matters, matched := t.hasUniqueMatch(p, rule, isRedundant); !matters && matched > 0 {
 		l.reportFinding(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule),
 			fmt.Sprintf("the rule may be redundant: "+
 				"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
@@ -268,12 +268,12 @@ func (l *linter) checkRedundantBySampling(
 // proves that the rule is needed. Otherwise it returns false and the number of
 // requests that match the rule. Other rules do not count if isRedundant returns
 // true for them.
-func (c *ruleRedundancyTester) hasUniqueMatch(
+func (t *ruleRedundancyTester) hasUniqueMatch(
 	p *lintedPolicy, rule int, isRedundant func(*lintedPolicy, int) bool,
 ) (matters bool, matched int) {
-	for _, r := range c.generatedRequests {
+	for _, r := range t.generatedRequests {
 		ownAlternatives, others := false, false
-		for _, m := range c.policyRuleMatchers {
+		for _, m := range t.policyRuleMatchers {
 			if m.policy == p && m.ruleIndex == rule {
 				ownAlternatives = ownAlternatives || m.Match(r)
 			} else if !others && !isRedundant(m.policy, m.ruleIndex) {
@@ -294,15 +294,15 @@ func (c *ruleRedundancyTester) hasUniqueMatch(
 // rule, which proves that the rule is needed. A part is one combination of a
 // "from" and a "to" entry. The other rules are those of the policies in
 // members, except rules for which isRedundant returns true.
-func (pr ruleComparer) provesNeeded(
+func (c ruleComparer) provesNeeded(
 	p *lintedPolicy, rule int, members []*lintedPolicy, isRedundant func(*lintedPolicy, int) bool,
 ) bool {
-	return slices.ContainsFunc(p.ruleAlternatives(rule), func(a *dnf.ExpandedRule) bool {
+	return slices.ContainsFunc(p.ruleAlternatives(rule), func(r *dnf.ExpandedRule) bool {
 		for _, o := range members {
 			for i := range o.expandedRules {
 				b := &o.expandedRules[i]
 				if (o != p || b.RuleIndex != rule) && !isRedundant(o, b.RuleIndex) &&
-					!pr.noRequestMatchesBothRules(a, b) {
+					!c.noRequestMatchesBothRules(r, b) {
 					return false
 				}
 			}
@@ -313,25 +313,25 @@ func (pr ruleComparer) provesNeeded(
 
 // noRequestMatchesBothRules reports whether a and b require different values
 // for some attribute, which proves that no request matches both.
-func (pr ruleComparer) noRequestMatchesBothRules(a, b *dnf.ExpandedRule) bool {
-	for i := range a.Constraints {
-		t := &a.Constraints[i]
+func (c ruleComparer) noRequestMatchesBothRules(r, b *dnf.ExpandedRule) bool {
+	for i := range r.Constraints {
+		t := &r.Constraints[i]
 		if !isSingleValuedAttribute(t.Attribute) || len(t.Values) == 0 {
 			continue
 		}
-		if pr.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
+		if c.hasConstraint(b, t.Attribute, func(o *dnf.Constraint) bool {
 			return len(o.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				return allMatch(o.Values, func(w string) bool {
 					if t.Attribute.Kind == dnf.Source {
-						ownAlternatives, _, ok := parseClientIdentityValue(a, t, v)
+						ownAlternatives, _, ok := parseClientIdentityValue(r, t, v)
 						theirs, _, known := parseClientIdentityValue(b, o, w)
 						if ok && known && !strings.ContainsAny(ownAlternatives+theirs, "*{") &&
 							ownAlternatives != theirs {
 							return true
 						}
 					}
-					return comparableAsStrings(t, o, a, b) &&
-						pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
+					return comparableAsStrings(t, o, r, b) &&
+						c.valuesDisjoint(t, v, o, w, r.Policy().Namespace)
 				})
 			})
 		}) {
@@ -404,10 +404,10 @@ func (l *linter) generateRequests(members []*lintedPolicy, limit int) *ruleRedun
 	if err != nil {
 		return nil
 	}
-	c := &ruleRedundancyTester{}
+	t := &ruleRedundancyTester{}
 	for i := range found.Queries {
 		if r, err := found.Queries[i].ToAuthzRequest(l.pathNormalization); err == nil {
-			c.generatedRequests = append(c.generatedRequests, r)
+			t.generatedRequests = append(t.generatedRequests, r)
 		}
 	}
 	for _, a := range dnf.ExpandRules(same) {
@@ -415,8 +415,8 @@ func (l *linter) generateRequests(members []*lintedPolicy, limit int) *ruleRedun
 		if err != nil {
 			return nil
 		}
-		c.policyRuleMatchers = append(c.policyRuleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
+		t.policyRuleMatchers = append(t.policyRuleMatchers, ruleMatcher{m, members[a.PolicyIndex], a.RuleIndex})
 	}
-	l.requestCache[key] = c
-	return c
+	l.requestCache[key] = t
+	return t
 }

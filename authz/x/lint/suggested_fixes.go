@@ -234,11 +234,11 @@ func (l *linter) isRuleRedundant(o *unverifiedPolicyFix, rule int) bool {
 	if members == nil {
 		return false
 	}
-	c := l.generateRequests(members, quickRequestSampleSize*5)
-	if c == nil {
+	t := l.generateRequests(members, quickRequestSampleSize*5)
+	if t == nil {
 		return false
 	}
-	matters, _ := c.hasUniqueMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
+	matters, _ := t.hasUniqueMatch(o.policy, rule, func(*lintedPolicy, int) bool { return false })
 	return !matters
 }
 

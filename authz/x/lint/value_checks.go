@@ -31,31 +31,31 @@ func (l *linter) checkValues() {
 	}
 }
 
-func (l *linter) checkValue(t dnf.Constraint, x lintedPolicyValue) {
-	if x.value == "" {
+func (l *linter) checkValue(t dnf.Constraint, v lintedPolicyValue) {
+	if v.value == "" {
 		return // reported by checkIstiodAcceptsPolicies
 	}
 	switch t.Name {
 	case "principals", "source.principal":
-		l.checkPrincipal(x)
+		l.checkPrincipal(v)
 	case "namespaces", "source.namespace":
-		l.checkNamespace(x)
+		l.checkNamespace(v)
 	case "serviceAccounts", "source.serviceAccount":
-		l.checkServiceAccount(x)
+		l.checkServiceAccount(v)
 	case "requestPrincipals", "request.auth.principal":
-		l.checkRequestPrincipal(x)
+		l.checkRequestPrincipal(v)
 	}
 	switch t.Attribute.Kind {
 	case dnf.Method:
-		l.checkMethod(x)
+		l.checkMethod(v)
 	case dnf.Path:
-		l.checkPath(x)
+		l.checkPath(v)
 	case dnf.Host:
-		l.checkHost(x)
+		l.checkHost(v)
 	case dnf.Port:
-		l.checkPort(x)
+		l.checkPort(v)
 	case dnf.Header, dnf.Claim, dnf.ServerName:
-		l.checkInnerWildcard(x)
+		l.checkInnerWildcard(v)
 	}
 }
 
@@ -69,31 +69,31 @@ type lintedPolicyValue struct {
 	containingValueList []string
 }
 
-func (x lintedPolicyValue) reportFinding(l *linter, rule, text, hint string) bool {
-	return l.reportFinding(x.containingPolicy, rule, x.fieldPath, text, hint)
+func (v lintedPolicyValue) reportFinding(l *linter, rule, text, hint string) bool {
+	return l.reportFinding(v.containingPolicy, rule, v.fieldPath, text, hint)
 }
 
-// suggest adds a lint finding for the policy value x, with a suggested fix that
-// replaces x with the given values.
-func (x lintedPolicyValue) suggest(l *linter, rule, text string, values ...string) {
-	edit := PolicyEdit{x.fieldPath, values}
-	l.proposeEdit(x.reportFinding(l, rule, text,
+// suggest adds a lint finding for the policy value v, with a suggested fix that
+// replaces v with the given values.
+func (v lintedPolicyValue) suggest(l *linter, rule, text string, values ...string) {
+	edit := PolicyEdit{v.fieldPath, values}
+	l.proposeEdit(v.reportFinding(l, rule, text,
 		"did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"),
-		x.containingPolicy, x.fieldPath, values...)
+		v.containingPolicy, v.fieldPath, values...)
 }
 
 // unmatchableEffect returns the closing phrase of a lint message about a policy
 // value that can never match, such as "so this value allows nothing". The
 // phrase depends on the policy's action, and on whether the value is in a
 // negated field such as notPaths.
-func (x lintedPolicyValue) unmatchableEffect() string {
-	if x.inNegativeField {
+func (v lintedPolicyValue) unmatchableEffect() string {
+	if v.inNegativeField {
 		return "so the exception has no effect"
 	}
 	switch {
-	case x.containingPolicy.isAllow():
+	case v.containingPolicy.isAllow():
 		return "so this value allows nothing"
-	case x.containingPolicy.isDeny():
+	case v.containingPolicy.isDeny():
 		return "so this value denies nothing"
 	}
 	return "so this value has no effect"
@@ -374,8 +374,8 @@ func (l *linter) checkPort(x lintedPolicyValue) {
 
 // checkIPRanges checks a list of CIDR ranges for host bits and for a /0 range
 // that covers only one IP family.
-func (l *linter) checkIPRanges(p *lintedPolicy, d dnf.RequestAttribute, values []string, field string) {
-	if d.Kind != dnf.SourceIP && d.Kind != dnf.RemoteIP && d.Kind != dnf.DestinationIP {
+func (l *linter) checkIPRanges(p *lintedPolicy, a dnf.RequestAttribute, values []string, field string) {
+	if a.Kind != dnf.SourceIP && a.Kind != dnf.RemoteIP && a.Kind != dnf.DestinationIP {
 		return
 	}
 	all4, all6 := -1, -1

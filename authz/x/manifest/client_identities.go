@@ -27,10 +27,10 @@ type CronJob struct {
 }
 
 // addPodOrCronJob records the addresses of a Pod or the schedule of a CronJob.
-func (c *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
+func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.memberValue("suspend"); suspend == nil || !strings.EqualFold(suspend.scalarText, "true") {
-			c.cronJobs = append(c.cronJobs,
+			ni.cronJobs = append(ni.cronJobs,
 				CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
 		}
 	}
@@ -50,24 +50,24 @@ func (c *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 		if err != nil {
 			continue // The pod has no address yet.
 		}
-		if c.podsByIP == nil {
-			c.podsByIP = map[netip.Addr]*parsedWorkload{}
+		if ni.podsByIP == nil {
+			ni.podsByIP = map[netip.Addr]*parsedWorkload{}
 		}
-		if other, ok := c.podsByIP[ip]; !ok {
-			c.podsByIP[ip] = &w
+		if other, ok := ni.podsByIP[ip]; !ok {
+			ni.podsByIP[ip] = &w
 		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
-			c.podsByIP[ip] = nil
+			ni.podsByIP[ip] = nil
 		}
 	}
 }
 
-func (c *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
-	if c.entriesByHost == nil {
-		c.entriesByHost = map[string][]istio.Object{}
+func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
+	if ni.entriesByHost == nil {
+		ni.entriesByHost = map[string][]istio.Object{}
 	}
 	for _, host := range hosts {
-		if host = strings.ToLower(host); !slices.Contains(c.entriesByHost[host], serviceEntry) {
-			c.entriesByHost[host] = append(c.entriesByHost[host], serviceEntry)
+		if host = strings.ToLower(host); !slices.Contains(ni.entriesByHost[host], serviceEntry) {
+			ni.entriesByHost[host] = append(ni.entriesByHost[host], serviceEntry)
 		}
 	}
 }

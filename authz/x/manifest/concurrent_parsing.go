@@ -23,21 +23,21 @@ type parallelFileParser struct {
 func backgroundParseFileLimit() int { return 16 * runtime.GOMAXPROCS(0) }
 
 // enqueue schedules f to run after all previously queued functions.
-func (q *parallelFileParser) enqueue(f func(*manifestReader)) {
-	q.pending = append(q.pending, f)
-	if len(q.pending) > backgroundParseFileLimit() {
-		q.pending[0](q.resultReceiver)
-		q.pending = q.pending[1:]
+func (fp *parallelFileParser) enqueue(f func(*manifestReader)) {
+	fp.pending = append(fp.pending, f)
+	if len(fp.pending) > backgroundParseFileLimit() {
+		fp.pending[0](fp.resultReceiver)
+		fp.pending = fp.pending[1:]
 	}
 }
 
-func (q *parallelFileParser) enqueueError(file, problem string) {
-	q.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
+func (fp *parallelFileParser) enqueueError(file, problem string) {
+	fp.enqueue(func(r *manifestReader) { r.addFileError(file, problem) })
 }
 
 // enqueueSource starts a goroutine that calls read and parses the result, and
 // queues the parsed file for the reader.
-func (q *parallelFileParser) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
+func (fp *parallelFileParser) enqueueSource(read func() (SourceFile, error), fromDirectory bool) {
 	done := make(chan func(*manifestReader), 1)
 	go func() {
 		s, err := read()
@@ -45,21 +45,21 @@ func (q *parallelFileParser) enqueueSource(read func() (SourceFile, error), from
 			done <- func(r *manifestReader) { r.addFileError(s.Name, errorWithoutPath(err)) }
 			return
 		}
-		p := q.resultReceiver.options.Cache.parse(s)
+		p := fp.resultReceiver.options.Cache.parse(s)
 		done <- func(r *manifestReader) { r.readParsedFile(s, p) }
 	}()
-	q.enqueue(func(r *manifestReader) {
+	fp.enqueue(func(r *manifestReader) {
 		r.fromDirScan = fromDirectory
 		(<-done)(r)
 		r.fromDirScan = false
 	})
 }
 
-func (q *parallelFileParser) waitForManifests() (*Set, error) {
-	for _, f := range q.pending {
-		f(q.resultReceiver)
+func (fp *parallelFileParser) waitForManifests() (*Set, error) {
+	for _, f := range fp.pending {
+		f(fp.resultReceiver)
 	}
-	return q.resultReceiver.finishManifestSet()
+	return fp.resultReceiver.finishManifestSet()
 }
 
 // A parsedFile holds the documents of a file and the errors from parsing it.

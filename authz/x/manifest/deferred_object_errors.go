@@ -107,13 +107,13 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.InvalidObjects = append(r.set.InvalidObjects, firstErr)
 			r.set.resources.objectErrors[s.Object] = firstErr
-			k := Skipped{File: firstErr.File, Line: firstErr.Line,
+			skipped := Skipped{File: firstErr.File, Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
 					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
 			if enforcingProxySettingsPattern().Match(s.objectText) {
-				k.Impact = ImpactEnforcingProxies
+				skipped.Impact = ImpactEnforcingProxies
 			}
-			r.addSkipped(k, s.objectText)
+			r.addSkipped(skipped, s.objectText)
 		}
 	}
 }

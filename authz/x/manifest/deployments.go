@@ -259,12 +259,12 @@ func (w *inputFileWalker) followArgoApplications(root, file, dir string, text []
 				untemplated(spec.memberValue("destination").stringField("namespace")),
 			}
 			if modifiesPlacement(options) {
-				k := Skipped{
+				skipped := Skipped{
 					File: file, Line: options.line, Impact: ImpactUnknown,
 					skippedPolicies: []templatedPolicySummary{{namespace: cmp.Or(at.override, at.fallback)}},
 					Reason:          "has kustomize options that were not applied; pass the output of `argocd app manifests` instead",
 				}
-				w.enqueue(func(r *manifestReader) { r.addSkipped(k, options.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.addSkipped(skipped, options.toJSON()) })
 			}
 			w.addAppliedDir(appliedDir{target, at})
 		}

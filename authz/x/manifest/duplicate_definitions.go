@@ -35,9 +35,9 @@ type DuplicateObjectConflict struct {
 	ResolutionMessage string
 }
 
-func (t DuplicateObjectConflict) String() string {
+func (c DuplicateObjectConflict) String() string {
 	return fmt.Sprintf("%s has conflicting definitions at %s and %s",
-		strings.Replace(ObjectName(t.Object), "//", "/", 1), t.FirstDefinition, t.SecondDefinition)
+		strings.Replace(ObjectName(c.Object), "//", "/", 1), c.FirstDefinition, c.SecondDefinition)
 }
 
 // A firstDefinitionLocation records where an object was first defined.
@@ -207,9 +207,9 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 
 // conflictError returns an error if o has conflicting definitions.
 func (s *Set) conflictError(o istio.Object) error {
-	for _, t := range s.DefinitionConflicts {
-		if t.Object == o {
-			return fmt.Errorf("%s: %s", t, duplicateDefinitionHint)
+	for _, c := range s.DefinitionConflicts {
+		if c.Object == o {
+			return fmt.Errorf("%s: %s", c, duplicateDefinitionHint)
 		}
 	}
 	return nil

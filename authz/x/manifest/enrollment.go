@@ -93,13 +93,13 @@ func allowedRoutes(spec *documentNode) (allowed mesh.AllowedRoutes) {
 
 // waypointRejects reports whether the Gateway waypoint is in the input and does
 // not accept the Services and pods of namespace.
-func (m *resources) waypointRejects(waypoint *istio.Object, namespace string) bool {
+func (r *resources) waypointRejects(waypoint *istio.Object, namespace string) bool {
 	if waypoint == nil {
 		return false
 	}
-	allowed, known := m.allowedRoutes[istio.Object{Namespace: waypoint.Namespace, Name: waypoint.Name}]
-	return known && (allowed.From != "Selector" || m.hasNamespace(namespace)) &&
-		!allowed.Allows(waypoint.Namespace, namespace, m.namespaceLabels[namespace])
+	allowed, known := r.allowedRoutes[istio.Object{Namespace: waypoint.Namespace, Name: waypoint.Name}]
+	return known && (allowed.From != "Selector" || r.hasNamespace(namespace)) &&
+		!allowed.Allows(waypoint.Namespace, namespace, r.namespaceLabels[namespace])
 }
 
 // RejectingWaypoint returns the waypoint that the labels of service select but

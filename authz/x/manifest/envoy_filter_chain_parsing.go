@@ -287,9 +287,9 @@ func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
 }
 
 func (e *envoyConfigReader) locationOfNode(n *documentNode) SourceLocation {
-	p := e.documentLocation
-	p.Line = n.line
-	return p
+	l := e.documentLocation
+	l.Line = n.line
+	return l
 }
 
 func (e *envoyConfigReader) addError(n *documentNode, field, format string, args ...any) {

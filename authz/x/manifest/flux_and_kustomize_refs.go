@@ -99,7 +99,7 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		w.recordSkippedPatches(file, "", "", namespace, spec)
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
-			k := Skipped{
+			skipped := Skipped{
 				File: file, Line: d.location.Line,
 				skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
@@ -112,13 +112,13 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"),
 					"/"))), "/")
 				if placeholderPattern().MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
-					k.Impact = ImpactUnknown
+					skipped.Impact = ImpactUnknown
 				}
 			} else if namespace != "" {
-				k.Impact = ImpactUnknown
+				skipped.Impact = ImpactUnknown
 			}
 			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
-				w.enqueue(func(r *manifestReader) { r.addSkipped(k, spec.toJSON()) })
+				w.enqueue(func(r *manifestReader) { r.addSkipped(skipped, spec.toJSON()) })
 			}
 			continue
 		}

@@ -66,11 +66,11 @@ func (s *Set) SelectsGateway(namespace string, selector map[string]string) bool 
 	})
 }
 
-func (m *resources) isIstioGatewayPod(podLabels labels) bool {
+func (r *resources) isIstioGatewayPod(podLabels labels) bool {
 	return slices.Contains(istioGatewayLabelValues, podLabels["istio"]) ||
 		strings.Contains(podLabels["istio"], "gateway") || isGatewayName(podLabels["app"]) ||
 		isGatewayName(podLabels["app.kubernetes.io/name"]) ||
-		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(m.gatewaySelectors, func(selector labels) bool {
+		isGatewayName(podLabels["asm"]) || slices.ContainsFunc(r.gatewaySelectors, func(selector labels) bool {
 		return mesh.Selects(selector, podLabels)
 	})
 }

@@ -289,10 +289,10 @@ func (r *manifestReader) namespaceOf(n *documentNode) string {
 	return cmp.Or(n.memberValue("metadata").stringField("namespace"), r.options.Namespace)
 }
 
-func (h kubeKindReader) apiVersions() string {
+func (r kubeKindReader) apiVersions() string {
 	var all []string
-	for _, v := range h.supportedVersions {
-		all = append(all, strings.TrimPrefix(h.apiGroup+"/"+v, "/"))
+	for _, v := range r.supportedVersions {
+		all = append(all, strings.TrimPrefix(r.apiGroup+"/"+v, "/"))
 	}
 	return strings.Join(all, ", ")
 }

@@ -23,37 +23,37 @@ type kustomizeSources struct {
 }
 
 func loadKustomizeSources(dir string) *kustomizeSources {
-	w := &kustomizeSources{
+	s := &kustomizeSources{
 		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{},
 		visitedDirs: map[string]bool{},
 	}
-	w.addDir(dir)
-	return w
+	s.addDir(dir)
+	return s
 }
 
-func (w *kustomizeSources) addDir(dir string) {
-	if dir = filepath.Clean(dir); w.visitedDirs[dir] {
+func (s *kustomizeSources) addDir(dir string) {
+	if dir = filepath.Clean(dir); s.visitedDirs[dir] {
 		return
 	}
-	w.visitedDirs[dir] = true
+	s.visitedDirs[dir] = true
 	n, _ := findKustomization(dir)
 	for _, field := range []string{"resources", "bases", "components"} {
 		for _, e := range n.memberValue(field).elements() {
 			path := filepath.Join(dir, e.scalarText)
 			if info, err := os.Stat(path); err == nil && info.IsDir() {
-				w.addDir(path)
+				s.addDir(path)
 				continue
 			}
 			for _, d := range policiesInFile(path) {
-				w.objects[d.kindAndName()] = append(w.objects[d.kindAndName()], d)
+				s.objects[d.kindAndName()] = append(s.objects[d.kindAndName()], d)
 			}
 		}
 	}
 	merged, others := readKustomizationPolicyPatches(dir)
 	for _, d := range merged {
-		w.patches[d.kindAndName()] = append(w.patches[d.kindAndName()], d)
+		s.patches[d.kindAndName()] = append(s.patches[d.kindAndName()], d)
 	}
-	w.patchLocations = append(w.patchLocations, others...)
+	s.patchLocations = append(s.patchLocations, others...)
 }
 
 func (d *parsedDocument) kindAndName() string {
@@ -155,24 +155,24 @@ func (r *manifestReader) findKustomizeSourceOfObject(o *kubeObject) *kustomizedP
 // It searches the base manifest and the patches for the last document that
 // contains the field's final value. If there is none, it returns the location
 // of the patch that most likely set the value.
-func (w *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
-	built, by := w.renderedPolicy.valueAtPath(field), w.documents[0]
+func (s *kustomizedPolicySources) locationThatSetsField(field string) SourceLocation {
+	built, by := s.renderedPolicy.valueAtPath(field), s.documents[0]
 	found := built == nil || !strings.HasPrefix(field, "spec.")
-	for _, d := range slices.Backward(w.documents) {
+	for _, d := range slices.Backward(s.documents) {
 		if !found && documentNodesEqual(d.valueAtPath(field), built) {
 			by, found = d, true
 		}
 	}
-	if !found && len(w.patchLocations) > 0 {
-		return w.patchLocations[len(w.patchLocations)-1]
+	if !found && len(s.patchLocations) > 0 {
+		return s.patchLocations[len(s.patchLocations)-1]
 	}
 	return by.fieldLocation(field)
 }
 
 func (d *parsedDocument) fieldLocation(field string) SourceLocation {
-	p := d.location
-	p.Line = d.lineOfPath(field)
-	return p
+	l := d.location
+	l.Line = d.lineOfPath(field)
+	return l
 }
 
 // documentNodesEqual reports whether a and b are equal, ignoring the order of

@@ -96,11 +96,11 @@ func Load(paths []string, o Options) (*Set, error) {
 
 // Read is like [Load] but reads sources that are already in memory.
 func Read(sources []SourceFile, o Options) (*Set, error) {
-	q := parallelFileParser{resultReceiver: newManifestReader(o)}
+	fp := parallelFileParser{resultReceiver: newManifestReader(o)}
 	for _, s := range sources {
-		q.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FoundByDirectoryWalk)
+		fp.enqueueSource(func() (SourceFile, error) { return s, nil }, s.FoundByDirectoryWalk)
 	}
-	return q.waitForManifests()
+	return fp.waitForManifests()
 }
 
 // An inputFileWalker finds the input files under the paths passed to Load.
@@ -534,9 +534,9 @@ func (r *manifestReader) readDocument(at SourceLocation, n *documentNode) {
 	case n.memberValue("cases") != nil && kind == "":
 		r.addUnused(at, "document", "contains test cases")
 	case kind == "" && n.memberValue("apiVersion") == nil && isMeshConfig(n):
-		p := &objectDecoder{root: n}
-		r.readMeshConfig(p, "", n, at)
-		r.collectErrors(at, "MeshConfig", p)
+		d := &objectDecoder{root: n}
+		r.readMeshConfig(d, "", n, at)
+		r.collectErrors(at, "MeshConfig", d)
 	case kind != "" && n.memberValue("apiVersion") == nil && r.fromDirScan && !isPolicyKind(kind):
 		r.addNonManifest(at, kind, "has no apiVersion, so it cannot be applied")
 	case kind != "" && n.memberValue("apiVersion") == nil:
@@ -606,11 +606,11 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 	}
 }
 
-// collectErrors appends the errors of the decoder p to r.errors. Each error is
+// collectErrors appends the errors of the decoder d to r.errors. Each error is
 // labeled with the file and document of the given location, and with the given
 // object name.
-func (r *manifestReader) collectErrors(at SourceLocation, object string, p *objectDecoder) {
-	for _, e := range p.errs {
+func (r *manifestReader) collectErrors(at SourceLocation, object string, d *objectDecoder) {
+	for _, e := range d.errs {
 		e.File, e.DocumentNumber, e.Object = at.File, at.DocumentNumber, object
 		e.Line = cmp.Or(e.Line, at.Line)
 		r.errors = append(r.errors, e)

@@ -65,8 +65,8 @@ func TestLoadWalksDirectory(t *testing.T) {
 	if len(set.IgnoredInputs) != 3 { // notes.txt, kustomization.yaml, cases.yaml
 		t.Errorf("IgnoredInputs = %v, want three", set.IgnoredInputs)
 	}
-	if p := set.Policies[1].FieldLocation("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
-		t.Errorf("FieldLocation() = %s, want line 3 of a/z.yml", p)
+	if l := set.Policies[1].FieldLocation("metadata.name"); l.Line != 3 || !strings.HasSuffix(l.File, "a/z.yml") {
+		t.Errorf("FieldLocation() = %s, want line 3 of a/z.yml", l)
 	}
 }
 

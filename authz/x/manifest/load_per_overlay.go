@@ -42,13 +42,13 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		o.variant = &chosenVariant{name: filepath.Clean(dir)}
 	}
 	set, err := Load(paths, o)
-	v := multiEnvironmentLoader{
+	l := multiEnvironmentLoader{
 		overlappingDirs: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
 	}
 	if err == nil { // no conflicts, so there is one variant
 		return []OverlayManifests{{Set: set}}, nil
 	}
-	if !v.recordOverlap(err) {
+	if !l.recordOverlap(err) {
 		return nil, err
 	}
 	if o.Cache == nil {
@@ -57,8 +57,8 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	var out []OverlayManifests
 	for {
 		variantDir := dir // if dir is set, the loop runs once
-		for _, f := range v.conflictingDirs {
-			if dir == "" && !v.loaded[f] {
+		for _, f := range l.conflictingDirs {
+			if dir == "" && !l.loaded[f] {
 				variantDir = f
 				break
 			}
@@ -67,22 +67,22 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 			return out, nil
 		}
 		if variantDir = filepath.Clean(variantDir); dir != "" {
-			if i := slices.IndexFunc(v.conflictingDirs, o.variant.matches); i >= 0 {
-				variantDir = v.conflictingDirs[i]
+			if i := slices.IndexFunc(l.conflictingDirs, o.variant.matches); i >= 0 {
+				variantDir = l.conflictingDirs[i]
 			} else if o.variant.deployment != "" {
 				variantDir = o.variant.deployment
-				v.conflictingDirs = append(v.conflictingDirs, variantDir)
+				l.conflictingDirs = append(l.conflictingDirs, variantDir)
 			}
 		}
-		if !slices.Contains(v.conflictingDirs, variantDir) {
-			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(v.conflictingDirs))}
+		if !slices.Contains(l.conflictingDirs, variantDir) {
+			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(l.conflictingDirs))}
 		}
-		set, taken, err := v.loadEnvironmentManifests(paths, o, variantDir)
+		set, taken, err := l.loadEnvironmentManifests(paths, o, variantDir)
 		if err != nil {
 			return nil, err
 		}
 		for _, f := range taken {
-			v.loaded[f] = true
+			l.loaded[f] = true
 		}
 		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
@@ -128,10 +128,10 @@ type multiEnvironmentLoader struct {
 }
 
 // recordOverlap extracts from the load error err the pairs of directories that
-// define the same object differently, and stores them in v. It returns false if
+// define the same object differently, and stores them in l. It returns false if
 // loading the directories separately would not fix err. That is the case if err
 // includes any other problem, or if both definitions are in one file.
-func (v *multiEnvironmentLoader) recordOverlap(err error) bool {
+func (l *multiEnvironmentLoader) recordOverlap(err error) bool {
 	var all Errors
 	if !errors.As(err, &all) {
 		return false
@@ -145,14 +145,14 @@ func (v *multiEnvironmentLoader) recordOverlap(err error) bool {
 		if a == b {
 			a, b = "", ""
 		}
-		v.deployments[a], v.deployments[b] = true, true
+		l.deployments[a], l.deployments[b] = true, true
 		a, b = cmp.Or(a, cutA), cmp.Or(b, cutB)
 		for _, f := range []string{a, b} {
-			if !slices.Contains(v.conflictingDirs, f) {
-				v.conflictingDirs = append(v.conflictingDirs, f)
+			if !slices.Contains(l.conflictingDirs, f) {
+				l.conflictingDirs = append(l.conflictingDirs, f)
 			}
 		}
-		v.overlappingDirs[[2]string{a, b}], v.overlappingDirs[[2]string{b, a}] = true, true
+		l.overlappingDirs[[2]string{a, b}], l.overlappingDirs[[2]string{b, a}] = true, true
 	}
 	return true
 }
@@ -175,7 +175,7 @@ func cutPathsAfterFirstDifference(a, b string) (string, string) {
 // skips directories that define the same objects differently, such as staging/.
 // The second result lists variantDir and the other directories with known
 // conflicts that were included.
-func (v *multiEnvironmentLoader) loadEnvironmentManifests(
+func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 	paths []string, o Options, variantDir string,
 ) (*Set, []string, error) {
 	for {
@@ -186,17 +186,17 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 			switch {
 			case filepath.Base(dir) == filepath.Base(variantDir):
 				return 0
-			case !v.loaded[dir]:
+			case !l.loaded[dir]:
 				return 1
 			}
 			return 2
 		}
-		for _, f := range slices.SortedStableFunc(slices.Values(v.conflictingDirs), func(a, b string) int {
+		for _, f := range slices.SortedStableFunc(slices.Values(l.conflictingDirs), func(a, b string) int {
 			return rank(a) - rank(b)
 		}) {
 			switch {
 			case f == variantDir:
-			case slices.ContainsFunc(taken, func(t string) bool { return v.overlappingDirs[[2]string{t, f}] }):
+			case slices.ContainsFunc(taken, func(t string) bool { return l.overlappingDirs[[2]string{t, f}] }):
 				left[f] = true
 			default:
 				taken = append(taken, f)
@@ -204,13 +204,13 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 		}
 		with := o
 		for _, f := range slices.Sorted(maps.Keys(left)) {
-			if v.deployments[f] {
+			if l.deployments[f] {
 				with.skippedDeployments = append(with.skippedDeployments, f)
 			} else {
 				with.Exclude = append(slices.Clip(with.Exclude), f)
 			}
 		}
-		known := len(v.overlappingDirs)
+		known := len(l.overlappingDirs)
 		set, err := Load(paths, with)
 		if err == nil {
 			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes,
@@ -218,7 +218,7 @@ func (v *multiEnvironmentLoader) loadEnvironmentManifests(
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.
-		if !v.recordOverlap(err) || len(v.overlappingDirs) == known {
+		if !l.recordOverlap(err) || len(l.overlappingDirs) == known {
 			return nil, nil, err
 		}
 	}

@@ -113,11 +113,11 @@ func (o objectSourceFileInfo) FieldLocation(field string) SourceLocation {
 	if o.kustomizeInputFiles != nil {
 		return o.kustomizeInputFiles.documents[0].fieldLocation(field)
 	}
-	p := o.location
+	l := o.location
 	if field != "" && o.fieldLineFinder != nil {
-		p.Line = o.fieldLineFinder.reparse(&o.sourceSpan).lineOfPath(field)
+		l.Line = o.fieldLineFinder.reparse(&o.sourceSpan).lineOfPath(field)
 	}
-	return p
+	return l
 }
 
 // LocationToEdit returns the location that a user must edit to change the given

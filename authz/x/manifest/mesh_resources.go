@@ -328,8 +328,8 @@ func (s *Set) ServicePort(service istio.Object, podPort uint16) uint16 {
 // IngressUsesWaypoint reports whether ingress gateways send traffic for service
 // through its waypoint.
 func (s *Set) IngressUsesWaypoint(service istio.Object) bool {
-	m := &s.resources
-	return mesh.IngressUsesWaypoint(m.ingressLabels[service], m.namespaceLabels[service.Namespace])
+	r := &s.resources
+	return mesh.IngressUsesWaypoint(r.ingressLabels[service], r.namespaceLabels[service.Namespace])
 }
 
 // DataplaneMode returns the data plane mode of the pods in namespace that do
@@ -347,15 +347,15 @@ func (s *Set) NamespaceWaypoint(namespace string) (waypoint *istio.Object, known
 
 // resolveWaypoint returns the waypoint of an object in namespace that has the
 // labels own, or nil if it has none.
-func (m *resources) resolveWaypoint(namespace string, own labels) *istio.Object {
-	if waypoint := m.labeledWaypoint(namespace, own); !m.waypointRejects(waypoint, namespace) {
+func (r *resources) resolveWaypoint(namespace string, own labels) *istio.Object {
+	if waypoint := r.labeledWaypoint(namespace, own); !r.waypointRejects(waypoint, namespace) {
 		return waypoint
 	}
 	return nil
 }
 
-func (m *resources) labeledWaypoint(namespace string, own labels) *istio.Object {
-	at, name := mesh.Waypoint(namespace, own, m.namespaceLabels[namespace])
+func (r *resources) labeledWaypoint(namespace string, own labels) *istio.Object {
+	at, name := mesh.Waypoint(namespace, own, r.namespaceLabels[namespace])
 	if name == "" {
 		return nil
 	}
@@ -364,9 +364,9 @@ func (m *resources) labeledWaypoint(namespace string, own labels) *istio.Object 
 
 // dataplaneMode returns the data plane mode of w. It is unknown if it depends on
 // the labels of a Namespace that is not in the input.
-func (m *resources) dataplaneMode(w *parsedWorkload) istio.Mode {
-	mode := w.template.Mode(w.Labels, m.namespaceLabels[w.Namespace])
-	if mode == istio.NotInMesh && !m.hasNamespace(w.Namespace) && w.Labels[mesh.LabelDataplaneMode] == "" &&
+func (r *resources) dataplaneMode(w *parsedWorkload) istio.Mode {
+	mode := w.template.Mode(w.Labels, r.namespaceLabels[w.Namespace])
+	if mode == istio.NotInMesh && !r.hasNamespace(w.Namespace) && w.Labels[mesh.LabelDataplaneMode] == "" &&
 		w.template.Mode(w.Labels, EnrollmentLabels(istio.HasSidecar)) == istio.HasSidecar {
 		return istio.ModeUnknown
 	}
@@ -375,7 +375,7 @@ func (m *resources) dataplaneMode(w *parsedWorkload) istio.Mode {
 
 // hasNamespace reports whether the input defines the Namespace. If it does not,
 // the settings that depend on the Namespace's labels are unknown.
-func (m *resources) hasNamespace(namespace string) bool {
-	_, ok := m.namespaceLabels[namespace]
+func (r *resources) hasNamespace(namespace string) bool {
+	_, ok := r.namespaceLabels[namespace]
 	return ok
 }

@@ -94,7 +94,7 @@ func (r *manifestReader) readInstallConfig(o *kubeObject) {
 	}
 }
 
-func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *documentNode, at SourceLocation) {
+func (r *manifestReader) readMeshConfig(d *objectDecoder, path string, n *documentNode, at SourceLocation) {
 	if inner := n.memberValue("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
@@ -102,13 +102,13 @@ func (r *manifestReader) readMeshConfig(p *objectDecoder, path string, n *docume
 		n = r.dropIrrelevantFields(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
-	p.decodeProto(path, n, config, true)
+	d.decodeProto(path, n, config, true)
 	if r.set.MeshConfig != nil {
 		if !sameMeshConfig(r.set.MeshConfig, config) {
-			p.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
+			d.addErrorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigLocation,
 				duplicateDefinitionHint)
-			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigLocation.File
-			p.errs[len(p.errs)-1].conflictingDirs = [2]string{r.meshConfigDeployment, r.placement.deployment}
+			d.errs[len(d.errs)-1].conflictingFile = r.meshConfigLocation.File
+			d.errs[len(d.errs)-1].conflictingDirs = [2]string{r.meshConfigDeployment, r.placement.deployment}
 		}
 		return
 	}

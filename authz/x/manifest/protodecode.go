@@ -18,17 +18,17 @@ import (
 // If lenient is true, it also accepts proto field names, as Istio does for
 // MeshConfig. It then ignores unknown fields, as istiod does for fields of
 // other releases, unless the name looks like a misspelling of a known field.
-func (p *objectDecoder) decodeProto(path string, n *documentNode, into proto.Message, lenient bool) {
+func (d *objectDecoder) decodeProto(path string, n *documentNode, into proto.Message, lenient bool) {
 	if n == nil || n.kind == kindNull {
 		return
 	}
-	before := len(p.errs)
-	p.checkMessage(path, n, into.ProtoReflect().Descriptor(), lenient)
-	if len(p.errs) > before {
+	before := len(d.errs)
+	d.checkMessage(path, n, into.ProtoReflect().Descriptor(), lenient)
+	if len(d.errs) > before {
 		return
 	}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: lenient}).Unmarshal(n.toJSON(), into); err != nil {
-		p.addErrorAt(path, "%s", protoErrorMessage(err))
+		d.addErrorAt(path, "%s", protoErrorMessage(err))
 	}
 }
 
@@ -42,11 +42,11 @@ func protoErrorMessage(err error) string {
 
 // checkMessage reports everything in n that protojson would reject. Unlike
 // protojson, it finds all errors and reports them with their field paths.
-func (p *objectDecoder) checkMessage(path string, n *documentNode, m protoreflect.MessageDescriptor, lenient bool) {
+func (d *objectDecoder) checkMessage(path string, n *documentNode, m protoreflect.MessageDescriptor, lenient bool) {
 	if isWellKnownType(m) || n.kind == kindNull {
 		return
 	}
-	if !p.expectKind(path, n, kindObject) {
+	if !d.expectKind(path, n, kindObject) {
 		return
 	}
 	for _, member := range n.objectMembers {
@@ -61,45 +61,45 @@ func (p *objectDecoder) checkMessage(path string, n *documentNode, m protoreflec
 				known = append(known, m.Fields().Get(i).JSONName())
 			}
 			if !lenient || SuggestName(member.name, known) != "" {
-				p.reportUnknownField(at, member.name, known)
+				d.reportUnknownField(at, member.name, known)
 			}
 			continue
 		}
-		p.checkField(at, member.value, f, lenient)
+		d.checkField(at, member.value, f, lenient)
 	}
 }
 
-func (p *objectDecoder) checkField(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
+func (d *objectDecoder) checkField(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
 	switch {
 	case n.kind == kindNull:
 	case f.IsMap():
-		if p.expectKind(path, n, kindObject) {
+		if d.expectKind(path, n, kindObject) {
 			for _, m := range n.objectMembers {
-				p.checkValue(path+"["+m.name+"]", m.value, f.MapValue(), lenient)
+				d.checkValue(path+"["+m.name+"]", m.value, f.MapValue(), lenient)
 			}
 		}
 	case f.IsList():
-		if p.expectKind(path, n, kindList) {
+		if d.expectKind(path, n, kindList) {
 			for i, item := range n.listItems {
-				p.checkValue(listItemPath(path, i), item, f, lenient)
+				d.checkValue(listItemPath(path, i), item, f, lenient)
 			}
 		}
 	default:
-		p.checkValue(path, n, f, lenient)
+		d.checkValue(path, n, f, lenient)
 	}
 }
 
-func (p *objectDecoder) checkValue(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
+func (d *objectDecoder) checkValue(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
 	switch f.Kind() {
 	case protoreflect.MessageKind:
 		if f.Message().FullName() == "google.protobuf.Duration" {
 			normalizeDuration(n)
 		}
-		p.checkMessage(path, n, f.Message(), lenient)
+		d.checkMessage(path, n, f.Message(), lenient)
 	case protoreflect.StringKind:
-		p.expectString(path, n)
+		d.expectString(path, n)
 	case protoreflect.BoolKind:
-		p.expectKind(path, n, kindBool)
+		d.expectKind(path, n, kindBool)
 	case protoreflect.EnumKind:
 		values := f.Enum().Values()
 		if n.kind == kindNumber {
@@ -107,14 +107,14 @@ func (p *objectDecoder) checkValue(path string, n *documentNode, f protoreflect.
 			// schema allows integers.
 			return
 		}
-		if !p.expectString(path, n) || values.ByName(protoreflect.Name(n.scalarText)) != nil {
+		if !d.expectString(path, n) || values.ByName(protoreflect.Name(n.scalarText)) != nil {
 			return
 		}
 		var known []string
 		for i := range values.Len() {
 			known = append(known, string(values.Get(i).Name()))
 		}
-		p.addErrorAt(path, "invalid value %q: must be one of %s", n.scalarText, strings.Join(known, ", "))
+		d.addErrorAt(path, "invalid value %q: must be one of %s", n.scalarText, strings.Join(known, ", "))
 	}
 }
 

@@ -25,22 +25,22 @@ type fieldLineFinder struct {
 	lastParsedDocument *documentNode
 }
 
-func (a *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.lastParsedDocument == nil || &a.cachedSpan.data[0] != &p.data[0] ||
-		a.cachedSpan.jsonIndex != p.jsonIndex {
+func (f *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.lastParsedDocument == nil || &f.cachedSpan.data[0] != &p.data[0] ||
+		f.cachedSpan.jsonIndex != p.jsonIndex {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
-		a.cachedSpan, a.lastParsedDocument = *p, &documentNode{}
+		f.cachedSpan, f.lastParsedDocument = *p, &documentNode{}
 		if !p.isJSON {
-			a.lastParsedDocument = parser.parseYAML(p.data)
+			f.lastParsedDocument = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {
-			a.lastParsedDocument = values[p.jsonIndex]
+			f.lastParsedDocument = values[p.jsonIndex]
 		}
 	}
 	if p.positionInKubeList > 0 {
-		return a.lastParsedDocument.memberValue("items").listItems[p.positionInKubeList-1]
+		return f.lastParsedDocument.memberValue("items").listItems[p.positionInKubeList-1]
 	}
-	return a.lastParsedDocument
+	return f.lastParsedDocument
 }

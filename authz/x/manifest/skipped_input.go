@@ -66,34 +66,35 @@ type templatedPolicySummary struct {
 }
 
 // Location returns the location of the skipped input.
-func (k *Skipped) Location() SourceLocation {
-	return SourceLocation{File: k.File, Line: k.Line}
+func (skipped *Skipped) Location() SourceLocation {
+	return SourceLocation{File: skipped.File, Line: skipped.Line}
 }
 
-// OnlyRestricts reports whether k, a manifest that could not be loaded, is
-// known to contain only DENY and CUSTOM policies. Such a manifest could cause
-// more requests to be denied, but could not cause any to be allowed.
-func (k *Skipped) OnlyRestricts() bool {
-	return len(k.skippedPolicies) > 0 && !slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool {
+// OnlyRestricts reports whether skipped, a manifest that could not be loaded,
+// is known to contain only DENY and CUSTOM policies. Such a manifest could
+// cause more requests to be denied, but could not cause any to be allowed.
+func (skipped *Skipped) OnlyRestricts() bool {
+	return len(skipped.skippedPolicies) > 0 && !slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
 }
 
-// CannotPatchLoadedPolicies reports whether k, a manifest that could not be
-// loaded, is known to contain only complete policies. It returns false if k may
-// contain patches, which could change the policies that were loaded.
-func (k *Skipped) CannotPatchLoadedPolicies() bool {
-	return len(k.skippedPolicies) > 0 &&
-		!slices.ContainsFunc(k.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
+// CannotPatchLoadedPolicies reports whether skipped, a manifest that could not
+// be loaded, is known to contain only complete policies. It returns false if
+// skipped may contain patches, which could change the policies that were
+// loaded.
+func (skipped *Skipped) CannotPatchLoadedPolicies() bool {
+	return len(skipped.skippedPolicies) > 0 &&
+		!slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
 
-// MayAffectTarget reports whether k, a manifest that could not be evaluated,
-// could change an authorization decision for the given target. If given,
-// waypoint names a waypoint to consider in addition to the one that the
+// MayAffectTarget reports whether skipped, a manifest that could not be
+// evaluated, could change an authorization decision for the given target. If
+// given, waypoint names a waypoint to consider in addition to the one that the
 // target's labels select.
-func (s *Set) MayAffectTarget(k *Skipped, target istio.Object, waypoint ...istio.Object) bool {
-	if k.Impact < ImpactUnknown {
-		return slices.ContainsFunc(k.mayDefine, func(o istio.Object) bool {
+func (s *Set) MayAffectTarget(skipped *Skipped, target istio.Object, waypoint ...istio.Object) bool {
+	if skipped.Impact < ImpactUnknown {
+		return slices.ContainsFunc(skipped.mayDefine, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
 				return o.Name == target.Namespace && !s.resources.hasNamespace(o.Name)
 			}
@@ -111,24 +112,24 @@ func (s *Set) MayAffectTarget(k *Skipped, target istio.Object, waypoint ...istio
 			namespaces = append(namespaces, w.Namespace)
 		}
 	}
-	return len(k.skippedPolicies) == 0 ||
-		slices.ContainsFunc(k.skippedPolicies, func(scope templatedPolicySummary) bool {
+	return len(skipped.skippedPolicies) == 0 ||
+		slices.ContainsFunc(skipped.skippedPolicies, func(scope templatedPolicySummary) bool {
 			return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
 				(scope.targetServiceNames == nil || slices.Contains(scope.targetServiceNames, target.Name))
 		})
 }
 
-// MayAffectNamespace reports whether k could change a decision for any
+// MayAffectNamespace reports whether skipped could change a decision for any
 // destination in namespace.
-func (s *Set) MayAffectNamespace(k *Skipped, namespace string) bool {
-	if k.Impact >= ImpactUnknown {
-		return len(k.skippedPolicies) == 0 ||
-			slices.ContainsFunc(k.skippedPolicies, func(p templatedPolicySummary) bool {
+func (s *Set) MayAffectNamespace(skipped *Skipped, namespace string) bool {
+	if skipped.Impact >= ImpactUnknown {
+		return len(skipped.skippedPolicies) == 0 ||
+			slices.ContainsFunc(skipped.skippedPolicies, func(p templatedPolicySummary) bool {
 				return slices.Contains([]string{"", namespace, s.RootNamespace()}, p.namespace)
 			})
 	}
 	return slices.ContainsFunc(append(s.Targets(), istio.Object{Namespace: namespace}), func(o istio.Object) bool {
-		return o.Namespace == namespace && s.MayAffectTarget(k, o)
+		return o.Namespace == namespace && s.MayAffectTarget(skipped, o)
 	})
 }
 
@@ -206,39 +207,40 @@ func textDefinesIstioPolicies(text []byte) bool {
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// addSkipped adds k, a manifest that could not be evaluated, to
-// Set.SkippedInputs. It computes k.Digest from text, the manifest's content.
-func (r *manifestReader) addSkipped(k Skipped, text []byte) {
-	k.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
+// addSkipped adds skipped, a manifest that could not be evaluated, to
+// Set.SkippedInputs. It computes skipped.Digest from text, the manifest's
+// content.
+func (r *manifestReader) addSkipped(skipped Skipped, text []byte) {
+	skipped.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
 	for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
-		k.unresolved = append(k.unresolved, string(m[1]))
+		skipped.unresolved = append(skipped.unresolved, string(m[1]))
 	}
-	r.set.SkippedInputs = append(r.set.SkippedInputs, k)
+	r.set.SkippedInputs = append(r.set.SkippedInputs, skipped)
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
 // if it looks relevant.
 func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.addNonManifest(SourceLocation{File: file}, "file", reason)
-	k := Skipped{File: file, Reason: reason}
+	skipped := Skipped{File: file, Reason: reason}
 	switch {
 	case textDefinesIstioPolicies(text):
-		k.Impact, k.skippedPolicies = ImpactPolicy, r.summarizeTemplate(text)
-		if k.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
+		skipped.Impact, skipped.skippedPolicies = ImpactPolicy, r.summarizeTemplate(text)
+		if skipped.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
-			k.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
+			skipped.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
 	case enforcingProxySettingsPattern().Match(text):
-		k.Impact, k.mayDefine = ImpactEnforcingProxies, guessObjects(text)
+		skipped.Impact, skipped.mayDefine = ImpactEnforcingProxies, guessObjects(text)
 	case reason == skipReasonInvalidYAML:
-		if k.mayDefine = guessObjects(text); k.mayDefine == nil {
+		if skipped.mayDefine = guessObjects(text); skipped.mayDefine == nil {
 			return
 		}
 	default:
 		return
 	}
-	r.addSkipped(k, append(readHelmTemplateDependencies(file, text), text...))
+	r.addSkipped(skipped, append(readHelmTemplateDependencies(file, text), text...))
 }
 
 // guessObjects returns the kinds and names of the Services, ServiceEntries,
@@ -291,9 +293,9 @@ func (r *manifestReader) finishSkipped() {
 		return cmp.Compare(b.Impact, a.Impact)
 	})
 	for i := range r.set.SkippedInputs {
-		k := &r.set.SkippedInputs[i]
-		for _, name := range k.unresolved {
-			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.variables[name], "\x00")...))
+		skipped := &r.set.SkippedInputs[i]
+		for _, name := range skipped.unresolved {
+			skipped.Digest = sha256.Sum256(append(skipped.Digest[:], strings.Join(r.variables[name], "\x00")...))
 		}
 	}
 }

@@ -19,9 +19,9 @@ type objectDecoder struct {
 }
 
 // addErrorAt records an error at the line of the field with the given path.
-func (p *objectDecoder) addErrorAt(path, format string, args ...any) {
-	p.errs = append(p.errs, &Error{
-		SourceLocation: SourceLocation{Line: p.root.lineOfPath(path)}, FieldPath: path,
+func (d *objectDecoder) addErrorAt(path, format string, args ...any) {
+	d.errs = append(d.errs, &Error{
+		SourceLocation: SourceLocation{Line: d.root.lineOfPath(path)}, FieldPath: path,
 		Problem: fmt.Sprintf(format, args...),
 	})
 }
@@ -39,11 +39,11 @@ type documentNodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
 // decode decodes the parsed YAML or JSON value n into the Go value that dest
 // points to, matching fields by their json tags. path is the field path of n,
 // for error messages. A field that the Go type does not have is an error.
-func (p *objectDecoder) decode(path string, n *documentNode, dest any) {
-	p.decodeValue(path, n, reflect.ValueOf(dest).Elem())
+func (d *objectDecoder) decode(path string, n *documentNode, dest any) {
+	d.decodeValue(path, n, reflect.ValueOf(dest).Elem())
 }
 
-func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Value) {
+func (d *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Value) {
 	if n.kind == kindNull { // null is treated as absent
 		return
 	}
@@ -52,7 +52,7 @@ func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 	}
 	if own, ok := v.Addr().Interface().(documentNodeUnmarshaler); ok {
 		if problem := own.unmarshalNode(n); problem != "" {
-			p.addErrorAt(path, "%s", problem)
+			d.addErrorAt(path, "%s", problem)
 		}
 		return
 	}
@@ -63,38 +63,38 @@ func (p *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 			return
 		}
 		v.Set(reflect.New(v.Type().Elem()))
-		p.decodeValue(path, n, v.Elem())
+		d.decodeValue(path, n, v.Elem())
 	case reflect.Struct:
-		p.decodeStruct(path, n, v)
+		d.decodeStruct(path, n, v)
 	case reflect.Slice:
-		if !p.expectKind(path, n, kindList) {
+		if !d.expectKind(path, n, kindList) {
 			return
 		}
 		for i, item := range n.listItems {
 			e := reflect.New(v.Type().Elem()).Elem()
-			p.decodeValue(listItemPath(path, i), item, e)
+			d.decodeValue(listItemPath(path, i), item, e)
 			v.Set(reflect.Append(v, e))
 		}
 	case reflect.Map:
-		if !p.expectKind(path, n, kindObject) {
+		if !d.expectKind(path, n, kindObject) {
 			return
 		}
 		v.Set(reflect.MakeMap(v.Type()))
 		for _, m := range n.objectMembers {
 			e := reflect.New(v.Type().Elem()).Elem()
-			p.decodeValue(path+"["+m.name+"]", m.value, e)
+			d.decodeValue(path+"["+m.name+"]", m.value, e)
 			v.SetMapIndex(reflect.ValueOf(m.name), e)
 		}
 	default:
-		p.decodeScalar(path, n, v)
+		d.decodeScalar(path, n, v)
 	}
 }
 
-func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Value) {
-	if !p.expectKind(path, n, kindObject) {
+func (d *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Value) {
+	if !d.expectKind(path, n, kindObject) {
 		return
 	}
-	fields := p.fieldCache.fieldsOf(v.Type())
+	fields := d.fieldCache.fieldsOf(v.Type())
 	for _, m := range n.objectMembers {
 		at := strings.TrimPrefix(path+"."+m.name, ".")
 		if i := slices.IndexFunc(fields, func(f structField) bool { return f.name == m.name }); i < 0 {
@@ -102,9 +102,9 @@ func (p *objectDecoder) decodeStruct(path string, n *documentNode, v reflect.Val
 			for _, f := range fields {
 				known = append(known, f.name)
 			}
-			p.reportUnknownField(at, m.name, known)
+			d.reportUnknownField(at, m.name, known)
 		} else if index := fields[i].reflectIndex; index != nil {
-			p.decodeValue(at, m.value, v.FieldByIndex(index))
+			d.decodeValue(at, m.value, v.FieldByIndex(index))
 		}
 	}
 }
@@ -151,23 +151,23 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 
 // reportUnknownField records an error for an unknown field, with a suggestion
 // if one of the known names is similar.
-func (p *objectDecoder) reportUnknownField(path, name string, known []string) {
+func (d *objectDecoder) reportUnknownField(path, name string, known []string) {
 	if near := SuggestName(name, known); near != "" {
-		p.addErrorAt(path, "unknown field; did you mean %s?", near)
+		d.addErrorAt(path, "unknown field; did you mean %s?", near)
 		return
 	}
 	if len(known) <= 12 {
-		p.addErrorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
+		d.addErrorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
 		return
 	}
-	p.addErrorAt(path, "unknown field")
+	d.addErrorAt(path, "unknown field")
 }
 
-func (p *objectDecoder) expectKind(path string, n *documentNode, k nodeKind) bool {
+func (d *objectDecoder) expectKind(path string, n *documentNode, k nodeKind) bool {
 	if n.kind == k {
 		return true
 	}
-	p.addErrorAt(path, "expected %s, got %s", k, n.describe())
+	d.addErrorAt(path, "expected %s, got %s", k, n.describe())
 	return false
 }
 
@@ -186,30 +186,30 @@ func (n *documentNode) describe() string {
 // expectString reports whether n is a string, and records an error if it is
 // not. For a number or boolean the error suggests adding quotes, since missing
 // quotes are the usual cause.
-func (p *objectDecoder) expectString(path string, n *documentNode) bool {
+func (d *objectDecoder) expectString(path string, n *documentNode) bool {
 	if n.kind == kindNumber || n.kind == kindBool {
-		p.addErrorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())
+		d.addErrorAt(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.originalText())
 		return false
 	}
-	return p.expectKind(path, n, kindString)
+	return d.expectKind(path, n, kindString)
 }
 
-func (p *objectDecoder) decodeScalar(path string, n *documentNode, v reflect.Value) {
+func (d *objectDecoder) decodeScalar(path string, n *documentNode, v reflect.Value) {
 	switch v.Kind() {
 	case reflect.String:
-		if p.expectString(path, n) {
+		if d.expectString(path, n) {
 			v.SetString(n.scalarText)
 		}
 	case reflect.Bool:
-		if p.expectKind(path, n, kindBool) {
+		if d.expectKind(path, n, kindBool) {
 			v.SetBool(n.scalarText == "true")
 		}
 	default:
-		if !p.expectKind(path, n, kindNumber) {
+		if !d.expectKind(path, n, kindNumber) {
 			return
 		}
 		if err := json.Unmarshal([]byte(n.scalarText), v.Addr().Interface()); err != nil {
-			p.addErrorAt(path, "%s is not an integer in the valid range", n.scalarText)
+			d.addErrorAt(path, "%s is not an integer in the valid range", n.scalarText)
 		}
 	}
 }

@@ -85,34 +85,34 @@ func (r *UndecodedResource) Group() string {
 // Errorf returns an error for the field at path, such as "spec.rules[0]", with
 // the file and line.
 func (r *UndecodedResource) Errorf(path, format string, args ...any) error {
-	return r.collectDecodeErrors(func(p *objectDecoder) { p.addErrorAt(path, format, args...) })
+	return r.collectDecodeErrors(func(d *objectDecoder) { d.addErrorAt(path, format, args...) })
 }
 
 // collectDecodeErrors calls decode and returns the problems that it records.
 func (r *UndecodedResource) collectDecodeErrors(decode func(*objectDecoder)) error {
-	p := objectDecoder{root: r.root}
-	decode(&p)
-	if len(p.errs) == 0 {
+	d := objectDecoder{root: r.root}
+	decode(&d)
+	if len(d.errs) == 0 {
 		return nil
 	}
-	for _, e := range p.errs {
+	for _, e := range d.errs {
 		e.File, e.DocumentNumber, e.Object = r.File, r.DocumentNumber, r.String()
 	}
-	return Errors(p.errs)
+	return Errors(d.errs)
 }
 
 // DecodeMetadata validates everything except the spec, and sets r.Labels. The
 // object may have the top-level fields in extra.
 func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
-	return r.collectDecodeErrors(func(p *objectDecoder) {
+	return r.collectDecodeErrors(func(d *objectDecoder) {
 		rest := *r.root
 		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m yamlMappingEntry) bool {
 			return slices.Contains(extra, m.name)
 		})
 		var h rawObject
-		p.decode("", &rest, &h)
-		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
-			p.addErrorAt("metadata", "name is missing")
+		d.decode("", &rest, &h)
+		if r.Labels = h.Metadata.Labels; r.Name == "" && len(d.errs) == 0 {
+			d.addErrorAt("metadata", "name is missing")
 		}
 	})
 }
@@ -124,9 +124,9 @@ func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 // To accept and ignore some keys, list them in the "others" tag of a field
 // named _. For example, the tag `others:"a b"` ignores the keys a and b.
 func (r *UndecodedResource) DecodeSpec(v any) error {
-	return r.collectDecodeErrors(func(p *objectDecoder) {
+	return r.collectDecodeErrors(func(d *objectDecoder) {
 		if spec := r.root.memberValue("spec"); spec != nil {
-			p.decode("spec", spec, v)
+			d.decode("spec", spec, v)
 		}
 	})
 }
@@ -134,7 +134,7 @@ func (r *UndecodedResource) DecodeSpec(v any) error {
 // DecodeProtoSpec decodes the spec into a message of Istio's API, with the
 // rules that istiod uses.
 func (r *UndecodedResource) DecodeProtoSpec(m proto.Message) error {
-	return r.collectDecodeErrors(func(p *objectDecoder) { p.decodeProto("spec", r.root.memberValue("spec"), m, false) })
+	return r.collectDecodeErrors(func(d *objectDecoder) { d.decodeProto("spec", r.root.memberValue("spec"), m, false) })
 }
 
 // JSON returns the whole object as JSON.
@@ -172,13 +172,13 @@ func (r *UndecodedResource) DecodeService() (*ServiceInfo, error) {
 		return nil, err
 	}
 	info := &ServiceInfo{ClusterIP: spec.ClusterIP, Type: spec.Type, Selector: spec.Selector}
-	return info, r.collectDecodeErrors(func(p *objectDecoder) {
+	return info, r.collectDecodeErrors(func(d *objectDecoder) {
 		for i, in := range spec.Ports {
 			port := ServicePortInfo{Name: in.Name, Protocol: in.Protocol, AppProtocol: in.AppProtocol, Port: in.Port}
 			if target := in.TargetPort; target != nil && target.kind == kindString {
 				port.TargetPortName = target.scalarText
 			} else if target != nil {
-				p.decode(fmt.Sprintf("spec.ports[%d].targetPort", i), target, &port.TargetPort)
+				d.decode(fmt.Sprintf("spec.ports[%d].targetPort", i), target, &port.TargetPort)
 			}
 			info.Ports = append(info.Ports, port)
 		}
@@ -221,17 +221,17 @@ func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 	}
 	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		pod.HostNetwork
-	return info, r.collectDecodeErrors(func(p *objectDecoder) {
+	return info, r.collectDecodeErrors(func(d *objectDecoder) {
 		for field, into := range map[string]any{
 			"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels,
 		} {
 			if n := r.root.valueAtPath(field); n != nil {
-				p.decode(field, n, into)
+				d.decode(field, n, into)
 			}
 		}
 		for i, c := range pod.Containers {
 			if c.Ports != nil {
-				p.decode(fmt.Sprintf("%s.containers[%d].ports", path, i), c.Ports, &info.Ports)
+				d.decode(fmt.Sprintf("%s.containers[%d].ports", path, i), c.Ports, &info.Ports)
 			}
 		}
 	})

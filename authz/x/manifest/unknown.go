@@ -379,7 +379,7 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 	if !r.options.SkipUnreadable || o.Kind == "CustomResourceDefinition" {
 		return
 	}
-	k := Skipped{
+	skipped := Skipped{
 		File: o.location.File, Line: o.location.Line, Impact: ImpactPolicy,
 		Reason: "has policies inside " + o.String() + "; pass the policies themselves instead",
 	}
@@ -389,12 +389,12 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 		case n == nil:
 		case n.kind == kindString:
 			if embeddedPolicyPattern().MatchString(n.scalarText) && securityKindPattern().MatchString(n.scalarText) {
-				k.skippedPolicies = append(k.skippedPolicies, templatedPolicySummary{action: "ALLOW"})
+				skipped.skippedPolicies = append(skipped.skippedPolicies, templatedPolicySummary{action: "ALLOW"})
 			}
 		case isSecurityKind(n.stringField("kind")) &&
 			strings.HasPrefix(n.stringField("apiVersion"), "security.istio.io/") &&
 			(n.memberValue("spec") != nil || n.memberValue("data") != nil):
-			k.skippedPolicies = append(k.skippedPolicies, summarizeTemplatedPolicy(n))
+			skipped.skippedPolicies = append(skipped.skippedPolicies, summarizeTemplatedPolicy(n))
 		default:
 			for _, m := range n.objectMembers {
 				walk(m.value)
@@ -404,7 +404,7 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 			}
 		}
 	}
-	if walk(o.rootNode); k.skippedPolicies != nil {
-		r.addSkipped(k, text)
+	if walk(o.rootNode); skipped.skippedPolicies != nil {
+		r.addSkipped(skipped, text)
 	}
 }

@@ -185,9 +185,9 @@ func (r *Route) virtualServiceAction(in *virtualServiceRule) Rule {
 }
 
 // addHeader appends a header to list, unless it is the host.
-func (w *Rewrite) addHeader(list *[]query.Header, name, value string) {
+func (r *Rewrite) addHeader(list *[]query.Header, name, value string) {
 	if strings.EqualFold(name, "host") || strings.EqualFold(name, ":authority") {
-		w.Host = value
+		r.Host = value
 		return
 	}
 	*list = append(*list, query.Header{Name: name, Value: value})

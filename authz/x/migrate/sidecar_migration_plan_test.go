@@ -99,9 +99,9 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	return target, q
 }
 
-func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.AuthzDecision {
+func decide(t *testing.T, e *proxypath.Evaluator, target string, q query.Query) proxypath.AuthzDecision {
 	t.Helper()
-	result, err := j.Evaluate(proxypath.Options{
+	result, err := e.Evaluate(proxypath.Options{
 		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipNameCheck: true,
 	}, &q)
 	if err != nil {
@@ -159,8 +159,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem,
 					before, after, text)
 			}
-			for i, j := range judges {
-				if before == proxypath.Deny && decide(t, j, target, q) != proxypath.Deny {
+			for i, e := range judges {
+				if before == proxypath.Deny && decide(t, e, target, q) != proxypath.Deny {
 					fail(fmt.Sprintf("it is not denied after step %d", i))
 				}
 			}

@@ -23,7 +23,7 @@ type yamlStream struct {
 
 // add appends a resource with the given namespace, name and spec, of the same
 // kind as s.
-func (d *yamlStream) add(s sidecarPolicy, namespace, name string, spec proto.Message) {
+func (ys *yamlStream) add(s sidecarPolicy, namespace, name string, spec proto.Message) {
 	metadata := map[string]any{"namespace": namespace, "name": name}
 	annotations := map[string]string{}
 	if s.policy != nil {
@@ -42,14 +42,14 @@ func (d *yamlStream) add(s sidecarPolicy, namespace, name string, spec proto.Mes
 		metadata["annotations"] = annotations
 	}
 	body, err := protojson.Marshal(spec)
-	d.err = errors.Join(d.err, err)
-	d.append(fmt.Sprintf("# Converted from %s %q.\n", s.Kind, s.Namespace+"/"+s.Name), map[string]any{
+	ys.err = errors.Join(ys.err, err)
+	ys.append(fmt.Sprintf("# Converted from %s %q.\n", s.Kind, s.Namespace+"/"+s.Name), map[string]any{
 		"apiVersion": "security.istio.io/v1", "kind": s.Kind, "metadata": metadata, "spec": json.RawMessage(body),
 	})
 }
 
-func (d *yamlStream) addGateway(namespace, name string) {
-	d.append("", map[string]any{
+func (ys *yamlStream) addGateway(namespace, name string) {
+	ys.append("", map[string]any{
 		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
 		"metadata": map[string]any{"namespace": namespace, "name": name},
 		"spec": map[string]any{
@@ -59,10 +59,10 @@ func (d *yamlStream) addGateway(namespace, name string) {
 	})
 }
 
-func (d *yamlStream) append(comment string, resource map[string]any) {
+func (ys *yamlStream) append(comment string, resource map[string]any) {
 	text, err := yaml.Marshal(resource)
-	if len(d.text) > 0 {
-		d.text = append(d.text, "---\n"...)
+	if len(ys.text) > 0 {
+		ys.text = append(ys.text, "---\n"...)
 	}
-	d.text, d.err = append(append(d.text, comment...), text...), errors.Join(d.err, err)
+	ys.text, ys.err = append(append(ys.text, comment...), text...), errors.Join(ys.err, err)
 }

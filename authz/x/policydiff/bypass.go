@@ -18,19 +18,19 @@ import (
 
 // bypassedWaypoint returns the waypoint of the Service that a route on w leads
 // to, if w skips that Service's policies. Otherwise it returns nil.
-func (j *evaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
+func (ev *evaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySequence) *proxypath.Proxy {
 	passesWaypoint := len(w.Proxies) > 0 && w.Proxies[0].Enforcer == istio.ByWaypoint
 	switch {
 	case w.Backend.Name == "":
 		return nil
-	case passesWaypoint && (w.Backend == called || isSubset(j.Manifests, w.Backend, called)):
+	case passesWaypoint && (w.Backend == called || isSubset(ev.Manifests, w.Backend, called)):
 		return nil
 	case !passesWaypoint && !isAtGateway(w.Rules[0]):
 		return nil // a sidecar bypasses the waypoint without a route too
 	}
-	o := j.pathOptions
+	o := ev.pathOptions
 	o.TargetName, o.Port, o.Waypoint, o.Anonymous = manifest.ObjectName(w.Backend), w.BackendPort, "", false
-	plan, err := j.PossibleProxyPaths(o)
+	plan, err := ev.PossibleProxyPaths(o)
 	if err != nil {
 		return nil // the backend's own comparison reports the error
 	}
@@ -51,17 +51,17 @@ func isSubset(set *manifest.Set, part, of istio.Object) bool {
 }
 
 // bypassedPolicies returns the policies that some route skips.
-func (j *evaluator) bypassedPolicies() []istio.Policy {
+func (ev *evaluator) bypassedPolicies() []istio.Policy {
 	var out []istio.Policy
 	seen := map[*proxypath.Proxy]bool{nil: true}
-	for _, plan := range j.plans {
+	for _, plan := range ev.plans {
 		for i := range plan.Paths {
-			p := j.bypassedWaypoint(plan.Destination, &plan.Paths[i])
+			p := ev.bypassedWaypoint(plan.Destination, &plan.Paths[i])
 			if seen[p] {
 				continue
 			}
 			seen[p] = true
-			for _, policy := range j.Manifests.PoliciesFor(&p.Target.Target) {
+			for _, policy := range ev.Manifests.PoliciesFor(&p.Target.Target) {
 				if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) && !containsPolicy(out, &policy) {
 					out = append(out, policy)
 				}
@@ -82,10 +82,10 @@ type delivery struct {
 	request  query.Query // as the backend receives it
 }
 
-func (j *evaluator) deliveries(q *query.Query) []delivery {
-	result, err := j.Evaluate(j.pathOptions, q)
+func (ev *evaluator) deliveries(q *query.Query) []delivery {
+	result, err := ev.Evaluate(ev.pathOptions, q)
 	if err != nil {
-		j.err = err
+		ev.err = err
 		return nil
 	}
 	var out []delivery
@@ -95,7 +95,7 @@ func (j *evaluator) deliveries(q *query.Query) []delivery {
 		if decider != nil && decider.Decision() == proxypath.Deny {
 			continue
 		}
-		if d.waypoint = j.bypassedWaypoint(result.Destination, d.path); d.waypoint == nil {
+		if d.waypoint = ev.bypassedWaypoint(result.Destination, d.path); d.waypoint == nil {
 			continue
 		}
 		for _, rule := range d.path.Rules {

@@ -157,9 +157,9 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*evaluator{"before": was, "after": is} {
-		for _, p := range j.listProxiesOnAllPaths() {
-			if _, err := j.CompiledRulesForProxy(p); err != nil {
+	for side, ev := range map[string]*evaluator{"before": was, "after": is} {
+		for _, p := range ev.listProxiesOnAllPaths() {
+			if _, err := ev.CompiledRulesForProxy(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
 		}
@@ -313,14 +313,14 @@ func (r *Report) markEffective(e *PolicyEdit, was, is *evaluator) error {
 	return nil
 }
 
-// equivalent reports whether v and other have the same effect on a request.
-func (v AuthzOutcome) equivalent(other AuthzOutcome) bool {
-	return v.Decision == other.Decision && (v.Decision != DependsOnProxyPath || v == other) &&
-		(v.Decision != DelegatedToProvider || v.DecidingRule.Provider == other.DecidingRule.Provider)
+// equivalent reports whether o and other have the same effect on a request.
+func (o AuthzOutcome) equivalent(other AuthzOutcome) bool {
+	return o.Decision == other.Decision && (o.Decision != DependsOnProxyPath || o == other) &&
+		(o.Decision != DelegatedToProvider || o.DecidingRule.Provider == other.DecidingRule.Provider)
 }
 
-func (v AuthzOutcome) permissiveness() int {
-	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[v.Decision]
+func (o AuthzOutcome) permissiveness() int {
+	return map[string]int{Denied: 0, DependsOnProxyPath: 1, DelegatedToProvider: 2, Allowed: 3}[o.Decision]
 }
 
 // diffPolicies compares the policies in before and after, pairing them by

@@ -41,7 +41,7 @@ type evaluator struct {
 }
 
 func newRevisionEvaluator(s PolicyRevision, o *Options) (*evaluator, error) {
-	j := &evaluator{
+	ev := &evaluator{
 		Evaluator:   proxypath.Evaluator{Manifests: s.Manifests, Normalization: s.PathOptions},
 		pathOptions: s.Options, unknowns: map[string]*manifest.Unknown{}, findsBypasses: o.FindBypasses,
 	}
@@ -55,61 +55,61 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*evaluator, error) {
 	}
 	var key strings.Builder
 	checksTokens := s.Manifests.HasAllAuthentications || len(s.Manifests.Authentications) > 0
-	fmt.Fprintln(&key, j.Normalization, checksTokens)
+	fmt.Fprintln(&key, ev.Normalization, checksTokens)
 	policies := map[int]bool{}
 	options := s.Options
 	for _, options.ClientIdentity = range clients {
 		for _, options.Port = range ports {
-			plan, err := j.PossibleProxyPaths(options)
+			plan, err := ev.PossibleProxyPaths(options)
 			if err != nil {
 				return nil, err
 			}
-			j.plans = append(j.plans, plan.For(nil))
-			j.addPlan(&key, j.plans[len(j.plans)-1], policies)
+			ev.plans = append(ev.plans, plan.For(nil))
+			ev.addPlan(&key, ev.plans[len(ev.plans)-1], policies)
 		}
 	}
-	j.pathOptions.Anonymous = true
-	options = j.pathOptions
+	ev.pathOptions.Anonymous = true
+	options = ev.pathOptions
 	for _, options.Port = range ports {
-		plan, err := j.PossibleProxyPaths(options)
+		plan, err := ev.PossibleProxyPaths(options)
 		if err != nil {
 			return nil, err
 		}
 		if plan.RejectsPlaintext() {
-			j.rejectsPlaintext = true
-			j.addPlan(&key, plan.For(nil), policies)
-			j.addStrictPort(plan)
+			ev.rejectsPlaintext = true
+			ev.addPlan(&key, plan.For(nil), policies)
+			ev.addStrictPort(plan)
 		}
 	}
-	j.key = key.String()
+	ev.key = key.String()
 	for _, i := range slices.Sorted(maps.Keys(policies)) {
-		j.enforcedPolicies = append(j.enforcedPolicies, s.Manifests.Policies[i].Policy)
+		ev.enforcedPolicies = append(ev.enforcedPolicies, s.Manifests.Policies[i].Policy)
 	}
-	return j, nil
+	return ev, nil
 }
 
-func (j *evaluator) hasWaypoint() bool {
-	return slices.ContainsFunc(j.listProxiesOnAllPaths(), func(p *proxypath.Proxy) bool {
+func (ev *evaluator) hasWaypoint() bool {
+	return slices.ContainsFunc(ev.listProxiesOnAllPaths(), func(p *proxypath.Proxy) bool {
 		return p.Enforcer == istio.ByWaypoint
 	})
 }
 
-func (j *evaluator) addStrictPort(plan *proxypath.Chains) {
+func (ev *evaluator) addStrictPort(plan *proxypath.Chains) {
 	if slices.ContainsFunc(plan.Paths, func(w proxypath.ProxySequence) bool {
 		return len(w.Proxies) > 1 && w.Proxies[1].RejectionReason != "" &&
 			w.Proxies[1].GatewayOrWorkload.Kind != "Workload"
 	}) {
-		j.strictPorts = append(j.strictPorts, plan.DestinationPort)
+		ev.strictPorts = append(ev.strictPorts, plan.DestinationPort)
 	}
 }
 
 // addPlan records what decides the requests of plan, and describes it in key.
-func (j *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map[int]bool) {
+func (ev *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map[int]bool) {
 	fmt.Fprintln(key, plan.MayRequireMTLS, plan.IsPlainTCP, plan.DestinationPort)
 	for _, r := range plan.Rules {
 		fmt.Fprintln(key, r.Key())
-		if !slices.Contains(j.rules, r) {
-			j.rules = append(j.rules, r)
+		if !slices.Contains(ev.rules, r) {
+			ev.rules = append(ev.rules, r)
 		}
 	}
 	for _, w := range plan.Paths {
@@ -117,11 +117,11 @@ func (j *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map[
 		for _, r := range w.Rules {
 			fmt.Fprint(key, " rule ", slices.Index(plan.Rules, r))
 		}
-		if j.findsBypasses && j.bypassedWaypoint(plan.Destination, &w) != nil {
+		if ev.findsBypasses && ev.bypassedWaypoint(plan.Destination, &w) != nil {
 			fmt.Fprint(key, " to ", w.Backend, w.BackendPort)
 		}
 		for _, u := range w.Unknowns {
-			j.unknowns[u.Key()] = u.Unknown
+			ev.unknowns[u.Key()] = u.Unknown
 			fmt.Fprint(key, u.Key())
 		}
 		for i := range w.Proxies {
@@ -129,27 +129,27 @@ func (j *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map[
 			fmt.Fprintln(key, ";", p.Enforcer, p.Port, p.WaypointIdentity, p.Target.TCP, p.Target.TrustDomains,
 				p.ReceivesPlaintext, p.RejectionReason != "")
 			var names []string
-			for _, i := range j.Manifests.PolicyIndexesFor(&p.Target.Target) {
-				if policy := &j.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+			for _, i := range ev.Manifests.PolicyIndexesFor(&p.Target.Target) {
+				if policy := &ev.Manifests.Policies[i]; p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
 					names = append(names, policy.Namespace+"/"+policy.Name)
 					policies[i] = true
 				}
 			}
 			slices.Sort(names) // the input order is irrelevant
 			fmt.Fprint(key, names)
-			for _, r := range jwtsim.JWTRulesForTarget(j.Manifests, &p.Target) {
+			for _, r := range jwtsim.JWTRulesForTarget(ev.Manifests, &p.Target) {
 				fmt.Fprint(key, r.Key())
-				if !slices.ContainsFunc(j.jwtRules, func(o jwtsim.JWTRuleSettings) bool { return o.Key() == r.Key() }) {
-					j.jwtRules = append(j.jwtRules, r)
+				if !slices.ContainsFunc(ev.jwtRules, func(o jwtsim.JWTRuleSettings) bool { return o.Key() == r.Key() }) {
+					ev.jwtRules = append(ev.jwtRules, r)
 				}
 			}
 		}
 	}
 }
 
-func (j *evaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
+func (ev *evaluator) listProxiesOnAllPaths() []*proxypath.Proxy {
 	var out []*proxypath.Proxy
-	for _, plan := range j.plans {
+	for _, plan := range ev.plans {
 		for _, w := range plan.Paths {
 			for k := range w.Proxies {
 				out = append(out, &w.Proxies[k])
@@ -207,25 +207,25 @@ func listUnknowns(was, is *evaluator) []Unknown {
 // requests: the Istio version, the trust domains, the root namespace and the
 // protocol. It names no proxy, because the requests are generated as the client
 // sends them, regardless of which proxies enforce the policies.
-func (j *evaluator) meshSettingsForTestRequests() istio.Target {
+func (ev *evaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
-		Version: j.pathOptions.Version, TrustDomains: j.pathOptions.TrustDomains,
-		RootNamespace: j.Manifests.RootNamespace(),
-		TCP:           j.plans[0].IsPlainTCP,
+		Version: ev.pathOptions.Version, TrustDomains: ev.pathOptions.TrustDomains,
+		RootNamespace: ev.Manifests.RootNamespace(),
+		TCP:           ev.plans[0].IsPlainTCP,
 	}
 	if len(t.TrustDomains) == 0 {
-		t.TrustDomains = j.Manifests.TrustDomains()
+		t.TrustDomains = ev.Manifests.TrustDomains()
 	}
 	return t
 }
 
-// cloneWithPolicyReplaced returns a copy of the evaluator j that uses another
+// cloneWithPolicyReplaced returns a copy of the evaluator ev that uses another
 // version of one policy. The edit e names the policy, and other
 // holds the policies with the version to use. If other does not contain the
 // policy, the copy evaluates requests without it.
-func (j *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy) *evaluator {
-	out := *j
-	out.Evaluator = proxypath.Evaluator{Manifests: j.Manifests, Normalization: j.Normalization,
+func (ev *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy) *evaluator {
+	out := *ev
+	out.Evaluator = proxypath.Evaluator{Manifests: ev.Manifests, Normalization: ev.Normalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 			isEdited := func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name }
 			policies = slices.DeleteFunc(slices.Clone(policies), isEdited)
@@ -237,10 +237,10 @@ func (j *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy)
 	return &out
 }
 
-func (j *evaluator) authorizeRequest(q *query.Query) AuthzOutcome {
-	result, err := j.Evaluate(j.pathOptions, q)
+func (ev *evaluator) authorizeRequest(q *query.Query) AuthzOutcome {
+	result, err := ev.Evaluate(ev.pathOptions, q)
 	if err != nil {
-		j.err = err
+		ev.err = err
 		return AuthzOutcome{}
 	}
 	decision, decider := result.PolicyDecision()

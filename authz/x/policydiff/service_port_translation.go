@@ -15,8 +15,8 @@ import (
 // but requests are generated with the ports that clients dial.
 func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*evaluator) []istio.Policy {
 	servicePorts := map[string][]string{}
-	for _, j := range sides {
-		for _, plan := range j.plans {
+	for _, ev := range sides {
+		for _, plan := range ev.plans {
 			for _, path := range plan.Paths {
 				for i := range path.Proxies {
 					at, as := strconv.Itoa(int(path.Proxies[i].Port)), strconv.Itoa(int(plan.DestinationPort))

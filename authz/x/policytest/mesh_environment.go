@@ -25,15 +25,15 @@ type MeshUnderTest struct {
 // request is checked against the policies of every proxy on its route, such as
 // the waypoint and the destination's ztunnel. If a policy is invalid, Run
 // returns an error with the policy's file and line.
-func (a *MeshUnderTest) Run(cases []Case) (*Result, error) {
-	policies := a.Manifests.IstioPolicies()
+func (t *MeshUnderTest) Run(cases []Case) (*Result, error) {
+	policies := t.Manifests.IstioPolicies()
 	// Report invalid policies even if no case exercises them.
 	if _, err := istio.Compile(policies,
-		istio.Target{Version: a.TargetOptions.Version, RootNamespace: a.Manifests.RootNamespace()}); err != nil {
-		return nil, a.Manifests.LocateErrors(err)
+		istio.Target{Version: t.TargetOptions.Version, RootNamespace: t.Manifests.RootNamespace()}); err != nil {
+		return nil, t.Manifests.LocateErrors(err)
 	}
 	r := &policyTestRunner{
-		MeshUnderTest: a, evaluator: proxypath.Evaluator{Manifests: a.Manifests, Normalization: a.PathOptions},
+		MeshUnderTest: t, evaluator: proxypath.Evaluator{Manifests: t.Manifests, Normalization: t.PathOptions},
 		coverage:                 newCoverageTracker(policies),
 		coverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
 	}

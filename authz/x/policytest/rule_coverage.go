@@ -97,12 +97,12 @@ func actionOrder(action string) int {
 // the part as covered if the test request r matches it and r was not denied
 // before the rule was evaluated. For example, a request that a DENY policy
 // denies covers no ALLOW rule. v is the proxy's decision for r.
-func (a *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
-	if *a.ruleCoveredFlag || !a.compiledRule.Match(r) {
+func (cr *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
+	if *cr.ruleCoveredFlag || !cr.compiledRule.Match(r) {
 		return
 	}
-	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= a.actionEvaluationOrder {
-		*a.ruleCoveredFlag, *a.policyCoveredFlag = true, true
+	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= cr.actionEvaluationOrder {
+		*cr.ruleCoveredFlag, *cr.policyCoveredFlag = true, true
 	}
 }
 
@@ -137,13 +137,13 @@ func (c *coverageTracker) branchRecorders(indexes []int, t istio.Target) ([]rule
 			c.usedPolicies[i] = true
 		}
 		for _, j := range c.ruleAlternativesByPolicy[i] {
-			a := &c.ruleBranches[j]
-			m, err := a.CompileMatcher(t)
+			r := &c.ruleBranches[j]
+			m, err := r.CompileMatcher(t)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", a.Location(), err)
+				return nil, fmt.Errorf("%s: %w", r.Location(), err)
 			}
 			out = append(out, ruleCoverageRecorder{
-				m, actionOrder(a.Action().String()), &c.isRuleBranchCovered[j], &c.usedPolicies[i],
+				m, actionOrder(r.Action().String()), &c.isRuleBranchCovered[j], &c.usedPolicies[i],
 			})
 		}
 	}
@@ -158,8 +158,8 @@ func (c *coverageTracker) result() PolicyRuleCoverage {
 		}
 	}
 	for i := range c.ruleBranches {
-		a := &c.ruleBranches[i]
-		if !hasTargetRefs(a.Policy()) && !c.usedPolicies[a.PolicyIndex] {
+		r := &c.ruleBranches[i]
+		if !hasTargetRefs(r.Policy()) && !c.usedPolicies[r.PolicyIndex] {
 			continue
 		}
 		out.TotalRuleBranches++
@@ -168,10 +168,10 @@ func (c *coverageTracker) result() PolicyRuleCoverage {
 			continue
 		}
 		m := UncoveredRuleBranch{
-			PolicyName: a.Policy().Namespace + "/" + a.Policy().Name, LocationInPolicy: a.LocationInPolicy(),
-			PolicyIndex: a.PolicyIndex, FieldPath: fieldPathOfRuleBranch(a),
+			PolicyName: r.Policy().Namespace + "/" + r.Policy().Name, LocationInPolicy: r.LocationInPolicy(),
+			PolicyIndex: r.PolicyIndex, FieldPath: fieldPathOfRuleBranch(r),
 		}
-		if !c.usedPolicies[a.PolicyIndex] {
+		if !c.usedPolicies[r.PolicyIndex] {
 			m.UnreachableReason = "no case has a target that this policy applies to"
 		}
 		out.UncoveredBranches = append(out.UncoveredBranches, m)
@@ -187,13 +187,13 @@ func hasTargetRefs(p *istio.Policy) bool {
 // in a coverage report, such as spec.rules[0].to[1]. The part is one
 // combination of the rule's "from" and "to" entries. The path names the entry
 // that best distinguishes this combination from the rule's others.
-func fieldPathOfRuleBranch(a *dnf.ExpandedRule) string {
-	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
+func fieldPathOfRuleBranch(r *dnf.ExpandedRule) string {
+	f := fmt.Sprintf("spec.rules[%d]", r.RuleIndex)
 	switch {
-	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:
-		return fmt.Sprintf("%s.to[%d]", f, a.ToIndex)
-	case a.FromIndex >= 0:
-		return fmt.Sprintf("%s.from[%d]", f, a.FromIndex)
+	case r.ToIndex > 0 || r.FromIndex < 0 && r.ToIndex >= 0:
+		return fmt.Sprintf("%s.to[%d]", f, r.ToIndex)
+	case r.FromIndex >= 0:
+		return fmt.Sprintf("%s.from[%d]", f, r.FromIndex)
 	}
 	return f
 }

@@ -137,8 +137,8 @@ func (r *policyTestRunner) recordCoverage(a *proxypath.AuthzResultsByPath) error
 			// Later proxies see the waypoint as the client, so most of their
 			// rules cannot be hit.
 			if i == 0 {
-				for _, a := range probes {
-					*a.policyCoveredFlag = true
+				for _, cr := range probes {
+					*cr.policyCoveredFlag = true
 				}
 			}
 			if s.RejectReason != "" {

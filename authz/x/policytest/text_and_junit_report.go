@@ -153,10 +153,10 @@ func (r *Result) WriteJUnit(w io.Writer) error {
 	}
 	if len(r.SkippedInput) > 0 {
 		suite := junitSuite{Name: "skipped input", Tests: len(r.SkippedInput), Errors: len(r.SkippedInput)}
-		for _, k := range r.SkippedInput {
+		for _, skipped := range r.SkippedInput {
 			suite.Cases = append(suite.Cases, junitCase{
-				Class: suite.Name, Name: k.File, File: k.File, Line: k.Line,
-				Error: &junitProblem{Message: "the results depend on " + k.File + ", which " + k.Reason},
+				Class: suite.Name, Name: skipped.File, File: skipped.File, Line: skipped.Line,
+				Error: &junitProblem{Message: "the results depend on " + skipped.File + ", which " + skipped.Reason},
 			})
 		}
 		out.Suites = append(out.Suites, suite)

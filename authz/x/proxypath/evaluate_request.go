@@ -111,9 +111,9 @@ const (
 //
 // It returns an error if the policies are invalid or if the destination cannot
 // be determined.
-func (j *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, error) {
+func (e *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, error) {
 	o.ClientIdentity, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.IsTCPConnection
-	plan, err := j.PossibleProxyPaths(o)
+	plan, err := e.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, er
 		results := make([]ProxyResult, len(w.Proxies))
 		forwarded := *q
 		for k := range w.Proxies {
-			if results[k], err = j.evaluateAtProxy(&w.Proxies[k], &forwarded); err != nil {
+			if results[k], err = e.evaluateAtProxy(&w.Proxies[k], &forwarded); err != nil {
 				return nil, err
 			}
 		}
@@ -134,35 +134,35 @@ func (j *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, er
 }
 
 // EvaluateAt evaluates q at p alone.
-func (j *Evaluator) EvaluateAt(p *Proxy, q query.Query) (ProxyResult, error) {
-	return j.evaluateAtProxy(p, &q)
+func (e *Evaluator) EvaluateAt(p *Proxy, q query.Query) (ProxyResult, error) {
+	return e.evaluateAtProxy(p, &q)
 }
 
 // evaluateAtProxy evaluates q at p, and applies the changes that p's JWT filter
 // makes to q.
-func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {
+func (e *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, error) {
 	out := ProxyResult{Proxy: p}
 	var err error
-	if out.Rules, err = j.CompiledRulesForProxy(p); err != nil {
+	if out.Rules, err = e.CompiledRulesForProxy(p); err != nil {
 		return out, err
 	}
 	seen := p.ToRequestAsReceived(*q)
 	switch {
-	case j.Authenticate != nil:
-		out.RejectReason, err = j.Authenticate(p, &seen)
-	case !j.SkipAuthentication && !seen.IsTCPConnection:
-		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, j.Manifests, out.Rules.JWTRules)
+	case e.Authenticate != nil:
+		out.RejectReason, err = e.Authenticate(p, &seen)
+	case !e.SkipAuthentication && !seen.IsTCPConnection:
+		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, e.Manifests, out.Rules.JWTRules)
 	}
 	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
 		return out, err
 	}
-	if rules := out.Rules.JWTRules; len(rules) > 0 && !j.SkipAuthentication && !seen.IsTCPConnection {
+	if rules := out.Rules.JWTRules; len(rules) > 0 && !e.SkipAuthentication && !seen.IsTCPConnection {
 		claims := seen.Claims
 		jwtsim.Forward(q, rules, claims)
 		jwtsim.Forward(&seen, rules, claims)
 		seen.Claims = claims
 	}
-	request, err := seen.ToAuthzRequest(j.Normalization)
+	request, err := seen.ToAuthzRequest(e.Normalization)
 	if err != nil {
 		out.RejectReason = err.Error()
 		return out, nil //nolint:nilerr // a rejection is a result, not an error
@@ -174,83 +174,83 @@ func (j *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 // PossibleProxyPaths returns the sequences of proxies that a request may pass
 // through between the client and the destination that o describes. It is like
 // [FindPossiblePaths], but caches its results for later calls.
-func (j *Evaluator) PossibleProxyPaths(o Options) (*Chains, error) {
+func (e *Evaluator) PossibleProxyPaths(o Options) (*Chains, error) {
 	client := o.ClientIdentity
 	o.ClientIdentity, o.Anonymous = "", o.Anonymous && client == ""
-	plan, err := j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName}, o)
+	plan, err := e.findPathsWithCache(proxyChainCacheKey{target: o.TargetName}, o)
 	if err != nil || client == "" {
 		return plan, err
 	}
 	key := clientDestinationCacheKey{plan.Destination, client, o.DefaultPodMode, o.ClientsHaveSidecars}
-	kind, known := j.chainKeys[key]
+	kind, known := e.chainKeys[key]
 	if !known {
-		if j.chainKeys == nil || len(j.chainKeys) >= maxCacheEntries {
-			j.chainKeys = map[clientDestinationCacheKey]string{}
+		if e.chainKeys == nil || len(e.chainKeys) >= maxCacheEntries {
+			e.chainKeys = map[clientDestinationCacheKey]string{}
 		}
 		named := o
 		named.ClientIdentity = client
-		kind = clientsKey(j.Manifests, classifyClient(j.Manifests, plan.Destination, &named))
-		if kind == clientsKey(j.Manifests, classifyClient(j.Manifests, plan.Destination, &o)) {
+		kind = clientsKey(e.Manifests, classifyClient(e.Manifests, plan.Destination, &named))
+		if kind == clientsKey(e.Manifests, classifyClient(e.Manifests, plan.Destination, &o)) {
 			kind = ""
 		}
-		j.chainKeys[key] = kind
+		e.chainKeys[key] = kind
 	}
 	// An unknown client takes the default path.
 	if kind == "" {
 		return plan, nil
 	}
 	o.ClientIdentity = client
-	return j.findPathsWithCache(proxyChainCacheKey{target: o.TargetName, client: kind}, o)
+	return e.findPathsWithCache(proxyChainCacheKey{target: o.TargetName, client: kind}, o)
 }
 
-func (j *Evaluator) findPathsWithCache(key proxyChainCacheKey, o Options) (*Chains, error) {
+func (e *Evaluator) findPathsWithCache(key proxyChainCacheKey, o Options) (*Chains, error) {
 	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
 		o.SkipNameCheck,
 		o.DefaultPodMode
 	key.clientsHaveSidecars, key.anonymous = o.ClientsHaveSidecars, o.Anonymous
-	if plan := j.possiblePathsCache[key]; plan != nil {
+	if plan := e.possiblePathsCache[key]; plan != nil {
 		return plan, nil
 	}
-	plan, err := FindPossiblePaths(j.Manifests, o)
+	plan, err := FindPossiblePaths(e.Manifests, o)
 	if err != nil {
 		return nil, err
 	}
-	if j.possiblePathsCache == nil || len(j.possiblePathsCache) >= maxCacheEntries {
-		j.possiblePathsCache, j.rulesByProxy = map[proxyChainCacheKey]*Chains{}, nil
+	if e.possiblePathsCache == nil || len(e.possiblePathsCache) >= maxCacheEntries {
+		e.possiblePathsCache, e.rulesByProxy = map[proxyChainCacheKey]*Chains{}, nil
 	}
-	j.possiblePathsCache[key] = plan
+	e.possiblePathsCache[key] = plan
 	return plan, nil
 }
 
 // CompiledRulesForProxy returns the compiled rules that p enforces.
-func (j *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
-	if r := j.rulesByProxy[p]; r != nil {
+func (e *Evaluator) CompiledRulesForProxy(p *Proxy) (*ProxyRules, error) {
+	if r := e.rulesByProxy[p]; r != nil {
 		return r, nil
 	}
 	key := p.authzConfigFingerprint()
-	out := j.compiledRulesCache[key]
+	out := e.compiledRulesCache[key]
 	if out == nil {
-		policies := j.Manifests.PoliciesFor(&p.Target.Target)
-		if j.TransformPolicies != nil {
-			policies = j.TransformPolicies(p, policies)
+		policies := e.Manifests.PoliciesFor(&p.Target.Target)
+		if e.TransformPolicies != nil {
+			policies = e.TransformPolicies(p, policies)
 		}
 		rules, err := istio.Compile(policies, p.Target.Target)
 		if err != nil {
-			return nil, j.Manifests.LocateErrors(err)
+			return nil, e.Manifests.LocateErrors(err)
 		}
-		out = &ProxyRules{JWTRules: jwtsim.JWTRulesForTarget(j.Manifests, &p.Target)}
+		out = &ProxyRules{JWTRules: jwtsim.JWTRulesForTarget(e.Manifests, &p.Target)}
 		if out.AuthzFilterChain, err = rules.Chain(); err != nil {
 			return nil, err
 		}
-		if j.compiledRulesCache == nil || len(j.compiledRulesCache) >= maxCacheEntries {
-			j.compiledRulesCache = map[string]*ProxyRules{}
+		if e.compiledRulesCache == nil || len(e.compiledRulesCache) >= maxCacheEntries {
+			e.compiledRulesCache = map[string]*ProxyRules{}
 		}
-		j.compiledRulesCache[key] = out
+		e.compiledRulesCache[key] = out
 	}
-	if j.rulesByProxy == nil || len(j.rulesByProxy) >= maxCacheEntries {
-		j.rulesByProxy = map[*Proxy]*ProxyRules{}
+	if e.rulesByProxy == nil || len(e.rulesByProxy) >= maxCacheEntries {
+		e.rulesByProxy = map[*Proxy]*ProxyRules{}
 	}
-	j.rulesByProxy[p] = out
+	e.rulesByProxy[p] = out
 	return out, nil
 }
 
@@ -279,7 +279,7 @@ func (p *Proxy) authzConfigFingerprint() string {
 // It returns nil if results is empty.
 func DecidingResult(results []ProxyResult) *ProxyResult {
 	for _, qualifies := range []func(*ProxyResult) bool{
-		func(s *ProxyResult) bool { return !s.isAllowed() },
+		func(r *ProxyResult) bool { return !r.isAllowed() },
 		func(s *ProxyResult) bool { return s.Verdict.Custom != nil },
 		func(s *ProxyResult) bool { return s.Verdict.Policy != "" },
 		func(s *ProxyResult) bool { return len(s.Rules.AuthzFilterChain) > 0 },
@@ -294,14 +294,14 @@ func DecidingResult(results []ProxyResult) *ProxyResult {
 	return nil
 }
 
-func (s *ProxyResult) isAllowed() bool { return s.RejectReason == "" && s.Verdict.Allowed }
+func (r *ProxyResult) isAllowed() bool { return r.RejectReason == "" && r.Verdict.Allowed }
 
 // Decision returns the decision of this proxy alone.
-func (s *ProxyResult) Decision() AuthzDecision {
+func (r *ProxyResult) Decision() AuthzDecision {
 	switch {
-	case !s.isAllowed():
+	case !r.isAllowed():
 		return Deny
-	case s.Verdict.Custom != nil:
+	case r.Verdict.Custom != nil:
 		return DelegateToProvider
 	}
 	return Allow

@@ -115,8 +115,8 @@ func (f *pathFinder) usesClientSidecar() bool {
 // describeFirstProxyKind returns the kind of the first proxy that the request
 // passes through, such as "waypoint", for use in a message. If there is no
 // proxy, it returns the generic word "proxy".
-func (p *Chains) describeFirstProxyKind() string {
-	for _, w := range p.Paths {
+func (c *Chains) describeFirstProxyKind() string {
+	for _, w := range c.Paths {
 		if len(w.Proxies) > 0 {
 			return w.Proxies[0].Enforcer.String()
 		}

@@ -97,8 +97,8 @@ type Chains struct {
 
 // RejectsPlaintext reports whether a proxy on some path closes the connection
 // because it lacks mutual TLS.
-func (p *Chains) RejectsPlaintext() bool {
-	return slices.ContainsFunc(p.Paths, func(w ProxySequence) bool {
+func (c *Chains) RejectsPlaintext() bool {
+	return slices.ContainsFunc(c.Paths, func(w ProxySequence) bool {
 		return slices.ContainsFunc(w.Proxies, func(p Proxy) bool { return p.RejectionReason != "" })
 	})
 }

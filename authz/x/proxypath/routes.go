@@ -45,12 +45,12 @@ func (b *branch) appendPaths(out []ProxySequence, q *query.Query) []ProxySequenc
 
 // For returns the paths that the request q takes once routes are applied. If q
 // is nil, the result has the paths of all requests.
-func (p *Chains) For(q *query.Query) *Chains {
-	if p.routed == nil {
-		return p
+func (c *Chains) For(q *query.Query) *Chains {
+	if c.routed == nil {
+		return c
 	}
-	out := *p
-	out.Paths, out.routed = p.routed.appendPaths(nil, q), nil
+	out := *c
+	out.Paths, out.routed = c.routed.appendPaths(nil, q), nil
 	return &out
 }
 

@@ -150,8 +150,8 @@ func (q *Query) buildMetadata() (dynamicMetadataByFilter, error) {
 
 type clientIdentityState string
 
-func (p clientIdentityState) FilterState(key string) (string, bool) {
-	return string(p), key == authz.PeerPrincipal
+func (s clientIdentityState) FilterState(key string) (string, bool) {
+	return string(s), key == authz.PeerPrincipal
 }
 
 type requestHeaderList []Header

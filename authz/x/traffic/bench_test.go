@@ -18,8 +18,8 @@ func BenchmarkSuggest(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		var s traffic.PolicyGenerator
-		if err := r.Read("log", strings.NewReader(log), s.Add); err != nil || r.Stats.EntryCount != 1000 {
+		var pg traffic.PolicyGenerator
+		if err := r.Read("log", strings.NewReader(log), pg.Add); err != nil || r.Stats.EntryCount != 1000 {
 			b.Fatalf("Read() = %v with stats %+v, want 1000 entries", err, r.Stats)
 		}
 	}

@@ -39,20 +39,20 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 	}
 	quiet := rune(0)
 	for _, comma := range csvSeparators {
-		t := &csvParser{logReader: r.cloneWithSeparateStats(), separator: comma}
-		rows := t.newRowReader(bytes.NewReader(start))
-		for i := 0; !plain || i < 3 || t.columnNames != nil; i++ {
+		p := &csvParser{logReader: r.cloneWithSeparateStats(), separator: comma}
+		rows := p.newRowReader(bytes.NewReader(start))
+		for i := 0; !plain || i < 3 || p.columnNames != nil; i++ {
 			row, err := rows.Read()
 			// The sniffed bytes may end in the middle of a row.
 			if errors.Is(err, io.EOF) || err != nil && rows.InputOffset() >= int64(len(start)) {
-				if quiet == 0 && !plain && len(t.columnNames) > 1 && len(start) >= formatDetectionBytes/2 {
+				if quiet == 0 && !plain && len(p.columnNames) > 1 && len(start) >= formatDetectionBytes/2 {
 					quiet = comma
 				}
 			}
 			if err != nil {
 				break // plain log lines have invalid CSV quoting
 			}
-			if t.readRow(row, func(*LogEntry) {}) > 0 && (!plain || len(t.columnNames) > 0) {
+			if p.readRow(row, func(*LogEntry) {}) > 0 && (!plain || len(p.columnNames) > 0) {
 				return &csvParser{logReader: r, separator: comma}
 			}
 		}
@@ -72,48 +72,48 @@ func (r *LogReader) cloneWithSeparateStats() *LogReader {
 	return &LogReader{textLogFormats: r.textLogFormats, jsonFieldMapper: &names, servicesByIP: map[netip.Addr]string{}}
 }
 
-func (t *csvParser) newRowReader(from io.Reader) *csv.Reader {
+func (p *csvParser) newRowReader(from io.Reader) *csv.Reader {
 	rows := csv.NewReader(from)
-	rows.Comma, rows.FieldsPerRecord, rows.ReuseRecord = t.separator, -1, true
+	rows.Comma, rows.FieldsPerRecord, rows.ReuseRecord = p.separator, -1, true
 	// Typed tables have spaces after separators. With tabs, trimming would drop
 	// empty columns.
-	rows.TrimLeadingSpace = t.separator != '\t'
+	rows.TrimLeadingSpace = p.separator != '\t'
 	return rows
 }
 
-func (t *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry)) error {
+func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry)) error {
 	bounded := &rowLimitReader{src: from}
-	rows := t.newRowReader(bounded)
+	rows := p.newRowReader(bounded)
 	for {
 		bounded.remainingBytes = maxLineBytes + 2*formatDetectionBytes
 		row, err := rows.Read()
 		if errors.Is(err, io.EOF) {
-			t.logReader.recordJSONFieldNames()
+			p.logReader.recordJSONFieldNames()
 			return nil
 		}
 		line, _ := 0, 0
 		if len(row) > 0 {
 			line, _ = rows.FieldPos(0)
 		}
-		t.logReader.currentFileName, t.logReader.lineNumber = name, line
+		p.logReader.currentFileName, p.logReader.lineNumber = name, line
 		var wrong *csv.ParseError
 		if errors.As(err, &wrong) {
-			t.logReader.lineNumber = wrong.StartLine
-			t.logReader.countUnparsedLine(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
+			p.logReader.lineNumber = wrong.StartLine
+			p.logReader.countUnparsedLine(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
 			continue
 		}
 		if err != nil {
 			return fmt.Errorf("%s: after line %d: %w", name, line, err)
 		}
-		before := t.columnNames != nil
-		switch whole := strings.Join(row, string(t.separator)); {
-		case t.readRow(row, onEntry) > 0:
-		case slices.Equal(row, t.columnNames): // A header row is not a line of the log.
+		before := p.columnNames != nil
+		switch whole := strings.Join(row, string(p.separator)); {
+		case p.readRow(row, onEntry) > 0:
+		case slices.Equal(row, p.columnNames): // A header row is not a line of the log.
 		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
 			isProxyLogLine(row[sortColumns(row)[0]]):
-			t.logReader.countProxyLogLine()
+			p.logReader.countProxyLogLine()
 		default:
-			t.logReader.countUnparsedLine(whole)
+			p.logReader.countUnparsedLine(whole)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func (r *LogReader) readCSVLine(row []string, depth int, onEntry func(*LogEntry)
 // readRow calls onEntry for the log entry in a CSV row. The entry is either a
 // whole log line in one column or is spread over the columns. It returns the
 // number of entries.
-func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
+func (p *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 	for i, cell := range row {
 		row[i] = strings.TrimSpace(cell)
 		// Datadog writes strings as JSON.
@@ -144,35 +144,35 @@ func (t *csvParser) readRow(row []string, onEntry func(*LogEntry)) int {
 			row[i] = text
 		}
 	}
-	if n := t.logReader.readCSVLine(row, 0, onEntry); n > 0 {
+	if n := p.logReader.readCSVLine(row, 0, onEntry); n > 0 {
 		return n
 	}
-	if t.columnNames == nil {
-		if t.isHeader(row) {
-			t.columnNames = slices.Clone(row)
+	if p.columnNames == nil {
+		if p.isHeader(row) {
+			p.columnNames = slices.Clone(row)
 		}
 		return 0
 	}
 	object := map[string]any{}
 	for i, value := range row {
-		if i < len(t.columnNames) {
-			setAtPath(object, splitColumnName(t.columnNames[i]), value)
+		if i < len(p.columnNames) {
+			setAtPath(object, splitColumnName(p.columnNames[i]), value)
 		}
 	}
-	return t.logReader.readJSONValue(object, 0, onEntry)
+	return p.logReader.readJSONValue(object, 0, onEntry)
 }
 
 // isHeader reports whether row is a header row, that is, whether it names a
 // request field or a column that holds the log line.
-func (t *csvParser) isHeader(row []string) bool {
+func (p *csvParser) isHeader(row []string) bool {
 	return slices.ContainsFunc(row, func(name string) bool {
 		plain := normalizeKey(name)
-		if _, known := t.logReader.jsonFieldMapper.fieldsByName[plain]; known ||
+		if _, known := p.logReader.jsonFieldMapper.fieldsByName[plain]; known ||
 			slices.Contains(embeddedLogLineKeys, plain) {
 			return true
 		}
 		all := splitColumnName(name)
-		_, known := t.logReader.jsonFieldMapper.fieldsByName[normalizeKey(all[len(all)-1])]
+		_, known := p.logReader.jsonFieldMapper.fieldsByName[normalizeKey(all[len(all)-1])]
 		return known && !strings.Contains(name, " ") || strings.HasSuffix(plain, "srcaddr")
 	})
 }
@@ -215,11 +215,11 @@ type rowLimitReader struct {
 	remainingBytes int
 }
 
-func (b *rowLimitReader) Read(p []byte) (int, error) {
-	if b.remainingBytes <= 0 {
+func (r *rowLimitReader) Read(p []byte) (int, error) {
+	if r.remainingBytes <= 0 {
 		return 0, fmt.Errorf("a row exceeds %d KiB; check for an unclosed quote", maxLineBytes>>10)
 	}
-	n, err := b.src.Read(p[:min(len(p), b.remainingBytes)])
-	b.remainingBytes -= n
+	n, err := r.src.Read(p[:min(len(p), r.remainingBytes)])
+	r.remainingBytes -= n
 	return n, err
 }

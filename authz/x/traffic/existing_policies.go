@@ -72,11 +72,11 @@ func KeepsRules(policies []istio.Policy, client string) bool {
 
 // existingAllows returns the enforced ALLOW policies of the proxies that would
 // enforce p.
-func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy) {
-	if s.Mesh == nil || len(s.Mesh.Policies) == 0 {
+func (pg *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy) {
+	if pg.Mesh == nil || len(pg.Mesh.Policies) == 0 {
 		return nil
 	}
-	plan, err := proxypath.FindPossiblePaths(s.Mesh, proxypath.Options{
+	plan, err := proxypath.FindPossiblePaths(pg.Mesh, proxypath.Options{
 		TargetOptions: manifest.TargetOptions{TargetName: p.ProtectedResourceName},
 		SkipNameCheck: true,
 	})
@@ -90,7 +90,7 @@ func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy
 			if p.UsesWorkloadSelector == (proxy.Enforcer == istio.ByWaypoint) {
 				continue
 			}
-			for _, old := range s.Mesh.PoliciesFor(&proxy.Target.Target) {
+			for _, old := range pg.Mesh.PoliciesFor(&proxy.Target.Target) {
 				name := old.Namespace + "/" + old.Name
 				if old.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_ALLOW && !manifest.IsDryRun(&old) &&
 					proxy.Target.IsTargetedBy(old.Namespace, old.Spec) && !seen[name] {
@@ -105,16 +105,16 @@ func (s *PolicyGenerator) existingAllows(p *GeneratedPolicy) (all []istio.Policy
 
 // relateToExisting records the policies that p replaces or overlaps. ALLOW policies
 // add up, so a rule on identities alone would lift their restrictions.
-func (s *PolicyGenerator) relateToExisting(p *GeneratedPolicy) {
+func (pg *PolicyGenerator) relateToExisting(p *GeneratedPolicy) {
 	// A dry run under the name of an enforced policy would turn that policy off.
-	for base, n := p.Name, 2; s.Mesh != nil; n++ {
-		old := s.Mesh.Policy(p.Service.Namespace, p.Name)
+	for base, n := p.Name, 2; pg.Mesh != nil; n++ {
+		old := pg.Mesh.Policy(p.Service.Namespace, p.Name)
 		if old == nil || manifest.IsDryRun(&old.Policy) {
 			break
 		}
 		p.Name = base + "-" + strconv.Itoa(n)
 	}
-	existing := s.existingAllows(p)
+	existing := pg.existingAllows(p)
 	for i := range existing {
 		switch old := &existing[i]; {
 		case len(old.Spec.GetRules()) == 0: // a default deny stays
@@ -125,7 +125,7 @@ func (s *PolicyGenerator) relateToExisting(p *GeneratedPolicy) {
 		}
 	}
 	if len(existing) > 0 && slices.ContainsFunc(p.Rules, func(r GeneratedRule) bool { return len(r.Operations) == 0 }) {
-		s.Restrict(p)
+		pg.Restrict(p)
 	}
 }
 
@@ -140,8 +140,8 @@ func (p *GeneratedPolicy) hasScopeOf(old *istio.Policy) bool {
 
 // Restrict makes p allow only what the existing policies of its proxy allow, and
 // only to the observed clients. It reports whether that changed p.
-func (s *PolicyGenerator) Restrict(p *GeneratedPolicy) bool {
-	existing := s.existingAllows(p)
+func (pg *PolicyGenerator) Restrict(p *GeneratedPolicy) bool {
+	existing := pg.existingAllows(p)
 	if p.KeptRules != nil || len(existing) == 0 {
 		return false
 	}

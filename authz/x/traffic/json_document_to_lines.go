@@ -33,47 +33,47 @@ type jsonLinesReader struct {
 	buffered bytes.Buffer
 }
 
-func (c *jsonLinesReader) Read(p []byte) (int, error) {
-	for c.buffered.Len() == 0 {
-		if err := c.bufferNextLine(); err != nil {
+func (r *jsonLinesReader) Read(p []byte) (int, error) {
+	for r.buffered.Len() == 0 {
+		if err := r.bufferNextLine(); err != nil {
 			return 0, err
 		}
 	}
-	return c.buffered.Read(p)
+	return r.buffered.Read(p)
 }
 
-func (c *jsonLinesReader) bufferNextLine() error {
-	if c.inArray && !c.decoder.More() {
-		c.inArray = false
-		_, err := c.decoder.Token() // the closing bracket
+func (r *jsonLinesReader) bufferNextLine() error {
+	if r.inArray && !r.decoder.More() {
+		r.inArray = false
+		_, err := r.decoder.Token() // the closing bracket
 		return toUnexpectedEOF(err)
 	}
 	var value json.RawMessage
-	if !c.inArray {
-		if start, err := c.peek(); err != nil || start == '[' {
-			c.inArray = err == nil
+	if !r.inArray {
+		if start, err := r.peek(); err != nil || start == '[' {
+			r.inArray = err == nil
 			if err == nil {
-				_, err = c.decoder.Token()
+				_, err = r.decoder.Token()
 			}
 			return err
 		}
 	}
-	if err := c.decoder.Decode(&value); err != nil {
+	if err := r.decoder.Decode(&value); err != nil {
 		return toUnexpectedEOF(err)
 	}
-	if err := json.Compact(&c.buffered, value); err != nil {
+	if err := json.Compact(&r.buffered, value); err != nil {
 		return err
 	}
-	return c.buffered.WriteByte('\n')
+	return r.buffered.WriteByte('\n')
 }
 
 // peek returns the first byte of the next value without consuming it.
-func (c *jsonLinesReader) peek() (byte, error) {
-	if !c.decoder.More() {
+func (r *jsonLinesReader) peek() (byte, error) {
+	if !r.decoder.More() {
 		return 0, io.EOF
 	}
 	rest := make([]byte, 64)
-	n, err := c.decoder.Buffered().Read(rest)
+	n, err := r.decoder.Buffered().Read(rest)
 	if err != nil {
 		return 0, err
 	}

@@ -80,10 +80,10 @@ type jsonFieldMapper struct {
 }
 
 func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
-	n := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, displayNames: map[string]string{}}
+	m := &jsonFieldMapper{fieldsByName: map[string]jsonKeyMapping{}, displayNames: map[string]string{}}
 	for field, all := range jsonFieldNames {
 		for rank, name := range all {
-			n.fieldsByName[name] = jsonKeyMapping{field, rank + 1}
+			m.fieldsByName[name] = jsonKeyMapping{field, rank + 1}
 		}
 	}
 	for field, name := range chosen {
@@ -92,9 +92,9 @@ func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
 			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
 				"cluster or status", field)
 		}
-		n.fieldsByName[normalizeKey(name)] = jsonKeyMapping{f, 0}
+		m.fieldsByName[normalizeKey(name)] = jsonKeyMapping{f, 0}
 	}
-	return n, nil
+	return m, nil
 }
 
 func normalizeKey(s string) string {
@@ -123,10 +123,10 @@ type candidateKey struct {
 // such an object, ok is false and text is the string that probably holds the
 // line, which the caller should parse. The text is "" if there is no such
 // string.
-func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
+func (m *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bool, text string) {
 	all := map[logField]candidateKey{}
-	n.longestValue = ""
-	n.collectCandidates(object, "", "", all, &text, 0)
+	m.longestValue = ""
+	m.collectCandidates(object, "", "", all, &text, 0)
 	if _, has := all[fieldMethod]; !has && text != "" {
 		return false, text
 	}
@@ -135,8 +135,8 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
 		(!hasPath || !hasMethod && path.keyPreferenceRank > 0 &&
-			httpRequestLinePattern.MatchString(n.longestValue)) {
-		return false, n.longestValue // the line can be under any key
+			httpRequestLinePattern.MatchString(m.longestValue)) {
+		return false, m.longestValue // the line can be under any key
 	}
 	if host := all[fieldHost]; host.keyPreferenceRank > 0 &&
 		normalizeKey(strings.TrimPrefix(host.name, host.parentObjectPath)) == "host" &&
@@ -147,15 +147,15 @@ func (n *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	for f := fieldMethod; f <= fieldResponseCodeDetails; f++ {
 		if v, has := all[f]; has {
 			e.setField(f, v.value)
-			if _, known := n.displayNames[v.name]; !known && len(n.displayNames) < 100 {
-				n.displayNames[v.name] = fieldFlagName(f)
+			if _, known := m.displayNames[v.name]; !known && len(m.displayNames) < 100 {
+				m.displayNames[v.name] = fieldFlagName(f)
 			}
 		}
 	}
 	return e.finish(), ""
 }
 
-func (n *jsonFieldMapper) collectCandidates(
+func (m *jsonFieldMapper) collectCandidates(
 	object map[string]any, plain, full string, into map[logField]candidateKey, text *string, depth int,
 ) {
 	for name, value := range object {
@@ -169,27 +169,27 @@ func (n *jsonFieldMapper) collectCandidates(
 				continue
 			}
 			if slices.Contains(collectorWrapperKeys, key) {
-				n.collectCandidates(v, "", whole+".", into, text, depth+1)
+				m.collectCandidates(v, "", whole+".", into, text, depth+1)
 			}
-			n.collectCandidates(v, key, whole+".", into, text, depth+1)
+			m.collectCandidates(v, key, whole+".", into, text, depth+1)
 		case string:
-			n.addFieldCandidate(key, full, whole, v, into)
-			if len(v) > len(n.longestValue) {
-				n.longestValue = v
+			m.addFieldCandidate(key, full, whole, v, into)
+			if len(v) > len(m.longestValue) {
+				m.longestValue = v
 			}
 			if slices.Contains(embeddedLogLineKeys, key) && len(v) > len(*text) {
 				*text = v
 			}
 		case float64:
-			n.addFieldCandidate(key, full, whole, fmt.Sprint(v), into)
+			m.addFieldCandidate(key, full, whole, fmt.Sprint(v), into)
 		case nil:
-			n.addFieldCandidate(key, full, whole, "", into)
+			m.addFieldCandidate(key, full, whole, "", into)
 		}
 	}
 }
 
-func (n *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]candidateKey) {
-	p, ok := n.fieldsByName[key]
+func (m *jsonFieldMapper) addFieldCandidate(key, within, name, value string, into map[logField]candidateKey) {
+	p, ok := m.fieldsByName[key]
 	if !ok {
 		return
 	}

@@ -90,8 +90,8 @@ func (u *utf16Reader) Read(p []byte) (int, error) {
 // endings when they save in the Macintosh format.
 type crToLFReader struct{ src io.Reader }
 
-func (o *crToLFReader) Read(p []byte) (int, error) {
-	n, err := o.src.Read(p)
+func (r *crToLFReader) Read(p []byte) (int, error) {
+	n, err := r.src.Read(p)
 	for i, c := range p[:n] {
 		if c == '\r' {
 			p[i] = '\n'

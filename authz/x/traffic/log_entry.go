@@ -57,10 +57,10 @@ var fieldDisplayNames = []string{
 	"SNI", "user agent", "tokens or other headers",
 }
 
-func (f AttributeSet) String() string {
+func (s AttributeSet) String() string {
 	var out []string
 	for i, name := range fieldDisplayNames {
-		if f&(1<<i) != 0 {
+		if s&(1<<i) != 0 {
 			out = append(out, name)
 		}
 	}

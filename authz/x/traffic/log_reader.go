@@ -152,8 +152,8 @@ func (r *LogReader) read(name string, log io.Reader, onEntry func(*LogEntry)) er
 	if isJSONDocument(start) {
 		limit = maxDocumentBytes
 		lines = bufio.NewReaderSize(&jsonLinesReader{decoder: json.NewDecoder(lines)}, 1<<16)
-	} else if t := r.detectCSV(start); t != nil {
-		return t.read(name, lines, onEntry)
+	} else if p := r.detectCSV(start); p != nil {
+		return p.read(name, lines, onEntry)
 	}
 	for number := 1; ; number++ {
 		line, tooLong, err := readLine(lines, limit)

@@ -352,12 +352,12 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 // pages that a scanner requests are not collapsed into a wildcard path, even if
 // the scanner runs repeatedly.
 func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
-	var s traffic.PolicyGenerator
+	var pg traffic.PolicyGenerator
 	add := func(path string, times int) {
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Repeat(strings.Replace(istioLogLine, "/cart/1?x=1", path, 1)+"\n", times))
 		for i := range all {
-			s.Add(&all[i])
+			pg.Add(&all[i])
 		}
 	}
 	add("/api/cart", 400)
@@ -373,7 +373,7 @@ func TestVulnerabilityScanPathsAreNotMergedIntoWildcardRule(t *testing.T) {
 		add(fmt.Sprintf("/fruit/%c%c", 'a'+i/26, 'a'+i%26), 3)
 	}
 	var paths []string
-	for _, op := range s.Policies()[0].Rules[0].Operations {
+	for _, op := range pg.Policies()[0].Rules[0].Operations {
 		paths = append(paths, op.Paths...)
 	}
 	if got := fmt.Sprint(paths); got != "[/api/cart /fruit/{*}]" {

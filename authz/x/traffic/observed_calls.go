@@ -33,8 +33,8 @@ type TimeRange struct {
 	End   time.Time `json:"end"`
 }
 
-func (p TimeRange) String() string {
-	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
+func (r TimeRange) String() string {
+	return r.Start.UTC().Format(time.RFC3339) + " to " + r.End.UTC().Format(time.RFC3339)
 }
 
 // The values of [ClientDestinationPair.MetricReporter], which are those of
@@ -83,25 +83,25 @@ type Summary struct {
 	FirstSeen time.Time `json:"firstSeen"`
 }
 
-// ToLogEntry returns c as an access log entry.
-func (c *Summary) ToLogEntry() *LogEntry {
+// ToLogEntry returns s as an access log entry.
+func (s *Summary) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		Logged: Identity, ServiceHost: strings.ToLower(c.Service), WasDenied: c.Denied,
-		RequestCount:         c.Count,
-		destinationNamespace: c.Namespace,
+		Logged: Identity, ServiceHost: strings.ToLower(s.Service), WasDenied: s.Denied,
+		RequestCount:         s.Count,
+		destinationNamespace: s.Namespace,
 	}
-	e.ClientIdentity = c.ClientIdentity
-	e.IsTCPConnection = c.Protocol == "tcp"
-	e.atDestination = c.MetricReporter == ReporterDestination
-	e.sourceWorkload = c.SourceWorkload
-	e.waypoint = c.Waypoint
-	e.mayBeRouted = !e.atDestination && !c.Called
-	if c.Workload != "" {
-		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
+	e.ClientIdentity = s.ClientIdentity
+	e.IsTCPConnection = s.Protocol == "tcp"
+	e.atDestination = s.MetricReporter == ReporterDestination
+	e.sourceWorkload = s.SourceWorkload
+	e.waypoint = s.Waypoint
+	e.mayBeRouted = !e.atDestination && !s.Called
+	if s.Workload != "" {
+		e.destinationWorkload = istio.Object{Kind: "Workload", Namespace: s.Namespace, Name: s.Workload}
 	}
 	e.protocolUnknown = e.atDestination && e.IsTCPConnection
-	if c.Port != 0 {
-		e.Logged, e.Port, e.dialedPort = e.Logged|Port, c.Port, c.Port
+	if s.Port != 0 {
+		e.Logged, e.Port, e.dialedPort = e.Logged|Port, s.Port, s.Port
 	}
 	return e
 }

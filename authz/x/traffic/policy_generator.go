@@ -86,8 +86,8 @@ const (
 	skipReasonTooManyPaths = "too many distinct paths"
 )
 
-// SkippedByCode is like s.SkippedByReason, but its keys are short codes.
-func (s *PolicyGenerator) SkippedByCode() map[string]int {
+// SkippedByCode is like pg.SkippedByReason, but its keys are short codes.
+func (pg *PolicyGenerator) SkippedByCode() map[string]int {
 	codes := map[string]string{
 		skipReasonRequestRejected:    "rejected",
 		skipReasonNoService:          "no-service",
@@ -99,7 +99,7 @@ func (s *PolicyGenerator) SkippedByCode() map[string]int {
 		skipReasonTooManyPaths:       "too-many-paths",
 	}
 	out := map[string]int{}
-	for reason, n := range s.SkippedByReason {
+	for reason, n := range pg.SkippedByReason {
 		out[codes[reason]] = n
 	}
 	return out
@@ -107,68 +107,68 @@ func (s *PolicyGenerator) SkippedByCode() map[string]int {
 
 // Add counts the logged request e as observed traffic that the generated
 // policies should allow. If no rule can be generated for e, Add counts it in
-// s.SkippedByReason instead.
-func (s *PolicyGenerator) Add(e *LogEntry) {
-	s.ClientIdentifiedByIP = e.ResolveClient(s.Mesh) || s.ClientIdentifiedByIP
-	service, ok := e.Destination(s.Mesh)
+// pg.SkippedByReason instead.
+func (pg *PolicyGenerator) Add(e *LogEntry) {
+	pg.ClientIdentifiedByIP = e.ResolveClient(pg.Mesh) || pg.ClientIdentifiedByIP
+	service, ok := e.Destination(pg.Mesh)
 	if !ok && e.ServiceHost == "" && e.destinationWorkload.Name == "" {
-		service = s.DefaultService
+		service = pg.DefaultService
 	}
-	if s.Mesh != nil && !e.WasDenied && e.RequestCount > 0 && !e.atDestination {
-		if service, ok = s.calledDestination(e, service); !ok {
+	if pg.Mesh != nil && !e.WasDenied && e.RequestCount > 0 && !e.atDestination {
+		if service, ok = pg.calledDestination(e, service); !ok {
 			return
 		}
 	}
-	s.addTo(e, service)
+	pg.addTo(e, service)
 }
 
 // addTo is like Add, for a request to the given destination.
-func (s *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
-	if port := e.ScrapePort(s.Mesh); port != 0 && !e.WasDenied {
-		s.addScrape(policyTarget{service, true}, port)
+func (pg *PolicyGenerator) addTo(e *LogEntry, service istio.Object) {
+	if port := e.ScrapePort(pg.Mesh); port != 0 && !e.WasDenied {
+		pg.addScrape(policyTarget{service, true}, port)
 		return
 	}
-	if service.Kind == "Workload" && len(s.findService(service).Selector) == 0 {
+	if service.Kind == "Workload" && len(pg.findService(service).Selector) == 0 {
 		service = istio.Object{} // no selector can name it
 	}
 	if reason := skipReason(e, service); reason != "" {
-		s.recordSkipped(reason, e)
+		pg.recordSkipped(reason, e)
 		return
 	}
-	to, port := s.enforcementPoint(e, service)
+	to, port := pg.enforcementPoint(e, service)
 	key := requestKey{destination: to, client: e.clientName()}
 	switch {
-	case !e.IsTCPConnection && e.RequestCount == 0 && !s.usesZtunnel(to):
+	case !e.IsTCPConnection && e.RequestCount == 0 && !pg.usesZtunnel(to):
 		path, _ := normalizePath(e.Path)
 		key.method, key.path = e.Method, wildcardIDs(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
-	if key.client == "" && s.usesZtunnel(to) {
-		s.recordSkipped(skipNoZtunnelIdentity, e)
+	if key.client == "" && pg.usesZtunnel(to) {
+		pg.recordSkipped(skipNoZtunnelIdentity, e)
 		return
 	}
-	if s.requestCounts == nil {
-		s.requestCounts, s.portsByDestination = map[requestKey]int{}, map[policyTarget]map[string][]uint16{}
+	if pg.requestCounts == nil {
+		pg.requestCounts, pg.portsByDestination = map[requestKey]int{}, map[policyTarget]map[string][]uint16{}
 	}
-	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
-		if !s.tooManyDistinctRequests {
-			s.requestCounts = mergePaths(s.requestCounts, wildcardThresholdWhenFull)
+	if _, known := pg.requestCounts[key]; !known && len(pg.requestCounts) >= maxRequestKeys {
+		if !pg.tooManyDistinctRequests {
+			pg.requestCounts = mergePaths(pg.requestCounts, wildcardThresholdWhenFull)
 			// Collapsing again for every new entry would take quadratic time.
-			s.tooManyDistinctRequests = len(s.requestCounts) > maxRequestKeys*3/4
+			pg.tooManyDistinctRequests = len(pg.requestCounts) > maxRequestKeys*3/4
 		}
-		if len(s.requestCounts) >= maxRequestKeys {
-			s.recordSkipped(skipReasonTooManyPaths, e)
+		if len(pg.requestCounts) >= maxRequestKeys {
+			pg.recordSkipped(skipReasonTooManyPaths, e)
 			return
 		}
 	}
-	s.requestCounts[key] += e.requestCount()
-	if s.portsByDestination[to] == nil {
-		s.portsByDestination[to] = map[string][]uint16{}
+	pg.requestCounts[key] += e.requestCount()
+	if pg.portsByDestination[to] == nil {
+		pg.portsByDestination[to] = map[string][]uint16{}
 	}
-	ports := s.portsByDestination[to][key.client]
+	ports := pg.portsByDestination[to][key.client]
 	if i, found := slices.BinarySearch(ports, port); !found && key.method != "" {
-		s.portsByDestination[to][key.client] = slices.Insert(ports, i, port)
+		pg.portsByDestination[to][key.client] = slices.Insert(ports, i, port)
 	}
 }
 
@@ -195,11 +195,11 @@ func skipReason(e *LogEntry, service istio.Object) string {
 	return ""
 }
 
-func (s *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
-	if s.SkippedByReason == nil {
-		s.SkippedByReason = map[string]int{}
+func (pg *PolicyGenerator) recordSkipped(reason string, e *LogEntry) {
+	if pg.SkippedByReason == nil {
+		pg.SkippedByReason = map[string]int{}
 	}
-	s.SkippedByReason[reason] += e.requestCount()
+	pg.SkippedByReason[reason] += e.requestCount()
 }
 
 // isLiteralPolicyPath reports whether path is matched literally in a policy,
@@ -363,29 +363,29 @@ type ObservedRequest struct {
 }
 
 // Policies returns the generated policies, sorted by Service.
-func (s *PolicyGenerator) Policies() []GeneratedPolicy {
-	s.addRoutedCalls()
+func (pg *PolicyGenerator) Policies() []GeneratedPolicy {
+	pg.addRoutedCalls()
 	all := map[policyTarget]map[requestKey]int{}
-	for to := range s.scrapePorts {
+	for to := range pg.scrapePorts {
 		all[to] = map[requestKey]int{}
 	}
-	for k, n := range mergePaths(s.requestCounts, maxSegmentValues) {
+	for k, n := range mergePaths(pg.requestCounts, maxSegmentValues) {
 		if all[k.destination] == nil {
 			all[k.destination] = map[requestKey]int{}
 		}
 		all[k.destination][k] = n
 	}
-	s.addWorkloadWaypoints(all)
+	pg.addWorkloadWaypoints(all)
 	services := map[string]istio.Object{}
 	for to := range all {
 		services[manifest.ObjectName(to.Object)] = to.Object
 	}
 	var out []GeneratedPolicy
 	for _, name := range slices.Sorted(maps.Keys(services)) {
-		out = append(out, s.policiesFor(services[name], all)...)
+		out = append(out, pg.policiesFor(services[name], all)...)
 	}
 	for i := range out {
-		s.relateToExisting(&out[i])
+		pg.relateToExisting(&out[i])
 	}
 	return out
 }
@@ -397,7 +397,7 @@ func (s *PolicyGenerator) Policies() []GeneratedPolicy {
 // vulnerability scanner sends hundreds.
 const maxRareRequests = 20
 
-func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) GeneratedPolicy {
+func (pg *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) GeneratedPolicy {
 	p := GeneratedPolicy{
 		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object),
 		UsesWorkloadSelector: to.usesSelector,
@@ -405,7 +405,7 @@ func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) G
 	for _, n := range all {
 		p.RequestCount += n
 	}
-	least := s.MinOccurrencesToAllow
+	least := pg.MinOccurrencesToAllow
 	if least == 0 && p.RequestCount >= 30 {
 		least = max(3, min(p.RequestCount/1000, 10))
 	}
@@ -422,7 +422,7 @@ func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) G
 			// the rule would admit every client, or the client looks like a
 			// scanner.
 			e := ObservedRequest{k.client, k.method, k.path, all[k]}
-			if s.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequests {
+			if pg.MinOccurrencesToAllow > 0 || k.client == "" || rareKinds[k.client] > maxRareRequests {
 				p.RareRequestsNotAllowed = append(p.RareRequestsNotAllowed, e)
 				continue
 			}
@@ -437,7 +437,7 @@ func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) G
 		return cmp.Compare(b.Count, a.Count)
 	})
 	literal := groupByWildcard(all)
-	restrictPorts := s.hasSeveralPorts(to)
+	restrictPorts := pg.hasSeveralPorts(to)
 	rules := map[string]*GeneratedRule{}
 	var order []*GeneratedRule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
@@ -450,7 +450,7 @@ func (s *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) G
 		}
 		for i := range r.Operations {
 			if op := &r.Operations[i]; len(op.Methods) > 0 && restrictPorts {
-				op.Ports = formatPorts(s.portsByDestination[to][client])
+				op.Ports = formatPorts(pg.portsByDestination[to][client])
 			}
 		}
 		key := ""

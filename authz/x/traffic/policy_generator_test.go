@@ -25,16 +25,16 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &traffic.PolicyGenerator{}
-	if err := r.Read("access.log", strings.NewReader(log.String()), s.Add); err != nil {
+	pg := &traffic.PolicyGenerator{}
+	if err := r.Read("access.log", strings.NewReader(log.String()), pg.Add); err != nil {
 		t.Fatal(err)
 	}
 	left := 0
-	for _, n := range s.SkippedByReason {
+	for _, n := range pg.SkippedByReason {
 		left += n
 	}
 	if left == 0 || left >= pages/2 {
-		t.Errorf("skipped %d of %d requests (%v), want some but fewer than half", left, pages, s.SkippedByReason)
+		t.Errorf("skipped %d of %d requests (%v), want some but fewer than half", left, pages, pg.SkippedByReason)
 	}
 }
 
@@ -60,11 +60,11 @@ func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Repeat(
 				`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
-		s := traffic.PolicyGenerator{Mesh: set}
+		pg := traffic.PolicyGenerator{Mesh: set}
 		for i := range all {
-			s.Add(&all[i])
+			pg.Add(&all[i])
 		}
-		policies := s.Policies()
+		policies := pg.Policies()
 		var text strings.Builder
 		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
 			t.Fatal(err)

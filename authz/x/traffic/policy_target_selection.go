@@ -11,11 +11,11 @@ import (
 
 // findService returns the Service or ServiceEntry o from the input, or nil if
 // it is missing. A workload is treated as a Service that selects it.
-func (s *PolicyGenerator) findService(o istio.Object) *istio.Service {
-	if s.Mesh == nil {
+func (pg *PolicyGenerator) findService(o istio.Object) *istio.Service {
+	if pg.Mesh == nil {
 		return nil
 	}
-	for _, w := range s.Mesh.Workloads(o.Namespace) {
+	for _, w := range pg.Mesh.Workloads(o.Namespace) {
 		if o.Kind == "Workload" && w.Name == o.Name {
 			labels := maps.Clone(w.Labels)
 			delete(labels, "pod-template-hash")
@@ -23,18 +23,18 @@ func (s *PolicyGenerator) findService(o istio.Object) *istio.Service {
 			return &istio.Service{Object: o, Selector: labels}
 		}
 	}
-	return s.Mesh.Service(o)
+	return pg.Mesh.Service(o)
 }
 
 // enforcementPoint decides where a generated policy must allow the logged
 // request e to the Service o: at the Service's waypoint or at its pods. It also
 // returns the destination port as the enforcing proxy sees it, or 0 if that
 // port is unknown.
-func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyTarget, uint16) {
+func (pg *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyTarget, uint16) {
 	if o.Kind == "Gateway" {
 		return policyTarget{o, false}, e.Port
 	}
-	svc := s.findService(o)
+	svc := pg.findService(o)
 	// Sidecars and gateways bypass waypoints.
 	to := policyTarget{
 		o, e.atDestination || e.loggedByClientProxy ||
@@ -54,9 +54,9 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyT
 	case svc == nil || e.Port == 0:
 		return to, 0
 	}
-	port := s.Mesh.PodPort(o, e.Port, &istio.Workload{})
-	for i, w := range s.Mesh.WorkloadsWithLabels(o.Namespace, svc.Selector) {
-		named := s.Mesh.PodPort(o, e.Port, w)
+	port := pg.Mesh.PodPort(o, e.Port, &istio.Workload{})
+	for i, w := range pg.Mesh.WorkloadsWithLabels(o.Namespace, svc.Selector) {
+		named := pg.Mesh.PodPort(o, e.Port, w)
 		if i > 0 && named != port {
 			return to, 0
 		}
@@ -65,20 +65,20 @@ func (s *PolicyGenerator) enforcementPoint(e *LogEntry, o istio.Object) (policyT
 	return to, port
 }
 
-func (s *PolicyGenerator) usesZtunnel(to policyTarget) bool {
-	return to.usesSelector && s.findService(to.Object) != nil &&
-		s.Mesh.DataplaneMode(to.Namespace) == istio.Ambient
+func (pg *PolicyGenerator) usesZtunnel(to policyTarget) bool {
+	return to.usesSelector && pg.findService(to.Object) != nil &&
+		pg.Mesh.DataplaneMode(to.Namespace) == istio.Ambient
 }
 
 // hasSeveralPorts reports whether the destination has more than one port,
 // according to its Service definition or the logs. If so, a generated HTTP rule
 // must name its port, or it would also allow requests to the other ports.
-func (s *PolicyGenerator) hasSeveralPorts(to policyTarget) bool {
-	if svc := s.findService(to.Object); svc != nil && len(svc.Ports) > 1 {
+func (pg *PolicyGenerator) hasSeveralPorts(to policyTarget) bool {
+	if svc := pg.findService(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
 	}
 	all := map[uint16]bool{}
-	for _, ports := range s.portsByDestination[to] {
+	for _, ports := range pg.portsByDestination[to] {
 		for _, port := range ports {
 			all[port] = true
 		}
@@ -103,35 +103,35 @@ func formatPorts(ports []uint16) (names []string) {
 // to the Service o. There may be one policy for the Service's waypoint and one
 // for its pods. all holds the count of each distinct logged request, grouped by
 // destination.
-func (s *PolicyGenerator) policiesFor(
+func (pg *PolicyGenerator) policiesFor(
 	o istio.Object, all map[policyTarget]map[requestKey]int,
 ) (out []GeneratedPolicy) {
-	svc, name := s.findService(o), o.Name
+	svc, name := pg.findService(o), o.Name
 	if o.Kind != "Service" {
 		name += "-" + strings.ToLower(o.Kind) // A Service may have the same name.
 	}
 	atWaypoint, atPods := policyTarget{o, false}, policyTarget{o, true}
 	if all[atWaypoint] != nil {
-		p := s.buildPolicy(atWaypoint, all[atWaypoint])
+		p := pg.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
-		p.GuessedClients = s.guessed[o]
+		p.GuessedClients = pg.guessed[o]
 		p.LeavesPodsUnprotected = all[atPods] == nil && o.Kind != "Gateway" &&
 			(svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
 		out, name = append(out, p), name+"-pods"
 	}
 	var waypoint string
 	if svc != nil && svc.Waypoint != nil && len(svc.Selector) > 0 {
-		waypoint = s.Mesh.WaypointPrincipal(*svc.Waypoint)
+		waypoint = pg.Mesh.WaypointPrincipal(*svc.Waypoint)
 		maps.DeleteFunc(all[atPods], func(k requestKey, _ int) bool { return k.client == waypoint })
 	} else if all[atPods] == nil {
 		return out
 	}
-	p := s.buildPolicy(atPods, all[atPods])
-	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", s.usesZtunnel(atPods), waypoint
+	p := pg.buildPolicy(atPods, all[atPods])
+	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", pg.usesZtunnel(atPods), waypoint
 	if svc != nil {
 		p.Selector = svc.Selector
 	}
-	if ports := s.scrapePorts[atPods]; ports != nil {
+	if ports := pg.scrapePorts[atPods]; ports != nil {
 		p.Rules = append(p.Rules, GeneratedRule{Operations: []PolicyRuleOperation{{Ports: formatPorts(ports)}}, Scrape: true})
 	}
 	if waypoint != "" {

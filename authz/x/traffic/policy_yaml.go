@@ -202,15 +202,15 @@ func (p *GeneratedPolicy) annotationsYAML() string {
 	return "  annotations:\n" + text
 }
 
-func (e ObservedRequest) String() string {
-	s := e.Method + " " + e.Path
-	if e.Path == "" {
+func (r ObservedRequest) String() string {
+	s := r.Method + " " + r.Path
+	if r.Path == "" {
 		s = "a call"
-	} else if e.Method == "" {
-		s = "a connection to port " + e.Path
+	} else if r.Method == "" {
+		s = "a connection to port " + r.Path
 	}
-	if e.Client != "" {
-		s += " from " + e.Client
+	if r.Client != "" {
+		s += " from " + r.Client
 	}
 	if strings.ContainsFunc(s, func(c rune) bool { return !strconv.IsPrint(c) }) {
 		return strconv.Quote(s)

@@ -119,9 +119,9 @@ func TestReadTCPConnection(t *testing.T) {
 	if len(all) != 1 || !all[0].IsTCPConnection || all[0].Port != 3306 {
 		t.Fatalf("readLog() = %+v, %+v, want one TCP connection to port 3306", all, stats)
 	}
-	var s traffic.PolicyGenerator
-	s.Add(&all[0])
-	if p := s.Policies(); len(p) != 1 || fmt.Sprint(p[0].Rules[0].Operations[0].Ports) != "[3306]" {
+	var pg traffic.PolicyGenerator
+	pg.Add(&all[0])
+	if p := pg.Policies(); len(p) != 1 || fmt.Sprint(p[0].Rules[0].Operations[0].Ports) != "[3306]" {
 		t.Errorf("Policies() = %+v, want one policy for port 3306", p)
 	}
 }
@@ -217,9 +217,9 @@ func TestReplayWithMissingAttributes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := traffic.Replayer{Manifests: set}
+		r := traffic.Replayer{Manifests: set}
 		all, _ := readLog(t, traffic.LogReaderOptions{}, istioLogLine)
-		a, err := p.Decide(&all[0])
+		a, err := r.Decide(&all[0])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -247,8 +247,8 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 	for host, want := range map[string]bool{"cart.shop.svc.cluster.local": true, "api.example.com": false} {
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
-		p := traffic.Replayer{Manifests: set}
-		if _, err := p.Decide(&all[0]); (err == nil) != want {
+		r := traffic.Replayer{Manifests: set}
+		if _, err := r.Decide(&all[0]); (err == nil) != want {
 			t.Errorf("Decide() for host %q: error = %v, want success = %v", host, err, want)
 		}
 	}
@@ -265,16 +265,16 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var s traffic.PolicyGenerator
-		if err := r.Read("log", strings.NewReader(line), s.Add); err != nil {
+		var pg traffic.PolicyGenerator
+		if err := r.Read("log", strings.NewReader(line), pg.Add); err != nil {
 			return
 		}
 		if n := r.Stats.EntryCount + r.Stats.ApplicationLogLineCount + r.Stats.UnparsedLines; n != r.Stats.LineCount {
 			t.Errorf("stats = %+v, want entries, application lines and unparsed lines to add up to LineCount", r.Stats)
 		}
 		var out strings.Builder
-		policies := s.Policies()
-		if err := traffic.WriteYAML(&out, policies, s.SkippedByReason); err != nil {
+		policies := pg.Policies()
+		if err := traffic.WriteYAML(&out, policies, pg.SkippedByReason); err != nil {
 			t.Fatal(err)
 		}
 		if set, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(out.String())}},
@@ -373,8 +373,8 @@ spec:
 	if len(entries) != 1 {
 		t.Fatalf("readLog() returned %v entries, want 1", len(entries))
 	}
-	p := &traffic.Replayer{Manifests: set}
-	result, err := p.Decide(&entries[0])
+	r := &traffic.Replayer{Manifests: set}
+	result, err := r.Decide(&entries[0])
 	if err != nil || result.Decision != traffic.Allowed {
 		t.Errorf("Decide() = %+v, %v, want allowed", result, err)
 	}

@@ -72,14 +72,14 @@ type incompleteLogEvaluator struct {
 const maxCachedProxies = 10_000
 
 // MayMatchServiceFilter reports whether the log entry e may be a request to the
-// destination selected by p.TargetOptions. It returns false if the log shows
+// destination selected by r.TargetOptions. It returns false if the log shows
 // that another Service was called.
-func (p *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
-	if p.TargetOptions.TargetName == "" || e.ServiceHost == "" {
+func (r *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
+	if r.TargetOptions.TargetName == "" || e.ServiceHost == "" {
 		return true
 	}
 	o, known := e.ServiceObject()
-	switch chosen, err := manifest.ParseObjectInNamespace(p.TargetOptions.TargetName, p.TargetOptions.Namespace); {
+	switch chosen, err := manifest.ParseObjectInNamespace(r.TargetOptions.TargetName, r.TargetOptions.Namespace); {
 	case err == nil && chosen.Kind == "Service":
 		return known && chosen == o
 	case err == nil && chosen.Kind == "ServiceEntry":
@@ -96,31 +96,31 @@ func (p *Replayer) MayMatchServiceFilter(e *LogEntry) bool {
 // A policy may test an attribute that the log does not contain, such as a
 // header. Decide therefore evaluates both the best case and the worst case for
 // the missing attributes. If the two disagree, the decision is [Unknown].
-func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
-	if e.ResolveClient(p.Manifests) {
-		p.addNote(ClientIdentifiedByIPWarning)
+func (r *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
+	if e.ResolveClient(r.Manifests) {
+		r.addNote(ClientIdentifiedByIPWarning)
 	}
-	o, known := e.Target(p.Manifests)
+	o, known := e.Target(r.Manifests)
 	options := proxypath.Options{
-		TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode,
-		SkipNameCheck: p.TargetOptions.TargetName == "",
+		TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode,
+		SkipNameCheck: r.TargetOptions.TargetName == "",
 	}
 	// A call to a pod's address does not pass the waypoint of the chosen Service.
-	bypasses := o.Kind == "Workload" && e.Workload(p.Manifests) != nil &&
-		p.TargetOptions.TargetName == manifest.ObjectName(OwnerOf(p.Manifests, e.Workload(p.Manifests)))
-	if p.TargetOptions.TargetName == "" && known || bypasses {
+	bypasses := o.Kind == "Workload" && e.Workload(r.Manifests) != nil &&
+		r.TargetOptions.TargetName == manifest.ObjectName(OwnerOf(r.Manifests, e.Workload(r.Manifests)))
+	if r.TargetOptions.TargetName == "" && known || bypasses {
 		options.TargetName = manifest.ObjectName(o)
 	}
 	if options.TargetName == "" && e.ServiceHost != "" {
 		return ReplayResult{}, errors.New(
 			"the destination is not a Service; add its ServiceEntry to the input, or specify the target with --for")
 	}
-	q := p.requestAsSentByClient(e, options.TargetName)
+	q := r.requestAsSentByClient(e, options.TargetName)
 	options.TCP = q.IsTCPConnection
 	// Only ztunnel's log proves plaintext. Other logs and metrics can lack the
 	// identity of a client that has one.
 	options.Anonymous = e.atDestination && e.protocolUnknown && e.RequestCount == 0
-	j := p.evaluatorFor(e.Logged)
+	j := r.evaluatorFor(e.Logged)
 	permissiveResult, err := j.permissive.Evaluate(options, &q)
 	if wrong := (manifest.Errors)(nil); err != nil && options.TargetName == "" && !errors.As(err, &wrong) {
 		return ReplayResult{}, errors.New("the log does not identify the destination Service; specify it with --for")
@@ -129,11 +129,11 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		return ReplayResult{}, err
 	}
 	if options.TargetName == "" {
-		p.addNote("log entries without a destination Service are evaluated against the policies' only target, " +
+		r.addNote("log entries without a destination Service are evaluated against the policies' only target, " +
 			manifest.ObjectName(permissiveResult.Destination))
 	}
 	for _, note := range permissiveResult.AssumptionNotes {
-		p.addNote(note)
+		r.addNote(note)
 	}
 	strictResult, err := j.strict.Evaluate(options, &q)
 	if err != nil {
@@ -145,11 +145,11 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 		if results := permissiveResult.Results[i]; e.atDestination &&
 			len(results) > 0 &&
 			results[0].Enforcer == istio.ByWaypoint &&
-			e.clientName() == proxypath.WaypointIdentity(p.Manifests, results[0].Proxy) {
+			e.clientName() == proxypath.WaypointIdentity(r.Manifests, results[0].Proxy) {
 			// The connection is from the waypoint, which evaluated a client
 			// that this log does not identify.
 			from = 1
-			p.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
+			r.addNote("connections from a waypoint to the pods are evaluated only against the pods' policies; replay " +
 				"the waypoint's own log to check its policies")
 		}
 		a := j.mergeResults(strictResult.Results[i][from:], permissiveResult.Results[i][from:])
@@ -167,9 +167,9 @@ func (p *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 }
 
 // DecideAt is like Decide, but evaluates e at one proxy, which sees e's client.
-func (p *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, error) {
-	q := p.requestAsSentByClient(e, "")
-	j := p.evaluatorFor(e.Logged)
+func (r *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, error) {
+	q := r.requestAsSentByClient(e, "")
+	j := r.evaluatorFor(e.Logged)
 	strict, err := j.strict.EvaluateAt(proxy, q)
 	if err != nil {
 		return ReplayResult{}, err
@@ -185,7 +185,7 @@ func (p *Replayer) DecideAt(proxy *proxypath.Proxy, e *LogEntry) (ReplayResult, 
 // entry e. It corrects two differences. Sidecars and ztunnel log the pod's
 // port, which is mapped back to the Service port. ztunnel also logs all traffic
 // as TCP, even if it is HTTP.
-func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query {
+func (r *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query {
 	q := e.Query
 	q.IsTCPConnection = q.IsTCPConnection && !e.protocolUnknown
 	if e.RequestCount > 0 && !q.IsTCPConnection {
@@ -194,15 +194,15 @@ func (p *Replayer) requestAsSentByClient(e *LogEntry, called string) query.Query
 	}
 	if e.atDestination && e.dialedPort != 0 {
 		o, _ := manifest.ParseObjectInNamespace(called,
-			p.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
-		q.Port = cmp.Or(p.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
+			r.TargetOptions.Namespace) //nolint:errcheck // only a Service has ports to map
+		q.Port = cmp.Or(r.Manifests.ServicePort(o, e.dialedPort), e.dialedPort)
 	}
 	return q
 }
 
-func (p *Replayer) addNote(text string) {
-	if len(p.AssumptionNotes) < 20 && !slices.Contains(p.AssumptionNotes, text) {
-		p.AssumptionNotes = append(p.AssumptionNotes, text)
+func (r *Replayer) addNote(text string) {
+	if len(r.AssumptionNotes) < 20 && !slices.Contains(r.AssumptionNotes, text) {
+		r.AssumptionNotes = append(r.AssumptionNotes, text)
 	}
 }
 
@@ -210,12 +210,12 @@ func (p *Replayer) addNote(text string) {
 // the request attributes in loggedFields. Where a policy tests a missing
 // attribute, one evaluator assumes the result that favors denying the request,
 // and the other the result that favors allowing it.
-func (p *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluator {
-	if j := p.evaluators[loggedFields]; j != nil {
-		return j
+func (r *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluator {
+	if e := r.evaluators[loggedFields]; e != nil {
+		return e
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Manifests: p.Manifests, Normalization: p.PathOptions,
+		return &proxypath.Evaluator{Manifests: r.Manifests, Normalization: r.PathOptions,
 			SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := dropUnlogged(policies, knownAttributes(proxy, loggedFields), unknownMatches)
@@ -228,7 +228,7 @@ func (p *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluat
 		missingAttributes: func(proxy *proxypath.Proxy) AttributeSet {
 			missing, ok := known[proxy]
 			if !ok {
-				_, missing = dropUnlogged(p.Manifests.PoliciesFor(&proxy.Target.Target),
+				_, missing = dropUnlogged(r.Manifests.PoliciesFor(&proxy.Target.Target),
 					knownAttributes(proxy, loggedFields), matchFavorsDenyingRequest)
 				if len(known) < maxCachedProxies {
 					known[proxy] = missing
@@ -236,10 +236,10 @@ func (p *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluat
 			}
 			return missing
 		}}
-	if p.evaluators == nil {
-		p.evaluators = map[AttributeSet]*incompleteLogEvaluator{}
+	if r.evaluators == nil {
+		r.evaluators = map[AttributeSet]*incompleteLogEvaluator{}
 	}
-	p.evaluators[loggedFields] = j
+	r.evaluators[loggedFields] = j
 	return j
 }
 
@@ -279,15 +279,15 @@ func knownAttributes(p *proxypath.Proxy, loggedFields AttributeSet) AttributeSet
 // assumed to lead toward allowing the request. Each slice has one element per
 // proxy on the request's route. If the two evaluations disagree, the decision
 // is Unknown.
-func (j *incompleteLogEvaluator) mergeResults(strictResult, permissiveResult []proxypath.ProxyResult) ReplayResult {
+func (e *incompleteLogEvaluator) mergeResults(strictResult, permissiveResult []proxypath.ProxyResult) ReplayResult {
 	out := ReplayResult{Decision: Allowed}
 	var open AttributeSet
 	for i := range permissiveResult {
-		s, b := &strictResult[i], &permissiveResult[i]
+		r, b := &strictResult[i], &permissiveResult[i]
 		if b.RejectReason != "" {
 			return ReplayResult{Decision: Denied, Explain: constantStringFunc(b.RejectReason)}
 		}
-		switch v := &s.Verdict; {
+		switch v := &r.Verdict; {
 		case v.Allowed:
 			if out.DecidedBy == "" {
 				out.DecidedBy = reasontext.RuleName(v.Policy, v.Source)
@@ -303,7 +303,7 @@ func (j *incompleteLogEvaluator) mergeResults(strictResult, permissiveResult []p
 						reasontext.Explain(b.Rules.AuthzFilterChain[b.Verdict.Stage].Enforced.Why(b.Request, 1000))
 				}}
 		default:
-			open |= j.missingAttributes(b.Proxy)
+			open |= e.missingAttributes(b.Proxy)
 		}
 	}
 	if open != 0 {
@@ -323,20 +323,20 @@ func messagePrefixForProxy(p *proxypath.Proxy) string {
 
 // Validate reports errors in the policies and in the choice of target. Call it
 // before reading any log.
-func (p *Replayer) Validate() error {
-	_, err := istio.Compile(p.Manifests.IstioPolicies(), istio.Target{
-		RootNamespace: p.Manifests.RootNamespace(), TrustDomains: p.Manifests.TrustDomains(),
-		Version: p.TargetOptions.Version,
+func (r *Replayer) Validate() error {
+	_, err := istio.Compile(r.Manifests.IstioPolicies(), istio.Target{
+		RootNamespace: r.Manifests.RootNamespace(), TrustDomains: r.Manifests.TrustDomains(),
+		Version: r.TargetOptions.Version,
 	})
 	if err != nil {
-		return p.Manifests.LocateErrors(err)
+		return r.Manifests.LocateErrors(err)
 	}
-	if len(p.Manifests.Authentications) > 0 {
-		p.addNote("RequestAuthentication resources are ignored because access logs do not contain tokens")
+	if len(r.Manifests.Authentications) > 0 {
+		r.addNote("RequestAuthentication resources are ignored because access logs do not contain tokens")
 	}
-	if p.TargetOptions.TargetName != "" {
-		_, err = proxypath.FindPossiblePaths(p.Manifests,
-			proxypath.Options{TargetOptions: p.TargetOptions, DefaultPodMode: p.DefaultPodMode})
+	if r.TargetOptions.TargetName != "" {
+		_, err = proxypath.FindPossiblePaths(r.Manifests,
+			proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode})
 	}
 	return err
 }

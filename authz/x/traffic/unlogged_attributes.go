@@ -24,21 +24,21 @@ func dropUnlogged(
 	policies []istio.Policy, knownFields AttributeSet, unknownMatches func(policyAction) bool,
 ) (out []istio.Policy, missing AttributeSet) {
 	for _, p := range policies {
-		a := unloggedConditionRemover{
+		cr := unloggedConditionRemover{
 			loggedAttributes: knownFields, assumeMatch: unknownMatches(p.Spec.GetAction()),
 		}
-		a.preferDeny = a.assumeMatch !=
+		cr.preferDeny = cr.assumeMatch !=
 			matchFavorsAllowingRequest(p.Spec.GetAction())
 		spec := proto.CloneOf(p.Spec)
 		// Keep the original selector, because a copy may select different pods.
 		// See istio.SelectsNobody.
 		spec.Selector = p.Spec.GetSelector()
 		for i, rule := range spec.GetRules() {
-			if !a.removeFromRule(rule) {
+			if !cr.removeFromRule(rule) {
 				spec.Rules[i] = neverMatchingRule(spec.GetAction())
 			}
 		}
-		missing |= a.unloggedAttributesUsed
+		missing |= cr.unloggedAttributesUsed
 		p.Spec = spec
 		out = append(out, p)
 	}
@@ -90,27 +90,27 @@ type unloggedConditionRemover struct {
 }
 
 // shouldRemoveCondition reports whether a policy condition on the request
-// attribute f must be removed, because the log does not contain f. As a side
-// effect, it records f in a.unloggedAttributesUsed if the log lacks it.
-func (a *unloggedConditionRemover) shouldRemoveCondition(f AttributeSet) bool {
-	if a.loggedAttributes&f != 0 {
+// attribute s must be removed, because the log does not contain s. As a side
+// effect, it records s in cr.unloggedAttributesUsed if the log lacks it.
+func (cr *unloggedConditionRemover) shouldRemoveCondition(s AttributeSet) bool {
+	if cr.loggedAttributes&s != 0 {
 		return false
 	}
-	a.unloggedAttributesUsed |= f
+	cr.unloggedAttributesUsed |= s
 	// Proxies already resolve an unknown address or port against the request,
 	// so in strict mode such a condition is kept. Without it, the rest of the
 	// rule might have no condition that ztunnel evaluates.
-	return !a.preferDeny || f&(Port|SourceIP|RemoteIP|DestinationIP) == 0
+	return !cr.preferDeny || s&(Port|SourceIP|RemoteIP|DestinationIP) == 0
 }
 
 // removeFromRule modifies the policy rule r so that it tests only attributes
 // that the log contains. Conditions on other attributes are removed. If
-// a.assumeMatch is false, those conditions count as failed. removeFromRule
+// cr.assumeMatch is false, those conditions count as failed. removeFromRule
 // returns false if, as a result, the rule can no longer match.
-func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool {
+func (cr *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 {
 		r.From = slices.DeleteFunc(r.From, func(f *securityv1beta1.Rule_From) bool {
-			return !a.removeFields(listFieldsOfRuleSource(f.GetSource()))
+			return !cr.removeFields(listFieldsOfRuleSource(f.GetSource()))
 		})
 		if len(r.From) == 0 {
 			return false
@@ -123,7 +123,7 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 	}
 	if len(r.GetTo()) > 0 {
 		r.To = slices.DeleteFunc(r.To, func(t *securityv1beta1.Rule_To) bool {
-			return !a.removeFields(fieldsOfRuleOperation(t.GetOperation()))
+			return !cr.removeFields(fieldsOfRuleOperation(t.GetOperation()))
 		})
 		if len(r.To) == 0 {
 			return false
@@ -136,13 +136,13 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 	}
 	dropped := false
 	r.When = slices.DeleteFunc(r.When, func(c *securityv1beta1.Condition) bool {
-		if !a.shouldRemoveCondition(attributeForConditionKey(c.GetKey())) {
+		if !cr.shouldRemoveCondition(attributeForConditionKey(c.GetKey())) {
 			return false
 		}
 		dropped = true
 		return true
 	})
-	return !dropped || a.assumeMatch
+	return !dropped || cr.assumeMatch
 }
 
 // removeFields sets to nil each list in all that tests an attribute missing
@@ -150,13 +150,13 @@ func (a *unloggedConditionRemover) removeFromRule(r *securityv1beta1.Rule) bool 
 // such as hosts and paths.
 //
 // It returns false if the entry can no longer match. That happens if a list was
-// cleared and a.assumeMatch is false.
-func (a *unloggedConditionRemover) removeFields(all []ruleFieldPointer) bool {
+// cleared and cr.assumeMatch is false.
+func (cr *unloggedConditionRemover) removeFields(all []ruleFieldPointer) bool {
 	ok := true
 	for _, l := range all {
-		if len(*l.values) > 0 && a.shouldRemoveCondition(l.attributeToMatch) {
+		if len(*l.values) > 0 && cr.shouldRemoveCondition(l.attributeToMatch) {
 			*l.values = nil
-			ok = a.assumeMatch
+			ok = cr.assumeMatch
 		}
 	}
 	return ok

@@ -22,20 +22,20 @@ func Stranger(trustDomain string) string {
 }
 
 // candidateValues returns the values that test requests should try for the
-// request attribute d, with the simplest first. They are derived from the
+// request attribute a, with the simplest first. They are derived from the
 // values in the given policy constraints. Constraints on other attributes are
 // ignored.
 func candidateValues(
-	d dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
+	a dnf.RequestAttribute, constraints []dnf.Constraint, trustDomain string, issuers []string,
 ) []candidate {
 	var own []dnf.Constraint
 	for _, t := range constraints {
-		if t.Attribute == d {
+		if t.Attribute == a {
 			own = append(own, t)
 		}
 	}
 	var out []candidate
-	switch d.Kind {
+	switch a.Kind {
 	case dnf.Source:
 		out = identityCandidates(own, trustDomain)
 	case dnf.Method:
@@ -47,8 +47,8 @@ func candidateValues(
 		out = testValues(own, generatePathBypassVariants)
 		out = append(out, stringCandidates("/", "/"+nonMatchingName)...)
 		// Clients never send such paths.
-		out = slices.DeleteFunc(out, func(v candidate) bool {
-			return !strings.HasPrefix(v.stringValue, "/")
+		out = slices.DeleteFunc(out, func(c candidate) bool {
+			return !strings.HasPrefix(c.stringValue, "/")
 		})
 	case dnf.Port:
 		out = portCandidates(own)

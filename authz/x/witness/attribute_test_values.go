@@ -37,60 +37,60 @@ func stringCandidates(list ...string) []candidate {
 func dedupeCandidates(list []candidate) []candidate {
 	seen := map[string]bool{}
 	var out []candidate
-	for _, v := range list {
-		if v.dedupeKey = fmt.Sprintf("%v %q %v %q", v.attributeAbsent, v.stringValue, v.structuredValue,
-			v.jwtPrincipal); !seen[v.dedupeKey] {
-			seen[v.dedupeKey] = true
-			out = append(out, v)
+	for _, c := range list {
+		if c.dedupeKey = fmt.Sprintf("%v %q %v %q", c.attributeAbsent, c.stringValue, c.structuredValue,
+			c.jwtPrincipal); !seen[c.dedupeKey] {
+			seen[c.dedupeKey] = true
+			out = append(out, c)
 		}
 	}
 	return out
 }
 
-// setQueryAttribute sets the request attribute d of q to v. It copies the maps
+// setQueryAttribute sets the request attribute a of q to c. It copies the maps
 // and slices that it changes, so that queries never share mutable state.
-func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidate) {
-	switch d.Kind {
+func setQueryAttribute(q *query.Query, a dnf.RequestAttribute, c candidate) {
+	switch a.Kind {
 	case dnf.Source:
-		q.ClientIdentity = v.stringValue
+		q.ClientIdentity = c.stringValue
 	case dnf.Method:
-		q.Method = v.stringValue
+		q.Method = c.stringValue
 	case dnf.Host:
-		q.Host = v.stringValue
+		q.Host = c.stringValue
 	case dnf.Path:
-		q.Path = v.stringValue
+		q.Path = c.stringValue
 	case dnf.ServerName:
-		q.ServerName = v.stringValue
+		q.ServerName = c.stringValue
 	case dnf.Port:
 		var n int
-		_, _ = fmt.Sscan(v.stringValue, &n)
+		_, _ = fmt.Sscan(c.stringValue, &n)
 		q.Port = uint16(n) // port candidates fit in 16 bits
 	case dnf.SourceIP:
-		q.SourceIP, _ = netip.ParseAddr(v.stringValue)
+		q.SourceIP, _ = netip.ParseAddr(c.stringValue)
 	case dnf.RemoteIP:
-		q.RemoteIP, _ = netip.ParseAddr(v.stringValue)
+		q.RemoteIP, _ = netip.ParseAddr(c.stringValue)
 	case dnf.DestinationIP:
-		q.DestinationIP, _ = netip.ParseAddr(v.stringValue)
+		q.DestinationIP, _ = netip.ParseAddr(c.stringValue)
 	case dnf.Header:
 		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool {
-			return strings.EqualFold(h.Name, d.Name)
+			return strings.EqualFold(h.Name, a.Name)
 		})
-		if !v.attributeAbsent {
-			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.stringValue})
+		if !c.attributeAbsent {
+			q.Headers = append(q.Headers, query.Header{Name: a.Name, Value: c.stringValue})
 		}
 	case dnf.Token:
-		q.Claims = withValueAt(q.Claims, []string{"iss"}, v.jwtPrincipal.issuer, v.attributeAbsent)
-		q.Claims = withValueAt(q.Claims, []string{"sub"}, v.jwtPrincipal.subject, v.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, []string{"iss"}, c.jwtPrincipal.issuer, c.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, []string{"sub"}, c.jwtPrincipal.subject, c.attributeAbsent)
 	case dnf.Claim:
-		q.Claims = withValueAt(q.Claims, strings.Split(d.Name, "]["), v.metadataValue(), v.attributeAbsent)
+		q.Claims = withValueAt(q.Claims, strings.Split(a.Name, "]["), c.metadataValue(), c.attributeAbsent)
 	case dnf.Metadata:
-		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
+		filter, key, _ := strings.Cut(strings.TrimSuffix(a.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = withValueAt(m[filter], []string{key}, v.metadataValue(),
-			v.attributeAbsent); m[filter] == nil {
+		if m[filter] = withValueAt(m[filter], []string{key}, c.metadataValue(),
+			c.attributeAbsent); m[filter] == nil {
 			delete(m, filter)
 		}
 		if q.Metadata = m; len(m) == 0 {
@@ -99,11 +99,11 @@ func setQueryAttribute(q *query.Query, d dnf.RequestAttribute, v candidate) {
 	}
 }
 
-func (v candidate) metadataValue() any {
-	if v.structuredValue != nil {
-		return v.structuredValue
+func (c candidate) metadataValue() any {
+	if c.structuredValue != nil {
+		return c.structuredValue
 	}
-	return v.stringValue
+	return c.stringValue
 }
 
 // withValueAt returns a copy of the nested maps m in which the key path is set

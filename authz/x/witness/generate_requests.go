@@ -28,53 +28,53 @@ const maxRuleEvaluations = 1_500_000
 const evaluationsPerPair = 10
 
 // generateQueries generates the test requests that exercise the policies and
-// adds them to s.result, starting with the most important ones.
-func (s *requestGenerator) generateQueries() {
-	s.addRequest(s.defaultQuery)
-	baseQueries := make([][]query.Query, len(s.compiledRules))
-	for i, p := range s.compiledRules {
-		base, ok := s.matchingRequest(p)
-		if !ok || !s.queryMatches(p.wholeRuleMatcher, &base) {
-			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, p.Location())
+// adds them to g.result, starting with the most important ones.
+func (g *requestGenerator) generateQueries() {
+	g.addRequest(g.defaultQuery)
+	baseQueries := make([][]query.Query, len(g.compiledRules))
+	for i, r := range g.compiledRules {
+		base, ok := g.matchingRequest(r)
+		if !ok || !g.queryMatches(r.wholeRuleMatcher, &base) {
+			g.result.Coverage.Unmatched = append(g.result.Coverage.Unmatched, r.Location())
 			continue
 		}
-		baseQueries[i] = s.buildSeedRequestsForRule(p, base)
+		baseQueries[i] = g.buildSeedRequestsForRule(r, base)
 		matched := false
 		for _, q := range baseQueries[i] {
-			matched = s.addRequest(q) || matched
+			matched = g.addRequest(q) || matched
 		}
 		if matched {
-			s.result.Coverage.MatchedRuleBranches++
+			g.result.Coverage.MatchedRuleBranches++
 		}
 	}
 	// Use each constant once before trying variants of any of them.
-	for i, p := range s.compiledRules {
+	for i, p := range g.compiledRules {
 		for _, x := range p.attributeMatchers {
 			if len(baseQueries[i]) > 0 {
-				s.addVariations(baseQueries[i][:1], x.attribute,
+				g.addVariations(baseQueries[i][:1], x.attribute,
 					x.matchingTestValues[:min(len(x.matchingTestValues), x.numIncludedValues)])
 			}
 		}
 	}
-	for i, p := range s.compiledRules {
-		s.addNearMissRequests(p, baseQueries[i])
+	for i, p := range g.compiledRules {
+		g.addNearMissRequests(p, baseQueries[i])
 	}
-	for i, p := range s.compiledRules {
+	for i, p := range g.compiledRules {
 		for _, x := range p.attributeMatchers {
-			s.addVariations(baseQueries[i], x.attribute, x.candidateValues)
+			g.addVariations(baseQueries[i], x.attribute, x.candidateValues)
 		}
 	}
-	s.addRulePairs()
-	s.addRequestsMixingRuleValues(baseQueries)
+	g.addRulePairs()
+	g.addRequestsMixingRuleValues(baseQueries)
 }
 
 // matchingRequest returns a test request that matches all of the given policy
 // rules. It returns false if it cannot find one.
-func (s *requestGenerator) matchingRequest(alternatives ...*compiledRule) (query.Query, bool) {
-	q := s.defaultQuery
-	for _, p := range alternatives {
-		for _, x := range p.attributeMatchers {
-			good := s.findValuesMatchingAllRules(x.attribute, alternatives)
+func (g *requestGenerator) matchingRequest(alternatives ...*compiledRule) (query.Query, bool) {
+	q := g.defaultQuery
+	for _, r := range alternatives {
+		for _, x := range r.attributeMatchers {
+			good := g.findValuesMatchingAllRules(x.attribute, alternatives)
 			if len(good) == 0 {
 				return q, false
 			}
@@ -84,27 +84,27 @@ func (s *requestGenerator) matchingRequest(alternatives ...*compiledRule) (query
 	return q, true
 }
 
-// findValuesMatchingAllRules returns the test values of the request attribute d
+// findValuesMatchingAllRules returns the test values of the request attribute a
 // that all of the given policy rules accept. It returns nil if there are no
-// such values or if no rule tests d.
-func (s *requestGenerator) findValuesMatchingAllRules(
-	d dnf.RequestAttribute, alternatives []*compiledRule,
+// such values or if no rule tests a.
+func (g *requestGenerator) findValuesMatchingAllRules(
+	a dnf.RequestAttribute, alternatives []*compiledRule,
 ) []candidate {
 	var out []candidate
-	for i, p := range alternatives {
-		x := p.matcherFor(d)
+	for i, r := range alternatives {
+		x := r.matcherFor(a)
 		if x == nil {
 			continue
 		}
-		for _, v := range x.matchingTestValues {
+		for _, c := range x.matchingTestValues {
 			ok := true
 			for j, other := range alternatives {
-				if y := other.matcherFor(d); j != i && y != nil && !s.matchesRule(y, v) {
+				if y := other.matcherFor(a); j != i && y != nil && !g.matchesRule(y, c) {
 					ok = false
 				}
 			}
 			if ok {
-				out = append(out, v)
+				out = append(out, c)
 			}
 		}
 	}
@@ -112,32 +112,32 @@ func (s *requestGenerator) findValuesMatchingAllRules(
 }
 
 // buildSeedRequestsForRule returns a few test requests that match the policy
-// rule p. The generator later creates variations of them. base is a request
-// that is already known to match p, and is always the last result.
+// rule r. The generator later creates variations of them. base is a request
+// that is already known to match r, and is always the last result.
 //
-// The other results are requests whose decision depends on p, if any can be
-// found. If p is an ALLOW rule, one request matches no other rule, and one
+// The other results are requests whose decision depends on r, if any can be
+// found. If r is an ALLOW rule, one request matches no other rule, and one
 // matches only ALLOW rules. For other actions, one request matches no other
-// non-ALLOW rule, and the rest match both p and an ALLOW rule.
-func (s *requestGenerator) buildSeedRequestsForRule(p *compiledRule, base query.Query) []query.Query {
+// non-ALLOW rule, and the rest match both r and an ALLOW rule.
+func (g *requestGenerator) buildSeedRequestsForRule(r *compiledRule, base query.Query) []query.Query {
 	var out []query.Query
 	add := func(q query.Query, ok bool) {
 		if ok {
 			out = append(out, q)
 		}
 	}
-	if p.isAllow() {
-		add(s.missOtherRules(base, []*compiledRule{p}, func(*compiledRule) bool { return true }))
-		add(s.missOtherRules(base, []*compiledRule{p}, func(o *compiledRule) bool { return !o.isAllow() }))
+	if r.isAllow() {
+		add(g.missOtherRules(base, []*compiledRule{r}, func(*compiledRule) bool { return true }))
+		add(g.missOtherRules(base, []*compiledRule{r}, func(o *compiledRule) bool { return !o.isAllow() }))
 		return append(out, base)
 	}
-	add(s.missOtherRules(base, []*compiledRule{p}, func(o *compiledRule) bool { return !o.isAllow() }))
-	for _, o := range s.compiledRules {
+	add(g.missOtherRules(base, []*compiledRule{r}, func(o *compiledRule) bool { return !o.isAllow() }))
+	for _, o := range g.compiledRules {
 		if !o.isAllow() || len(out) > maxPairedAllowRules {
 			continue
 		}
-		if both, ok := s.matchingRequest(p, o); ok {
-			alone, clear := s.missOtherRules(both, []*compiledRule{p, o},
+		if both, ok := g.matchingRequest(r, o); ok {
+			alone, clear := g.missOtherRules(both, []*compiledRule{r, o},
 				func(o *compiledRule) bool { return !o.isAllow() })
 			add(alone, clear)
 			add(both, !clear)
@@ -146,8 +146,8 @@ func (s *requestGenerator) buildSeedRequestsForRule(p *compiledRule, base query.
 	return append(out, base)
 }
 
-func (p *compiledRule) isAllow() bool {
-	return p.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
+func (r *compiledRule) isAllow() bool {
+	return r.Action() == securityv1beta1.AuthorizationPolicy_ALLOW
 }
 
 // missOtherRules returns a variant of the test request q that matches the rules
@@ -156,21 +156,21 @@ func (p *compiledRule) isAllow() bool {
 //
 // A change that avoids one rule can make another rule match, so the function
 // repeats for up to three rounds. It returns false if it does not succeed.
-func (s *requestGenerator) missOtherRules(
+func (g *requestGenerator) missOtherRules(
 	q query.Query, mustMatch []*compiledRule, shouldAvoid func(*compiledRule) bool,
 ) (query.Query, bool) {
 	for range 3 {
 		clear := true
-		r, err := q.ToAuthzRequest(s.options.PathOptions)
-		for _, o := range s.compiledRules {
+		r, err := q.ToAuthzRequest(g.options.PathOptions)
+		for _, o := range g.compiledRules {
 			if err != nil || isRuleInList(o, mustMatch) || !shouldAvoid(o) ||
-				!s.tryCountRuleEvaluation() ||
+				!g.tryCountRuleEvaluation() ||
 				!o.wholeRuleMatcher.Match(r) {
 				continue
 			}
 			clear = false
-			s.mutateToAvoidMatch(&q, o, mustMatch)
-			r, err = q.ToAuthzRequest(s.options.PathOptions)
+			g.mutateToAvoidMatch(&q, o, mustMatch)
+			r, err = q.ToAuthzRequest(g.options.PathOptions)
 		}
 		if clear {
 			return q, true
@@ -182,12 +182,12 @@ func (s *requestGenerator) missOtherRules(
 // tryCountRuleEvaluation records that the generator is evaluating one more
 // request against a rule. It returns false if the limit maxRuleEvaluations has
 // been reached.
-func (s *requestGenerator) tryCountRuleEvaluation() bool {
-	if s.ruleEvaluationCount >= maxRuleEvaluations {
-		s.result.Coverage.SearchLimitReached = true
+func (g *requestGenerator) tryCountRuleEvaluation() bool {
+	if g.ruleEvaluationCount >= maxRuleEvaluations {
+		g.result.Coverage.SearchLimitReached = true
 		return false
 	}
-	s.ruleEvaluationCount++
+	g.ruleEvaluationCount++
 	return true
 }
 
@@ -195,56 +195,56 @@ func (s *requestGenerator) tryCountRuleEvaluation() bool {
 // by changing one attribute, such as the path. The request must still match
 // every rule in mustMatch. If no single change achieves both, q is left
 // unchanged.
-func (s *requestGenerator) mutateToAvoidMatch(q *query.Query, o *compiledRule, mustMatch []*compiledRule) {
+func (g *requestGenerator) mutateToAvoidMatch(q *query.Query, o *compiledRule, mustMatch []*compiledRule) {
 	for _, x := range o.attributeMatchers {
-		values := s.findValuesMatchingAllRules(x.attribute, mustMatch)
+		values := g.findValuesMatchingAllRules(x.attribute, mustMatch)
 		if values == nil {
 			if !isAttributeUnconstrained(x.attribute, mustMatch) {
 				continue
 			}
 			values = x.candidateValues
 		}
-		for _, v := range values {
-			if !s.matchesRule(x, v) {
-				setQueryAttribute(q, x.attribute, v)
+		for _, c := range values {
+			if !g.matchesRule(x, c) {
+				setQueryAttribute(q, x.attribute, c)
 				return
 			}
 		}
 	}
 }
 
-func isAttributeUnconstrained(d dnf.RequestAttribute, mustMatch []*compiledRule) bool {
-	for _, p := range mustMatch {
-		if p.matcherFor(d) != nil {
+func isAttributeUnconstrained(a dnf.RequestAttribute, mustMatch []*compiledRule) bool {
+	for _, r := range mustMatch {
+		if r.matcherFor(a) != nil {
 			return false
 		}
 	}
 	return true
 }
 
-func isRuleInList(p *compiledRule, list []*compiledRule) bool {
+func isRuleInList(r *compiledRule, list []*compiledRule) bool {
 	for _, o := range list {
-		if o == p {
+		if o == r {
 			return true
 		}
 	}
 	return false
 }
 
-// addNearMissRequests adds test requests that fail the policy rule p in exactly
+// addNearMissRequests adds test requests that fail the policy rule r in exactly
 // one field. For example, a request may have the right client and method but
 // the wrong path. For each field of the rule, it copies the matching requests
 // in baseQueries and changes them to violate only that field.
-func (s *requestGenerator) addNearMissRequests(p *compiledRule, baseQueries []query.Query) {
+func (g *requestGenerator) addNearMissRequests(r *compiledRule, baseQueries []query.Query) {
 	if len(baseQueries) == 0 {
 		return
 	}
-	for _, x := range p.attributeMatchers {
+	for _, x := range r.attributeMatchers {
 		for i := range x.matcherPerValueList {
-			for _, v := range x.candidateValues {
-				if s.valueFailsOnlyGivenClause(x, i, v) {
-					s.addVariations(baseQueries, x.attribute, []candidate{v})
-					s.result.Coverage.ClausesTestedInIsolation++
+			for _, c := range x.candidateValues {
+				if g.valueFailsOnlyGivenClause(x, i, c) {
+					g.addVariations(baseQueries, x.attribute, []candidate{c})
+					g.result.Coverage.ClausesTestedInIsolation++
 					break
 				}
 			}
@@ -252,9 +252,9 @@ func (s *requestGenerator) addNearMissRequests(p *compiledRule, baseQueries []qu
 	}
 }
 
-func (s *requestGenerator) valueFailsOnlyGivenClause(x *singleAttributeMatcher, clause int, v candidate) bool {
+func (g *requestGenerator) valueFailsOnlyGivenClause(x *singleAttributeMatcher, clause int, c candidate) bool {
 	for i, m := range x.matcherPerValueList {
-		if s.valueMatches(m, x.attribute, v) != (i != clause) {
+		if g.valueMatches(m, x.attribute, c) != (i != clause) {
 			return false
 		}
 	}
@@ -262,14 +262,14 @@ func (s *requestGenerator) valueFailsOnlyGivenClause(x *singleAttributeMatcher, 
 }
 
 // addVariations adds modified copies of queries to the generated test requests.
-// In each copy, the request attribute d, such as the path, is set to one of
+// In each copy, the request attribute a, such as the path, is set to one of
 // values. Every combination of a query and a value is added.
-func (s *requestGenerator) addVariations(queries []query.Query, d dnf.RequestAttribute, values []candidate) {
+func (g *requestGenerator) addVariations(queries []query.Query, a dnf.RequestAttribute, values []candidate) {
 	for _, q := range queries {
-		for _, v := range values {
+		for _, c := range values {
 			next := q
-			setQueryAttribute(&next, d, v)
-			if !s.addRequest(next) {
+			setQueryAttribute(&next, a, c)
+			if !g.addRequest(next) {
 				return
 			}
 		}
@@ -278,21 +278,21 @@ func (s *requestGenerator) addVariations(queries []query.Query, d dnf.RequestAtt
 
 // addRulePairs generates one test request for every two policy rules that can
 // match the same request. The generated request matches both rules.
-func (s *requestGenerator) addRulePairs() {
-	for i, p := range s.compiledRules {
-		for _, o := range s.compiledRules[:i] {
-			if s.ruleEvaluationCount += evaluationsPerPair; !s.tryCountRuleEvaluation() {
+func (g *requestGenerator) addRulePairs() {
+	for i, r := range g.compiledRules {
+		for _, o := range g.compiledRules[:i] {
+			if g.ruleEvaluationCount += evaluationsPerPair; !g.tryCountRuleEvaluation() {
 				return
 			}
-			both, ok := s.matchingRequest(p, o)
+			both, ok := g.matchingRequest(r, o)
 			if !ok {
 				continue
 			}
-			if alone, clear := s.missOtherRules(both, []*compiledRule{p, o},
+			if alone, clear := g.missOtherRules(both, []*compiledRule{r, o},
 				func(o *compiledRule) bool { return !o.isAllow() }); clear {
 				both = alone
 			}
-			if !s.addRequest(both) {
+			if !g.addRequest(both) {
 				return
 			}
 		}
@@ -305,16 +305,16 @@ func (s *requestGenerator) addRulePairs() {
 // baseQueries[i] holds requests that match rule i. The function copies the
 // first request of each rule, and replaces one attribute at a time with each
 // value that any rule uses for that attribute.
-func (s *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
-	for _, d := range s.testedAttributes {
-		if len(s.result.Queries) >= s.options.MaxRequests {
-			s.result.Coverage.SearchLimitReached = true
+func (g *requestGenerator) addRequestsMixingRuleValues(baseQueries [][]query.Query) {
+	for _, a := range g.testedAttributes {
+		if len(g.result.Queries) >= g.options.MaxRequests {
+			g.result.Coverage.SearchLimitReached = true
 			return
 		}
-		values := s.candidatesForAttribute(d, s.constraints[d])
+		values := g.candidatesForAttribute(a, g.constraints[a])
 		for _, list := range baseQueries {
 			if len(list) > 0 {
-				s.addVariations(list[:1], d, values)
+				g.addVariations(list[:1], a, values)
 			}
 		}
 	}

@@ -116,11 +116,11 @@ func Generate(policies []istio.Policy, o Options) (*GeneratedRequests, error) {
 	if o.MaxRequests == 0 {
 		o.MaxRequests = DefaultMaxRequests
 	}
-	s, err := newRequestGenerator(dnf.ExpandRules(policies), o)
+	g, err := newRequestGenerator(dnf.ExpandRules(policies), o)
 	if err != nil {
 		return nil, err
 	}
-	s.generateQueries()
-	s.result.Coverage.RequestCount = len(s.result.Queries)
-	return &s.result, nil
+	g.generateQueries()
+	g.result.Coverage.RequestCount = len(g.result.Queries)
+	return &g.result, nil
 }

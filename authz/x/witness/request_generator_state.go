@@ -59,74 +59,74 @@ type singleAttributeMatcher struct {
 }
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
-	s := &requestGenerator{
+	g := &requestGenerator{
 		options: o, seenQueries: map[string]bool{},
 		constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
 	}
 	known := map[string]bool{}
-	for _, a := range alternatives {
-		if key := a.DeduplicationKey(); known[key] { // unchanged between two compared sets
+	for _, r := range alternatives {
+		if key := r.DeduplicationKey(); known[key] { // unchanged between two compared sets
 			continue
 		} else {
 			known[key] = true
 		}
-		s.result.Coverage.TotalRuleBranches++
-		usable, ok := s.constraintsProxyCanEvaluate(&a)
+		g.result.Coverage.TotalRuleBranches++
+		usable, ok := g.constraintsProxyCanEvaluate(&r)
 		if !ok {
-			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, a.Location())
+			g.result.Coverage.Unmatched = append(g.result.Coverage.Unmatched, r.Location())
 			continue
 		}
-		a.Constraints = usable
+		r.Constraints = usable
 		for _, t := range usable {
-			if s.constraints[t.Attribute] == nil {
-				s.testedAttributes = append(s.testedAttributes, t.Attribute)
+			if g.constraints[t.Attribute] == nil {
+				g.testedAttributes = append(g.testedAttributes, t.Attribute)
 			}
-			s.constraints[t.Attribute] = append(s.constraints[t.Attribute], t)
+			g.constraints[t.Attribute] = append(g.constraints[t.Attribute], t)
 		}
-		s.compiledRules = append(s.compiledRules, &compiledRule{ExpandedRule: a})
+		g.compiledRules = append(g.compiledRules, &compiledRule{ExpandedRule: r})
 	}
-	s.setDefaults()
-	for _, p := range s.compiledRules {
-		if err := s.compileRuleAlternative(p); err != nil {
+	g.setDefaults()
+	for _, p := range g.compiledRules {
+		if err := g.compileRuleAlternative(p); err != nil {
 			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
 	}
-	return s, nil
+	return g, nil
 }
 
 // constraintsProxyCanEvaluate returns the conditions of the rule alternative a
 // that the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.
-func (s *requestGenerator) constraintsProxyCanEvaluate(a *dnf.ExpandedRule) ([]dnf.Constraint, bool) {
-	if !s.options.Settings.TCP {
-		return a.Constraints, true
+func (g *requestGenerator) constraintsProxyCanEvaluate(r *dnf.ExpandedRule) ([]dnf.Constraint, bool) {
+	if !g.options.Settings.TCP {
+		return r.Constraints, true
 	}
 	var out []dnf.Constraint
-	for _, t := range a.Constraints {
+	for _, t := range r.Constraints {
 		if !t.HTTPOnly {
 			out = append(out, t)
-		} else if a.Action() == securityv1beta1.AuthorizationPolicy_ALLOW {
+		} else if r.Action() == securityv1beta1.AuthorizationPolicy_ALLOW {
 			return nil, false
 		}
 	}
 	return out, true
 }
 
-func (s *requestGenerator) primaryTrustDomain() string {
-	if len(s.options.Settings.TrustDomains) > 0 {
-		return s.options.Settings.TrustDomains[0]
+func (g *requestGenerator) primaryTrustDomain() string {
+	if len(g.options.Settings.TrustDomains) > 0 {
+		return g.options.Settings.TrustDomains[0]
 	}
 	return "cluster.local"
 }
 
-// setDefaults builds s.defaultQuery, the template for all generated test
+// setDefaults builds g.defaultQuery, the template for all generated test
 // requests, from Options.RequestTemplate. An HTTP request defaults to "GET /".
 // If policies test the client identity, host, port or an IP address and the
 // options leave it unset, setDefaults fills in a dummy value.
-func (s *requestGenerator) setDefaults() {
-	q := s.options.RequestTemplate
-	q.IsTCPConnection = s.options.Settings.TCP
+func (g *requestGenerator) setDefaults() {
+	q := g.options.RequestTemplate
+	q.IsTCPConnection = g.options.Settings.TCP
 	if !q.IsTCPConnection {
 		if q.Method == "" {
 			q.Method = "GET"
@@ -135,36 +135,36 @@ func (s *requestGenerator) setDefaults() {
 			q.Path = "/"
 		}
 	}
-	for _, d := range s.testedAttributes {
+	for _, a := range g.testedAttributes {
 		switch {
-		case d.Kind == dnf.Source && q.ClientIdentity == "":
-			q.ClientIdentity = Stranger(s.primaryTrustDomain())
-		case d.Kind == dnf.Host && q.Host == "":
+		case a.Kind == dnf.Source && q.ClientIdentity == "":
+			q.ClientIdentity = Stranger(g.primaryTrustDomain())
+		case a.Kind == dnf.Host && q.Host == "":
 			q.Host = nonMatchingName + ".example"
-		case d.Kind == dnf.Port && q.Port == 0:
-			if q.Port = 80; len(s.options.Ports) > 0 {
-				q.Port = s.options.Ports[0]
+		case a.Kind == dnf.Port && q.Port == 0:
+			if q.Port = 80; len(g.options.Ports) > 0 {
+				q.Port = g.options.Ports[0]
 			}
-		case d.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), d.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
-			d.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
-			setQueryAttribute(&q, d, stringCandidates("203.0.113.7")[0])
+		case a.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), a.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
+			a.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
+			setQueryAttribute(&q, a, stringCandidates("203.0.113.7")[0])
 		}
 	}
-	s.defaultQuery = q
+	g.defaultQuery = q
 }
 
-func (s *requestGenerator) compileRuleAlternative(p *compiledRule) error {
-	target := s.options.Settings
-	namespace := p.Policy().Namespace
+func (g *requestGenerator) compileRuleAlternative(r *compiledRule) error {
+	target := g.options.Settings
+	namespace := r.Policy().Namespace
 	var err error
-	if p.wholeRuleMatcher, err = dnf.CompileConstraints(p.Constraints, namespace, target); err != nil {
+	if r.wholeRuleMatcher, err = dnf.CompileConstraints(r.Constraints, namespace, target); err != nil {
 		return err
 	}
-	for _, d := range p.TestedRequestAttributes() {
-		x := &singleAttributeMatcher{attribute: d, matchResultCache: map[string]bool{}}
+	for _, a := range r.TestedRequestAttributes() {
+		x := &singleAttributeMatcher{attribute: a, matchResultCache: map[string]bool{}}
 		var own, clauses []dnf.Constraint
-		for _, t := range p.Constraints {
-			if t.Attribute != d {
+		for _, t := range r.Constraints {
+			if t.Attribute != a {
 				continue
 			}
 			own = append(own, t)
@@ -180,7 +180,7 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledRule) error {
 				clauses = append(clauses, only)
 			}
 		}
-		s.result.Coverage.ClauseCount += len(clauses)
+		g.result.Coverage.ClauseCount += len(clauses)
 		if x.combinedMatcher, err = dnf.CompileConstraints(own, namespace, target); err != nil {
 			return err
 		}
@@ -193,93 +193,93 @@ func (s *requestGenerator) compileRuleAlternative(p *compiledRule) error {
 			}
 			x.matcherPerValueList = append(x.matcherPerValueList, m)
 		}
-		x.candidateValues = s.candidatesForAttribute(d, own)
+		x.candidateValues = g.candidatesForAttribute(a, own)
 		for _, v := range x.candidateValues {
-			if s.matchesRule(x, v) {
+			if g.matchesRule(x, v) {
 				x.matchingTestValues = append(x.matchingTestValues, v)
 			}
 		}
-		p.attributeMatchers = append(p.attributeMatchers, x)
+		r.attributeMatchers = append(r.attributeMatchers, x)
 	}
 	return nil
 }
 
 // candidatesForAttribute returns the values that test requests should try for
-// the request attribute d. Ports and JWT issuers are restricted to those that
+// the request attribute a. Ports and JWT issuers are restricted to those that
 // the options permit.
-func (s *requestGenerator) candidatesForAttribute(
-	d dnf.RequestAttribute, constraints []dnf.Constraint,
+func (g *requestGenerator) candidatesForAttribute(
+	a dnf.RequestAttribute, constraints []dnf.Constraint,
 ) []candidate {
-	if d.Kind == dnf.Port && s.options.Ports != nil {
+	if a.Kind == dnf.Port && g.options.Ports != nil {
 		var out []candidate
-		for _, p := range s.options.Ports {
+		for _, p := range g.options.Ports {
 			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
 		}
 		return dedupeCandidates(out)
 	}
-	values := candidateValues(d, constraints, s.primaryTrustDomain(), s.options.JWTIssuers)
-	if d.Kind != dnf.Token || s.options.JWTIssuers == nil {
+	values := candidateValues(a, constraints, g.primaryTrustDomain(), g.options.JWTIssuers)
+	if a.Kind != dnf.Token || g.options.JWTIssuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v candidate) bool {
-		return !v.attributeAbsent && !slices.Contains(s.options.JWTIssuers, v.jwtPrincipal.issuer)
+	return slices.DeleteFunc(values, func(c candidate) bool {
+		return !c.attributeAbsent && !slices.Contains(g.options.JWTIssuers, c.jwtPrincipal.issuer)
 	})
 }
 
-// valueMatches reports whether a request whose attribute d has the value v
+// valueMatches reports whether a request whose attribute a has the value c
 // satisfies the matcher m. The matcher must test only that attribute.
-func (s *requestGenerator) valueMatches(m dnf.Matcher, d dnf.RequestAttribute, v candidate) bool {
-	q := s.defaultQuery
-	setQueryAttribute(&q, d, v)
-	return s.queryMatches(m, &q)
+func (g *requestGenerator) valueMatches(m dnf.Matcher, a dnf.RequestAttribute, c candidate) bool {
+	q := g.defaultQuery
+	setQueryAttribute(&q, a, c)
+	return g.queryMatches(m, &q)
 }
 
-// matchesRule reports whether the test value v satisfies x, the conditions that
+// matchesRule reports whether the test value c satisfies x, the conditions that
 // one rule places on a request attribute. The result is cached.
-func (s *requestGenerator) matchesRule(x *singleAttributeMatcher, v candidate) bool {
-	ok, known := x.matchResultCache[v.dedupeKey]
+func (g *requestGenerator) matchesRule(x *singleAttributeMatcher, c candidate) bool {
+	ok, known := x.matchResultCache[c.dedupeKey]
 	if !known {
-		ok = s.valueMatches(x.combinedMatcher, x.attribute, v)
-		x.matchResultCache[v.dedupeKey] = ok
+		ok = g.valueMatches(x.combinedMatcher, x.attribute, c)
+		x.matchResultCache[c.dedupeKey] = ok
 	}
 	return ok
 }
 
-func (s *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
-	r, err := q.ToAuthzRequest(s.options.PathOptions)
+func (g *requestGenerator) queryMatches(m dnf.Matcher, q *query.Query) bool {
+	r, err := q.ToAuthzRequest(g.options.PathOptions)
 	return err == nil && m.Match(r)
 }
 
-// matcherFor returns the matcher for the fields of the policy rule p that test
-// the request attribute d, such as paths and notPaths for the path. It returns
-// nil if the rule does not test d.
-func (p *compiledRule) matcherFor(d dnf.RequestAttribute) *singleAttributeMatcher {
-	i := slices.IndexFunc(p.attributeMatchers, func(x *singleAttributeMatcher) bool { return x.attribute == d })
+// matcherFor returns the matcher for the fields of the policy rule r that test
+// the request attribute a, such as paths and notPaths for the path. It returns
+// nil if the rule does not test a.
+func (r *compiledRule) matcherFor(a dnf.RequestAttribute) *singleAttributeMatcher {
+	i := slices.IndexFunc(r.attributeMatchers, func(x *singleAttributeMatcher) bool { return x.attribute == a })
 	if i < 0 {
 		return nil
 	}
-	return p.attributeMatchers[i]
+	return r.attributeMatchers[i]
 }
 
 // addRequest adds q to the result, unless it is a duplicate or is not a valid
 // request. It returns false if the limit has been reached.
-func (s *requestGenerator) addRequest(q query.Query) bool {
-	if s.attemptedQueryCount++; len(s.result.Queries) >= s.options.MaxRequests ||
-		s.attemptedQueryCount > maxAttempts*s.options.MaxRequests {
-		s.result.Coverage.SearchLimitReached = true
+func (g *requestGenerator) addRequest(q query.Query) bool {
+	if g.attemptedQueryCount++; len(g.result.Queries) >= g.options.MaxRequests ||
+		g.attemptedQueryCount > maxAttempts*g.options.MaxRequests {
+		g.result.Coverage.SearchLimitReached = true
 		return false
 	}
-	if len(s.options.JWTIssuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
-		q.Claims = withValueAt(q.Claims, []string{"iss"}, s.options.JWTIssuers[0], false)
+	if len(g.options.JWTIssuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
+		q.Claims = withValueAt(q.Claims, []string{"iss"}, g.options.JWTIssuers[0], false)
 	}
 	key := strings.Join(q.CheckCommandArgs(), "\x00")
-	if s.seenQueries[key] {
+	if g.seenQueries[key] {
 		return true
 	}
-	s.seenQueries[key] = true
-	if _, err := q.ToAuthzRequest(s.options.PathOptions); err != nil {
+	g.seenQueries[key] = true
+	if _, err := q.ToAuthzRequest(g.options.PathOptions); err != nil {
 		return true
 	}
-	s.result.Queries = append(s.result.Queries, q)
+	g.result.Queries = append(g.result.Queries, q)
 	return true
 }

@@ -99,18 +99,18 @@ func MeasureSubcommands(
 	}
 	runs = map[string][]CommandResourceUsage{}
 	for range rounds {
-		for _, v := range CLISubcommandsToBenchmark {
-			args := []string{"authz", v.Name}
-			for _, a := range v.Args {
+		for _, c := range CLISubcommandsToBenchmark {
+			args := []string{"authz", c.Name}
+			for _, a := range c.Args {
 				args = append(args, placeholders.Replace(a))
 			}
-			run, err := v.run(ctx, binaryPath, args)
+			run, err := c.run(ctx, binaryPath, args)
 			if err != nil {
 				return nil, err
 			}
-			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", v.Name, n,
+			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", c.Name, n,
 				run.WallTime, run.CPUTime, run.PeakResidentBytes/1e6)
-			runs[v.Name] = append(runs[v.Name], run)
+			runs[c.Name] = append(runs[c.Name], run)
 		}
 	}
 	return runs, nil
@@ -155,7 +155,7 @@ func generateAccessLog(lines int) string {
 	return b.String()
 }
 
-func (v *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
+func (c *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
 	cmd := exec.CommandContext(ctx, binaryPath, args...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
@@ -165,9 +165,9 @@ func (v *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []st
 	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
 		return CommandResourceUsage{}, err
 	}
-	if code := cmd.ProcessState.ExitCode(); code != v.WantExitCode {
+	if code := cmd.ProcessState.ExitCode(); code != c.WantExitCode {
 		return CommandResourceUsage{},
-			fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.WantExitCode,
+			fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, c.WantExitCode,
 				out.Bytes()[:min(out.Len(), 2000)])
 	}
 	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
@@ -196,16 +196,16 @@ func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
 // Subcommands and with lintMemoryLimitBytes.
 func (r *Report) checkSubcommands() ([]TargetResult, error) {
 	var out []TargetResult
-	for _, v := range CLISubcommandsToBenchmark {
+	for _, c := range CLISubcommandsToBenchmark {
 		for i, n := range CLIBenchmarkPolicyCounts {
-			got, err := r.subcommandSeconds(n, v.Name)
+			got, err := r.subcommandSeconds(n, c.Name)
 			if err != nil {
 				return nil, err
 			}
 			t := PerformanceTarget{
-				Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)),
-				Benchmark:   "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimitsForSmallAndLargeInput[i].Seconds(),
-				FormattedLimit: "< " + v.TimeLimitsForSmallAndLargeInput[i].String(),
+				Description: fmt.Sprintf("`waypoint authz %s` with %s", c.Name, formatPolicyCount(n)),
+				Benchmark:   "authz " + c.Name, Unit: "sec/op", Limit: c.TimeLimitsForSmallAndLargeInput[i].Seconds(),
+				FormattedLimit: "< " + c.TimeLimitsForSmallAndLargeInput[i].String(),
 			}
 			out = append(out, TargetResult{t, got, got <= t.Limit})
 		}
@@ -227,16 +227,16 @@ func (r *Report) subcommandTable() (string, error) {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n",
 		formatPolicyCount(CLIBenchmarkPolicyCounts[0]), formatPolicyCount(CLIBenchmarkPolicyCounts[1]))
-	for _, v := range CLISubcommandsToBenchmark {
+	for _, c := range CLISubcommandsToBenchmark {
 		var took [2]float64
 		for i, n := range CLIBenchmarkPolicyCounts {
 			var err error
-			if took[i], err = r.subcommandSeconds(n, v.Name); err != nil {
+			if took[i], err = r.subcommandSeconds(n, c.Name); err != nil {
 				return "", err
 			}
 		}
-		last := r.SubcommandRuns[CLIBenchmarkPolicyCounts[1]][v.Name]
-		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]),
+		last := r.SubcommandRuns[CLIBenchmarkPolicyCounts[1]][c.Name]
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", c.Name, formatSeconds(took[0]), formatSeconds(took[1]),
 			formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakResidentBytes), "B/op"))
 	}
 	return b.String(), nil

@@ -39,8 +39,8 @@ type authzEngine struct {
 
 type clientIdentityState string
 
-func (p *clientIdentityState) FilterState(key string) (string, bool) {
-	return string(*p), key == authz.PeerPrincipal
+func (s *clientIdentityState) FilterState(key string) (string, bool) {
+	return string(*s), key == authz.PeerPrincipal
 }
 
 func newAuthzEngine(rules []PortableAllowRule) (Decider, error) {
@@ -48,14 +48,14 @@ func newAuthzEngine(rules []PortableAllowRule) (Decider, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &authzEngine{policySet: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
-	o.request.FilterState = &o.clientIdentity
-	return o, nil
+	e := &authzEngine{policySet: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
+	e.request.FilterState = &e.clientIdentity
+	return e, nil
 }
 
-func (o *authzEngine) Decide(r Request) (bool, error) {
-	o.request.Method, o.request.Path, o.clientIdentity = r.Method, r.Path, clientIdentityState(r.Principal)
-	return o.policySet.Decide(&o.request).Allowed, nil
+func (e *authzEngine) Decide(r Request) (bool, error) {
+	e.request.Method, e.request.Path, e.clientIdentity = r.Method, r.Path, clientIdentityState(r.Principal)
+	return e.policySet.Decide(&e.request).Allowed, nil
 }
 
 // cedarEngine is the Decider for Cedar's Go library. It has one Cedar policy

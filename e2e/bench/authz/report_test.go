@@ -34,9 +34,9 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResource
 	out := map[int]map[string][]CommandResourceUsage{}
 	for i, n := range CLIBenchmarkPolicyCounts {
 		out[n] = map[string][]CommandResourceUsage{}
-		for _, v := range CLISubcommandsToBenchmark {
-			took := v.TimeLimitsForSmallAndLargeInput[i] / 2
-			out[n][v.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
+		for _, c := range CLISubcommandsToBenchmark {
+			took := c.TimeLimitsForSmallAndLargeInput[i] / 2
+			out[n][c.Name] = []CommandResourceUsage{{took, 2 * took, 300e6}}
 		}
 		out[n]["lint"] = []CommandResourceUsage{{lint, 2 * lint, 500e6}}
 	}

@@ -28,30 +28,30 @@ type collectingClient struct {
 	body              bytes.Buffer
 }
 
-func (k *collectingClient) sendNextRequest() {
-	if k.remainingRequests--; k.remainingRequests >= 0 {
-		k.streamID += 2
-		k.conn.QueueHeaders(k.streamID, k.headers, 0, false)
-		k.conn.QueueData(k.streamID, []byte("ping"), true)
+func (c *collectingClient) sendNextRequest() {
+	if c.remainingRequests--; c.remainingRequests >= 0 {
+		c.streamID += 2
+		c.conn.QueueHeaders(c.streamID, c.headers, 0, false)
+		c.conn.QueueData(c.streamID, []byte("ping"), true)
 	}
 }
 
-func (k *collectingClient) OnHeaders(_ uint32, fields []hpack.HeaderField, end bool) error {
+func (c *collectingClient) OnHeaders(_ uint32, fields []hpack.HeaderField, end bool) error {
 	for _, f := range fields {
 		if f.Name == ":status" {
-			k.responseStatuses = append(k.responseStatuses, f.Value)
+			c.responseStatuses = append(c.responseStatuses, f.Value)
 		}
 	}
 	if end {
-		k.sendNextRequest()
+		c.sendNextRequest()
 	}
 	return nil
 }
 
-func (k *collectingClient) OnData(_ uint32, p []byte, end bool) error {
-	k.body.Write(p)
+func (c *collectingClient) OnData(_ uint32, p []byte, end bool) error {
+	c.body.Write(p)
 	if end {
-		k.sendNextRequest()
+		c.sendNextRequest()
 	}
 	return nil
 }
@@ -90,26 +90,26 @@ func TestClientAgainstXNet(t *testing.T) {
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	k := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, streamID: ^uint32(0),
+	c := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, streamID: ^uint32(0),
 		headers: h2lite.EncodeHeaders([]hpack.HeaderField{
 			{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"},
 			{Name: ":authority", Value: "service"},
 			{Name: "x-long", Value: "some value"},
 		})}
-	k.sendNextRequest()
-	for k.remainingRequests >= 0 {
-		if err := k.conn.ReadAndHandleFrames(k); err != nil {
+	c.sendNextRequest()
+	for c.remainingRequests >= 0 {
+		if err := c.conn.ReadAndHandleFrames(c); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for i, s := range k.responseStatuses {
+	for i, s := range c.responseStatuses {
 		if s != "200" {
 			t.Fatalf("status of response %d = %s, want 200", i, s)
 		}
 	}
-	if len(k.responseStatuses) != requests || k.body.Len() != requests*size {
+	if len(c.responseStatuses) != requests || c.body.Len() != requests*size {
 		t.Errorf("got %d responses with %d bytes, want %v with %v",
-			len(k.responseStatuses), k.body.Len(), requests, requests*size)
+			len(c.responseStatuses), c.body.Len(), requests, requests*size)
 	}
 }
 
@@ -122,25 +122,25 @@ type grpcStyleServer struct {
 	receivedBytes          int
 }
 
-func (a *grpcStyleServer) OnHeaders(stream uint32, _ []hpack.HeaderField, end bool) error {
+func (s *grpcStyleServer) OnHeaders(stream uint32, _ []hpack.HeaderField, end bool) error {
 	if end {
-		a.reply(stream)
+		s.reply(stream)
 	}
 	return nil
 }
 
-func (a *grpcStyleServer) OnData(stream uint32, p []byte, end bool) error {
-	a.receivedBytes += len(p)
+func (s *grpcStyleServer) OnData(stream uint32, p []byte, end bool) error {
+	s.receivedBytes += len(p)
 	if end {
-		a.reply(stream)
+		s.reply(stream)
 	}
 	return nil
 }
 
-func (a *grpcStyleServer) reply(stream uint32) {
-	a.conn.QueueHeaders(stream, a.encodedResponseHeaders, 0, false)
-	a.conn.QueueData(stream, a.body, false)
-	a.conn.QueueHeaders(stream, a.encodedResponseHeaders, 1, true)
+func (s *grpcStyleServer) reply(stream uint32) {
+	s.conn.QueueHeaders(stream, s.encodedResponseHeaders, 0, false)
+	s.conn.QueueData(stream, s.body, false)
+	s.conn.QueueHeaders(stream, s.encodedResponseHeaders, 1, true)
 }
 
 // TestServerWorksWithGoHTTP2Client runs the server against the x/net/http2
@@ -148,12 +148,12 @@ func (a *grpcStyleServer) reply(stream uint32) {
 // connection window.
 func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 	client, server := tcpPair(t)
-	a := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
+	s := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
 		encodedResponseHeaders: h2lite.EncodeHeaders(
 			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {
-		for a.conn.ReadAndHandleFrames(a) == nil { //nolint:revive // until the connection closes
+		for s.conn.ReadAndHandleFrames(s) == nil { //nolint:revive // until the connection closes
 		}
 	}()
 	cc, err := (&http2.Transport{AllowHTTP: true}).NewClientConn(client)
@@ -163,7 +163,7 @@ func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 	results := make(chan error)
 	const requests = 30
 	for range requests {
-		go func() { results <- checkRoundTrip(cc, len(a.body)) }()
+		go func() { results <- checkRoundTrip(cc, len(s.body)) }()
 	}
 	for range requests {
 		if err := <-results; err != nil {

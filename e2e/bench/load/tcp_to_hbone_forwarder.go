@@ -29,47 +29,47 @@ func NewForwarder(addr string, t Target) (*Forwarder, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Forwarder{target: t, listener: l}
-	e.goroutines.Go(func() {
+	f := &Forwarder{target: t, listener: l}
+	f.goroutines.Go(func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return // the listener was closed
 			}
-			e.goroutines.Go(func() { e.forward(c) })
+			f.goroutines.Go(func() { f.forward(c) })
 		}
 	})
-	return e, nil
+	return f, nil
 }
 
 // Addr returns the address that the forwarder listens on.
-func (e *Forwarder) Addr() string { return e.listener.Addr().String() }
+func (f *Forwarder) Addr() string { return f.listener.Addr().String() }
 
 // Close stops the forwarder and closes all of its connections.
-func (e *Forwarder) Close() {
-	_ = e.listener.Close()
-	e.mu.Lock()
-	conns := e.conns
-	e.mu.Unlock()
+func (f *Forwarder) Close() {
+	_ = f.listener.Close()
+	f.mu.Lock()
+	conns := f.conns
+	f.mu.Unlock()
 	CloseAll(conns)
-	e.goroutines.Wait()
+	f.goroutines.Wait()
 }
 
 // Err returns the errors from all tunnels that could not be opened, or nil if
 // there were none.
-func (e *Forwarder) Err() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.tunnelOpenErr
+func (f *Forwarder) Err() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.tunnelOpenErr
 }
 
-func (e *Forwarder) forward(c net.Conn) {
-	t, err := e.openTunnel()
+func (f *Forwarder) forward(c net.Conn) {
+	t, err := f.openTunnel()
 	if err != nil {
 		_ = c.Close() // the client sees EOF
-		e.mu.Lock()
-		e.tunnelOpenErr = errors.Join(e.tunnelOpenErr, err)
-		e.mu.Unlock()
+		f.mu.Lock()
+		f.tunnelOpenErr = errors.Join(f.tunnelOpenErr, err)
+		f.mu.Unlock()
 		return
 	}
 	var up sync.WaitGroup
@@ -87,18 +87,18 @@ func (e *Forwarder) forward(c net.Conn) {
 
 // openTunnel opens a tunnel on a connection that has capacity, and dials a new
 // connection if none has.
-func (e *Forwarder) openTunnel() (*Tunnel, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock() // held while dialing, to share the result
-	for _, c := range e.conns {
+func (f *Forwarder) openTunnel() (*Tunnel, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock() // held while dialing, to share the result
+	for _, c := range f.conns {
 		if c.h2Conn.CanOpenStream() {
 			return c.OpenTunnel()
 		}
 	}
-	c, err := Dial(context.Background(), e.target)
+	c, err := Dial(context.Background(), f.target)
 	if err != nil {
 		return nil, err
 	}
-	e.conns = append(e.conns, c)
+	f.conns = append(f.conns, c)
 	return c.OpenTunnel()
 }

@@ -15,11 +15,11 @@ import (
 // through it than two HBONE connections to the backend could carry.
 func TestForwarderTunnelsConnections(t *testing.T) {
 	target, b := startBackend(t)
-	e, err := load.NewForwarder("127.0.0.1:0", target)
+	f, err := load.NewForwarder("127.0.0.1:0", target)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer e.Close()
+	defer f.Close()
 	const conns = 450
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: conns}}
 	defer client.CloseIdleConnections()
@@ -27,7 +27,7 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 	begun.Add(conns)
 	for range conns {
 		all.Go(func() {
-			resp, err := client.Get("http://" + e.Addr() + "/")
+			resp, err := client.Get("http://" + f.Addr() + "/")
 			begun.Done()
 			if err != nil {
 				t.Error(err)
@@ -42,8 +42,8 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if e.Err() != nil || b.TunnelCount() != conns || b.ConnectionCount() < 3 {
+	if f.Err() != nil || b.TunnelCount() != conns || b.ConnectionCount() < 3 {
 		t.Errorf("got %d tunnels on %d connections, error %v, want %v tunnels on at least 3 connections",
-			b.TunnelCount(), b.ConnectionCount(), e.Err(), conns)
+			b.TunnelCount(), b.ConnectionCount(), f.Err(), conns)
 	}
 }

@@ -46,7 +46,7 @@ end
 
 // Run runs wrk once for the warm-up and again for the measurement, because wrk
 // cannot exclude a warm-up period from its results.
-func (k Wrk) Run(ctx context.Context, w MeasurementWindow) (*Result, error) {
+func (wrk Wrk) Run(ctx context.Context, w MeasurementWindow) (*Result, error) {
 	dir, err := os.MkdirTemp("", "wrk-")
 	if err != nil {
 		return nil, err
@@ -57,31 +57,31 @@ func (k Wrk) Run(ctx context.Context, w MeasurementWindow) (*Result, error) {
 		return nil, err
 	}
 	if w.Warmup > 0 {
-		if _, err := k.runFor(ctx, script, w.Warmup); err != nil {
+		if _, err := wrk.runFor(ctx, script, w.Warmup); err != nil {
 			return nil, err
 		}
 	}
 	if w.OnStart != nil {
 		w.OnStart()
 	}
-	r, err := k.runFor(ctx, script, w.Duration)
+	r, err := wrk.runFor(ctx, script, w.Duration)
 	if w.OnEnd != nil {
 		w.OnEnd()
 	}
 	return r, err
 }
 
-func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*Result, error) {
+func (wrk Wrk) runFor(ctx context.Context, script string, length time.Duration) (*Result, error) {
 	seconds := max(int((length+time.Second-1)/time.Second), 1) // wrk accepts only whole seconds
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+RequestTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns),
+	cmd := exec.CommandContext(ctx, wrk.Path, "-t"+strconv.Itoa(wrk.Threads), "-c"+strconv.Itoa(wrk.Conns),
 		"-d"+strconv.Itoa(seconds)+"s",
 		// With wrk's default timeout of two seconds, requests queued in a
 		// saturated proxy would count as failures.
 		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s",
-		"-s", script, "-H", "Host: "+k.Host, k.URL)
-	inside := k.RunInNamespace
+		"-s", script, "-H", "Host: "+wrk.Host, wrk.URL)
+	inside := wrk.RunInNamespace
 	if inside == nil {
 		inside = func(f func() error) error { return f() }
 	}
@@ -91,14 +91,14 @@ func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w\n%s", k.Path, err, out)
+		return nil, fmt.Errorf("%s: %w\n%s", wrk.Path, err, out)
 	}
-	return k.parseOutput(string(out))
+	return wrk.parseOutput(string(out))
 }
 
 // parseOutput parses the line that wrkReportScript prints. It returns an error
 // if any request failed or the responses were too short.
-func (k Wrk) parseOutput(out string) (*Result, error) {
+func (wrk Wrk) parseOutput(out string) (*Result, error) {
 	var requests, micros, bytes, lost, bad, p50, p99, p999 int64
 	at := 0
 	for i := range out {
@@ -114,8 +114,8 @@ func (k Wrk) parseOutput(out string) (*Result, error) {
 		return nil, fmt.Errorf("cannot parse the output of wrk: %q", out)
 	case lost > 0 || bad > 0:
 		return nil, fmt.Errorf("wrk: %d connections failed, %d responses were errors", lost, bad)
-	case bytes < requests*k.MinBodyLength:
-		return nil, fmt.Errorf("wrk: %d bytes in %d responses, want %d in each", bytes, requests, k.MinBodyLength)
+	case bytes < requests*wrk.MinBodyLength:
+		return nil, fmt.Errorf("wrk: %d bytes in %d responses, want %d in each", bytes, requests, wrk.MinBodyLength)
 	}
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{

@@ -6,9 +6,9 @@ import (
 )
 
 func TestParseWrkOutput(t *testing.T) {
-	k := Wrk{MinBodyLength: 500}
+	wrk := Wrk{MinBodyLength: 500}
 	const before = "Running 1s test @ http://127.0.0.1:1/\n  4 threads and 200 connections\nRequests/sec: 1\n"
-	r, err := k.parseOutput(before + "figures 1000 2000000 600000 0 0 150 900 1200\n")
+	r, err := wrk.parseOutput(before + "figures 1000 2000000 600000 0 0 150 900 1200\n")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestParseWrkOutput(t *testing.T) {
 		"an error's code": before + "figures 1000 2000000 600000 0 1 150 900 1200\n",
 		"short responses": before + "figures 1000 2000000 400000 0 0 150 900 1200\n",
 	} {
-		if _, err := k.parseOutput(out); err == nil {
+		if _, err := wrk.parseOutput(out); err == nil {
 			t.Errorf("%s: parseOutput() succeeded, want an error", name)
 		}
 	}

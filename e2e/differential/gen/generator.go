@@ -13,15 +13,15 @@ type Generator struct{ *rand.Rand }
 func New(seed, stream uint64) Generator { return Generator{rand.New(rand.NewPCG(seed, stream))} }
 
 // chanceOneIn returns true with probability 1/n.
-func (w Generator) chanceOneIn(n int) bool { return w.IntN(n) == 0 }
+func (g Generator) chanceOneIn(n int) bool { return g.IntN(n) == 0 }
 
-func pickRandom[T any](w Generator, from []T) T { return from[w.IntN(len(from))] }
+func pickRandom[T any](g Generator, from []T) T { return from[g.IntN(len(from))] }
 
 // randomSlice returns a slice of between lo and hi elements, inclusive. It
 // calls the function element to generate each one.
-func randomSlice[T any](w Generator, lo, hi int, element func() T) []T {
+func randomSlice[T any](g Generator, lo, hi int, element func() T) []T {
 	all := make([]T, 0, hi)
-	for range lo + w.IntN(hi-lo+1) {
+	for range lo + g.IntN(hi-lo+1) {
 		all = append(all, element())
 	}
 	return all
@@ -82,20 +82,20 @@ var headerNames = []string{
 
 // randomWord returns a string for use in a generated policy: one of the sample
 // values of kind k, such as a path or a host, or a substring of one.
-func (w Generator) randomWord(k attributeKind) string {
-	s := pickRandom(w, sampleValuesByKind[k])
-	if w.chanceOneIn(4) && len(s) > 1 {
-		from := w.IntN(len(s))
-		s = validUTF8(s[from : from+1+w.IntN(len(s)-from)])
+func (g Generator) randomWord(k attributeKind) string {
+	s := pickRandom(g, sampleValuesByKind[k])
+	if g.chanceOneIn(4) && len(s) > 1 {
+		from := g.IntN(len(s))
+		s = validUTF8(s[from : from+1+g.IntN(len(s)-from)])
 	}
 	return s
 }
 
 // randomNonEmptyWord is like randomWord but never returns "", which some API
 // fields do not allow.
-func (w Generator) randomNonEmptyWord(k attributeKind) string {
+func (g Generator) randomNonEmptyWord(k attributeKind) string {
 	for {
-		if s := w.randomWord(k); s != "" {
+		if s := g.randomWord(k); s != "" {
 			return s
 		}
 	}

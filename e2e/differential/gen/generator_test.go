@@ -16,21 +16,21 @@ const generatedSetCount = 400
 func TestGeneratedPolicySetsCompile(t *testing.T) {
 	filters := 0
 	for i := range uint64(generatedSetCount) {
-		w := New(1, i)
+		g := New(1, i)
 		network := i%5 == 0
-		s := w.RandomRBACPolicySet(network)
+		p := g.RandomRBACPolicySet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.RandomIstioPolicySet(network); err != nil {
+			if p, err = g.RandomIstioPolicySet(network); err != nil {
 				t.Fatalf("generating policy set %d: %v", i, err)
 			}
 		}
-		if len(s.Filters) > pair.MaxRBACFilters || s.IsNetworkFilter != network {
+		if len(p.Filters) > pair.MaxRBACFilters || p.IsNetworkFilter != network {
 			t.Errorf("set %d: %d filters, network %v, want at most %v filters and network %v",
-				i, len(s.Filters), s.IsNetworkFilter, pair.MaxRBACFilters, network)
+				i, len(p.Filters), p.IsNetworkFilter, pair.MaxRBACFilters, network)
 		}
-		filters += len(s.Filters)
-		if _, err := s.Compile(); err != nil {
+		filters += len(p.Filters)
+		if _, err := p.Compile(); err != nil {
 			t.Errorf("compiling policy set %d: %v", i, err)
 		}
 	}
@@ -44,10 +44,10 @@ func TestGeneratedPolicySetsCompile(t *testing.T) {
 func TestSameSeedGeneratesSameCases(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
-			w := New(3, i)
-			s := w.RandomRBACPolicySet(false)
+			g := New(3, i)
+			p := g.RandomRBACPolicySet(false)
 			var b []byte
-			for _, r := range w.RandomRequests(s, 20) {
+			for _, r := range g.RandomRequests(p, 20) {
 				b = r.AppendHTTP1(b, "0")
 			}
 			return b
@@ -64,8 +64,8 @@ func TestRequestsAreWellFormed(t *testing.T) {
 	head := regexp.MustCompile(`\A[^ \r\n]+ [^ \r\n]+ HTTP/1\.1\r\n(?:[a-zA-Z_-]+: [^\r\n]*\r\n)+\r\n\z`)
 	repeated, odd := 0, 0
 	for i := range uint64(generatedSetCount) {
-		w := New(5, i)
-		for _, r := range w.RandomRequests(w.RandomRBACPolicySet(false), 10) {
+		g := New(5, i)
+		for _, r := range g.RandomRequests(g.RandomRBACPolicySet(false), 10) {
 			wire := r.AppendHTTP1(nil, "7")
 			if !head.Match(wire) {
 				t.Fatalf("seed 5, stream %d: request = %q, want it well-formed", i, wire)
@@ -94,14 +94,14 @@ func TestRequestsAreWellFormed(t *testing.T) {
 func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
 	for i := range uint64(generatedSetCount) {
-		w := New(9, i)
-		s := w.RandomRBACPolicySet(false)
-		compiled, err := s.Compile()
+		g := New(9, i)
+		p := g.RandomRBACPolicySet(false)
+		compiled, err := p.Compile()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, r := range w.RandomRequests(s, 10) {
-			c := w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
+		for _, r := range g.RandomRequests(p, 10) {
+			c := g.RandomConn(&pair.EnvoyListeners[g.IntN(len(pair.EnvoyListeners))])
 			view, ok := r.ToAuthzRequest(c, 8080)
 			if !ok {
 				continue

@@ -22,13 +22,13 @@ type valuesUsedInPolicies struct {
 	claims     map[string][]string // by the last key of the metadata path
 }
 
-// extractPolicyLiterals returns the constants in the policies of s. For a
+// extractPolicyLiterals returns the constants in the policies of p. For a
 // regular expression, it uses a string that is likely to match.
-func (w Generator) extractPolicyLiterals(s *pair.ChainPolicies) *valuesUsedInPolicies {
+func (g Generator) extractPolicyLiterals(p *pair.ChainPolicies) *valuesUsedInPolicies {
 	c := &valuesUsedInPolicies{headers: map[string][]string{}, claims: map[string][]string{}}
-	for _, f := range s.Filters {
+	for _, f := range p.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
-			walkMessage(rules.ProtoReflect(), func(m proto.Message) bool { return w.collectPolicyLiterals(c, m) })
+			walkMessage(rules.ProtoReflect(), func(m proto.Message) bool { return g.collectPolicyLiterals(c, m) })
 		}
 	}
 	return c
@@ -39,25 +39,25 @@ func (w Generator) extractPolicyLiterals(s *pair.ChainPolicies) *valuesUsedInPol
 // headers, paths, principals and claims. It is called for each message in a
 // policy, and returns true if the caller should also visit the messages nested
 // in m.
-func (w Generator) collectPolicyLiterals(c *valuesUsedInPolicies, m proto.Message) bool {
+func (g Generator) collectPolicyLiterals(c *valuesUsedInPolicies, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:
 		name := strings.ToLower(m.GetName())
-		c.headers[name] = append(c.headers[name], w.stringsInMatcher(m)...)
+		c.headers[name] = append(c.headers[name], g.stringsInMatcher(m)...)
 		return false
 	case *matcherv3.PathMatcher:
-		c.paths = append(c.paths, w.stringsInMatcher(m)...)
+		c.paths = append(c.paths, g.stringsInMatcher(m)...)
 		return false
 	case *uritemplatev3.UriTemplateMatchConfig:
-		c.paths = append(c.paths, w.pathForTemplate(m.GetPathTemplate()))
+		c.paths = append(c.paths, g.pathForTemplate(m.GetPathTemplate()))
 		return false
 	case *matcherv3.FilterStateMatcher:
-		c.principals = append(c.principals, w.stringsInMatcher(m)...)
+		c.principals = append(c.principals, g.stringsInMatcher(m)...)
 		return false
 	case *matcherv3.MetadataMatcher:
 		if n := len(m.GetPath()); n > 0 {
 			key := m.GetPath()[n-1].GetKey()
-			c.claims[key] = append(c.claims[key], w.stringsInMatcher(m.GetValue())...)
+			c.claims[key] = append(c.claims[key], g.stringsInMatcher(m.GetValue())...)
 		}
 		return false
 	}
@@ -66,12 +66,12 @@ func (w Generator) collectPolicyLiterals(c *valuesUsedInPolicies, m proto.Messag
 
 // stringsInMatcher returns the strings that the matcher m compares with, from
 // all of its fields.
-func (w Generator) stringsInMatcher(m proto.Message) []string {
+func (g Generator) stringsInMatcher(m proto.Message) []string {
 	all := []string{}
 	walkMessage(m.ProtoReflect(), func(m proto.Message) bool {
 		switch m := m.(type) {
 		case *matcherv3.RegexMatcher:
-			all = append(all, w.sampleRegexMatch(m.GetRegex()))
+			all = append(all, g.sampleRegexMatch(m.GetRegex()))
 			return false
 		case *matcherv3.StringMatcher:
 			for _, s := range []string{m.GetExact(), m.GetPrefix(), m.GetSuffix(), m.GetContains()} {
@@ -94,22 +94,22 @@ func (w Generator) stringsInMatcher(m proto.Message) []string {
 }
 
 // pathForTemplate returns a path that is likely to match template.
-func (w Generator) pathForTemplate(template string) string {
+func (g Generator) pathForTemplate(template string) string {
 	var b strings.Builder
 	for i := 0; i < len(template); i++ {
 		switch c := template[i]; {
 		case strings.HasPrefix(template[i:], "**"):
-			b.WriteString(pickRandom(w, []string{"", "x", "x/y", "x/", "/"}))
+			b.WriteString(pickRandom(g, []string{"", "x", "x/y", "x/", "/"}))
 			i++
 		case c == '*':
-			b.WriteString(pickRandom(w, []string{"x", "a.b~c", "%61", "a=b", "", "a:b@c"}))
+			b.WriteString(pickRandom(g, []string{"x", "a.b~c", "%61", "a=b", "", "a:b@c"}))
 		case c == '{':
 			body, _, _ := strings.Cut(template[i+1:], "}")
 			i += len(body) + 1
 			if _, form, ok := strings.Cut(body, "="); ok {
-				b.WriteString(w.pathForTemplate(form))
+				b.WriteString(g.pathForTemplate(form))
 			} else {
-				b.WriteString(pickRandom(w, []string{"v1", "1", ""}))
+				b.WriteString(pickRandom(g, []string{"v1", "1", ""}))
 			}
 		default:
 			b.WriteByte(c)

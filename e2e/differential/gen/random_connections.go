@@ -41,52 +41,52 @@ func mustParseAddrs(list ...string) []netip.Addr {
 	return all
 }
 
-func (w Generator) randomPort() uint16 { return pickRandom(w, samplePorts) }
+func (g Generator) randomPort() uint16 { return pickRandom(g, samplePorts) }
 
 // randomProxyProtocolAddr returns an address and port that are valid in a PROXY
 // header, which means neither unspecified nor broadcast.
-func (w Generator) randomProxyProtocolAddr(v6 bool) netip.AddrPort {
+func (g Generator) randomProxyProtocolAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {
-		if a := pickRandom(w, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
-			return netip.AddrPortFrom(a, w.randomPort())
+		if a := pickRandom(g, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
+			return netip.AddrPortFrom(a, g.randomPort())
 		}
 	}
 }
 
 // RandomConn returns a random connection to the listener l, or to the TCP
 // listener if l is nil.
-func (w Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSettings {
+func (g Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSettings {
 	c := &pair.ConnSettings{Listener: l}
 	if l != nil && l.UnixSocket {
 		return c
 	}
 	for {
-		c.Source, c.Destination = pickRandom(w, loopbackAddrs), pickRandom(w, loopbackAddrs)
+		c.Source, c.Destination = pickRandom(g, loopbackAddrs), pickRandom(g, loopbackAddrs)
 		if c.Source.Is6() == c.Destination.Is6() {
 			break
 		}
 	}
 	switch {
 	case l != nil && l.TLS:
-		if w.chanceOneIn(6) {
+		if g.chanceOneIn(6) {
 			c.ServerName = ""
 		} else {
-			c.ServerName = w.randomServerName()
+			c.ServerName = g.randomServerName()
 		}
-		if !w.chanceOneIn(4) {
-			client := pickRandom(w, ClientCertIdentities)
+		if !g.chanceOneIn(4) {
+			client := pickRandom(g, ClientCertIdentities)
 			c.ClientCert = &client
 		}
-	case l == nil || w.chanceOneIn(2):
-		v6 := w.chanceOneIn(3)
-		c.ProxyProtocolSource, c.ProxyProtocolDestination = w.randomProxyProtocolAddr(v6), w.randomProxyProtocolAddr(v6)
+	case l == nil || g.chanceOneIn(2):
+		v6 := g.chanceOneIn(3)
+		c.ProxyProtocolSource, c.ProxyProtocolDestination = g.randomProxyProtocolAddr(v6), g.randomProxyProtocolAddr(v6)
 	}
 	return c
 }
 
 // randomServerName returns a name that a TLS client can send as SNI.
-func (w Generator) randomServerName() string {
-	return pickRandom(w, append(sampleValuesByKind[kindServerName], "b.example.com", "shop.example.co",
+func (g Generator) randomServerName() string {
+	return pickRandom(g, append(sampleValuesByKind[kindServerName], "b.example.com", "shop.example.co",
 		"example.com.evil.example", "xample.com"))
 }

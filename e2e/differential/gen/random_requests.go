@@ -21,14 +21,14 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 }
 
 // RandomRequests returns n random requests that are built from the values in
-// the policies of s, so that they match those policies or narrowly miss them.
-func (w Generator) RandomRequests(s *pair.ChainPolicies, n int) []*pair.Request {
-	c := w.extractPolicyLiterals(s)
+// the policies of p, so that they match those policies or narrowly miss them.
+func (g Generator) RandomRequests(p *pair.ChainPolicies, n int) []*pair.Request {
+	c := g.extractPolicyLiterals(p)
 	all := make([]*pair.Request, 0, n)
 	for range n {
-		r := &pair.Request{IsHTTP: !s.IsNetworkFilter, Principal: w.randomRequestIdentity(c)}
+		r := &pair.Request{IsHTTP: !p.IsNetworkFilter, Principal: g.randomRequestIdentity(c)}
 		if r.IsHTTP {
-			w.fillHTTPRequest(c, r)
+			g.fillHTTPRequest(c, r)
 		} else {
 			r.Principal = validUTF8(r.Principal) // sent as metadata, which must be UTF-8
 		}
@@ -37,65 +37,65 @@ func (w Generator) RandomRequests(s *pair.ChainPolicies, n int) []*pair.Request 
 	return all
 }
 
-func (w Generator) fillHTTPRequest(c *valuesUsedInPolicies, r *pair.Request) {
-	r.Method = w.randomMethod(c)
-	r.RequestTarget = w.randomRequestTarget(c)
-	r.Host = sanitizeHeaderValue(w.randomValueNearPolicyLiteral(slices.Concat(c.headers[":authority"],
+func (g Generator) fillHTTPRequest(c *valuesUsedInPolicies, r *pair.Request) {
+	r.Method = g.randomMethod(c)
+	r.RequestTarget = g.randomRequestTarget(c)
+	r.Host = sanitizeHeaderValue(g.randomValueNearPolicyLiteral(slices.Concat(c.headers[":authority"],
 		c.headers["host"]),
 		kindHost))
-	if w.chanceOneIn(6) {
-		r.Host = w.randomHostSpelling(r.Host)
+	if g.chanceOneIn(6) {
+		r.Host = g.randomHostSpelling(r.Host)
 	}
-	if !w.chanceOneIn(20) {
+	if !g.chanceOneIn(20) {
 		r.Host = sanitizeHost(r.Host)
 	}
-	if w.chanceOneIn(3) {
-		r.Claims = dropOversizedMetadata(w.randomClaims(c))
+	if g.chanceOneIn(3) {
+		r.Claims = dropOversizedMetadata(g.randomClaims(c))
 	}
-	if w.chanceOneIn(6) {
-		r.NonJWTMetadata = dropOversizedMetadata(w.randomClaimValue(c.claims[pair.NonJWTMetadataKey], 1))
+	if g.chanceOneIn(6) {
+		r.NonJWTMetadata = dropOversizedMetadata(g.randomClaimValue(c.claims[pair.NonJWTMetadataKey], 1))
 	}
-	if w.chanceOneIn(6) {
-		r.FilterStateAddress = pickRandom(w, sampleAddrs).String()
+	if g.chanceOneIn(6) {
+		r.FilterStateAddress = pickRandom(g, sampleAddrs).String()
 	}
 	for _, name := range headerNames {
-		if name[0] != ':' && name != "host" && !w.chanceOneIn(3) {
-			w.addHeaderLines(c, r, name)
+		if name[0] != ':' && name != "host" && !g.chanceOneIn(3) {
+			g.addHeaderLines(c, r, name)
 		}
 	}
-	if w.chanceOneIn(4) {
-		list := randomSlice(w, 1, 3, func() string {
-			return pickRandom(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"),
-				pickRandom(w, sampleAddrs).String(), pickRandom(w, sampleAddrs).String(), ""))
+	if g.chanceOneIn(4) {
+		list := randomSlice(g, 1, 3, func() string {
+			return pickRandom(g, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"),
+				pickRandom(g, sampleAddrs).String(), pickRandom(g, sampleAddrs).String(), ""))
 		})
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pickRandom(w, []string{",", ", "})), " "),
+			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pickRandom(g, []string{",", ", "})), " "),
 		})
 	}
-	w.Shuffle(len(r.HeaderLines), func(i, j int) {
+	g.Shuffle(len(r.HeaderLines), func(i, j int) {
 		r.HeaderLines[i], r.HeaderLines[j] = r.HeaderLines[j], r.HeaderLines[i]
 	})
 }
 
 // addHeaderLines adds the named header to r if the policy set refers to it, and
 // occasionally otherwise. The header usually has one line, and rarely several.
-func (w Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name string) {
+func (g Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
-	if !referenced && !w.chanceOneIn(10) ||
+	if !referenced && !g.chanceOneIn(10) ||
 		slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
 		return
 	}
 	n := 1
-	if w.chanceOneIn(12) {
-		n = 2 + w.IntN(2)
+	if g.chanceOneIn(12) {
+		n = 2 + g.IntN(2)
 	}
 	for range n {
 		spelled := name
-		if w.chanceOneIn(4) {
+		if g.chanceOneIn(4) {
 			spelled = strings.ToUpper(name)
 		}
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: spelled, Value: sanitizeHeaderValue(w.randomValueNearPolicyLiteral(values, kindHeaderValue)),
+			Name: spelled, Value: sanitizeHeaderValue(g.randomValueNearPolicyLiteral(values, kindHeaderValue)),
 		})
 	}
 }
@@ -103,26 +103,26 @@ func (w Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name
 // randomValueNearPolicyLiteral returns a request value that matches a policy or
 // narrowly misses it. It picks one of the given policy values or a built-in
 // sample value of kind k, and may apply small random edits.
-func (w Generator) randomValueNearPolicyLiteral(constants []string, k attributeKind) string {
-	if len(constants) == 0 || w.chanceOneIn(5) {
+func (g Generator) randomValueNearPolicyLiteral(constants []string, k attributeKind) string {
+	if len(constants) == 0 || g.chanceOneIn(5) {
 		constants = sampleValuesByKind[k]
 	}
-	return w.mutateString(pickRandom(w, constants))
+	return g.mutateString(pickRandom(g, constants))
 }
 
-func (w Generator) randomRequestIdentity(c *valuesUsedInPolicies) string {
-	if w.chanceOneIn(5) {
+func (g Generator) randomRequestIdentity(c *valuesUsedInPolicies) string {
+	if g.chanceOneIn(5) {
 		return ""
 	}
-	return sanitizeHeaderValue(w.randomValueNearPolicyLiteral(c.principals, kindPrincipal))
+	return sanitizeHeaderValue(g.randomValueNearPolicyLiteral(c.principals, kindPrincipal))
 }
 
 // randomMethod returns a request method that contains only token characters
 // (RFC 9110, Section 5.6.2).
-func (w Generator) randomMethod(c *valuesUsedInPolicies) string {
-	m := pickRandom(w, sampleValuesByKind[kindMethod])
-	if from := c.headers[":method"]; len(from) > 0 && !w.chanceOneIn(4) {
-		m = w.mutateString(pickRandom(w, from))
+func (g Generator) randomMethod(c *valuesUsedInPolicies) string {
+	m := pickRandom(g, sampleValuesByKind[kindMethod])
+	if from := c.headers[":method"]; len(from) > 0 && !g.chanceOneIn(4) {
+		m = g.mutateString(pickRandom(g, from))
 	}
 	m = strings.Map(func(c rune) rune {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("-._!", c) {
@@ -150,28 +150,28 @@ func sanitizeHost(s string) string {
 
 // randomHostSpelling returns another spelling of the host s, which some
 // implementations treat as equivalent and others do not.
-func (w Generator) randomHostSpelling(s string) string {
-	return pickRandom(w, []string{
+func (g Generator) randomHostSpelling(s string) string {
+	return pickRandom(g, []string{
 		s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"),
 		"x." + s, s + ":0",
 	})
 }
 
 // randomRequestTarget returns a random path with an optional query.
-func (w Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
-	s := pickRandom(w, sampleValuesByKind[kindPath])
-	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.chanceOneIn(5) {
-		s = pickRandom(w, from)
+func (g Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
+	s := pickRandom(g, sampleValuesByKind[kindPath])
+	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !g.chanceOneIn(5) {
+		s = pickRandom(g, from)
 	}
-	for w.chanceOneIn(2) {
-		s = w.mutatePath(s)
+	for g.chanceOneIn(2) {
+		s = g.mutatePath(s)
 	}
-	if w.chanceOneIn(6) {
-		s += "?" + pickRandom(w, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
+	if g.chanceOneIn(6) {
+		s += "?" + pickRandom(g, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
 	}
 	// A request line cannot contain spaces or control characters, and Envoy's
 	// parser rejects unescaped non-ASCII bytes.
-	asIs := w.chanceOneIn(40)
+	asIs := g.chanceOneIn(40)
 	b := make([]byte, 0, len(s))
 	for i := range len(s) {
 		switch c := s[i]; {
@@ -189,47 +189,47 @@ func (w Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
 	return s
 }
 
-func (w Generator) mutatePath(s string) string {
+func (g Generator) mutatePath(s string) string {
 	at := 0
 	if s != "" {
-		at = w.IntN(len(s))
+		at = g.IntN(len(s))
 	}
 	slash := max(0, strings.LastIndexByte(s[:at], '/'))
-	switch w.IntN(12) {
+	switch g.IntN(12) {
 	case 0:
-		return s[:slash] + pickRandom(w, []string{
+		return s[:slash] + pickRandom(g, []string{
 			"/", "/.", "/x/..", "/%2e", "/%2E%2e/x", `\`, "/;", "/..", "%2f", "%5C",
 		}) + s[slash:]
 	case 1:
 		if s != "" {
-			return s[:at] + fmt.Sprintf(pickRandom(w, []string{"%%%02x", "%%%02X"}), s[at]) + s[at+1:]
+			return s[:at] + fmt.Sprintf(pickRandom(g, []string{"%%%02x", "%%%02X"}), s[at]) + s[at+1:]
 		}
 		return s
 	case 2:
-		return s + pickRandom(w, []string{
+		return s + pickRandom(g, []string{
 			"/", ";x=1", ".", "%", "%2", "%zz", "%00", "%20", "#f", "%23", "%3f", "?", "//", "/.", "/..", "%252f", `\`,
 			"\xff", "=", "*",
 		})
 	case 3:
-		return fmt.Sprintf("%s%%%02x%s", s[:at], w.IntN(256), s[at:])
+		return fmt.Sprintf("%s%%%02x%s", s[:at], g.IntN(256), s[at:])
 	case 4:
-		return strings.ReplaceAll(s, "/", pickRandom(w, []string{"//", "%2f", "%2F", `\`, "/./"}))
+		return strings.ReplaceAll(s, "/", pickRandom(g, []string{"//", "%2f", "%2F", `\`, "/./"}))
 	case 5:
 		return strings.ReplaceAll(s, "%", "%25")
 	}
-	return w.mutateStringOnce(s)
+	return g.mutateStringOnce(s)
 }
 
 // randomClaims returns a random JWT payload.
-func (w Generator) randomClaims(c *valuesUsedInPolicies) *structpb.Value {
+func (g Generator) randomClaims(c *valuesUsedInPolicies) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
-		if len(c.claims[name]) > 0 || w.chanceOneIn(3) {
-			fields[name] = w.randomClaimValue(c.claims[name], 2)
+		if len(c.claims[name]) > 0 || g.chanceOneIn(3) {
+			fields[name] = g.randomClaimValue(c.claims[name], 2)
 		}
 	}
-	if w.chanceOneIn(20) {
-		return w.randomClaimValue(nil, 1)
+	if g.chanceOneIn(20) {
+		return g.randomClaimValue(nil, 1)
 	}
 	return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 }
@@ -243,24 +243,24 @@ func dropOversizedMetadata(v *structpb.Value) *structpb.Value {
 	return v
 }
 
-func (w Generator) randomClaimValue(constants []string, depth int) *structpb.Value {
-	switch n := w.IntN(12); {
+func (g Generator) randomClaimValue(constants []string, depth int) *structpb.Value {
+	switch n := g.IntN(12); {
 	case n == 0:
 		return structpb.NewNullValue()
 	case n == 1:
-		return structpb.NewBoolValue(w.chanceOneIn(2))
+		return structpb.NewBoolValue(g.chanceOneIn(2))
 	case n == 2:
-		return structpb.NewNumberValue(pickRandom(w, sampleNumbers) + pickRandom(w, []float64{0, 0, 0.25}))
+		return structpb.NewNumberValue(pickRandom(g, sampleNumbers) + pickRandom(g, []float64{0, 0, 0.25}))
 	case depth > 0 && n < 5:
 		return structpb.NewListValue(&structpb.ListValue{
-			Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.randomClaimValue(constants, depth-1) }),
+			Values: randomSlice(g, 0, 3, func() *structpb.Value { return g.randomClaimValue(constants, depth-1) }),
 		})
 	case depth > 0 && n == 5:
 		fields := map[string]*structpb.Value{}
-		for _, name := range randomSlice(w, 0, 3, func() string { return pickRandom(w, claimNames) }) {
-			fields[name] = w.randomClaimValue(constants, depth-1)
+		for _, name := range randomSlice(g, 0, 3, func() string { return pickRandom(g, claimNames) }) {
+			fields[name] = g.randomClaimValue(constants, depth-1)
 		}
 		return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 	}
-	return structpb.NewStringValue(validUTF8(w.randomValueNearPolicyLiteral(constants, kindClaim)))
+	return structpb.NewStringValue(validUTF8(g.randomValueNearPolicyLiteral(constants, kindClaim)))
 }

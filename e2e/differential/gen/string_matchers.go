@@ -13,55 +13,55 @@ import (
 func validUTF8(s string) string { return strings.ToValidUTF8(s, "") }
 
 // randomStringMatcher returns a random string matcher for values of kind k.
-func (w Generator) randomStringMatcher(k attributeKind) *matcherv3.StringMatcher {
-	m := &matcherv3.StringMatcher{IgnoreCase: w.chanceOneIn(4)}
-	switch w.IntN(6) {
+func (g Generator) randomStringMatcher(k attributeKind) *matcherv3.StringMatcher {
+	m := &matcherv3.StringMatcher{IgnoreCase: g.chanceOneIn(4)}
+	switch g.IntN(6) {
 	case 0, 1:
-		m.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: w.randomWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Exact{Exact: g.randomWord(k)}
 	case 2:
-		m.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: w.randomNonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: g.randomNonEmptyWord(k)}
 	case 3:
-		m.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: w.randomNonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: g.randomNonEmptyWord(k)}
 	case 4:
-		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: w.randomNonEmptyWord(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_Contains{Contains: g.randomNonEmptyWord(k)}
 	default:
 		m.IgnoreCase = false // Envoy rejects ignore_case with a regex
-		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: w.randomRegexMatcher(k)}
+		m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: g.randomRegexMatcher(k)}
 	}
 	return m
 }
 
 // randomRegexMatcher returns a random regular expression matcher. It uses only
 // syntax on which RE2 and its descendant, Go's regexp, agree.
-func (w Generator) randomRegexMatcher(k attributeKind) *matcherv3.RegexMatcher {
-	m := &matcherv3.RegexMatcher{Regex: w.randomRegex(k, 2)}
-	if w.chanceOneIn(8) {
+func (g Generator) randomRegexMatcher(k attributeKind) *matcherv3.RegexMatcher {
+	m := &matcherv3.RegexMatcher{Regex: g.randomRegex(k, 2)}
+	if g.chanceOneIn(8) {
 		m.Regex = "(?i)" + m.Regex
 	}
-	if w.chanceOneIn(16) {
+	if g.chanceOneIn(16) {
 		m.EngineType = &matcherv3.RegexMatcher_GoogleRe2{GoogleRe2: &matcherv3.RegexMatcher_GoogleRE2{}}
 	}
 	return m
 }
 
-func (w Generator) randomRegex(k attributeKind, depth int) string {
+func (g Generator) randomRegex(k attributeKind, depth int) string {
 	var b strings.Builder
-	for range 1 + w.IntN(3) {
-		switch n := w.IntN(14); {
+	for range 1 + g.IntN(3) {
+		switch n := g.IntN(14); {
 		case n < 4:
-			b.WriteString(regexp.QuoteMeta(w.randomWord(k)))
+			b.WriteString(regexp.QuoteMeta(g.randomWord(k)))
 		case n < 7:
-			b.WriteString(pickRandom(w, []string{".*", ".+", ".", ".?", "(.+/|)", ".{2,4}"}))
+			b.WriteString(pickRandom(g, []string{".*", ".+", ".", ".?", "(.+/|)", ".{2,4}"}))
 		case n < 9:
-			b.WriteString(pickRandom(w, []string{
+			b.WriteString(pickRandom(g, []string{
 				"[a-z]+", "[^/]*", "[0-9]+", `\d`, `\w+`, `\s`, `[[:alpha:]]*`, `\.`, "[^a]", `\pL`, `\x{e9}`, "/ns/",
 			}))
 		case n < 10:
-			b.WriteString(pickRandom(w, []string{"^", "$", `\b`}))
+			b.WriteString(pickRandom(g, []string{"^", "$", `\b`}))
 		case depth > 0 && n < 12:
-			b.WriteString("(" + w.randomRegex(k, depth-1) + "|" + w.randomRegex(k, depth-1) + ")")
+			b.WriteString("(" + g.randomRegex(k, depth-1) + "|" + g.randomRegex(k, depth-1) + ")")
 		case depth > 0:
-			b.WriteString("(?:" + w.randomRegex(k, depth-1) + ")" + pickRandom(w, []string{"?", "*", "+", "{1,2}"}))
+			b.WriteString("(?:" + g.randomRegex(k, depth-1) + ")" + pickRandom(g, []string{"?", "*", "+", "{1,2}"}))
 		}
 	}
 	if b.Len() == 0 {
@@ -72,20 +72,20 @@ func (w Generator) randomRegex(k attributeKind, depth int) string {
 
 // sampleRegexMatch returns a string that is likely to match the regular
 // expression expr.
-func (w Generator) sampleRegexMatch(expr string) string {
+func (g Generator) sampleRegexMatch(expr string) string {
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
 		return ""
 	}
 	var b strings.Builder
-	w.writeRegexMatch(&b, re)
+	g.writeRegexMatch(&b, re)
 	return b.String()
 }
 
-func (w Generator) writeRegexMatch(b *strings.Builder, re *syntax.Regexp) {
+func (g Generator) writeRegexMatch(b *strings.Builder, re *syntax.Regexp) {
 	repeat := func(lo, hi int) {
-		for range lo + w.IntN(hi-lo+1) {
-			w.writeRegexMatch(b, re.Sub[0])
+		for range lo + g.IntN(hi-lo+1) {
+			g.writeRegexMatch(b, re.Sub[0])
 		}
 	}
 	switch re.Op {
@@ -93,11 +93,11 @@ func (w Generator) writeRegexMatch(b *strings.Builder, re *syntax.Regexp) {
 		b.WriteString(string(re.Rune))
 	case syntax.OpCharClass:
 		if len(re.Rune) > 1 {
-			i := 2 * w.IntN(len(re.Rune)/2)
-			b.WriteRune(re.Rune[i] + rune(w.IntN(int(min(re.Rune[i+1]-re.Rune[i], 60))+1)))
+			i := 2 * g.IntN(len(re.Rune)/2)
+			b.WriteRune(re.Rune[i] + rune(g.IntN(int(min(re.Rune[i+1]-re.Rune[i], 60))+1)))
 		}
 	case syntax.OpAnyChar, syntax.OpAnyCharNotNL:
-		b.WriteString(pickRandom(w, []string{"a", "/", "1", "x", "é"}))
+		b.WriteString(pickRandom(g, []string{"a", "/", "1", "x", "é"}))
 	case syntax.OpStar:
 		repeat(0, 2)
 	case syntax.OpPlus:
@@ -107,30 +107,30 @@ func (w Generator) writeRegexMatch(b *strings.Builder, re *syntax.Regexp) {
 	case syntax.OpRepeat:
 		repeat(re.Min, max(re.Min, min(re.Max, re.Min+2)))
 	case syntax.OpCapture:
-		w.writeRegexMatch(b, re.Sub[0])
+		g.writeRegexMatch(b, re.Sub[0])
 	case syntax.OpConcat:
 		for _, sub := range re.Sub {
-			w.writeRegexMatch(b, sub)
+			g.writeRegexMatch(b, sub)
 		}
 	case syntax.OpAlternate:
-		w.writeRegexMatch(b, pickRandom(w, re.Sub))
+		g.writeRegexMatch(b, pickRandom(g, re.Sub))
 	}
 }
 
 // mutateString returns s after zero or more small random edits.
-func (w Generator) mutateString(s string) string {
-	for !w.chanceOneIn(2) {
-		s = w.mutateStringOnce(s)
+func (g Generator) mutateString(s string) string {
+	for !g.chanceOneIn(2) {
+		s = g.mutateStringOnce(s)
 	}
 	return s
 }
 
-func (w Generator) mutateStringOnce(s string) string {
+func (g Generator) mutateStringOnce(s string) string {
 	at := 0
 	if s != "" {
-		at = w.IntN(len(s))
+		at = g.IntN(len(s))
 	}
-	switch w.IntN(14) {
+	switch g.IntN(14) {
 	case 0:
 		return s[:at]
 	case 1:
@@ -141,9 +141,9 @@ func (w Generator) mutateStringOnce(s string) string {
 		}
 		return s
 	case 3:
-		return s + pickRandom(w, []string{"a", "/", ".", ",", " x", "0", ":80", "*"})
+		return s + pickRandom(g, []string{"a", "/", ".", ",", " x", "0", ":80", "*"})
 	case 4:
-		return pickRandom(w, []string{"a", "/", ".", ",", "x "}) + s
+		return pickRandom(g, []string{"a", "/", ".", ",", "x "}) + s
 	case 5:
 		if s == "" {
 			return s
@@ -154,14 +154,14 @@ func (w Generator) mutateStringOnce(s string) string {
 	case 7:
 		return strings.ToLower(s)
 	case 8:
-		return s[:at] + pickRandom(w, []string{"\xff", "\xc3", "\xe9", "\xc9", "日", "é", "\u2028", "\x80"}) + s[at:]
+		return s[:at] + pickRandom(g, []string{"\xff", "\xc3", "\xe9", "\xc9", "日", "é", "\u2028", "\x80"}) + s[at:]
 	case 9:
 		return s + "," + s
 	case 10:
 		return ""
 	case 11:
-		if w.chanceOneIn(8) {
-			return s + strings.Repeat("a", 1000+w.IntN(3000))
+		if g.chanceOneIn(8) {
+			return s + strings.Repeat("a", 1000+g.IntN(3000))
 		}
 		return s + s
 	case 12:

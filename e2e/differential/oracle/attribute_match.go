@@ -103,15 +103,15 @@ type cidrRange interface {
 	GetPrefixLen() *wrapperspb.UInt32Value
 }
 
-func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
+func (e *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	if !addr.IsValid() {
-		return w.matchUnknownAddr(certain)
+		return e.matchUnknownAddr(certain)
 	}
 	prefix := netip.MustParseAddr(m.GetAddressPrefix())
 	bits := min(int(m.GetPrefixLen().GetValue()), prefix.BitLen())
 	rng := netip.PrefixFrom(prefix, bits).Masked()
 	return rng.Contains(addr) ||
-		w.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
+		e.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
 // matchUnknownAddr returns the result of an IP address or port condition when
@@ -121,36 +121,36 @@ func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 // which fails closed. certain is true if the condition must be true for every
 // possible address, as in an ALLOW rule; the result is then false. If one
 // possible address is enough, as in a DENY rule, the result is true.
-func (w *evaluator) matchUnknownAddr(certain bool) bool {
-	return w.enabledDeviations&DeviationUnknownAddress != 0 && !certain
+func (e *evaluator) matchUnknownAddr(certain bool) bool {
+	return e.enabledDeviations&DeviationUnknownAddress != 0 && !certain
 }
 
-func (w *evaluator) matchPortRange(from, to int32, certain bool) bool {
-	if !w.Destination.IsValid() {
-		return w.matchUnknownAddr(certain)
+func (e *evaluator) matchPortRange(from, to int32, certain bool) bool {
+	if !e.Destination.IsValid() {
+		return e.matchUnknownAddr(certain)
 	}
-	port := int32(w.Destination.Port())
+	port := int32(e.Destination.Port())
 	return from <= port && port < to
 }
 
-func (w *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
-	if w.Peer == nil {
+func (e *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
+	if e.Peer == nil {
 		// The connection has no TLS, or TLS without a client certificate. In
 		// the second case, Envoy sees a peer without names.
-		return w.Scheme == "https" && w.enabledDeviations&DeviationNoCertificate == 0 &&
+		return e.Scheme == "https" && e.enabledDeviations&DeviationNoCertificate == 0 &&
 			(m.GetPrincipalName() == nil || matchString(m.GetPrincipalName(), ""))
 	}
 	if m.GetPrincipalName() == nil {
 		return true
 	}
-	names := slices.Concat(w.Peer.URISANs, w.Peer.DNSSANs, []string{w.Peer.Subject})
+	names := slices.Concat(e.Peer.URISANs, e.Peer.DNSSANs, []string{e.Peer.Subject})
 	return slices.ContainsFunc(names, func(name string) bool { return matchString(m.GetPrincipalName(), name) })
 }
 
-func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
-	v, ok := w.FilterState.FilterState(m.GetKey())
+func (e *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
+	v, ok := e.FilterState.FilterState(m.GetKey())
 	if m.GetKey() == authz.PeerDirectRemoteIP {
-		v, ok = w.DirectRemoteIP.String(), w.DirectRemoteIP.IsValid()
+		v, ok = e.DirectRemoteIP.String(), e.DirectRemoteIP.IsValid()
 	}
 	if !ok {
 		return false
@@ -160,22 +160,22 @@ func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bo
 	}
 	addr, err := netip.ParseAddr(v)
 	if err != nil { // the value is not an address
-		return w.matchUnknownAddr(certain)
+		return e.matchUnknownAddr(certain)
 	}
 	invert := m.GetAddressMatch().GetInvertMatch()
 	in := slices.ContainsFunc(m.GetAddressMatch().GetRanges(), func(r *xdscorev3.CidrRange) bool {
-		return w.matchCIDR(addr, r, certain != invert)
+		return e.matchCIDR(addr, r, certain != invert)
 	})
 	return in != invert
 }
 
-func (w *evaluator) matchMetadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) bool {
-	if from == authz.RouteMetadata && !w.HTTP {
+func (e *evaluator) matchMetadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) bool {
+	if from == authz.RouteMetadata && !e.HTTP {
 		return false // no route, so false even if inverted
 	}
 	var v *structpb.Value
-	if w.Metadata != nil {
-		fields := w.Metadata.Metadata(from, m.GetFilter()).GetFields()
+	if e.Metadata != nil {
+		fields := e.Metadata.Metadata(from, m.GetFilter()).GetFields()
 		for _, segment := range m.GetPath() {
 			v = fields[segment.GetKey()]
 			fields = v.GetStructValue().GetFields()
@@ -221,12 +221,12 @@ func matchValue(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 // matchTemplate reports whether the request's path matches the URI template in
 // m. It converts the template to a regular expression, which makes it
 // independent of the implementation of authz.Template.
-func (w *evaluator) matchTemplate(m *corev3.TypedExtensionConfig) bool {
+func (e *evaluator) matchTemplate(m *corev3.TypedExtensionConfig) bool {
 	var config uritemplatev3.UriTemplateMatchConfig
 	if err := m.GetTypedConfig().UnmarshalTo(&config); err != nil {
 		panic(err)
 	}
-	path, ok := w.pathWithoutQuery()
+	path, ok := e.pathWithoutQuery()
 	return ok && templateRegex(config.GetPathTemplate()).MatchString(path)
 }
 

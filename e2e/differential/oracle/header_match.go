@@ -27,8 +27,8 @@ var InlineHeaders = []string{
 
 // headerValues returns the values of the named header or pseudo-header, one for
 // each line received.
-func (w *evaluator) headerValues(name string) []string {
-	if !w.HTTP {
+func (e *evaluator) headerValues(name string) []string {
+	if !e.HTTP {
 		return nil
 	}
 	one := func(v string) []string {
@@ -39,17 +39,17 @@ func (w *evaluator) headerValues(name string) []string {
 	}
 	switch name {
 	case ":method":
-		return one(w.Method)
+		return one(e.Method)
 	case ":scheme":
-		return one(w.Scheme)
+		return one(e.Scheme)
 	case ":path":
-		return one(w.Path)
+		return one(e.Path)
 	case ":authority", "host":
-		return []string{w.Authority} // Host is required, and may be empty
+		return []string{e.Authority} // Host is required, and may be empty
 	}
 	var all []string
 	for i := 0; ; i++ {
-		v, ok := w.Headers.Header(name, i)
+		v, ok := e.Headers.Header(name, i)
 		if !ok {
 			return all
 		}
@@ -57,9 +57,9 @@ func (w *evaluator) headerValues(name string) []string {
 	}
 }
 
-func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
+func (e *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	name := strings.ToLower(m.GetName())
-	values := w.headerValues(name)
+	values := e.headerValues(name)
 	if len(values) == 0 && m.GetTreatMissingHeaderAsEmpty() {
 		values = []string{""}
 	}
@@ -74,12 +74,12 @@ func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	}
 	invert := m.GetInvertMatch()
 	// The matcher only has to possibly match.
-	if certain == invert && w.enabledDeviations&DeviationHostCaseInsensitive != 0 &&
+	if certain == invert && e.enabledDeviations&DeviationHostCaseInsensitive != 0 &&
 		(name == ":authority" || name == "host") {
 		m = caseInsensitiveMatcher(m)
 	}
 	test := func(v string) bool { return matchHeaderValue(m, v) != invert }
-	if w.enabledDeviations&DeviationRepeatedHeader == 0 || len(values) == 1 {
+	if e.enabledDeviations&DeviationRepeatedHeader == 0 || len(values) == 1 {
 		if slices.Contains(InlineHeaders, name) {
 			values = []string{joinHeaderValues(name, values)}
 		}
@@ -158,16 +158,16 @@ func caseInsensitiveMatcher(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	return m
 }
 
-func (w *evaluator) matchURLPath(m *matcherv3.PathMatcher) bool {
-	path, ok := w.pathWithoutQuery()
+func (e *evaluator) matchURLPath(m *matcherv3.PathMatcher) bool {
+	path, ok := e.pathWithoutQuery()
 	return ok && matchString(m.GetPath(), path)
 }
 
-func (w *evaluator) pathWithoutQuery() (string, bool) {
-	if !w.HTTP || w.Path == "" {
+func (e *evaluator) pathWithoutQuery() (string, bool) {
+	if !e.HTTP || e.Path == "" {
 		return "", false
 	}
-	path, _, _ := strings.Cut(w.Path, "?")
+	path, _, _ := strings.Cut(e.Path, "?")
 	path, _, _ = strings.Cut(path, "#")
 	return path, true
 }

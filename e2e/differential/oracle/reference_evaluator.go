@@ -65,13 +65,13 @@ var EnvoyDeviationDescriptions = map[EnvoyDeviation]string{
 	DeviationForwardedAddress:    "the peer behind x-forwarded-for",
 }
 
-// Decide returns the outcome of the RBAC filter chain s for the request r. It
+// Decide returns the outcome of the RBAC filter chain p for the request r. It
 // behaves like Envoy, except for the given deviations, which are deliberate
 // differences of package authz.
-func Decide(s *pair.ChainPolicies, r *authz.Request, deviations EnvoyDeviation) pair.ChainResult {
+func Decide(p *pair.ChainPolicies, r *authz.Request, deviations EnvoyDeviation) pair.ChainResult {
 	a := pair.ChainResult{Allowed: true}
 	last := 0
-	for i, f := range s.Filters {
+	for i, f := range p.Filters {
 		last = i
 		out := &a.OutcomePerFilter[i]
 		if f.ShadowRules != nil {
@@ -91,7 +91,7 @@ func Decide(s *pair.ChainPolicies, r *authz.Request, deviations EnvoyDeviation) 
 		}
 		out.MatchedPolicy, out.Result = policy, result
 	}
-	a.ClearUnobservable(last, s.IsNetworkFilter)
+	a.ClearUnobservable(last, p.IsNetworkFilter)
 	return a
 }
 
@@ -109,14 +109,14 @@ func whitespaceToUnderscore(c rune) rune {
 // "denied".
 func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, deviations EnvoyDeviation) (policy, result string) {
 	certain := rules.GetAction() == rbacv3.RBAC_ALLOW
-	w := evaluator{r, deviations, !certain}
+	e := evaluator{r, deviations, !certain}
 	for _, name := range slices.Sorted(maps.Keys(rules.GetPolicies())) {
 		p := rules.GetPolicies()[name]
 		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool {
-			return w.matchPermission(m, certain)
+			return e.matchPermission(m, certain)
 		}) &&
 			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool {
-				return w.matchPrincipal(m, certain)
+				return e.matchPrincipal(m, certain)
 			}) {
 			if rules.GetAction() == rbacv3.RBAC_DENY {
 				return name, resultDenied
@@ -144,82 +144,82 @@ type evaluator struct {
 	isDenyOrLogPolicy bool
 }
 
-func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
+func (e *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
 	switch m := m.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		for _, one := range m.AndRules.GetRules() {
-			if !w.matchPermission(one, certain) {
+			if !e.matchPermission(one, certain) {
 				return false
 			}
 		}
 		return true
 	case *rbacv3.Permission_OrRules:
 		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool {
-			return w.matchPermission(one, certain)
+			return e.matchPermission(one, certain)
 		})
 	case *rbacv3.Permission_NotRule:
-		return !w.matchPermission(m.NotRule, !certain)
+		return !e.matchPermission(m.NotRule, !certain)
 	case *rbacv3.Permission_Any:
 		return true
 	case *rbacv3.Permission_Header:
-		return w.matchHeader(m.Header, certain)
+		return e.matchHeader(m.Header, certain)
 	case *rbacv3.Permission_UrlPath:
-		return w.matchURLPath(m.UrlPath)
+		return e.matchURLPath(m.UrlPath)
 	case *rbacv3.Permission_UriTemplate:
-		return w.matchTemplate(m.UriTemplate)
+		return e.matchTemplate(m.UriTemplate)
 	case *rbacv3.Permission_DestinationIp:
-		return w.matchCIDR(w.Destination.Addr(), m.DestinationIp, certain)
+		return e.matchCIDR(e.Destination.Addr(), m.DestinationIp, certain)
 	case *rbacv3.Permission_DestinationPort:
-		return w.matchPortRange(int32(m.DestinationPort), int32(m.DestinationPort)+1, certain)
+		return e.matchPortRange(int32(m.DestinationPort), int32(m.DestinationPort)+1, certain)
 	case *rbacv3.Permission_DestinationPortRange:
-		return w.matchPortRange(m.DestinationPortRange.GetStart(), m.DestinationPortRange.GetEnd(), certain)
+		return e.matchPortRange(m.DestinationPortRange.GetStart(), m.DestinationPortRange.GetEnd(), certain)
 	case *rbacv3.Permission_RequestedServerName:
-		return matchString(m.RequestedServerName, w.ServerName)
+		return matchString(m.RequestedServerName, e.ServerName)
 	case *rbacv3.Permission_Metadata:
-		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
+		return e.matchMetadata(m.Metadata, authz.DynamicMetadata)
 	case *rbacv3.Permission_SourcedMetadata:
-		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
+		return e.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
 	}
 	panic(fmt.Sprintf("the oracle does not know %T", m.GetRule()))
 }
 
-func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
+func (e *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 	switch m := m.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		for _, one := range m.AndIds.GetIds() {
-			if !w.matchPrincipal(one, certain) {
+			if !e.matchPrincipal(one, certain) {
 				return false
 			}
 		}
 		return true
 	case *rbacv3.Principal_OrIds:
 		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool {
-			return w.matchPrincipal(one, certain)
+			return e.matchPrincipal(one, certain)
 		})
 	case *rbacv3.Principal_NotId:
-		return !w.matchPrincipal(m.NotId, !certain)
+		return !e.matchPrincipal(m.NotId, !certain)
 	case *rbacv3.Principal_Any:
 		return true
 	case *rbacv3.Principal_Header:
-		return w.matchHeader(m.Header, certain)
+		return e.matchHeader(m.Header, certain)
 	case *rbacv3.Principal_UrlPath:
-		return w.matchURLPath(m.UrlPath)
+		return e.matchURLPath(m.UrlPath)
 	case *rbacv3.Principal_SourceIp:
-		return w.matchCIDR(w.SourceIP, m.SourceIp, certain)
+		return e.matchCIDR(e.SourceIP, m.SourceIp, certain)
 	case *rbacv3.Principal_DirectRemoteIp:
-		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
+		return e.matchCIDR(e.DirectRemoteIP, m.DirectRemoteIp, certain)
 	case *rbacv3.Principal_RemoteIp:
-		also := w.isDenyOrLogPolicy && !certain && w.enabledDeviations&DeviationForwardedAddress != 0 &&
-			w.AlsoRemoteIP.IsValid()
-		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
+		also := e.isDenyOrLogPolicy && !certain && e.enabledDeviations&DeviationForwardedAddress != 0 &&
+			e.AlsoRemoteIP.IsValid()
+		return e.matchCIDR(e.RemoteIP, m.RemoteIp, certain) || also && e.matchCIDR(e.AlsoRemoteIP, m.RemoteIp, certain)
 	case *rbacv3.Principal_Authenticated_:
-		return w.matchAuthenticated(m.Authenticated)
+		return e.matchAuthenticated(m.Authenticated)
 	case *rbacv3.Principal_FilterState:
-		return w.matchFilterState(m.FilterState, certain)
+		return e.matchFilterState(m.FilterState, certain)
 	case *rbacv3.Principal_Metadata:
-		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
+		return e.matchMetadata(m.Metadata, authz.DynamicMetadata)
 	case *rbacv3.Principal_SourcedMetadata:
-		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
+		return e.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
 	}
 	panic(fmt.Sprintf("the oracle does not know %T", m.GetIdentifier()))
 }

@@ -17,26 +17,26 @@ import (
 func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 	changed := map[oracle.EnvoyDeviation]int{}
 	for i := range uint64(3000) {
-		w := gen.New(11, i)
+		g := gen.New(11, i)
 		network := i%7 == 0
-		s := w.RandomRBACPolicySet(network)
+		p := g.RandomRBACPolicySet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.RandomIstioPolicySet(network); err != nil {
+			if p, err = g.RandomIstioPolicySet(network); err != nil {
 				t.Fatal(err)
 			}
 		}
-		compiled, err := s.Compile()
+		compiled, err := p.Compile()
 		if err != nil {
 			t.Fatal(err)
 		}
 		var c *pair.ConnSettings
 		if network {
-			c = w.RandomConn(nil)
+			c = g.RandomConn(nil)
 		} else {
-			c = w.RandomConn(&pair.EnvoyListeners[w.IntN(len(pair.EnvoyListeners))])
+			c = g.RandomConn(&pair.EnvoyListeners[g.IntN(len(pair.EnvoyListeners))])
 		}
-		for _, r := range w.RandomRequests(s, 10) {
+		for _, r := range g.RandomRequests(p, 10) {
 			view, ok := r.ToAuthzRequest(c, 8080)
 			if !ok {
 				continue
@@ -45,13 +45,13 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := oracle.Decide(s, view, oracle.AllDeviations)
+			all := oracle.Decide(p, view, oracle.AllDeviations)
 			if ours != all {
 				t.Fatalf("stream %d: Decide() = %+v, want the oracle's %+v\n%s\n%v",
-					i, ours, all, describeRequest(view, c), s.Filters)
+					i, ours, all, describeRequest(view, c), p.Filters)
 			}
 			for e := range oracle.EnvoyDeviationDescriptions {
-				if oracle.Decide(s, view, oracle.AllDeviations&^e) != all {
+				if oracle.Decide(p, view, oracle.AllDeviations&^e) != all {
 					changed[e]++
 				}
 			}

@@ -39,8 +39,8 @@ func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 
 // HTTPFilterConfig returns the configuration of the i-th filter as an HTTP
 // filter.
-func (s *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
-	f := s.Filters[i]
+func (p *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
+	f := p.Filters[i]
 	return &httpv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
 		ShadowRulesStatPrefix: StatPrefix(i),
@@ -49,8 +49,8 @@ func (s *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 
 // NetworkFilterConfig returns the configuration of the i-th filter as a network
 // filter.
-func (s *ChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
-	f := s.Filters[i]
+func (p *ChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
+	f := p.Filters[i]
 	return &networkv3.RBAC{
 		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
 	}
@@ -63,17 +63,17 @@ type CompiledPolicySet struct {
 	isNetworkFilter bool
 }
 
-// Compile compiles the RBAC filters of s with package rbac, as the proxy does,
+// Compile compiles the RBAC filters of p with package rbac, as the proxy does,
 // so that package authz can evaluate them.
-func (s *ChainPolicies) Compile() (*CompiledPolicySet, error) {
-	c := &CompiledPolicySet{isNetworkFilter: s.IsNetworkFilter}
-	for i := range s.Filters {
+func (p *ChainPolicies) Compile() (*CompiledPolicySet, error) {
+	c := &CompiledPolicySet{isNetworkFilter: p.IsNetworkFilter}
+	for i := range p.Filters {
 		var f *rbac.Filter
 		var err error
-		if s.IsNetworkFilter {
-			f, err = rbac.FromNetwork(s.NetworkFilterConfig(i))
+		if p.IsNetworkFilter {
+			f, err = rbac.FromNetwork(p.NetworkFilterConfig(i))
 		} else {
-			f, err = rbac.FromHTTP(s.HTTPFilterConfig(i))
+			f, err = rbac.FromHTTP(p.HTTPFilterConfig(i))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("filter %d: %w", i, err)
@@ -111,13 +111,13 @@ type FilterOutcome struct {
 // Envoy does not record them. For a denied HTTP request, it clears all results
 // of the denying filter, because Envoy records them only after sending the
 // response. ResponseCodeDetails is kept and still describes the denial.
-func (a *ChainResult) ClearUnobservable(lastFilterIndex int, network bool) {
+func (r *ChainResult) ClearUnobservable(lastFilterIndex int, network bool) {
 	if network {
-		for i := range a.OutcomePerFilter {
-			a.OutcomePerFilter[i].MatchedPolicy, a.OutcomePerFilter[i].Result = "", ""
+		for i := range r.OutcomePerFilter {
+			r.OutcomePerFilter[i].MatchedPolicy, r.OutcomePerFilter[i].Result = "", ""
 		}
-	} else if !a.Allowed {
-		a.OutcomePerFilter[lastFilterIndex] = FilterOutcome{}
+	} else if !r.Allowed {
+		r.OutcomePerFilter[lastFilterIndex] = FilterOutcome{}
 	}
 }
 

@@ -92,12 +92,12 @@ func (r *Reply) Outcome() (pair.ChainResult, error) {
 
 // fillOutcomeFromMetadata sets the per-filter results in a from the dynamic
 // metadata of the RBAC filters.
-func fillOutcomeFromMetadata(a *pair.ChainResult, fields map[string]string) error {
+func fillOutcomeFromMetadata(r *pair.ChainResult, fields map[string]string) error {
 	for key, value := range fields {
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxRBACFilters {
 			return fmt.Errorf("metadata has an unexpected key %q", key)
 		}
-		f := &a.OutcomePerFilter[key[1]-'0']
+		f := &r.OutcomePerFilter[key[1]-'0']
 		switch key[3:] {
 		case "enforced_effective_policy_id":
 			f.MatchedPolicy = value

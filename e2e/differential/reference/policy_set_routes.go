@@ -34,13 +34,13 @@ func marshalRoutes(sets []*pair.ChainPolicies, generation int) ([]byte, error) {
 		}}
 		return err
 	}
-	for i, s := range sets {
+	for i, p := range sets {
 		r := &routev3.Route{
 			Metadata:             &corev3.Metadata{FilterMetadata: pair.RouteMetadata()},
 			TypedPerFilterConfig: map[string]*anypb.Any{},
 		}
-		for k := range s.Filters {
-			a, err := anypb.New(&httpv3.RBACPerRoute{Rbac: s.HTTPFilterConfig(k)})
+		for k := range p.Filters {
+			a, err := anypb.New(&httpv3.RBACPerRoute{Rbac: p.HTTPFilterConfig(k)})
 			if err != nil {
 				return nil, err
 			}

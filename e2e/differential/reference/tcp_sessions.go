@@ -128,7 +128,7 @@ func (s *TCPSession) probeEcho(port uint16, id int) (bool, error) {
 
 func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 	var chains jsonList
-	for i, s := range sets {
+	for i, p := range sets {
 		filters := jsonList{
 			typedExtension("state", "envoy.extensions.filters.network.set_filter_state.v3.Config",
 				jsonObject{"on_new_connection": jsonList{jsonObject{
@@ -138,8 +138,8 @@ func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 					}},
 				}, clientAddressRule()}}),
 		}
-		for k := range s.Filters {
-			b, err := protojson.Marshal(s.NetworkFilterConfig(k))
+		for k := range p.Filters {
+			b, err := protojson.Marshal(p.NetworkFilterConfig(k))
 			if err != nil {
 				return nil, err
 			}

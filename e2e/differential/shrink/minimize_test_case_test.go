@@ -25,9 +25,9 @@ func TestShrink(t *testing.T) {
 	}
 	shrunk := 0
 	for i := range uint64(200) {
-		w := gen.New(13, i)
-		s := w.RandomRBACPolicySet(false)
-		p := shrink.PolicyRequestPair{PolicySet: s, Request: w.RandomRequests(s, 1)[0]}
+		g := gen.New(13, i)
+		s := g.RandomRBACPolicySet(false)
+		p := shrink.PolicyRequestPair{PolicySet: s, Request: g.RandomRequests(s, 1)[0]}
 		if !faulty(p) {
 			continue
 		}
@@ -60,10 +60,10 @@ func TestShrink(t *testing.T) {
 	}
 }
 
-// countPolicies returns the number of enforced and shadow policies in s.
-func countPolicies(s *pair.ChainPolicies) int {
+// countPolicies returns the number of enforced and shadow policies in p.
+func countPolicies(p *pair.ChainPolicies) int {
 	n := 0
-	for _, f := range s.Filters {
+	for _, f := range p.Filters {
 		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
 			n += len(rules.GetPolicies())
 		}

@@ -40,9 +40,9 @@ type podConfig struct {
 
 // startPod starts a copy of the test binary that acts as an upstream pod and
 // listens on addr.
-func startPod(t *testing.T, s *sidebyside.ProxyUnderTest, addr string) *podProcess {
+func startPod(t *testing.T, ut *sidebyside.ProxyUnderTest, addr string) *podProcess {
 	t.Helper()
-	id := s.PodTLSConfig().Certificates[0]
+	id := ut.PodTLSConfig().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
 	testutil.NoError(t, err)
 	cmd := exec.Command(os.Args[0])

@@ -107,8 +107,8 @@ type jsonObject = map[string]any
 func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		AllowedMethod: http.MethodGet,
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			addExtraPodEndpoints(r, s.LoopbackNetworkPrefix)
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			addExtraPodEndpoints(r, ut.LoopbackNetworkPrefix)
 		},
 		ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) { serveOKResponses(c) },
 	})
@@ -190,9 +190,9 @@ func addExtraPodEndpoints(r *testmesh.XDSResources, network string) {
 
 // countUnresponsiveEndpoints returns the number of endpoints that the
 // waypoint's /clusters endpoint flags as unresponsive.
-func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxyUnderTest) int {
+func countUnresponsiveEndpoints(t *testing.T, ut *sidebyside.ProxyUnderTest) int {
 	t.Helper()
-	text, err := s.Proxy.(interface {
+	text, err := ut.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
 	}).AdminRequest(t.Context(), http.MethodGet, "/clusters")
 	testutil.NoError(t, err)
@@ -204,10 +204,10 @@ func countUnresponsiveEndpoints(t *testing.T, s *sidebyside.ProxyUnderTest) int 
 // tunnels with stalled requests do not exhaust a connection's stream limit.
 type openLoopClients [8]*http.Client
 
-func newOpenLoopClients(s *sidebyside.ProxyUnderTest) *openLoopClients {
+func newOpenLoopClients(ut *sidebyside.ProxyUnderTest) *openLoopClients {
 	l := &openLoopClients{}
 	for i := range l {
-		c := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+		c := ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
 		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
 		l[i] = c
 	}

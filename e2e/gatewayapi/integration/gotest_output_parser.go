@@ -30,15 +30,15 @@ type TestOutputParser struct {
 var testStatusLine = regexp.MustCompile(`^\s*(?:=== RUN  |--- (PASS|FAIL|SKIP):) +(\S+)`)
 
 // Write parses the next chunk of test output. It never returns an error.
-func (r *TestOutputParser) Write(p []byte) (int, error) {
-	if r.outcomeByTest == nil {
-		r.outcomeByTest = map[string]string{}
+func (op *TestOutputParser) Write(p []byte) (int, error) {
+	if op.outcomeByTest == nil {
+		op.outcomeByTest = map[string]string{}
 	}
-	lines := strings.Split(r.partialLine+string(p), "\n")
-	r.partialLine = lines[len(lines)-1]
+	lines := strings.Split(op.partialLine+string(p), "\n")
+	op.partialLine = lines[len(lines)-1]
 	for _, line := range lines[:len(lines)-1] {
 		if found := testStatusLine.FindStringSubmatch(line); found != nil {
-			r.outcomeByTest[found[2]] = map[string]string{
+			op.outcomeByTest[found[2]] = map[string]string{
 				"PASS": OutcomePass, "SKIP": OutcomeSkip, "FAIL": OutcomeFail, "": OutcomeFail,
 			}[found[1]]
 		}
@@ -49,9 +49,9 @@ func (r *TestOutputParser) Write(p []byte) (int, error) {
 // OutcomesByTestName returns the outcome of each top-level test. A test that
 // passes although all of its subtests were skipped is reported as skipped,
 // because Istio skips the cases that the mesh cannot run.
-func (r *TestOutputParser) OutcomesByTestName() map[string]string {
+func (op *TestOutputParser) OutcomesByTestName() map[string]string {
 	hasSubtests := map[string]bool{} // tests and subtests that have subtests
-	for name := range r.outcomeByTest {
+	for name := range op.outcomeByTest {
 		for at, c := range name {
 			if c == '/' {
 				hasSubtests[name[:at]] = true
@@ -59,13 +59,13 @@ func (r *TestOutputParser) OutcomesByTestName() map[string]string {
 		}
 	}
 	hasPassingLeaf := map[string]bool{} // top-level tests in which something passed
-	for name, outcome := range r.outcomeByTest {
+	for name, outcome := range op.outcomeByTest {
 		if test, _, _ := strings.Cut(name, "/"); outcome == OutcomePass && !hasSubtests[name] {
 			hasPassingLeaf[test] = true
 		}
 	}
 	outcomes := map[string]string{}
-	for name, outcome := range r.outcomeByTest {
+	for name, outcome := range op.outcomeByTest {
 		switch {
 		case strings.Contains(name, "/"):
 		case outcome == OutcomePass && !hasPassingLeaf[name]:

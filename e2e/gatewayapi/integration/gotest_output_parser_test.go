@@ -33,11 +33,11 @@ panic: a sidecar was wanted
 		"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip,
 		"TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail,
 	}
-	var r TestOutputParser
-	if _, err := io.Copy(&r, iotest.HalfReader(strings.NewReader(output))); err != nil {
+	var op TestOutputParser
+	if _, err := io.Copy(&op, iotest.HalfReader(strings.NewReader(output))); err != nil {
 		t.Fatal(err)
 	}
-	if got := r.OutcomesByTestName(); !maps.Equal(got, want) {
+	if got := op.OutcomesByTestName(); !maps.Equal(got, want) {
 		t.Errorf("OutcomesByTestName() = %v, want %v", got, want)
 	}
 }

@@ -92,13 +92,13 @@ type receiveWindow struct {
 
 // recordBytesRead records that n more bytes have been read. It returns the
 // increment to send in a WINDOW_UPDATE, or 0 if none is due yet.
-func (c *receiveWindow) recordBytesRead(n int64) uint32 {
-	if c.unacked += n; c.unacked == 0 || c.unacked < c.availableBytes/2 {
+func (w *receiveWindow) recordBytesRead(n int64) uint32 {
+	if w.unacked += n; w.unacked == 0 || w.unacked < w.availableBytes/2 {
 		return 0
 	}
-	n = c.unacked
-	c.availableBytes += n
-	c.unacked = 0
+	n = w.unacked
+	w.availableBytes += n
+	w.unacked = 0
 	return uint32(n) // at most the window size
 }
 
@@ -159,9 +159,9 @@ func (c *Conn) start(more ...http2.Setting) error {
 // The caller must hold the connection's mu.
 type frameWriter struct{ conn *Conn }
 
-func (o frameWriter) Write(p []byte) (int, error) {
-	o.conn.outBuf = append(o.conn.outBuf, p...)
-	o.conn.sendStateChanged.Broadcast()
+func (w frameWriter) Write(p []byte) (int, error) {
+	w.conn.outBuf = append(w.conn.outBuf, p...)
+	w.conn.sendStateChanged.Broadcast()
 	return len(p), nil
 }
 

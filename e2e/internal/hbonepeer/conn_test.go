@@ -101,13 +101,13 @@ func TestTunnelsTransferMoreThanWindowSize(t *testing.T) {
 // WINDOW_UPDATE when a third of the flow control window has been read, and not
 // earlier.
 func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
-	c := receiveWindow{availableBytes: StreamWindowBytes}
+	w := receiveWindow{availableBytes: StreamWindowBytes}
 	for sent := 0; ; sent += 1000 {
-		c.availableBytes -= 1000
-		if n := c.recordBytesRead(1000); n > 0 {
-			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 || c.availableBytes != StreamWindowBytes {
+		w.availableBytes -= 1000
+		if n := w.recordBytesRead(1000); n > 0 {
+			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 || w.availableBytes != StreamWindowBytes {
 				t.Errorf("WINDOW_UPDATE = %d bytes with a window of %d, want about a third and a full window",
-					n, c.availableBytes)
+					n, w.availableBytes)
 			}
 			return
 		}

@@ -122,11 +122,11 @@ type ProxyKind struct {
 
 // UnsupportedReason returns the reason why this kind of proxy cannot run with
 // the given setup, or "" if it can.
-func (s ProxyKind) UnsupportedReason(setup ProxySetup) string {
-	if s.ExplainIfSetupUnsupported == nil {
+func (k ProxyKind) UnsupportedReason(setup ProxySetup) string {
+	if k.ExplainIfSetupUnsupported == nil {
 		return ""
 	}
-	return s.ExplainIfSetupUnsupported(setup)
+	return k.ExplainIfSetupUnsupported(setup)
 }
 
 // Envoy returns the [ProxyKind] for an Envoy without Istio's extensions. If

@@ -42,21 +42,21 @@ func TestWaypointAllowsAndDeniesRequests(t *testing.T) {
 	checkAllProtocols(t, proxyproc.Waypoint(binary))
 }
 
-func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
+func checkAllProtocols(t *testing.T, k proxyproc.ProxyKind) {
 	for name, policy := range map[string]testmesh.AllowPolicyOptions{
 		"method": {}, "principal": {MatchPrincipal: true}, "hundred": {PolicyCount: 100, MatchPrincipal: true},
 	} {
-		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
+		t.Run(name, func(t *testing.T) { checkHTTP1(t, k, policy) })
 	}
 	t.Run("uploads", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}})
+		p := startProxy(t, k, testmesh.Config{Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}})
 		target := p.loadTargetFor(p.clientIdentity)
 		p.sendHTTP1(target, target.NewUploadRequest(0), target.NewDeniedGetRequest("/"),
 			target.NewUploadRequest(3_000_000), target.NewUploadRequest(1))
 		p.checkBackendRequestCount(3)
 	})
 	t.Run("http2", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{PortProtocol: testmesh.HTTP2})
+		p := startProxy(t, k, testmesh.Config{PortProtocol: testmesh.HTTP2})
 		target := p.loadTargetFor(p.clientIdentity)
 		get := target.HTTP2Get("/", backend.DefaultBodyLength)
 		p.sendHTTP2(target, get, target.NewDeniedHTTP2Request("POST", "/"), get)
@@ -65,7 +65,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		p.checkBackendRequestCount(3)
 	})
 	t.Run("grpc", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{
+		p := startProxy(t, k, testmesh.Config{
 			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
 		})
 		target := p.loadTargetFor(p.clientIdentity)
@@ -74,7 +74,7 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 		p.checkBackendRequestCount(2)
 	})
 	t.Run("tcp", func(t *testing.T) {
-		p := startProxy(t, s, testmesh.Config{
+		p := startProxy(t, k, testmesh.Config{
 			PortProtocol: testmesh.TCP, Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true},
 		})
 		p.runInTunnel(p.loadTargetFor(p.clientIdentity), func(tunnel *load.Tunnel) error {
@@ -92,8 +92,8 @@ func checkAllProtocols(t *testing.T, s proxyproc.ProxyKind) {
 	})
 }
 
-func checkHTTP1(t *testing.T, s proxyproc.ProxyKind, policy testmesh.AllowPolicyOptions) {
-	p := startProxy(t, s, testmesh.Config{Policy: policy})
+func checkHTTP1(t *testing.T, k proxyproc.ProxyKind, policy testmesh.AllowPolicyOptions) {
+	p := startProxy(t, k, testmesh.Config{Policy: policy})
 	target := p.loadTargetFor(p.clientIdentity)
 	get := target.NewGetRequest("/", backend.DefaultBodyLength)
 	p.sendHTTP1(target, get, get, target.NewDeniedPostRequest("/"),
@@ -115,7 +115,7 @@ type testProxy struct {
 	clientIdentity, deniedClientIdentity, waypointIdentity *testmesh.Identity
 }
 
-func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *testProxy {
+func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *testProxy {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	ca, err := testmesh.NewCA()
@@ -135,7 +135,7 @@ func startProxy(t *testing.T, s proxyproc.ProxyKind, config testmesh.Config) *te
 		issue("helloworld").TLSConfig(p.waypointIdentity.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
-	running, err := s.Start(ctx, proxyproc.ProxySetup{
+	running, err := k.Start(ctx, proxyproc.ProxySetup{
 		Config: config, Identity: p.waypointIdentity, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
 	})
 	testutil.NoError(t, err)

@@ -18,23 +18,23 @@ type Client struct {
 	lastLocalPort atomic.Int32
 }
 
-// Client returns a new HBONE client that connects to the proxy of s. Its
+// Client returns a new HBONE client that connects to the proxy of ut. Its
 // connections are closed when the test ends.
-func (s *ProxyUnderTest) Client() *Client {
-	c := &Client{proxySide: s}
+func (ut *ProxyUnderTest) Client() *Client {
+	c := &Client{proxySide: ut}
 	d := tls.Dialer{
-		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: s.loopbackAddr(1).AsSlice()}},
-		Config:    s.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint"),
+		NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: ut.loopbackAddr(1).AsSlice()}},
+		Config:    ut.clientIdentity.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint"),
 	}
 	c.pool.Dial = func() (net.Conn, error) {
-		conn, err := d.Dial("tcp", s.config.HBONEAddress())
+		conn, err := d.Dial("tcp", ut.config.HBONEAddress())
 		if err == nil {
 			// A port fits in int32.
 			c.lastLocalPort.Store(int32(conn.LocalAddr().(*net.TCPAddr).Port))
 		}
 		return conn, err
 	}
-	s.t.Cleanup(c.pool.Close)
+	ut.t.Cleanup(c.pool.Close)
 	return c
 }
 

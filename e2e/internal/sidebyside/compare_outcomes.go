@@ -128,12 +128,12 @@ func (l *Lab) CompareOutcomes(
 
 // fetchCounters returns the proxy's nonzero counters whose names contain one of
 // substrings.
-func (s *ProxyUnderTest) fetchCounters(substrings []string) jsonObject {
-	s.t.Helper()
-	text, err := s.Proxy.(interface {
+func (ut *ProxyUnderTest) fetchCounters(substrings []string) jsonObject {
+	ut.t.Helper()
+	text, err := ut.Proxy.(interface {
 		AdminRequest(ctx context.Context, method, path string) ([]byte, error)
-	}).AdminRequest(s.t.Context(), http.MethodGet, "/stats")
-	testutil.NoError(s.t, err)
+	}).AdminRequest(ut.t.Context(), http.MethodGet, "/stats")
+	testutil.NoError(ut.t, err)
 	out := jsonObject{}
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")

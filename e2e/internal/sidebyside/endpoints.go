@@ -12,11 +12,11 @@ import (
 // EDSCluster returns a cluster whose endpoints [ProxyUnderTest.SetEndpoints]
 // can replace. Call it from [Options.EditResources]. localities holds the
 // initial LocalityLbEndpoints.
-func (s *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, localities []any) map[string]any {
+func (ut *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, localities []any) map[string]any {
 	source := jsonObject{"ads": jsonObject{}}
 	// Envoy has no control plane here, but it watches files.
-	if s.Name == "Envoy" {
-		source = jsonObject{"path_config_source": jsonObject{"path": s.writeEndpointsFile(name, localities)}}
+	if ut.Name == "Envoy" {
+		source = jsonObject{"path_config_source": jsonObject{"path": ut.writeEndpointsFile(name, localities)}}
 	} else {
 		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
 	}
@@ -28,16 +28,16 @@ func (s *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, local
 
 // SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for
 // the proxy to apply them.
-func (s *ProxyUnderTest) SetEndpoints(name string, localities []any) {
-	s.t.Helper()
-	if s.Name == "Envoy" {
-		s.writeEndpointsFile(name, localities)
+func (ut *ProxyUnderTest) SetEndpoints(name string, localities []any) {
+	ut.t.Helper()
+	if ut.Name == "Envoy" {
+		ut.writeEndpointsFile(name, localities)
 		return
 	}
 	update, err := (&testmesh.XDSResources{Endpoints: []jsonObject{loadAssignment(name, localities)}}).ToXDS()
-	testutil.NoError(s.t, err)
-	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
-	testutil.NoError(s.t, err)
+	testutil.NoError(ut.t, err)
+	_, err = ut.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
+	testutil.NoError(ut.t, err)
 }
 
 func loadAssignment(name string, localities []any) jsonObject {
@@ -50,12 +50,12 @@ func loadAssignment(name string, localities []any) jsonObject {
 // writeEndpointsFile replaces the file from which Envoy reads the endpoints of
 // the named cluster, and returns the file's path. It renames a temporary file
 // into place, because Envoy reloads the file only after a rename.
-func (s *ProxyUnderTest) writeEndpointsFile(name string, localities []any) string {
-	s.t.Helper()
+func (ut *ProxyUnderTest) writeEndpointsFile(name string, localities []any) string {
+	ut.t.Helper()
 	text, err := json.Marshal(jsonObject{"resources": []any{loadAssignment(name, localities)}})
-	testutil.NoError(s.t, err)
-	path := filepath.Join(s.TempDir, name+".json")
-	testutil.NoError(s.t, os.WriteFile(path+".new", text, 0o600))
-	testutil.NoError(s.t, os.Rename(path+".new", path))
+	testutil.NoError(ut.t, err)
+	path := filepath.Join(ut.TempDir, name+".json")
+	testutil.NoError(ut.t, os.WriteFile(path+".new", text, 0o600))
+	testutil.NoError(ut.t, os.Rename(path+".new", path))
 	return path
 }

@@ -27,10 +27,10 @@ type Pod struct {
 	ConnectRejectStatus atomic.Int32
 }
 
-func startPod(t testing.TB, s *ProxyUnderTest, config *tls.Config, serve func(*ProxyUnderTest, *Conn)) *Pod {
+func startPod(t testing.TB, ut *ProxyUnderTest, config *tls.Config, serve func(*ProxyUnderTest, *Conn)) *Pod {
 	t.Helper()
-	p := &Pod{proxySide: s, serveTunnel: serve}
-	l, err := net.Listen("tcp", s.loopbackAddr(2).String()+":15008")
+	p := &Pod{proxySide: ut, serveTunnel: serve}
+	l, err := net.Listen("tcp", ut.loopbackAddr(2).String()+":15008")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go ServeHBONE(l, config, http.HandlerFunc(p.handleConnect))

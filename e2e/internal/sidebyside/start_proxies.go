@@ -62,11 +62,11 @@ type ProxyUnderTest struct {
 
 // Stop stops the proxy without waiting for the end of the test. Stopping makes
 // Envoy flush its access logs.
-func (s *ProxyUnderTest) Stop() {
-	s.stopOnce.Do(func() {
-		s.proxyLogAtStop = s.Proxy.Log()
-		if err := s.Proxy.Stop(); err != nil {
-			s.t.Error(err)
+func (ut *ProxyUnderTest) Stop() {
+	ut.stopOnce.Do(func() {
+		ut.proxyLogAtStop = ut.Proxy.Log()
+		if err := ut.Proxy.Stop(); err != nil {
+			ut.t.Error(err)
 		}
 	})
 }
@@ -99,38 +99,38 @@ func Start(t testing.TB, o Options) *Lab {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
-		s := &ProxyUnderTest{
+		ut := &ProxyUnderTest{
 			Name: name, LoopbackNetworkPrefix: portalloc.ClaimLoopbackNetwork(t), TempDir: t.TempDir(), t: t,
 			clientIdentity: client,
 			podTLSConfig:   pod.TLSConfig(waypoint.SPIFFE),
 		}
-		s.config = testmesh.Config{
-			ListenIP: s.loopbackAddr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: s.loopbackAddr(2),
+		ut.config = testmesh.Config{
+			ListenIP: ut.loopbackAddr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: ut.loopbackAddr(2),
 			PortProtocol: o.PortProtocol,
 			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: o.AllowedMethod},
 		}
 		if o.EditResources != nil {
-			s.config.EditResources = func(r *testmesh.XDSResources) {
+			ut.config.EditResources = func(r *testmesh.XDSResources) {
 				editMu.Lock()
 				defer editMu.Unlock()
-				o.EditResources(s, r)
+				o.EditResources(ut, r)
 			}
 		}
-		s.DestinationPod = startPod(t, s, s.podTLSConfig, o.ServeTunnel)
+		ut.DestinationPod = startPod(t, ut, ut.podTLSConfig, o.ServeTunnel)
 		setup := proxyproc.ProxySetup{
-			Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.loopbackAddr(1),
+			Config: ut.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: ut.loopbackAddr(1),
 		}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {
-			lab.Envoy = s
+			lab.Envoy = ut
 			start = func(ctx context.Context, setup proxyproc.ProxySetup) (proxyproc.Proxy, error) {
 				return startEnvoy(ctx, setup, o.EnvoyRuntime)
 			}
 		} else {
-			lab.Waypoint = s
+			lab.Waypoint = ut
 		}
 		wg.Go(func() {
-			s.Proxy, errs[i] = start(ctx, setup)
+			ut.Proxy, errs[i] = start(ctx, setup)
 		})
 	}
 	wg.Wait()
@@ -153,8 +153,8 @@ func Start(t testing.TB, o Options) *Lab {
 // PodTLSConfig returns a TLS configuration for a non-HBONE server in the
 // destination pod. The server presents the pod's certificate, and its clients
 // are expected to present the proxy's certificate.
-func (s *ProxyUnderTest) PodTLSConfig() *tls.Config {
-	c := s.podTLSConfig.Clone()
+func (ut *ProxyUnderTest) PodTLSConfig() *tls.Config {
+	c := ut.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
 	return c
 }
@@ -170,21 +170,21 @@ func (l *Lab) ForEachSide(f func(*ProxyUnderTest)) {
 // waits for both calls to return.
 func (l *Lab) ForEachSideParallel(f func(*ProxyUnderTest)) {
 	var wg sync.WaitGroup
-	l.ForEachSide(func(s *ProxyUnderTest) { wg.Go(func() { f(s) }) })
+	l.ForEachSide(func(ut *ProxyUnderTest) { wg.Go(func() { f(ut) }) })
 	wg.Wait()
 }
 
 // loopbackAddr returns the IP address whose last octet is host, in the /24
 // loopback network that is reserved for this proxy and its pods.
-func (s *ProxyUnderTest) loopbackAddr(host int) netip.Addr {
-	return netip.MustParseAddr(fmt.Sprintf("%s.%d", s.LoopbackNetworkPrefix, host))
+func (ut *ProxyUnderTest) loopbackAddr(host int) netip.Addr {
+	return netip.MustParseAddr(fmt.Sprintf("%s.%d", ut.LoopbackNetworkPrefix, host))
 }
 
 // NormalizeLoopbackIPsInText returns text with the first three octets of each
 // address in this proxy's loopback network replaced by a fixed placeholder.
 // Output from Envoy and gowaypoint can then be compared.
-func (s *ProxyUnderTest) NormalizeLoopbackIPsInText(text string) string {
-	return strings.ReplaceAll(text, s.LoopbackNetworkPrefix+".", "net.")
+func (ut *ProxyUnderTest) NormalizeLoopbackIPsInText(text string) string {
+	return strings.ReplaceAll(text, ut.LoopbackNetworkPrefix+".", "net.")
 }
 
 // startEnvoy starts Envoy like proxyproc.Envoy, but with the given runtime
@@ -234,7 +234,7 @@ func Main(m *testing.M) {
 }
 
 // HBONEAddress returns the address of the proxy's HBONE port.
-func (s *ProxyUnderTest) HBONEAddress() string { return s.config.HBONEAddress() }
+func (ut *ProxyUnderTest) HBONEAddress() string { return ut.config.HBONEAddress() }
 
 // WaypointBinary returns the path of the gowaypoint binary, which is built once
 // for all tests in the process.
@@ -255,16 +255,16 @@ func WaypointBinary(t testing.TB) string {
 
 // Listen listens on a free port at the destination pod's address, for an
 // auxiliary server such as a trace collector.
-func (s *ProxyUnderTest) Listen() net.Listener { return s.ListenOnPodPort(0) }
+func (ut *ProxyUnderTest) Listen() net.Listener { return ut.ListenOnPodPort(0) }
 
 // ListenOnPodPort listens on the given port at the destination pod's address.
 // Use it instead of [ProxyUnderTest.Listen] when the servers for Envoy and for
 // gowaypoint must have the same port number.
-func (s *ProxyUnderTest) ListenOnPodPort(port int) net.Listener {
-	s.t.Helper()
+func (ut *ProxyUnderTest) ListenOnPodPort(port int) net.Listener {
+	ut.t.Helper()
 	// A port fits in uint16.
-	l, err := net.Listen("tcp", netip.AddrPortFrom(s.loopbackAddr(2), uint16(port)).String())
-	testutil.NoError(s.t, err)
-	s.t.Cleanup(func() { _ = l.Close() })
+	l, err := net.Listen("tcp", netip.AddrPortFrom(ut.loopbackAddr(2), uint16(port)).String())
+	testutil.NoError(ut.t, err)
+	ut.t.Cleanup(func() { _ = l.Close() })
 	return l
 }

@@ -86,13 +86,13 @@ type orderedXDSResources struct {
 	indexByName map[string]int
 }
 
-func (s *orderedXDSResources) put(r *discoveryv3.Resource) {
-	if i, ok := s.indexByName[r.GetName()]; ok {
-		s.resources[i] = r
+func (xr *orderedXDSResources) put(r *discoveryv3.Resource) {
+	if i, ok := xr.indexByName[r.GetName()]; ok {
+		xr.resources[i] = r
 		return
 	}
-	s.indexByName[r.GetName()] = len(s.resources)
-	s.resources = append(s.resources, r)
+	xr.indexByName[r.GetName()] = len(xr.resources)
+	xr.resources = append(xr.resources, r)
 }
 
 // A Workload describes a pod, as istiod's workload discovery service reports it

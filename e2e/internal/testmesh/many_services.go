@@ -85,7 +85,7 @@ func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
 	if s.OmitIstioExtensions {
 		removeIstioExtensions(r, nil)
 	}
-	m := &ServiceXDSGenerator{
+	g := &ServiceXDSGenerator{
 		serviceTemplate{waypointConfig: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}},
 	}
 	for _, o := range r.Clusters {
@@ -94,9 +94,9 @@ func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
 			return nil, err
 		}
 		if strings.Contains(one.GetName(), templateServiceName) {
-			m.cluster = one
+			g.cluster = one
 		} else {
-			m.sharedResources = append(m.sharedResources, one)
+			g.sharedResources = append(g.sharedResources, one)
 		}
 	}
 	for _, o := range r.Listeners {
@@ -105,23 +105,23 @@ func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
 			return nil, err
 		}
 		if one.GetName() != "main_internal" {
-			m.sharedResources = append(m.sharedResources, one)
+			g.sharedResources = append(g.sharedResources, one)
 			continue
 		}
-		if err := one.GetResource().UnmarshalTo(m.mainListener); err != nil {
+		if err := one.GetResource().UnmarshalTo(g.mainListener); err != nil {
 			return nil, err
 		}
 	}
-	if m.cluster == nil || len(m.mainListener.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
+	if g.cluster == nil || len(g.mainListener.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
 		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", templateServiceName)
 	}
-	m.endpoint = r.Endpoints[0]
-	if m.serializedFilterChain, err = marshalDeterministic(m.mainListener.GetFilterChains()[0]); err != nil {
+	g.endpoint = r.Endpoints[0]
+	if g.serializedFilterChain, err = marshalDeterministic(g.mainListener.GetFilterChains()[0]); err != nil {
 		return nil, err
 	}
-	m.mainListener.FilterChains = nil
-	return m, m.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(
-		m.ipMatcher)
+	g.mainListener.FilterChains = nil
+	return g, g.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(
+		g.ipMatcher)
 }
 
 // marshalDeterministic serializes m deterministically, as istiod does.
@@ -130,13 +130,13 @@ func marshalDeterministic(m proto.Message) ([]byte, error) {
 }
 
 // Listener returns the listener main_internal with services 0 through count-1.
-func (m *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error) {
-	return m.listener(count, func(int) []byte { return m.serializedFilterChain })
+func (g *ServiceXDSGenerator) Listener(count int) (*discoveryv3.Resource, error) {
+	return g.listener(count, func(int) []byte { return g.serializedFilterChain })
 }
 
 // listener is like Listener, with the template chain(i) for service i.
-func (m *ServiceXDSGenerator) listener(count int, chain func(i int) []byte) (*discoveryv3.Resource, error) {
-	one := m.ipMatcher.GetRangeMatchers()[0]
+func (g *ServiceXDSGenerator) listener(count int, chain func(i int) []byte) (*discoveryv3.Resource, error) {
+	one := g.ipMatcher.GetRangeMatchers()[0]
 	ranges := &matcherv3.IPMatcher{}
 	raw, err := marshalDeterministic(one)
 	if err != nil {
@@ -150,7 +150,7 @@ func (m *ServiceXDSGenerator) listener(count int, chain func(i int) []byte) (*di
 		r.GetRanges()[0].AddressPrefix = ServiceVIP(i).String()
 		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
 	}
-	l := proto.Clone(m.mainListener).(*listenerv3.Listener)
+	l := proto.Clone(g.mainListener).(*listenerv3.Listener)
 	custom := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
 	packed, err := marshalDeterministic(ranges)
 	if err != nil {
@@ -170,70 +170,70 @@ func (m *ServiceXDSGenerator) listener(count int, chain func(i int) []byte) (*di
 }
 
 // Cluster returns the cluster of service i.
-func (m *ServiceXDSGenerator) Cluster(i int) *discoveryv3.Resource {
+func (g *ServiceXDSGenerator) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
-		Name: strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
+		Name: strings.ReplaceAll(g.cluster.GetName(), templateServiceName, ServiceName(i)),
 		Resource: &anypb.Any{
-			TypeUrl: typeCluster, Value: substituteNthServiceName(m.cluster.GetResource().GetValue(), i),
+			TypeUrl: typeCluster, Value: substituteNthServiceName(g.cluster.GetResource().GetValue(), i),
 		},
 	}
 }
 
 // Clusters returns the clusters of services 0 through count-1.
-func (m *ServiceXDSGenerator) Clusters(count int) []*discoveryv3.Resource {
+func (g *ServiceXDSGenerator) Clusters(count int) []*discoveryv3.Resource {
 	out := make([]*discoveryv3.Resource, count)
 	for i := range out {
-		out[i] = m.Cluster(i)
+		out[i] = g.Cluster(i)
 	}
 	return out
 }
 
 // Endpoints returns the load assignment of service i, with a single endpoint at
 // the address pod.
-func (m *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
-	text, err := json.Marshal(m.endpoint)
+func (g *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
+	text, err := json.Marshal(g.endpoint)
 	if err != nil {
 		return nil, err
 	}
-	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.waypointConfig.Config.PodIP.String(),
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), g.waypointConfig.Config.PodIP.String(),
 		pod.String()).Replace(string(text))
 	var a anypb.Any
 	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
 		return nil, err
 	}
-	name, _ := m.endpoint["cluster_name"].(string)
+	name, _ := g.endpoint["cluster_name"].(string)
 	return &discoveryv3.Resource{Name: strings.ReplaceAll(name, templateServiceName, ServiceName(i)), Resource: &a}, nil
 }
 
 // Workload returns the workload for the pod of service i.
-func (m *ServiceXDSGenerator) Workload(i int) Workload {
+func (g *ServiceXDSGenerator) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
-		Name: name + "-1", Address: m.waypointConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+		Name: name + "-1", Address: g.waypointConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
 	}
 }
 
 // StartControlPlane starts an xDS control plane that serves the resources of
 // all services and the workloads of their pods. others lists additional
 // workloads to serve.
-func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
-	n := m.waypointConfig.ServiceCount
+func (g *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
+	n := g.waypointConfig.ServiceCount
 	if n > MaxServices {
 		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
 	}
-	l, err := m.Listener(n)
+	l, err := g.Listener(n)
 	if err != nil {
 		return nil, err
 	}
-	all := append(m.sharedResources, l) //nolint:gocritic // m.sharedResources is not used again
-	all = append(all, m.Clusters(n)...)
+	all := append(g.sharedResources, l) //nolint:gocritic // g.sharedResources is not used again
+	all = append(all, g.Clusters(n)...)
 	for i := range n {
-		e, err := m.Endpoints(i, m.waypointConfig.PodAddr(i))
+		e, err := g.Endpoints(i, g.waypointConfig.PodAddr(i))
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, e)
-		others = append(others, m.Workload(i))
+		others = append(others, g.Workload(i))
 	}
 	return startControlPlane(append(all, workloadResources(others)...))
 }
@@ -245,17 +245,17 @@ func (m *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPla
 //
 // The new service's endpoints are not part of the update. The function stores
 // them in the fake control plane p, which sends them when the proxy subscribes.
-func (m *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
-	e, err := m.Endpoints(i, m.waypointConfig.PodAddr(i))
+func (g *ServiceXDSGenerator) ResourcesForAddedService(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
+	e, err := g.Endpoints(i, g.waypointConfig.PodAddr(i))
 	if err != nil {
 		return nil, err
 	}
-	l, err := m.Listener(i + 1)
+	l, err := g.Listener(i + 1)
 	if err != nil {
 		return nil, err
 	}
 	p.StoreWithoutPush(e)
-	return append(append(m.Clusters(i+1), l), workloadResources([]Workload{m.Workload(i)})...), nil
+	return append(append(g.Clusters(i+1), l), workloadResources([]Workload{g.Workload(i)})...), nil
 }
 
 // EnvoyADSBootstrap returns a bootstrap configuration that makes Envoy fetch

@@ -259,6 +259,6 @@ type staticMeshWatcher struct {
 	mesh *meshconfig.MeshConfig
 }
 
-func (f staticMeshWatcher) Mesh() *meshconfig.MeshConfig { return f.mesh }
+func (w staticMeshWatcher) Mesh() *meshconfig.MeshConfig { return w.mesh }
 
-func (f staticMeshWatcher) AddMeshHandler(func()) *mesh.WatcherHandlerRegistration { return nil }
+func (w staticMeshWatcher) AddMeshHandler(func()) *mesh.WatcherHandlerRegistration { return nil }

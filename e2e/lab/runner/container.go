@@ -257,16 +257,16 @@ func (c *container) prepareProcess() (processSpec, error) {
 	if err != nil {
 		return processSpec{}, err
 	}
-	f := c.pod.downwardValues()
-	env, lookup, err := c.environment(f, image)
+	a := c.pod.downwardValues()
+	env, lookup, err := c.environment(a, image)
 	if err != nil {
 		return processSpec{}, err
 	}
-	s := processSpec{rootDir: c.rootDir(), env: env, workingDir: c.spec.WorkingDir, hostname: f.pod.Name}
+	s := processSpec{rootDir: c.rootDir(), env: env, workingDir: c.spec.WorkingDir, hostname: a.pod.Name}
 	if s.workingDir == "" {
 		s.workingDir = "/"
 	}
-	s.uid, s.gid = containerUser(f.pod, c.spec)
+	s.uid, s.gid = containerUser(a.pod, c.spec)
 	words := image.Entrypoint
 	if len(c.spec.Command) > 0 {
 		words = c.spec.Command
@@ -282,34 +282,34 @@ func (c *container) prepareProcess() (processSpec, error) {
 		return processSpec{}, err
 	}
 	volumes := map[string]string{}
-	for _, v := range f.pod.Spec.Volumes {
+	for _, v := range a.pod.Spec.Volumes {
 		volumes[v.Name] = c.pod.volumeDir(v.Name)
 	}
-	hosts := c.pod.runner.ExtraHostsEntries + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
-	return s, mountRootFS(s.rootDir, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
+	hosts := c.pod.runner.ExtraHostsEntries + fmt.Sprintf("%s %s\n", a.podIP, a.pod.Name)
+	return s, mountRootFS(s.rootDir, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(a.pod.Namespace))
 }
 
 // environment returns the container's environment variables and a function that
 // looks one up by name. It resolves them in order, so that later variables can
 // refer to earlier ones.
 func (c *container) environment(
-	f downwardAPI, image Image,
+	a downwardAPI, image Image,
 ) (env []string, lookup func(string) (string, bool), err error) {
 	if len(c.spec.EnvFrom) > 0 {
 		return nil, nil, errors.New("envFrom is not known to the pod runner")
 	}
 	values := map[string]string{}
 	lookup = func(name string) (string, bool) { v, ok := values[name]; return v, ok }
-	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + f.pod.Name, "HOME=/"},
+	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + a.pod.Name, "HOME=/"},
 		c.pod.runner.ContainerEnv, image.Env)
 	for _, e := range c.spec.Env {
 		value := expandVariables(e.Value, lookup)
 		if from := e.ValueFrom; from != nil {
 			switch {
 			case from.FieldRef != nil:
-				value, err = f.resolveFieldRef(from.FieldRef.FieldPath)
+				value, err = a.resolveFieldRef(from.FieldRef.FieldPath)
 			case from.ResourceFieldRef != nil:
-				value, err = f.resolveResourceFieldRef(c.spec, from.ResourceFieldRef)
+				value, err = a.resolveResourceFieldRef(c.spec, from.ResourceFieldRef)
 			default:
 				err = errors.New("only fieldRef and resourceFieldRef are known to the pod runner")
 			}

@@ -30,32 +30,32 @@ type downwardAPI struct {
 }
 
 // resolveFieldRef resolves a downward API path such as metadata.labels['app'].
-func (f downwardAPI) resolveFieldRef(path string) (string, error) {
+func (a downwardAPI) resolveFieldRef(path string) (string, error) {
 	if name, ok := parseFieldPathSubscript(path, "metadata.labels"); ok {
-		return f.pod.Labels[name], nil
+		return a.pod.Labels[name], nil
 	}
 	if name, ok := parseFieldPathSubscript(path, "metadata.annotations"); ok {
-		return f.pod.Annotations[name], nil
+		return a.pod.Annotations[name], nil
 	}
 	switch path {
 	case "metadata.name":
-		return f.pod.Name, nil
+		return a.pod.Name, nil
 	case "metadata.namespace":
-		return f.pod.Namespace, nil
+		return a.pod.Namespace, nil
 	case "metadata.uid":
-		return string(f.pod.UID), nil
+		return string(a.pod.UID), nil
 	case "metadata.labels":
-		return formatDownwardAPIMap(f.pod.Labels), nil
+		return formatDownwardAPIMap(a.pod.Labels), nil
 	case "metadata.annotations":
-		return formatDownwardAPIMap(f.pod.Annotations), nil
+		return formatDownwardAPIMap(a.pod.Annotations), nil
 	case "spec.nodeName":
-		return f.pod.Spec.NodeName, nil
+		return a.pod.Spec.NodeName, nil
 	case "spec.serviceAccountName":
-		return f.pod.Spec.ServiceAccountName, nil
+		return a.pod.Spec.ServiceAccountName, nil
 	case "status.podIP", "status.podIPs":
-		return f.podIP.String(), nil
+		return a.podIP.String(), nil
 	case "status.hostIP", "status.hostIPs":
-		return f.hostIP.String(), nil
+		return a.hostIP.String(), nil
 	}
 	return "", fmt.Errorf("fieldRef %q is not known to the pod runner", path)
 }
@@ -82,7 +82,7 @@ func formatDownwardAPIMap(m map[string]string) string {
 
 // resolveResourceFieldRef resolves a resourceFieldRef for container c. The
 // result is the quantity divided by the divisor, rounded up.
-func (f downwardAPI) resolveResourceFieldRef(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
+func (a downwardAPI) resolveResourceFieldRef(c *corev1.Container, ref *corev1.ResourceFieldSelector) (string, error) {
 	kind, name, _ := strings.Cut(ref.Resource, ".")
 	var list corev1.ResourceList
 	switch kind {

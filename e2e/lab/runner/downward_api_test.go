@@ -29,7 +29,7 @@ func TestExpandVariables(t *testing.T) {
 }
 
 func TestResolveDownwardAPIFieldRef(t *testing.T) {
-	f := downwardAPI{
+	a := downwardAPI{
 		pod: &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
 				Name: "web-1", Namespace: "shop", UID: "u",
@@ -53,11 +53,11 @@ func TestResolveDownwardAPIFieldRef(t *testing.T) {
 		"status.hostIP":                "10.244.0.1",
 		"metadata.annotations['note']": "two\nlines \"quoted\"",
 	} {
-		if got, err := f.resolveFieldRef(path); err != nil || got != want {
+		if got, err := a.resolveFieldRef(path); err != nil || got != want {
 			t.Errorf("field(%q) = %q, %v, want %q", path, got, err, want)
 		}
 	}
-	if _, err := f.resolveFieldRef("status.phase"); err == nil {
+	if _, err := a.resolveFieldRef("status.phase"); err == nil {
 		t.Error("an unknown field was resolved")
 	}
 }

@@ -152,13 +152,13 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		if err != nil {
 			return err
 		}
-		f := p.downwardValues()
-		env, _, err := c.environment(f, image)
+		a := p.downwardValues()
+		env, _, err := c.environment(a, image)
 		if err != nil {
 			return err
 		}
-		s := processSpec{rootDir: c.rootDir(), argv: argv, env: env, workingDir: "/", hostname: f.pod.Name}
-		s.uid, s.gid = containerUser(f.pod, c.spec)
+		s := processSpec{rootDir: c.rootDir(), argv: argv, env: env, workingDir: "/", hostname: a.pod.Name}
+		s.uid, s.gid = containerUser(a.pod, c.spec)
 		p.mu.Lock()
 		main := c.process
 		p.mu.Unlock()

@@ -35,30 +35,30 @@ type connAllowedByPolicy struct {
 // connection c and returns an error if they deny it. If a later configuration
 // change denies an admitted connection, the store calls the terminate callback.
 // Calling the returned function stops these checks.
-func (d *MeshConfigStore) AuthorizeAndWatchConn(c ConnInfoForAuthz, terminate func()) (release func(), err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err := d.authorize(c); err != nil {
+func (cs *MeshConfigStore) AuthorizeAndWatchConn(c ConnInfoForAuthz, terminate func()) (release func(), err error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if err := cs.authorize(c); err != nil {
 		return nil, err
 	}
 	a := &connAllowedByPolicy{c, terminate}
-	if d.authorizedConns == nil {
-		d.authorizedConns = map[*connAllowedByPolicy]bool{}
+	if cs.authorizedConns == nil {
+		cs.authorizedConns = map[*connAllowedByPolicy]bool{}
 	}
-	d.authorizedConns[a] = true
+	cs.authorizedConns[a] = true
 	return func() {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		delete(d.authorizedConns, a)
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+		delete(cs.authorizedConns, a)
 	}, nil
 }
 
 // closeNewlyDeniedConns terminates the admitted connections that the policies
-// no longer allow. The caller must hold d.mu.
-func (d *MeshConfigStore) closeNewlyDeniedConns() {
-	for a := range d.authorizedConns {
-		if d.authorize(a.ConnInfoForAuthz) != nil {
-			delete(d.authorizedConns, a)
+// no longer allow. The caller must hold cs.mu.
+func (cs *MeshConfigStore) closeNewlyDeniedConns() {
+	for a := range cs.authorizedConns {
+		if cs.authorize(a.ConnInfoForAuthz) != nil {
+			delete(cs.authorizedConns, a)
 			go a.terminate() // terminate may acquire a lock
 		}
 	}
@@ -68,13 +68,13 @@ func (d *MeshConfigStore) closeNewlyDeniedConns() {
 // matches, or when there are ALLOW policies and none matches. The applicable
 // policies are the mesh-wide ones, those of the destination workload's
 // namespace, and those that select the workload.
-func (d *MeshConfigStore) authorize(c ConnInfoForAuthz) error {
-	to := d.workloadByIP(c.Destination.Addr())
+func (cs *MeshConfigStore) authorize(c ConnInfoForAuthz) error {
+	to := cs.workloadByIP(c.Destination.Addr())
 	if to == nil {
 		return fmt.Errorf("no workload has the address %v", c.Destination.Addr())
 	}
 	allowed, wanted := false, false
-	for name, p := range d.policies {
+	for name, p := range cs.policies {
 		switch {
 		case p.DryRun,
 			p.Scope == security.Scope_NAMESPACE && p.Namespace != to.Namespace,

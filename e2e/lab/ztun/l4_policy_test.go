@@ -90,14 +90,14 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 			}, false, false, false,
 		},
 	} {
-		d := MeshConfigStore{policies: c.policies, workloads: map[string]*workloadapi.Workload{
+		cs := MeshConfigStore{policies: c.policies, workloads: map[string]*workloadapi.Workload{
 			"pod": {
 				Namespace: "default", Addresses: [][]byte{podIP.AsSlice()},
 				AuthorizationPolicies: []string{"default/its"},
 			},
 		}}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
-			err := d.authorize(ConnInfoForAuthz{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
+			err := cs.authorize(ConnInfoForAuthz{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {
 				t.Errorf("%s: %q: %v, want allowed: %v", name, client, err, want)
 			}
@@ -111,9 +111,9 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 // TestPolicyChangeClosesDeniedTunnel verifies that an open tunnel is closed
 // when a new policy denies it, and that new tunnels are denied too.
 func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
-	m := newTestCA(t)
-	s, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
+	c := newTestCA(t)
+	s, app, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, c.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	conn, err := p.Connect(t.Context(), app)
 	if err != nil {
 		t.Fatal(err)

@@ -37,20 +37,20 @@ type MeshConfigStore struct {
 
 // Apply applies an xDS update and closes the connections that the policies no
 // longer allow.
-func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.services == nil {
-		d.services, d.workloads = map[string]*workloadapi.Service{}, map[string]*workloadapi.Workload{}
-		d.policies = map[string]*security.Authorization{}
+func (cs *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.services == nil {
+		cs.services, cs.workloads = map[string]*workloadapi.Service{}, map[string]*workloadapi.Workload{}
+		cs.policies = map[string]*security.Authorization{}
 	}
 	for _, name := range u.Removed {
 		if u.TypeURL == PolicyTypeURL {
-			delete(d.policies, name)
+			delete(cs.policies, name)
 			continue
 		}
-		delete(d.services, name)
-		delete(d.workloads, name)
+		delete(cs.services, name)
+		delete(cs.workloads, name)
 	}
 	for _, r := range u.Changed {
 		m, err := r.Message()
@@ -60,16 +60,16 @@ func (d *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejec
 		}
 		switch m := m.(type) {
 		case *security.Authorization:
-			d.policies[r.Name] = m
+			cs.policies[r.Name] = m
 		case *workloadapi.Address:
 			if service := m.GetService(); service != nil {
-				d.services[r.Name] = service
+				cs.services[r.Name] = service
 			} else {
-				d.workloads[r.Name] = m.GetWorkload()
+				cs.workloads[r.Name] = m.GetWorkload()
 			}
 		}
 	}
-	d.closeNewlyDeniedConns()
+	cs.closeNewlyDeniedConns()
 	return rejected
 }
 
@@ -87,38 +87,38 @@ type OutboundRoute struct {
 // ztunnel would choose it. If the service or workload at that address has a
 // waypoint, the next hop is the waypoint. Otherwise it is the workload, or any
 // healthy workload of the service. An address that is not in the mesh is passed
-// through, as is every address if d is nil.
-func (d *MeshConfigStore) NextHop(to netip.AddrPort) (OutboundRoute, error) {
-	if d == nil {
+// through, as is every address if cs is nil.
+func (cs *MeshConfigStore) NextHop(to netip.AddrPort) (OutboundRoute, error) {
+	if cs == nil {
 		return OutboundRoute{Address: to.String()}, nil
 	}
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	if s := d.serviceByIP(to.Addr()); s != nil {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
+	if s := cs.serviceByIP(to.Addr()); s != nil {
 		waypoint := pickWaypoint(s)
 		switch {
 		case waypoint != nil:
-			return d.routeViaWaypoint(waypoint, to)
+			return cs.routeViaWaypoint(waypoint, to)
 		case s.GetLoadBalancing().GetMode() == workloadapi.LoadBalancing_PASSTHROUGH:
 			return OutboundRoute{Address: to.String()}, nil
 		}
-		return d.routeToEndpoint(s, uint32(to.Port()))
+		return cs.routeToEndpoint(s, uint32(to.Port()))
 	}
-	w := d.workloadByIP(to.Addr())
+	w := cs.workloadByIP(to.Addr())
 	switch {
 	case w == nil:
 		return OutboundRoute{Address: to.String()}, nil
 	case w.Waypoint != nil:
-		return d.routeViaWaypoint(w.Waypoint, to)
+		return cs.routeViaWaypoint(w.Waypoint, to)
 	}
-	return d.routeToWorkload(w, uint32(to.Port()))
+	return cs.routeToWorkload(w, uint32(to.Port()))
 }
 
 // serviceByIP returns the service with the longest address prefix that contains
 // ip, or nil if there is none.
-func (d *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
+func (cs *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
 	bits := -1
-	for _, s := range d.services {
+	for _, s := range cs.services {
 		for _, a := range s.Addresses {
 			base, ok := netip.AddrFromSlice(a.Address)
 			length := base.BitLen()
@@ -136,20 +136,20 @@ func (d *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Service
 // LookupHost returns the addresses of the service named host, or of its healthy
 // pods if it is headless, and reports whether the service exists. If no service
 // has that exact name, LookupHost tries wildcard names such as *.example.com.
-func (d *MeshConfigStore) LookupHost(host string) (addresses []netip.Addr, ok bool) {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
+func (cs *MeshConfigStore) LookupHost(host string) (addresses []netip.Addr, ok bool) {
+	cs.mu.RLock()
+	defer cs.mu.RUnlock()
 	host = strings.ToLower(host)
-	addresses, ok = d.lookupExactHost(host)
+	addresses, ok = cs.lookupExactHost(host)
 	for !ok && host != "" {
 		_, host, _ = strings.Cut(host, ".")
-		addresses, ok = d.lookupExactHost("*." + host)
+		addresses, ok = cs.lookupExactHost("*." + host)
 	}
 	return addresses, ok
 }
 
-func (d *MeshConfigStore) lookupExactHost(host string) (addresses []netip.Addr, ok bool) {
-	for _, s := range d.services {
+func (cs *MeshConfigStore) lookupExactHost(host string) (addresses []netip.Addr, ok bool) {
+	for _, s := range cs.services {
 		if !strings.EqualFold(s.Hostname, host) {
 			continue
 		}
@@ -162,7 +162,7 @@ func (d *MeshConfigStore) lookupExactHost(host string) (addresses []netip.Addr, 
 		if len(s.Addresses) > 0 {
 			continue
 		}
-		for _, w := range d.workloads {
+		for _, w := range cs.workloads {
 			if w.Services[serviceKey(s)] == nil || w.Status != workloadapi.WorkloadStatus_HEALTHY {
 				continue
 			}
@@ -199,14 +199,14 @@ func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 // routeViaWaypoint returns the route for a connection that is tunneled through
 // the given waypoint. The CONNECT authority is the connection's destination
 // address.
-func (d *MeshConfigStore) routeViaWaypoint(
+func (cs *MeshConfigStore) routeViaWaypoint(
 	waypoint *workloadapi.GatewayAddress, to netip.AddrPort,
 ) (OutboundRoute, error) {
-	for _, s := range d.services {
+	for _, s := range cs.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
 		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
 			ip != nil && containsAddress(s.Addresses, ip.Address) {
-			hop, err := d.routeToEndpoint(s, waypoint.HboneMtlsPort)
+			hop, err := cs.routeToEndpoint(s, waypoint.HboneMtlsPort)
 			if err != nil {
 				return OutboundRoute{}, fmt.Errorf("waypoint of %v: %w", to, err)
 			}
@@ -219,13 +219,13 @@ func (d *MeshConfigStore) routeViaWaypoint(
 
 // routeToEndpoint returns the route to a randomly chosen healthy workload of
 // the service s.
-func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (OutboundRoute, error) {
+func (cs *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (OutboundRoute, error) {
 	type target struct {
 		w    *workloadapi.Workload
 		port uint32
 	}
 	var targets []target
-	for _, w := range d.workloads {
+	for _, w := range cs.workloads {
 		if w.Status != workloadapi.WorkloadStatus_HEALTHY {
 			continue
 		}
@@ -239,13 +239,13 @@ func (d *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) (
 		return OutboundRoute{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
 	chosen := targets[rand.IntN(len(targets))]
-	return d.routeToWorkload(chosen.w, chosen.port)
+	return cs.routeToWorkload(chosen.w, chosen.port)
 }
 
 // routeToWorkload returns the route for a connection that goes directly to the
 // workload w, without a waypoint.
-func (d *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) (OutboundRoute, error) {
-	ip, err := d.workloadAddress(w)
+func (cs *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) (OutboundRoute, error) {
+	ip, err := cs.workloadAddress(w)
 	if err != nil {
 		return OutboundRoute{}, fmt.Errorf("workload %s: %w", w.Uid, err)
 	}
@@ -259,7 +259,7 @@ func (d *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32) 
 		nil
 }
 
-func (d *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr, error) {
+func (cs *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr, error) {
 	switch {
 	case len(w.Addresses) > 0:
 		ip, ok := netip.AddrFromSlice(w.Addresses[0])
@@ -267,8 +267,8 @@ func (d *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr, 
 			return ip, fmt.Errorf("an address of %d bytes", len(w.Addresses[0]))
 		}
 		return ip, nil
-	case w.Hostname != "" && d.ResolveHost != nil:
-		return d.ResolveHost(w.Hostname)
+	case w.Hostname != "" && cs.ResolveHost != nil:
+		return cs.ResolveHost(w.Hostname)
 	}
 	return netip.Addr{}, errors.New("it has no address")
 }
@@ -299,8 +299,8 @@ func containsAddress(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
 
 // workloadByIP returns the workload that has the address ip, or nil if there is
 // none. It skips host-network workloads, which share their node's address.
-func (d *MeshConfigStore) workloadByIP(ip netip.Addr) *workloadapi.Workload {
-	for _, w := range d.workloads {
+func (cs *MeshConfigStore) workloadByIP(ip netip.Addr) *workloadapi.Workload {
+	for _, w := range cs.workloads {
 		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK {
 			continue
 		}

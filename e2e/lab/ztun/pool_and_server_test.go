@@ -28,9 +28,9 @@ type testCA struct {
 
 func newTestCA(t *testing.T) *testCA { return &testCA{t, testpki.NewCA("mesh")} }
 
-func (m *testCA) issue(spiffe string) *Identity {
+func (c *testCA) issue(spiffe string) *Identity {
 	return &Identity{
-		SPIFFE: spiffe, Roots: m.root.Pool(), Certificate: m.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS(),
+		SPIFFE: spiffe, Roots: c.root.Pool(), Certificate: c.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS(),
 	}
 }
 
@@ -41,14 +41,14 @@ const (
 
 // startServer starts an application with a [Server] in front of it. It returns
 // the server, the application's address and the HBONE address.
-func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, application, hbone string) {
+func startServer(t *testing.T, c *testCA, handler http.HandlerFunc) (s *Server, application, hbone string) {
 	app := httptest.NewServer(handler)
 	t.Cleanup(app.Close)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverSPIFFEID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
+	s = &Server{IP: "127.0.0.1", Identity: c.issue(serverSPIFFEID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
 		workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
 	}}
 	done := make(chan error)
@@ -74,12 +74,12 @@ func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
 }
 
 func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
-	m := newTestCA(t)
-	s, app, hbone := startServer(t, m, func(w http.ResponseWriter, r *http.Request) {
+	c := newTestCA(t)
+	s, app, hbone := startServer(t, c, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = w.Write([]byte(r.Method + " " + string(body)))
 	})
-	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
+	p := newTestPool(t, c.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	for _, keep := range []bool{true, false} {
 		client := p.HTTPClient(app, keep)
 		for range 3 {
@@ -104,9 +104,9 @@ func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 }
 
 func TestConnectErrorStatuses(t *testing.T) {
-	m := newTestCA(t)
-	_, _, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientSPIFFEID), "", hbone)
+	c := newTestCA(t)
+	_, _, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, c.issue(clientSPIFFEID), "", hbone)
 	for authority, want := range map[string]hbonepeer.StatusError{
 		"127.0.0.2:80":            400, // not this workload
 		testutil.ClosedAddress(t): 503, // no listener on this port
@@ -122,11 +122,11 @@ func TestConnectErrorStatuses(t *testing.T) {
 // TestWrongPeerIdentityIsRejected verifies that the client rejects a server
 // with the wrong identity, and that both sides reject a peer from another mesh.
 func TestWrongPeerIdentityIsRejected(t *testing.T) {
-	m := newTestCA(t)
-	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
+	c := newTestCA(t)
+	_, app, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := newTestPool(t, m.issue(clientSPIFFEID), "spiffe://cluster.local/ns/default/sa/other",
+	if _, err := newTestPool(t, c.issue(clientSPIFFEID), "spiffe://cluster.local/ns/default/sa/other",
 		hbone).Connect(ctx,
 		app); err == nil {
 		t.Error("a server with the wrong identity was accepted")
@@ -135,7 +135,7 @@ func TestWrongPeerIdentityIsRejected(t *testing.T) {
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("Connect() between different meshes succeeded, want an error")
 	}
-	stranger.Roots = m.issue(clientSPIFFEID).Roots // now only the server can reject its peer
+	stranger.Roots = c.issue(clientSPIFFEID).Roots // now only the server can reject its peer
 	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("the server accepted a client of another mesh")
 	}
@@ -156,9 +156,9 @@ func (f flushWriter) Write(p []byte) (int, error) {
 // TestPoolDialsWhenConnectionIsFull verifies that the pool, like ztunnel, opens
 // another connection after every 100 tunnels.
 func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
-	m := newTestCA(t)
-	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, hbone)
+	c := newTestCA(t)
+	_, app, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, c.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	for i := range 2*hbonepeer.MaxTunnelsPerConn + 1 {
 		conn, err := p.Connect(t.Context(), app)
 		if err != nil {

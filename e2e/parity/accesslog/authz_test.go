@@ -95,10 +95,10 @@ func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*se
 	return nil, errors.New("this service fails")
 }
 
-func startAuthzServer(s *sidebyside.ProxyUnderTest) string {
-	l := s.Listen()
+func startAuthzServer(ut *sidebyside.ProxyUnderTest) string {
+	l := ut.Listen()
 	server := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(server, &authzServer{proxyUnderTest: s})
+	servicev3.RegisterAuthorizationServer(server, &authzServer{proxyUnderTest: ut})
 	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

@@ -51,14 +51,14 @@ type jsonObject = map[string]any
 
 // configureFaults adds routes and clusters to one proxy's configuration r. Each
 // makes requests fail in a different way.
-func configureFaults(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+func configureFaults(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
 		case "main_internal":
-			addFaultRoutes(l, s)
-			addTCPServices(l, s)
+			addFaultRoutes(l, ut)
+			addTCPServices(l, ut)
 		case "connect_terminate":
-			connectionManager(l)["access_log"] = formatOperatorLoggers(s)
+			connectionManager(l)["access_log"] = formatOperatorLoggers(ut)
 		}
 	}
 	addCluster := func(name, address string, extra jsonObject) {
@@ -92,17 +92,17 @@ func configureFaults(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 		"@type":                "type.googleapis.com/" + options,
 		"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}}}}}
 	addCluster("empty", "", nil)
-	addCluster("closed", s.LoopbackNetworkPrefix+".2:1", nil)
-	addCluster("overflow", s.LoopbackNetworkPrefix+".2:1", jsonObject{
+	addCluster("closed", ut.LoopbackNetworkPrefix+".2:1", nil)
+	addCluster("overflow", ut.LoopbackNetworkPrefix+".2:1", jsonObject{
 		"circuit_breakers": jsonObject{
 			"thresholds": []any{jsonObject{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}},
 		},
 	})
-	address := startHTTP2Server(s)
+	address := startHTTP2Server(ut)
 	addCluster("http2", address, http2)
-	addCluster("limits", startRateLimitServer(s), http2)
-	addCluster("authz", startAuthzServer(s), http2)
-	addCluster("logs", startLogService(s), http2)
+	addCluster("limits", startRateLimitServer(ut), http2)
+	addCluster("authz", startAuthzServer(ut), http2)
+	addCluster("logs", startLogService(ut), http2)
 	addCluster("short", address, jsonObject{"typed_extension_protocol_options": jsonObject{options: jsonObject{
 		"@type":                        "type.googleapis.com/" + options,
 		"explicit_http_config":         jsonObject{"http2_protocol_options": jsonObject{}},
@@ -114,9 +114,9 @@ func configureFaults(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 	addCluster("unresolved", "no-such-host.invalid:80", jsonObject{
 		"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false,
 	})
-	addCluster("tls", startTLSServer(s), jsonObject{"transport_socket": upstreamTLSSocket(r)})
+	addCluster("tls", startTLSServer(ut), jsonObject{"transport_socket": upstreamTLSSocket(r)})
 	// Requests need spans, but no collector.
-	addCluster("collector", s.LoopbackNetworkPrefix+".2:1", nil)
+	addCluster("collector", ut.LoopbackNetworkPrefix+".2:1", nil)
 }
 
 // setClusterDropOverload makes the most recently added cluster drop the given
@@ -138,9 +138,9 @@ func connectionManager(listener jsonObject) jsonObject {
 // addFaultRoutes adds routes that make requests fail to the listener, ahead of
 // its existing route to the pod. It also adds the HTTP filters and access
 // loggers that the test needs.
-func addFaultRoutes(listener jsonObject, s *sidebyside.ProxyUnderTest) {
+func addFaultRoutes(listener jsonObject, ut *sidebyside.ProxyUnderTest) {
 	hcm := connectionManager(listener)
-	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
+	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(ut), "ALWAYS_FORWARD_ONLY"
 	hcm["tracing"] = jsonObject{"random_sampling": jsonObject{"value": 100},
 		"provider": jsonObject{"name": "zipkin", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector",
@@ -249,10 +249,10 @@ const tcpResetServiceName = "tcp-reset"
 // configuration should arrive through ECDS but never does.
 const missingECDSServiceName = "unconfigured"
 
-func newHCMWithUnresolvedECDSFilter(s *sidebyside.ProxyUnderTest) jsonObject {
+func newHCMWithUnresolvedECDSFilter(ut *sidebyside.ProxyUnderTest) jsonObject {
 	source := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
-	if s.Name == "Envoy" { // Envoy has no control plane here
-		file := filepath.Join(s.TempDir, "extensions.yaml")
+	if ut.Name == "Envoy" { // Envoy has no control plane here
+		file := filepath.Join(ut.TempDir, "extensions.yaml")
 		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
 			panic(err)
 		}
@@ -263,7 +263,7 @@ func newHCMWithUnresolvedECDSFilter(s *sidebyside.ProxyUnderTest) jsonObject {
 	}
 	return jsonObject{"name": "envoy.filters.network.http_connection_manager", "typed_config": jsonObject{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
-		"stat_prefix": missingECDSServiceName, "access_log": accessLoggers(s),
+		"stat_prefix": missingECDSServiceName, "access_log": accessLoggers(ut),
 		"route_config": jsonObject{"name": missingECDSServiceName,
 			"virtual_hosts": []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": []any{
 				jsonObject{
@@ -287,7 +287,7 @@ func newHCMWithUnresolvedECDSFilter(s *sidebyside.ProxyUnderTest) jsonObject {
 
 func tcpServiceAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
 
-func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
+func addTCPServices(listener jsonObject, ut *sidebyside.ProxyUnderTest) {
 	chains := listener["filter_chains"].([]any)
 	pod := chains[0].(jsonObject)["name"]
 	ranges := listener["filter_chain_matcher"].(jsonObject)["matcher_tree"].(jsonObject)["custom_match"].(jsonObject)["typed_config"].(jsonObject)
@@ -299,7 +299,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 		}
 		proxy := jsonObject{
 			"@type":       "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy",
-			"stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(s),
+			"stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(ut),
 		}
 		maps.Copy(proxy, t.extra)
 		filters := []any{jsonObject{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
@@ -307,7 +307,7 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
 		if t.name == missingECDSServiceName {
-			filters = []any{newHCMWithUnresolvedECDSFilter(s)}
+			filters = []any{newHCMWithUnresolvedECDSFilter(ut)}
 		}
 		chains = append(chains, jsonObject{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
@@ -325,17 +325,17 @@ func addTCPServices(listener jsonObject, s *sidebyside.ProxyUnderTest) {
 	listener["filter_chains"], ranges["range_matchers"] = chains, match
 }
 
-func logFile(s *sidebyside.ProxyUnderTest) string { return filepath.Join(s.TempDir, "log") }
+func logFile(ut *sidebyside.ProxyUnderTest) string { return filepath.Join(ut.TempDir, "log") }
 
-func accessLoggers(s *sidebyside.ProxyUnderTest) []any {
+func accessLoggers(ut *sidebyside.ProxyUnderTest) []any {
 	format := jsonObject{"port": "%DOWNSTREAM_REMOTE_PORT%"}
 	for _, op := range logOperatorsDescribingFailures {
 		format[op] = "%" + op + "%"
 	}
-	return append(slices.Concat(formatOperatorLoggers(s), newAccessLoggerPerLogFilter(s),
-		newAccessLoggersForEachFormat(s),
+	return append(slices.Concat(formatOperatorLoggers(ut), newAccessLoggerPerLogFilter(ut),
+		newAccessLoggersForEachFormat(ut),
 		grpcServiceLoggers()),
-		fileLogger(logFile(s), jsonObject{"json_format": format}))
+		fileLogger(logFile(ut), jsonObject{"json_format": format}))
 }
 
 func fileLogger(path string, format jsonObject) jsonObject {
@@ -370,10 +370,10 @@ func readFaultCases(t *testing.T) (all []faultCase) {
 
 // sendFaultRequest sends the request of f on a new connection and returns the
 // client's port.
-func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err error) {
+func sendFaultRequest(ut *sidebyside.ProxyUnderTest, f faultCase) (port int, err error) {
 	// The connection stays open until the test ends, so that no other client
 	// reuses its port.
-	c := s.Client()
+	c := ut.Client()
 	method, path, _ := strings.Cut(f.request, " ")
 	switch f.kind {
 	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSServiceName:
@@ -387,7 +387,7 @@ func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err 
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-getSyncChannelForRequest(s, query)
+				<-getSyncChannelForRequest(ut, query)
 				cancel()
 			}()
 		}
@@ -407,7 +407,7 @@ func sendFaultRequest(s *sidebyside.ProxyUnderTest, f faultCase) (port int, err 
 		resp, err := client.Do(req)
 		if err == nil {
 			if _, err := io.ReadFull(resp.Body, make([]byte, len("half"))); err == nil {
-				signalResponseStarted(s, path)
+				signalResponseStarted(ut, path)
 			}
 			_, _ = io.Copy(io.Discard, resp.Body) // the body may be truncated
 			_ = resp.Body.Close()
@@ -474,7 +474,7 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 		EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET",
 	})
 	ports := map[*sidebyside.ProxyUnderTest]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
+	lab.ForEachSideParallel(func(ut *sidebyside.ProxyUnderTest) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		// Limit concurrency, because more requests would make the short
@@ -484,12 +484,12 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 			slots <- struct{}{}
 			wg.Go(func() { // the faults are independent, and some are slow
 				defer func() { <-slots }()
-				port, err := sendFaultRequest(s, f)
+				port, err := sendFaultRequest(ut, f)
 				if err != nil {
-					t.Errorf("%s: %s: request failed: %v", s.Name, f.name, err)
+					t.Errorf("%s: %s: request failed: %v", ut.Name, f.name, err)
 				}
 				mu.Lock()
-				ports[s][f.name] = port
+				ports[ut][f.name] = port
 				mu.Unlock()
 			})
 		}
@@ -553,13 +553,13 @@ func formatLoggedValue(v any) string {
 	return fmt.Sprint(v)
 }
 
-// logEntriesByPort returns the last JSON access log entry that the proxy s
+// logEntriesByPort returns the last JSON access log entry that the proxy ut
 // wrote for each client port. It adds the key "lines", which holds the number
 // of entries for that port.
-func logEntriesByPort(t *testing.T, s *sidebyside.ProxyUnderTest) map[int]jsonObject {
+func logEntriesByPort(t *testing.T, ut *sidebyside.ProxyUnderTest) map[int]jsonObject {
 	t.Helper()
 	out := map[int]jsonObject{}
-	for _, line := range readLogLines(t, logFile(s)) {
+	for _, line := range readLogLines(t, logFile(ut)) {
 		var o jsonObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
 			t.Fatalf("log line is not JSON: %v: %s", err, line)

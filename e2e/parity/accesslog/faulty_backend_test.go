@@ -19,24 +19,24 @@ import (
 //     response.
 var clientBackendSyncChannels sync.Map
 
-func getSyncChannelForRequest(s *sidebyside.ProxyUnderTest, query string) chan struct{} {
-	c, _ := clientBackendSyncChannels.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func getSyncChannelForRequest(ut *sidebyside.ProxyUnderTest, query string) chan struct{} {
+	c, _ := clientBackendSyncChannels.LoadOrStore(ut.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // signalResponseStarted notifies the pod that the client has received the start
 // of the response for path. It may be called several times for the same path.
-func signalResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
-	if _, loaded := clientBackendSyncChannels.LoadOrStore(s.Name+" has "+path, nil); !loaded {
-		close(getSyncChannelForRequest(s, path))
+func signalResponseStarted(ut *sidebyside.ProxyUnderTest, path string) {
+	if _, loaded := clientBackendSyncChannels.LoadOrStore(ut.Name+" has "+path, nil); !loaded {
+		close(getSyncChannelForRequest(ut, path))
 	}
 }
 
 // awaitResponseStarted waits until the client that requested path has received
 // the start of the response, which shows that the proxy has forwarded it.
-func awaitResponseStarted(s *sidebyside.ProxyUnderTest, path string) {
+func awaitResponseStarted(ut *sidebyside.ProxyUnderTest, path string) {
 	select {
-	case <-getSyncChannelForRequest(s, path):
+	case <-getSyncChannelForRequest(ut, path):
 	case <-time.After(responseTimeout): // the log comparison will fail
 	}
 }
@@ -46,7 +46,7 @@ const responseTimeout = 15 * time.Second
 
 // servePod is the pod's application. The last segment of a request's path
 // selects its behavior.
-func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
+func servePod(ut *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
 		if c.Buffered() == len(tcpResetServiceName)+1 {
 			_, _ = io.WriteString(c, "x") // the client may have disconnected
@@ -66,7 +66,7 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy closes the connection
 			if r.URL.RawQuery != "" {
-				close(getSyncChannelForRequest(s, r.URL.RawQuery))
+				close(getSyncChannelForRequest(ut, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -80,7 +80,7 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 			return false
 		case "cut-reset":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
-			awaitResponseStarted(s, r.URL.Path)
+			awaitResponseStarted(ut, r.URL.Path)
 			c.ResetTunnelInsteadOfClosing()
 			return false
 		case "garbage":
@@ -88,8 +88,8 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		case "hang-in-body":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
-				awaitResponseStarted(s, r.URL.RequestURI())
-				close(getSyncChannelForRequest(s, r.URL.RawQuery))
+				awaitResponseStarted(ut, r.URL.RequestURI())
+				close(getSyncChannelForRequest(ut, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -122,8 +122,8 @@ func servePod(s *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 
 // startHTTP2Server starts a plaintext HTTP/2 upstream server that is reached
 // without HBONE, and returns its address.
-func startHTTP2Server(s *sidebyside.ProxyUnderTest) string {
-	l := s.ListenOnPodPort(http2Port)
+func startHTTP2Server(ut *sidebyside.ProxyUnderTest) string {
+	l := ut.ListenOnPodPort(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	server := &http.Server{Protocols: protocols,
@@ -142,7 +142,7 @@ func startHTTP2Server(s *sidebyside.ProxyUnderTest) string {
 			case "cut":
 				_, _ = io.WriteString(w, "half")
 				_ = http.NewResponseController(w).Flush()
-				awaitResponseStarted(s, r.URL.Path)
+				awaitResponseStarted(ut, r.URL.Path)
 				panic(http.ErrAbortHandler)
 			case "grpc":
 				w.Header().Set("Content-Type", "application/grpc")

@@ -114,10 +114,10 @@ type logService struct {
 // that receives its access logs.
 var logServiceByProxy sync.Map
 
-func startLogService(s *sidebyside.ProxyUnderTest) string {
-	l := s.Listen()
+func startLogService(ut *sidebyside.ProxyUnderTest) string {
+	l := ut.Listen()
 	service := &logService{entries: map[string]map[string]string{}}
-	logServiceByProxy.Store(s.Name, service)
+	logServiceByProxy.Store(ut.Name, service)
 	server := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(server, service)
 	logspb.RegisterLogsServiceServer(server, service)
@@ -176,9 +176,9 @@ func (s *logService) storeLogEntry(name string, port any, m proto.Message) {
 }
 
 // areAllFailedRequestsLogged reports whether each gRPC access logger of the
-// proxy s has delivered an entry for each of the given failed requests.
-func areAllFailedRequestsLogged(s *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
-	v, _ := logServiceByProxy.Load(s.Name)
+// proxy ut has delivered an entry for each of the given failed requests.
+func areAllFailedRequestsLogged(ut *sidebyside.ProxyUnderTest, all []faultCase, ports map[string]int) bool {
+	v, _ := logServiceByProxy.Load(ut.Name)
 	service := v.(*logService)
 	service.mu.Lock()
 	defer service.mu.Unlock()
@@ -228,17 +228,17 @@ func compareLogServiceEntries(
 	t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int,
 ) {
 	known := sidebyside.ReadExpectedDifferences(t, "testdata/services.txt")
-	fields := func(s *sidebyside.ProxyUnderTest, logger, name string) map[string]string {
-		v, _ := logServiceByProxy.Load(s.Name)
+	fields := func(ut *sidebyside.ProxyUnderTest, logger, name string) map[string]string {
+		v, _ := logServiceByProxy.Load(ut.Name)
 		service := v.(*logService)
 		service.mu.Lock()
 		defer service.mu.Unlock()
 		out := map[string]string{}
-		for path, value := range service.entries[fmt.Sprint(logger, " ", ports[s][name])] {
+		for path, value := range service.entries[fmt.Sprint(logger, " ", ports[ut][name])] {
 			if nondeterministicFieldPattern.MatchString(path) {
 				value = "…"
 			}
-			out[path] = s.NormalizeLoopbackIPsInText(value)
+			out[path] = ut.NormalizeLoopbackIPsInText(value)
 		}
 		return out
 	}

@@ -49,15 +49,15 @@ func readLogFilters(t *testing.T) (all []logFilter) {
 	return all
 }
 
-func filterLogPath(s *sidebyside.ProxyUnderTest, i int) string {
-	return filepath.Join(s.TempDir, "filter"+strconv.Itoa(i))
+func filterLogPath(ut *sidebyside.ProxyUnderTest, i int) string {
+	return filepath.Join(ut.TempDir, "filter"+strconv.Itoa(i))
 }
 
 // newAccessLoggerPerLogFilter returns a logger for each of the [logFilters].
 // Each logs only the client's port.
-func newAccessLoggerPerLogFilter(s *sidebyside.ProxyUnderTest) (all []any) {
+func newAccessLoggerPerLogFilter(ut *sidebyside.ProxyUnderTest) (all []any) {
 	for i, f := range logFilters {
-		l := fileLogger(filterLogPath(s, i), jsonObject{
+		l := fileLogger(filterLogPath(ut, i), jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"},
 		})
 		l["filter"] = f.config
@@ -76,15 +76,15 @@ var malformedRequestNamePattern = regexp.MustCompile("^(bad-(header|length|versi
 func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	for i, f := range logFilters {
 		passed := map[*sidebyside.ProxyUnderTest]map[string]bool{}
-		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
+		lab.ForEachSide(func(ut *sidebyside.ProxyUnderTest) {
 			lines := map[string]bool{}
-			for _, line := range readLogLines(t, filterLogPath(s, i)) {
+			for _, line := range readLogLines(t, filterLogPath(ut, i)) {
 				lines[line] = true
 			}
-			passed[s] = map[string]bool{}
-			for name, port := range ports[s] {
+			passed[ut] = map[string]bool{}
+			for name, port := range ports[ut] {
 				if lines[strconv.Itoa(port)] {
-					passed[s][name] = true
+					passed[ut][name] = true
 				}
 			}
 		})

@@ -31,15 +31,15 @@ func readLogFormats(t *testing.T) (all []string) {
 	return all
 }
 
-func logPathForFormat(s *sidebyside.ProxyUnderTest, i int, omit bool) string {
-	return filepath.Join(s.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
+func logPathForFormat(ut *sidebyside.ProxyUnderTest, i int, omit bool) string {
+	return filepath.Join(ut.TempDir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
 // newAccessLoggersForEachFormat returns Envoy file access log configurations
 // for the test formats in [logLineFormats]. Each format gets two loggers, one
 // with omit_empty_values and one without. The client's port is prepended to
 // every format.
-func newAccessLoggersForEachFormat(s *sidebyside.ProxyUnderTest) (all []any) {
+func newAccessLoggersForEachFormat(ut *sidebyside.ProxyUnderTest) (all []any) {
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
 			format := jsonObject{"omit_empty_values": omit}
@@ -49,7 +49,7 @@ func newAccessLoggersForEachFormat(s *sidebyside.ProxyUnderTest) (all []any) {
 			} else {
 				format["text_format_source"] = jsonObject{"inline_string": "%DOWNSTREAM_REMOTE_PORT% " + shape + "\n"}
 			}
-			all = append(all, fileLogger(logPathForFormat(s, i, omit), format))
+			all = append(all, fileLogger(logPathForFormat(ut, i, omit), format))
 		}
 	}
 	return all
@@ -63,11 +63,11 @@ func compareLogFormats(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 	for i, shape := range logLineFormats {
 		for _, omit := range []bool{false, true} {
 			lines := map[*sidebyside.ProxyUnderTest]map[string]string{}
-			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
-				lines[s] = map[string]string{}
-				for _, line := range readLogLines(t, logPathForFormat(s, i, omit)) {
+			lab.ForEachSide(func(ut *sidebyside.ProxyUnderTest) {
+				lines[ut] = map[string]string{}
+				for _, line := range readLogLines(t, logPathForFormat(ut, i, omit)) {
 					if m := leadingPortPattern.FindStringSubmatch(line); m != nil {
-						lines[s][m[1]] = strings.TrimPrefix(line, m[0])
+						lines[ut][m[1]] = strings.TrimPrefix(line, m[0])
 					}
 				}
 			})

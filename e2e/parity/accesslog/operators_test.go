@@ -64,7 +64,7 @@ var operatorFixtures []*formatOperatorFixture
 // formatOperatorLoggers returns an access logger for each of the
 // [logEncodings]. Each logger writes the values of all format operators to a
 // separate file.
-func formatOperatorLoggers(s *sidebyside.ProxyUnderTest) (all []any) {
+func formatOperatorLoggers(ut *sidebyside.ProxyUnderTest) (all []any) {
 	for _, form := range logEncodings {
 		var names []string
 		object := jsonObject{}
@@ -86,7 +86,7 @@ func formatOperatorLoggers(s *sidebyside.ProxyUnderTest) (all []any) {
 					"\n",
 			}
 		}
-		all = append(all, fileLogger(filepath.Join(s.TempDir, form.name), format))
+		all = append(all, fileLogger(filepath.Join(ut.TempDir, form.name), format))
 	}
 	return all
 }
@@ -124,9 +124,9 @@ func upstreamTLSSocket(r *testmesh.XDSResources) jsonObject {
 
 // startTLSServer starts an upstream server that terminates TLS itself, and
 // returns its address.
-func startTLSServer(s *sidebyside.ProxyUnderTest) string {
-	l := s.ListenOnPodPort(tlsPort)
-	server := &http.Server{TLSConfig: s.PodTLSConfig(),
+func startTLSServer(ut *sidebyside.ProxyUnderTest) string {
+	l := ut.ListenOnPodPort(tlsPort)
+	server := &http.Server{TLSConfig: ut.PodTLSConfig(),
 		// A test server needs no timeouts.
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, "ok")
@@ -206,23 +206,23 @@ func compareFormatOperatorValues(
 // JSON-encoded value.
 type accessLogValuesByOperator map[string]string
 
-// readOperatorLogs reads the access logs in which the proxy s has printed all
+// readOperatorLogs reads the access logs in which the proxy ut has printed all
 // format operators. The result has one map for each of the [logEncodings],
 // keyed by the client's port. The key of a CONNECT request has the prefix
 // "connect ".
 func readOperatorLogs(
-	t *testing.T, s *sidebyside.ProxyUnderTest, all []*formatOperatorFixture,
+	t *testing.T, ut *sidebyside.ProxyUnderTest, all []*formatOperatorFixture,
 ) []map[string]accessLogValuesByOperator {
 	t.Helper()
 	out := make([]map[string]accessLogValuesByOperator, len(logEncodings))
 	for i, form := range logEncodings {
 		out[i] = map[string]accessLogValuesByOperator{}
-		for _, line := range readLogLines(t, filepath.Join(s.TempDir, form.name)) {
+		for _, line := range readLogLines(t, filepath.Join(ut.TempDir, form.name)) {
 			v := accessLogValuesByOperator{}
 			if form.json {
 				var o map[string]json.RawMessage
 				if err := json.Unmarshal([]byte(line), &o); err != nil {
-					t.Fatalf("%s: not JSON: %v: %s", s.Name, err, line)
+					t.Fatalf("%s: not JSON: %v: %s", ut.Name, err, line)
 				}
 				for key, value := range o {
 					v[key] = string(value)
@@ -230,7 +230,7 @@ func readOperatorLogs(
 			} else {
 				parts := strings.Split(line, valueSeparator)
 				if len(parts) != len(all)+1 {
-					t.Fatalf("%s: a line has %d values for %d operators: %s", s.Name, len(parts), len(all)+1, line)
+					t.Fatalf("%s: a line has %d values for %d operators: %s", ut.Name, len(parts), len(all)+1, line)
 				}
 				v["port"] = parts[0]
 				for j, f := range all {
@@ -250,7 +250,7 @@ func readOperatorLogs(
 // normalizedValue returns the value that f's operator logged for a request,
 // with the parts that vary between runs masked.
 func (f *formatOperatorFixture) normalizedValue(
-	s *sidebyside.ProxyUnderTest, lines []map[string]accessLogValuesByOperator, form int, request string, port int,
+	ut *sidebyside.ProxyUnderTest, lines []map[string]accessLogValuesByOperator, form int, request string, port int,
 ) string {
 	key := strconv.Itoa(port)
 	if request == "connect" {
@@ -279,7 +279,7 @@ func (f *formatOperatorFixture) normalizedValue(
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return logValueNormalizers[f.nameOfOutputNormalizer](s.NormalizeLoopbackIPsInText(v))
+	return logValueNormalizers[f.nameOfOutputNormalizer](ut.NormalizeLoopbackIPsInText(v))
 }
 
 // flushLogsAndStop stops both proxies once their access logs are complete.
@@ -289,8 +289,8 @@ func (f *formatOperatorFixture) normalizedValue(
 // waits for more than a second.
 func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.ProxyUnderTest]map[string]int) {
 	end := time.Now().Add(responseTimeout) // the comparisons report anything still missing
-	lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
-		for !areAllFailedRequestsLogged(s, all, ports[s]) && time.Now().Before(end) {
+	lab.ForEachSide(func(ut *sidebyside.ProxyUnderTest) {
+		for !areAllFailedRequestsLogged(ut, all, ports[ut]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	})

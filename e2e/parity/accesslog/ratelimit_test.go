@@ -82,10 +82,10 @@ func (s *rateLimitServer) ShouldRateLimit(
 	return nil, errors.New("gowaypoint does not use this limit")
 }
 
-func startRateLimitServer(s *sidebyside.ProxyUnderTest) string {
-	l := s.Listen()
+func startRateLimitServer(ut *sidebyside.ProxyUnderTest) string {
+	l := ut.Listen()
 	server := grpc.NewServer()
-	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{proxyUnderTest: s})
+	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{proxyUnderTest: ut})
 	go func() { _ = server.Serve(l) }() // returns when the listener closes
 	return l.Addr().String()
 }

@@ -57,11 +57,11 @@ type filterChainCase struct {
 	Requests []string `json:"requests"`
 }
 
-func (g *filterChainCase) applyToResources(r *testmesh.XDSResources) {
+func (cc *filterChainCase) applyToResources(r *testmesh.XDSResources) {
 	hcm := sidebyside.QuietHCM(r)
 	isRBAC := func(f any) bool { return f.(jsonObject)["name"] == "envoy.filters.http.rbac" }
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // allow every method
-	for i, c := range g.Filters {
+	for i, c := range cc.Filters {
 		filters = slices.Insert(filters, len(filters)-1,
 			any(jsonObject{"name": fmt.Sprint("filter-", i), "typed_config": c}))
 	}
@@ -70,9 +70,9 @@ func (g *filterChainCase) applyToResources(r *testmesh.XDSResources) {
 	baseRoute := host["routes"].([]any)[0].(jsonObject)
 	directResponse := jsonObject{"status": 503, "body": jsonObject{"inline_string": strings.Repeat("no ", 30)}}
 	routes := []any{jsonObject{"match": jsonObject{"prefix": "/direct"}, "direct_response": directResponse}}
-	for _, path := range slices.Sorted(maps.Keys(g.PerRouteConfigs)) {
+	for _, path := range slices.Sorted(maps.Keys(cc.PerRouteConfigs)) {
 		r := maps.Clone(baseRoute)
-		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, g.PerRouteConfigs[path]
+		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, cc.PerRouteConfigs[path]
 		routes = append(routes, r)
 	}
 	host["routes"] = append(routes, baseRoute)
@@ -80,7 +80,7 @@ func (g *filterChainCase) applyToResources(r *testmesh.XDSResources) {
 
 // ServeHTTP implements the backend. It builds the response from the request's
 // query string.
-func (g *filterChainCase) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (cc *filterChainCase) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	body := bytes.Repeat([]byte("hello world "), 10_000)
 	if n, err := strconv.Atoi(q.Get("size")); err == nil {
@@ -144,15 +144,15 @@ func formatHeaders(h http.Header) string {
 }
 
 // serveBackend runs the backend's HTTP server on the tunnel c. It uses HTTP/2
-// if g.BackendUsesHTTP2 is set, and HTTP/1.1 otherwise.
-func (g *filterChainCase) serveBackend(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
-	if g.BackendUsesHTTP2 {
-		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: g})
+// if cc.BackendUsesHTTP2 is set, and HTTP/1.1 otherwise.
+func (cc *filterChainCase) serveBackend(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
+	if cc.BackendUsesHTTP2 {
+		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: cc})
 		return
 	}
 	l := &singleConnListener{conn: c.AsNetConn(), connClosed: make(chan struct{})}
 	// Returns when the connection closes.
-	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l)
+	_ = (&http.Server{Handler: cc, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l)
 }
 
 // A singleConnListener is a net.Listener that accepts one existing connection.
@@ -226,37 +226,37 @@ func sendRequest(client *http.Client, request string) (map[string]string, error)
 func TestBodyFiltersMatchEnvoy(t *testing.T) {
 	var groups []filterChainCase
 	sidebyside.ReadYAML(t, "testdata/groups.yaml", &groups)
-	for _, g := range groups {
-		t.Run(g.Name, func(t *testing.T) {
+	for _, cc := range groups {
+		t.Run(cc.Name, func(t *testing.T) {
 			port := testmesh.HTTP
-			if g.BackendUsesHTTP2 {
+			if cc.BackendUsesHTTP2 {
 				port = testmesh.HTTP2
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				ServeTunnel: g.serveBackend, PortProtocol: port,
-				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) { g.applyToResources(r) },
+				ServeTunnel: cc.serveBackend, PortProtocol: port,
+				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) { cc.applyToResources(r) },
 			})
 			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
-			lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
+			lab.ForEachSide(func(ut *sidebyside.ProxyUnderTest) {
 				for v, client := range []*http.Client{
-					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
-					s.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
+					ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, false),
+					ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, true),
 				} {
-					for _, request := range g.Requests {
+					for _, request := range cc.Requests {
 						o, err := sendRequest(client, request)
 						if err != nil {
 							o = map[string]string{"error": "some"}
-							t.Logf("%s: %s: %v", s.Name, request, err)
+							t.Logf("%s: %s: %v", ut.Name, request, err)
 						}
-						got[s] = append(got[s], sidebyside.RequestOutcome{
-							CaseName: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
+						got[ut] = append(got[ut], sidebyside.RequestOutcome{
+							CaseName: cc.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
 						})
 					}
 				}
 			})
 			lab.CompareOutcomes(t, got, []string{
 				".compressor.", "csrf.", "api_key_auth.", "set_metadata.", "json_to_metadata.", "ip_tagging.",
-			}, "testdata/differences-"+g.Name+".txt")
+			}, "testdata/differences-"+cc.Name+".txt")
 		})
 	}
 }

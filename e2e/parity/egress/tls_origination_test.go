@@ -76,12 +76,12 @@ func (c *tlsOriginationCase) clusterConfig(address, ca string) jsonObject {
 
 // startTLSServer starts a server that responds with the SNI and the Host header
 // of each request. It returns the server's address and PEM certificate.
-func startTLSServer(t *testing.T, s *sidebyside.ProxyUnderTest) (address, ca string) {
+func startTLSServer(t *testing.T, ut *sidebyside.ProxyUnderTest) (address, ca string) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
 	}))
 	_ = server.Listener.Close() // replaced by a listener in the side's network
-	server.Listener = s.Listen()
+	server.Listener = ut.Listen()
 	server.EnableHTTP2 = true
 	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handshake failures are expected
 	server.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
@@ -96,8 +96,8 @@ func TestTLSOriginationMatchesEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: func(*sidebyside.ProxyUnderTest, *sidebyside.Conn) {},
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			address, ca := startTLSServer(t, s)
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			address, ca := startTLSServer(t, ut)
 			hcm := sidebyside.QuietHCM(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 				return f.(jsonObject)["name"] == "envoy.filters.http.rbac"

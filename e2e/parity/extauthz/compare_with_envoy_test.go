@@ -218,17 +218,17 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 	services := map[string]*authzServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			if services[s.Name] == nil {
-				services[s.Name] = &authzServer{
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			if services[ut.Name] == nil {
+				services[ut.Name] = &authzServer{
 					grpcResponses: f.GRPCResponses, httpResponses: f.HTTPResponses,
 					checkRequestsByID: map[string]string{},
 				}
 			}
 			server := grpc.NewServer()
-			service := services[s.Name]
+			service := services[ut.Name]
 			servicev3.RegisterAuthorizationServer(server, service)
-			l, l2 := s.Listen(), s.Listen()
+			l, l2 := ut.Listen(), ut.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }()         // returns when Stop is called
 			go func() { _ = http.Serve(l2, service) }() // returns when the listener closes

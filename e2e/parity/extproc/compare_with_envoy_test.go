@@ -115,12 +115,12 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 	processors := map[string]*extProcServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: sidebyside.ServeEcho,
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			p := &extProcServer{}
-			processors[s.Name] = p
+			processors[ut.Name] = p
 			server := grpc.NewServer()
 			servicev3.RegisterExternalProcessorServer(server, p)
-			l := s.Listen()
+			l := ut.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }() // returns when Stop is called
 			configureCases(t, r, l.Addr().String(), cases)

@@ -215,7 +215,7 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 		issuer.expandNestedPlaceholders(t, f.Cases[i].FilterConfig)
 	}
 	servers := map[string]*jwksServer{}
-	logOf := func(s *sidebyside.ProxyUnderTest) string { return filepath.Join(s.TempDir, "access.log") }
+	logOf := func(ut *sidebyside.ProxyUnderTest) string { return filepath.Join(ut.TempDir, "access.log") }
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: serveEcho,
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {

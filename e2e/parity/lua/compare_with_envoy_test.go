@@ -115,8 +115,8 @@ func TestLuaFilterMatchesEnvoy(t *testing.T) {
 	cases = append(cases, loadLuaExpressionTestCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: sidebyside.ServeEcho,
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			l := s.Listen()
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			l := ut.Listen()
 			// Returns when the listener closes.
 			go func() { _ = http.Serve(l, http.HandlerFunc(serveScriptHTTPCall)) }()
 			configureCases(t, r, l.Addr().String(), cases)

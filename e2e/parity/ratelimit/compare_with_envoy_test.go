@@ -213,13 +213,13 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		ServeTunnel: echoRateLimitRequestHeaders, AllowedMethod: "GET",
-		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-			if services[s.Name] == nil {
-				services[s.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}
+		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+			if services[ut.Name] == nil {
+				services[ut.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}
 			}
 			server := grpc.NewServer()
-			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
-			l := s.Listen()
+			servicev3.RegisterRateLimitServiceServer(server, services[ut.Name])
+			l := ut.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }() // returns when Stop is called
 			configureCases(r, l.Addr().String(), f.Cases)

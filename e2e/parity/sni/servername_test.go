@@ -35,19 +35,19 @@ type recordingConn struct {
 	written strings.Builder
 }
 
-func (h *recordingConn) Write(p []byte) (int, error)      { return h.written.Write(p) }
-func (h *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
-func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
-func (h *recordingConn) Close() error                     { return nil }
+func (c *recordingConn) Write(p []byte) (int, error)      { return c.written.Write(p) }
+func (c *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
+func (c *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (c *recordingConn) Close() error                     { return nil }
 
 // clientHello returns the ClientHello that Go's TLS client sends for the server
 // name. It includes a post-quantum key share.
 func clientHello(name string) string {
-	h := &recordingConn{}
-	_ = tls.Client(h, &tls.Config{
+	c := &recordingConn{}
+	_ = tls.Client(c, &tls.Config{
 		ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12,
 	}).Handshake() // fails because there is no server
-	return h.written.String()
+	return c.written.String()
 }
 
 // splitIntoTLSRecords splits a ClientHello into TLS records of n bytes each.
@@ -96,8 +96,8 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{PortProtocol: testmesh.TCP,
-				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-					configureSNIPolicy(s, r, action)
+				EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+					configureSNIPolicy(ut, r, action)
 				},
 				ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
@@ -148,9 +148,9 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 
 // sendInitialBytesOnTunnel opens a tunnel and sends firstBytes in two writes.
 // It returns "passes" if the pod responded, and "closed" otherwise.
-func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxyUnderTest, firstBytes string) string {
+func sendInitialBytesOnTunnel(t *testing.T, ut *sidebyside.ProxyUnderTest, firstBytes string) string {
 	t.Helper()
-	c, err := s.Client().OpenTunnel(sidebyside.ServiceAuthority)
+	c, err := ut.Client().OpenTunnel(sidebyside.ServiceAuthority)
 	if err != nil { // the reset arrived before the 200 was seen
 		return "closed"
 	}
@@ -170,7 +170,7 @@ func sendInitialBytesOnTunnel(t *testing.T, s *sidebyside.ProxyUnderTest, firstB
 
 // configureSNIPolicy adds to r the configuration that istiod sends for a TLS
 // port with a connection.sni policy, and an access log.
-func configureSNIPolicy(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, action string) {
+func configureSNIPolicy(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, action string) {
 	r.ForEachJSONObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:
@@ -191,7 +191,7 @@ func configureSNIPolicy(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources, 
 		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
 			o["access_log"] = []any{jsonObject{"name": "envoy.access_loggers.file", "typed_config": jsonObject{
 				"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
-				"path":  filepath.Join(s.TempDir, "log"),
+				"path":  filepath.Join(ut.TempDir, "log"),
 				"log_format": jsonObject{
 					"text_format_source": jsonObject{"inline_string": "%REQUESTED_SERVER_NAME%\n"},
 				}}}}

@@ -15,13 +15,13 @@ import (
 
 // serveBackend runs the backend on a tunnel, using the HTTP version that the
 // proxy sends. The request's path selects the response.
-func (s *trafficRecorder) serveBackend(c *sidebyside.Conn) {
+func (tr *trafficRecorder) serveBackend(c *sidebyside.Conn) {
 	if first, err := c.Peek(3); err == nil && string(first) == "PRI" {
-		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: s})
+		(&http2.Server{}).ServeConn(c.AsNetConn(), &http2.ServeConnOpts{Handler: tr})
 		return
 	}
 	c.ServeHTTP1(func(r *http.Request) bool {
-		s.recordRequest(r)
+		tr.recordRequest(r)
 		status, headers := "200 OK", ""
 		if code, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
 			status = code + " Told"
@@ -39,8 +39,8 @@ func (s *trafficRecorder) serveBackend(c *sidebyside.Conn) {
 
 // ServeHTTP is the backend's HTTP/2 handler. Unlike the HTTP/1.1 backend, it
 // sends the gRPC status in trailers.
-func (s *trafficRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.recordRequest(r)
+func (tr *trafficRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	tr.recordRequest(r)
 	if code, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
 		w.Header().Set("Content-Type", "application/grpc")
 		w.Header().Set(http.TrailerPrefix+"Grpc-Status", code)

@@ -43,15 +43,15 @@ type span struct {
 }
 
 // startCollectors starts Zipkin, OTLP/HTTP and OTLP/gRPC trace collectors for
-// the proxy s. It returns their addresses, keyed by cluster name.
-func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRecorder) map[string]net.Addr {
+// the proxy ut. It returns their addresses, keyed by cluster name.
+func startCollectors(t *testing.T, ut *sidebyside.ProxyUnderTest, rec *trafficRecorder) map[string]net.Addr {
 	t.Helper()
-	web, rpc := s.Listen(), s.Listen()
+	web, rpc := ut.Listen(), ut.Listen()
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /api/v2/spans", func(w http.ResponseWriter, r *http.Request) {
 		var list []zipkinSpan
 		if err := json.NewDecoder(r.Body).Decode(&list); err != nil {
-			t.Errorf("%s sent invalid Zipkin JSON: %v", s.Name, err)
+			t.Errorf("%s sent invalid Zipkin JSON: %v", ut.Name, err)
 		}
 		for i := range list {
 			n := list[i].toSpan()
@@ -67,7 +67,7 @@ func startCollectors(t *testing.T, s *sidebyside.ProxyUnderTest, rec *trafficRec
 			err = proto.Unmarshal(body, m)
 		}
 		if err != nil {
-			t.Errorf("%s sent invalid OTLP: %v", s.Name, err)
+			t.Errorf("%s sent invalid OTLP: %v", ut.Name, err)
 		}
 		recordOTLPSpans(m, rec, r.Host+r.URL.String())
 		w.Header().Set("Content-Type", "application/x-protobuf")

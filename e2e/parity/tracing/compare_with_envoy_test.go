@@ -65,8 +65,8 @@ func TestTracesMatchEnvoy(t *testing.T) {
 	configs, requests := readConfigs(t), readRequests(t)
 	lab, all := startLab(t, configs)
 	responses := map[*sidebyside.ProxyUnderTest]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
-	lab.ForEachSideParallel(func(s *sidebyside.ProxyUnderTest) {
-		sendAllRequests(t, s, configs, requests, responses[s])
+	lab.ForEachSideParallel(func(ut *sidebyside.ProxyUnderTest) {
+		sendAllRequests(t, ut, configs, requests, responses[ut])
 	})
 	var known *sidebyside.ExpectedDifferences
 	var found [][4]string
@@ -141,14 +141,14 @@ func isSampledRandomly(c tracingConfig, r requestCase) bool {
 	return samplesUnderOnePercent(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }
 
-// sendAllRequests sends every request through the proxy s once for each tracing
-// configuration, using one connection per configuration. It stores the response
-// headers in responses.
+// sendAllRequests sends every request through the proxy ut once for each
+// tracing configuration, using one connection per configuration. It stores the
+// response headers in responses.
 func sendAllRequests(
-	t *testing.T, s *sidebyside.ProxyUnderTest, configs []tracingConfig, requests []requestCase,
+	t *testing.T, ut *sidebyside.ProxyUnderTest, configs []tracingConfig, requests []requestCase,
 	responses map[string]http.Header,
 ) {
-	c := s.Client()
+	c := ut.Client()
 	for i, cfg := range configs {
 		client := c.NewHTTPClient(serviceAuthority(i), cfg.useHTTP2)
 		for _, r := range requests {
@@ -177,7 +177,7 @@ func sendAllRequests(
 			}
 			resp, err := client.Do(req)
 			if err != nil {
-				t.Errorf("%s: %s: request failed: %v", s.Name, name, err)
+				t.Errorf("%s: %s: request failed: %v", ut.Name, name, err)
 				continue
 			}
 			_, _ = io.Copy(io.Discard, resp.Body) // only the status and headers matter
@@ -192,7 +192,7 @@ func sendAllRequests(
 // that the backend and the client received, and the spans. The values are
 // normalized for comparison, and each key describes its value.
 func observedHeadersAndSpans(
-	s *sidebyside.ProxyUnderTest, all *trafficRecorder, name string, r *requestCase, response http.Header,
+	ut *sidebyside.ProxyUnderTest, all *trafficRecorder, name string, r *requestCase, response http.Header,
 ) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -235,7 +235,7 @@ func observedHeadersAndSpans(
 	}
 	ids := newIDMaskingReplacer(out, sentValues)
 	for k, v := range out {
-		out[k] = s.NormalizeLoopbackIPsInText(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+		out[k] = ut.NormalizeLoopbackIPsInText(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(sentValues, id) {
 				return id
 			}

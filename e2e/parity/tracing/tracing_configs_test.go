@@ -197,37 +197,37 @@ type trafficRecorder struct {
 	spans                map[string][]*span
 }
 
-func (s *trafficRecorder) recordRequest(r *http.Request) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (tr *trafficRecorder) recordRequest(r *http.Request) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
 	name := r.Header.Get(testCaseNameHeader)
 	if strings.Contains(r.Host, "-shadow") {
 		name += mirroredRequestSuffix
 	}
-	s.backendHeadersByCase[name] = r.Header
-	s.requestCounts[name]++
+	tr.backendHeadersByCase[name] = r.Header
+	tr.requestCounts[name]++
 }
 
 // recordExtAuthzCheck stores the headers h that the authorization service
 // received for the named request.
-func (s *trafficRecorder) recordExtAuthzCheck(name string, h http.Header) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.extAuthzHeaders[name] = h
+func (tr *trafficRecorder) recordExtAuthzCheck(name string, h http.Header) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.extAuthzHeaders[name] = h
 }
 
-func (s *trafficRecorder) recordSpan(n *span) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (tr *trafficRecorder) recordSpan(n *span) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
 	name := n.tags["case"]
-	s.spans[name] = append(s.spans[name], n)
+	tr.spans[name] = append(tr.spans[name], n)
 }
 
 // spanCount returns the number of spans received so far.
-func (s *trafficRecorder) spanCount() (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, list := range s.spans {
+func (tr *trafficRecorder) spanCount() (n int) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for _, list := range tr.spans {
 		n += len(list)
 	}
 	return n
@@ -240,16 +240,16 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 	t.Helper()
 	all := map[*sidebyside.ProxyUnderTest]*trafficRecorder{}
 	var mu sync.Mutex
-	recorderFor := func(s *sidebyside.ProxyUnderTest) *trafficRecorder {
+	recorderFor := func(ut *sidebyside.ProxyUnderTest) *trafficRecorder {
 		mu.Lock()
 		defer mu.Unlock()
-		if all[s] == nil {
-			all[s] = &trafficRecorder{
+		if all[ut] == nil {
+			all[ut] = &trafficRecorder{
 				backendHeadersByCase: map[string]http.Header{}, extAuthzHeaders: map[string]http.Header{},
 				requestCounts: map[string]int{}, spans: map[string][]*span{},
 			}
 		}
-		return all[s]
+		return all[ut]
 	}
 	// Give the resource detector entries that are percent-encoded, empty or not
 	// key-value pairs, and one that overrides the configuration.
@@ -270,8 +270,8 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 // proxies flush their spans at least once a second.
 func waitUntilNoNewSpans(all map[*sidebyside.ProxyUnderTest]*trafficRecorder) {
 	count := func() (n int) {
-		for _, s := range all {
-			n += s.spanCount()
+		for _, tr := range all {
+			n += tr.spanCount()
 		}
 		return n
 	}

@@ -98,12 +98,12 @@ func TestWasmPluginsMatchEnvoy(t *testing.T) {
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
 				ServeTunnel: sidebyside.ServeEcho,
-				EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
-					l := s.Listen()
+				EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
+					l := ut.Listen()
 					go func() {
 						_ = http.Serve(l, http.HandlerFunc(servePluginHTTPCall))
 					}() // returns when the listener closes
-					h := s.Listen()
+					h := ut.Listen()
 					grpcServer, state := grpc.NewServer(), health.NewServer()
 					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
 					healthv1.RegisterHealthServer(grpcServer, state)

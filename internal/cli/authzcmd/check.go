@@ -14,7 +14,7 @@ import (
 )
 
 func checkCommand() *cobra.Command {
-	var q checker
+	var ch checker
 	c := &cobra.Command{
 		Use:   "check -f <files> [--source …] [--method …] [--path …]",
 		Short: "Check whether policies allow a request",
@@ -41,15 +41,15 @@ the input is not enough to decide.`,
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz check -f - --for Service/shop/cart --port 80 --path /`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.input.addFileArgs(args)
-			versions, err := q.input.loadOverlays(cmd)
+			ch.input.addFileArgs(args)
+			versions, err := ch.input.loadOverlays(cmd)
 			if err == nil {
-				err = q.input.checkExcludes()
+				err = ch.input.checkExcludes()
 			}
 			if err != nil {
 				return err
 			}
-			if target := parseTargetFlag(q.proxy.TargetName, q.input.namespace); target != nil {
+			if target := parseTargetFlag(ch.proxy.TargetName, ch.input.namespace); target != nil {
 				versions = preferVariants(versions, func(s *manifest.Set) bool {
 					return slices.Contains(s.Targets(), target[0])
 				})
@@ -57,18 +57,18 @@ the input is not enough to decide.`,
 				versions = preferVariants(versions, func(s *manifest.Set) bool { return s.Service(target[0]) != nil })
 			}
 			if len(versions) > 1 {
-				return q.checkEachOverlay(cmd, versions)
+				return ch.checkEachOverlay(cmd, versions)
 			}
-			q.manifests = versions[0].Set
-			r, all, err := q.evaluate(cmd)
+			ch.manifests = versions[0].Set
+			r, all, err := ch.evaluate(cmd)
 			if err != nil {
 				return err
 			}
 			r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
-			return r.printAndExit(cmd, q.outputFormat, writeCheckResult)
+			return r.printAndExit(cmd, ch.outputFormat, writeCheckResult)
 		},
 	}
-	q.register(c)
+	ch.register(c)
 	return c
 }
 
@@ -76,11 +76,11 @@ the input is not enough to decide.`,
 // environment directory in versions. If all of them give the same result, it
 // prints that result once. Otherwise it prints each one's result. If their exit
 // codes would differ, the command exits with exitError.
-func (q *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
+func (ch *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.OverlayManifests) error {
 	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
 	outcomes, decisions := map[string]bool{}, map[string]int{}
 	for i, v := range versions {
-		variantRun := *q
+		variantRun := *ch
 		variantRun.manifests = v.Set
 		r, all, err := variantRun.evaluate(cmd)
 		if errs[i] = err; err != nil {
@@ -93,16 +93,16 @@ func (q *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.Overl
 		decisions[r.Decision]++
 	}
 	// JSON has room for one result, so equal decisions are enough there.
-	if len(outcomes) == 1 || q.outputFormat == "json" && errs[0] == nil &&
+	if len(outcomes) == 1 || ch.outputFormat == "json" && errs[0] == nil &&
 		decisions[results[0].Decision] == len(versions) {
 		if errs[0] != nil {
 			return errs[0]
 		}
 		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d overlays or environments, and "+
 			"the decision is the same for all of them", len(versions)))
-		return results[0].printAndExit(cmd, q.outputFormat, writeCheckResult)
+		return results[0].printAndExit(cmd, ch.outputFormat, writeCheckResult)
 	}
-	if q.outputFormat == "json" {
+	if ch.outputFormat == "json" {
 		return fmt.Errorf("the decision differs: %w", chooseVariantError(versions))
 	}
 	codes := map[int]bool{}
@@ -114,7 +114,7 @@ func (q *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.Overl
 			continue
 		}
 		var exitErr exitStatus
-		switch err := results[i].printAndExit(cmd, q.outputFormat, writeCheckResult); {
+		switch err := results[i].printAndExit(cmd, ch.outputFormat, writeCheckResult); {
 		case errors.As(err, &exitErr):
 			codes[exitErr.ExitCode()] = true
 		case err != nil:

@@ -235,7 +235,7 @@ func actionName(a authz.Action) string {
 // policy, including its location in the manifests if known. name is the RBAC
 // policy's name, and source is the namespace, name and rule index parsed from
 // it. If source is zero, the result holds only name and action.
-func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action string) *policyRef {
+func (ac *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
 	}
@@ -243,7 +243,7 @@ func (s *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, action
 		Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule),
 		ExtensionProvider: source.Provider,
 	}
-	if object := s.manifests.Policy(source.Namespace, source.Name); object != nil {
+	if object := ac.manifests.Policy(source.Namespace, source.Name); object != nil {
 		field := "spec." + p.Rule
 		if len(object.Spec.GetRules()) == 0 {
 			p.Rule, field = "", "spec"
@@ -264,17 +264,17 @@ const noRulesPlaceholder = "the number of rules"
 // that has no rules.
 const noRulesMessage = "the policy has no rules"
 
-// isForPolicyWithoutRules reports whether p is the result for a policy without
-// rules. It returns false if p is nil.
-func (p *ruleResult) isForPolicyWithoutRules() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == noRulesPlaceholder
+// isForPolicyWithoutRules reports whether r is the result for a policy without
+// rules. It returns false if r is nil.
+func (r *ruleResult) isForPolicyWithoutRules() bool {
+	return r != nil && len(r.Reasons) == 1 && r.Reasons[0].Attribute == noRulesPlaceholder
 }
 
 // convertMatchReasons converts the explanations in list from Envoy RBAC terms
 // to AuthorizationPolicy terms, for display. Each result also names the policy
 // fields that define its condition, such as to[0].operation.methods. source
 // identifies the policy rule.
-func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []conditionResult {
+func (ac *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz.Reason) []conditionResult {
 	var out []conditionResult
 	for _, r := range list {
 		// istiod translates a policy without rules to one RBAC rule that never
@@ -285,7 +285,7 @@ func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz
 		if r.AnyOf != nil {
 			var any [][]conditionResult
 			for _, alternative := range r.AnyOf {
-				any = append(any, s.convertMatchReasons(source, alternative))
+				any = append(any, ac.convertMatchReasons(source, alternative))
 			}
 			out = append(out, conditionResult{AnyOf: any})
 			continue
@@ -295,7 +295,7 @@ func (s *proxyAuthzConfig) convertMatchReasons(source authz.Source, list []authz
 			ExpectedValue: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
 			ActualValue:   reasontext.FormatActualValue(r.Attribute, r.Got),
 		}
-		if object := s.manifests.Policy(source.Namespace, source.Name); object != nil &&
+		if object := ac.manifests.Policy(source.Namespace, source.Name); object != nil &&
 			source.Rule < len(object.Spec.GetRules()) {
 			one.RuleFieldPaths = fieldPathsForAttribute(object.Spec.GetRules()[source.Rule], one.Attribute,
 				one.ExpectedValue)

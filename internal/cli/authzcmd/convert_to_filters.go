@@ -31,7 +31,7 @@ type convertCmdState struct {
 }
 
 func convertCommand() *cobra.Command {
-	var v convertCmdState
+	var cs convertCmdState
 	c := &cobra.Command{
 		Use:   "convert -f <files>",
 		Short: "Convert policies to Envoy filters, or Envoy filters to policies",
@@ -52,52 +52,52 @@ the rules.`,
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz convert -f -`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v.addFileArgs(args)
-			return v.run(cmd)
+			cs.addFileArgs(args)
+			return cs.run(cmd)
 		},
 	}
-	v.inputFlags.register(c)
-	v.targetFlags.register(c)
-	c.Flags().StringVar(&v.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
-	c.Flags().StringVarP(&v.outputFormat, "output", "o", "",
+	cs.inputFlags.register(c)
+	cs.targetFlags.register(c)
+	c.Flags().StringVar(&cs.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	c.Flags().StringVarP(&cs.outputFormat, "output", "o", "",
 		"output format: text (YAML), json (default for filters) or yaml (default for policies)")
 	complete.FlagValues(c, "output", "text", "json", "yaml")
 	return c
 }
 
-func (v *convertCmdState) run(cmd *cobra.Command) error {
-	if v.outputFormat == "text" {
-		v.outputFormat = "yaml"
+func (cs *convertCmdState) run(cmd *cobra.Command) error {
+	if cs.outputFormat == "text" {
+		cs.outputFormat = "yaml"
 	}
-	if v.outputFormat != "" && v.outputFormat != "json" && v.outputFormat != "yaml" {
-		return fmt.Errorf("invalid --output %q: must be text, json or yaml", v.outputFormat)
+	if cs.outputFormat != "" && cs.outputFormat != "json" && cs.outputFormat != "yaml" {
+		return fmt.Errorf("invalid --output %q: must be text, json or yaml", cs.outputFormat)
 	}
-	if err := v.parseIstioVersion(); err != nil {
+	if err := cs.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadChecked(cmd)
+	set, err := cs.loadChecked(cmd)
 	if err != nil {
 		return err
 	}
 	if len(set.FilterChains) > 0 {
-		return v.printPolicies(cmd, set)
+		return cs.printPolicies(cmd, set)
 	}
-	if v.chainName != "" {
+	if cs.chainName != "" {
 		return errors.New("--chain requires an input with Envoy filter chains")
 	}
 	if len(set.Policies)+len(set.Authentications) == 0 {
 		return errors.New("no AuthorizationPolicy, RequestAuthentication or Envoy filter chain found in the input")
 	}
-	out, err := v.convertToFilters(cmd, set)
+	out, err := cs.convertToFilters(cmd, set)
 	if err != nil {
 		return err
 	}
-	skipped := listSkippedManifestFiles(set, parseTargetFlag(v.TargetName, v.namespace)...)
+	skipped := listSkippedManifestFiles(set, parseTargetFlag(cs.TargetName, cs.namespace)...)
 	for i := range out {
 		out[i].SkippedFiles = skipped
 	}
 	text, err := marshalIndented(out)
-	if err == nil && v.outputFormat == "yaml" {
+	if err == nil && cs.outputFormat == "yaml" {
 		text, err = yaml.JSONToYAML(text)
 	}
 	if err != nil {
@@ -132,31 +132,31 @@ type convertedChain struct {
 // all destinations by default. For each one, it returns the filters of its
 // waypoint. It also returns the filters of any sidecars and gateways that
 // enforce selector-based policies.
-func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
-	v.Namespace = v.namespace
-	choices := []manifest.TargetOptions{v.TargetOptions}
-	if targets := proxypath.AffectedDestinations(set); v.TargetName == "" && len(targets) > 0 {
+func (cs *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
+	cs.Namespace = cs.namespace
+	choices := []manifest.TargetOptions{cs.TargetOptions}
+	if targets := proxypath.AffectedDestinations(set); cs.TargetName == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
-			c := v.TargetOptions
+			c := cs.TargetOptions
 			c.TargetName = manifest.ObjectName(o)
 			choices = append(choices, c)
 		}
 	}
 	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.FindPossiblePaths(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.TargetName == ""})
+		plan, err := proxypath.FindPossiblePaths(set, proxypath.Options{TargetOptions: c, SkipNameCheck: cs.TargetName == ""})
 		if err != nil {
 			return nil, err
 		}
 		if plan.Destination.Kind != "Workload" &&
-			(v.TargetName != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
+			(cs.TargetName != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
 			one := targetFlags{TargetOptions: c}
 			target, err := one.resolveTarget(cmd, set)
 			if err != nil {
 				return nil, err
 			}
-			filters, err := v.filtersForTarget(set, &target)
+			filters, err := cs.filtersForTarget(set, &target)
 			if err != nil {
 				return nil, err
 			}
@@ -170,7 +170,7 @@ func (v *convertCmdState) convertToFilters(cmd *cobra.Command, set *manifest.Set
 					// no Envoy filters.
 					continue
 				}
-				filters, err := v.filtersForTarget(set, &p.Target)
+				filters, err := cs.filtersForTarget(set, &p.Target)
 				if err != nil {
 					return nil, err
 				}
@@ -200,7 +200,7 @@ func podTargetName(w *istio.Workload) string {
 	return "Pod/" + w.Namespace + "/" + cmp.Or(strings.Join(labels, ","), "*")
 }
 
-func (v *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
+func (cs *convertCmdState) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
 	out := &convertedChain{TargetName: manifest.ObjectName(target.Object), Protocol: "HTTP"}
 	if target.TCP {
 		out.Protocol = "TCP"

@@ -32,10 +32,10 @@ type recoveredPolicy struct {
 
 // printPolicies reconstructs and prints the AuthorizationPolicies from which
 // the selected filter chains in set were generated.
-func (v *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
+func (cs *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) error {
 	var chains []*manifest.FilterChain
 	for i := range set.FilterChains {
-		if c := &set.FilterChains[i]; strings.Contains(c.String(), v.chainName) && (v.chainName != "" || c.HasRBAC()) {
+		if c := &set.FilterChains[i]; strings.Contains(c.String(), cs.chainName) && (cs.chainName != "" || c.HasRBAC()) {
 			chains = append(chains, c)
 		}
 	}
@@ -43,7 +43,7 @@ func (v *convertCmdState) printPolicies(cmd *cobra.Command, set *manifest.Set) e
 		return errors.New("no policies found: none of the selected filter chains has an RBAC filter")
 	}
 	all := recoverPolicies(chains)
-	if v.outputFormat == "json" {
+	if cs.outputFormat == "json" {
 		return writeRecoveredPoliciesJSON(cmd.OutOrStdout(), all)
 	}
 	writeFilterChainYAMLComments(cmd.OutOrStdout(), chains)

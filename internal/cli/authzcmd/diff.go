@@ -64,7 +64,7 @@ type differ struct {
 }
 
 func diffCommand() *cobra.Command {
-	var r differ
+	var di differ
 	c := &cobra.Command{
 		Use:   "diff <old> <new>",
 		Short: "Find requests whose decision changes between two sets of policies",
@@ -87,18 +87,18 @@ invalid or a change could not be compared.`,
 			}
 			return nil
 		},
-		RunE: r.run,
+		RunE: di.run,
 	}
-	r.inputFlags.register(c)
+	di.inputFlags.register(c)
 	if err := c.Flags().MarkHidden("filename"); err != nil { // the two arguments are the input
 		panic(err)
 	}
-	r.targetFlags.register(c)
-	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
-	c.Flags().StringVar(&r.dataplane, "pods", "", dataplaneHelp)
-	c.Flags().IntVar(&r.maxRequests, "limit", witness.DefaultMaxRequests,
+	di.targetFlags.register(c)
+	c.Flags().StringVar(&di.pathNormalization, "path-normalization", "", pathNormalizationHelp)
+	c.Flags().StringVar(&di.dataplane, "pods", "", dataplaneHelp)
+	c.Flags().IntVar(&di.maxRequests, "limit", witness.DefaultMaxRequests,
 		"maximum number of requests to generate per target")
-	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
+	c.Flags().StringVarP(&di.outputFormat, "output", "o", "text", "output format: text, json or markdown (for a pull "+
 		"request comment)")
 	complete.FlagValues(c, "output", "text", "json", "markdown")
 	return c
@@ -115,39 +115,39 @@ type serviceChanges struct {
 	CheckCommandLines []string `json:"commands"`
 }
 
-func (r *differ) run(cmd *cobra.Command, args []string) error {
+func (di *differ) run(cmd *cobra.Command, args []string) error {
 	switch {
-	case r.outputFormat != "text" && r.outputFormat != "json" && r.outputFormat != "markdown":
-		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.outputFormat)
-	case r.maxRequests < 1:
-		return fmt.Errorf("invalid --limit %d: must be at least 1", r.maxRequests)
-	case len(r.files) > 0:
+	case di.outputFormat != "text" && di.outputFormat != "json" && di.outputFormat != "markdown":
+		return fmt.Errorf("invalid --output %q: must be text, json or markdown", di.outputFormat)
+	case di.maxRequests < 1:
+		return fmt.Errorf("invalid --limit %d: must be at least 1", di.maxRequests)
+	case len(di.files) > 0:
 		return errors.New("diff does not accept -f; pass the inputs as arguments: diff <old> <new>")
 	}
-	if err := r.parseIstioVersion(); err != nil {
+	if err := di.parseIstioVersion(); err != nil {
 		return err
 	}
 	var err error
-	if r.podDataplaneMode, err = (&proxyFlags{
-		dataplane: r.dataplane,
+	if di.podDataplaneMode, err = (&proxyFlags{
+		dataplane: di.dataplane,
 	}).podDataplaneMode(); err != nil {
 		return err
 	}
-	r.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
-	r.quiet = true
+	di.manifestCache = manifest.NewParseCache() // the two inputs are mostly the same
+	di.quiet = true
 	var sides [2][]manifest.OverlayManifests
 	for i, arg := range args {
-		r.inputNames[i], r.files = arg, []string{arg}
+		di.inputNames[i], di.files = arg, []string{arg}
 		var err error
-		if sides[i], err = r.loadOverlays(cmd); err != nil {
+		if sides[i], err = di.loadOverlays(cmd); err != nil {
 			return err
 		}
 	}
-	r.manifestCache = nil // release the cache, which is large
-	if err := r.checkExcludes(); err != nil {
+	di.manifestCache = nil // release the cache, which is large
+	if err := di.checkExcludes(); err != nil {
 		return err
 	}
-	return r.compareOverlays(cmd, r.matchOldAndNewOverlays(cmd, sides))
+	return di.compareOverlays(cmd, di.matchOldAndNewOverlays(cmd, sides))
 }
 
 // A overlayPair holds the old and the new Kubernetes resources of one kustomize
@@ -161,9 +161,9 @@ type overlayPair struct {
 // old input with the one of the new input that has the same relative directory.
 // If one input has only a single set of manifests, that set is matched with
 // every overlay of the other input.
-func (r *differ) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []overlayPair {
+func (di *differ) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.OverlayManifests) []overlayPair {
 	relativeDir := func(i int, v manifest.OverlayManifests) string {
-		if rest, err := filepath.Rel(r.inputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
+		if rest, err := filepath.Rel(di.inputNames[i], v.OverlayPath); err == nil && v.OverlayPath != "" {
 			return rest
 		}
 		return ""
@@ -177,7 +177,7 @@ func (r *differ) matchOldAndNewOverlays(cmd *cobra.Command, sides [2][]manifest.
 			})
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
-					r.hasUnpairedVariant = true
+					di.hasUnpairedVariant = true
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
 						"inputs and was not compared\n", v.OverlayPath)
 				}
@@ -206,10 +206,10 @@ type overlayDiffReport struct {
 // overlay or environment, and prints the authorization decisions that change.
 // Overlays with identical changes are reported together. Overlays without
 // changes are omitted, unless no overlay has changes.
-func (r *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error {
+func (di *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error {
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
-		variantRun := *r
+		variantRun := *di
 		if variantRun.sets = pair.sets; len(pairs) > 1 {
 			variantRun.overlayName = pair.dir
 		}
@@ -230,15 +230,15 @@ func (r *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error 
 		func(o *overlayDiffReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
-	if len(all) > 1 && r.outputFormat == "json" {
+	if len(all) > 1 && di.outputFormat == "json" {
 		return errors.New("the results differ between the input's overlays or environments; -o json requires you " +
 			"to choose one with --variant")
 	}
 	for _, one := range all {
-		if r.outputFormat != "json" && len(pairs) > 1 {
+		if di.outputFormat != "json" && len(pairs) > 1 {
 			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{
 				"text": "with %s:\n", "markdown": "# With %s\n\n",
-			}[r.outputFormat], strings.Join(one.overlayDirs, ", "))
+			}[di.outputFormat], strings.Join(one.overlayDirs, ", "))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.outputText)
 	}
@@ -246,7 +246,7 @@ func (r *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error 
 	for _, one := range all {
 		worst = max(worst, one.exitCode)
 	}
-	if worst == exitOK && r.hasUnpairedVariant {
+	if worst == exitOK && di.hasUnpairedVariant {
 		worst = exitError
 	}
 	if worst != exitOK {
@@ -255,51 +255,51 @@ func (r *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error 
 	return nil
 }
 
-// buildReport compares the old and the new policies in r.sets, and returns the
+// buildReport compares the old and the new policies in di.sets, and returns the
 // formatted output and the exit code.
-func (r *differ) buildReport() (*overlayDiffReport, error) {
+func (di *differ) buildReport() (*overlayDiffReport, error) {
 	var err error
-	for i, set := range r.sets {
+	for i, set := range di.sets {
 		// What only one side defines does not exist on the other.
-		other := r.sets[1-i]
+		other := di.sets[1-i]
 		set.AbsentGateways = other.Mesh.Gateways
 		set.HasAllAuthentications = set.HasAllAuthentications || other.HasAllAuthentications ||
 			len(other.Authentications) > 0
-		if r.normalization[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
+		if di.normalization[i], err = normalizationOptions(set, di.pathNormalization); err != nil {
 			return nil, err
 		}
 	}
-	found, err := r.compareTargets()
+	found, err := di.compareTargets()
 	if err != nil {
 		return nil, err
 	}
-	r.skipped = r.relevantSkippedFiles(found)
-	out := &overlayDiffReport{changeKey: r.skipped.relevantNames()}
+	di.skipped = di.relevantSkippedFiles(found)
+	out := &overlayDiffReport{changeKey: di.skipped.relevantNames()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
 		}
 	}
 	var b strings.Builder
-	switch r.outputFormat {
+	switch di.outputFormat {
 	case "json":
 		err = encodeJSON(&b, struct {
 			Differences  []*serviceChanges `json:"differences"`
 			OldNames     map[string]string `json:"oldNames,omitempty"`
 			NotCompared  []string          `json:"notCompared"`
 			SkippedInput skippedFiles      `json:"skippedInput,omitempty"`
-		}{found, r.oldNames, r.describeMissing(), r.skipped})
+		}{found, di.oldNames, di.describeMissing(), di.skipped})
 	case "markdown":
-		r.writeMarkdown(&b, found)
+		di.writeMarkdown(&b, found)
 	default:
-		r.writeText(&b, found)
+		di.writeText(&b, found)
 	}
 	switch {
-	case r.skipped.anyRelevant():
+	case di.skipped.anyRelevant():
 		out.exitCode = exitError
 	case hasDecisionChanges(found):
 		out.exitCode = exitDenied
-	case r.isIncomplete():
+	case di.isIncomplete():
 		out.exitCode = exitError
 	}
 	out.outputText = b.String()
@@ -307,9 +307,9 @@ func (r *differ) buildReport() (*overlayDiffReport, error) {
 }
 
 // isIncomplete reports whether something changed whose effect was not compared.
-func (r *differ) isIncomplete() bool {
-	return r.skipped.anyRelevant() || len(r.unknownMessages)+len(r.uncomparedPolicies()) > 0 ||
-		len(r.uncompared) > 0 && len(r.changedPolicies) > 0
+func (di *differ) isIncomplete() bool {
+	return di.skipped.anyRelevant() || len(di.unknownMessages)+len(di.uncomparedPolicies()) > 0 ||
+		len(di.uncompared) > 0 && len(di.changedPolicies) > 0
 }
 
 func hasDecisionChanges(found []*serviceChanges) bool {
@@ -321,7 +321,7 @@ func hasDecisionChanges(found []*serviceChanges) bool {
 // the old and the new manifests. An unchanged file is included if it applies to
 // the same destination as an edited policy, because it could hide the edit's
 // effect.
-func (r *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
+func (di *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -333,11 +333,11 @@ func (r *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 	var out skippedFiles
 	listed := map[string]bool{}
 	for _, i := range []int{1, 0} {
-		set, other := r.sets[i], map[[sha256.Size]byte]int{}
-		for _, k := range r.sets[1-i].SkippedInputs {
-			other[k.Digest]++
+		set, other := di.sets[i], map[[sha256.Size]byte]int{}
+		for _, skipped := range di.sets[1-i].SkippedInputs {
+			other[skipped.Digest]++
 		}
-		for _, k := range listSkippedManifestFiles(set, parseTargetFlag(r.TargetName, r.namespace)...) {
+		for _, k := range listSkippedManifestFiles(set, parseTargetFlag(di.TargetName, di.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
@@ -351,7 +351,7 @@ func (r *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 			default:
 				continue
 			}
-			name, err := filepath.Rel(r.inputNames[i], k.File)
+			name, err := filepath.Rel(di.inputNames[i], k.File)
 			if err != nil {
 				name = k.File
 			}
@@ -368,31 +368,31 @@ func (r *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 // diff compares authorization decisions. If the --for flag is set, the result
 // is only that name. Otherwise it lists every destination in the old or the new
 // manifests.
-func (r *differ) targetNames() ([]string, error) {
-	if r.TargetName != "" {
+func (di *differ) targetNames() ([]string, error) {
+	if di.TargetName != "" {
 		var errs []error
-		for i := range r.sets { // the target may exist in only one input
-			if _, err := proxypath.FindPossiblePaths(r.sets[i],
-				r.proxyPathOptions(r.TargetName, r.TCP)); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
+		for i := range di.sets { // the target may exist in only one input
+			if _, err := proxypath.FindPossiblePaths(di.sets[i],
+				di.proxyPathOptions(di.TargetName, di.TCP)); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", di.inputNames[i], err))
 			}
 		}
-		if len(errs) == len(r.sets) {
+		if len(errs) == len(di.sets) {
 			return nil, errs[0]
 		}
-		return []string{r.TargetName}, nil
+		return []string{di.TargetName}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(parallelMap(r.sets[:], proxypath.AffectedDestinations)...) {
+	for _, o := range slices.Concat(parallelMap(di.sets[:], proxypath.AffectedDestinations)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && len(r.sets[0].Mesh.Workloads)+len(r.sets[1].Mesh.Workloads) == 0 &&
-		!listSkippedManifestFiles(r.sets[0]).anyRelevant() &&
-		!listSkippedManifestFiles(r.sets[1]).anyRelevant() {
-		for _, set := range r.sets {
+	if len(out) == 0 && len(di.sets[0].Mesh.Workloads)+len(di.sets[1].Mesh.Workloads) == 0 &&
+		!listSkippedManifestFiles(di.sets[0]).anyRelevant() &&
+		!listSkippedManifestFiles(di.sets[1]).anyRelevant() {
+		for _, set := range di.sets {
 			if len(set.Policies) == 0 &&
 				(len(set.FilterChains) > 0 ||
-					len(r.sets[0].Policies)+len(r.sets[1].Policies) == 0) {
+					len(di.sets[0].Policies)+len(di.sets[1].Policies) == 0) {
 				return nil, noPoliciesError(set, "diff")
 			}
 		}
@@ -405,30 +405,30 @@ func (r *differ) targetNames() ([]string, error) {
 
 // proxyPathOptions returns the options for finding the proxies on the path to
 // the named target.
-func (r *differ) proxyPathOptions(name string, tcp bool) proxypath.Options {
-	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podDataplaneMode}
-	o.TargetName, o.Namespace, o.TCP = name, r.namespace, tcp
+func (di *differ) proxyPathOptions(name string, tcp bool) proxypath.Options {
+	o := proxypath.Options{TargetOptions: di.TargetOptions, DefaultPodMode: di.podDataplaneMode}
+	o.TargetName, o.Namespace, o.TCP = name, di.namespace, tcp
 	return o
 }
 
 // compareTargets returns the decision changes for all targets. Targets that
 // have the same policies are compared once and share a result.
-func (r *differ) compareTargets() ([]*serviceChanges, error) {
-	targets, err := r.targetNames()
+func (di *differ) compareTargets() ([]*serviceChanges, error) {
+	targets, err := di.targetNames()
 	if err != nil {
 		return nil, err
 	}
-	if err := r.findChangedPolicies(); err != nil {
+	if err := di.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.clients = policydiff.GroupClients(r.sets[0], r.sets[1], r.podDataplaneMode)
-	r.findRenames()
-	targets = r.withNewNames(targets)
-	all := slices.Concat(parallelMap(targets, r.prepareComparisons)...)
-	if r.TargetName == "" {
-		all = append(all, r.furtherComparisons(targets)...)
+	di.clients = policydiff.GroupClients(di.sets[0], di.sets[1], di.podDataplaneMode)
+	di.findRenames()
+	targets = di.withNewNames(targets)
+	all := slices.Concat(parallelMap(targets, di.prepareComparisons)...)
+	if di.TargetName == "" {
+		all = append(all, di.furtherComparisons(targets)...)
 	}
-	all = append(all, r.aliasComparisons(targets)...)
+	all = append(all, di.aliasComparisons(targets)...)
 	// Secondary comparisons go last, so that they can omit what others report.
 	slices.SortStableFunc(all, func(a, b comparison) int {
 		return cmp.Compare(strconv.FormatBool(a.secondary), strconv.FormatBool(b.secondary))
@@ -437,8 +437,8 @@ func (r *differ) compareTargets() ([]*serviceChanges, error) {
 	known := map[string]*serviceChanges{}
 	reported := map[[2]policydiff.AuthzOutcome]bool{}
 	for _, c := range all {
-		if c.err != nil && r.TargetName == "" && !errors.As(c.err, new(manifest.Errors)) {
-			r.uncompared = appendUnique(r.uncompared,
+		if c.err != nil && di.TargetName == "" && !errors.As(c.err, new(manifest.Errors)) {
+			di.uncompared = appendUnique(di.uncompared,
 				[]string{fmt.Sprintf("%s was not compared: %v", c.target, c.err)})
 			continue
 		}
@@ -450,7 +450,7 @@ func (r *differ) compareTargets() ([]*serviceChanges, error) {
 			d.Targets = append(d.Targets, c.target)
 			continue
 		}
-		d, err := r.compare(&c, reported)
+		d, err := di.compare(&c, reported)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", c.target, err)
 		}
@@ -459,7 +459,7 @@ func (r *differ) compareTargets() ([]*serviceChanges, error) {
 			out = append(out, d)
 		}
 		for _, e := range d.PolicyEdits {
-			r.comparedPolicies[e.Namespace+"/"+e.Name] = true
+			di.comparedPolicies[e.Namespace+"/"+e.Name] = true
 		}
 	}
 	return out, nil
@@ -482,43 +482,43 @@ type comparison struct {
 	err     error
 }
 
-func (r *differ) prepareComparisons(target string) []comparison {
-	return r.preparePair(cmp.Or(r.oldNames[target], target), target)
+func (di *differ) prepareComparisons(target string) []comparison {
+	return di.preparePair(cmp.Or(di.oldNames[target], target), target)
 }
 
 // preparePair returns the comparisons of target with old in the old input.
-func (r *differ) preparePair(old, target string) (out []comparison) {
-	all := policydiff.TrafficTo(r.parseTarget(target), r.sets[0], r.sets[1])
-	if r.TCP {
+func (di *differ) preparePair(old, target string) (out []comparison) {
+	all := policydiff.TrafficTo(di.parseTarget(target), di.sets[0], di.sets[1])
+	if di.TCP {
 		i := max(slices.IndexFunc(all, func(t policydiff.Traffic) bool { return t.TCP }), 0)
 		all = []policydiff.Traffic{{TCP: true, Options: all[i].Options}}
 	}
 	names := [2]string{old, target}
 	for _, t := range all {
 		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
-		c.MaxRequests, c.Clients, c.FindBypasses = r.maxRequests, r.clients, true
-		for i, set := range r.sets {
+		c.MaxRequests, c.Clients, c.FindBypasses = di.maxRequests, di.clients, true
+		for i, set := range di.sets {
 			c.sides[i] = policydiff.PolicyRevision{
-				Manifests: set, PathOptions: r.normalization[i],
-				Options: r.proxyPathOptions(names[i], t.TCP),
+				Manifests: set, PathOptions: di.normalization[i],
+				Options: di.proxyPathOptions(names[i], t.TCP),
 			}
 			c.sides[i].Options.SkipNameCheck = true
 		}
 		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
-			func(policy string) bool { return r.changedPolicies[policy] })
+			func(policy string) bool { return di.changedPolicies[policy] })
 		out = append(out, c)
 	}
 	return out
 }
 
 // parseTarget returns the object that a valid target name refers to.
-func (r *differ) parseTarget(name string) istio.Object {
-	if o, err := manifest.ParseObjectInNamespace(name, r.namespace); err == nil {
+func (di *differ) parseTarget(name string) istio.Object {
+	if o, err := manifest.ParseObjectInNamespace(name, di.namespace); err == nil {
 		return o
 	}
 	parts := strings.Split(name, "/")
 	if len(parts) < 3 {
-		return istio.Object{Kind: "Workload", Namespace: r.namespace, Name: parts[len(parts)-1]}
+		return istio.Object{Kind: "Workload", Namespace: di.namespace, Name: parts[len(parts)-1]}
 	}
 	return istio.Object{Kind: "Workload", Namespace: parts[1], Name: parts[2]}
 }
@@ -526,18 +526,18 @@ func (r *differ) parseTarget(name string) istio.Object {
 // furtherComparisons returns the comparisons for the Services and pod addresses
 // that are not among targets. A route, a PeerAuthentication or a label can
 // change their decisions too.
-func (r *differ) furtherComparisons(targets []string) []comparison {
+func (di *differ) furtherComparisons(targets []string) []comparison {
 	var names []string
-	for _, set := range r.sets {
+	for _, set := range di.sets {
 		for _, o := range policydiff.Destinations(set) {
 			names = append(names, manifest.ObjectName(o))
 		}
 	}
-	names = slices.DeleteFunc(r.withNewNames(names), func(name string) bool {
+	names = slices.DeleteFunc(di.withNewNames(names), func(name string) bool {
 		_, found := slices.BinarySearch(targets, name)
 		return found
 	})
-	all := slices.Concat(parallelMap(names, r.prepareComparisons)...)
+	all := slices.Concat(parallelMap(names, di.prepareComparisons)...)
 	for i := range all {
 		all[i].secondary = true
 	}
@@ -546,7 +546,7 @@ func (r *differ) furtherComparisons(targets []string) []comparison {
 
 // compare runs c. It adds the changes to reported, and omits those that are
 // already there if c is secondary.
-func (r *differ) compare(
+func (di *differ) compare(
 	c *comparison, reported map[[2]policydiff.AuthzOutcome]bool,
 ) (d *serviceChanges, err error) {
 	d = &serviceChanges{
@@ -561,19 +561,19 @@ func (r *differ) compare(
 	if d.Report, err = policydiff.Compare(c.sides[0], c.sides[1], c.Options); err != nil {
 		return nil, err
 	}
-	r.searched = true
+	di.searched = true
 	if c.aliasOf != "" {
 		keepGains(d.Report, c.aliasOf)
 	}
 	d.Changes = slices.DeleteFunc(d.Changes, func(change policydiff.DecisionChange) bool {
-		return c.secondary && !r.listRepeats && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
+		return c.secondary && !di.listRepeats && reported[[2]policydiff.AuthzOutcome{change.Before, change.After}]
 	})
 	for _, change := range d.Changes {
 		reported[[2]policydiff.AuthzOutcome{change.Before, change.After}] = true
-		d.CheckCommandLines = append(d.CheckCommandLines, r.checkCommandLine(c.target, &change.ExampleRequest))
+		d.CheckCommandLines = append(d.CheckCommandLines, di.checkCommandLine(c.target, &change.ExampleRequest))
 	}
 	if d.MissesPlaintext {
-		r.unknownMessages = appendUnique(r.unknownMessages, []string{"the pods of " + c.target + " start or stop " +
+		di.unknownMessages = appendUnique(di.unknownMessages, []string{"the pods of " + c.target + " start or stop " +
 			"requiring mutual TLS, but plaintext calls to them were not compared: add their workload to the input"})
 	}
 	for _, u := range d.Unknowns {
@@ -581,7 +581,7 @@ func (r *differ) compare(
 		if u.Changed {
 			text = "%s applies differently, but was not compared: %s"
 		}
-		r.unknownMessages = appendUnique(r.unknownMessages,
+		di.unknownMessages = appendUnique(di.unknownMessages,
 			[]string{lint.EscapeControlChars(fmt.Sprintf(text, u, u.Reason))})
 	}
 	return d, nil
@@ -604,23 +604,23 @@ func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	return out
 }
 
-// findChangedPolicies sets r.changedPolicies to the policies that differ
+// findChangedPolicies sets di.changedPolicies to the policies that differ
 // between the two inputs. It returns an error if any policy is invalid.
-func (r *differ) findChangedPolicies() error {
-	r.changedPolicies, r.comparedPolicies = map[string]bool{}, map[string]bool{}
-	for i, set := range r.sets {
+func (di *differ) findChangedPolicies() error {
+	di.changedPolicies, di.comparedPolicies = map[string]bool{}, map[string]bool{}
+	for i, set := range di.sets {
 		var errs []error
 		for j := range set.Policies {
 			p := &set.Policies[j].Policy
-			other := r.sets[1-i].Policy(p.Namespace, p.Name)
+			other := di.sets[1-i].Policy(p.Namespace, p.Name)
 			changed := other == nil || !proto.Equal(p.Spec, other.Spec) ||
 				p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
-				r.changedPolicies[p.Namespace+"/"+p.Name] = true
+				di.changedPolicies[p.Namespace+"/"+p.Name] = true
 			}
 			// An unchanged policy was already validated in the old input.
 			if i == 0 || changed {
-				errs = append(errs, p.Validate(r.Version))
+				errs = append(errs, p.Validate(di.Version))
 			}
 		}
 		if err := errors.Join(errs...); err != nil {
@@ -632,28 +632,28 @@ func (r *differ) findChangedPolicies() error {
 
 // checkCommandLine returns the "waypoint authz check" command that evaluates q
 // for target against the new input.
-func (r *differ) checkCommandLine(target string, q *query.Query) string {
-	s := "waypoint authz check -f " + query.ShellQuote(r.inputNames[1]) + " --for " + query.ShellQuote(target)
-	if r.Waypoint != "" {
-		s += " --waypoint " + query.ShellQuote(r.Waypoint)
+func (di *differ) checkCommandLine(target string, q *query.Query) string {
+	s := "waypoint authz check -f " + query.ShellQuote(di.inputNames[1]) + " --for " + query.ShellQuote(target)
+	if di.Waypoint != "" {
+		s += " --waypoint " + query.ShellQuote(di.Waypoint)
 	}
-	if r.dataplane != "" {
-		s += " --pods " + r.dataplane
+	if di.dataplane != "" {
+		s += " --pods " + di.dataplane
 	}
-	if r.pathNormalization != "" {
-		s += " --path-normalization " + query.ShellQuote(r.pathNormalization)
+	if di.pathNormalization != "" {
+		s += " --path-normalization " + query.ShellQuote(di.pathNormalization)
 	}
-	if r.namespace != "default" {
-		s += " --namespace " + query.ShellQuote(r.namespace)
+	if di.namespace != "default" {
+		s += " --namespace " + query.ShellQuote(di.namespace)
 	}
-	if len(r.TrustDomains) > 0 {
-		s += " --trust-domain " + query.ShellQuote(strings.Join(r.TrustDomains, ","))
+	if len(di.TrustDomains) > 0 {
+		s += " --trust-domain " + query.ShellQuote(strings.Join(di.TrustDomains, ","))
 	}
-	if r.istioVersion != "" {
-		s += " --istio " + query.ShellQuote(r.istioVersion)
+	if di.istioVersion != "" {
+		s += " --istio " + query.ShellQuote(di.istioVersion)
 	}
-	if r.overlayName != "" {
-		s += " --variant " + query.ShellQuote(r.overlayName)
+	if di.overlayName != "" {
+		s += " --variant " + query.ShellQuote(di.overlayName)
 	}
 	return s + " " + q.ShellArgs()
 }

@@ -8,25 +8,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 )
 
-// findRenames sets r.oldNames.
-func (r *differ) findRenames() {
-	r.oldNames = map[string]string{}
-	for is, was := range policydiff.Renames(r.sets[0], r.sets[1]) {
-		r.oldNames[manifest.ObjectName(is)] = manifest.ObjectName(was)
+// findRenames sets di.oldNames.
+func (di *differ) findRenames() {
+	di.oldNames = map[string]string{}
+	for is, was := range policydiff.Renames(di.sets[0], di.sets[1]) {
+		di.oldNames[manifest.ObjectName(is)] = manifest.ObjectName(was)
 	}
 }
 
 // withNewNames returns the sorted set of targets, in which those that were
 // renamed have their new names.
-func (r *differ) withNewNames(targets []string) []string {
+func (di *differ) withNewNames(targets []string) []string {
 	newNames := map[string][]string{}
-	for is, was := range r.oldNames {
+	for is, was := range di.oldNames {
 		newNames[was] = append(newNames[was], is)
 		newNames[is] = []string{is}
 	}
 	var out []string
 	for _, name := range targets {
-		if names := newNames[manifest.ObjectName(r.parseTarget(name))]; names != nil {
+		if names := newNames[manifest.ObjectName(di.parseTarget(name))]; names != nil {
 			out = append(out, names...)
 		} else {
 			out = append(out, name)
@@ -37,15 +37,15 @@ func (r *differ) withNewNames(targets []string) []string {
 }
 
 // aliasComparisons compares each new Service with the others for its pods.
-func (r *differ) aliasComparisons(targets []string) (out []comparison) {
-	aliases := policydiff.Aliases(r.sets[0], r.sets[1])
-	for _, added := range policydiff.Destinations(r.sets[1]) {
+func (di *differ) aliasComparisons(targets []string) (out []comparison) {
+	aliases := policydiff.Aliases(di.sets[0], di.sets[1])
+	for _, added := range policydiff.Destinations(di.sets[1]) {
 		name := manifest.ObjectName(added)
-		if r.oldNames[name] != "" || r.TargetName != "" && r.parseTarget(targets[0]) != added {
+		if di.oldNames[name] != "" || di.TargetName != "" && di.parseTarget(targets[0]) != added {
 			continue
 		}
 		for _, old := range aliases[added] {
-			for _, c := range r.preparePair(manifest.ObjectName(old), name) {
+			for _, c := range di.preparePair(manifest.ObjectName(old), name) {
 				c.secondary, c.aliasOf = true, manifest.ObjectName(old)
 				out = append(out, c)
 			}
@@ -68,13 +68,13 @@ func keepGains(report *policydiff.Report, old string) {
 
 // describeEdits returns a line for each edited policy, and for each renamed
 // target whose decisions change. It formats names with quote.
-func (r *differ) describeEdits(found []*serviceChanges, quote func(string) string) []string {
+func (di *differ) describeEdits(found []*serviceChanges, quote func(string) string) []string {
 	var renames, edits []string
 	effect := map[string]bool{} // true if the edit affects any target
 	targets := map[string][]string{}
 	for _, d := range found {
 		for _, name := range d.Targets {
-			if old := r.oldNames[name]; old != "" && len(d.Changes) > 0 {
+			if old := di.oldNames[name]; old != "" && len(d.Changes) > 0 {
 				renames = appendUnique(renames, []string{quote(name) + " was compared with " + quote(old) +
 					", which it seems to replace"})
 			}

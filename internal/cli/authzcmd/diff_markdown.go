@@ -24,7 +24,7 @@ type decisionChangeRow struct {
 // writeMarkdown writes the diff as a pull request comment. It lists the
 // requests that gain access first, then those that lose access, and then the
 // remaining changes and notes.
-func (r *differ) writeMarkdown(w io.Writer, found []*serviceChanges) {
+func (di *differ) writeMarkdown(w io.Writer, found []*serviceChanges) {
 	var gains, losses, others []decisionChangeRow
 	for _, d := range found {
 		for i := range d.Changes {
@@ -40,7 +40,7 @@ func (r *differ) writeMarkdown(w io.Writer, found []*serviceChanges) {
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if r.skipped.anyRelevant() || r.isIncomplete() && !hasDecisionChanges(found) {
+	if di.skipped.anyRelevant() || di.isIncomplete() && !hasDecisionChanges(found) {
 		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed through input that was not "+
 			"compared. It is listed below.")
 	} else if len(gains)+len(losses)+len(others) == 0 {
@@ -52,8 +52,8 @@ func (r *differ) writeMarkdown(w io.Writer, found []*serviceChanges) {
 	}{{"Gains access", gains}, {"Loses access", losses}, {"Extension provider changes", others}} {
 		writeChangeTable(w, part.title, part.rows)
 	}
-	edits := r.describeEdits(found, markdownCode)
-	notCompared := r.describeMissing()
+	edits := di.describeEdits(found, markdownCode)
+	notCompared := di.describeMissing()
 	if len(edits)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
-func (r *differ) writeText(w io.Writer, found []*serviceChanges) {
+func (di *differ) writeText(w io.Writer, found []*serviceChanges) {
 	changes, requests, truncated := 0, 0, false
 	for _, d := range found {
 		if len(d.Changes) > 0 {
@@ -27,21 +27,21 @@ func (r *differ) writeText(w io.Writer, found []*serviceChanges) {
 		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.RequestCount,
 			truncated || d.Coverage.SearchLimitReached
 	}
-	for _, description := range r.describeEdits(found, lint.EscapeControlChars) {
+	for _, description := range di.describeEdits(found, lint.EscapeControlChars) {
 		fmt.Fprintln(w, description)
 	}
-	notCompared := r.describeMissing()
+	notCompared := di.describeMissing()
 	for _, description := range notCompared {
 		fmt.Fprintln(w, description)
 	}
 	switch {
-	case changes == 0 && r.isIncomplete():
+	case changes == 0 && di.isIncomplete():
 		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
 		return
 	case requests == 0 && len(notCompared) > 0:
 		fmt.Fprintln(w, "no other changes: all other policies are identical")
 		return
-	case requests == 0 && r.searched:
+	case requests == 0 && di.searched:
 		fmt.Fprintln(w, "no decision changes found (this is a search, not a proof)")
 		return
 	case requests == 0:
@@ -63,9 +63,9 @@ func (r *differ) writeText(w io.Writer, found []*serviceChanges) {
 // describeMissing returns a message for each part of the input whose effect the
 // diff does not show. These are targets and files that were not evaluated,
 // policies that apply to no compared target, and RequestAuthentications.
-func (r *differ) describeMissing() []string {
-	out := append([]string{}, slices.Concat(r.uncompared, r.unknownMessages)...)
-	for _, k := range r.skipped {
+func (di *differ) describeMissing() []string {
+	out := append([]string{}, slices.Concat(di.uncompared, di.unknownMessages)...)
+	for _, k := range di.skipped {
 		description := " is unchanged and was not evaluated, but may affect the result: it "
 		if k.NotDeployed {
 			description = " "
@@ -74,12 +74,12 @@ func (r *differ) describeMissing() []string {
 		}
 		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))
 	}
-	return append(out, r.uncomparedPolicies()...)
+	return append(out, di.uncomparedPolicies()...)
 }
 
 // uncomparedPolicies returns a message for each changed policy whose effect the
 // diff does not show in full. With --for, other targets do not count.
-func (r *differ) uncomparedPolicies() (out []string) {
+func (di *differ) uncomparedPolicies() (out []string) {
 	policy := func(kind, name, cause string, before, after proto.Message) {
 		description := "changed"
 		switch {
@@ -93,9 +93,9 @@ func (r *differ) uncomparedPolicies() (out []string) {
 		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, description, cause))
 	}
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
-	for i, set := range r.sets {
+	for i, set := range di.sets {
 		for j := range set.Policies {
-			if p := &set.Policies[j]; r.TargetName == "" && !r.comparedPolicies[p.Namespace+"/"+p.Name] {
+			if p := &set.Policies[j]; di.TargetName == "" && !di.comparedPolicies[p.Namespace+"/"+p.Name] {
 				policies[i][p.Namespace+"/"+p.Name] = p.Spec
 			}
 		}

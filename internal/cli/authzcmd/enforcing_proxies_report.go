@@ -45,16 +45,16 @@ type policyMisconfiguration struct {
 
 // findEnforcers returns, for each policy in the input, the proxies that enforce
 // it.
-func (s *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
-	mesh := s.manifests.Mesh
-	mesh.Policies = s.manifests.IstioPolicies()
-	if s.target != nil {
-		mesh.Version = s.target.Version
+func (ac *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
+	mesh := ac.manifests.Mesh
+	mesh.Policies = ac.manifests.IstioPolicies()
+	if ac.target != nil {
+		mesh.Version = ac.target.Version
 	}
 	enforcementOf := mesh.Enforcements()
 	var out []policyEnforcementReport
-	for i := range s.manifests.Policies {
-		p := &s.manifests.Policies[i]
+	for i := range ac.manifests.Policies {
+		p := &ac.manifests.Policies[i]
 		place := p.FieldLocation("")
 		one := policyEnforcementReport{
 			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line,
@@ -161,31 +161,31 @@ type unresolvedPolicyGroups struct {
 	policies map[string][]string
 }
 
-// add adds the policy in e to q if no enforcing proxy was found for it and some
+// add adds the policy in e to g if no enforcing proxy was found for it and some
 // relevant resources are missing from the manifests. It returns true if it
 // added the policy. A policy with misconfiguration warnings is never added,
 // because it needs an individual report.
-func (q *unresolvedPolicyGroups) add(e *policyEnforcementReport) bool {
+func (g *unresolvedPolicyGroups) add(e *policyEnforcementReport) bool {
 	if len(e.EnforcingProxies) > 0 || len(e.Misconfigurations) > 0 || len(e.MissingResources) == 0 {
 		return false
 	}
-	if q.policies == nil {
-		q.policies = map[string][]string{}
+	if g.policies == nil {
+		g.policies = map[string][]string{}
 	}
 	cause := e.describeEnforcingProxies()
-	if q.policies[cause] == nil {
-		q.missing = append(q.missing, cause)
+	if g.policies[cause] == nil {
+		g.missing = append(g.missing, cause)
 	}
-	q.policies[cause] = append(q.policies[cause], e.Namespace+"/"+e.Name)
+	g.policies[cause] = append(g.policies[cause], e.Namespace+"/"+e.Name)
 	return true
 }
 
 // print prints one line for each resource that is missing from the manifests.
 // Each line names a few of the policies whose enforcing proxies cannot be
 // determined without that resource.
-func (q *unresolvedPolicyGroups) print(w io.Writer, title string) {
-	for _, cause := range q.missing {
-		names := q.policies[cause]
+func (g *unresolvedPolicyGroups) print(w io.Writer, title string) {
+	for _, cause := range g.missing {
+		names := g.policies[cause]
 		if more := len(names) - maxListedItems; more > 1 {
 			names = append(names[:maxListedItems:maxListedItems], fmt.Sprintf("and %d more", more))
 		}

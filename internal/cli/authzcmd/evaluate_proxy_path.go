@@ -38,36 +38,36 @@ type proxyChainResult struct {
 	final int
 }
 
-func (o *proxyChainResult) finalDecision() *proxyDecision {
-	return o.proxyDecisions[o.final]
+func (r *proxyChainResult) finalDecision() *proxyDecision {
+	return r.proxyDecisions[r.final]
 }
 
 // evaluateProxyPaths evaluates the request on each sequence of proxies that it
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
-func (q *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
-	pods, err := q.proxy.podDataplaneMode()
+func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
+	pods, err := ch.proxy.podDataplaneMode()
 	if err != nil {
 		return nil, nil, err
 	}
 	options := proxypath.Options{
-		TargetOptions: q.proxy.TargetOptions, Port: q.request.Port, ClientIdentity: q.request.ClientIdentity, DefaultPodMode: pods,
-		Anonymous: !q.fromGateway,
+		TargetOptions: ch.proxy.TargetOptions, Port: ch.request.Port, ClientIdentity: ch.request.ClientIdentity, DefaultPodMode: pods,
+		Anonymous: !ch.fromGateway,
 	}
-	options.TCP = options.TCP || q.request.Query.IsTCPConnection
-	judge := proxypath.Evaluator{Manifests: q.manifests}
+	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
+	judge := proxypath.Evaluator{Manifests: ch.manifests}
 	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
 		return nil, nil, err
 	}
-	if judge.Normalization, err = normalizationOptions(q.manifests, q.proxy.pathNormalization); err != nil {
+	if judge.Normalization, err = normalizationOptions(ch.manifests, ch.proxy.pathNormalization); err != nil {
 		return nil, nil, err
 	}
-	plan = plan.For(&q.request.Query)
+	plan = plan.For(&ch.request.Query)
 	proxies := map[*proxypath.Proxy]*proxyDecision{}
 	for i, w := range plan.Paths {
 		for j := range w.Proxies {
-			if proxies[&w.Proxies[j]], err = q.newProxyDecision(plan, &w.Proxies[j], i+j == 0); err != nil {
+			if proxies[&w.Proxies[j]], err = ch.newProxyDecision(plan, &w.Proxies[j], i+j == 0); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -75,8 +75,8 @@ func (q *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCha
 	judge.Authenticate = func(p *proxypath.Proxy, queryAtProxy *query.Query) (string, error) {
 		return proxies[p].authenticateRequest(queryAtProxy)
 	}
-	request := q.request.Query
-	if q.request.token != "" {
+	request := ch.request.Query
+	if ch.request.token != "" {
 		request.Claims = map[string]any{} // marks the token until a proxy removes it
 	}
 	evaluation, err := judge.Evaluate(options, &request)
@@ -85,30 +85,30 @@ func (q *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCha
 	}
 	var all []proxyChainResult
 	for i, evaluated := range evaluation.Results {
-		o := proxyChainResult{
+		r := proxyChainResult{
 			appliesWhenText: plan.Paths[i].AppliesWhenText,
 			somePods:        plan.VariesOnlyByPod,
 		}
 		decider := proxypath.DecidingResult(evaluated)
 		for j := range evaluated {
-			a := proxies[evaluated[j].Proxy]
-			a.populateFromProxyResult(c, &evaluated[j])
-			if o.proxyDecisions = append(o.proxyDecisions, a); &evaluated[j] == decider {
-				o.final = j
+			d := proxies[evaluated[j].Proxy]
+			d.populateFromProxyResult(c, &evaluated[j])
+			if r.proxyDecisions = append(r.proxyDecisions, d); &evaluated[j] == decider {
+				r.final = j
 			}
 		}
 		if len(evaluated) == 0 {
-			a, err := q.decideWithoutPolicies(plan)
+			a, err := ch.decideWithoutPolicies(plan)
 			if err != nil {
 				return nil, nil, err
 			}
-			o.proxyDecisions = []*proxyDecision{a}
+			r.proxyDecisions = []*proxyDecision{a}
 		}
-		all = append(all, o)
+		all = append(all, r)
 	}
 	decision, _ := evaluation.PolicyDecision()
 	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
-	if q.request.ClientIdentity == "" && plan.RejectsPlaintext() {
+	if ch.request.ClientIdentity == "" && plan.RejectsPlaintext() {
 		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
 			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
 	}
@@ -128,23 +128,23 @@ func (q *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCha
 // There are no notes if the user specified a client. If that client is such a
 // gateway, the rewrite has already been applied to the request. For any other
 // client, the rewrite is irrelevant.
-func (q *checker) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
-	if q.request.ClientIdentity != "" || q.request.Query.IsTCPConnection {
+func (ch *checker) describeURLRewritesAtGateways(c *cobra.Command, destination istio.Object) ([]string, error) {
+	if ch.request.ClientIdentity != "" || ch.request.Query.IsTCPConnection {
 		return nil, nil
 	}
 	var out []string
-	for _, v := range q.manifests.GatewayHosts(destination) {
-		rule := v.Select(&q.request.Query)
-		if rule == nil || !v.Serves(q.request.Host) || !slices.ContainsFunc(rule.Backends, func(b mesh.Backend) bool {
-			to, _ := q.manifests.ServiceForHost(b.Host, rule.Route.Namespace)
+	for _, v := range ch.manifests.GatewayHosts(destination) {
+		rule := v.Select(&ch.request.Query)
+		if rule == nil || !v.Serves(ch.request.Host) || !slices.ContainsFunc(rule.Backends, func(b mesh.Backend) bool {
+			to, _ := ch.manifests.ServiceForHost(b.Host, rule.Route.Namespace)
 			return to == destination
 		}) {
 			continue
 		}
-		rewrittenRun := *q
-		rewrittenRun.request.Query, rewrittenRun.fromGateway = rule.Apply(q.request.Query), true
+		rewrittenRun := *ch
+		rewrittenRun.request.Query, rewrittenRun.fromGateway = rule.Apply(ch.request.Query), true
 		host, path := rewrittenRun.request.Host, rewrittenRun.request.Path
-		if host == q.request.Host && path == q.request.Path {
+		if host == ch.request.Host && path == ch.request.Path {
 			continue
 		}
 		gatewayResult, _, err := rewrittenRun.evaluateProxyPaths(c)
@@ -164,42 +164,42 @@ func (q *checker) describeURLRewritesAtGateways(c *cobra.Command, destination is
 //
 // Set first for the first proxy only. That call compiles every policy in the
 // manifests, not just those for p, so that all invalid policies are reported.
-func (q *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
-	a := &proxyDecision{request: *q, proxy: p}
-	s := &proxyAuthzConfig{
-		manifests: q.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
+func (ch *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+	d := &proxyDecision{request: *ch, proxy: p}
+	ac := &proxyAuthzConfig{
+		manifests: ch.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
 	}
-	policies := q.manifests.PoliciesFor(&p.Target.Target)
+	policies := ch.manifests.PoliciesFor(&p.Target.Target)
 	if first {
-		s.notes, s.servicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
-		policies = q.manifests.IstioPolicies()
+		ac.notes, ac.servicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
+		policies = ch.manifests.IstioPolicies()
 	}
-	if err := q.proxy.compilePolicies(s, policies); err != nil {
+	if err := ch.proxy.compilePolicies(ac, policies); err != nil {
 		return nil, err
 	}
-	a.request.authzContext, a.request.request.Query = s, p.ToRequestAsReceived(q.request.Query)
-	if a.request.request.Path != q.request.Path || a.request.request.Host != q.request.Host {
-		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
-			a.request.request.Path, cmp.Or(a.request.request.Host, "none")))
+	d.request.authzContext, d.request.request.Query = ac, p.ToRequestAsReceived(ch.request.Query)
+	if d.request.request.Path != ch.request.Path || d.request.request.Host != ch.request.Host {
+		ac.notes = append(ac.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
+			d.request.request.Path, cmp.Or(d.request.request.Host, "none")))
 	}
-	a.checkResult = a.request.newUndecidedResult()
-	return a, nil
+	d.checkResult = d.request.newUndecidedResult()
+	return d, nil
 }
 
 // authenticateRequest simulates this proxy's JWT filter for the token given on
 // the command line. It stores the token's claims in queryAtProxy, the request
 // as this proxy sees it. If the proxy would reject the token, it returns the
 // reason.
-func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
+func (d *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejection string, err error) {
 	if queryAtProxy.Claims == nil {
-		a.request.request.token = ""
+		d.request.request.token = ""
 	}
-	a.request.request.Query = *queryAtProxy
-	a.request.request.Claims = nil
-	rejected, err := a.request.simulateJWTFilter(a.checkResult)
-	if queryAtProxy.Claims = a.request.request.Claims; rejected {
-		return a.Reason, err
+	d.request.request.Query = *queryAtProxy
+	d.request.request.Claims = nil
+	rejected, err := d.request.simulateJWTFilter(d.checkResult)
+	if queryAtProxy.Claims = d.request.request.Claims; rejected {
+		return d.Reason, err
 	}
 	return "", err
 }
@@ -208,36 +208,36 @@ func (a *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 // request at one proxy, to the output of "authz check" and stores it in the
 // receiver. The output describes the request and whether the proxy allows,
 // denies or rejects it.
-func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
+func (d *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *proxypath.ProxyResult) {
 	p := evaluated.Proxy
-	request, err := a.request.request.ToAuthzRequest(
-		a.request.authzContext.normalization)
+	request, err := d.request.request.ToAuthzRequest(
+		d.request.authzContext.normalization)
 	if err == nil {
-		a.Request = a.request.describeRequest(request)
+		d.Request = d.request.describeRequest(request)
 	}
 	switch {
 	case p.RejectionReason != "":
-		a.setRejected(0, p.RejectionReason)
+		d.setRejected(0, p.RejectionReason)
 	case errors.Is(err, query.ErrInvalidPath):
-		a.setRejected(400, nulInPathReason)
+		d.setRejected(400, nulInPathReason)
 	case evaluated.RejectReason != "":
-		a.setRejected(cmp.Or(a.HTTPStatus, 400), evaluated.RejectReason)
+		d.setRejected(cmp.Or(d.HTTPStatus, 400), evaluated.RejectReason)
 	default:
-		a.request.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
-		a.request.describeDecision(c, a.checkResult, evaluated.Request)
+		d.request.authzContext.authzChain = evaluated.Rules.AuthzFilterChain
+		d.request.describeDecision(c, d.checkResult, evaluated.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		proxyName := p.String()
 		if p.WaypointIdentity != "" {
 			proxyName += ", which sees the waypoint " + p.WaypointIdentity + " as the client"
 		}
-		a.Reason = "at " + proxyName + ": " + a.Reason
-		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.RejectionReason == "" {
-			a.describeZtunnelDenial(p)
+		d.Reason = "at " + proxyName + ": " + d.Reason
+		if p.Enforcer == istio.ByZtunnel && d.Decision == "DENY" && p.RejectionReason == "" {
+			d.describeZtunnelDenial(p)
 		}
-		a.DecidingProxy = &proxySummary{
+		d.DecidingProxy = &proxySummary{
 			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
-			ClientIdentity: a.request.request.ClientIdentity,
+			ClientIdentity: d.request.request.ClientIdentity,
 		}
 	}
 }
@@ -246,41 +246,41 @@ func (a *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 // p denies. It sets ResponseCodeDetails to the message that ztunnel would log.
 // For an HTTP request that arrives through a waypoint, it also sets HTTPStatus
 // to 503, the status that the client would get.
-func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
-	a.ResponseCodeDetails = "connection closed due to policy rejection: allow policies exist, but none allowed"
-	if a.DecidingPolicy != nil {
-		a.ResponseCodeDetails = "connection closed due to policy rejection: explicitly denied by: " +
-			a.DecidingPolicy.Namespace +
-			"/" + a.DecidingPolicy.Name
+func (d *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
+	d.ResponseCodeDetails = "connection closed due to policy rejection: allow policies exist, but none allowed"
+	if d.DecidingPolicy != nil {
+		d.ResponseCodeDetails = "connection closed due to policy rejection: explicitly denied by: " +
+			d.DecidingPolicy.Namespace +
+			"/" + d.DecidingPolicy.Name
 	}
 	if p.WaypointIdentity != "" && !p.Target.TCP {
-		a.HTTPStatus = 503 // the waypoint cannot connect upstream
+		d.HTTPStatus = 503 // the waypoint cannot connect upstream
 	}
 }
 
 // decideWithoutPolicies returns the decision for a request that passes no proxy
 // with policies. It still compiles the policies, so that errors in the input
 // are reported.
-func (q *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision, error) {
+func (ch *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision, error) {
 	t := manifest.Target{
 		Object: plan.Destination, Target: istio.Target{
-			Version: q.proxy.Version, RootNamespace: q.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
+			Version: ch.proxy.Version, RootNamespace: ch.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
 		},
 	}
-	s := &proxyAuthzConfig{
-		manifests: q.manifests, target: &t, destinationPort: plan.DestinationPort,
-		servicePort: plan.DestinationPort, isTCP: q.request.IsTCPConnection,
+	ac := &proxyAuthzConfig{
+		manifests: ch.manifests, target: &t, destinationPort: plan.DestinationPort,
+		servicePort: plan.DestinationPort, isTCP: ch.request.IsTCPConnection,
 		notes: plan.AssumptionNotes,
 	}
-	if err := q.proxy.compilePolicies(s, q.manifests.IstioPolicies()); err != nil {
+	if err := ch.proxy.compilePolicies(ac, ch.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
-	s.authzChain, s.noProxyEvaluatesRequest = nil, true
-	a := &proxyDecision{request: *q}
-	a.request.authzContext, a.request.request.Port = s, plan.DestinationPort
+	ac.authzChain, ac.noProxyEvaluatesRequest = nil, true
+	d := &proxyDecision{request: *ch}
+	d.request.authzContext, d.request.request.Port = ac, plan.DestinationPort
 	var err error
-	a.checkResult, err = a.request.evaluateChain(nil)
-	return a, err
+	d.checkResult, err = d.request.evaluateChain(nil)
+	return d, err
 }
 
 // displayedPath picks one result to show when a request could follow several
@@ -319,14 +319,14 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 	}
 	out.Notes, out.Warnings = nil, nil
 	for i := range all {
-		o := &all[i]
-		for _, a := range o.proxyDecisions {
+		r := &all[i]
+		for _, a := range r.proxyDecisions {
 			out.Notes, out.Warnings = appendUnique(out.Notes, a.Notes), appendUnique(out.Warnings, a.Warnings)
 		}
 		if len(all) > 1 {
-			d := o.finalDecision()
+			d := r.finalDecision()
 			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
-				AppliesWhen: o.appliesWhenText, Decision: d.Decision, Reason: d.Reason,
+				AppliesWhen: r.appliesWhenText, Decision: d.Decision, Reason: d.Reason,
 				DecidingPolicy: d.DecidingPolicy,
 				NearestAllow:   d.ClosestAllowRule, ProxyThatDecided: d.DecidingProxy,
 			})

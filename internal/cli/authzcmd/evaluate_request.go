@@ -36,13 +36,13 @@ type checker struct {
 	fromGateway bool
 }
 
-func (q *checker) register(c *cobra.Command) {
-	q.input.register(c)
-	q.proxy.register(c)
-	q.request.register(c)
-	c.Flags().StringVarP(&q.outputFormat, "output", "o", "text", "output format: text or json")
+func (ch *checker) register(c *cobra.Command) {
+	ch.input.register(c)
+	ch.proxy.register(c)
+	ch.request.register(c)
+	c.Flags().StringVarP(&ch.outputFormat, "output", "o", "text", "output format: text or json")
 	complete.FlagValues(c, "output", "text", "json")
-	c.Flags().IntVar(&q.maxExplainedRules, "nearest", defaultMaxExplainedRules,
+	c.Flags().IntVar(&ch.maxExplainedRules, "nearest", defaultMaxExplainedRules,
 		"number of rules to explain for each action, such as DENY, "+
 			"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
@@ -58,59 +58,59 @@ const (
 
 // maxRulesShownPerAction returns the maximum number of policy rules that
 // "waypoint authz explain" shows for each action, such as ALLOW or DENY.
-func (q *checker) maxRulesShownPerAction() int {
+func (ch *checker) maxRulesShownPerAction() int {
 	maxRules := 0
-	for i := range q.authzContext.authzChain {
-		maxRules = max(maxRules, q.authzContext.authzChain[i].Shadow.Len(), q.authzContext.authzChain[i].Enforced.Len())
+	for i := range ch.authzContext.authzChain {
+		maxRules = max(maxRules, ch.authzContext.authzChain[i].Shadow.Len(), ch.authzContext.authzChain[i].Enforced.Len())
 	}
-	if q.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !q.nearestSet {
+	if ch.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !ch.nearestSet {
 		return math.MaxInt
 	}
-	return q.maxExplainedRules
+	return ch.maxExplainedRules
 }
 
 // evaluate loads the manifests and evaluates the request against their
 // policies. It returns the overall result, and a decision for each sequence of
 // proxies that the request may pass through.
-func (q *checker) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
-	if q.outputFormat != "text" && q.outputFormat != "json" {
-		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.outputFormat)
+func (ch *checker) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
+	if ch.outputFormat != "text" && ch.outputFormat != "json" {
+		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", ch.outputFormat)
 	}
-	q.nearestSet = c.Flags().Changed("nearest")
-	if q.maxExplainedRules < 0 {
-		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.maxExplainedRules)
+	ch.nearestSet = c.Flags().Changed("nearest")
+	if ch.maxExplainedRules < 0 {
+		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", ch.maxExplainedRules)
 	}
-	err := errors.Join(q.request.parseRequest(c, q.proxy.TCP), q.proxy.targetFlags.parseIstioVersion())
+	err := errors.Join(ch.request.parseRequest(c, ch.proxy.TCP), ch.proxy.targetFlags.parseIstioVersion())
 	if err != nil {
 		return nil, nil, err
 	}
-	q.proxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
-	if q.manifests == nil {
-		if q.manifests, err = q.input.loadChecked(c); err != nil {
+	ch.proxy.hasHTTPOnlyFlag = slices.ContainsFunc(httpOnlyFlagNames, c.Flags().Changed)
+	if ch.manifests == nil {
+		if ch.manifests, err = ch.input.loadChecked(c); err != nil {
 			return nil, nil, err
 		}
 	}
-	q.proxy.Namespace = q.input.namespace
-	q.request.ClientIdentity = q.manifests.ExpandClient(q.request.ClientIdentity, q.proxy.TrustDomains)
+	ch.proxy.Namespace = ch.input.namespace
+	ch.request.ClientIdentity = ch.manifests.ExpandClient(ch.request.ClientIdentity, ch.proxy.TrustDomains)
 	var out *checkResult
 	var all []proxyChainResult
-	if len(q.manifests.FilterChains) > 0 || q.proxy.filterChainName != "" {
-		if all, err = q.evaluateConfigDumpChains(c); err == nil {
+	if len(ch.manifests.FilterChains) > 0 || ch.proxy.filterChainName != "" {
+		if all, err = ch.evaluateConfigDumpChains(c); err == nil {
 			out = mergeDecisions(all, false)
 		}
 	} else {
-		out, all, err = q.evaluateProxyPaths(c)
+		out, all, err = ch.evaluateProxyPaths(c)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	if target := all[0].finalDecision().request.authzContext.target; target != nil {
-		notes, err := q.describeURLRewritesAtGateways(c, target.Object)
+		notes, err := ch.describeURLRewritesAtGateways(c, target.Object)
 		if err != nil {
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
-		out.applySkipped(q.manifests, target)
+		out.applySkipped(ch.manifests, target)
 	}
 	return out, all, nil
 }
@@ -118,27 +118,27 @@ func (q *checker) evaluate(c *cobra.Command) (*checkResult, []proxyChainResult, 
 // evaluateConfigDumpChains evaluates the request against the selected filter
 // chain of a config_dump. If several chains have the same name, it returns the
 // result of the first, or an error if their decisions differ.
-func (q *checker) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
-	subjects, err := q.proxy.configsFromDump(q.manifests, q.request.Port)
+func (ch *checker) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResult, error) {
+	subjects, err := ch.proxy.configsFromDump(ch.manifests, ch.request.Port)
 	if err != nil {
 		return nil, err
 	}
 	var first *proxyDecision
 	var names []string
 	same := true
-	for _, s := range subjects {
-		a := &proxyDecision{request: *q}
-		a.request.authzContext, a.request.request.Port, a.request.request.IsTCPConnection = s,
-			s.destinationPort, s.isTCP
-		if a.checkResult, err = a.request.evaluateChain(c); err != nil {
+	for _, ac := range subjects {
+		d := &proxyDecision{request: *ch}
+		d.request.authzContext, d.request.request.Port, d.request.request.IsTCPConnection = ac,
+			ac.destinationPort, ac.isTCP
+		if d.checkResult, err = d.request.evaluateChain(c); err != nil {
 			return nil, err
 		}
 		if first == nil {
-			first = a
+			first = d
 		}
-		same = same && a.Decision == first.Decision && a.Reason == first.Reason &&
-			reflect.DeepEqual(a.CustomPolicy, first.CustomPolicy)
-		names = append(names, chainNameWithLocation(s.dumpChain))
+		same = same && d.Decision == first.Decision && d.Reason == first.Reason &&
+			reflect.DeepEqual(d.CustomPolicy, first.CustomPolicy)
+		names = append(names, chainNameWithLocation(ac.dumpChain))
 	}
 	if !same {
 		return nil, ambiguousChainError(names)
@@ -154,11 +154,11 @@ const nulInPathReason = "the path contains a NUL byte, so the request is rejecte
 
 // newUndecidedResult returns a result in which the target, the notes and the
 // warnings are set, but not the decision.
-func (q *checker) newUndecidedResult() *checkResult {
-	s := q.authzContext
-	out := &checkResult{Target: s.describeTarget(), Notes: s.notes, Warnings: q.request.requestWarnings()}
-	if s.servicePort != 0 {
-		out.Notes = append(out.Notes, s.warningsForUnknownServicePort(s.servicePort)...)
+func (ch *checker) newUndecidedResult() *checkResult {
+	ac := ch.authzContext
+	out := &checkResult{Target: ac.describeTarget(), Notes: ac.notes, Warnings: ch.request.requestWarnings()}
+	if ac.servicePort != 0 {
+		out.Notes = append(out.Notes, ac.warningsForUnknownServicePort(ac.servicePort)...)
 	}
 	return out
 }
@@ -166,13 +166,13 @@ func (q *checker) newUndecidedResult() *checkResult {
 // evaluateChain evaluates the request against a single filter chain instead of
 // a sequence of proxies. The chain is either one from a config_dump, or the
 // empty chain that is used when no proxy enforces a policy.
-func (q *checker) evaluateChain(c *cobra.Command) (*checkResult, error) {
-	s, out := q.authzContext, q.newUndecidedResult()
-	rejected, err := q.simulateJWTFilter(out)
+func (ch *checker) evaluateChain(c *cobra.Command) (*checkResult, error) {
+	ac, out := ch.authzContext, ch.newUndecidedResult()
+	rejected, err := ch.simulateJWTFilter(out)
 	if err != nil {
 		return nil, err
 	}
-	request, err := q.request.ToAuthzRequest(s.normalization)
+	request, err := ch.request.ToAuthzRequest(ac.normalization)
 	switch {
 	case errors.Is(err, query.ErrInvalidPath):
 		out.setRejected(400, nulInPathReason)
@@ -180,9 +180,9 @@ func (q *checker) evaluateChain(c *cobra.Command) (*checkResult, error) {
 	case err != nil:
 		return nil, err
 	}
-	out.Request = q.describeRequest(request)
+	out.Request = ch.describeRequest(request)
 	if !rejected {
-		q.describeDecision(c, out, request)
+		ch.describeDecision(c, out, request)
 	}
 	return out, nil
 }
@@ -190,17 +190,17 @@ func (q *checker) evaluateChain(c *cobra.Command) (*checkResult, error) {
 // describeDecision evaluates request against one proxy's compiled policies and
 // stores the decision in out. It also adds the reasons for the decision, the
 // dry-run result, and warnings such as a possible path bypass.
-func (q *checker) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
-	s := q.authzContext
-	x := s.authzChain.ExplainTop(request, q.maxRulesShownPerAction())
-	s.copyDecisionToResult(out, &x)
+func (ch *checker) describeDecision(c *cobra.Command, out *checkResult, request *authz.Request) {
+	ac := ch.authzContext
+	x := ac.authzChain.ExplainTop(request, ch.maxRulesShownPerAction())
+	ac.copyDecisionToResult(out, &x)
 	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
-	if v := s.authzChain.DecideAsEnforced(request); out.DryRunAllowResult != nil &&
+	if v := ac.authzChain.DecideAsEnforced(request); out.DryRunAllowResult != nil &&
 		v.Action == authz.Allow && v.Stage >= 0 {
-		out.DryRunAllowResult = s.newDryRunResult(&v.Decision)
+		out.DryRunAllowResult = ac.newDryRunResult(&v.Decision)
 	}
-	q.addPathBypassWarning(out)
-	out.Notes = append(out.Notes, q.missingAttributeNotes(c, &x)...)
+	ch.addPathBypassWarning(out)
+	out.Notes = append(out.Notes, ch.missingAttributeNotes(c, &x)...)
 	out.Warnings = append(out.Warnings, warningsForNearlyMatchedRules(&x)...)
 }
 
@@ -218,19 +218,19 @@ func (out *checkResult) setRejected(status int, because string) {
 // simulateJWTFilter simulates the JWT filter and sets the request's claims. It
 // reports whether the filter would reject the request, in which case it records
 // the rejection in out.
-func (q *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
+func (ch *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error) {
 	var rules []jwtsim.JWTRuleSettings
 	// No proxy here sees HTTP or tokens.
-	if q.authzContext.noProxyEvaluatesRequest || q.authzContext.isZtunnel() || q.request.IsTCPConnection {
-		q.request.Claims = nil
+	if ch.authzContext.noProxyEvaluatesRequest || ch.authzContext.isZtunnel() || ch.request.IsTCPConnection {
+		ch.request.Claims = nil
 		return false, nil
 	}
-	if q.authzContext.target != nil {
-		rules = jwtsim.JWTRulesForTarget(q.manifests, q.authzContext.target)
+	if ch.authzContext.target != nil {
+		rules = jwtsim.JWTRulesForTarget(ch.manifests, ch.authzContext.target)
 	}
-	if q.request.token == "" {
+	if ch.request.token == "" {
 		var readers []jwtsim.JWTRuleSettings
-		q.request.token, readers, err = jwtsim.ExtractToken(&q.request.Query, rules)
+		ch.request.token, readers, err = jwtsim.ExtractToken(&ch.request.Query, rules)
 		if errors.Is(err, jwtsim.ErrSeveralTokens) {
 			return false, err
 		}
@@ -243,22 +243,22 @@ func (q *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error)
 			return true, nil //nolint:nilerr // a rejection is a result, not an error
 		}
 	}
-	if q.request.token == "" {
-		if name := jwtsim.FindTokenHeader(&q.request.Query); name != "" {
+	if ch.request.token == "" {
+		if name := jwtsim.FindTokenHeader(&ch.request.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
 				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
-		cause := jwtsim.MissingTokenReason(&q.request.Query, rules)
+		cause := jwtsim.MissingTokenReason(&ch.request.Query, rules)
 		if cause != "" {
 			out.setRejected(401, cause+"; the request is rejected before policies are evaluated")
 		}
 		return cause != "", nil
 	}
-	t, err := jwtsim.ReadToken(q.request.token)
+	t, err := jwtsim.ReadToken(ch.request.token)
 	if err != nil {
 		return false, err
 	}
-	if q.authzContext.target != nil && !jwtsim.VerifiesTokens(q.manifests, rules) {
+	if ch.authzContext.target != nil && !jwtsim.VerifiesTokens(ch.manifests, rules) {
 		out.Notes = append(out.Notes, "the token is ignored because no RequestAuthentication in the input applies to "+
 			"this target; add the Service or Gateway to its targetRefs")
 		return false, nil
@@ -278,45 +278,45 @@ func (q *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error)
 		out.setRejected(status, cause+"; the request is rejected before policies are evaluated")
 		return true, nil
 	}
-	q.request.Claims = claims
+	ch.request.Claims = claims
 	return false, nil
 }
 
-func (s *proxyAuthzConfig) describeTarget() targetInfo {
-	i := targetInfo{Protocol: "HTTP", PathNormalization: s.pathNormalization}
-	if s.isTCP {
+func (ac *proxyAuthzConfig) describeTarget() targetInfo {
+	i := targetInfo{Protocol: "HTTP", PathNormalization: ac.pathNormalization}
+	if ac.isTCP {
 		i.Protocol, i.PathNormalization = "TCP", ""
 	}
-	if s.dumpChain != nil {
-		i.FilterChainName = s.dumpChain.String()
+	if ac.dumpChain != nil {
+		i.FilterChainName = ac.dumpChain.String()
 		return i
 	}
-	i.ResourceName = manifest.ObjectName(s.target.Object)
-	if g := s.target.Gateway; g.Name != "" {
+	i.ResourceName = manifest.ObjectName(ac.target.Object)
+	if g := ac.target.Gateway; g.Name != "" {
 		i.Waypoint = g.Namespace + "/" + g.Name
 	}
 	return i
 }
 
-func (q *checker) describeRequest(r *authz.Request) requestInfo {
-	i := requestInfo{SourceIdentity: q.request.Identity(), Port: q.request.Port, SNI: q.request.ServerName}
+func (ch *checker) describeRequest(r *authz.Request) requestInfo {
+	i := requestInfo{SourceIdentity: ch.request.Identity(), Port: ch.request.Port, SNI: ch.request.ServerName}
 	if r.SourceIP.IsValid() {
 		i.SourceIP = r.SourceIP.String()
 	}
 	if r.RemoteIP.IsValid() && r.RemoteIP != r.SourceIP {
 		i.RemoteIP = r.RemoteIP.String()
 	}
-	if q.request.DestinationIP.IsValid() {
-		i.DestIP = q.request.DestinationIP.String()
+	if ch.request.DestinationIP.IsValid() {
+		i.DestIP = ch.request.DestinationIP.String()
 	}
 	if !r.HTTP {
 		return i
 	}
-	i.Method, i.Host, i.Path, i.Scheme, i.Claims = r.Method, r.Authority, r.Path, r.Scheme, q.request.Claims
-	if q.request.Path != r.Path {
-		i.RawPath = q.request.Path
+	i.Method, i.Host, i.Path, i.Scheme, i.Claims = r.Method, r.Authority, r.Path, r.Scheme, ch.request.Claims
+	if ch.request.Path != r.Path {
+		i.RawPath = ch.request.Path
 	}
-	for _, h := range q.request.Headers {
+	for _, h := range ch.request.Headers {
 		i.Headers = append(i.Headers, h.Name+": "+h.Value)
 	}
 	return i
@@ -324,20 +324,20 @@ func (q *checker) describeRequest(r *authz.Request) requestInfo {
 
 // copyDecisionToResult copies the filter chain's decision from the explanation
 // x into the result out, along with the policies that caused it.
-func (s *proxyAuthzConfig) copyDecisionToResult(out *checkResult, x *authz.ChainExplanation) {
+func (ac *proxyAuthzConfig) copyDecisionToResult(out *checkResult, x *authz.ChainExplanation) {
 	v := &x.Verdict
 	out.Decision, out.ResponseCodeDetails = "ALLOW", v.Details
 	if !v.Allowed {
 		out.Decision = "DENY"
-		if !s.isTCP {
+		if !ac.isTCP {
 			out.HTTPStatus = 403
 		}
 	}
 	if v.Policy != "" {
-		out.DecidingPolicy = s.newPolicyRef(v.Policy, v.Source, actionName(v.Action))
+		out.DecidingPolicy = ac.newPolicyRef(v.Policy, v.Source, actionName(v.Action))
 	}
 	if c := v.Custom; c != nil {
-		out.CustomPolicy = s.newPolicyRef(c.Policy, c.Source, "CUSTOM")
+		out.CustomPolicy = ac.newPolicyRef(c.Policy, c.Source, "CUSTOM")
 		// Before istiod 1.30, rule names do not include the provider, but the
 		// stage may.
 		for _, stage := range x.Stages {
@@ -348,13 +348,13 @@ func (s *proxyAuthzConfig) copyDecisionToResult(out *checkResult, x *authz.Chain
 		}
 	}
 	if a := v.Audit; a != nil {
-		out.AuditPolicy = s.newPolicyRef(a.Policy, a.Source, "AUDIT")
+		out.AuditPolicy = ac.newPolicyRef(a.Policy, a.Source, "AUDIT")
 	}
-	out.DryRunDenyResult, out.DryRunAllowResult = s.newDryRunResult(v.DryRunDeny), s.newDryRunResult(v.DryRunAllow)
+	out.DryRunDenyResult, out.DryRunAllowResult = ac.newDryRunResult(v.DryRunDeny), ac.newDryRunResult(v.DryRunAllow)
 	var rules int
 	if v.Stage >= 0 {
-		rules = s.authzChain[v.Stage].Enforced.Len()
-		out.ClosestAllowRule = s.closestAllowRule(x.Stages[v.Stage].Enforced)
+		rules = ac.authzChain[v.Stage].Enforced.Len()
+		out.ClosestAllowRule = ac.closestAllowRule(x.Stages[v.Stage].Enforced)
 	}
 	out.Reason = decisionReason(out, v, rules)
 }
@@ -382,7 +382,7 @@ func decisionReason(out *checkResult, v *authz.Verdict, rules int) string {
 	return fmt.Sprintf("none of the %d ALLOW rules matches", rules)
 }
 
-func (s *proxyAuthzConfig) newDryRunResult(d *authz.Decision) *dryRunResult {
+func (ac *proxyAuthzConfig) newDryRunResult(d *authz.Decision) *dryRunResult {
 	if d == nil {
 		return nil
 	}
@@ -391,34 +391,34 @@ func (s *proxyAuthzConfig) newDryRunResult(d *authz.Decision) *dryRunResult {
 		out.Decision = "DENY"
 	}
 	if d.Policy != "" {
-		out.Policy = s.newPolicyRef(d.Policy, d.Source, actionName(d.Action))
+		out.Policy = ac.newPolicyRef(d.Policy, d.Source, actionName(d.Action))
 	}
 	return out
 }
 
-func (s *proxyAuthzConfig) closestAllowRule(x *authz.Explanation) *ruleResult {
+func (ac *proxyAuthzConfig) closestAllowRule(x *authz.Explanation) *ruleResult {
 	if x == nil || x.Nearest < 0 || x.Decision.Allowed {
 		return nil
 	}
-	r := s.ruleResultFromExplanation(&x.Policies[x.Nearest])
+	r := ac.ruleResultFromExplanation(&x.Policies[x.Nearest])
 	return &r
 }
 
-func (s *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation) ruleResult {
+func (ac *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation) ruleResult {
 	return ruleResult{
-		policyRef: *s.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
-		Reasons: s.convertMatchReasons(p.Source, p.Reasons),
+		policyRef: *ac.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
+		Reasons: ac.convertMatchReasons(p.Source, p.Reasons),
 	}
 }
 
 // warningsForUnknownServicePort returns a note if the target is a Service in
 // the input that does not have the given port.
-func (s *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
-	if _, known := s.manifests.FindServicePort(s.target.Object, port); known {
+func (ac *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
+	if _, known := ac.manifests.FindServicePort(ac.target.Object, port); known {
 		return nil
 	}
-	for _, svc := range s.manifests.Mesh.Services {
-		if svc.Object == s.target.Object && len(svc.Ports) > 0 {
+	for _, svc := range ac.manifests.Mesh.Services {
+		if svc.Object == ac.target.Object && len(svc.Ports) > 0 {
 			return []string{
 				fmt.Sprintf("%s has no port %d, so clients cannot connect to it",
 					manifest.ObjectName(svc.Object), port),
@@ -431,7 +431,7 @@ func (s *proxyAuthzConfig) warningsForUnknownServicePort(port uint16) []string {
 // missingAttributeNotes returns a note that lists the request attributes that
 // the policies use but the user did not specify. It returns nil if there are
 // none.
-func (q *checker) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
+func (ch *checker) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanation) []string {
 	var names, flags []string
 	unknown := false
 	note := func(e *authz.Explanation) {
@@ -467,10 +467,10 @@ func (q *checker) missingAttributeNotes(c *cobra.Command, x *authz.ChainExplanat
 // hintListingOtherPolicyTargets returns a phrase that lists other resources to
 // which the loaded policies apply, as a hint for a user who mistyped --for. It
 // returns "" if there are none.
-func (s *proxyAuthzConfig) hintListingOtherPolicyTargets() string {
+func (ac *proxyAuthzConfig) hintListingOtherPolicyTargets() string {
 	var names []string
-	for _, o := range s.manifests.CandidateTargets() {
-		if o != s.target.Object {
+	for _, o := range ac.manifests.CandidateTargets() {
+		if o != ac.target.Object {
 			names = append(names, manifest.ObjectName(o))
 		}
 	}
@@ -485,9 +485,9 @@ func (s *proxyAuthzConfig) hintListingOtherPolicyTargets() string {
 
 // describePolicy returns the name of a policy, followed by its file and line if
 // the policy is in the input.
-func (s *proxyAuthzConfig) describePolicy(namespace, name string) string {
+func (ac *proxyAuthzConfig) describePolicy(namespace, name string) string {
 	text := "policy " + namespace + "/" + name
-	if p := s.manifests.Policy(namespace, name); p != nil {
+	if p := ac.manifests.Policy(namespace, name); p != nil {
 		text += " (" + p.FieldLocation("").String() + ")"
 	}
 	return text

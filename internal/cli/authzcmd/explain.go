@@ -16,7 +16,7 @@ import (
 )
 
 func explainCommand() *cobra.Command {
-	var q checker
+	var ch checker
 	c := &cobra.Command{
 		Use:   "explain -f <files> [--source …] [--method …] [--path …]",
 		Short: "Explain, rule by rule, why a request is allowed or denied",
@@ -32,19 +32,19 @@ denied, 2 on an error or if the input is not enough to decide.`,
   waypoint authz explain -f policies/ --path /orders -o json | jq '.stages[].policies[] | select(.matched)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.input.addFileArgs(args)
-			r, all, err := q.evaluate(cmd)
+			ch.input.addFileArgs(args)
+			r, all, err := ch.evaluate(cmd)
 			if err != nil {
 				return err
 			}
 			if err := addExplanation(r, all); err != nil {
 				return err
 			}
-			return r.printAndExit(cmd, q.outputFormat,
+			return r.printAndExit(cmd, ch.outputFormat,
 				func(w io.Writer, r *checkResult) { writeExplanation(w, r, all) })
 		},
 	}
-	q.register(c)
+	ch.register(c)
 	return c
 }
 
@@ -53,14 +53,14 @@ denied, 2 on an error or if the input is not enough to decide.`,
 // policy is enforced.
 func addExplanation(out *checkResult, all []proxyChainResult) error {
 	for i := range all {
-		o := &all[i]
-		for _, a := range o.proxyDecisions {
-			if err := a.explainPolicyActions(); err != nil {
+		r := &all[i]
+		for _, d := range r.proxyDecisions {
+			if err := d.explainPolicyActions(); err != nil {
 				return err
 			}
 		}
-		if (len(o.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
-			proxies := o.toJSONProxyResults()
+		if (len(r.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
+			proxies := r.toJSONProxyResults()
 			if len(all) > 1 {
 				out.PossibleDecisions[i].ResultAtEachProxy = proxies
 			} else {
@@ -94,37 +94,37 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 
 // explainPolicyActions computes the detailed explanation of the decision at one
 // proxy. For each policy action, such as DENY and ALLOW, it appends the results
-// of the individual rules to a.ResultsPerAction. It does nothing if the proxy
+// of the individual rules to d.ResultsPerAction. It does nothing if the proxy
 // rejects the request before authorization, for example because of an invalid
 // token.
-func (a *proxyDecision) explainPolicyActions() error {
-	if a.HTTPStatus == 400 || a.HTTPStatus == 401 || a.proxy != nil && a.proxy.RejectionReason != "" {
+func (d *proxyDecision) explainPolicyActions() error {
+	if d.HTTPStatus == 400 || d.HTTPStatus == 401 || d.proxy != nil && d.proxy.RejectionReason != "" {
 		return nil
 	}
-	request, err := a.request.request.ToAuthzRequest(
-		a.request.authzContext.normalization)
+	request, err := d.request.request.ToAuthzRequest(
+		d.request.authzContext.normalization)
 	if err != nil {
 		return err
 	}
-	x := a.request.authzContext.authzChain.ExplainTop(request, a.request.maxRulesShownPerAction())
+	x := d.request.authzContext.authzChain.ExplainTop(request, d.request.maxRulesShownPerAction())
 	for i := range x.Stages {
-		a.Actions = append(a.Actions, a.request.authzContext.explainRulesOfRBACFilter(&x, i)...)
+		d.Actions = append(d.Actions, d.request.authzContext.explainRulesOfRBACFilter(&x, i)...)
 	}
 	return nil
 }
 
 // toJSONProxyResults returns the result at each proxy on the path, for the JSON
 // output.
-func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
+func (r *proxyChainResult) toJSONProxyResults() []proxyResult {
 	var out []proxyResult
-	for _, a := range o.proxyDecisions {
+	for _, d := range r.proxyDecisions {
 		p := proxyResult{
-			Decision: a.Decision, Reason: a.Reason, Request: a.Request, ResultsPerAction: a.Actions,
+			Decision: d.Decision, Reason: d.Reason, Request: d.Request, ResultsPerAction: d.Actions,
 		}
-		if a.proxy != nil {
+		if d.proxy != nil {
 			p.Proxy = proxySummary{
-				Kind: a.proxy.Enforcer.String(), Name: a.proxy.GatewayOrWorkload.String(),
-				ClientIdentity: a.request.request.ClientIdentity,
+				Kind: d.proxy.Enforcer.String(), Name: d.proxy.GatewayOrWorkload.String(),
+				ClientIdentity: d.request.request.ClientIdentity,
 			}
 		}
 		out = append(out, p)
@@ -137,7 +137,7 @@ func (o *proxyChainResult) toJSONProxyResults() []proxyResult {
 // elements. The first covers the filter's dry-run or CUSTOM rules, and the
 // second covers its enforced rules. An element is omitted if the filter has no
 // such rules.
-func (s *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, i int) []policyActionResult {
+func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, i int) []policyActionResult {
 	in := &x.Stages[i]
 	var out []policyActionResult
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
@@ -152,7 +152,7 @@ func (s *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, i
 			r.Action, r.IsDryRun = "CUSTOM", false
 		}
 		for j := range e.Policies {
-			p := s.ruleResultFromExplanation(&e.Policies[j])
+			p := ac.ruleResultFromExplanation(&e.Policies[j])
 			p.Action, p.IsClosestToMatching = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
 			r.RuleResults = append(r.RuleResults, p)
 		}
@@ -165,8 +165,8 @@ func (s *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, i
 		}
 		out = append(out, r)
 	}
-	add(in.Shadow, s.authzChain[i].Shadow, true)
-	add(in.Enforced, s.authzChain[i].Enforced, false)
+	add(in.Shadow, ac.authzChain[i].Shadow, true)
+	add(in.Enforced, ac.authzChain[i].Enforced, false)
 	return out
 }
 
@@ -231,26 +231,26 @@ func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
 
 // writeProxySections writes a section for the first proxy on the path and for
 // each later proxy that has policies.
-func (o *proxyChainResult) writeProxySections(w io.Writer) {
+func (r *proxyChainResult) writeProxySections(w io.Writer) {
 	denied := false
-	for i, a := range o.proxyDecisions {
-		if i > 0 && len(a.Actions) == 0 {
+	for i, d := range r.proxyDecisions {
+		if i > 0 && len(d.Actions) == 0 {
 			continue
 		}
-		heading := "For " + a.Target.describe()
-		if a.DecidingProxy != nil {
-			heading = "At " + a.proxy.String()
+		heading := "For " + d.Target.describe()
+		if d.DecidingProxy != nil {
+			heading = "At " + d.proxy.String()
 		}
 		if denied {
 			heading += " (not reached by the request)"
 		}
-		denied = denied || a.Decision == "DENY"
+		denied = denied || d.Decision == "DENY"
 		fmt.Fprintf(w, "\n%s\n", heading)
-		for _, line := range a.Request.attributeRows() {
+		for _, line := range d.Request.attributeRows() {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
-		for j := range a.Actions {
-			writePolicyActionResult(w, j+1, &a.Actions[j])
+		for j := range d.Actions {
+			writePolicyActionResult(w, j+1, &d.Actions[j])
 		}
 	}
 }
@@ -351,18 +351,18 @@ func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	}
 	fmt.Fprintln(w)
 	for i := range s.RuleResults {
-		p := &s.RuleResults[i]
+		r := &s.RuleResults[i]
 		switch {
-		case p.Matched && len(p.Reasons) == 0:
-			fmt.Fprintf(w, "   + %s matches every request\n", p.shortString())
-		case p.Matched:
-			fmt.Fprintf(w, "   + %s matches\n", p.shortString())
-		case p.IsClosestToMatching:
-			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", p.shortString())
+		case r.Matched && len(r.Reasons) == 0:
+			fmt.Fprintf(w, "   + %s matches every request\n", r.shortString())
+		case r.Matched:
+			fmt.Fprintf(w, "   + %s matches\n", r.shortString())
+		case r.IsClosestToMatching:
+			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", r.shortString())
 		default:
-			fmt.Fprintf(w, "   - %s does not match\n", p.shortString())
+			fmt.Fprintf(w, "   - %s does not match\n", r.shortString())
 		}
-		writeMatchReasons(w, p.Reasons, p.Matched, "       ")
+		writeMatchReasons(w, r.Reasons, r.Matched, "       ")
 	}
 	if s.NumRulesNotShown > 0 {
 		rules := "rules that match less closely"

@@ -211,13 +211,13 @@ func (in *inputFlags) annotateLoadError(err error) error {
 // warnDuplicateResources prints a warning for each resource that has
 // conflicting definitions in set.
 func (in *inputFlags) warnDuplicateResources(cmd *cobra.Command, set *manifest.Set) {
-	for i, t := range set.DefinitionConflicts {
+	for i, c := range set.DefinitionConflicts {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more resources have conflicting definitions (use -v to list "+
 				"them)\n", len(set.DefinitionConflicts)-maxListedItems)
 			return
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.ResolutionMessage)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", c, c.ResolutionMessage)
 	}
 }
 
@@ -229,37 +229,37 @@ type targetFlags struct {
 	cmd          *cobra.Command // notes go to this command's stderr
 }
 
-func (c *targetFlags) register(cmd *cobra.Command) {
-	c.cmd = cmd
+func (tf *targetFlags) register(cmd *cobra.Command) {
+	tf.cmd = cmd
 	f := cmd.Flags()
-	f.StringVar(&c.TargetName, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
+	f.StringVar(&tf.TargetName, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
 		"policies' only target)")
-	f.StringVar(&c.Waypoint, "waypoint", "", "waypoint that serves the target, as NAMESPACE/NAME (default: "+
+	f.StringVar(&tf.Waypoint, "waypoint", "", "waypoint that serves the target, as NAMESPACE/NAME (default: "+
 		"determined from the input)")
-	f.BoolVar(&c.TCP, "tcp", false, "treat the traffic as plain TCP instead of HTTP")
-	f.StringSliceVar(&c.TrustDomains, "trust-domain", nil, "trust domain of the mesh, followed by its aliases "+
+	f.BoolVar(&tf.TCP, "tcp", false, "treat the traffic as plain TCP instead of HTTP")
+	f.StringSliceVar(&tf.TrustDomains, "trust-domain", nil, "trust domain of the mesh, followed by its aliases "+
 		"(default: from MeshConfig, or cluster.local)")
-	f.StringVar(&c.istioVersion, "istio", "",
+	f.StringVar(&tf.istioVersion, "istio", "",
 		"istiod version to emulate, such as 1.27 (default: the latest supported version)")
 }
 
-// parseIstioVersion parses --istio into c.Version. It prints a note if the
+// parseIstioVersion parses --istio into tf.Version. It prints a note if the
 // version is newer than all supported versions.
-func (c *targetFlags) parseIstioVersion() (err error) {
-	if c.Version, err = istio.ParseVersion(c.istioVersion); err != nil {
+func (tf *targetFlags) parseIstioVersion() (err error) {
+	if tf.Version, err = istio.ParseVersion(tf.istioVersion); err != nil {
 		return fmt.Errorf("--istio: %w", err)
 	}
-	if known, ok := istio.EffectiveVersion(c.istioVersion); ok {
-		fmt.Fprintf(c.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n",
-			c.istioVersion, known)
+	if known, ok := istio.EffectiveVersion(tf.istioVersion); ok {
+		fmt.Fprintf(tf.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n",
+			tf.istioVersion, known)
 	}
 	return nil
 }
 
 // resolveTarget returns the Service or workload in set that the flags select.
 // It prints a note for each assumption that it makes.
-func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
-	t, err := set.ResolveTarget(c.TargetOptions)
+func (tf *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
+	t, err := set.ResolveTarget(tf.TargetOptions)
 	for _, note := range t.AssumptionNotes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 	}

@@ -23,7 +23,7 @@ type lintCmdState struct {
 }
 
 func lintCommand() *cobra.Command {
-	var r lintCmdState
+	var s lintCmdState
 	c := &cobra.Command{
 		Use:   "lint -f <files>",
 		Short: "Find errors and risky patterns in policies",
@@ -43,18 +43,18 @@ is invalid or has policies that could not be read.`,
   waypoint authz lint -f policies/ --disable path-bypass,host-port`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.addFileArgs(args)
-			r.quiet = true
+			s.addFileArgs(args)
+			s.quiet = true
 			// Hooks and CI jobs run lint alongside other tools. This limit
 			// keeps the process below 500 MB, including non-heap memory.
 			reduceGCFrequency(390 << 20)
-			return r.run(cmd)
+			return s.run(cmd)
 		},
 	}
-	r.inputFlags.register(c)
-	c.Flags().StringSliceVar(&r.disabledRules, "disable", nil, "comma-separated lint rules to turn off")
-	c.Flags().BoolVar(&r.showRules, "rules", false, "list the lint rules and exit")
-	c.Flags().StringVarP(&r.outputFormat, "output", "o", "text",
+	s.inputFlags.register(c)
+	c.Flags().StringSliceVar(&s.disabledRules, "disable", nil, "comma-separated lint rules to turn off")
+	c.Flags().BoolVar(&s.showRules, "rules", false, "list the lint rules and exit")
+	c.Flags().StringVarP(&s.outputFormat, "output", "o", "text",
 		"output format: text, json, sarif (code scanning), github "+
 			"(workflow annotations) or gitlab (Code Quality)")
 	complete.FlagValues(c, "output", "text", "json", "sarif", "github", "gitlab")
@@ -66,25 +66,25 @@ is invalid or has policies that could not be read.`,
 	return c
 }
 
-func (r *lintCmdState) run(cmd *cobra.Command) error {
+func (s *lintCmdState) run(cmd *cobra.Command) error {
 	known := lint.AllRuleDefinitions()
 	switch {
-	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.outputFormat):
-		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.outputFormat)
-	case r.showRules:
+	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, s.outputFormat):
+		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", s.outputFormat)
+	case s.showRules:
 		return writeLintRules(cmd.OutOrStdout(), known)
 	}
-	for _, id := range r.disabledRules {
+	for _, id := range s.disabledRules {
 		if !slices.ContainsFunc(known, func(rule lint.RuleDefinition) bool { return rule.ID == id }) {
 			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules",
 				id)
 		}
 	}
-	findings, err := r.collectFindings(cmd)
+	findings, err := s.collectFindings(cmd)
 	if err != nil {
 		return err
 	}
-	switch r.outputFormat {
+	switch s.outputFormat {
 	case "json":
 		if findings == nil {
 			findings = []lint.Finding{}
@@ -113,19 +113,19 @@ func (r *lintCmdState) run(cmd *cobra.Command) error {
 
 // collectFindings lints each kustomize overlay or environment in the manifests,
 // and returns the findings without duplicates.
-func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
-	all, err := r.loadOverlays(cmd)
+func (s *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
+	all, err := s.loadOverlays(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.checkExcludes(); err != nil {
+	if err := s.checkExcludes(); err != nil {
 		return nil, err
 	}
 	// Warn only about skipped files that are unrelated to policies. The other
 	// skipped files become findings.
-	r.warnSkippedFiles(cmd,
-		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(k manifest.Skipped) bool {
-			return k.Impact != manifest.ImpactNone
+	s.warnSkippedFiles(cmd,
+		slices.DeleteFunc(slices.Clone(all[0].SkippedInputs), func(skipped manifest.Skipped) bool {
+			return skipped.Impact != manifest.ImpactNone
 		}))
 	var out []lint.Finding
 	known := map[string]bool{}
@@ -133,7 +133,7 @@ func (r *lintCmdState) collectFindings(cmd *cobra.Command) ([]lint.Finding, erro
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
 		for _, f := range lint.Check(v.Set,
-			lint.Options{DisabledRules: r.disabledRules, DirsAreDeployedSeparately: len(all) > 1}) {
+			lint.Options{DisabledRules: s.disabledRules, DirsAreDeployedSeparately: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)

@@ -78,9 +78,9 @@ warns that its result may be incomplete.`,
 func writeCallTable(out io.Writer, calls []traffic.Summary) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "CLIENT\tDESTINATION\tPROTOCOL\tREPORTER\tCOUNT\tDENIED")
-	for _, c := range calls {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%t\n", cmp.Or(c.ClientIdentity, "(no identity)"),
-			cmp.Or(c.Service, c.Namespace+"/"+c.Workload), c.Protocol, c.MetricReporter, c.Count, c.Denied)
+	for _, s := range calls {
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%d\t%t\n", cmp.Or(s.ClientIdentity, "(no identity)"),
+			cmp.Or(s.Service, s.Namespace+"/"+s.Workload), s.Protocol, s.MetricReporter, s.Count, s.Denied)
 	}
 	return w.Flush()
 }

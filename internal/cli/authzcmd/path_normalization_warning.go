@@ -17,28 +17,28 @@ import (
 //
 // It evaluates the path under each Istio normalization mode that is stricter
 // than the mesh's, and finally as a very tolerant backend would read it.
-func (q *checker) addPathBypassWarning(out *checkResult) {
-	if out.Decision != "ALLOW" || q.request.IsTCPConnection {
+func (ch *checker) addPathBypassWarning(out *checkResult) {
+	if out.Decision != "ALLOW" || ch.request.IsTCPConnection {
 		return
 	}
-	at := slices.Index(pathNormalizationModes, q.authzContext.pathNormalization)
+	at := slices.Index(pathNormalizationModes, ch.authzContext.pathNormalization)
 	for _, mode := range pathNormalizationModes[at+1:] {
 		o, err := manifest.ParsePathNormalization(mode)
 		if err != nil {
 			continue
 		}
-		if r, err := q.request.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
-			q.warnNormalization(out, r, "with pathNormalization "+mode+" it would be denied") {
+		if r, err := ch.request.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
+			ch.warnNormalization(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}
 	}
 	if !pathnorm.Suspicious(out.Request.Path) {
 		return
 	}
-	other := *q
+	other := *ch
 	other.request.Path = decodePathLeniently(out.Request.Path)
 	if r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warnNormalization(out, r,
+		ch.warnNormalization(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
@@ -47,14 +47,14 @@ func (q *checker) addPathBypassWarning(out *checkResult) {
 // path. r is the request with that alternative path. If the policies deny r,
 // the function adds a path bypass warning to out and returns true. The warning
 // ends with advice.
-func (q *checker) warnNormalization(out *checkResult, r *authz.Request, advice string) bool {
-	d := q.authzContext.authzChain.Decide(r)
+func (ch *checker) warnNormalization(out *checkResult, r *authz.Request, advice string) bool {
+	d := ch.authzContext.authzChain.Decide(r)
 	if d.Allowed {
 		return false
 	}
 	matchText := "which no ALLOW policy matches"
 	if d.Policy != "" {
-		matchText = "which matches " + q.authzContext.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
+		matchText = "which matches " + ch.authzContext.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
 	}
 	out.Warnings = append(out.Warnings,
 		fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))

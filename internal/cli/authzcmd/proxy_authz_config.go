@@ -88,21 +88,21 @@ func (f *proxyFlags) configsFromDump(set *manifest.Set, port uint16) ([]*proxyAu
 	}
 	var out []*proxyAuthzConfig
 	for _, c := range chains {
-		s := &proxyAuthzConfig{manifests: set, destinationPort: port}
-		if err := errors.Join(f.loadConfigDumpChain(s, c), f.applyNormalizationFlag(s)); err != nil {
+		ac := &proxyAuthzConfig{manifests: set, destinationPort: port}
+		if err := errors.Join(f.loadConfigDumpChain(ac, c), f.applyNormalizationFlag(ac)); err != nil {
 			return nil, err
 		}
-		out = append(out, s)
+		out = append(out, ac)
 	}
 	return out, nil
 }
 
-// applyNormalizationFlag overrides the path normalization of s if
+// applyNormalizationFlag overrides the path normalization of ac if
 // --path-normalization is set.
-func (f *proxyFlags) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
+func (f *proxyFlags) applyNormalizationFlag(ac *proxyAuthzConfig) (err error) {
 	if f.pathNormalization != "" {
-		s.pathNormalization = strings.ToUpper(f.pathNormalization)
-		if s.normalization, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+		ac.pathNormalization = strings.ToUpper(f.pathNormalization)
+		if ac.normalization, err = manifest.ParsePathNormalization(ac.pathNormalization); err != nil {
 			return fmt.Errorf("--path-normalization: %w", err)
 		}
 	}
@@ -110,36 +110,36 @@ func (f *proxyFlags) applyNormalizationFlag(s *proxyAuthzConfig) (err error) {
 }
 
 // compilePolicies compiles the AuthorizationPolicies for one proxy and stores
-// the result in s, the evaluation context of that proxy. It also stores the
-// path normalization mode in s, and returns an error if a policy or a
+// the result in ac, the evaluation context of that proxy. It also stores the
+// path normalization mode in ac, and returns an error if a policy or a
 // RequestAuthentication is invalid.
-func (f *proxyFlags) compilePolicies(s *proxyAuthzConfig, policies []istio.Policy) error {
-	s.pathNormalization = s.manifests.PathNormalization()
+func (f *proxyFlags) compilePolicies(ac *proxyAuthzConfig, policies []istio.Policy) error {
+	ac.pathNormalization = ac.manifests.PathNormalization()
 	var err error
-	if s.normalization, err = manifest.ParsePathNormalization(s.pathNormalization); err != nil {
+	if ac.normalization, err = manifest.ParsePathNormalization(ac.pathNormalization); err != nil {
 		return err
 	}
-	if err := f.applyNormalizationFlag(s); err != nil {
+	if err := f.applyNormalizationFlag(ac); err != nil {
 		return err
 	}
-	if s.compiledRules, err = istio.Compile(policies, s.target.Target); err != nil {
-		return s.manifests.LocateErrors(err)
+	if ac.compiledRules, err = istio.Compile(policies, ac.target.Target); err != nil {
+		return ac.manifests.LocateErrors(err)
 	}
-	for _, n := range s.compiledRules.Notes {
-		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
+	for _, n := range ac.compiledRules.Notes {
+		ac.notes = append(ac.notes, ac.describePolicy(n.Namespace, n.Name)+": "+n.Text)
 	}
-	tokens := s.target.Target
+	tokens := ac.target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
-	if _, err := istio.Authenticate(s.manifests.IstioAuthentications(), tokens); err != nil {
-		return s.manifests.LocateErrors(err)
+	if _, err := istio.Authenticate(ac.manifests.IstioAuthentications(), tokens); err != nil {
+		return ac.manifests.LocateErrors(err)
 	}
-	s.authzChain, err = s.compiledRules.Chain()
+	ac.authzChain, err = ac.compiledRules.Chain()
 	return err
 }
 
 // isZtunnel reports whether the proxy that evaluates the request is a ztunnel.
-func (s *proxyAuthzConfig) isZtunnel() bool {
-	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
+func (ac *proxyAuthzConfig) isZtunnel() bool {
+	return ac.target != nil && ac.target.Workload != nil && ac.target.Workload.Mode == istio.Ambient
 }
 
 // normalizationOptions returns the path normalization options for the named
@@ -155,19 +155,19 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 	return o, nil
 }
 
-func (f *proxyFlags) loadConfigDumpChain(s *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
-	s.dumpChain, s.isTCP, s.normalization, s.pathNormalization = c, !c.IsHTTP, c.PathOptions,
+func (f *proxyFlags) loadConfigDumpChain(ac *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
+	ac.dumpChain, ac.isTCP, ac.normalization, ac.pathNormalization = c, !c.IsHTTP, c.PathOptions,
 		normalizationModeName(c.PathOptions)
 	if f.TCP && c.IsHTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
 	}
 	for _, filter := range c.Filters {
 		if filter.HTTPRBAC == nil && filter.NetworkRBAC == nil && !isNonAuthzFilter(filter.TypeName) {
-			s.notes = append(s.notes,
+			ac.notes = append(ac.notes,
 				fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
 		}
 	}
-	s.authzChain, err = c.Compile()
+	ac.authzChain, err = c.Compile()
 	return err
 }
 

@@ -35,10 +35,10 @@ type skippedFiles []skippedFile
 func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) skippedFiles {
 	var out skippedFiles
 	for i := range set.SkippedInputs {
-		k := &set.SkippedInputs[i]
-		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
-			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.MayAffectTarget(k, o) })
-		out = append(out, skippedFile{Skipped: *k, MayAffectResult: affects})
+		skipped := &set.SkippedInputs[i]
+		affects := len(targets) == 0 && skipped.Impact >= manifest.ImpactUnknown ||
+			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.MayAffectTarget(skipped, o) })
+		out = append(out, skippedFile{Skipped: *skipped, MayAffectResult: affects})
 	}
 	return out
 }
@@ -86,8 +86,8 @@ func (s skippedFiles) anyRelevant() bool {
 // could affect the result.
 func (s skippedFiles) relevantNames() string {
 	var names []string
-	for _, k := range s.relevant() {
-		names = append(names, lint.EscapeControlChars(k.File))
+	for _, skipped := range s.relevant() {
+		names = append(names, lint.EscapeControlChars(skipped.File))
 	}
 	return strings.Join(slices.Compact(names), ", ")
 }
@@ -134,11 +134,11 @@ func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 	denied := r.Decision == "DENY"
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
-		k := &set.SkippedInputs[i]
-		isFinal := denied && k.OnlyRestricts() || explicit && k.CannotPatchLoadedPolicies()
+		skipped := &set.SkippedInputs[i]
+		isFinal := denied && skipped.OnlyRestricts() || explicit && skipped.CannotPatchLoadedPolicies()
 		r.SkippedFiles = append(r.SkippedFiles, skippedFile{
-			Skipped: *k, MayAffectResult: !isFinal &&
-				set.MayAffectTarget(k, target.Object, target.Gateway),
+			Skipped: *skipped, MayAffectResult: !isFinal &&
+				set.MayAffectTarget(skipped, target.Object, target.Gateway),
 		})
 	}
 	if r.SkippedFiles.anyRelevant() {

@@ -28,31 +28,31 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	counts := map[string]int{}
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
-		m := subcommandConsistencyCase{
+		cc := subcommandConsistencyCase{
 			t: t, randomSeed: seed, dir: dir, meshYAML: text, generatedRequest: q, portIsKnown: true,
 		}
-		m.meshFile = m.writeInputFile("mesh.yaml", text)
+		cc.meshFile = cc.writeInputFile("mesh.yaml", text)
 		check, code := runCommandAndDecodeCheckResult(t,
-			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(m.meshFile, q)...))
+			append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(cc.meshFile, q)...))
 		if code == exitError && check.Decision == "" {
 			// check cannot evaluate this request, for example because its
 			// target is unclear.
 			continue
 		}
-		m.wantDecision = check.Decision
-		if m.generatedRequest.TargetResource == "" {
-			m.generatedRequest.TargetResource = check.Target.ResourceName
+		cc.wantDecision = check.Decision
+		if cc.generatedRequest.TargetResource == "" {
+			cc.generatedRequest.TargetResource = check.Target.ResourceName
 		}
-		counts[m.wantDecision]++
-		m.checkEvaluatorLibraryAgrees()
-		if m.checkPolicyfilePackageAgrees(check) {
+		counts[cc.wantDecision]++
+		cc.checkEvaluatorLibraryAgrees()
+		if cc.checkPolicyfilePackageAgrees(check) {
 			counts["program"]++
 		}
-		m.checkTestSubcommandAgrees()
-		if m.checkReplaySubcommandAgrees() {
+		cc.checkTestSubcommandAgrees()
+		if cc.checkReplaySubcommandAgrees() {
 			counts["replay"]++
 		}
-		if m.compareWithAuthzDiffCommand() {
+		if cc.compareWithAuthzDiffCommand() {
 			counts["diff"]++
 		}
 		if t.Failed() {
@@ -76,40 +76,40 @@ type subcommandConsistencyCase struct {
 	portIsKnown bool
 }
 
-func (m *subcommandConsistencyCase) writeInputFile(name, text string) string {
-	file := filepath.Join(m.dir, name)
+func (cc *subcommandConsistencyCase) writeInputFile(name, text string) string {
+	file := filepath.Join(cc.dir, name)
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		m.t.Fatal(err)
+		cc.t.Fatal(err)
 	}
 	return file
 }
 
-func (m *subcommandConsistencyCase) failWithDecisionMismatch(format string, args ...any) {
-	m.t.Errorf("seed %d: check decided %s, %s\nwaypoint authz check %s --for %s\n%s", m.randomSeed, m.wantDecision,
-		fmt.Sprintf(format, args...), m.generatedRequest.ShellArgs(), m.generatedRequest.TargetResource, m.meshYAML)
+func (cc *subcommandConsistencyCase) failWithDecisionMismatch(format string, args ...any) {
+	cc.t.Errorf("seed %d: check decided %s, %s\nwaypoint authz check %s --for %s\n%s", cc.randomSeed, cc.wantDecision,
+		fmt.Sprintf(format, args...), cc.generatedRequest.ShellArgs(), cc.generatedRequest.TargetResource, cc.meshYAML)
 }
 
-func (m *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
-	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
+func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
+	set, err := manifest.Load([]string{cc.meshFile}, manifest.Options{})
 	if err != nil {
-		m.t.Fatal(err)
+		cc.t.Fatal(err)
 	}
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
-		Name: strings.TrimPrefix(m.generatedRequest.TargetResource, "Service/shop/")}); s != nil {
-		m.portIsKnown = m.generatedRequest.Port == 0 && len(s.Ports) == 1 ||
-			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.generatedRequest.Port })
+		Name: strings.TrimPrefix(cc.generatedRequest.TargetResource, "Service/shop/")}); s != nil {
+		cc.portIsKnown = cc.generatedRequest.Port == 0 && len(s.Ports) == 1 ||
+			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == cc.generatedRequest.Port })
 	}
 	judge := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}
 	answer, err := judge.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: m.generatedRequest.TargetResource},
+		TargetOptions: manifest.TargetOptions{TargetName: cc.generatedRequest.TargetResource},
 	},
-		&m.generatedRequest.Query)
+		&cc.generatedRequest.Query)
 	if err != nil {
-		m.failWithDecisionMismatch("the library %v", err)
+		cc.failWithDecisionMismatch("the library %v", err)
 		return
 	}
-	if got, _ := answer.OverallDecision(); string(got) != m.wantDecision {
-		m.failWithDecisionMismatch("the library %s", got)
+	if got, _ := answer.OverallDecision(); string(got) != cc.wantDecision {
+		cc.failWithDecisionMismatch("the library %s", got)
 	}
 }
 
@@ -117,16 +117,16 @@ func (m *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 // Go server enforce policies itself, makes the same decision as "authz check".
 // The comparison is possible only if the Service's pods have sidecars and no
 // waypoint. The result reports whether it was possible.
-func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkResult) bool {
-	name, ok := strings.CutPrefix(m.generatedRequest.TargetResource, "Service/shop/")
+func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkResult) bool {
+	name, ok := strings.CutPrefix(cc.generatedRequest.TargetResource, "Service/shop/")
 	if !ok || check.DecidingProxy == nil || check.DecidingProxy.Kind != "sidecar" ||
-		check.DecidingProxy.ClientIdentity != m.generatedRequest.Identity() || len(check.PossibleDecisions) > 0 ||
-		m.generatedRequest.Claims != nil ||
-		strings.Contains(m.meshYAML, "VirtualService") {
+		check.DecidingProxy.ClientIdentity != cc.generatedRequest.Identity() || len(check.PossibleDecisions) > 0 ||
+		cc.generatedRequest.Claims != nil ||
+		strings.Contains(cc.meshYAML, "VirtualService") {
 		return false
 	}
 	var policies []string // the policies that sidecars enforce
-	for object := range strings.SplitSeq(m.meshYAML, "---\n") {
+	for object := range strings.SplitSeq(cc.meshYAML, "---\n") {
 		if strings.Contains(object, "kind: AuthorizationPolicy") && !strings.Contains(object, "targetRefs") {
 			policies = append(policies, object)
 		}
@@ -134,12 +134,12 @@ func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRes
 	if policies == nil {
 		return false
 	}
-	set, err := manifest.Load([]string{m.meshFile}, manifest.Options{})
+	set, err := manifest.Load([]string{cc.meshFile}, manifest.Options{})
 	if err != nil {
-		m.t.Fatal(err)
+		cc.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: m.generatedRequest.TargetResource, Labels: map[string]string{"app": name},
+		For: cc.generatedRequest.TargetResource, Labels: map[string]string{"app": name},
 		Log: slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
@@ -151,46 +151,46 @@ func (m *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRes
 	chain, err := options.Parse(strings.Join(policies, "---\n"))
 	switch {
 	case err == nil:
-		q := m.generatedRequest.Query
+		q := cc.generatedRequest.Query
 		q.Port, q.IsTCPConnection = check.Request.Port, check.Target.Protocol == "TCP"
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
-			m.t.Fatal(err)
+			cc.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
-	case !strings.Contains(err.Error(), "is for "+m.generatedRequest.TargetResource):
+	case !strings.Contains(err.Error(), "is for "+cc.generatedRequest.TargetResource):
 		// policyfile deliberately returns an error if no policy applies to the
 		// program.
-		m.failWithDecisionMismatch("and policyfile %v", err)
+		cc.failWithDecisionMismatch("and policyfile %v", err)
 	}
-	if allowed != (m.wantDecision == "ALLOW") {
-		m.failWithDecisionMismatch("and a program that is guarded by the policies allows it: %v", allowed)
+	if allowed != (cc.wantDecision == "ALLOW") {
+		cc.failWithDecisionMismatch("and a program that is guarded by the policies allows it: %v", allowed)
 	}
 	return true
 }
 
-func (m *subcommandConsistencyCase) checkTestSubcommandAgrees() {
-	from := map[string]any{"source": m.generatedRequest.ClientIdentity}
-	if m.generatedRequest.SourceIP.IsValid() {
-		from["sourceIp"] = m.generatedRequest.SourceIP.String()
+func (cc *subcommandConsistencyCase) checkTestSubcommandAgrees() {
+	from := map[string]any{"source": cc.generatedRequest.ClientIdentity}
+	if cc.generatedRequest.SourceIP.IsValid() {
+		from["sourceIp"] = cc.generatedRequest.SourceIP.String()
 	}
-	if m.generatedRequest.Claims != nil {
-		from["jwt"] = m.generatedRequest.Claims
+	if cc.generatedRequest.Claims != nil {
+		from["jwt"] = cc.generatedRequest.Claims
 	}
-	to := map[string]any{"method": m.generatedRequest.Method, "path": m.generatedRequest.Path}
-	if m.generatedRequest.Port != 0 {
-		to["port"] = m.generatedRequest.Port
+	to := map[string]any{"method": cc.generatedRequest.Method, "path": cc.generatedRequest.Path}
+	if cc.generatedRequest.Port != 0 {
+		to["port"] = cc.generatedRequest.Port
 	}
 	for _, expect := range []string{"allow", "deny"} {
 		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
-			"name": "it", "for": m.generatedRequest.TargetResource, "from": from, "to": to, "expect": expect,
+			"name": "it", "for": cc.generatedRequest.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
 		if err != nil {
-			m.t.Fatal(err)
+			cc.t.Fatal(err)
 		}
-		out, code := runForStdout(m.t, "test", "-f", m.meshFile, m.writeInputFile("cases.yaml", string(cases)))
-		if passed := code == exitOK; passed != (strings.EqualFold(expect, m.wantDecision)) || code == exitError {
-			m.failWithDecisionMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
+		out, code := runForStdout(cc.t, "test", "-f", cc.meshFile, cc.writeInputFile("cases.yaml", string(cases)))
+		if passed := code == exitOK; passed != (strings.EqualFold(expect, cc.wantDecision)) || code == exitError {
+			cc.failWithDecisionMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
 		}
 	}
 }
@@ -200,40 +200,40 @@ func (m *subcommandConsistencyCase) checkTestSubcommandAgrees() {
 // that a proxy would write for the request. An unknown decision is acceptable,
 // because a log line lacks details such as tokens. The function returns false
 // if the case cannot be replayed and was skipped.
-func (m *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
-	name, ok := strings.CutPrefix(m.generatedRequest.TargetResource, "Service/shop/")
-	if !ok || m.generatedRequest.Claims != nil {
+func (cc *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
+	name, ok := strings.CutPrefix(cc.generatedRequest.TargetResource, "Service/shop/")
+	if !ok || cc.generatedRequest.Claims != nil {
 		return false
 	}
 	port := ""
-	if m.generatedRequest.Port != 0 {
-		port = strconv.Itoa(int(m.generatedRequest.Port))
+	if cc.generatedRequest.Port != 0 {
+		port = strconv.Itoa(int(cc.generatedRequest.Port))
 	}
 	line := map[string]any{
-		"method": m.generatedRequest.Method, "path": m.generatedRequest.Path, "response_code": 200,
+		"method": cc.generatedRequest.Method, "path": cc.generatedRequest.Path, "response_code": 200,
 		"upstream_cluster":        "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local",
-		"downstream_peer_uri_san": m.generatedRequest.Identity(), "authority": "",
+		"downstream_peer_uri_san": cc.generatedRequest.Identity(), "authority": "",
 	}
-	if m.generatedRequest.SourceIP.IsValid() {
-		line["downstream_remote_address"] = m.generatedRequest.SourceIP.String() + ":4000"
+	if cc.generatedRequest.SourceIP.IsValid() {
+		line["downstream_remote_address"] = cc.generatedRequest.SourceIP.String() + ":4000"
 	}
 	log, err := json.Marshal(line)
 	if err != nil {
-		m.t.Fatal(err)
+		cc.t.Fatal(err)
 	}
-	out, code := runForStdout(m.t, "replay", "-o", "json", "-f", m.meshFile,
-		m.writeInputFile("access.log", string(log)))
+	out, code := runForStdout(cc.t, "replay", "-o", "json", "-f", cc.meshFile,
+		cc.writeInputFile("access.log", string(log)))
 	var got struct{ Allowed, Denied, Unknown int }
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
-		m.failWithDecisionMismatch("and replay ends with %d: %s", code, out)
+		cc.failWithDecisionMismatch("and replay ends with %d: %s", code, out)
 		return true
 	}
 	switch {
-	case got.Allowed == 1 && m.wantDecision != "ALLOW", got.Denied == 1 && m.wantDecision != "DENY",
+	case got.Allowed == 1 && cc.wantDecision != "ALLOW", got.Denied == 1 && cc.wantDecision != "DENY",
 		got.Allowed+got.Denied+got.Unknown != 1,
-		got.Unknown == 1 && m.wantDecision != "DEPENDS" && m.generatedRequest.Port != 0 &&
-			!strings.Contains(m.meshYAML, "requestPrincipals") && !strings.Contains(m.meshYAML, "ipBlocks"):
-		m.failWithDecisionMismatch("and replay %s", out)
+		got.Unknown == 1 && cc.wantDecision != "DEPENDS" && cc.generatedRequest.Port != 0 &&
+			!strings.Contains(cc.meshYAML, "requestPrincipals") && !strings.Contains(cc.meshYAML, "ipBlocks"):
+		cc.failWithDecisionMismatch("and replay %s", out)
 	}
 	return true
 }
@@ -243,19 +243,19 @@ func (m *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
 // policy. If "authz check" gives different decisions for the two versions, the
 // diff must list a change. Every listed change must in turn be confirmed by
 // "authz check". The function returns false if the case was skipped.
-func (m *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
-	cut := strings.LastIndex(m.meshYAML, "---\n")
-	if !strings.Contains(m.meshYAML[:cut], "kind: AuthorizationPolicy") {
+func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
+	cut := strings.LastIndex(cc.meshYAML, "---\n")
+	if !strings.Contains(cc.meshYAML[:cut], "kind: AuthorizationPolicy") {
 		return false
 	}
-	before := m.writeInputFile("before.yaml", m.meshYAML[:cut])
-	previous, _ := runCommandAndDecodeCheckResult(m.t,
-		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, m.generatedRequest)...))
+	before := cc.writeInputFile("before.yaml", cc.meshYAML[:cut])
+	previous, _ := runCommandAndDecodeCheckResult(cc.t,
+		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, cc.generatedRequest)...))
 	if previous.Decision == "" {
 		return false // without the policy, the target is unknown
 	}
-	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.generatedRequest.TargetResource,
-		before, m.meshFile)
+	out, code := runForStdout(cc.t, "diff", "-o", "json", "--limit", "500", "--for", cc.generatedRequest.TargetResource,
+		before, cc.meshFile)
 	var got struct {
 		Differences []struct {
 			Changes []struct {
@@ -265,30 +265,29 @@ func (m *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 		}
 	}
 	if err := json.Unmarshal([]byte(out), &got); err != nil {
-		m.failWithDecisionMismatch("and diff ends with %d: %s", code, out)
+		cc.failWithDecisionMismatch("and diff ends with %d: %s", code, out)
 		return true
 	}
 	changes := 0
 	for _, d := range got.Differences {
 		for _, c := range d.Changes {
 			changes++
-			for file, want := range map[string]string{before: c.Before.Verdict, m.meshFile: c.After.Verdict} {
-				r, _ := runCommandAndDecodeCheckResult(m.t,
-					append([]string{
-						"authz", "check", "-o", "json", "-f", file, "--for", m.generatedRequest.TargetResource,
-					}, c.Flags...))
+			for file, want := range map[string]string{before: c.Before.Verdict, cc.meshFile: c.After.Verdict} {
+				r, _ := runCommandAndDecodeCheckResult(cc.t, append([]string{
+					"authz", "check", "-o", "json", "-f", file, "--for", cc.generatedRequest.TargetResource,
+				}, c.Flags...))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
 					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
-					m.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
+					cc.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
 		}
 	}
-	if changes == 0 && m.portIsKnown && m.wantDecision != previous.Decision &&
+	if changes == 0 && cc.portIsKnown && cc.wantDecision != previous.Decision &&
 		// The input does not define that gateway.
-		!strings.Contains(m.generatedRequest.ClientIdentity, "ingressgateway") {
+		!strings.Contains(cc.generatedRequest.ClientIdentity, "ingressgateway") {
 
-		m.failWithDecisionMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
+		cc.failWithDecisionMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}
 	return true
 }

@@ -51,24 +51,24 @@ damaged or partial, or on an error.`,
 			if output != "text" && output != "json" {
 				return fmt.Errorf("invalid --output %q: must be text or json", output)
 			}
-			s := &traffic.PolicyGenerator{MinOccurrencesToAllow: minCount}
+			pg := &traffic.PolicyGenerator{MinOccurrencesToAllow: minCount}
 			if target != "" {
 				var err error
-				if s.DefaultService, err = manifest.ParseObject(target); err != nil {
+				if pg.DefaultService, err = manifest.ParseObject(target); err != nil {
 					return fmt.Errorf("--for: %w", err)
 				}
-				if s.DefaultService.Kind != "Service" {
+				if pg.DefaultService.Kind != "Service" {
 					return fmt.Errorf("invalid --for %q: must be a Service", target)
 				}
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadChecked(cmd); err != nil {
+				if pg.Mesh, err = in.loadChecked(cmd); err != nil {
 					return err
 				}
 			}
 			stats, err := l.readLogs(cmd, files, func(e *traffic.LogEntry) error {
-				s.Add(e)
+				pg.Add(e)
 				return nil
 			})
 			if err != nil {
@@ -78,11 +78,11 @@ damaged or partial, or on an error.`,
 			if err := checkCallsComplete(stats); err != nil {
 				return err
 			}
-			policies, err := withoutWidening(cmd.ErrOrStderr(), s, s.Policies())
+			policies, err := withoutWidening(cmd.ErrOrStderr(), pg, pg.Policies())
 			if err != nil {
 				return err
 			}
-			if s.ClientIdentifiedByIP {
+			if pg.ClientIdentifiedByIP {
 				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.ClientIdentifiedByIPWarning)
 			}
 			for i := range policies {
@@ -90,15 +90,15 @@ damaged or partial, or on an error.`,
 			}
 			if len(policies) == 0 {
 				text := "cannot generate a policy: no request in the log is usable"
-				for cause, n := range s.SkippedByReason {
+				for cause, n := range pg.SkippedByReason {
 					text += fmt.Sprintf("\n  %d requests: %s", n, cause)
 				}
 				return errors.New(text)
 			}
-			skipped := listUnevaluatedManifestFiles(s.Mesh)
+			skipped := listUnevaluatedManifestFiles(pg.Mesh)
 			if output == "json" {
 				out := map[string]any{
-					"policies": policies, "leftOut": s.SkippedByReason, "leftOutByCode": s.SkippedByCode(),
+					"policies": policies, "leftOut": pg.SkippedByReason, "leftOutByCode": pg.SkippedByCode(),
 					"unread": stats.UnparsedLines,
 				}
 				if len(skipped) > 0 {
@@ -107,7 +107,7 @@ damaged or partial, or on an error.`,
 				return cmp.Or(writeJSON(cmd, out), skipped.err())
 			}
 			skipped.writeNotice(cmd.OutOrStdout(), "# ")
-			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason), skipped.err())
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, pg.SkippedByReason), skipped.err())
 		},
 	}
 	l.register(c)

@@ -18,25 +18,25 @@ type trafficGenerator struct{ *rand.Rand }
 
 type loggedRequest struct{ client, service, method, path string }
 
-func (c loggedRequest) logLine() string {
+func (r loggedRequest) logLine() string {
 	return fmt.Sprintf(
 		`{"method":%q,"path":%q,"authority":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|%s.shop.svc.cluster.local","principal":"spiffe://%s"}`+"\n",
-		c.method, c.path, c.service, c.service, c.client)
+		r.method, r.path, r.service, r.service, r.client)
 }
 
-func pickRandom[T any](w trafficGenerator, all ...T) T { return all[w.IntN(len(all))] }
+func pickRandom[T any](g trafficGenerator, all ...T) T { return all[g.IntN(len(all))] }
 
-func (w trafficGenerator) randomCall(patterns []loggedRequest) loggedRequest {
-	c := patterns[w.IntN(len(patterns))]
-	c.path = strings.ReplaceAll(c.path, "#", fmt.Sprint(w.IntN(100_000)))
-	return c
+func (g trafficGenerator) randomCall(patterns []loggedRequest) loggedRequest {
+	r := patterns[g.IntN(len(patterns))]
+	r.path = strings.ReplaceAll(r.path, "#", fmt.Sprint(g.IntN(100_000)))
+	return r
 }
 
-func (w trafficGenerator) randomRequestPattern() loggedRequest {
+func (g trafficGenerator) randomRequestPattern() loggedRequest {
 	return loggedRequest{
-		pickRandom(w, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch",
-			"cluster.local/ns/shop/sa/cart"), pickRandom(w, "cart", "orders"),
-		pickRandom(w, "GET", "GET", "POST", "DELETE"), pickRandom(w, "/", "/cart/#", "/cart/#/items/#", "/cart/export",
+		pickRandom(g, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch",
+			"cluster.local/ns/shop/sa/cart"), pickRandom(g, "cart", "orders"),
+		pickRandom(g, "GET", "GET", "POST", "DELETE"), pickRandom(g, "/", "/cart/#", "/cart/#/items/#", "/cart/export",
 			"/health", "/orders/#", "/a.b/~c/$d", "/cart/"),
 	}
 }
@@ -46,14 +46,14 @@ func (w trafficGenerator) randomRequestPattern() loggedRequest {
 // and replay agree about those policies.
 func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 	for seed := range uint64(12) {
-		w := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
-		patterns := make([]loggedRequest, 1+w.IntN(8))
+		g := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
+		patterns := make([]loggedRequest, 1+g.IntN(8))
 		for i := range patterns {
-			patterns[i] = w.randomRequestPattern()
+			patterns[i] = g.randomRequestPattern()
 		}
 		var log strings.Builder
 		for range 400 {
-			log.WriteString(w.randomCall(patterns).logLine())
+			log.WriteString(g.randomCall(patterns).logLine())
 		}
 		odd := loggedRequest{"cluster.local/ns/web/sa/stranger", patterns[0].service, "PATCH", "/admin"}
 		log.WriteString(odd.logLine())
@@ -83,33 +83,33 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 			t.Errorf("seed %d: replay printed:\n%s\nwant 400 allowed and 1 denied with:\n%s", seed, replayed, out)
 		}
 		for range 12 {
-			c, want := w.randomCall(patterns), 0
-			if w.IntN(2) == 0 {
-				if c = w.randomCall([]loggedRequest{w.randomRequestPattern()}); !matchesPattern(patterns, c) {
+			r, want := g.randomCall(patterns), 0
+			if g.IntN(2) == 0 {
+				if r = g.randomCall([]loggedRequest{g.randomRequestPattern()}); !matchesPattern(patterns, r) {
 					want = 1
 				}
 			}
 			args := []string{
-				"check", "-f", policies, "--for", "Service/shop/" + c.service, "--source", c.client, "--method",
-				c.method, "--path", c.path, "--port", "80", "--host", c.service,
+				"check", "-f", policies, "--for", "Service/shop/" + r.service, "--source", r.client, "--method",
+				r.method, "--path", r.path, "--port", "80", "--host", r.service,
 			}
 			checkOutput, code := runAuthz(t, args...)
-			if code != want && strings.Contains(out, "name: "+c.service+"\n") {
-				t.Errorf("seed %d: %+v: exit code %d, want %d\n%s%s", seed, c, code, want, checkOutput, out)
+			if code != want && strings.Contains(out, "name: "+r.service+"\n") {
+				t.Errorf("seed %d: %+v: exit code %d, want %d\n%s%s", seed, r, code, want, checkOutput, out)
 			}
-			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", c.logLine())); replayed != code &&
-				strings.Contains(out, "name: "+c.service+"\n") {
-				t.Errorf("seed %d: %+v: exit status of replay = %d, want that of check, %d", seed, c, replayed, code)
+			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", r.logLine())); replayed != code &&
+				strings.Contains(out, "name: "+r.service+"\n") {
+				t.Errorf("seed %d: %+v: exit status of replay = %d, want that of check, %d", seed, r, replayed, code)
 			}
 		}
 	}
 }
 
-// matchesPattern reports whether c matches one of the request patterns.
-func matchesPattern(patterns []loggedRequest, c loggedRequest) bool {
+// matchesPattern reports whether r matches one of the request patterns.
+func matchesPattern(patterns []loggedRequest, r loggedRequest) bool {
 	for _, h := range patterns {
-		want, got := strings.Split(h.path, "/"), strings.Split(c.path, "/")
-		same := len(want) == len(got) && h.client == c.client && h.service == c.service && h.method == c.method
+		want, got := strings.Split(h.path, "/"), strings.Split(r.path, "/")
+		same := len(want) == len(got) && h.client == r.client && h.service == r.service && h.method == r.method
 		for i := 0; same && i < len(want); i++ {
 			same = want[i] == got[i] || want[i] == "#" && strings.Trim(got[i], "0123456789") == ""
 		}

@@ -32,16 +32,16 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 	var out []istio.Skipped
 	seen := map[istio.Skipped]bool{}
 	for i := range all {
-		for j, a := range all[i].proxyDecisions {
-			if a.request.authzContext.compiledRules == nil {
+		for j, d := range all[i].proxyDecisions {
+			if d.request.authzContext.compiledRules == nil {
 				continue
 			}
-			for _, k := range a.request.authzContext.compiledRules.Skipped {
+			for _, k := range d.request.authzContext.compiledRules.Skipped {
 				if (i > 0 || j > 0) && isOtherTarget(k.Why) ||
-					enforcedElsewhere(all, a.request.authzContext, &k) {
+					enforcedElsewhere(all, d.request.authzContext, &k) {
 					continue
 				}
-				if a.request.authzContext.target.Object.Kind != "Gateway" &&
+				if d.request.authzContext.target.Object.Kind != "Gateway" &&
 					(strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
 					k.Why = policyTargetsOthersMessage
 				}
@@ -58,17 +58,17 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 // enforcedElsewhere reports whether a policy that one proxy ignores applies at
 // another proxy on the request's possible routes. For example, a waypoint
 // ignores a selector-based policy that the destination's ztunnel enforces. k
-// identifies the policy, s is the proxy that ignores it, and all lists the
+// identifies the policy, ac is the proxy that ignores it, and all lists the
 // routes.
-func enforcedElsewhere(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Skipped) bool {
-	p := s.manifests.Policy(k.Namespace, k.Name)
-	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
+func enforcedElsewhere(all []proxyChainResult, ac *proxyAuthzConfig, k *istio.Skipped) bool {
+	p := ac.manifests.Policy(k.Namespace, k.Name)
+	if p == nil || strings.HasPrefix(k.Why, "rules[") || ac.target.IsTargetedBy(p.Namespace, p.Spec) {
 		return false
 	}
-	return slices.ContainsFunc(all, func(o proxyChainResult) bool {
-		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return a.request.authzContext != s && a.request.authzContext.target != nil &&
-				a.request.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
+	return slices.ContainsFunc(all, func(r proxyChainResult) bool {
+		return slices.ContainsFunc(r.proxyDecisions, func(d *proxyDecision) bool {
+			return d.request.authzContext != ac && d.request.authzContext.target != nil &&
+				d.request.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
 		})
 	})
 }
@@ -79,14 +79,14 @@ func enforcedElsewhere(all []proxyChainResult, s *proxyAuthzConfig, k *istio.Ski
 func unappliedPolicyNotes(all []proxyChainResult) []string {
 	var out []string
 	others, count := 0, map[string]int{}
-	s := all[0].proxyDecisions[0].request.authzContext
+	ac := all[0].proxyDecisions[0].request.authzContext
 	for _, k := range unappliedPolicies(all) {
 		if isOtherTarget(k.Why) {
 			others++
 			continue
 		}
 		if count[k.Why]++; count[k.Why] <= maxListedItems {
-			out = append(out, s.describePolicy(k.Namespace, k.Name)+": "+k.Why)
+			out = append(out, ac.describePolicy(k.Namespace, k.Name)+": "+k.Why)
 		}
 	}
 	for _, cause := range slices.Sorted(maps.Keys(count)) {
@@ -96,14 +96,14 @@ func unappliedPolicyNotes(all []proxyChainResult) []string {
 					"the Service or Gateway")))
 		}
 	}
-	noneApplies := !slices.ContainsFunc(all, func(o proxyChainResult) bool {
-		return slices.ContainsFunc(o.proxyDecisions, func(a *proxyDecision) bool {
-			return len(a.request.authzContext.authzChain) > 0
+	noneApplies := !slices.ContainsFunc(all, func(r proxyChainResult) bool {
+		return slices.ContainsFunc(r.proxyDecisions, func(d *proxyDecision) bool {
+			return len(d.request.authzContext.authzChain) > 0
 		})
 	})
 	if others > 0 && noneApplies {
 		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)",
-			manifest.ObjectName(s.target.Object), s.hintListingOtherPolicyTargets(), others))
+			manifest.ObjectName(ac.target.Object), ac.hintListingOtherPolicyTargets(), others))
 	}
 	return out
 }

@@ -36,7 +36,7 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	}) {
 		return nil, nil
 	}
-	r := differ{
+	di := differ{
 		sets:        [2]*manifest.Set{before, after},
 		maxRequests: witness.DefaultMaxRequests,
 		listRepeats: true,
@@ -45,14 +45,14 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.normalization[0] = path
-	r.normalization[1] = path
-	found, err := r.compareTargets()
+	di.normalization[0] = path
+	di.normalization[1] = path
+	found, err := di.compareTargets()
 	if err != nil {
 		return nil, err
 	}
-	if len(r.uncompared) > 0 {
-		return nil, errors.New("cannot check whether access would widen: " + r.uncompared[0])
+	if len(di.uncompared) > 0 {
+		return nil, errors.New("cannot check whether access would widen: " + di.uncompared[0])
 	}
 	var all []widening
 	for _, d := range found {
@@ -63,19 +63,19 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 				continue
 			}
 			for _, name := range d.Targets {
-				all = append(all, widening{r.parseTarget(name), change})
+				all = append(all, widening{di.parseTarget(name), change})
 			}
 		}
 	}
 	return all, nil
 }
 
-// withoutWidening returns the policies that s generated, changed so that they
+// withoutWidening returns the policies that pg generated, changed so that they
 // allow nothing that the mesh denies. It warns about a policy that it must omit.
 func withoutWidening(
-	warnings io.Writer, s *traffic.PolicyGenerator, policies []traffic.GeneratedPolicy,
+	warnings io.Writer, pg *traffic.PolicyGenerator, policies []traffic.GeneratedPolicy,
 ) ([]traffic.GeneratedPolicy, error) {
-	for s.Mesh != nil && len(s.Mesh.Policies) > 0 && len(policies) > 0 {
+	for pg.Mesh != nil && len(pg.Mesh.Policies) > 0 && len(policies) > 0 {
 		var text bytes.Buffer
 		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
 			return nil, err
@@ -84,10 +84,10 @@ func withoutWidening(
 		if err != nil {
 			return nil, err
 		}
-		kept := slices.DeleteFunc(slices.Clone(s.Mesh.Policies), func(p manifest.Policy) bool {
+		kept := slices.DeleteFunc(slices.Clone(pg.Mesh.Policies), func(p manifest.Policy) bool {
 			return generated.Policy(p.Namespace, p.Name) != nil
 		})
-		widened, err := findWidening(s.Mesh, s.Mesh.WithPolicies(append(kept, generated.Policies...)))
+		widened, err := findWidening(pg.Mesh, pg.Mesh.WithPolicies(append(kept, generated.Policies...)))
 		if err != nil || len(widened) == 0 {
 			return policies, err
 		}
@@ -98,7 +98,7 @@ func withoutWidening(
 			if i < 0 {
 				return nil, fmt.Errorf("the policies would allow what %s denies today: %s", manifest.ObjectName(w.target), w)
 			}
-			if restricted[i] || s.Restrict(&policies[i]) {
+			if restricted[i] || pg.Restrict(&policies[i]) {
 				restricted[i] = true
 				continue
 			}

@@ -124,16 +124,16 @@ const deniedBody = "RBAC: access denied"
 
 // isPolicyDenial reports whether a policy denied the request. A 403 from the
 // application behind the waypoint does not count as a denial.
-func (a *waypointResponse) isPolicyDenial() bool {
-	return a.status == http.StatusForbidden && !a.fromUpstream &&
-		(a.isHEAD || strings.HasPrefix(a.bodyPrefix, deniedBody))
+func (r *waypointResponse) isPolicyDenial() bool {
+	return r.status == http.StatusForbidden && !r.fromUpstream &&
+		(r.isHEAD || strings.HasPrefix(r.bodyPrefix, deniedBody))
 }
 
 // isRejectedBeforePolicy reports whether the waypoint rejected the request as
 // invalid or unauthenticated before evaluating any policy.
-func (a *waypointResponse) isRejectedBeforePolicy() bool {
-	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized ||
-		a.status == http.StatusRequestHeaderFieldsTooLarge)
+func (r *waypointResponse) isRejectedBeforePolicy() bool {
+	return !r.fromUpstream && (r.status == http.StatusBadRequest || r.status == http.StatusUnauthorized ||
+		r.status == http.StatusRequestHeaderFieldsTooLarge)
 }
 
 // openTunnel opens an HBONE tunnel to the destination of r, using r's client

@@ -207,20 +207,20 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 	if _, waypoint := set.FindServicePort(target.Object, hbonePort); waypoint {
 		return nil // a waypoint's own Service
 	}
-	j := &serviceRequestPlanner{
+	rp := &serviceRequestPlanner{
 		manifests: set, opts: o, service: target.Object, serviceName: name, vip: set.ServiceAddress(target.Object),
 		trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
-	if !j.vip.IsValid() {
+	if !rp.vip.IsValid() {
 		p.addOmittedRequests(name,
 			"its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
 		return nil
 	}
 	var err error
-	if j.normalization, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
+	if rp.normalization, err = manifest.ParsePathNormalization(set.PathNormalization()); err != nil {
 		return err
 	}
-	if len(j.policies) == 0 {
+	if len(rp.policies) == 0 {
 		p.addOmittedRequests(name, "no policy applies to it", 0)
 		return nil
 	}
@@ -234,12 +234,12 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 	}
 	policyTarget := target.Target
 	policyTarget.TCP = false
-	candidates, err := p.generateRequests(j, policyTarget, http)
+	candidates, err := p.generateRequests(rp, policyTarget, http)
 	if err != nil {
 		return err
 	}
 	policyTarget.TCP = true
-	connections, err := p.generateRequests(j, policyTarget, tcp)
+	connections, err := p.generateRequests(rp, policyTarget, tcp)
 	if err != nil {
 		return err
 	}
@@ -259,26 +259,26 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 // and HTTP requests otherwise. A generated request that cannot be sent is added
 // to p.OmittedRequests instead.
 func (p *TestRequestPlan) generateRequests(
-	j *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
+	rp *serviceRequestPlanner, policyTarget istio.Target, ports []uint16,
 ) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
-	rules, err := istio.Compile(j.policies, policyTarget)
+	rules, err := istio.Compile(rp.policies, policyTarget)
 	if err != nil {
-		return nil, j.manifests.LocateErrors(err)
+		return nil, rp.manifests.LocateErrors(err)
 	}
-	if j.authzChain, err = rules.Chain(); err != nil {
+	if rp.authzChain, err = rules.Chain(); err != nil {
 		return nil, err
 	}
-	found, err := witness.Generate(j.policies, witness.Options{
-		Settings: policyTarget, PathOptions: j.normalization, Ports: ports,
+	found, err := witness.Generate(rp.policies, witness.Options{
+		Settings: policyTarget, PathOptions: rp.normalization, Ports: ports,
 		MaxRequests: maxGeneratedRequests,
 		RequestTemplate: query.Query{
-			ClientIdentity: j.trustDomains[0] + "/ns/" + j.service.Namespace + "/sa/default", Method: "GET",
-			Path: j.defaultPath(),
-			Host: j.service.Name + "." + j.service.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP,
-			RemoteIP: j.opts.SourceIP, DestinationIP: j.vip,
+			ClientIdentity: rp.trustDomains[0] + "/ns/" + rp.service.Namespace + "/sa/default", Method: "GET",
+			Path: rp.defaultPath(),
+			Host: rp.service.Name + "." + rp.service.Namespace, Port: ports[0], SourceIP: rp.opts.SourceIP,
+			RemoteIP: rp.opts.SourceIP, DestinationIP: rp.vip,
 		},
 	})
 	if err != nil {
@@ -287,17 +287,17 @@ func (p *TestRequestPlan) generateRequests(
 	var candidates []candidateRequest
 	seen := map[string]bool{}
 	for _, q := range found.Queries {
-		reason := j.reasonNotToSendRequest(&q)
+		reason := rp.reasonNotToSendRequest(&q)
 		var d candidateRequest
 		if reason == "" {
-			d, reason = j.computeExpectedDecision(q)
+			d, reason = rp.computeExpectedDecision(q)
 		}
 		if reason == "" {
-			d, reason = j.useRealAccount(d)
+			d, reason = rp.useRealAccount(d)
 		}
 		switch {
 		case reason != "":
-			p.addOmittedRequests(j.serviceName, reason, 1)
+			p.addOmittedRequests(rp.serviceName, reason, 1)
 		case !seen[d.ID]:
 			seen[d.ID] = true
 			candidates = append(candidates, d)
@@ -309,33 +309,33 @@ func (p *TestRequestPlan) generateRequests(
 // defaultPath returns the URL path for test requests whose policy rule does not
 // specify one. It is the first entry of Options.Paths, the paths that the user
 // permits testing, without a trailing "*". If that list is empty, it is "/".
-func (j *serviceRequestPlanner) defaultPath() string {
-	if len(j.opts.Paths) == 0 {
+func (rp *serviceRequestPlanner) defaultPath() string {
+	if len(rp.opts.Paths) == 0 {
 		return "/"
 	}
-	return strings.TrimSuffix(j.opts.Paths[0], "*")
+	return strings.TrimSuffix(rp.opts.Paths[0], "*")
 }
 
 // reasonNotToSendRequest returns the reason why the test request q cannot be
 // tested or must not be sent. It returns "" if the request can be sent.
-func (j *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
+func (rp *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.ClientIdentity, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
 		return "they require a JWT"
 	case len(identity) != 5 || identity[1] != "ns" || identity[3] != "sa":
 		return "the client is not a service account"
-	case !slices.Contains(j.trustDomains, identity[0]):
+	case !slices.Contains(rp.trustDomains, identity[0]):
 		return "the client belongs to another mesh"
-	case q.SourceIP != j.opts.SourceIP || q.RemoteIP != j.opts.SourceIP:
+	case q.SourceIP != rp.opts.SourceIP || q.RemoteIP != rp.opts.SourceIP:
 		return "they require a different source IP"
-	case q.DestinationIP != j.vip:
+	case q.DestinationIP != rp.vip:
 		return "they require a different destination IP"
 	case q.ServerName != "" || q.Metadata != nil:
 		return "they require SNI or metadata from other filters"
-	case q.IsTCPConnection && !j.isPermittedToSend(q):
+	case q.IsTCPConnection && !rp.isPermittedToSend(q):
 		return "the connection would reach an application; permit it with --probe or --send-all"
-	case !j.isPermittedToSend(q):
+	case !rp.isPermittedToSend(q):
 		return "they could have side effects in an application; permit them with --path, --probe or --send-all"
 	}
 	return ""
@@ -344,14 +344,14 @@ func (j *serviceRequestPlanner) reasonNotToSendRequest(q *query.Query) string {
 // isPermittedToSend reports whether the user has agreed, through [Options],
 // that the test request q may be sent to the real application. This safety
 // check is independent of whether the authorization policies allow q.
-func (j *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
-	if j.opts.SendAllRequests || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
+func (rp *serviceRequestPlanner) isPermittedToSend(q *query.Query) bool {
+	if rp.opts.SendAllRequests || slices.ContainsFunc(rp.opts.ProbeServices, func(p string) bool {
 		prefix, all := strings.CutSuffix(p, "*")
-		return p == j.serviceName || all && strings.HasPrefix(j.serviceName, prefix)
+		return p == rp.serviceName || all && strings.HasPrefix(rp.serviceName, prefix)
 	}) {
 		return true
 	}
-	return !q.IsTCPConnection && slices.ContainsFunc(j.opts.Paths, func(allowed string) bool {
+	return !q.IsTCPConnection && slices.ContainsFunc(rp.opts.Paths, func(allowed string) bool {
 		// An application may interpret dot segments and escapes in its own way,
 		// so only a plain path is certain to be within the permitted paths.
 		asked, _, _ := strings.Cut(q.Path, "?")
@@ -371,17 +371,17 @@ type candidateRequest struct {
 	reasonKey string
 }
 
-func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
-	r, err := q.ToAuthzRequest(j.normalization)
+func (rp *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candidateRequest, skipReason string) {
+	r, err := q.ToAuthzRequest(rp.normalization)
 	if err != nil {
 		return d, "the path is rejected before policies are evaluated"
 	}
-	x := j.authzChain.ExplainTop(r, 1)
+	x := rp.authzChain.ExplainTop(r, 1)
 	if x.Verdict.Custom != nil {
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: j.serviceName, ServiceAddr: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q),
+		Service: rp.serviceName, ServiceAddr: netip.AddrPortFrom(rp.vip, q.Port), Query: q, Description: describeQuery(q),
 		ExpectAllowed: x.Verdict.Allowed,
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
@@ -400,15 +400,15 @@ func (j *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candid
 // made-up service account to one that exists in the cluster. The new account
 // must be allowed or denied for the same reason as the old one. If there is no
 // such account, it returns a reason to omit the request.
-func (j *serviceRequestPlanner) useRealAccount(
+func (rp *serviceRequestPlanner) useRealAccount(
 	d candidateRequest,
 ) (policyTarget candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.ClientIdentity, "spiffe://"), "/")
-	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
+	if rp.opts.ServiceAccounts == nil || slices.Contains(rp.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
 		return d, ""
 	}
 	var near, far []string
-	for _, account := range j.opts.ServiceAccounts {
+	for _, account := range rp.opts.ServiceAccounts {
 		if strings.HasPrefix(account, parts[2]+"/") {
 			near = append(near, account)
 		} else {
@@ -421,7 +421,7 @@ func (j *serviceRequestPlanner) useRealAccount(
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
 		q.ClientIdentity = parts[0] + "/ns/" + namespace + "/sa/" + name
-		if policyTarget, skipReason := j.computeExpectedDecision(q); skipReason == "" &&
+		if policyTarget, skipReason := rp.computeExpectedDecision(q); skipReason == "" &&
 			policyTarget.reasonKey == d.reasonKey &&
 			policyTarget.ExpectAllowed == d.ExpectAllowed {
 			return policyTarget, ""

@@ -68,12 +68,12 @@ type PortForward struct {
 }
 
 // Done returns a channel that is closed when kubectl has exited.
-func (t *PortForward) Done() <-chan struct{} { return t.done }
+func (f *PortForward) Done() <-chan struct{} { return f.done }
 
 // Close stops kubectl and waits for it to exit.
-func (t *PortForward) Close() {
-	t.cancel()
-	<-t.done
+func (f *PortForward) Close() {
+	f.cancel()
+	<-f.done
 }
 
 // forwardTimeout limits the time for a port-forward to start. Starting one
@@ -85,11 +85,11 @@ const forwardTimeout = 20 * time.Second
 func (c Command) ForwardPort(ctx context.Context, namespace, target string, port int) (*PortForward, error) {
 	args := []string{"port-forward", "-n", namespace, "--address", "127.0.0.1", target, fmt.Sprintf(":%d", port)}
 	ctx, cancel := context.WithCancel(ctx)
-	t := &PortForward{cancel: cancel, done: make(chan struct{})}
+	f := &PortForward{cancel: cancel, done: make(chan struct{})}
 	listening := make(chan string, 1)
 	var err error
 	go func() {
-		defer close(t.done)
+		defer close(f.done)
 		defer cancel()
 		// kubectl prints a line such as "Forwarding from 127.0.0.1:40123 ->
 		// 15008".
@@ -101,12 +101,12 @@ func (c Command) ForwardPort(ctx context.Context, namespace, target string, port
 		}, args...)
 	}()
 	select {
-	case t.Address = <-listening:
-		return t, nil
-	case <-t.done:
+	case f.Address = <-listening:
+		return f, nil
+	case <-f.done:
 		return nil, err
 	case <-time.After(forwardTimeout):
-		t.Close()
+		f.Close()
 		return nil, fmt.Errorf("%s: timed out after %v", c.CommandLine(args...), forwardTimeout)
 	}
 }

@@ -197,9 +197,9 @@ func readDump(
 
 // decide sets the verdict, its reason and the command from w.Result.
 func (w *WaypointReport) decide(o ClusterOptions, version *versionChange) {
-	if f := w.Obstacle(o.Strict); f != nil {
+	if s := w.Obstacle(o.Strict); s != nil {
 		w.Verdict = CannotSwitch
-		w.Reason = strings.TrimSuffix(f.Setting+": "+f.ImpactDescription, ": ")
+		w.Reason = strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")
 		return
 	}
 	// One of those filters may be what authenticates the requests.

@@ -275,8 +275,8 @@ type lenientResolver struct{ *protoregistry.Types }
 
 // FindMessageByURL returns the message type for url, or an empty message type
 // if url is unknown.
-func (a lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
-	t, err := a.Types.FindMessageByURL(url)
+func (r lenientResolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	t, err := r.Types.FindMessageByURL(url)
 	if errors.Is(err, protoregistry.NotFound) {
 		return dynamicpb.NewMessageType((&emptypb.Empty{}).ProtoReflect().Descriptor()), nil
 	}

@@ -54,11 +54,11 @@ type IncompatibleSetting struct {
 	Action string `json:"action,omitempty"`
 }
 
-func (f IncompatibleSetting) severity() int {
+func (s IncompatibleSetting) severity() int {
 	switch {
-	case f.FailsClosed:
+	case s.FailsClosed:
 		return 2
-	case f.Blocking:
+	case s.Blocking:
 		return 1
 	}
 	return 0

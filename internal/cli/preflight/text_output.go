@@ -88,20 +88,20 @@ const maxHostsShown = 3
 
 func formatFindings(list []IncompatibleSetting) string {
 	var b strings.Builder
-	for _, f := range list {
+	for _, s := range list {
 		effect, action := "differs", "none, unless you rely on this setting"
 		switch {
-		case f.FailsClosed:
+		case s.FailsClosed:
 			effect, action = "fails closed", "remove the setting, or keep this waypoint on Envoy"
-		case f.Blocking:
+		case s.Blocking:
 			effect = "blocks the switch"
 		}
 		fmt.Fprintf(&b, "  %s: %s\n", effect,
-			stripControlChars(strings.TrimSuffix(f.Setting+": "+f.ImpactDescription, ": ")))
-		if len(f.SourceKubeObjects) > 0 {
-			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(f.SourceKubeObjects, ", ")))
+			stripControlChars(strings.TrimSuffix(s.Setting+": "+s.ImpactDescription, ": ")))
+		if len(s.SourceKubeObjects) > 0 {
+			fmt.Fprintf(&b, "    configured by: %s\n", stripControlChars(strings.Join(s.SourceKubeObjects, ", ")))
 		}
-		fmt.Fprintf(&b, "    action: %s\n", stripControlChars(cmp.Or(f.Action, action)))
+		fmt.Fprintf(&b, "    action: %s\n", stripControlChars(cmp.Or(s.Action, action)))
 	}
 	return b.String()
 }

@@ -23,7 +23,7 @@ type tapEvent struct {
 // report whenever the number of replicas that are streaming changes. Both are
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
-func (s *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
+func (tracker *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
 	report func(*admin.ReplicaSummary),
 ) error {
 	var streams sync.WaitGroup
@@ -37,16 +37,16 @@ func (s *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.T
 	var reported *admin.ReplicaSummary
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
-			s.mu.Lock()
-			for _, r := range s.replicas {
+			tracker.mu.Lock()
+			for _, r := range tracker.replicas {
 				if r.portForward != nil && !active[r] {
 					active[r] = true
-					streams.Go(func() { s.streamTap(ctx, r, filter, events) })
+					streams.Go(func() { tracker.streamTap(ctx, r, filter, events) })
 				}
 			}
-			coverage := s.summarize(results)
-			changed = s.replicaChanged
-			s.mu.Unlock()
+			coverage := tracker.summarize(results)
+			changed = tracker.replicaChanged
+			tracker.mu.Unlock()
 			switch {
 			case reported == nil && len(results) < len(active): // Some streams are still opening.
 			case reported == nil && coverage.IncludedPodCount == 0:
@@ -76,7 +76,7 @@ func (s *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.T
 
 // streamTap sends a replica's requests to events. It reopens a broken stream
 // until the replica is gone or ctx is canceled.
-func (s *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
+func (tracker *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
 	send := func(e tapEvent) error {
 		select {
 		case events <- e:
@@ -86,9 +86,9 @@ func (s *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, 
 		}
 	}
 	for {
-		s.mu.Lock()
+		tracker.mu.Lock()
 		tunnel, removed := r.portForward, r.removed
-		s.mu.Unlock()
+		tracker.mu.Unlock()
 		err := errors.New("the connection was lost")
 		if tunnel != nil {
 			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapStreamMessage) error {

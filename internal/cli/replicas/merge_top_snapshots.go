@@ -16,18 +16,18 @@ import (
 // waypoint and merges the request statistics into one snapshot. The merged
 // counters never decrease between calls, because they still include the
 // requests of replicas that have exited.
-func (s *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
+func (tracker *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
-	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
-		return s.sampleReplica(ctx, r, tunnel)
+	results := tracker.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+		return tracker.sampleReplica(ctx, r, tunnel)
 	})
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	t := s.counterTotals.snapshot()
-	t.NodeID, t.TakenAt, t.QueriedReplicas = s.WaypointName(), at, s.summarize(results)
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
+	t := tracker.counterTotals.snapshot()
+	t.NodeID, t.TakenAt, t.QueriedReplicas = tracker.WaypointName(), at, tracker.summarize(results)
 	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
-	for _, r := range s.sortedReplicas() {
+	for _, r := range tracker.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
 			t.Denials = append(t.Denials, r.lastTopSnapshot.Denials...)
@@ -63,7 +63,7 @@ func mergeHealth(t *admin.TopResponse, pod string, one *admin.TopResponse) {
 }
 
 // sampleReplica reads a replica's /top and adds the increase to the totals.
-func (s *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
+func (tracker *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
@@ -71,8 +71,8 @@ func (s *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl
 	if err == nil {
 		err = json.Unmarshal(body, now)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 	if err != nil {
 		if r.portForward != nil && ctx.Err() == nil {
 			r.lastTopSnapshot = nil // discard the baseline; see keepConnected
@@ -80,7 +80,7 @@ func (s *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl
 		return err
 	}
 	if r.lastTopSnapshot != nil {
-		s.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
+		tracker.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
 	}
 	r.lastTopSnapshot = now
 	return nil

@@ -132,7 +132,7 @@ type NotReadyReason struct {
 	IndicatesPodFailure bool
 }
 
-func (o NotReadyReason) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }
+func (r NotReadyReason) String() string { return strings.TrimSuffix(r.Reason+": "+r.Message, ": ") }
 
 // NotReadyReason returns the reason why the pod is not ready. It is meaningful
 // only if Ready returns false.

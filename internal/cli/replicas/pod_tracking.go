@@ -21,21 +21,21 @@ const (
 
 // trackPods keeps the set in sync with the cluster until ctx is canceled,
 // starting from the given pods.
-func (s *Tracker) trackPods(ctx context.Context, pods []Pod) {
+func (tracker *Tracker) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
 		next := time.Now().Add(podRelistInterval)
 		if mayWatch {
-			mayWatch = !kubectl.IsForbidden(s.watchPods(ctx, pods))
+			mayWatch = !kubectl.IsForbidden(tracker.watchPods(ctx, pods))
 		}
 		if !sleep(ctx, time.Until(next)) {
 			return
 		}
 		var err error
 		for {
-			pods, err = ListPods(ctx, s.kubectl, s.namespace, s.gateway)
-			s.mu.Lock()
-			s.podListErr = err
-			s.mu.Unlock()
+			pods, err = ListPods(ctx, tracker.kubectl, tracker.namespace, tracker.gateway)
+			tracker.mu.Lock()
+			tracker.podListErr = err
+			tracker.mu.Unlock()
 			if err == nil {
 				break
 			}
@@ -43,17 +43,17 @@ func (s *Tracker) trackPods(ctx context.Context, pods []Pod) {
 				return
 			}
 		}
-		s.updateReplicas(ctx, pods)
+		tracker.updateReplicas(ctx, pods)
 	}
 }
 
 // watchPods applies pod events to the set as they arrive. Polling would be too
 // slow, because a new pod receives traffic about a second after it starts.
-func (s *Tracker) watchPods(ctx context.Context, pods []Pod) error {
+func (tracker *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 	limited, cancel := context.WithTimeout(ctx, podWatchDuration)
 	defer cancel()
 	var pending []byte
-	return s.kubectl.Stream(limited, func(line string) {
+	return tracker.kubectl.Stream(limited, func(line string) {
 		// An event is one line, or indented JSON whose last line is "}".
 		if pending = append(pending, line...); strings.HasPrefix(line, " ") || !strings.HasSuffix(line, "}") {
 			return
@@ -71,7 +71,7 @@ func (s *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 		if event.Type != "DELETED" && !event.Object.Finished() {
 			pods = append(pods, event.Object)
 		}
-		s.updateReplicas(ctx, pods)
-	}, "get", "pods", "-n", s.namespace, "-l", GatewayLabel+"="+s.gateway, "--watch", "--output-watch-events",
+		tracker.updateReplicas(ctx, pods)
+	}, "get", "pods", "-n", tracker.namespace, "-l", GatewayLabel+"="+tracker.gateway, "--watch", "--output-watch-events",
 		"-o", "json")
 }

@@ -70,17 +70,17 @@ func ConnectAndWatchGatewayPods(
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	s := &Tracker{
+	tracker := &Tracker{
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
 		replicas: map[string]*replica{}, counterTotals: newCounterTotals(), replicaChanged: make(chan struct{}),
 	}
-	s.updateReplicas(ctx, pods)
-	s.workers.Go(func() { s.trackPods(ctx, pods) })
-	if err := s.awaitFirstConnectAttempts(ctx); err != nil {
-		s.Close()
+	tracker.updateReplicas(ctx, pods)
+	tracker.workers.Go(func() { tracker.trackPods(ctx, pods) })
+	if err := tracker.awaitFirstConnectAttempts(ctx); err != nil {
+		tracker.Close()
 		return nil, err
 	}
-	return s, nil
+	return tracker, nil
 }
 
 // discoverGateway returns the name and the pods of the given Gateway in
@@ -125,20 +125,20 @@ func ChooseDefaultWaypointName(waypoints []string) string {
 }
 
 // awaitFirstConnectAttempts waits until each replica has connected or failed.
-func (s *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
+func (tracker *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
-		s.mu.Lock()
-		pending, connected, changed := false, false, s.replicaChanged
+		tracker.mu.Lock()
+		pending, connected, changed := false, false, tracker.replicaChanged
 		var errs []error
-		for _, r := range s.sortedReplicas() {
+		for _, r := range tracker.sortedReplicas() {
 			pending = pending || r.portForward == nil && r.disconnectErr == nil
 			connected = connected || r.portForward != nil
 			errs = append(errs, fmt.Errorf("pod %s: %w", r.podName, r.disconnectErr))
 		}
 		if !pending {
-			s.counterTotals.hasBaselineSample = true
+			tracker.counterTotals.hasBaselineSample = true
 		}
-		s.mu.Unlock()
+		tracker.mu.Unlock()
 		if !pending && connected {
 			return nil
 		}
@@ -146,7 +146,7 @@ func (s *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
 				return errors.Unwrap(errs[i]) // the same error for every pod
 			}
-			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.WaypointName(), errors.Join(errs...))
+			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", tracker.WaypointName(), errors.Join(errs...))
 		}
 		select {
 		case <-ctx.Done():
@@ -157,61 +157,61 @@ func (s *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 }
 
 // WaypointName returns the waypoint's name as GATEWAY.NAMESPACE.
-func (s *Tracker) WaypointName() string { return s.gateway + "." + s.namespace }
+func (tracker *Tracker) WaypointName() string { return tracker.gateway + "." + tracker.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.
-func (s *Tracker) Close() {
-	s.cancel()
-	s.workers.Wait()
+func (tracker *Tracker) Close() {
+	tracker.cancel()
+	tracker.workers.Wait()
 }
 
 // updateReplicas makes the set match pods: it connects to new pods and
 // disconnects from pods that no longer exist.
-func (s *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+func (tracker *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
+	tracker.mu.Lock()
+	defer tracker.mu.Unlock()
 	current := map[string]*replica{}
 	for i := range pods {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
-		r := cmp.Or(s.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
+		r := cmp.Or(tracker.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
 		case p.Running():
 			running, stop := context.WithCancel(ctx)
 			r.stop, r.disconnectErr = stop, nil
-			s.workers.Go(func() { s.keepConnected(running, r) })
+			tracker.workers.Go(func() { tracker.keepConnected(running, r) })
 		default:
 			r.disconnectErr = errors.New(p.NotReadyReason().String())
 		}
 	}
-	for id, r := range s.replicas {
+	for id, r := range tracker.replicas {
 		if current[id] == nil && r.stop != nil {
 			r.removed = true
 			r.stop()
 		}
 	}
-	s.replicas = current
-	s.notifyReplicaChange()
+	tracker.replicas = current
+	tracker.notifyReplicaChange()
 }
 
 // keepConnected connects to a replica, and reconnects with backoff until ctx is
 // canceled.
-func (s *Tracker) keepConnected(ctx context.Context, r *replica) {
+func (tracker *Tracker) keepConnected(ctx context.Context, r *replica) {
 	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
-		err := s.forwardAdminPort(ctx, r)
-		s.mu.Lock()
+		err := tracker.forwardAdminPort(ctx, r)
+		tracker.mu.Lock()
 		// Discard the baseline, or all requests during the outage would be
 		// counted in one interval. A pod that is only just starting keeps its
 		// zero baseline.
-		if r.portForward != nil || !s.counterTotals.hasBaselineSample || delay == maxRetryDelay {
+		if r.portForward != nil || !tracker.counterTotals.hasBaselineSample || delay == maxRetryDelay {
 			r.lastTopSnapshot = nil
 		}
 		r.portForward, r.disconnectErr = nil, err
-		s.notifyReplicaChange()
-		s.mu.Unlock()
+		tracker.notifyReplicaChange()
+		tracker.mu.Unlock()
 		if time.Since(began) > maxRetryDelay {
 			delay = minRetryDelay
 		}
@@ -223,50 +223,50 @@ func (s *Tracker) keepConnected(ctx context.Context, r *replica) {
 
 // forwardAdminPort runs kubectl port-forward to the admin port of replica r,
 // and returns when the port forward fails.
-func (s *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
-	tunnel, err := s.kubectl.ForwardPort(ctx, s.namespace, "pod/"+r.podName, AdminPort)
+func (tracker *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
+	tunnel, err := tracker.kubectl.ForwardPort(ctx, tracker.namespace, "pod/"+r.podName, AdminPort)
 	if err != nil {
 		return err
 	}
 	defer tunnel.Close()
 	// The first sample also makes the proxy start counting requests by route.
-	if err := s.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
+	if err := tracker.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
 		return errors.New("it does not run gowaypoint")
 	} else if err != nil {
 		return err
 	}
-	s.mu.Lock()
+	tracker.mu.Lock()
 	r.portForward, r.disconnectErr = tunnel, nil
-	s.notifyReplicaChange()
-	s.mu.Unlock()
+	tracker.notifyReplicaChange()
+	tracker.mu.Unlock()
 	for {
 		select {
 		case <-tunnel.Done():
 			return errors.New("the connection was lost")
 		case <-time.After(drainSampleInterval):
 		}
-		s.mu.Lock()
+		tracker.mu.Lock()
 		terminating := r.terminating
-		s.mu.Unlock()
+		tracker.mu.Unlock()
 		if terminating {
-			if err := s.sampleReplica(ctx, r, tunnel); err != nil {
+			if err := tracker.sampleReplica(ctx, r, tunnel); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// notifyReplicaChange wakes the goroutines that wait on s.replicaChanged. The
-// caller must hold s.mu.
-func (s *Tracker) notifyReplicaChange() {
-	close(s.replicaChanged)
-	s.replicaChanged = make(chan struct{})
+// notifyReplicaChange wakes the goroutines that wait on tracker.replicaChanged.
+// The caller must hold tracker.mu.
+func (tracker *Tracker) notifyReplicaChange() {
+	close(tracker.replicaChanged)
+	tracker.replicaChanged = make(chan struct{})
 }
 
 // sortedReplicas returns the replicas sorted by name. The caller must hold
-// s.mu.
-func (s *Tracker) sortedReplicas() []*replica {
-	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int {
+// tracker.mu.
+func (tracker *Tracker) sortedReplicas() []*replica {
+	return slices.SortedFunc(maps.Values(tracker.replicas), func(a, b *replica) int {
 		return cmp.Compare(a.podName, b.podName)
 	})
 }
@@ -274,10 +274,10 @@ func (s *Tracker) sortedReplicas() []*replica {
 // summarize summarizes which of the waypoint's pods responded to an admin
 // request that was sent to all of them, and which did not. The map results
 // holds each replica's error, which is nil on success. The caller must hold
-// s.mu.
-func (s *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
+// tracker.mu.
+func (tracker *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
 	c := &admin.ReplicaSummary{}
-	for _, r := range s.sortedReplicas() {
+	for _, r := range tracker.sortedReplicas() {
 		err, tried := results[r]
 		switch {
 		case tried && err == nil:
@@ -292,29 +292,29 @@ func (s *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
 		}
 		c.TotalPodCount++
 	}
-	if s.podListErr != nil {
-		c.PodListError = "cannot check for new pods: " + s.podListErr.Error()
+	if tracker.podListErr != nil {
+		c.PodListError = "cannot check for new pods: " + tracker.podListErr.Error()
 	}
 	return c
 }
 
 // forEachReplica calls f concurrently for every connected replica and returns
 // the error of each call.
-func (s *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
+func (tracker *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
-	s.mu.Lock()
-	for _, r := range s.replicas {
+	tracker.mu.Lock()
+	for _, r := range tracker.replicas {
 		if tunnel := r.portForward; tunnel != nil {
 			calls.Go(func() {
 				err := f(r, tunnel)
-				s.mu.Lock()
-				defer s.mu.Unlock()
+				tracker.mu.Lock()
+				defer tracker.mu.Unlock()
 				results[r] = err
 			})
 		}
 	}
-	s.mu.Unlock()
+	tracker.mu.Unlock()
 	calls.Wait()
 	return results
 }
@@ -322,10 +322,10 @@ func (s *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) m
 // GetFromAllPods requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
-func (s *Tracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
+func (tracker *Tracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
-	results := s.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+	results := tracker.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
 		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
 		if err == nil {
 			mu.Lock()

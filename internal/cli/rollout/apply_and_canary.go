@@ -68,7 +68,7 @@ func (o *DedicatedWaypointOptions) GatewayName() string {
 
 // resolveWaypoint sets o.WaypointName to its default if it is empty, validates
 // the name, and returns a reference to the waypoint.
-func (o *DedicatedWaypointOptions) resolveWaypoint(f *Snapshot) (waypointRef, error) {
+func (o *DedicatedWaypointOptions) resolveWaypoint(sn *Snapshot) (waypointRef, error) {
 	o.WaypointName = o.GatewayName()
 	if len(o.WaypointName) > maxGatewayNameLength || !serviceNamePattern().MatchString(o.WaypointName) ||
 		o.WaypointName == "none" {
@@ -76,21 +76,21 @@ func (o *DedicatedWaypointOptions) resolveWaypoint(f *Snapshot) (waypointRef, er
 			fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
 				"letters, digits and dashes", o.WaypointName, maxGatewayNameLength)
 	}
-	if err := cmp.Or(f.unread["namespace"], f.unread[serviceKind], f.unread[gatewayKind]); err != nil {
+	if err := cmp.Or(sn.unread["namespace"], sn.unread[serviceKind], sn.unread[gatewayKind]); err != nil {
 		return waypointRef{}, err
 	}
-	if g := f.findGateway(o.WaypointName); g != nil && g.Spec.GatewayClassName != waypointClass {
+	if g := sn.findGateway(o.WaypointName); g != nil && g.Spec.GatewayClassName != waypointClass {
 		return waypointRef{},
 			fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.WaypointName,
 				g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	}
-	return waypointRef{f.namespaceName(), o.WaypointName}, nil
+	return waypointRef{sn.namespaceName(), o.WaypointName}, nil
 }
 
 // Apply returns the steps that create a waypoint for the pods of a service
 // account and for the Services that select those pods. The notes describe side
 // effects and limitations to the user.
-func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes []string, err error) {
+func Apply(sn *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficType != "service" && o.TrafficType != "workload" && o.TrafficType != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.TrafficType)
 	}
@@ -98,15 +98,15 @@ func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes 
 		return nil, nil,
 			fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
 	}
-	newWaypoint, err := o.resolveWaypoint(f)
+	newWaypoint, err := o.resolveWaypoint(sn)
 	if err != nil {
 		return nil, nil, err
 	}
-	if g := f.findGateway(newWaypoint.name); g != nil && g.isManualGateway() {
+	if g := sn.findGateway(newWaypoint.name); g != nil && g.isManualGateway() {
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", newWaypoint.name)
 	}
-	services, notes, err := f.accountServices(o.ServiceAccount)
+	services, notes, err := sn.accountServices(o.ServiceAccount)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -121,22 +121,22 @@ func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes 
 	if o.TrafficPercent > 0 {
 		moved = slices.Clone(services)
 		if o.TrafficType != "service" {
-			pods = f.podsToMove(newWaypoint, o.ServiceAccount)
+			pods = sn.podsToMove(newWaypoint, o.ServiceAccount)
 		}
 	}
-	steps, more, err := f.retargetPolicies(newWaypoint, append(moved, pods...))
+	steps, more, err := sn.retargetPolicies(newWaypoint, append(moved, pods...))
 	if err != nil {
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
-	if more, err = f.checkCanarySupport(o.TrafficPercent); err != nil {
+	if more, err = sn.checkCanarySupport(o.TrafficPercent); err != nil {
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
 	annotations := jsonObject{}
 	if o.Image != "" {
 		annotations[proxyImageAnnotation] = o.Image
-		pin, more, err := f.versionPin(newWaypoint.name, slices.Concat(services, pods))
+		pin, more, err := sn.versionPin(newWaypoint.name, slices.Concat(services, pods))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -145,13 +145,13 @@ func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes 
 			annotations[envoyfilter.PinAnnotation] = pin
 		}
 	}
-	gatewayStep, err := f.applyGatewayStep(&o, slices.Concat(services, pods), annotations)
+	gatewayStep, err := sn.applyGatewayStep(&o, slices.Concat(services, pods), annotations)
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, gatewayStep, f.waitImageStep(newWaypoint, &o.Image),
+	steps = append(steps, gatewayStep, sn.waitImageStep(newWaypoint, &o.Image),
 		waitProgrammedStep(newWaypoint))
-	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
+	sent, err := sn.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -160,30 +160,30 @@ func Apply(f *Snapshot, o DedicatedWaypointOptions) (steps []KubectlStep, notes 
 		notes = append(notes, "traffic sent directly to pod IPs bypasses the waypoint; --for all includes it, but "+
 			"restarts the pods")
 	}
-	labeled, more, err := f.movePods(pods, &o)
+	labeled, more, err := sn.movePods(pods, &o)
 	return append(steps, labeled...), append(notes, more...), err
 }
 
 // trafficShiftSteps returns the steps that send the given percentage of the
 // Services' connections to newWaypoint. All precondition checks are first, so
 // that a failed check changes no label. The waits for istiod are last.
-func (f *Snapshot) trafficShiftSteps(
+func (sn *Snapshot) trafficShiftSteps(
 	services []*kubeObject, newWaypoint waypointRef, percent int,
 ) ([]KubectlStep, error) {
 	var checks, changes, waits []KubectlStep
-	var h waypointCutoverPlan
+	var p waypointCutoverPlan
 	for _, s := range services {
-		handedOver, err := h.addStepsForService(f, s, newWaypoint, percent)
+		handedOver, err := p.addStepsForService(sn, s, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
-		first, then, err := f.shiftSteps(handedOver, newWaypoint, percent)
+		first, then, err := sn.shiftSteps(handedOver, newWaypoint, percent)
 		if err != nil {
 			return nil, err
 		}
-		if rest := f.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
+		if rest := sn.fallbackWaypoint(s, newWaypoint); rest != (waypointRef{}) &&
 			isCanaryRollback(s, newWaypoint, percent) {
-			first = slices.Insert(first, 0, f.awaitFallbackWaypointStep(rest))
+			first = slices.Insert(first, 0, sn.awaitFallbackWaypointStep(rest))
 		}
 		for _, step := range first {
 			if step.patch != nil {
@@ -196,22 +196,22 @@ func (f *Snapshot) trafficShiftSteps(
 		}
 		waits = append(waits, then...)
 	}
-	return slices.Concat(checks, h.listStepsInOrder(), changes, waits), nil
+	return slices.Concat(checks, p.listStepsInOrder(), changes, waits), nil
 }
 
 // accountServices returns the Services that select pods of the service account.
 // The notes name the Services that also select pods of other accounts.
-func (f *Snapshot) accountServices(account string) (services []*kubeObject, notes []string, err error) {
-	if !slices.Contains(f.serviceAccounts(), account) {
+func (sn *Snapshot) accountServices(account string) (services []*kubeObject, notes []string, err error) {
+	if !slices.Contains(sn.serviceAccounts(), account) {
 		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s",
-			f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
+			sn.namespaceName(), account, strings.Join(sn.serviceAccounts(), ", "))
 	}
-	for i := range f.Services {
-		s := &f.Services[i]
+	for i := range sn.Services {
+		s := &sn.Services[i]
 		var others []string
 		selectsAccount := false
-		for j := range f.Pods {
-			p := &f.Pods[j]
+		for j := range sn.Pods {
+			p := &sn.Pods[j]
 			switch {
 			case !s.selectsPod(p):
 			case p.serviceAccount() == account:
@@ -234,14 +234,14 @@ func (f *Snapshot) accountServices(account string) (services []*kubeObject, note
 
 // applyGatewayStep returns the step that creates the waypoint's Gateway or
 // updates the existing one.
-func (f *Snapshot) applyGatewayStep(
+func (sn *Snapshot) applyGatewayStep(
 	o *DedicatedWaypointOptions, services []*kubeObject, annotations jsonObject,
 ) (KubectlStep, error) {
 	labels := jsonObject{waypointForLabel: o.TrafficType}
-	if revision := f.istiodRevision(o, services); revision != "" {
+	if revision := sn.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
 	}
-	meta := jsonObject{"name": o.WaypointName, "namespace": f.namespaceName(), "labels": labels}
+	meta := jsonObject{"name": o.WaypointName, "namespace": sn.namespaceName(), "labels": labels}
 	if len(annotations) > 0 {
 		meta["annotations"] = annotations
 	}
@@ -249,12 +249,12 @@ func (f *Snapshot) applyGatewayStep(
 		"gatewayClassName": waypointClass,
 		"listeners":        []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}},
 	}
-	if g := f.findGateway(o.WaypointName); g != nil {
+	if g := sn.findGateway(o.WaypointName); g != nil {
 		maps.Copy(spec, pick(g.decode()["spec"], "listeners", "infrastructure"))
 	}
 	// The parameters hold settings that the pods may need in order to start.
 	for _, s := range services {
-		if g := f.findGateway(f.fallbackWaypoint(s, waypointRef{f.namespaceName(), o.WaypointName}).name); g != nil {
+		if g := sn.findGateway(sn.fallbackWaypoint(s, waypointRef{sn.namespaceName(), o.WaypointName}).name); g != nil {
 			ref := lookupPath(g.Spec.Infrastructure, "parametersRef")
 			if ref != nil && lookupPath(spec, "infrastructure", "parametersRef") == nil {
 				spec = mergePatch(spec, jsonObject{"infrastructure": jsonObject{"parametersRef": ref}})
@@ -265,7 +265,7 @@ func (f *Snapshot) applyGatewayStep(
 	b, err := yaml.Marshal(manifest)
 	return KubectlStep{
 		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
-		patch: &kubeObjectMergePatch{"Gateway", f.namespaceName(), o.WaypointName, manifest},
+		patch: &kubeObjectMergePatch{"Gateway", sn.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -277,27 +277,27 @@ func (f *Snapshot) applyGatewayStep(
 // ignore a Gateway without the label. A revision label on the namespace need
 // not be copied, because it applies to all Gateways in the namespace.
 // Without either, the value comes from another Gateway or the installation.
-func (f *Snapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
+func (sn *Snapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeObject) string {
 	if o.IstiodRevision != "" {
 		return o.IstiodRevision
 	}
 	for _, s := range services {
-		if p := f.effectiveWaypoint(s); p.namespace == f.namespaceName() {
-			if g := f.findGateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
+		if r := sn.effectiveWaypoint(s); r.namespace == sn.namespaceName() {
+			if g := sn.findGateway(r.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
 				return g.Metadata.Labels[revisionLabel]
 			}
 		}
 	}
-	if f.Namespace.Metadata.Labels[revisionLabel] != "" {
+	if sn.Namespace.Metadata.Labels[revisionLabel] != "" {
 		return ""
 	}
-	for i := range f.gateways {
-		if revision := f.gateways[i].Metadata.Labels[revisionLabel]; revision != "" {
+	for i := range sn.gateways {
+		if revision := sn.gateways[i].Metadata.Labels[revisionLabel]; revision != "" {
 			return revision
 		}
 	}
-	if f.istio.NeedsLabel {
-		return f.istio.Revision
+	if sn.istio.NeedsLabel {
+		return sn.istio.Revision
 	}
 	return ""
 }
@@ -308,16 +308,16 @@ func (f *Snapshot) istiodRevision(o *DedicatedWaypointOptions, services []*kubeO
 // the waypoint gets no traffic, and with 100 it becomes the Services' only
 // waypoint. Percentages in between require Istio 1.31.
 func PlanCanaryTrafficShift(
-	f *Snapshot, o DedicatedWaypointOptions,
+	sn *Snapshot, o DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
-	newWaypoint, err := o.resolveWaypoint(f)
+	newWaypoint, err := o.resolveWaypoint(sn)
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.accountServices(o.ServiceAccount)
+	services, notes, err := sn.accountServices(o.ServiceAccount)
 	// Include Services that use the waypoint but currently have no pods.
-	for i := range f.Services {
-		s := &f.Services[i]
+	for i := range sn.Services {
+		s := &sn.Services[i]
 		own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 		canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 		if (own == newWaypoint || canary == newWaypoint) && !slices.Contains(services, s) {
@@ -327,20 +327,20 @@ func PlanCanaryTrafficShift(
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case o.TrafficPercent > 0 && f.findGateway(o.WaypointName) == nil:
+	case o.TrafficPercent > 0 && sn.findGateway(o.WaypointName) == nil:
 		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
-			o.WaypointName, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
+			o.WaypointName, sn.namespaceName(), existingWaypointsHint(sn.waypointNames()))
 	}
-	more, err := f.checkCanarySupport(o.TrafficPercent)
+	more, err := sn.checkCanarySupport(o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
 	var pods []*kubeObject
 	if o.TrafficPercent > 0 {
-		g := f.findGateway(newWaypoint.name)
+		g := sn.findGateway(newWaypoint.name)
 		if o.TrafficPercent == 100 && g.takes("workload") && !g.isManualGateway() {
-			pods = f.podsToMove(newWaypoint, o.ServiceAccount)
+			pods = sn.podsToMove(newWaypoint, o.ServiceAccount)
 		}
 		if !g.takes("service") {
 			if services = nil; len(pods) == 0 {
@@ -348,7 +348,7 @@ func PlanCanaryTrafficShift(
 					waypointForLabel)
 			}
 		}
-		if steps, more, err = f.retargetPolicies(newWaypoint, slices.Concat(services, pods)); err != nil {
+		if steps, more, err = sn.retargetPolicies(newWaypoint, slices.Concat(services, pods)); err != nil {
 			return nil, nil, err
 		}
 		var image *string
@@ -356,14 +356,14 @@ func PlanCanaryTrafficShift(
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
 		notes, steps = append(notes, more...),
-			append(steps, f.waitImageStep(newWaypoint, image),
+			append(steps, sn.waitImageStep(newWaypoint, image),
 				waitProgrammedStep(newWaypoint))
 	}
-	sent, err := f.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
+	sent, err := sn.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {
 		return nil, nil, err
 	}
-	labeled, more, err := f.movePods(pods, &o)
+	labeled, more, err := sn.movePods(pods, &o)
 	return slices.Concat(steps, sent, labeled), append(notes, more...), err
 }
 

@@ -57,28 +57,28 @@ func shopNamespaceState(t *testing.T, waypoint string, more ...string) *Snapshot
 
 func parseState(t *testing.T, objects string) *Snapshot {
 	t.Helper()
-	f := &Snapshot{getObject: fakeObjectGetter(shopPodOwners)}
-	f.istio.RootNamespace, f.istio.TrustDomain = "istio-system", "cluster.local"
-	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, nil }
+	sn := &Snapshot{getObject: fakeObjectGetter(shopPodOwners)}
+	sn.istio.RootNamespace, sn.istio.TrustDomain = "istio-system", "cluster.local"
+	sn.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Set{}, nil }
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
 		var o kubeObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
 			t.Fatalf("parse error: %v; input:\n%s", err, line)
 		}
 		if o.Kind == "Namespace" {
-			f.Namespace = o
+			sn.Namespace = o
 		} else {
-			f.addObjects([]kubeObject{o})
+			sn.addObjects([]kubeObject{o})
 		}
 	}
-	return f
+	return sn
 }
 
-// stateAfterSteps returns the state of the namespace f after steps have been
+// stateAfterSteps returns the state of the namespace sn after steps have been
 // applied.
-func stateAfterSteps(t *testing.T, f *Snapshot, steps []KubectlStep) *Snapshot {
+func stateAfterSteps(t *testing.T, sn *Snapshot, steps []KubectlStep) *Snapshot {
 	t.Helper()
-	now := f.objects()
+	now := sn.objects()
 	for i := range steps {
 		now.apply(&steps[i])
 	}
@@ -109,10 +109,10 @@ func mutatingCommands(steps []KubectlStep) string {
 // formatWaypointsOfTestService describes the waypoints of the cart Service: its
 // primary waypoint, followed by the canary percentage and canary waypoint if
 // there is one.
-func (f *Snapshot) formatWaypointsOfTestService() string {
-	for i := range f.Services {
-		if s := &f.Services[i]; s.Metadata.Name == "cart" {
-			text := f.effectiveWaypoint(s).name
+func (sn *Snapshot) formatWaypointsOfTestService() string {
+	for i := range sn.Services {
+		if s := &sn.Services[i]; s.Metadata.Name == "cart" {
+			text := sn.effectiveWaypoint(s).name
 			if canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
 				text += " " + s.Metadata.Annotations[canaryWeightAnnotation] + "% " + canary.name
 			}
@@ -139,7 +139,7 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | " +
 				"delete: refused",
 		} {
-			f := shopNamespaceState(t, start)
+			sn := shopNamespaceState(t, start)
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
@@ -149,11 +149,11 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 				var err error
 				switch verb {
 				case "apply":
-					steps, _, err = Apply(f, o)
+					steps, _, err = Apply(sn, o)
 				case "canary":
-					steps, _, err = PlanCanaryTrafficShift(f, o)
+					steps, _, err = PlanCanaryTrafficShift(sn, o)
 				case "delete":
-					steps, _, err = DeleteSteps(f, "cart-waypoint")
+					steps, _, err = DeleteSteps(sn, "cart-waypoint")
 				}
 				if want = strings.ReplaceAll(want, "START", start); start == "" && strings.Contains(want, "%") {
 					want = "refused" // no waypoint for the remaining traffic
@@ -169,20 +169,20 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 					}
 					continue
 				}
-				lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
-				next := stateAfterSteps(t, f, steps)
+				lost := sn.Effects(nil, "cart-waypoint", steps).Unsafe
+				next := stateAfterSteps(t, sn, steps)
 				if got := next.formatWaypointsOfTestService(); err != nil || got != want {
 					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err,
 						mutatingCommands(steps))
 				}
-				if leaves := f.formatWaypointsOfTestService() != "" &&
+				if leaves := sn.formatWaypointsOfTestService() != "" &&
 					next.formatWaypointsOfTestService() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s reports the unenforced policies %v, want some = %v",
 						story, start, command, lost, leaves)
 				}
-				f = next
+				sn = next
 			}
-			if labels := fmt.Sprint(f.Services[0].Metadata); strings.HasSuffix(story, "delete: START") &&
+			if labels := fmt.Sprint(sn.Services[0].Metadata); strings.HasSuffix(story, "delete: START") &&
 				strings.Contains(labels, "cart-waypoint") {
 				t.Errorf("metadata after %s = %s, want no mention of cart-waypoint", story, labels)
 			}
@@ -194,9 +194,9 @@ func TestCommandsWorkInAnyOrder(t *testing.T) {
 // unenforced, before anything changes, if its waypoint would be deleted or
 // would stop handling Service traffic.
 func TestUnenforcedPoliciesAreReported(t *testing.T) {
-	loses := func(f *Snapshot, steps []KubectlStep) string {
+	loses := func(sn *Snapshot, steps []KubectlStep) string {
 		t.Helper()
-		lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
+		lost := sn.Effects(nil, "cart-waypoint", steps).Unsafe
 		return fmt.Sprint(lost)
 	}
 	f := shopNamespaceState(t, "waypoint")
@@ -227,14 +227,14 @@ func TestUnenforcedPoliciesAreReported(t *testing.T) {
 // the deleted waypoint, even in other namespaces. It must keep a label that
 // refers to a waypoint with the same name in a different namespace.
 func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint",
+	sn := shopNamespaceState(t, "waypoint",
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.users, f.others = []string{"web"}, []*Snapshot{parseState(t,
+	sn.users, sn.others = []string{"web"}, []*Snapshot{parseState(t,
 		`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`)}
-	steps, _, err := DeleteSteps(f, "own")
+	steps, _, err := DeleteSteps(sn, "own")
 	if got, want := mutatingCommands(steps),
 		`annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
 label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint
@@ -289,13 +289,13 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 // the istiod revision, because a revisioned istiod handles only Gateways that
 // name it.
 func TestGatewayGetsRevisionLabel(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
-	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
+	sn := shopNamespaceState(t, "waypoint")
+	sn.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
 	for want, o := range map[string]DedicatedWaypointOptions{
 		"istio.io/rev: blue": {}, "istio.io/rev: green": {IstiodRevision: "green"},
 	} {
 		o.ServiceAccount, o.TrafficType = "cart", "service"
-		steps, _, err := Apply(f, o)
+		steps, _, err := Apply(sn, o)
 		if err != nil ||
 			!slices.ContainsFunc(steps, func(s KubectlStep) bool { return strings.Contains(s.StdinManifest, want) }) {
 			t.Errorf("Apply() = %+v, %v, want a manifest with %s", steps, err, want)
@@ -359,10 +359,10 @@ func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 		"v1 Node n1":             "is a static pod",
 	} {
 		o := strings.Fields(owner)
-		f := parseState(t,
+		sn := parseState(t,
 			`{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
-		f.getObject = fakeObjectGetter(all)
-		steps, _, err := Apply(f,
+		sn.getObject = fakeObjectGetter(all)
+		steps, _, err := Apply(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("owner %s: commands = %s\nwant %s", owner, got, want)

@@ -39,8 +39,8 @@ func (s objectSet) object(key string) *kubeObject {
 // canaryOf returns the canary waypoint of the object with the given key in s,
 // and the percentage of connections that it gets. It returns zero values if
 // there is none, or if istiod would ignore it.
-func (f *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
-	if kind := s[key]["kind"]; kind != "Service" && kind != "ServiceEntry" || f.istio.OlderThan(firstCanaryRelease) {
+func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
+	if kind := s[key]["kind"]; kind != "Service" && kind != "ServiceEntry" || sn.istio.OlderThan(firstCanaryRelease) {
 		return waypointRef{}, 0
 	}
 	o := s.object(key)

@@ -15,46 +15,46 @@ import (
 // The steps do not remove the Gateway from the targetRefs of policies and
 // extensions. A stale reference is harmless, whereas a policy without any
 // targetRefs would apply to the whole namespace.
-func DeleteSteps(f *Snapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
-	if err := cmp.Or(f.unread["namespace"], f.unread[serviceKind], f.unread[gatewayKind]); err != nil {
+func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []string, err error) {
+	if err := cmp.Or(sn.unread["namespace"], sn.unread[serviceKind], sn.unread[gatewayKind]); err != nil {
 		return nil, nil, err
 	}
-	deleted := waypointRef{f.namespaceName(), waypoint}
+	deleted := waypointRef{sn.namespaceName(), waypoint}
 	var waits []KubectlStep
 	var checks []KubectlStep
 	var h waypointCutoverPlan
-	services := slices.Clone(f.Services)
+	services := slices.Clone(sn.Services)
 	for i := range services {
-		s := &f.Services[i]
+		s := &sn.Services[i]
 		// If the remaining waypoint does not exist, Effects reports the consequences.
-		rest := f.fallbackWaypoint(s, deleted)
-		if isCanaryRollback(s, deleted, 0) && rest.namespace == f.namespaceName() &&
-			f.findGateway(rest.name) != nil &&
+		rest := sn.fallbackWaypoint(s, deleted)
+		if isCanaryRollback(s, deleted, 0) && rest.namespace == sn.namespaceName() &&
+			sn.findGateway(rest.name) != nil &&
 			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
-			checks = append(checks, f.awaitFallbackWaypointStep(rest))
+			checks = append(checks, sn.awaitFallbackWaypointStep(rest))
 		}
-		handedOver, err := h.addStepsForService(f, s, deleted, 0)
+		handedOver, err := h.addStepsForService(sn, s, deleted, 0)
 		if err != nil {
 			return nil, nil, err
 		}
 		services[i] = *handedOver
 	}
-	for _, n := range f.withUsers() {
-		if n != f {
+	for _, n := range sn.withUsers() {
+		if n != sn {
 			services = n.Services
 		}
-		detached, awaited, more, err := n.detachNamespace(deleted, services, f.PodWaitTimeout)
+		detached, awaited, more, err := n.detachNamespace(deleted, services, sn.PodWaitTimeout)
 		if err != nil {
 			return nil, nil, err
 		}
 		steps, waits, notes = append(steps, detached...), append(waits, awaited...), append(notes, more...)
 	}
 	steps = slices.Concat(checks, h.listStepsInOrder(), steps, waits)
-	g := f.findGateway(waypoint)
+	g := sn.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
-		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, f.namespaceName(),
-			existingWaypointsHint(f.waypointNames()))
+		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, sn.namespaceName(),
+			existingWaypointsHint(sn.waypointNames()))
 	case g == nil:
 		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
@@ -63,12 +63,12 @@ func DeleteSteps(f *Snapshot, waypoint string) (steps []KubectlStep, notes []str
 	default:
 		steps = append(steps, KubectlStep{
 			Args: []string{
-				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.namespaceName(),
+				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", sn.namespaceName(),
 			},
-			patch: &kubeObjectMergePatch{kind: "Gateway", namespace: f.namespaceName(), name: waypoint},
+			patch: &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
 		})
 	}
-	for _, p := range f.extensionResources {
+	for _, p := range sn.extensionResources {
 		if refs := p.targetRefs(); len(refs) == 1 && p.targetsGateway(waypoint) {
 			notes = append(notes, fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the "+
 				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
@@ -82,31 +82,31 @@ func DeleteSteps(f *Snapshot, waypoint string) (steps []KubectlStep, notes []str
 }
 
 // detachNamespace returns the steps that remove the labels for the waypoint
-// deleted from f, whose Services are services by then, and the steps that wait
+// deleted from sn, whose Services are services by then, and the steps that wait
 // for the effect.
-func (f *Snapshot) detachNamespace(
+func (sn *Snapshot) detachNamespace(
 	deleted waypointRef, services []kubeObject, timeout time.Duration,
 ) (steps, waits []KubectlStep, notes []string, err error) {
 	// Change the namespace's label last, because every object without a label
 	// inherits it.
-	for _, o := range slices.Concat(services, f.entries, []kubeObject{f.Namespace}) {
-		relabeled, rest := f.detachFromWaypointSteps(&o, deleted)
+	for _, o := range slices.Concat(services, sn.entries, []kubeObject{sn.Namespace}) {
+		relabeled, rest := sn.detachFromWaypointSteps(&o, deleted)
 		steps = append(steps, relabeled...)
 		if rest != (waypointRef{}) && len(relabeled) > 0 {
 			steps = slices.Insert(steps, 0, waitProgrammedStep(rest))
 		}
-		uses := f.effectiveWaypoint(&o) == deleted
+		uses := sn.effectiveWaypoint(&o) == deleted
 		if o.Kind != "Service" && o.Kind != "ServiceEntry" || len(relabeled) == 0 && !uses {
 			continue
 		}
 		waits = append(waits, waitBindingStep(&o, deleted, true))
-		for _, e := range f.extensionResources {
-			if uses && f.fallbackWaypoint(&o, deleted) == (waypointRef{}) && e.targets(o.Kind, o.Metadata.Name) {
+		for _, e := range sn.extensionResources {
+			if uses && sn.fallbackWaypoint(&o, deleted) == (waypointRef{}) && e.targets(o.Kind, o.Metadata.Name) {
 				addOnce(&notes, "%s will have no effect on %s without a waypoint", describeObject(&e), describeObject(&o))
 			}
 		}
 	}
-	labeled, replaced, more, err := f.detachPods(deleted, "", timeout)
+	labeled, replaced, more, err := sn.detachPods(deleted, "", timeout)
 	return append(steps, labeled...), append(waits, replaced...), append(notes, more...), err
 }
 
@@ -114,7 +114,7 @@ func (f *Snapshot) detachNamespace(
 // annotations on o that refer to the waypoint being deleted. If o was moved
 // from another waypoint, the steps also switch o back to that waypoint, which
 // is returned as the second result.
-func (f *Snapshot) detachFromWaypointSteps(
+func (sn *Snapshot) detachFromWaypointSteps(
 	o *kubeObject, deleted waypointRef,
 ) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}

@@ -52,12 +52,12 @@ type comparison struct {
 
 // Effects compares the decisions of today with those at each point at which the
 // steps wait, and at their end. The steps act on the named waypoint.
-func (f *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
+func (sn *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
 	c := &comparison{
-		cluster: f, kubectl: k, waypoint: waypointRef{f.namespaceName(), waypoint},
+		cluster: sn, kubectl: k, waypoint: waypointRef{sn.namespaceName(), waypoint},
 		models: map[string]*manifest.Set{}, done: map[[2]*manifest.Set]bool{}, reports: map[string]*policydiff.Report{},
 	}
-	before, after := f.objects(), f.objects()
+	before, after := sn.objects(), sn.objects()
 	for i := range steps {
 		after.apply(&steps[i])
 		if steps[i].patch == nil || i+1 < len(steps) && steps[i+1].patch != nil {
@@ -68,7 +68,7 @@ func (f *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlSt
 			break
 		}
 	}
-	key := objectKey("Gateway", f.namespaceName(), waypoint)
+	key := objectKey("Gateway", sn.namespaceName(), waypoint)
 	traffic := func(s objectSet) string {
 		return cmp.Or(stringAt(s[key], "metadata", "labels", waypointForLabel), "service")
 	}
@@ -81,23 +81,23 @@ func (f *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlSt
 
 // addUnread reports the input that the comparison lacked.
 func (c *comparison) addUnread() {
-	f := c.cluster
-	for _, n := range append([]*Snapshot{f}, f.others...) {
+	sn := c.cluster
+	for _, n := range append([]*Snapshot{sn}, sn.others...) {
 		if n.routesErr != nil {
 			addOnce(&c.NotChecked, "routes in namespace %s: %s", n.namespaceName(), oneLine(n.routesErr))
 		}
-		if err := joinUnread(n.unread); err != nil && n == f {
+		if err := joinUnread(n.unread); err != nil && n == sn {
 			addOnce(&c.Unsafe, "the effect on requests is unknown: %s", oneLine(err))
 		} else if err != nil {
 			addOnce(&c.NotChecked, "namespace %s: %s", n.namespaceName(), oneLine(err))
 		}
 	}
-	if g := f.findGateway(c.waypoint.name); g != nil && g.isShared() && f.usersErr != nil && c.changesGateway {
+	if g := sn.findGateway(c.waypoint.name); g != nil && g.isShared() && sn.usersErr != nil && c.changesGateway {
 		addOnce(&c.Unsafe, "other namespaces may use waypoint %s, and cannot be searched: %s", c.waypoint,
-			oneLine(f.usersErr))
+			oneLine(sn.usersErr))
 	}
-	if f.meshWideErr != nil {
-		addOnce(&c.NotChecked, "mesh-wide policies: %s", oneLine(f.meshWideErr))
+	if sn.meshWideErr != nil {
+		addOnce(&c.NotChecked, "mesh-wide policies: %s", oneLine(sn.meshWideErr))
 	}
 }
 
@@ -352,7 +352,7 @@ func identityOf(set *manifest.Set, w waypointRef) string {
 // mirrorIdentity returns the steps that add the principal to beside every
 // mention of the principal from in the policies for pods. They are printed
 // rather than run, because they grant access.
-func (f *Snapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
+func (sn *Snapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
 	_, from, _ = strings.Cut(from, "/ns/") // a policy may use an alias of the trust domain
 	_, to, _ = strings.Cut(to, "/ns/")
 	account := func(identity string) string { return strings.Replace(identity, "/sa/", "/", 1) }
@@ -381,8 +381,8 @@ func (f *Snapshot) mirrorIdentity(from, to string) (steps []KubectlStep) {
 		}
 		return v
 	}
-	for i := range f.policies {
-		p := &f.policies[i]
+	for i := range sn.policies {
+		p := &sn.policies[i]
 		changed = false
 		if rules := mirror(lookupPath(p.decode(), "spec", "rules")); changed && len(p.targetRefs()) == 0 {
 			steps = append(steps, patchStep(p, jsonObject{"spec": jsonObject{"rules": rules}}))

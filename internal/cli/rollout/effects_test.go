@@ -40,13 +40,13 @@ func TestEffectsOfApply(t *testing.T) {
 		{"pods deny a client", "", admit("DENY", "web"), 100, "DENIED -> ALLOWED", "copy the rules"},
 		{"new one allows more", "waypoint", policyJSON("all", onNew+`,"rules":[{}]`), 50, "DENIED -> ALLOWED", "same"},
 	} {
-		f := shopNamespaceState(t, c.waypoint, c.policy)
-		steps, _, err := Apply(f,
+		sn := shopNamespaceState(t, c.waypoint, c.policy)
+		steps, _, err := Apply(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent})
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := f.Effects(kubectl.DefaultCommand, "cart-waypoint", steps)
+		e := sn.Effects(kubectl.DefaultCommand, "cart-waypoint", steps)
 		if (len(e.Unsafe) > 0) != (c.unsafe != "") || !strings.Contains(fmt.Sprint(e.Unsafe), c.unsafe) ||
 			!strings.Contains(fmt.Sprint(e.Fixes, e.Intended), c.other) {
 			t.Errorf("%s: got %+v, want unsafe changes %q and also %q", c.name, e, c.unsafe, c.other)
@@ -55,16 +55,16 @@ func TestEffectsOfApply(t *testing.T) {
 }
 
 func TestBrokenCanaryCanOnlyShrink(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint", admit("ALLOW", "waypoint"))
+	sn := shopNamespaceState(t, "waypoint", admit("ALLOW", "waypoint"))
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10}
-	steps, _, err := Apply(f, o)
+	steps, _, err := Apply(sn, o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f = stateAfterSteps(t, f, steps)
+	sn = stateAfterSteps(t, sn, steps)
 	for _, o.TrafficPercent = range []int{0, 5, 50, 100} {
-		steps, _, err := PlanCanaryTrafficShift(f, o)
-		unsafe := f.Effects(nil, "cart-waypoint", steps).Unsafe
+		steps, _, err := PlanCanaryTrafficShift(sn, o)
+		unsafe := sn.Effects(nil, "cart-waypoint", steps).Unsafe
 		if want := o.TrafficPercent > 10; err != nil || (len(unsafe) > 0) != want {
 			t.Errorf("from 10%% to %d%%: got %q and error %v, want unsafe %v", o.TrafficPercent, unsafe, err, want)
 		}
@@ -77,9 +77,9 @@ func TestDeleteOfSharedWaypoint(t *testing.T) {
 		`"spec":{"gatewayClassName":"istio-waypoint",` +
 		`"listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]}}`
 	for want, change := range map[string]func(*Snapshot){
-		"stop enforcing AuthorizationPolicy shop/read": func(f *Snapshot) {
-			f.users = []string{"shop"}
-			f.others = []*Snapshot{shopNamespaceState(t, `shared","istio.io/use-waypoint-namespace":"infra`)}
+		"stop enforcing AuthorizationPolicy shop/read": func(sn *Snapshot) {
+			sn.users = []string{"shop"}
+			sn.others = []*Snapshot{shopNamespaceState(t, `shared","istio.io/use-waypoint-namespace":"infra`)}
 		},
 		"cannot be searched":  func(f *Snapshot) { f.usersErr = errors.New("forbidden") },
 		"is unknown: no luck": func(f *Snapshot) { f.unread = map[string]error{policyKind: errors.New("no luck")} },
@@ -95,13 +95,13 @@ func TestDeleteOfSharedWaypoint(t *testing.T) {
 }
 
 func TestDeleteWaitsForPods(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := Apply(f,
+	sn := shopNamespaceState(t, "waypoint")
+	steps, _, err := Apply(sn,
 		DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
 	if err != nil {
 		t.Fatal(err)
 	}
-	steps, _, err = DeleteSteps(stateAfterSteps(t, f, steps), "cart-waypoint")
+	steps, _, err = DeleteSteps(stateAfterSteps(t, sn, steps), "cart-waypoint")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,22 +112,22 @@ func TestDeleteWaitsForPods(t *testing.T) {
 }
 
 func TestApplyInheritsParameters(t *testing.T) {
-	f := shopNamespaceState(t, "old", `{"kind":"Gateway","metadata":{"name":"old","namespace":"shop"},"spec":{`+
+	sn := shopNamespaceState(t, "old", `{"kind":"Gateway","metadata":{"name":"old","namespace":"shop"},"spec":{`+
 		`"gatewayClassName":"istio-waypoint","infrastructure":{"parametersRef":{"kind":"ConfigMap","name":"big"}}}}`)
-	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service"})
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service"})
 	if err != nil || !strings.Contains(steps[0].StdinManifest, "name: big") {
 		t.Errorf("got %+v and error %v, want a Gateway with the old parametersRef", steps, err)
 	}
 }
 
 func TestCanaryResumesInterruptedRollback(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
+	sn := shopNamespaceState(t, "waypoint")
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
-	steps, _, _ := Apply(f, o)
-	f = stateAfterSteps(t, f, steps)
-	rollback, _, _ := PlanCanaryTrafficShift(f, DedicatedWaypointOptions{ServiceAccount: "cart"})
+	steps, _, _ := Apply(sn, o)
+	sn = stateAfterSteps(t, sn, steps)
+	rollback, _, _ := PlanCanaryTrafficShift(sn, DedicatedWaypointOptions{ServiceAccount: "cart"})
 	for i := range rollback {
-		interrupted := stateAfterSteps(t, f, rollback[:i])
+		interrupted := stateAfterSteps(t, sn, rollback[:i])
 		steps, _, err := PlanCanaryTrafficShift(interrupted, o)
 		if got := stateAfterSteps(t, interrupted, steps).formatWaypointsOfTestService(); got != "cart-waypoint" {
 			t.Errorf("after %d steps: canary 100%% leads to %q (error %v), want cart-waypoint", i, got, err)

@@ -18,15 +18,15 @@ const firstCanaryRelease = 31
 
 // checkCanarySupport returns an error if istiod would ignore the percentage,
 // and a note if that is unknown.
-func (f *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
+func (sn *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
 	switch {
 	case percent%100 == 0:
-	case f.istio.OlderThan(firstCanaryRelease):
+	case sn.istio.OlderThan(firstCanaryRelease):
 		return nil, fmt.Errorf("a canary of %d%% requires Istio 1.%d or later, but istiod is %s: use 0%% or 100%%",
-			percent, firstCanaryRelease, f.istio.Version)
-	case f.istio.VersionErr != nil:
+			percent, firstCanaryRelease, sn.istio.Version)
+	case sn.istio.VersionErr != nil:
 		notes = append(notes, fmt.Sprintf("not checked: a canary gets no traffic before Istio 1.%d (%s)",
-			firstCanaryRelease, oneLine(f.istio.VersionErr)))
+			firstCanaryRelease, oneLine(sn.istio.VersionErr)))
 	}
 	return notes, nil
 }
@@ -34,57 +34,57 @@ func (f *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
 // versionPin returns the value of [envoyfilter.PinAnnotation] that a new
 // gowaypoint waypoint needs to get the same EnvoyFilter patches as Envoy, or ""
 // if it needs none. The waypoint will serve the objects in moved.
-func (f *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
+func (sn *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string, notes []string, err error) {
 	gateways := []string{waypoint}
 	for _, o := range moved {
-		gateways = append(gateways, f.effectiveWaypoint(o).name)
+		gateways = append(gateways, sn.effectiveWaypoint(o).name)
 	}
-	filters, err := f.readEnvoyFilters()
+	filters, err := sn.readEnvoyFilters()
 	if err != nil {
 		notes = append(notes, "not checked: EnvoyFilters that are limited to a proxyVersion ("+oneLine(err)+")")
 	}
 	var conditions []envoyfilter.Condition
 	for _, name := range gateways {
 		conditions = append(conditions, filters.Conditions(envoyfilter.Waypoint{
-			Namespace: f.namespaceName(), Gateway: name, PodLabels: map[string]string{gatewayNameLabel: name},
+			Namespace: sn.namespaceName(), Gateway: name, PodLabels: map[string]string{gatewayNameLabel: name},
 		})...)
 	}
 	i := slices.IndexFunc(conditions, func(c envoyfilter.Condition) bool {
-		return c.Differs(f.istio.Version, bootstrap.IstioVersion)
+		return c.Differs(sn.istio.Version, bootstrap.IstioVersion)
 	})
 	if i < 0 {
 		return "", notes, nil
 	}
-	if g := f.findGateway(waypoint); g != nil {
+	if g := sn.findGateway(waypoint); g != nil {
 		pin = g.Metadata.Annotations[envoyfilter.PinAnnotation]
 	}
 	switch {
 	case strings.Contains(pin, envoyfilter.PinVariable):
 		return pin, notes, nil
-	case f.istio.Version == "":
+	case sn.istio.Version == "":
 		return "", nil, fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, so gowaypoint would not get the same "+
 			"patches as Envoy: change the expression to match %s too", conditions[i].Filter, conditions[i].Expression,
 			bootstrap.IstioVersion)
 	}
 	notes = append(notes, fmt.Sprintf("the waypoint will report Istio version %s, because EnvoyFilter %s has a "+
-		"proxyVersion", f.istio.Version, conditions[i].Filter))
-	return envoyfilter.Pin(pin, f.istio.Version), notes, nil
+		"proxyVersion", sn.istio.Version, conditions[i].Filter))
+	return envoyfilter.Pin(pin, sn.istio.Version), notes, nil
 }
 
 // checkEnvoyFilterVersions checks that the replicas get the same EnvoyFilter
 // patches as the Envoy that istiod would deploy.
-func (r *StatusReport) checkEnvoyFilterVersions(f *Snapshot, proxies []*proxyStatus, pin func(string) string) {
+func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxyStatus, pin func(string) string) {
 	proxies = slices.DeleteFunc(slices.Clone(proxies), func(p *proxyStatus) bool {
-		return p.topSnapshot == nil || p.istioVersion == "" || p.istioVersion == f.istio.Version
+		return p.topSnapshot == nil || p.istioVersion == "" || p.istioVersion == sn.istio.Version
 	})
 	if len(proxies) == 0 {
 		return
 	}
-	filters, err := f.readEnvoyFilters()
+	filters, err := sn.readEnvoyFilters()
 	if err != nil {
 		r.addNotChecked("policy", "EnvoyFilters that are limited to a proxyVersion", err)
 	}
-	envoy := cmp.Or(f.istio.Version, "VERSION")
+	envoy := cmp.Or(sn.istio.Version, "VERSION")
 	var reported []string
 	for _, p := range proxies {
 		for _, c := range filters.Conditions(envoyfilter.Waypoint{
@@ -98,7 +98,7 @@ func (r *StatusReport) checkEnvoyFilterVersions(f *Snapshot, proxies []*proxySta
 			}
 			message := fmt.Sprintf("a patch of EnvoyFilter %s %s: its proxyVersion is %s, and the waypoint reports "+
 				"version %s", c.Filter, state, c.Expression, p.istioVersion)
-			if c.Differs(f.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {
+			if c.Differs(sn.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {
 				reported = append(reported, message)
 				r.addCheck("policy", result, message, "Change the expression, or report istiod's version: "+pin(envoy))
 			}

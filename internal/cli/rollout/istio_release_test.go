@@ -16,16 +16,16 @@ import (
 // stateWithVersionedFilter returns a namespace whose waypoint has an EnvoyFilter
 // with the given proxyVersion. An empty version of istiod is unknown.
 func stateWithVersionedFilter(t *testing.T, version, expression string) *Snapshot {
-	f := shopNamespaceState(t, "waypoint")
-	f.istio = installation.Istio{Version: version, RootNamespace: "shop"}
+	sn := shopNamespaceState(t, "waypoint")
+	sn.istio = installation.Istio{Version: version, RootNamespace: "shop"}
 	if version == "" {
-		f.istio.VersionErr = errors.New("forbidden")
+		sn.istio.VersionErr = errors.New("forbidden")
 	}
 	k := kubectltest.Fake(t, map[string]string{"-n shop": `{"items":[{"metadata":{"name":"auth","namespace":"shop"},
 "spec":{"targetRefs":[{"kind":"Gateway","name":"waypoint"}],
 "configPatches":[{"match":{"proxy":{"proxyVersion":"` + expression + `"}}}]}}]}`})
-	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(t.Context(), k, &f.istio, "shop") }
-	return f
+	sn.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(t.Context(), k, &sn.istio, "shop") }
+	return sn
 }
 
 func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
@@ -80,9 +80,9 @@ func TestStatusDetectsIgnoredCanary(t *testing.T) {
 	).Replace(healthyShopNamespaceJSON) +
 		`{"kind":"Gateway","metadata":{"name":"old"},"spec":{"gatewayClassName":"istio-waypoint"}}`
 	for version, want := range map[string]string{"1.27.9": "binding=failed", "1.31.0": ""} {
-		f, r := parseState(t, objects), &StatusReport{Namespace: "shop", Gateway: "waypoint"}
-		f.istio.Version = version
-		r.checkTrafficUsesWaypoint(f)
+		sn, r := parseState(t, objects), &StatusReport{Namespace: "shop", Gateway: "waypoint"}
+		sn.istio.Version = version
+		r.checkTrafficUsesWaypoint(sn)
 		if got := formatFailuresAndWarnings(t, r); got != want {
 			t.Errorf("Istio %s: got %q, want %q", version, got, want)
 		}
@@ -102,15 +102,15 @@ func TestStatusWarnsAboutShortGracePeriod(t *testing.T) {
 }
 
 func TestDeleteFindsPoliciesInRootNamespace(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint", `{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1",`+
+	sn := shopNamespaceState(t, "waypoint", `{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1",`+
 		`"metadata":{"name":"mesh-wide","namespace":"policies"},"spec":{"targetRefs":[{"group":"gateway.networking.k8s.io",`+
 		`"kind":"GatewayClass","name":"istio-waypoint"}],"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]}}`)
-	f.istio.RootNamespace = "policies"
-	steps, _, err := DeleteSteps(f, "waypoint")
+	sn.istio.RootNamespace = "policies"
+	steps, _, err := DeleteSteps(sn, "waypoint")
 	if err != nil {
 		t.Fatal(err)
 	}
-	lost := f.Effects(nil, "cart-waypoint", steps).Unsafe
+	lost := sn.Effects(nil, "cart-waypoint", steps).Unsafe
 	if err != nil || !strings.Contains(fmt.Sprint(lost), "policies/mesh-wide") {
 		t.Errorf("deleting the waypoint stops enforcing %v (error %v), want policies/mesh-wide among them", lost, err)
 	}

@@ -54,8 +54,8 @@ type ExpectedKubectlOutput struct {
 	Awaited string
 }
 
-func (u *ExpectedKubectlOutput) isMet(output string) bool {
-	return strings.Contains(output, u.Substring) != u.MustNotContain
+func (o *ExpectedKubectlOutput) isMet(output string) bool {
+	return strings.Contains(output, o.Substring) != o.MustNotContain
 }
 
 // A kubeObjectMergePatch describes the effect of a rollout step on one
@@ -204,12 +204,12 @@ func kubectlResourceType(o *kubeObject) string {
 }
 
 // waitProgrammedStep returns a step that waits until istiod has programmed the
-// waypoint p. Traffic that is directed to a waypoint that does not exist
+// waypoint r. Traffic that is directed to a waypoint that does not exist
 // bypasses it and goes straight to the pods.
-func waitProgrammedStep(p waypointRef) KubectlStep {
+func waitProgrammedStep(r waypointRef) KubectlStep {
 	return KubectlStep{
 		Args: []string{
-			"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name,
+			"wait", "-n", r.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + r.name,
 			"--timeout=" + istiodTimeout.String(),
 		},
 	}

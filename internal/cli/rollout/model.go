@@ -22,9 +22,9 @@ type objectSet map[string]jsonObject
 func objectKey(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
 // objects returns everything that was read, from all namespaces.
-func (f *Snapshot) objects() objectSet {
-	all := slices.Clone(f.meshWide)
-	for _, n := range append([]*Snapshot{f}, f.others...) {
+func (sn *Snapshot) objects() objectSet {
+	all := slices.Clone(sn.meshWide)
+	for _, n := range append([]*Snapshot{sn}, sn.others...) {
 		all = slices.Concat(all, n.Pods, n.Services, n.entries, n.gateways, n.policies,
 			n.extensionResources, n.routing)
 		// The model takes a Namespace to mean that it has all of its Gateways.
@@ -87,7 +87,7 @@ func stringAt(v any, path ...string) string {
 // view returns s as input for the model, which gives each Service one waypoint.
 // A Service that splits its traffic gets w if prefer is true, and its other
 // waypoint if not.
-func (f *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
+func (sn *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
 	accounts := map[string]string{} // of the Gateways' pods
 	for _, o := range s {
 		if gateway := stringAt(o, "metadata", "labels", gatewayNameLabel); o["kind"] == "Pod" && gateway != "" {
@@ -95,7 +95,7 @@ func (f *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
 				stringAt(o, "spec", "serviceAccountName")
 		}
 	}
-	items := []jsonObject{f.meshConfigMap(s)}
+	items := []jsonObject{sn.meshConfigMap(s)}
 	for _, key := range slices.Sorted(maps.Keys(s)) {
 		o := s[key]
 		labels := jsonObject{canaryLabel: nil, canaryNamespaceLabel: nil}
@@ -103,7 +103,7 @@ func (f *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
 			canaryWeightAnnotation: nil, previousWaypointAnnotation: nil,
 			"kubectl.kubernetes.io/last-applied-configuration": nil,
 		}
-		if canary, percent := f.canaryOf(s, key); percent == 100 || percent > 0 && prefer == (canary == w) {
+		if canary, percent := sn.canaryOf(s, key); percent == 100 || percent > 0 && prefer == (canary == w) {
 			labels[useWaypointLabel], labels[waypointNamespaceLabel] = canary.name, canary.namespace
 		}
 		label := func(name string) string { return stringAt(o, "metadata", "labels", name) }
@@ -152,12 +152,12 @@ func pick(v any, fields ...string) jsonObject {
 // meshConfigMap returns a ConfigMap with the mesh settings that affect
 // decisions. If they could not be read, it assumes that the providers of the
 // CUSTOM policies in s exist.
-func (f *Snapshot) meshConfigMap(s objectSet) jsonObject {
+func (sn *Snapshot) meshConfigMap(s objectSet) jsonObject {
 	var configMap, config jsonObject
-	_ = json.Unmarshal(f.istio.MeshConfigMap, &configMap) // Discover has parsed both
+	_ = json.Unmarshal(sn.istio.MeshConfigMap, &configMap) // Discover has parsed both
 	_ = yaml.Unmarshal([]byte(stringAt(configMap, "data", "mesh")), &config)
 	config = pick(config, "trustDomainAliases", "extensionProviders", "pathNormalization")
-	config["rootNamespace"], config["trustDomain"] = f.istio.RootNamespace, f.istio.TrustDomain
+	config["rootNamespace"], config["trustDomain"] = sn.istio.RootNamespace, sn.istio.TrustDomain
 	if configMap == nil {
 		names := map[string]bool{}
 		for _, o := range s {
@@ -173,19 +173,19 @@ func (f *Snapshot) meshConfigMap(s objectSet) jsonObject {
 	}
 	text, _ := json.Marshal(config) // decoded JSON encodes
 	return jsonObject{
-		"apiVersion": "v1", "kind": "ConfigMap", "metadata": jsonObject{"name": "istio", "namespace": f.namespaceName()},
+		"apiVersion": "v1", "kind": "ConfigMap", "metadata": jsonObject{"name": "istio", "namespace": sn.namespaceName()},
 		"data": jsonObject{"mesh": string(text)},
 	}
 }
 
 // parseView returns the model of the result of [Snapshot.view].
-func (f *Snapshot) parseView(view []byte) (*manifest.Set, error) {
+func (sn *Snapshot) parseView(view []byte) (*manifest.Set, error) {
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "cluster.json", Data: view}}, manifest.Options{})
 	if err != nil {
 		return nil, fmt.Errorf("cannot evaluate the policies: %w", err)
 	}
 	set.Mesh.Partial, set.HasAllAuthentications = false, true
-	set.Mesh.Version, _ = istio.ParseVersion(f.istio.Version) // the newest if it is unknown
+	set.Mesh.Version, _ = istio.ParseVersion(sn.istio.Version) // the newest if it is unknown
 	return set, nil
 }
 

@@ -52,8 +52,8 @@ type Snapshot struct {
 }
 
 // in returns the snapshot of the named namespace, or nil if it was not read.
-func (f *Snapshot) in(name string) *Snapshot {
-	for _, n := range append([]*Snapshot{f}, f.others...) {
+func (sn *Snapshot) in(name string) *Snapshot {
+	for _, n := range append([]*Snapshot{sn}, sn.others...) {
 		if n.namespaceName() == name {
 			return n
 		}
@@ -61,19 +61,19 @@ func (f *Snapshot) in(name string) *Snapshot {
 	return nil
 }
 
-// withUsers returns f and the namespaces that refer to its waypoints.
-func (f *Snapshot) withUsers() []*Snapshot {
-	all := []*Snapshot{f}
-	for _, name := range f.users {
-		all = append(all, f.in(name))
+// withUsers returns sn and the namespaces that refer to its waypoints.
+func (sn *Snapshot) withUsers() []*Snapshot {
+	all := []*Snapshot{sn}
+	for _, name := range sn.users {
+		all = append(all, sn.in(name))
 	}
 	return all
 }
 
 // gateway returns the Gateway w of any namespace, or nil if it was not found.
 // The result missing is true if it is known not to exist.
-func (f *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
-	n := f.in(w.namespace)
+func (sn *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
+	n := sn.in(w.namespace)
 	if n == nil {
 		return nil, false
 	}
@@ -81,19 +81,19 @@ func (f *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
 	return g, g == nil && n.unread[gatewayKind] == nil
 }
 
-// addObjects stores each Kubernetes object in the field of f that holds objects
-// of its kind, such as Pods or Services.
-func (f *Snapshot) addObjects(objects []kubeObject) {
+// addObjects stores each Kubernetes object in the field of sn that holds
+// objects of its kind, such as Pods or Services.
+func (sn *Snapshot) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
-		"Pod": &f.Pods, "Service": &f.Services, "Gateway": &f.gateways, "ServiceEntry": &f.entries,
-		"WorkloadEntry":       &f.entries,
-		"AuthorizationPolicy": &f.policies, "RequestAuthentication": &f.policies, "NetworkPolicy": &f.networkPolicies,
-		"HTTPRoute": &f.routing, "VirtualService": &f.routing, "PeerAuthentication": &f.routing,
+		"Pod": &sn.Pods, "Service": &sn.Services, "Gateway": &sn.gateways, "ServiceEntry": &sn.entries,
+		"WorkloadEntry":       &sn.entries,
+		"AuthorizationPolicy": &sn.policies, "RequestAuthentication": &sn.policies, "NetworkPolicy": &sn.networkPolicies,
+		"HTTPRoute": &sn.routing, "VirtualService": &sn.routing, "PeerAuthentication": &sn.routing,
 	}
 	for _, o := range objects {
 		list := lists[o.Kind]
 		if list == nil {
-			list = &f.extensionResources
+			list = &sn.extensionResources
 		}
 		*list = append(*list, o)
 	}
@@ -108,13 +108,13 @@ func (o *kubeObject) namespace() string {
 	return o.Metadata.Namespace
 }
 
-func (f *Snapshot) namespaceName() string { return f.Namespace.Metadata.Name }
+func (sn *Snapshot) namespaceName() string { return sn.Namespace.Metadata.Name }
 
 // A waypointRef identifies a waypoint by namespace and name. The zero value
 // means no waypoint.
 type waypointRef struct{ namespace, name string }
 
-func (p waypointRef) String() string { return p.namespace + "/" + p.name }
+func (r waypointRef) String() string { return r.namespace + "/" + r.name }
 
 // waypointFromLabels reads a reference to a waypoint from the labels of the
 // object o. label is the key for the waypoint's name, such as
@@ -122,43 +122,43 @@ func (p waypointRef) String() string { return p.namespace + "/" + p.name }
 // defaults to the namespace of o.
 //
 // The result named is true if the name label is present. If that label has the
-// value "none", named is true and p is the zero value.
-func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (p waypointRef, named bool) {
+// value "none", named is true and r is the zero value.
+func waypointFromLabels(o *kubeObject, label, namespaceLabel string) (r waypointRef, named bool) {
 	_, named = o.Metadata.Labels[label]
-	p.namespace, p.name = mesh.WaypointNamed(o.namespace(), o.Metadata.Labels, label, namespaceLabel)
-	return p, named
+	r.namespace, r.name = mesh.WaypointNamed(o.namespace(), o.Metadata.Labels, label, namespaceLabel)
+	return r, named
 }
 
 // effectiveWaypoint returns the waypoint of a Service or pod: the one that its
 // own label names, or else that of the namespace.
-func (f *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
-	namespace, name := mesh.Waypoint(f.namespaceName(), o.Metadata.Labels, f.Namespace.Metadata.Labels)
+func (sn *Snapshot) effectiveWaypoint(o *kubeObject) waypointRef {
+	namespace, name := mesh.Waypoint(sn.namespaceName(), o.Metadata.Labels, sn.Namespace.Metadata.Labels)
 	return waypointRef{namespace, name}
 }
 
 // namespaceWaypoint returns the waypoint that the namespace's label names.
 // Objects without a waypoint label inherit it.
-func (f *Snapshot) namespaceWaypoint() waypointRef {
-	p, _ := waypointFromLabels(&f.Namespace, useWaypointLabel, waypointNamespaceLabel)
-	return p
+func (sn *Snapshot) namespaceWaypoint() waypointRef {
+	r, _ := waypointFromLabels(&sn.Namespace, useWaypointLabel, waypointNamespaceLabel)
+	return r
 }
 
 // findGateway returns the namespace's Gateway with the given name, or nil if it
 // does not exist.
-func (f *Snapshot) findGateway(name string) *kubeObject {
-	for i := range f.gateways {
-		if f.gateways[i].Metadata.Name == name {
-			return &f.gateways[i]
+func (sn *Snapshot) findGateway(name string) *kubeObject {
+	for i := range sn.gateways {
+		if sn.gateways[i].Metadata.Name == name {
+			return &sn.gateways[i]
 		}
 	}
 	return nil
 }
 
 // waypointNames returns the names of the namespace's waypoint Gateways.
-func (f *Snapshot) waypointNames() (names []string) {
-	for i := range f.gateways {
-		if f.gateways[i].Spec.GatewayClassName == waypointClass {
-			names = append(names, f.gateways[i].Metadata.Name)
+func (sn *Snapshot) waypointNames() (names []string) {
+	for i := range sn.gateways {
+		if sn.gateways[i].Spec.GatewayClassName == waypointClass {
+			names = append(names, sn.gateways[i].Metadata.Name)
 		}
 	}
 	return names
@@ -166,10 +166,10 @@ func (f *Snapshot) waypointNames() (names []string) {
 
 // serviceAccounts returns the sorted service accounts of the namespace's pods,
 // excluding gateway pods.
-func (f *Snapshot) serviceAccounts() []string {
+func (sn *Snapshot) serviceAccounts() []string {
 	all := map[string]bool{}
-	for i := range f.Pods {
-		if p := &f.Pods[i]; p.Metadata.Labels[gatewayNameLabel] == "" {
+	for i := range sn.Pods {
+		if p := &sn.Pods[i]; p.Metadata.Labels[gatewayNameLabel] == "" {
 			all[p.serviceAccount()] = true
 		}
 	}

@@ -70,27 +70,27 @@ func recordCall(file, fails string, args []string) int {
 }
 
 func TestReadNamespace(t *testing.T) {
-	f, err := ReadNamespace(t.Context(), kubectl.Command{os.Args[0]}, installation.Options{Namespace: "shop"})
+	sn, err := ReadNamespace(t.Context(), kubectl.Command{os.Args[0]}, installation.Options{Namespace: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(f.extensionResources) != 1 ||
-		len(f.networkPolicies) != 1 ||
-		len(f.Pods) != 1 || f.findGateway("old") == nil {
+	if sn.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(sn.extensionResources) != 1 ||
+		len(sn.networkPolicies) != 1 ||
+		len(sn.Pods) != 1 || sn.findGateway("old") == nil {
 		t.Errorf("ReadNamespace() = %+v, want waypoint shop/old with its Gateway, one extension, one NetworkPolicy "+
-			"and one pod", f)
+			"and one pod", sn)
 	}
 	const want = "telemetries.telemetry.istio.io is forbidden"
-	if len(f.unread) != 1 || !strings.Contains(joinUnread(f.unread).Error(), want) {
-		t.Errorf("got read errors %v, want only %q", f.unread, want)
+	if len(sn.unread) != 1 || !strings.Contains(joinUnread(sn.unread).Error(), want) {
+		t.Errorf("got read errors %v, want only %q", sn.unread, want)
 	}
 }
 
 // TestRunStopsAtFirstFailedStep verifies that no step runs after a failed one,
 // whichever step fails.
 func TestRunStopsAtFirstFailedStep(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
-	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
+	sn := shopNamespaceState(t, "waypoint")
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 10, Image: "a/b"})
 	if err != nil || len(steps) < 5 {
 		t.Fatalf("Apply() = %d steps, %v, want at least 5", len(steps), err)
 	}

@@ -24,7 +24,7 @@ var podTemplatePaths = [][]string{
 // waypoint. The steps set the istio.io/use-waypoint label in the pod template
 // of each pod's owner, such as a Deployment. If waypoint is empty, they remove
 // the label or restore its previous value.
-func (f *Snapshot) podLabelSteps(
+func (sn *Snapshot) podLabelSteps(
 	pods []*kubeObject, waypoint string,
 ) (steps []KubectlStep, notes []string, err error) {
 	stepOf := map[string]int{} // by owner
@@ -44,7 +44,7 @@ func (f *Snapshot) podLabelSteps(
 		case named && own != waypoint && !kept:
 			meta["annotations"] = jsonObject{previousWaypointAnnotation: own}
 		}
-		templateOwner, path, err := f.findPodTemplate(p)
+		templateOwner, path, err := sn.findPodTemplate(p)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -70,13 +70,13 @@ func (f *Snapshot) podLabelSteps(
 
 // detachPods returns the steps that move pods off the waypoint w, and the steps
 // that wait until they have been replaced. An empty account selects all pods.
-func (f *Snapshot) detachPods(
+func (sn *Snapshot) detachPods(
 	w waypointRef, account string, timeout time.Duration,
 ) (steps, waits []KubectlStep, notes []string, err error) {
 	var pods []*kubeObject
 	var selectors []string
-	for i := range f.Pods {
-		p := &f.Pods[i]
+	for i := range sn.Pods {
+		p := &sn.Pods[i]
 		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
 		if own != w || p.isFinished() || account != "" && p.serviceAccount() != account {
 			continue
@@ -95,7 +95,7 @@ func (f *Snapshot) detachPods(
 	for _, selector := range selectors {
 		waits = append(waits, KubectlStep{
 			Args: []string{
-				"get", "pods", "-n", f.namespaceName(), "-l", selector, "--field-selector", fields, "-o", "name",
+				"get", "pods", "-n", sn.namespaceName(), "-l", selector, "--field-selector", fields, "-o", "name",
 			},
 			RepeatUntil: &ExpectedKubectlOutput{
 				Substring: "pod/", MustNotContain: true, Timeout: cmp.Or(timeout, DefaultTimeout),
@@ -104,7 +104,7 @@ func (f *Snapshot) detachPods(
 			},
 		})
 	}
-	if steps, notes, err = f.podLabelSteps(pods, ""); len(steps) > 0 {
+	if steps, notes, err = sn.podLabelSteps(pods, ""); len(steps) > 0 {
 		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
 	}
 	return steps, waits, notes, err
@@ -112,9 +112,9 @@ func (f *Snapshot) detachPods(
 
 // podsToMove returns the pods of the service account that lack a label for the
 // waypoint w.
-func (f *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
-	for i := range f.Pods {
-		p := &f.Pods[i]
+func (sn *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
+	for i := range sn.Pods {
+		p := &sn.Pods[i]
 		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
 		if own != w && p.serviceAccount() == account && p.Metadata.Labels[gatewayNameLabel] == "" {
 			pods = append(pods, p)
@@ -125,15 +125,15 @@ func (f *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At
 // 0%, they move the service account's pods off that waypoint instead.
-func (f *Snapshot) movePods(
+func (sn *Snapshot) movePods(
 	pods []*kubeObject, o *DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
 	if o.TrafficPercent == 0 {
-		steps, waits, notes, err := f.detachPods(waypointRef{f.namespaceName(), o.WaypointName},
-			o.ServiceAccount, f.PodWaitTimeout)
+		steps, waits, notes, err := sn.detachPods(waypointRef{sn.namespaceName(), o.WaypointName},
+			o.ServiceAccount, sn.PodWaitTimeout)
 		return append(steps, waits...), notes, err
 	}
-	if steps, notes, err = f.podLabelSteps(pods, o.WaypointName); len(steps) > 0 {
+	if steps, notes, err = sn.podLabelSteps(pods, o.WaypointName); len(steps) > 0 {
 		notes = append(notes, "the pods will restart because the label is added to their pod templates")
 	}
 	return steps, notes, err
@@ -150,7 +150,7 @@ func nestJSONUnderPath(path []string, value jsonObject) jsonObject {
 // path to the pod metadata within it. That object is the outermost owner, or
 // the pod itself if it has no owner. A change to an inner owner would be
 // reverted by its controller.
-func (f *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
+func (sn *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
 		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool {
@@ -164,7 +164,7 @@ func (f *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, 
 			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node",
 				pod.Metadata.Name) //nolint:staticcheck // capitalized because Pod is a kind
 		}
-		if at, err = f.getObject(ownerResourceName(o), o.Name); err != nil {
+		if at, err = sn.getObject(ownerResourceName(o), o.Name); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
 		}
 	}
@@ -179,7 +179,7 @@ func (f *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, 
 	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok {
 		name, _ := ref["name"].(string)
 		kind, _ := ref["kind"].(string)
-		if at, err = f.getObject(strings.ToLower(kind), name); err != nil {
+		if at, err = sn.getObject(strings.ToLower(kind), name); err != nil {
 			return nil, nil, err
 		}
 		return at, podTemplatePaths[0], nil

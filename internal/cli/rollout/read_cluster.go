@@ -52,73 +52,73 @@ func ReadNamespace(ctx context.Context, k kubectl.Command, o installation.Option
 	var istio *installation.Istio
 	var discovery sync.WaitGroup
 	discovery.Go(func() { istio = installation.Discover(ctx, k, o) })
-	f := readNamespace(ctx, k, o.Namespace)
+	sn := readNamespace(ctx, k, o.Namespace)
 	discovery.Wait()
-	if err := f.unread["namespace"]; err != nil && !kubectl.IsForbidden(err) {
+	if err := sn.unread["namespace"]; err != nil && !kubectl.IsForbidden(err) {
 		return nil, err
 	}
-	if err := f.unread[podKind]; err != nil {
+	if err := sn.unread[podKind]; err != nil {
 		return nil, err
 	}
-	f.istio = *istio
-	f.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &f.istio, o.Namespace) }
-	f.readRelatedNamespaces(ctx, k)
-	return f, ctx.Err()
+	sn.istio = *istio
+	sn.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(ctx, k, &sn.istio, o.Namespace) }
+	sn.readRelatedNamespaces(ctx, k)
+	return sn, ctx.Err()
 }
 
 func readNamespace(ctx context.Context, k kubectl.Command, name string) *Snapshot {
-	f := &Snapshot{getObject: func(kind, object string) (*kubeObject, error) {
+	sn := &Snapshot{getObject: func(kind, object string) (*kubeObject, error) {
 		var o kubeObject
 		return &o, k.Get(ctx, &o, kind, object, "-n", name)
 	}}
 	var objects []kubeObject
-	objects, f.unread = readKinds(ctx, k, namespaceKinds, "-n", name)
-	f.addObjects(objects)
-	f.routesErr = cmp.Or(f.unread[httpRouteKind], f.unread[virtualServiceKind])
-	delete(f.unread, httpRouteKind)
-	delete(f.unread, virtualServiceKind)
-	if err := k.Get(ctx, &f.Namespace, "namespace", name); err != nil {
-		f.unread["namespace"] = err
+	objects, sn.unread = readKinds(ctx, k, namespaceKinds, "-n", name)
+	sn.addObjects(objects)
+	sn.routesErr = cmp.Or(sn.unread[httpRouteKind], sn.unread[virtualServiceKind])
+	delete(sn.unread, httpRouteKind)
+	delete(sn.unread, virtualServiceKind)
+	if err := k.Get(ctx, &sn.Namespace, "namespace", name); err != nil {
+		sn.unread["namespace"] = err
 	}
-	f.Namespace.Kind, f.Namespace.Metadata.Name = "Namespace", name
-	return f
+	sn.Namespace.Kind, sn.Namespace.Metadata.Name = "Namespace", name
+	return sn
 }
 
-// readRelatedNamespaces fills in f.others and f.users.
-func (f *Snapshot) readRelatedNamespaces(ctx context.Context, k kubectl.Command) {
+// readRelatedNamespaces fills in sn.others and sn.users.
+func (sn *Snapshot) readRelatedNamespaces(ctx context.Context, k kubectl.Command) {
 	related := map[string]bool{}
 	// A reference from another namespace must name this one.
 	for _, label := range []string{waypointNamespaceLabel, canaryNamespaceLabel} {
 		var found objectList
 		if err := k.Get(ctx, &found, "namespaces,pods,services,"+serviceEntryKind+","+workloadEntryKind, "-A", "-l",
-			label+"="+f.namespaceName()); err != nil {
-			f.usersErr = err
+			label+"="+sn.namespaceName()); err != nil {
+			sn.usersErr = err
 			break
 		}
 		for i := range found.Items {
 			related[found.Items[i].namespace()] = true
 		}
 	}
-	delete(related, f.namespaceName())
-	f.users = slices.Sorted(maps.Keys(related))
-	for _, o := range slices.Concat(f.Services, f.entries, f.Pods) {
-		canary, _ := declaredCanary(&o, &f.Namespace)
-		related[canary.namespace], related[f.effectiveWaypoint(&o).namespace] = true, true
+	delete(related, sn.namespaceName())
+	sn.users = slices.Sorted(maps.Keys(related))
+	for _, o := range slices.Concat(sn.Services, sn.entries, sn.Pods) {
+		canary, _ := declaredCanary(&o, &sn.Namespace)
+		related[canary.namespace], related[sn.effectiveWaypoint(&o).namespace] = true, true
 	}
-	related[f.namespaceWaypoint().namespace] = true
+	related[sn.namespaceWaypoint().namespace] = true
 	delete(related, "")
-	delete(related, f.namespaceName())
+	delete(related, sn.namespaceName())
 	names := slices.Sorted(maps.Keys(related))
-	f.others = make([]*Snapshot, len(names))
-	forEach(len(names), func(i int) { f.others[i] = readNamespace(ctx, k, names[i]) })
-	if root := f.istio.RootNamespace; f.in(root) == nil {
+	sn.others = make([]*Snapshot, len(names))
+	forEach(len(names), func(i int) { sn.others[i] = readNamespace(ctx, k, names[i]) })
+	if root := sn.istio.RootNamespace; sn.in(root) == nil {
 		var unread map[string]error
-		f.meshWide, unread = readKinds(ctx, k, meshWideKinds, "-n", root)
-		f.meshWideErr = joinUnread(unread)
+		sn.meshWide, unread = readKinds(ctx, k, meshWideKinds, "-n", root)
+		sn.meshWideErr = joinUnread(unread)
 	} else {
-		f.meshWideErr = joinUnread(f.in(root).unread)
+		sn.meshWideErr = joinUnread(sn.in(root).unread)
 	}
-	f.meshWideErr = cmp.Or(f.istio.MeshErr, f.meshWideErr)
+	sn.meshWideErr = cmp.Or(sn.istio.MeshErr, sn.meshWideErr)
 }
 
 // forEach calls do concurrently for 0 to n-1, and waits for the calls.

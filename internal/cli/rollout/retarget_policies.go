@@ -12,12 +12,12 @@ import (
 //
 // These steps must run before any traffic moves. If the resources cannot be
 // retargeted, retargetPolicies returns an error so that no traffic moves.
-func (f *Snapshot) retargetPolicies(
+func (sn *Snapshot) retargetPolicies(
 	newWaypoint waypointRef, objects []*kubeObject,
 ) (steps []KubectlStep, notes []string, err error) {
 	var oldWaypoints []string
 	for _, moved := range objects {
-		old := f.effectiveWaypoint(moved)
+		old := sn.effectiveWaypoint(moved)
 		switch {
 		case old == waypointRef{} || old == newWaypoint:
 		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
@@ -25,7 +25,7 @@ func (f *Snapshot) retargetPolicies(
 				"restore: move them to the Namespace first", describeObject(moved), old.namespace)
 		case old.namespace != newWaypoint.namespace:
 			// A policy cannot target a Gateway in another namespace.
-			notes = append(notes, f.in(old.namespace).unusedExtensionNotes(old.name, describeObject(moved))...)
+			notes = append(notes, sn.in(old.namespace).unusedExtensionNotes(old.name, describeObject(moved))...)
 		case !slices.Contains(oldWaypoints, old.name):
 			oldWaypoints = append(oldWaypoints, old.name)
 		}
@@ -33,10 +33,10 @@ func (f *Snapshot) retargetPolicies(
 	if len(oldWaypoints) == 0 {
 		return nil, nil, nil
 	}
-	if err := f.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
+	if err := sn.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err
 	}
-	for _, p := range slices.Concat(f.policies, f.extensionResources) {
+	for _, p := range slices.Concat(sn.policies, sn.extensionResources) {
 		if p.namespace() != newWaypoint.namespace || p.targetsGateway(newWaypoint.name) ||
 			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue
@@ -67,9 +67,9 @@ const maxTargetRefs = 16
 // checkNetworkPolicies returns an error if a NetworkPolicy selects the pods of
 // one of oldWaypoints but none selects those of the new waypoint. The policy is
 // not copied, because only its author knows which clients it must admit.
-func (f *Snapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
+func (sn *Snapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
 	policyIndex := func(gateway string) int {
-		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool {
+		return slices.IndexFunc(sn.networkPolicies, func(p kubeObject) bool {
 			// A policy that selects every pod is not meant for the waypoint.
 			return p.Spec.PodSelector.Selects(map[string]string{gatewayNameLabel: gateway}) &&
 				!p.Spec.PodSelector.Selects(nil)
@@ -79,22 +79,22 @@ func (f *Snapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string) 
 		if i := policyIndex(old); i >= 0 && policyIndex(waypoint) < 0 {
 			return fmt.Errorf("NetworkPolicy %s restricts access to waypoint %s, but no NetworkPolicy covers "+
 				"waypoint %s: first create one with the podSelector %s: %[3]s",
-				f.networkPolicies[i].Metadata.Name, old, waypoint, gatewayNameLabel)
+				sn.networkPolicies[i].Metadata.Name, old, waypoint, gatewayNameLabel)
 		}
 	}
 	return nil
 }
 
 // unusedExtensionNotes returns a note for each extension of the named Gateway,
-// which will stop applying to the traffic of what. f may be nil.
-func (f *Snapshot) unusedExtensionNotes(gateway, what string) (notes []string) {
-	if f == nil {
+// which will stop applying to the traffic of what. sn may be nil.
+func (sn *Snapshot) unusedExtensionNotes(gateway, what string) (notes []string) {
+	if sn == nil {
 		return nil
 	}
-	for _, e := range f.extensionResources {
+	for _, e := range sn.extensionResources {
 		if e.targetsGateway(gateway) {
 			notes = append(notes, fmt.Sprintf("%s in namespace %s will no longer apply to %s", describeObject(&e),
-				f.namespaceName(), what))
+				sn.namespaceName(), what))
 		}
 	}
 	return notes

@@ -27,20 +27,20 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` +
 		both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
-	f := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
+	sn := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
-	steps, notes, err := Apply(f, o)
+	steps, notes, err := Apply(sn, o)
 	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("Apply() = %v\n%s\n%q\nwant the policies retargeted first, and a note about the targetRef",
 			err, got, notes)
 	}
-	if lost := f.Effects(nil, "cart-waypoint", steps).Unsafe; len(lost) > 0 {
+	if lost := sn.Effects(nil, "cart-waypoint", steps).Unsafe; len(lost) > 0 {
 		t.Errorf("got unsafe changes %q, want none", lost)
 	}
 	// At 0% no traffic moves, so no policy needs to be retargeted.
 	o.TrafficPercent = 0
-	if steps, _, err = Apply(f, o); err != nil || mutatingCommands(steps) != "apply -f -" {
+	if steps, _, err = Apply(sn, o); err != nil || mutatingCommands(steps) != "apply -f -" {
 		t.Errorf("Apply() = %v\n%s\nwant only \"apply -f -\"", err, mutatingCommands(steps))
 	}
 }
@@ -50,8 +50,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 // applied to the new one.
 func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 	for want, change := range map[string]func(*Snapshot){
-		"waypoint in namespace infra": func(f *Snapshot) {
-			f.Services[0].Metadata.Labels = map[string]string{useWaypointLabel: "a", waypointNamespaceLabel: "infra"}
+		"waypoint in namespace infra": func(sn *Snapshot) {
+			sn.Services[0].Metadata.Labels = map[string]string{useWaypointLabel: "a", waypointNamespaceLabel: "infra"}
 		},
 		"Istio's maximum of 16 targetRefs": func(f *Snapshot) {
 			f.extensionResources = parseState(t,
@@ -84,17 +84,17 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 }
 
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
-	f := shopNamespaceState(t, "")
-	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
-	steps, _, err := Apply(f, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
+	sn := shopNamespaceState(t, "")
+	sn.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("commands = %v\n%s\nwant a patch that records the previous waypoint", err, got)
 	}
-	f = stateAfterSteps(t, f, steps)
-	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
-	f.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
-	steps, _, err = DeleteSteps(f, "cart-waypoint")
+	sn = stateAfterSteps(t, sn, steps)
+	sn.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
+	sn.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
+	steps, _, err = DeleteSteps(sn, "cart-waypoint")
 	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
 		`patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
 		t.Errorf("commands = %v\n%s\nwant a patch that restores the previous waypoint", err, got)

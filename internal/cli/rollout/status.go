@@ -75,21 +75,21 @@ func (r *StatusReport) waypoint() waypointRef { return waypointRef{r.Namespace, 
 // selects the default waypoint. The error is non-nil only if the namespace
 // cannot be read.
 func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*StatusReport, error) {
-	f, err := ReadNamespace(ctx, k, installation.Options{Namespace: namespace, Gateway: waypoint})
+	sn, err := ReadNamespace(ctx, k, installation.Options{Namespace: namespace, Gateway: waypoint})
 	if err != nil {
 		return nil, err
 	}
-	here := f.chooseWaypoint(waypoint)
+	here := sn.chooseWaypoint(waypoint)
 	r := &StatusReport{Namespace: here.namespace, Gateway: here.name, OK: true}
-	if !r.checkGateway(f) {
+	if !r.checkGateway(sn) {
 		return r, nil
 	}
-	g, _ := f.gateway(here)
+	g, _ := sn.gateway(here)
 	var proxies []*proxyStatus
 	w, err := readWaypointWorkload(ctx, k, here)
 	if kubectl.IsForbidden(err) && here.namespace == namespace {
 		r.addNotChecked("replicas", "the waypoint's Deployment", err)
-		w, err = decodeWorkload(slices.DeleteFunc(slices.Clone(f.Pods), func(p kubeObject) bool {
+		w, err = decodeWorkload(slices.DeleteFunc(slices.Clone(sn.Pods), func(p kubeObject) bool {
 			return p.Metadata.Labels[gatewayNameLabel] != here.name
 		}))
 	}
@@ -99,15 +99,15 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		r.checkWaypointPods(g, w)
 		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
-	r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(f))
+	r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(sn))
 	r.checkProxies(proxies)
 	r.checkGracePeriod(proxies)
-	r.checkPolicies(f, proxies)
+	r.checkPolicies(sn, proxies)
 	if g != nil {
-		f.readEnvoyFilters = func() (envoyfilter.Set, error) {
-			return envoyfilter.Read(ctx, k, &f.istio, here.namespace)
+		sn.readEnvoyFilters = func() (envoyfilter.Set, error) {
+			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
 		}
-		r.checkEnvoyFilterVersions(f, proxies, func(version string) string {
+		r.checkEnvoyFilterVersions(sn, proxies, func(version string) string {
 			var gateway envoyfilter.Gateway
 			_ = json.Unmarshal(g.raw, &gateway) // the API server has validated it
 			return gateway.PinCommand(k, version)
@@ -117,56 +117,56 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 }
 
 // chooseWaypoint returns the waypoint that name, which may be empty, stands for.
-// That is a waypoint of another namespace if f uses one and has no match.
-func (f *Snapshot) chooseWaypoint(name string) waypointRef {
-	names := f.waypointNames()
-	if f.unread[gatewayKind] != nil {
-		for i := range f.Pods {
-			if p := &f.Pods[i]; p.isGatewayService() && p.Metadata.Labels[gatewayNameLabel] != "" {
+// That is a waypoint of another namespace if sn uses one and has no match.
+func (sn *Snapshot) chooseWaypoint(name string) waypointRef {
+	names := sn.waypointNames()
+	if sn.unread[gatewayKind] != nil {
+		for i := range sn.Pods {
+			if p := &sn.Pods[i]; p.isGatewayService() && p.Metadata.Labels[gatewayNameLabel] != "" {
 				addOnce(&names, "%s", p.Metadata.Labels[gatewayNameLabel])
 			}
 		}
 	}
 	if !slices.Contains(names, name) && (name != "" || len(names) == 0) {
-		for _, o := range slices.Concat([]kubeObject{f.Namespace}, f.Services, f.entries, f.Pods) {
-			if w := f.effectiveWaypoint(&o); w.name != "" && w.namespace != f.namespaceName() &&
+		for _, o := range slices.Concat([]kubeObject{sn.Namespace}, sn.Services, sn.entries, sn.Pods) {
+			if w := sn.effectiveWaypoint(&o); w.name != "" && w.namespace != sn.namespaceName() &&
 				(name == "" || name == w.name) {
 				return w
 			}
 		}
 	}
-	return waypointRef{f.namespaceName(), cmp.Or(name, replicas.ChooseDefaultWaypointName(names))}
+	return waypointRef{sn.namespaceName(), cmp.Or(name, replicas.ChooseDefaultWaypointName(names))}
 }
 
 // scope returns the namespaces whose labels and policies the report covers.
-func (r *StatusReport) scope(f *Snapshot) []*Snapshot {
-	if r.Namespace != f.namespaceName() {
-		return []*Snapshot{f}
+func (r *StatusReport) scope(sn *Snapshot) []*Snapshot {
+	if r.Namespace != sn.namespaceName() {
+		return []*Snapshot{sn}
 	}
 	// Leave out the namespaces that use only other waypoints of this one.
-	return slices.DeleteFunc(f.withUsers(), func(n *Snapshot) bool {
-		return n != f && !slices.ContainsFunc(
+	return slices.DeleteFunc(sn.withUsers(), func(n *Snapshot) bool {
+		return n != sn && !slices.ContainsFunc(
 			slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods),
 			func(o kubeObject) bool {
 				w := n.effectiveWaypoint(&o)
 				canary, _ := waypointFromLabels(&o, canaryLabel, canaryNamespaceLabel)
-				_, missing := f.gateway(w)
+				_, missing := sn.gateway(w)
 				return missing || w == r.waypoint() || canary == r.waypoint()
 			})
 	})
 }
 
 // checkGateway reports whether the Gateway may exist and be a waypoint.
-func (r *StatusReport) checkGateway(f *Snapshot) bool {
-	switch g, missing := f.gateway(r.waypoint()); {
+func (r *StatusReport) checkGateway(sn *Snapshot) bool {
+	switch g, missing := sn.gateway(r.waypoint()); {
 	case g == nil && !missing:
 		r.addNotChecked("gateway", "Gateway "+r.waypoint().String(),
-			cmp.Or(f.in(r.Namespace).unread[gatewayKind], errors.New("it was not read")))
+			cmp.Or(sn.in(r.Namespace).unread[gatewayKind], errors.New("it was not read")))
 		return true
 	case g == nil:
 		r.addCheck("gateway", Failed,
 			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace,
-				existingWaypointsHint(f.in(r.Namespace).waypointNames())),
+				existingWaypointsHint(sn.in(r.Namespace).waypointNames())),
 			"Check the name and the namespace (-n), or create the waypoint.")
 		return false
 	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):

@@ -108,11 +108,11 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		{name: "the same by service account", policies: list{deny(`"notServiceAccounts":["waypoint"]`)}},
 		{name: "pods deny plaintext", policies: list{deny(`"notPrincipals":["*"]`)}},
 	} {
-		f := twoWaypoints(t, c.policies, c.edits...)
+		sn := twoWaypoints(t, c.policies, c.edits...)
 		loaded := &loadedPolicies{enforced: map[string]bool{"shop/a": true, "shop/b": true}}
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
 		clusters := cmp.Or(c.clusters, `{"name":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`)
-		r.checkPolicies(f, []*proxyStatus{{ready: true, policies: loaded, clusters: []byte(clusters)}})
+		r.checkPolicies(sn, []*proxyStatus{{ready: true, policies: loaded, clusters: []byte(clusters)}})
 		var failures []string
 		for _, check := range r.Checks {
 			if check.Result == Failed {
@@ -137,13 +137,13 @@ func TestCanaryMayRestoreEnforcement(t *testing.T) {
 		{"policy on the primary", old, 10, false}, {"policy on the primary", old, 0, false},
 		{"policy on the canary", second, 100, true}, {"policy on the canary", second, 0, true},
 	} {
-		f := twoWaypoints(t, []string{c.policy}, `"svc":""`, half)
-		steps, _, err := PlanCanaryTrafficShift(f,
+		sn := twoWaypoints(t, []string{c.policy}, `"svc":""`, half)
+		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: c.percent})
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e := f.Effects(nil, "second", steps); (len(e.Unsafe) > 0) != c.unsafe || !c.unsafe && len(e.Intended) == 0 {
+		if e := sn.Effects(nil, "second", steps); (len(e.Unsafe) > 0) != c.unsafe || !c.unsafe && len(e.Intended) == 0 {
 			t.Errorf("%s, from 50%% to %d%%: got %+v, want unsafe %v", c.name, c.percent, e, c.unsafe)
 		}
 	}
@@ -152,11 +152,11 @@ func TestCanaryMayRestoreEnforcement(t *testing.T) {
 func TestRetargetingMustNotAffectOtherServices(t *testing.T) {
 	const web = `{"kind":"Service","apiVersion":"v1","metadata":{"name":"web","namespace":"shop","labels":{` +
 		`"istio.io/use-waypoint":"second"}},"spec":{"ports":[{"name":"http","port":80}]}}`
-	f := twoWaypoints(t, []string{web, gatewayPolicy("a", onlyGET, "waypoint")})
-	steps, _, err := PlanCanaryTrafficShift(f,
+	sn := twoWaypoints(t, []string{web, gatewayPolicy("a", onlyGET, "waypoint")})
+	steps, _, err := PlanCanaryTrafficShift(sn,
 		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
 	const want = "would also apply to Service shop/web"
-	if e := f.Effects(nil, "second", steps); err != nil || !strings.Contains(fmt.Sprint(e.Fixes), want) {
+	if e := sn.Effects(nil, "second", steps); err != nil || !strings.Contains(fmt.Sprint(e.Fixes), want) {
 		t.Errorf("canary 100%%: got %+v and error %v, want the fix %q", e, err, want)
 	}
 }

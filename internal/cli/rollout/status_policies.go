@@ -95,18 +95,18 @@ func pitfallResult(id string, isEnforced, waypointHasPolicies bool) CheckResult 
 
 // checkPolicies checks every policy and extension in the report's scope: that
 // its targets exist and have a waypoint, and that the replicas have loaded it.
-func (r *StatusReport) checkPolicies(f *Snapshot, proxies []*proxyStatus) {
-	if f.meshWideErr != nil {
-		r.addNotChecked("policy", "mesh-wide policies", f.meshWideErr)
+func (r *StatusReport) checkPolicies(sn *Snapshot, proxies []*proxyStatus) {
+	if sn.meshWideErr != nil {
+		r.addNotChecked("policy", "mesh-wide policies", sn.meshWideErr)
 	}
-	objects := f.objects()
-	view := f.view(objects, r.waypoint(), true)
-	set, err := f.parseView(view)
+	objects := sn.objects()
+	view := sn.view(objects, r.waypoint(), true)
+	set, err := sn.parseView(view)
 	otherSet := set
-	if other := f.view(objects, r.waypoint(), false); err == nil && !bytes.Equal(view, other) {
-		otherSet, err = f.parseView(other)
+	if other := sn.view(objects, r.waypoint(), false); err == nil && !bytes.Equal(view, other) {
+		otherSet, err = sn.parseView(other)
 	}
-	scope := r.scope(f)
+	scope := r.scope(sn)
 	// Without these, the model would take their objects to be missing.
 	for _, n := range scope {
 		err = cmp.Or(err, n.unread["namespace"], n.unread[serviceKind], n.unread[gatewayKind], n.unread[policyKind])
@@ -116,19 +116,19 @@ func (r *StatusReport) checkPolicies(f *Snapshot, proxies []*proxyStatus) {
 		return
 	}
 	c := &policyChecker{
-		report: r, cluster: f, scope: scope, objects: objects, set: set, otherSet: otherSet,
-		enforcement: f.enforcements(set), otherEnforcement: f.enforcements(otherSet), proxies: r.withPolicies(proxies),
+		report: r, cluster: sn, scope: scope, objects: objects, set: set, otherSet: otherSet,
+		enforcement: sn.enforcements(set), otherEnforcement: sn.enforcements(otherSet), proxies: r.withPolicies(proxies),
 	}
 	c.findTraffic()
 	c.hasPolicies = slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 		return slices.ContainsFunc(c.enforcement(&p.Policy).By, c.isHere)
 	})
-	all := slices.Clone(f.meshWide)
-	for _, n := range append([]*Snapshot{f}, f.others...) {
+	all := slices.Clone(sn.meshWide)
+	for _, n := range append([]*Snapshot{sn}, sn.others...) {
 		all = slices.Concat(all, n.policies, n.extensionResources)
 	}
 	for i := range all {
-		c.check(&all[i], slices.Contains(scope, f.in(all[i].namespace())))
+		c.check(&all[i], slices.Contains(scope, sn.in(all[i].namespace())))
 	}
 	c.checkPodsAdmit(all)
 	c.checkCanaries()
@@ -141,14 +141,14 @@ func (r *StatusReport) checkPolicies(f *Snapshot, proxies []*proxyStatus) {
 
 // enforcements returns a function that finds the enforcers of a policy in set.
 // It assumes that the Gateways of unreadable namespaces exist.
-func (f *Snapshot) enforcements(set *manifest.Set) func(*istio.Policy) istio.Enforcement {
+func (sn *Snapshot) enforcements(set *manifest.Set) func(*istio.Policy) istio.Enforcement {
 	model := set.Mesh
 	model.Gateways = slices.Clone(model.Gateways)
 	for _, s := range model.Services {
 		if s.Waypoint == nil {
 			continue
 		}
-		if g, missing := f.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
+		if g, missing := sn.gateway(waypointRef{s.Waypoint.Namespace, s.Waypoint.Name}); g == nil && !missing {
 			model.Gateways = append(model.Gateways,
 				istio.Gateway{Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
 		}

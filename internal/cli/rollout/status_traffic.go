@@ -24,20 +24,20 @@ const (
 
 // checkTrafficUsesWaypoint checks every waypoint label in the report's scope,
 // and returns the pods behind the waypoint.
-func (r *StatusReport) checkTrafficUsesWaypoint(f *Snapshot) (backends []*kubeObject) {
-	g, _ := f.gateway(r.waypoint())
+func (r *StatusReport) checkTrafficUsesWaypoint(sn *Snapshot) (backends []*kubeObject) {
+	g, _ := sn.gateway(r.waypoint())
 	used, labeled, unknown := false, false, false
-	for _, n := range r.scope(f) {
+	for _, n := range r.scope(sn) {
 		if err := joinUnread(n.unread); err != nil {
 			r.addNotChecked("binding", "some resources of namespace "+n.namespaceName(), err)
 			unknown = unknown || cmp.Or(n.unread["namespace"], n.unread[serviceKind]) != nil
 		}
-		pods, uses := r.checkLabels(f, n, g)
+		pods, uses := r.checkLabels(sn, n, g)
 		backends, used = append(backends, pods...), used || uses
 		labeled = labeled || n.namespaceWaypoint() == r.waypoint()
 	}
-	if g != nil && g.isShared() && f.usersErr != nil && r.Namespace == f.namespaceName() {
-		r.addNotChecked("binding", "other namespaces that use the waypoint", f.usersErr)
+	if g != nil && g.isShared() && sn.usersErr != nil && r.Namespace == sn.namespaceName() {
+		r.addNotChecked("binding", "other namespaces that use the waypoint", sn.usersErr)
 		unknown = true
 	}
 	switch {
@@ -64,9 +64,9 @@ func (r *StatusReport) describe(o *kubeObject) string {
 // checkLabels checks the labels in the namespace n. It returns the pods behind
 // the waypoint, and whether anything is meant to use it. The waypoint's Gateway
 // g is nil if it could not be read.
-func (r *StatusReport) checkLabels(f, n *Snapshot, g *kubeObject) (backends []*kubeObject, used bool) {
+func (r *StatusReport) checkLabels(sn, n *Snapshot, g *kubeObject) (backends []*kubeObject, used bool) {
 	here := r.waypoint()
-	r.checkLabelTargets(f, n)
+	r.checkLabelTargets(sn, n)
 	takesPods := g != nil && g.takes("workload")
 	var services []*kubeObject
 	for _, o := range slices.Concat(n.Services, n.entries) {
@@ -81,13 +81,13 @@ func (r *StatusReport) checkLabels(f, n *Snapshot, g *kubeObject) (backends []*k
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
 		case w == here && o.Spec.ClusterIP == "None" && o.Spec.Selector != nil:
 			if !takesPods {
-				r.addBypass(f, n, &o, "is headless", "Label the waypoint "+waypointForLabel+
+				r.addBypass(sn, n, &o, "is headless", "Label the waypoint "+waypointForLabel+
 					"=all, or give the Service a cluster IP.")
 			}
 		case w == here && !labeled && g != nil && !g.takes("service"):
-			r.addBypass(f, n, &o, "needs a waypoint for Services", "Label the waypoint "+waypointForLabel+
+			r.addBypass(sn, n, &o, "needs a waypoint for Services", "Label the waypoint "+waypointForLabel+
 				"=all, or the Service "+useWaypointLabel+"=none.")
-		case r.checkWaypointBinding(f, n, &o):
+		case r.checkWaypointBinding(sn, n, &o):
 			services, used = append(services, &o), true
 		}
 	}
@@ -130,9 +130,9 @@ func (r *StatusReport) checkLabels(f, n *Snapshot, g *kubeObject) (backends []*k
 // addBypass reports that requests to the Service s of namespace n bypass the
 // waypoint in spite of its label. That is a failure if it evades a policy of
 // the waypoint and no other Service leads to the same pods through it.
-func (r *StatusReport) addBypass(f, n *Snapshot, s *kubeObject, reason, hint string) {
+func (r *StatusReport) addBypass(sn, n *Snapshot, s *kubeObject, reason, hint string) {
 	result := Warning
-	guarded := slices.ContainsFunc(f.in(r.Namespace).policies, func(p kubeObject) bool {
+	guarded := slices.ContainsFunc(sn.in(r.Namespace).policies, func(p kubeObject) bool {
 		return p.targetsGateway(r.Gateway) && !p.isDryRun()
 	})
 	companion := s.Spec.ClusterIP == "None" && slices.ContainsFunc(n.Services, func(o kubeObject) bool {
@@ -146,14 +146,14 @@ func (r *StatusReport) addBypass(f, n *Snapshot, s *kubeObject, reason, hint str
 
 // checkLabelTargets reports the labels in the namespace n that name something
 // other than a waypoint. Istio then sends the traffic straight to the pods.
-func (r *StatusReport) checkLabelTargets(f, n *Snapshot) {
+func (r *StatusReport) checkLabelTargets(sn, n *Snapshot) {
 	reported := map[string]bool{}
 	for _, o := range slices.Concat([]kubeObject{n.Namespace}, n.Services, n.entries, n.Pods) {
 		for _, label := range [][2]string{
 			{useWaypointLabel, waypointNamespaceLabel}, {canaryLabel, canaryNamespaceLabel},
 		} {
 			w, _ := waypointFromLabels(&o, label[0], label[1])
-			g, missing := f.gateway(w)
+			g, missing := sn.gateway(w)
 			problem := "does not exist"
 			switch c := o.findCondition(waypointBoundCondition); {
 			case w.name == "" || w == r.waypoint() || o.isFinished() || o.Metadata.DeletionTimestamp != "":
@@ -221,7 +221,7 @@ func (r *StatusReport) checkZtunnel(ctx context.Context, k kubectl.Command, pods
 //
 // It returns false, and adds no check, if o is not labeled to use that waypoint
 // as either its primary or its canary. n is the namespace of o.
-func (r *StatusReport) checkWaypointBinding(f, n *Snapshot, o *kubeObject) bool {
+func (r *StatusReport) checkWaypointBinding(sn, n *Snapshot, o *kubeObject) bool {
 	here, name := r.waypoint(), r.describe(o)
 	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel +
 		" label and allowedRoutes."
@@ -238,11 +238,11 @@ func (r *StatusReport) checkWaypointBinding(f, n *Snapshot, o *kubeObject) bool 
 		needs := fmt.Sprintf("A canary requires Istio 1.%d or later.", firstCanaryRelease)
 		switch {
 		case rejected:
-		case f.istio.OlderThan(firstCanaryRelease):
-			r.addCheck("binding", Failed, claim+": no (istiod "+f.istio.Version+" ignores the canary label)", needs)
+		case sn.istio.OlderThan(firstCanaryRelease):
+			r.addCheck("binding", Failed, claim+": no (istiod "+sn.istio.Version+" ignores the canary label)", needs)
 			return true
-		case f.istio.VersionErr != nil && c != nil && c.Status == "True":
-			r.addNotChecked("binding", "whether "+claim, f.istio.VersionErr)
+		case sn.istio.VersionErr != nil && c != nil && c.Status == "True":
+			r.addNotChecked("binding", "whether "+claim, sn.istio.VersionErr)
 			return true
 		}
 	}
@@ -257,24 +257,24 @@ func (r *StatusReport) checkWaypointBinding(f, n *Snapshot, o *kubeObject) bool 
 // isInAmbientMesh reports whether ztunnel handles the traffic of pod p. It
 // checks the labels as well as the annotation, because the annotation is not
 // removed if istio-cni is not running.
-func (f *Snapshot) isInAmbientMesh(p *kubeObject) bool {
-	return mesh.IsAmbient(p.Metadata.Labels, f.Namespace.Metadata.Labels) &&
+func (sn *Snapshot) isInAmbientMesh(p *kubeObject) bool {
+	return mesh.IsAmbient(p.Metadata.Labels, sn.Namespace.Metadata.Labels) &&
 		p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
 
 // checkAmbientEnrollment checks that the pods behind the waypoint, and the
 // namespace's other pods, are in the ambient mesh. Only ztunnel sends traffic
 // to a waypoint.
-func (r *StatusReport) checkAmbientEnrollment(f *Snapshot, backends, clients []*kubeObject) {
+func (r *StatusReport) checkAmbientEnrollment(sn *Snapshot, backends, clients []*kubeObject) {
 	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
-	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
-		hint = "Enroll the namespace: kubectl label namespace " + f.namespaceName() + " --overwrite " +
+	if sn.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
+		hint = "Enroll the namespace: kubectl label namespace " + sn.namespaceName() + " --overwrite " +
 			dataplaneModeLabel + "=ambient"
 	}
 	var outside, bypassing []string
 	for _, p := range backends {
 		switch {
-		case f.isInAmbientMesh(p):
+		case sn.isInAmbientMesh(p):
 		case p.Metadata.Annotations[sidecarStatusAnnotation] != "":
 			// A sidecar pod is in the mesh, but its own requests bypass
 			// waypoints.
@@ -292,7 +292,7 @@ func (r *StatusReport) checkAmbientEnrollment(f *Snapshot, backends, clients []*
 			fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
 	}
 	for _, p := range clients {
-		if !f.isInAmbientMesh(p) {
+		if !sn.isInAmbientMesh(p) {
 			bypassing = append(bypassing, p.Metadata.Name)
 		}
 	}

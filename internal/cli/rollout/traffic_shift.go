@@ -12,12 +12,12 @@ import (
 // The first list of steps checks that the previous waypoint exists and changes
 // the Service's labels. The second list must run afterward. It waits for istiod
 // to apply the change, and removes annotations that are no longer needed.
-func (f *Snapshot) shiftSteps(
+func (sn *Snapshot) shiftSteps(
 	s *kubeObject, newWaypoint waypointRef, percent int,
 ) (steps, after []KubectlStep, err error) {
 	own, named := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
-	rest := f.fallbackWaypoint(s, newWaypoint) // the waypoint for the remaining traffic
+	rest := sn.fallbackWaypoint(s, newWaypoint) // the waypoint for the remaining traffic
 	if shared && own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0" {
 		canary = newWaypoint // left by an interrupted rollback, and removed like our own
 	}
@@ -25,7 +25,7 @@ func (f *Snapshot) shiftSteps(
 		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
 			"0%% --name %s\"", describeObject(s), canary, canary.name)
 	}
-	if inherited, _ := declaredCanary(s, &f.Namespace); !shared && inherited == newWaypoint && percent == 0 {
+	if inherited, _ := declaredCanary(s, &sn.Namespace); !shared && inherited == newWaypoint && percent == 0 {
 		return nil, nil, fmt.Errorf("%s inherits its canary from its namespace: stop it with \"kubectl label "+
 			"namespace %s %s-\"", describeObject(s), s.namespace(), canaryLabel)
 	}
@@ -70,7 +70,7 @@ func (f *Snapshot) shiftSteps(
 		}
 		steps = append(steps, newSetLabelsStep(s, labels))
 	}
-	after = f.shiftWaitSteps(s, newWaypoint, rest, percent)
+	after = sn.shiftWaitSteps(s, newWaypoint, rest, percent)
 	if shared && canary == newWaypoint && percent%100 == 0 {
 		after = append(after, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: nil}))
 	}
@@ -82,7 +82,7 @@ func (f *Snapshot) shiftSteps(
 
 // shiftWaitSteps returns the steps that wait until istiod reports that Service
 // s is bound to the intended waypoints.
-func (f *Snapshot) shiftWaitSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []KubectlStep {
+func (sn *Snapshot) shiftWaitSteps(s *kubeObject, newWaypoint, rest waypointRef, percent int) []KubectlStep {
 	switch {
 	case percent == 100:
 		return []KubectlStep{waitBindingStep(s, newWaypoint, false)}
@@ -105,8 +105,8 @@ const canaryRejectedMessage = "Canary waypoint not attached"
 // have not been moved yet. If the Service has already been moved completely,
 // the result is the waypoint that it used before. The result is the zero value
 // if the Service had no waypoint.
-func (f *Snapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
-	now := f.effectiveWaypoint(s)
+func (sn *Snapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypointRef {
+	now := sn.effectiveWaypoint(s)
 	if now != rolledOut {
 		return now
 	}
@@ -116,8 +116,8 @@ func (f *Snapshot) fallbackWaypoint(s *kubeObject, rolledOut waypointRef) waypoi
 	case kept:
 		return waypointRef{s.Metadata.Namespace, old}
 	}
-	if p := f.namespaceWaypoint(); p != rolledOut {
-		return p
+	if r := sn.namespaceWaypoint(); r != rolledOut {
+		return r
 	}
 	return waypointRef{}
 }

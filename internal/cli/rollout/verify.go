@@ -118,13 +118,13 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 // Run then watches that traffic for the duration watch and returns what it saw.
 // If requests fail because of the move, Run restores the labels and returns an
 // error.
-func (f *Snapshot) Run(
+func (sn *Snapshot) Run(
 	ctx context.Context, k kubectl.Command, waypoint string, steps []KubectlStep, watch time.Duration,
 	out, log io.Writer,
 ) (verdict string, err error) {
 	err = RunKubectlSteps(ctx, k, steps, out, log)
-	w := waypointRef{f.namespaceName(), waypoint}
-	m := f.findMove(w, steps)
+	w := waypointRef{sn.namespaceName(), waypoint}
+	m := sn.findMove(w, steps)
 	if err == nil && len(m.undo) > 0 {
 		verdict, err = m.verify(ctx, k, w, watch, log)
 	}
@@ -143,8 +143,8 @@ type move struct {
 }
 
 // findMove returns the traffic that steps add to the waypoint w.
-func (f *Snapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
-	before, after := f.objects(), f.objects()
+func (sn *Snapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
+	before, after := sn.objects(), sn.objects()
 	for i := range steps {
 		after.apply(&steps[i])
 		if undo := steps[i].undo; undo != nil {
@@ -152,7 +152,7 @@ func (f *Snapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
 		}
 	}
 	share := func(s objectSet, key string) int {
-		canary, percent := f.canaryOf(s, key)
+		canary, percent := sn.canaryOf(s, key)
 		switch {
 		case canary == w:
 			return percent
@@ -161,15 +161,15 @@ func (f *Snapshot) findMove(w waypointRef, steps []KubectlStep) (m move) {
 		}
 		return 0
 	}
-	for i := range f.Services {
-		s := &f.Services[i]
+	for i := range sn.Services {
+		s := &sn.Services[i]
 		key := objectKey(s.Kind, s.Metadata.Namespace, s.Metadata.Name)
 		if share(after, key) <= share(before, key) {
 			continue
 		}
 		m.services = append(m.services, s.Metadata.Name+"."+s.Metadata.Namespace+".svc")
 		m.undo = append(m.undo, patchStep(s, jsonObject{"metadata": s.waypointMetadata()}))
-		if old := f.fallbackWaypoint(s, w); old != (waypointRef{}) && !slices.Contains(m.from, old) {
+		if old := sn.fallbackWaypoint(s, w); old != (waypointRef{}) && !slices.Contains(m.from, old) {
 			m.from = append(m.from, old)
 		}
 	}

@@ -29,19 +29,19 @@ type waypointCutoverPlan struct {
 	shiftCommands []KubectlStep
 }
 
-// addStepsForService adds to h the steps that safely shift percent of the
+// addStepsForService adds to p the steps that safely shift percent of the
 // connections to the Service s to newWaypoint. It returns the Service with the
 // labels that it will have after those steps. The caller must still add the
 // steps that set the final labels.
-func (h *waypointCutoverPlan) addStepsForService(
-	f *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
+func (p *waypointCutoverPlan) addStepsForService(
+	sn *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
 ) (*kubeObject, error) {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
-	rest := f.fallbackWaypoint(s, newWaypoint)
-	_, inheritsCanary := f.Namespace.Metadata.Labels[canaryLabel]
+	rest := sn.fallbackWaypoint(s, newWaypoint)
+	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
 	resumed := own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
-	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary ||
+	if rest.namespace != sn.namespaceName() || sn.findGateway(rest.name) == nil || inheritsCanary ||
 		shared && canary != newWaypoint && !resumed {
 		// There is no second waypoint, or the canary label is in use.
 		return s, nil
@@ -58,8 +58,8 @@ func (h *waypointCutoverPlan) addStepsForService(
 		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
 			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.setupSteps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
-		record(&h.setupSteps, newSetLabelsStep(s, labels))
+		record(&p.setupSteps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&p.setupSteps, newSetLabelsStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
@@ -67,7 +67,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
-		record(&h.shiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
+		record(&p.shiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
 			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
@@ -77,7 +77,7 @@ func (h *waypointCutoverPlan) addStepsForService(
 			prepare(newWaypoint)
 		}
 		if percent%100 == 0 {
-			record(&h.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
+			record(&p.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
@@ -92,8 +92,8 @@ func (h *waypointCutoverPlan) addStepsForService(
 // waypoints, in two phases. The first phase makes istiod configure the
 // receiving waypoint, and the second shifts the traffic to it. Each phase ends
 // with a pause for the configuration to propagate.
-func (h *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
-	for _, phase := range [][]KubectlStep{h.setupSteps, h.shiftCommands} {
+func (p *waypointCutoverPlan) listStepsInOrder() (steps []KubectlStep) {
+	for _, phase := range [][]KubectlStep{p.setupSteps, p.shiftCommands} {
 		if len(phase) > 0 {
 			steps = slices.Concat(steps, phase, []KubectlStep{newSleepStep(propagationDelay)})
 		}

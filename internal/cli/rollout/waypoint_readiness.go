@@ -76,9 +76,9 @@ type waypointWorkload struct {
 	pods       []replicas.Pod
 }
 
-func readWaypointWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointWorkload, error) {
+func readWaypointWorkload(ctx context.Context, k kubectl.Command, r waypointRef) (*waypointWorkload, error) {
 	var all objectList
-	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayNameLabel+"="+p.name); err != nil {
+	if err := k.Get(ctx, &all, "deployments,pods", "-n", r.namespace, "-l", gatewayNameLabel+"="+r.name); err != nil {
 		return nil, err
 	}
 	return decodeWorkload(all.Items)
@@ -126,28 +126,28 @@ type waypointReadinessCheck struct {
 	timeout time.Duration
 }
 
-// waitImageStep returns a step that waits until all pods of the waypoint p are
+// waitImageStep returns a step that waits until all pods of the waypoint r are
 // ready and run image. A nil image accepts any image.
-func (f *Snapshot) waitImageStep(p waypointRef, image *string) KubectlStep {
-	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
+func (sn *Snapshot) waitImageStep(r waypointRef, image *string) KubectlStep {
+	timeout := cmp.Or(sn.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args: []string{
-			"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String(),
+			"rollout", "status", "-n", r.namespace, "deployment/" + r.name, "--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &waypointReadinessCheck{waypoint: p, requiredImage: image, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: r, requiredImage: image, timeout: timeout},
 	}
 }
 
 // awaitFallbackWaypointStep returns a rollout step that waits until the
-// waypoint p, to which traffic is about to return, has at least one ready pod.
-func (f *Snapshot) awaitFallbackWaypointStep(p waypointRef) KubectlStep {
-	timeout := cmp.Or(f.PodWaitTimeout, DefaultTimeout)
+// waypoint r, to which traffic is about to return, has at least one ready pod.
+func (sn *Snapshot) awaitFallbackWaypointStep(r waypointRef) KubectlStep {
+	timeout := cmp.Or(sn.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
 		Args: []string{
-			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
+			"wait", "-n", r.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + r.name,
 			"--timeout=" + timeout.String(),
 		},
-		awaitedReadiness: &waypointReadinessCheck{waypoint: p, anyPod: true, timeout: timeout},
+		awaitedReadiness: &waypointReadinessCheck{waypoint: r, anyPod: true, timeout: timeout},
 	}
 }
 

@@ -107,7 +107,7 @@ func TestAwaitReadiness(t *testing.T) {
 // TestReadinessWaitsPrecedeLabelChanges verifies that each command waits for
 // the waypoint that gains traffic before it changes any label.
 func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
+	sn := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {
 		command string
 		percent int
@@ -122,7 +122,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 				return DeleteSteps(f, "cart-waypoint")
 			},
 		}[c.command]
-		steps, _, err := plan(f, DedicatedWaypointOptions{
+		steps, _, err := plan(sn, DedicatedWaypointOptions{
 			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
 		})
 		var awaited []string
@@ -137,7 +137,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 		if got := strings.Join(awaited, " "); err != nil || got != c.want {
 			t.Errorf("%s %d%% waits for %q (error %v), want %q", c.command, c.percent, got, err, c.want)
 		}
-		f = stateAfterSteps(t, f, steps)
+		sn = stateAfterSteps(t, sn, steps)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 // configured for a Service before it receives the first connection, and stays
 // configured until after the last one.
 func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
-	f := shopNamespaceState(t, "waypoint")
+	sn := shopNamespaceState(t, "waypoint")
 	for _, c := range []struct {
 		percent int
 		// want lists the Service's waypoints at each pause and at the end.
@@ -159,7 +159,7 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 		{0, "waypoint"},
 	} {
 		o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent}
-		steps, _, err := Apply(f, o)
+		steps, _, err := Apply(sn, o)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,7 +168,7 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 			if s.pauseDuration == 0 {
 				continue
 			}
-			interrupted := stateAfterSteps(t, f, steps[:i])
+			interrupted := stateAfterSteps(t, sn, steps[:i])
 			states = append(states, interrupted.formatWaypointsOfTestService())
 			again, _, err := Apply(interrupted, o)
 			if got := stateAfterSteps(t, interrupted, again).formatWaypointsOfTestService(); err != nil ||
@@ -177,8 +177,8 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 					c.percent, i, got, err, c.want)
 			}
 		}
-		f = stateAfterSteps(t, f, steps)
-		if got := strings.Join(append(states, f.formatWaypointsOfTestService()), " | "); got != c.want {
+		sn = stateAfterSteps(t, sn, steps)
+		if got := strings.Join(append(states, sn.formatWaypointsOfTestService()), " | "); got != c.want {
 			t.Errorf("at %d%%: states = %q, want %q", c.percent, got, c.want)
 		}
 	}

@@ -85,15 +85,15 @@ type FailureStats struct {
 // earlier and a later /top sample. A counter that was reset in between is
 // counted from zero.
 func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
-	w := IntervalStats{
+	s := IntervalStats{
 		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
 		Routes:   []RouteStats{},
 		Policies: []PolicyStats{},
 	}
-	w.Replicas = to.QueriedReplicas
-	w.Denials = to.Denials
-	w.Problems = to.Problems
-	w.NotReadyReason = to.NotReadyReason
+	s.Replicas = to.QueriedReplicas
+	s.Denials = to.Denials
+	s.Problems = to.Problems
+	s.NotReadyReason = to.NotReadyReason
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.CountingSince.Equal(to.CountingSince) {
 		for i := range from.RouteCounts {
@@ -112,7 +112,7 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 		if r.Requests == 0 {
 			continue
 		}
-		r.RequestsPerSecond, r.DeniedPerSecond = w.perSecond(r.Requests), w.perSecond(r.DeniedRequests)
+		r.RequestsPerSecond, r.DeniedPerSecond = s.perSecond(r.Requests), s.perSecond(r.DeniedRequests)
 		if passed := r.Requests - r.DeniedRequests; passed > 0 {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
 			r.AttemptErrorRatio = float64(r.Errors+r.Retries) / float64(passed+r.Retries)
@@ -120,18 +120,18 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 		durations := subtractHistograms(now.Durations, earlier.Durations)
 		r.P50LatencyMillis, r.P99LatencyMillis = latencyQuantileMillis(durations, 0.5),
 			latencyQuantileMillis(durations, 0.99)
-		w.Routes = append(w.Routes, r)
+		s.Routes = append(s.Routes, r)
 	}
-	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
-	w.computePolicyStats(from, to)
-	w.Failures = w.failureStats(from.FailureCounts, to.FailureCounts)
-	w.Retried = w.failureStats(from.Retried, to.Retried)
-	w.FailedOpen = w.failureStats(from.FailedOpen, to.FailedOpen)
-	w.ApplicationResponses = w.failureStats(from.AppClientErrors, to.AppClientErrors)
-	return w
+	slices.SortStableFunc(s.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
+	s.computePolicyStats(from, to)
+	s.Failures = s.failureStats(from.FailureCounts, to.FailureCounts)
+	s.Retried = s.failureStats(from.Retried, to.Retried)
+	s.FailedOpen = s.failureStats(from.FailedOpen, to.FailedOpen)
+	s.ApplicationResponses = s.failureStats(from.AppClientErrors, to.AppClientErrors)
+	return s
 }
 
-func (w *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []FailureStats {
+func (s *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []FailureStats {
 	type kind struct{ cause, cluster, service, route, id string }
 	of := func(f *diagnosis.FailureCount) kind {
 		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.FailureGroupID}
@@ -146,7 +146,7 @@ func (w *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []Failur
 		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
 			f.FailuresInWindow -= earlier
 		}
-		f.FailuresPerSecond = w.perSecond(f.FailuresInWindow)
+		f.FailuresPerSecond = s.perSecond(f.FailuresInWindow)
 		all = append(all, f)
 	}
 	slices.SortStableFunc(all, func(a, b FailureStats) int {
@@ -155,7 +155,7 @@ func (w *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []Failur
 	return all
 }
 
-func (w *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
+func (s *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
 	before := map[admin.DecisionCount]uint64{}
 	for _, p := range from.Decisions {
 		n := p.Decisions
@@ -169,8 +169,8 @@ func (w *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
 		if earlier := before[k]; earlier <= p.Decisions {
 			x.DecisionsInWindow -= earlier
 		}
-		x.DecisionsPerSecond = w.perSecond(x.DecisionsInWindow)
-		w.Policies = append(w.Policies, x)
+		x.DecisionsPerSecond = s.perSecond(x.DecisionsInWindow)
+		s.Policies = append(s.Policies, x)
 	}
 	denied := func(p *PolicyStats) int {
 		if p.Result == "denied" {
@@ -178,14 +178,14 @@ func (w *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
 		}
 		return 1
 	}
-	slices.SortStableFunc(w.Policies, func(a, b PolicyStats) int {
+	slices.SortStableFunc(s.Policies, func(a, b PolicyStats) int {
 		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.DecisionsInWindow, a.DecisionsInWindow),
 			cmp.Compare(b.Decisions, a.Decisions))
 	})
 }
 
-func (w *IntervalStats) perSecond(n uint64) float64 {
-	return float64(n) / max(w.DurationSeconds, 0.001)
+func (s *IntervalStats) perSecond(n uint64) float64 {
+	return float64(n) / max(s.DurationSeconds, 0.001)
 }
 
 // subtractHistograms returns the first latency histogram minus the second. Both

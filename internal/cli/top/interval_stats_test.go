@@ -44,7 +44,7 @@ func TestIntervalStatsTable(t *testing.T) {
 			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 557},
 			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 105},
 		}}
-	w := NewIntervalStats(from, to)
+	s := NewIntervalStats(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
 
   REQ/S  ERRORS  DENIED/S      P50      P99  ROUTE
@@ -56,7 +56,7 @@ func TestIntervalStatsTable(t *testing.T) {
           0.4            4  denied: no ALLOW policy matched (dry run)
            50          557  allowed by ALLOW shop/read
 `
-	if got := w.Table(20); got != want {
+	if got := s.Table(20); got != want {
 		t.Errorf("Table(20) =\n%s\nwant:\n%v", got, want)
 	}
 	const short = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
@@ -69,13 +69,13 @@ func TestIntervalStatsTable(t *testing.T) {
            10          105  denied by DENY shop/no-admin
                             … and 2 more
 `
-	if got := w.Table(1); got != short {
+	if got := s.Table(1); got != short {
 		t.Errorf("Table(1) =\n%s\nwant:\n%v", got, short)
 	}
-	if len(w.Routes) != 2 || w.Routes[0].Requests != 600 || w.Routes[0].ErrorRatio != 0.01 ||
-		w.Routes[0].P50LatencyMillis != 1 ||
-		w.Routes[0].P99LatencyMillis != 1 {
-		t.Errorf("routes = %+v, want two, the first with 600 requests, 1%% errors and a latency of 1ms", w.Routes)
+	if len(s.Routes) != 2 || s.Routes[0].Requests != 600 || s.Routes[0].ErrorRatio != 0.01 ||
+		s.Routes[0].P50LatencyMillis != 1 ||
+		s.Routes[0].P99LatencyMillis != 1 {
+		t.Errorf("routes = %+v, want two, the first with 600 requests, 1%% errors and a latency of 1ms", s.Routes)
 	}
 }
 
@@ -100,13 +100,13 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},
 	}
-	w := NewIntervalStats(from, to)
+	s := NewIntervalStats(from, to)
 	const want = `
   FAILURES/S  SINCE START  LAST SEEN  SERVICE  CAUSE
          5.0           52    10s ago   a.shop  no_endpoints: Service a.shop has no endpoint
            0            7    10s ago   a.shop  no_route: no rule is for the request's path
 `
-	if got := w.Table(20); !strings.HasSuffix(got, want) {
+	if got := s.Table(20); !strings.HasSuffix(got, want) {
 		t.Errorf("Table(20) =\n%s\nwant:\n%v", got, want)
 	}
 }

@@ -13,37 +13,37 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
 
-// Table formats w as text: the waypoint's own problems, followed by tables of
+// Table formats s as text: the waypoint's own problems, followed by tables of
 // routes, policies, denials and failure causes. Each table has at most maxRows
 // rows.
-func (w *IntervalStats) Table(maxRows int) string {
+func (s *IntervalStats) Table(maxRows int) string {
 	var b strings.Builder
-	w.writeSummary(&b)
-	for _, t := range []table{w.problemTable(), w.routeTable(), w.policyTable(), w.denialTable(), w.failureTable()} {
+	s.writeSummary(&b)
+	for _, t := range []table{s.problemTable(), s.routeTable(), s.policyTable(), s.denialTable(), s.failureTable()} {
 		t.write(&b, maxRows)
 	}
 	return b.String()
 }
 
-func (w *IntervalStats) writeSummary(b *strings.Builder) {
+func (s *IntervalStats) writeSummary(b *strings.Builder) {
 	var requests, errors, denied uint64
-	for i := range w.Routes {
-		requests += w.Routes[i].Requests
-		errors += w.Routes[i].Errors
-		denied += w.Routes[i].DeniedRequests
+	for i := range s.Routes {
+		requests += s.Routes[i].Requests
+		errors += s.Routes[i].Errors
+		denied += s.Routes[i].DeniedRequests
 	}
 	errorRate := "-"
 	if requests > denied {
 		errorRate = formatPercent(float64(errors) / float64(requests-denied))
 	}
-	fmt.Fprintf(b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.NodeID),
-		w.EndTime.Format(time.TimeOnly), formatRate(w.perSecond(requests)), errorRate, formatRate(w.perSecond(denied)))
-	if w.Replicas != nil {
-		fmt.Fprintf(b, "  %s", w.Replicas)
+	fmt.Fprintf(b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(s.NodeID),
+		s.EndTime.Format(time.TimeOnly), formatRate(s.perSecond(requests)), errorRate, formatRate(s.perSecond(denied)))
+	if s.Replicas != nil {
+		fmt.Fprintf(b, "  %s", s.Replicas)
 	}
 	b.WriteByte('\n')
-	if w.NotReadyReason != "" {
-		fmt.Fprintf(b, "NOT READY: %s\n", w.NotReadyReason)
+	if s.NotReadyReason != "" {
+		fmt.Fprintf(b, "NOT READY: %s\n", s.NotReadyReason)
 	}
 }
 
@@ -83,12 +83,12 @@ func printable(text string) string {
 	}, text)
 }
 
-func (w *IntervalStats) problemTable() table {
+func (s *IntervalStats) problemTable() table {
 	t := table{header: []string{"FOR", "PROBLEM"}}
 	// Ignored settings come last, so that they cannot push out the others.
 	for _, minor := range []bool{false, true} {
-		for i := range w.Problems {
-			p := &w.Problems[i]
+		for i := range s.Problems {
+			p := &s.Problems[i]
 			if minor != (p.Kind == problems.ConfigPartlySupported) {
 				continue
 			}
@@ -96,23 +96,23 @@ func (w *IntervalStats) problemTable() table {
 			if p.AffectedScope != "" {
 				text += " (" + p.AffectedScope + ")"
 			}
-			t.add(w.age(p.Since), text)
+			t.add(s.age(p.Since), text)
 		}
 	}
 	return t
 }
 
-func (w *IntervalStats) routeTable() table {
+func (s *IntervalStats) routeTable() table {
 	t := table{header: []string{"REQ/S", "ERRORS", "DENIED/S", "P50", "P99", "ROUTE"}}
 	hasRetries := false
-	for i := range w.Routes {
-		hasRetries = hasRetries || w.Routes[i].Retries > 0
+	for i := range s.Routes {
+		hasRetries = hasRetries || s.Routes[i].Retries > 0
 	}
 	if hasRetries {
 		t.header = slices.Insert(t.header, 2, "BEFORE RETRIES")
 	}
-	for i := range w.Routes {
-		r := &w.Routes[i]
+	for i := range s.Routes {
+		r := &s.Routes[i]
 		cells := []string{formatRate(r.RequestsPerSecond), formatPercent(r.ErrorRatio)}
 		if hasRetries {
 			cells = append(cells, formatPercent(r.AttemptErrorRatio))
@@ -120,51 +120,51 @@ func (w *IntervalStats) routeTable() table {
 		t.add(append(cells, formatRate(r.DeniedPerSecond), formatMillis(r.P50LatencyMillis),
 			formatMillis(r.P99LatencyMillis), formatRoute(r))...)
 	}
-	if len(w.Routes) == 0 {
+	if len(s.Routes) == 0 {
 		t.add("-", "-", "-", "-", "-", "no requests")
 	}
 	return t
 }
 
-func (w *IntervalStats) policyTable() table {
+func (s *IntervalStats) policyTable() table {
 	t := table{header: []string{"DECISIONS/S", "SINCE START", "POLICY"}}
-	for i := range w.Policies {
-		p := &w.Policies[i]
+	for i := range s.Policies {
+		p := &s.Policies[i]
 		t.add(formatRate(p.DecisionsPerSecond), strconv.FormatUint(p.Decisions, 10), formatPolicy(p))
 	}
-	if len(w.Policies) == 0 {
+	if len(s.Policies) == 0 {
 		t.add("-", "-", "no policies")
 	}
 	return t
 }
 
-func (w *IntervalStats) denialTable() table {
+func (s *IntervalStats) denialTable() table {
 	t := table{header: []string{"LAST SEEN", "SERVICE", "DENIAL"}}
-	for _, r := range w.Denials {
-		t.add(w.age(r.At)+" ago", shortHost(r.Service), r.Reason)
+	for _, r := range s.Denials {
+		t.add(s.age(r.At)+" ago", shortHost(r.Service), r.Reason)
 	}
 	return t
 }
 
-func (w *IntervalStats) failureTable() table {
+func (s *IntervalStats) failureTable() table {
 	t := table{header: []string{"FAILURES/S", "SINCE START", "LAST SEEN", "SERVICE", "CAUSE"}}
 	add := func(label string, list []FailureStats) {
 		for i := range list {
 			f := &list[i]
-			t.add(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.Count, 10), w.age(f.LastFailureAt)+" ago",
+			t.add(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.Count, 10), s.age(f.LastFailureAt)+" ago",
 				shortHost(f.Service), cmp.Or(label, f.Cause.String())+": "+f.Reason)
 		}
 	}
-	add("failed open", w.FailedOpen)
-	add("", w.Failures)
-	add("hidden by retries", w.Retried)
-	add("application", w.ApplicationResponses)
+	add("failed open", s.FailedOpen)
+	add("", s.Failures)
+	add("hidden by retries", s.Retried)
+	add("application", s.ApplicationResponses)
 	return t
 }
 
 // age returns the time from t until the end of the interval.
-func (w *IntervalStats) age(t time.Time) string {
-	return max(w.EndTime.Sub(t), 0).Round(time.Second).String()
+func (s *IntervalStats) age(t time.Time) string {
+	return max(s.EndTime.Sub(t), 0).Round(time.Second).String()
 }
 
 // shortHost shortens cart.shop.svc.cluster.local to cart.shop.

@@ -86,39 +86,39 @@ type manifestIndex struct {
 // If the demo is running, pass its waypoint as running, so that a generated
 // waypoint keeps its name.
 func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []File, generated []string) {
-	o := &manifestIndex{
+	mi := &manifestIndex{
 		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
 		subsets: map[string][]map[string]string{},
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {
-		o.hostParser.addKnown(r)
+		mi.hostParser.addKnown(r)
 	}
 	for _, r := range resources {
-		o.recordDefinition(r)
-		o.collectReferences(r)
+		mi.recordDefinition(r)
+		mi.collectReferences(r)
 	}
-	if o.hasWaypoint && o.definedObjects["Service"] {
+	if mi.hasWaypoint && mi.definedObjects["Service"] {
 		return userFiles, nil
 	}
-	hasPolicy := o.definedObjects["AuthorizationPolicy"]
-	guessed := o.guessWaypoint(resources)
+	hasPolicy := mi.definedObjects["AuthorizationPolicy"]
+	guessed := mi.guessWaypoint(resources)
 	var text strings.Builder
 	for _, r := range readValidResources(defaults) {
 		switch {
-		case r.Kind == "Gateway" && !o.hasWaypoint:
-			w := o.chooseWaypointName(cmp.Or(running, guessed, Waypoint{r.Namespace, r.Name}))
+		case r.Kind == "Gateway" && !mi.hasWaypoint:
+			w := mi.chooseWaypointName(cmp.Or(running, guessed, Waypoint{r.Namespace, r.Name}))
 			fmt.Fprintf(&text, waypointTemplate, w.Name, w.Namespace)
-		case r.Kind == "Gateway", r.Kind == "AuthorizationPolicy" && hasPolicy, o.definedObjects[r.String()]:
+		case r.Kind == "Gateway", r.Kind == "AuthorizationPolicy" && hasPolicy, mi.definedObjects[r.String()]:
 		default:
-			o.recordDefinition(r)
+			mi.recordDefinition(r)
 			fmt.Fprintf(&text, "\n--- %s\n", withNamespace(r))
 		}
 	}
 	return append(slices.Clone(userFiles),
 		File{Name: "defaults", BuiltIn: true, Data: []byte(text.String())},
-		File{Name: "generated manifests", Data: o.generateMissingManifests()},
-	), o.generated
+		File{Name: "generated manifests", Data: mi.generateMissingManifests()},
+	), mi.generated
 }
 
 // withNamespace returns the JSON of a built-in object with an explicit
@@ -150,30 +150,30 @@ func serviceKey(namespace, name string) string { return "Service " + namespace +
 
 // recordDefinition records in the index that the user's manifests define the
 // Kubernetes object r.
-func (o *manifestIndex) recordDefinition(r *manifest.UndecodedResource) {
+func (mi *manifestIndex) recordDefinition(r *manifest.UndecodedResource) {
 	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
 	}
-	o.definedObjects[r.Kind], o.definedObjects[r.String()] = true, true
+	mi.definedObjects[r.Kind], mi.definedObjects[r.String()] = true, true
 	outline := decodePartialObject(r)
 	switch spec := &outline.Spec; {
 	case r.Kind == "Gateway":
-		o.hasWaypoint = o.hasWaypoint || isWaypointForServices(spec.GatewayClassName, outline.Metadata.Labels)
+		mi.hasWaypoint = mi.hasWaypoint || isWaypointForServices(spec.GatewayClassName, outline.Metadata.Labels)
 	case r.Kind == "Pod":
-		o.pods = append(o.pods, namespacedPodLabels{r.Namespace, outline.Metadata.Labels})
+		mi.pods = append(mi.pods, namespacedPodLabels{r.Namespace, outline.Metadata.Labels})
 	case r.Group() == "apps":
-		o.pods = append(o.pods, namespacedPodLabels{r.Namespace, spec.Template.Metadata.Labels})
+		mi.pods = append(mi.pods, namespacedPodLabels{r.Namespace, spec.Template.Metadata.Labels})
 	case r.Kind == "ServiceEntry":
 		for _, host := range spec.Hosts {
-			namespace, name, _ := o.hostParser.parseServiceHost(host, r.Namespace)
-			o.externalHosts[serviceKey(namespace, name)] = true
+			namespace, name, _ := mi.hostParser.parseServiceHost(host, r.Namespace)
+			mi.externalHosts[serviceKey(namespace, name)] = true
 		}
 	}
 }
 
 // collectReferences records the objects that r refers to, unless the demo skips
 // r.
-func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
+func (mi *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	spec := &decodePartialObject(r).Spec
 	switch r.Kind {
 	case "VirtualService":
@@ -181,20 +181,20 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 			return
 		}
 		for _, host := range spec.Hosts {
-			o.addHost(host, r.Namespace, 0)
+			mi.addHost(host, r.Namespace, 0)
 		}
 	case "HTTPRoute", "GRPCRoute":
 		if !slices.ContainsFunc(spec.ParentRefs, func(p objectRef) bool { return p.Kind == "Service" }) {
 			return
 		}
 	case "DestinationRule":
-		namespace, name, _ := o.hostParser.parseServiceHost(spec.Host, r.Namespace)
+		namespace, name, _ := mi.hostParser.parseServiceHost(spec.Host, r.Namespace)
 		for _, s := range spec.Subsets {
-			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
+			mi.subsets[serviceKey(namespace, name)] = append(mi.subsets[serviceKey(namespace, name)], s.Labels)
 		}
 	case "AuthorizationPolicy":
 		if len(spec.Selector.MatchLabels) > 0 {
-			o.policyPodSelectors = append(o.policyPodSelectors,
+			mi.policyPodSelectors = append(mi.policyPodSelectors,
 				namespacedPodLabels{r.Namespace, spec.Selector.MatchLabels})
 		}
 	case "RequestAuthentication", "WasmPlugin", "TrafficExtension", "EnvoyFilter":
@@ -203,54 +203,54 @@ func (o *manifestIndex) collectReferences(r *manifest.UndecodedResource) {
 	}
 	var object struct{ Spec any }
 	_ = json.Unmarshal(r.JSON(), &object)
-	o.collectRefs(object.Spec, "", r.Namespace)
+	mi.collectRefs(object.Spec, "", r.Namespace)
 }
 
-func (o *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
-	if namespace, name, ok := o.hostParser.parseServiceHost(host, defaultNamespace); ok {
-		o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: namespace, Port: port})
+func (mi *manifestIndex) addHost(host, defaultNamespace string, port uint16) {
+	if namespace, name, ok := mi.hostParser.parseServiceHost(host, defaultNamespace); ok {
+		mi.referencedServices = append(mi.referencedServices, objectRef{Name: name, Namespace: namespace, Port: port})
 	}
 }
 
 // collectRefs adds to the index the objects that one manifest field refers to.
 // value is the field's decoded value, field is its name, and namespace is that
 // of the object that contains it.
-func (o *manifestIndex) collectRefs(value any, field, namespace string) {
+func (mi *manifestIndex) collectRefs(value any, field, namespace string) {
 	switch value := value.(type) {
 	case []any:
 		for _, item := range value {
-			o.collectRefs(item, field, namespace)
+			mi.collectRefs(item, field, namespace)
 		}
 	case map[string]any:
 		switch field {
 		case "targetRef", "targetRefs", "parentRefs", "backendRefs":
-			o.addReference(value, field, namespace)
+			mi.addReference(value, field, namespace)
 		case "destination":
 			host, _ := value["host"].(string)
 			port, _ := value["port"].(map[string]any)
 			number, _ := port["number"].(float64)
-			o.addHost(host, namespace, uint16(number))
+			mi.addHost(host, namespace, uint16(number))
 		case "pluginConfig", "headers", "configPatches":
 			// These have arbitrary keys.
 		default:
 			for _, name := range slices.Sorted(maps.Keys(value)) {
-				o.collectRefs(value[name], name, namespace)
+				mi.collectRefs(value[name], name, namespace)
 			}
 		}
 	case string:
 		parts := strings.Split(value, "/")
 		switch {
 		case field == "host":
-			o.addHost(value, namespace, 0)
+			mi.addHost(value, namespace, 0)
 		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
-			o.accounts = append(o.accounts, ServiceAccount{parts[2], parts[4]})
+			mi.accounts = append(mi.accounts, ServiceAccount{parts[2], parts[4]})
 		case field == "namespaces":
-			o.accounts = append(o.accounts, ServiceAccount{value, "default"})
+			mi.accounts = append(mi.accounts, ServiceAccount{value, "default"})
 		}
 	}
 }
 
-func (o *manifestIndex) addReference(value map[string]any, field, namespace string) {
+func (mi *manifestIndex) addReference(value map[string]any, field, namespace string) {
 	text, err := json.Marshal(value)
 	ref := objectRef{Namespace: namespace}
 	if err != nil || json.Unmarshal(text, &ref) != nil || ref.Name == "" {
@@ -258,9 +258,9 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 	}
 	switch {
 	case ref.Kind == "Gateway" && field != "parentRefs":
-		o.referencedGateways = append(o.referencedGateways, ref)
+		mi.referencedGateways = append(mi.referencedGateways, ref)
 	case ref.Kind == "Service", ref.Kind == "" && field == "backendRefs":
-		o.referencedServices = append(o.referencedServices, ref)
+		mi.referencedServices = append(mi.referencedServices, ref)
 	}
 }
 
@@ -268,8 +268,8 @@ func (o *manifestIndex) addReference(value map[string]any, field, namespace stri
 // cluster: one whose identity a policy names, or else the one that istioctl
 // creates in the namespace of the first Service. The result is zero if nothing
 // points to a namespace.
-func (o *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) Waypoint {
-	for _, a := range o.accounts {
+func (mi *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) Waypoint {
+	for _, a := range mi.accounts {
 		if strings.Contains(a.Name, "waypoint") && a.IsValid() {
 			return Waypoint(a)
 		}
@@ -280,10 +280,10 @@ func (o *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) W
 			namespaces = append(namespaces, r.Namespace)
 		}
 	}
-	for _, s := range o.referencedServices {
+	for _, s := range mi.referencedServices {
 		namespaces = append(namespaces, s.Namespace)
 	}
-	for _, s := range o.policyPodSelectors {
+	for _, s := range mi.policyPodSelectors {
 		namespaces = append(namespaces, s.namespace)
 	}
 	for _, namespace := range namespaces {
@@ -300,13 +300,13 @@ func (o *manifestIndex) guessWaypoint(resources []*manifest.UndecodedResource) W
 // define, the waypoint gets the first such name, so that the references work.
 // Otherwise the result is fallback, with the prefix "demo-" if that name is
 // already in use.
-func (o *manifestIndex) chooseWaypointName(fallback Waypoint) Waypoint {
-	for _, g := range o.referencedGateways {
-		if !o.definedObjects["Gateway "+g.Namespace+"/"+g.Name] {
+func (mi *manifestIndex) chooseWaypointName(fallback Waypoint) Waypoint {
+	for _, g := range mi.referencedGateways {
+		if !mi.definedObjects["Gateway "+g.Namespace+"/"+g.Name] {
 			return Waypoint{g.Namespace, g.Name}
 		}
 	}
-	if o.definedObjects["Gateway "+fallback.Namespace+"/"+fallback.Name] {
+	if mi.definedObjects["Gateway "+fallback.Namespace+"/"+fallback.Name] {
 		fallback.Name = "demo-" + fallback.Name
 	}
 	return fallback
@@ -344,34 +344,34 @@ metadata: {name: %q, namespace: %q}
 
 // generateMissingManifests returns the manifests of the Services and service
 // accounts that are referred to but not defined.
-func (o *manifestIndex) generateMissingManifests() []byte {
+func (mi *manifestIndex) generateMissingManifests() []byte {
 	selectorLabels := map[string]map[string]string{}
-	for _, s := range o.policyPodSelectors {
+	for _, s := range mi.policyPodSelectors {
 		name := firstNonEmptyLabel(s.labels, "", "app", "app.kubernetes.io/name")
-		if name != "" && !slices.ContainsFunc(o.pods, func(p namespacedPodLabels) bool {
+		if name != "" && !slices.ContainsFunc(mi.pods, func(p namespacedPodLabels) bool {
 			return p.namespace == s.namespace && mesh.Selects(s.labels, p.labels)
 		}) {
-			o.referencedServices = append(o.referencedServices, objectRef{Name: name, Namespace: s.namespace})
+			mi.referencedServices = append(mi.referencedServices, objectRef{Name: name, Namespace: s.namespace})
 			selectorLabels[serviceKey(s.namespace, name)] = s.labels
 		}
 	}
 	// A policy does not name the Service's port, but a route may.
 	ports := map[string]uint16{}
-	for _, s := range o.referencedServices {
+	for _, s := range mi.referencedServices {
 		ports[serviceKey(s.Namespace, s.Name)] = cmp.Or(ports[serviceKey(s.Namespace, s.Name)], s.Port)
 	}
 
 	var out strings.Builder
-	for _, s := range o.referencedServices {
+	for _, s := range mi.referencedServices {
 		key := serviceKey(s.Namespace, s.Name)
-		if o.definedObjects[key] || o.externalHosts[key] {
+		if mi.definedObjects[key] || mi.externalHosts[key] {
 			continue
 		}
-		o.definedObjects[key] = true
+		mi.definedObjects[key] = true
 		port := cmp.Or(ports[key], 80)
-		o.generated = append(o.generated, fmt.Sprintf("%s, port %d", key, port))
+		mi.generated = append(mi.generated, fmt.Sprintf("%s, port %d", key, port))
 		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
-		subsets := o.subsets[key]
+		subsets := mi.subsets[key]
 		if len(subsets) == 0 {
 			subsets = []map[string]string{nil}
 		}
@@ -386,10 +386,10 @@ func (o *manifestIndex) generateMissingManifests() []byte {
 			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
 		}
 	}
-	for _, a := range o.accounts {
-		if key := "ServiceAccount " + a.String(); a.IsValid() && !o.definedObjects[key] {
-			o.definedObjects[key] = true
-			o.generated = append(o.generated, key)
+	for _, a := range mi.accounts {
+		if key := "ServiceAccount " + a.String(); a.IsValid() && !mi.definedObjects[key] {
+			mi.definedObjects[key] = true
+			mi.generated = append(mi.generated, key)
 			fmt.Fprintf(&out, serviceAccountTemplate, a.Name, a.Namespace)
 		}
 	}

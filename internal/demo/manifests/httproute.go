@@ -114,15 +114,15 @@ func convertStringMatch(m *mesh.StringMatch) *networkingv1.StringMatch {
 	return nil
 }
 
-// convertAction converts the rule of a route in namespace. w holds the rule's
+// convertAction converts the rule of a route in namespace. r holds the rule's
 // changes to the request.
-func convertAction(namespace string, in *routeRule, w *mesh.Rewrite) *networkingv1.HTTPRoute {
+func convertAction(namespace string, in *routeRule, r *mesh.Rewrite) *networkingv1.HTTPRoute {
 	out := &networkingv1.HTTPRoute{
-		Headers: &networkingv1.Headers{Request: headerOperations(w.Set, w.Add, w.Remove)},
-		Rewrite: &networkingv1.HTTPRewrite{Authority: w.Host, Uri: w.Prefix},
+		Headers: &networkingv1.Headers{Request: headerOperations(r.Set, r.Add, r.Remove)},
+		Rewrite: &networkingv1.HTTPRewrite{Authority: r.Host, Uri: r.Prefix},
 	}
-	if w.Path != "" {
-		out.Rewrite.UriRegexRewrite = &networkingv1.RegexRewrite{Match: "/.*", Rewrite: w.Path}
+	if r.Path != "" {
+		out.Rewrite.UriRegexRewrite = &networkingv1.RegexRewrite{Match: "/.*", Rewrite: r.Path}
 	}
 	for _, f := range in.Filters {
 		if h := f.ResponseHeaderModifier; h != nil {

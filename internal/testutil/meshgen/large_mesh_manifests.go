@@ -44,13 +44,13 @@ const (
 func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
-		t := namespaceManifestGenerator{
+		g := namespaceManifestGenerator{
 			name: fmt.Sprintf("team-%04d", i), teamIndex: i, modifyFirstPolicyRule: o.ModifyOnePolicyRule && i == 0,
 			generateRealisticMesh: o.GenerateRealisticMesh,
 		}
-		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
-		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
-		files[t.name+"/policies.yaml"] = t.authorizationPoliciesYAML()
+		files[g.name+"/namespace.yaml"] = g.namespaceYAML()
+		files[g.name+"/workloads.yaml"] = g.workloadsYAML()
+		files[g.name+"/policies.yaml"] = g.authorizationPoliciesYAML()
 	}
 	for name, text := range files {
 		file := filepath.Join(dir, name)
@@ -94,8 +94,8 @@ type namespaceManifestGenerator struct {
 }
 
 // numServicesToGenerate returns the number of Services in the team's namespace.
-func (t *namespaceManifestGenerator) numServicesToGenerate() int {
-	if t.generateRealisticMesh {
+func (g *namespaceManifestGenerator) numServicesToGenerate() int {
+	if g.generateRealisticMesh {
 		return variedServicesPerNamespace
 	}
 	return servicesPerNamespace
@@ -103,16 +103,16 @@ func (t *namespaceManifestGenerator) numServicesToGenerate() int {
 
 // isAmbient reports whether the team's pods use ambient mode instead of
 // sidecars.
-func (t *namespaceManifestGenerator) isAmbient() bool    { return t.teamIndex%4 != 3 }
-func (t *namespaceManifestGenerator) usesWaypoint() bool { return t.teamIndex%2 == 0 }
+func (g *namespaceManifestGenerator) isAmbient() bool    { return g.teamIndex%4 != 3 }
+func (g *namespaceManifestGenerator) usesWaypoint() bool { return g.teamIndex%2 == 0 }
 
-func (t *namespaceManifestGenerator) namespaceYAML() string {
+func (g *namespaceManifestGenerator) namespaceYAML() string {
 	labels := "istio-injection: enabled"
-	if t.isAmbient() {
+	if g.isAmbient() {
 		labels = "istio.io/dataplane-mode: ambient"
 	}
-	if !t.usesWaypoint() {
-		return fmt.Sprintf("apiVersion: v1\nkind: Namespace\nmetadata: {name: %s, labels: {%s}}\n", t.name, labels)
+	if !g.usesWaypoint() {
+		return fmt.Sprintf("apiVersion: v1\nkind: Namespace\nmetadata: {name: %s, labels: {%s}}\n", g.name, labels)
 	}
 	return fmt.Sprintf(`apiVersion: v1
 kind: Namespace
@@ -124,7 +124,7 @@ metadata: {name: waypoint, namespace: %[1]s}
 spec:
   gatewayClassName: istio-waypoint
   listeners: [{name: mesh, port: 15008, protocol: HBONE}]
-`, t.name, labels)
+`, g.name, labels)
 }
 
 func serviceName(i int) string {
@@ -134,9 +134,9 @@ func serviceName(i int) string {
 	}[i%variedServicesPerNamespace]
 }
 
-func (t *namespaceManifestGenerator) workloadsYAML() string {
+func (g *namespaceManifestGenerator) workloadsYAML() string {
 	var b strings.Builder
-	for i := range t.numServicesToGenerate() {
+	for i := range g.numServicesToGenerate() {
 		fmt.Fprintf(&b, `---
 apiVersion: v1
 kind: Service
@@ -165,30 +165,30 @@ spec:
       - name: web
         image: registry.example/%[2]s/%[1]s:1.0
         ports: [{containerPort: 8080}]
-`, serviceName(i), t.name, []string{"front", "back"}[i%2])
+`, serviceName(i), g.name, []string{"front", "back"}[i%2])
 	}
 	return b.String()
 }
 
-func (t *namespaceManifestGenerator) authorizationPoliciesYAML() string {
+func (g *namespaceManifestGenerator) authorizationPoliciesYAML() string {
 	var b strings.Builder
 	for i := range policiesPerNamespace {
-		t.writePolicy(&b, i)
+		g.writePolicy(&b, i)
 	}
 	return b.String()
 }
 
 // writePolicy writes the team's i-th policy to b.
-func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
-	name, head, rule := serviceName(i%t.numServicesToGenerate()), "", ""
-	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.teamIndex/7*7+i%7,
+func (g *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
+	name, head, rule := serviceName(i%g.numServicesToGenerate()), "", ""
+	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", g.teamIndex/7*7+i%7,
 		serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
-	if !t.usesWaypoint() {
+	if !g.usesWaypoint() {
 		target = fmt.Sprintf("  selector:\n    matchLabels: {app: %s}\n", name)
 	}
 	methods := "[GET, HEAD]"
-	if t.modifyFirstPolicyRule && i == 0 {
+	if g.modifyFirstPolicyRule && i == 0 {
 		methods = "[GET, HEAD, DELETE]"
 	}
 	switch {
@@ -199,28 +199,28 @@ func (t *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 	case i < 2*servicesPerNamespace:
 		head, rule = target,
 			fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
-				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.teamIndex+i%3+1, name, i)
+				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", g.teamIndex+i%3+1, name, i)
 	case i == 2*servicesPerNamespace:
 		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
 	case i == 2*servicesPerNamespace+1:
 		head, rule = "  selector:\n    matchLabels: {tier: back}\n",
-			fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", t.name)
-	case i == 2*servicesPerNamespace+2 && t.usesWaypoint():
+			fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", g.name)
+	case i == 2*servicesPerNamespace+2 && g.usesWaypoint():
 		head, rule = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n",
 			"  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
 	default:
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
 	for k := range i % 4 {
-		if !t.generateRealisticMesh || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
+		if !g.generateRealisticMesh || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {
 			break
 		}
-		n := t.teamIndex*31 + i*7 + k
+		n := g.teamIndex*31 + i*7 + k
 		rule += fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/team-%04d/sa/%s]}\n    to:\n  "+
 			"  - operation: {methods: [%s], paths: [\"/%s/v%d/*\", /%s/%d]}\n",
 			n%997, serviceName(n), []string{"GET", "PUT", "POST", "PATCH", "DELETE"}[n%5], name, n%89, name, n)
 	}
 	fmt.Fprintf(b,
 		"---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata:\n  name: %s-%d\n  namespace: "+
-			"%s\nspec:\n%s  rules:\n%s", name, i, t.name, head, rule)
+			"%s\nspec:\n%s  rules:\n%s", name, i, g.name, head, rule)
 }

@@ -62,85 +62,85 @@ var _ filter.Callbacks = (*FakeCallbacks)(nil)
 // or [NewExchangeOnConn].
 func GetFakeCallbacks(x *filter.Exchange) *FakeCallbacks { return x.Callbacks.(*FakeCallbacks) }
 
-// PerRouteFilterConfig returns l.PerRouteConfig.
-func (l *FakeCallbacks) PerRouteFilterConfig(string) any { return l.PerRouteConfig }
+// PerRouteFilterConfig returns c.PerRouteConfig.
+func (c *FakeCallbacks) PerRouteFilterConfig(string) any { return c.PerRouteConfig }
 
-// Route returns l.MatchedRoute and l.Cluster.
-func (l *FakeCallbacks) Route() (any, string) { return l.MatchedRoute, l.Cluster }
+// Route returns c.MatchedRoute and c.Cluster.
+func (c *FakeCallbacks) Route() (any, string) { return c.MatchedRoute, c.Cluster }
 
-// ClearRoute increments l.ClearRouteCalls.
-func (l *FakeCallbacks) ClearRoute() { l.ClearRouteCalls++ }
+// ClearRoute increments c.ClearRouteCalls.
+func (c *FakeCallbacks) ClearRoute() { c.ClearRouteCalls++ }
 
-// HasBody reports whether l.Body is non-nil.
-func (l *FakeCallbacks) HasBody() bool { return l.Body != nil }
+// HasBody reports whether c.Body is non-nil.
+func (c *FakeCallbacks) HasBody() bool { return c.Body != nil }
 
-// ReadBody returns l.Body truncated to limit bytes, or l.ReadErr if it is set.
-func (l *FakeCallbacks) ReadBody(limit int) ([]byte, bool, error) {
-	if l.ReadErr != nil {
-		return nil, false, l.ReadErr
+// ReadBody returns c.Body truncated to limit bytes, or c.ReadErr if it is set.
+func (c *FakeCallbacks) ReadBody(limit int) ([]byte, bool, error) {
+	if c.ReadErr != nil {
+		return nil, false, c.ReadErr
 	}
-	return l.Body[:min(len(l.Body), limit)], len(l.Body) <= limit && !l.BodyIncomplete, nil
+	return c.Body[:min(len(c.Body), limit)], len(c.Body) <= limit && !c.BodyIncomplete, nil
 }
 
-// AddBodyFilter appends b to l.BodyFilters.
-func (l *FakeCallbacks) AddBodyFilter(b filter.BodyFilter) { l.BodyFilters = append(l.BodyFilters, b) }
+// AddBodyFilter appends b to c.BodyFilters.
+func (c *FakeCallbacks) AddBodyFilter(b filter.BodyFilter) { c.BodyFilters = append(c.BodyFilters, b) }
 
-// SetBody stores b in l.Body and l.ReplacedBody.
-func (l *FakeCallbacks) SetBody(b []byte) { l.ReplacedBody, l.Body = b, b }
+// SetBody stores b in c.Body and c.ReplacedBody.
+func (c *FakeCallbacks) SetBody(b []byte) { c.ReplacedBody, c.Body = b, b }
 
-// TakeBody returns a source that reads l.Body, or nil if there is no body.
-func (l *FakeCallbacks) TakeBody() filter.BodySource {
-	if l.Body == nil {
+// TakeBody returns a source that reads c.Body, or nil if there is no body.
+func (c *FakeCallbacks) TakeBody() filter.BodySource {
+	if c.Body == nil {
 		return nil
 	}
-	return &completeBody{bytes.NewReader(l.Body)}
+	return &completeBody{bytes.NewReader(c.Body)}
 }
 
-// SetBodySource stores s in l.BodySource.
-func (l *FakeCallbacks) SetBodySource(s filter.BodySource) { l.BodySource = s }
+// SetBodySource stores s in c.BodySource.
+func (c *FakeCallbacks) SetBodySource(s filter.BodySource) { c.BodySource = s }
 
 // A completeBody is a [filter.BodySource] for a body that has fully arrived.
 type completeBody struct{ *bytes.Reader }
 
-func (w *completeBody) Buffered() (int, bool)   { return w.Len(), true }
-func (w *completeBody) Trailer() *header.Fields { return nil }
-func (w *completeBody) Close()                  {}
+func (b *completeBody) Buffered() (int, bool)   { return b.Len(), true }
+func (b *completeBody) Trailer() *header.Fields { return nil }
+func (b *completeBody) Close()                  {}
 
-// Trailer returns l.Trailers.
-func (l *FakeCallbacks) Trailer() *header.Fields { return l.Trailers }
+// Trailer returns c.Trailers.
+func (c *FakeCallbacks) Trailer() *header.Fields { return c.Trailers }
 
 // OnEnd registers f to be called by [FakeCallbacks.EndRequest].
-func (l *FakeCallbacks) OnEnd(f func()) { l.endCallbacks = append(l.endCallbacks, f) }
+func (c *FakeCallbacks) OnEnd(f func()) { c.endCallbacks = append(c.endCallbacks, f) }
 
 // EndRequest simulates the end of the request by calling the functions passed
 // to OnEnd.
-func (l *FakeCallbacks) EndRequest() {
-	for _, f := range l.endCallbacks {
+func (c *FakeCallbacks) EndRequest() {
+	for _, f := range c.endCallbacks {
 		f()
 	}
-	l.endCallbacks = nil
+	c.endCallbacks = nil
 }
 
-// TryReserveMemory adds n to l.ReservedMemoryBytes. It returns false instead if
-// l.OutOfMemory is set.
-func (l *FakeCallbacks) TryReserveMemory(n int) bool {
-	if l.OutOfMemory {
+// TryReserveMemory adds n to c.ReservedMemoryBytes. It returns false instead if
+// c.OutOfMemory is set.
+func (c *FakeCallbacks) TryReserveMemory(n int) bool {
+	if c.OutOfMemory {
 		return false
 	}
-	l.ReservedMemoryBytes += n
+	c.ReservedMemoryBytes += n
 	return true
 }
 
 // NewReservation returns a memory reservation for a filter's buffer. If
-// l.OutOfMemory is set, the reservation behaves as if the proxy were out of
-// memory. Otherwise it uses l.MemoryBudget, or has no limit.
-func (l *FakeCallbacks) NewReservation() *filter.MemoryReservation {
-	budget := l.MemoryBudget
-	if budget == nil || l.OutOfMemory {
-		budget = fakeBudget{exhausted: l.OutOfMemory}
+// c.OutOfMemory is set, the reservation behaves as if the proxy were out of
+// memory. Otherwise it uses c.MemoryBudget, or has no limit.
+func (c *FakeCallbacks) NewReservation() *filter.MemoryReservation {
+	budget := c.MemoryBudget
+	if budget == nil || c.OutOfMemory {
+		budget = fakeBudget{exhausted: c.OutOfMemory}
 	}
 	r := filter.NewReservation(budget)
-	l.OnEnd(r.Close)
+	c.OnEnd(r.Close)
 	return r
 }
 
@@ -149,35 +149,35 @@ type fakeBudget struct{ exhausted bool }
 func (b fakeBudget) TryReserve(int64) bool { return !b.exhausted }
 func (fakeBudget) Release(int64)           {}
 
-// SleepUnlessAborted adds d to l.TotalWait without sleeping. It returns false
-// if l.ClientAborted is set.
-func (l *FakeCallbacks) SleepUnlessAborted(d time.Duration) bool {
-	l.TotalWait += d
-	return !l.ClientAborted
+// SleepUnlessAborted adds d to c.TotalWait without sleeping. It returns false
+// if c.ClientAborted is set.
+func (c *FakeCallbacks) SleepUnlessAborted(d time.Duration) bool {
+	c.TotalWait += d
+	return !c.ClientAborted
 }
 
-// OnAbort calls f when the test closes the channel l.ClientAbortSignal. It
-// returns false if l.ClientAborted is set and f is not nil.
-func (l *FakeCallbacks) OnAbort(f func()) bool {
-	if f != nil && l.ClientAbortSignal != nil && !l.ClientAborted {
-		go func() { <-l.ClientAbortSignal; f() }()
+// OnAbort calls f when the test closes the channel c.ClientAbortSignal. It
+// returns false if c.ClientAborted is set and f is not nil.
+func (c *FakeCallbacks) OnAbort(f func()) bool {
+	if f != nil && c.ClientAbortSignal != nil && !c.ClientAborted {
+		go func() { <-c.ClientAbortSignal; f() }()
 	}
-	return !l.ClientAborted || f == nil
+	return !c.ClientAborted || f == nil
 }
 
 // AbortRequest does nothing, because there is no upstream request to abort.
-func (l *FakeCallbacks) AbortRequest() {}
+func (c *FakeCallbacks) AbortRequest() {}
 
 // InjectTrace does nothing.
-func (l *FakeCallbacks) InjectTrace(*message.Head) {}
+func (c *FakeCallbacks) InjectTrace(*message.Head) {}
 
 // RunBodyFilters passes chunks through the body filters that were added since
 // the last call, and returns their concatenated output. The filters may modify
 // trailers, which may be nil.
 func RunBodyFilters(x *filter.Exchange, trailers *header.Fields, chunks ...string) (string, error) {
-	l := GetFakeCallbacks(x)
-	bodies := l.BodyFilters
-	l.BodyFilters = nil
+	c := GetFakeCallbacks(x)
+	bodies := c.BodyFilters
+	c.BodyFilters = nil
 	if trailers == nil {
 		trailers = &header.Fields{}
 	}

@@ -46,10 +46,10 @@ type matchedFilters struct {
 	executedFilterCount int
 }
 
-func (f *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters {
-	action := filter.PerRouteOr(x, f.Name(), f.Matcher).match(x)
+func (m *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters {
+	action := filter.PerRouteOr(x, m.Name(), m.Matcher).match(x)
 	if action == nil {
-		action = &f.DefaultAction
+		action = &m.DefaultAction
 	}
 	// Sampling needs no secrecy.
 	if action.SkipProbability > 0 && rand.Float64() < action.SkipProbability {
@@ -59,9 +59,9 @@ func (f *ExtensionWithMatcher) selectFilters(x *filter.Exchange) *matchedFilters
 }
 
 // Request implements [filter.HTTPFilter].
-func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.Action {
-	s := f.selectFilters(x)
-	x.SetPrivateData(f, s)
+func (m *ExtensionWithMatcher) Request(x *filter.Exchange) filter.Action {
+	s := m.selectFilters(x)
+	x.SetPrivateData(m, s)
 	for _, inner := range s.filters {
 		s.executedFilterCount++
 		if action := inner.Request(x); action != filter.Continue {
@@ -72,23 +72,23 @@ func (f *ExtensionWithMatcher) Request(x *filter.Exchange) filter.Action {
 }
 
 // Response implements [filter.Responder].
-func (f *ExtensionWithMatcher) Response(x *filter.Exchange) {
-	if s, ok := x.PrivateData(f).(*matchedFilters); ok {
+func (m *ExtensionWithMatcher) Response(x *filter.Exchange) {
+	if s, ok := x.PrivateData(m).(*matchedFilters); ok {
 		s.runResponseFilters(x)
 	}
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
-func (f *ExtensionWithMatcher) OnLocalReply(x *filter.Exchange) {
-	f.selectFilters(x).runResponseFilters(x)
+func (m *ExtensionWithMatcher) OnLocalReply(x *filter.Exchange) {
+	m.selectFilters(x).runResponseFilters(x)
 }
 
 // runResponseFilters passes the response through the filters in reverse order.
-func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
-	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < s.executedFilterCount {
+func (f *matchedFilters) runResponseFilters(x *filter.Exchange) {
+	for i, inner := range slices.Backward(f.filters) {
+		if r, ok := inner.(filter.Responder); ok && i < f.executedFilterCount {
 			r.Response(x)
-		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.executedFilterCount {
+		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= f.executedFilterCount {
 			b.OnLocalReply(x)
 		}
 		if x.HasReply() {
@@ -98,10 +98,10 @@ func (s *matchedFilters) runResponseFilters(x *filter.Exchange) {
 }
 
 // Finish implements [filter.RequestEndObserver].
-func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
+func (m *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	// The request may not have reached the matcher.
-	filters := f.DefaultAction.Filters
-	if s, ok := x.PrivateData(f).(*matchedFilters); ok {
+	filters := m.DefaultAction.Filters
+	if s, ok := x.PrivateData(m).(*matchedFilters); ok {
 		filters = s.filters
 	}
 	for _, inner := range filters {
@@ -111,19 +111,19 @@ func (f *ExtensionWithMatcher) Finish(x *filter.Exchange) {
 	}
 }
 
-// SelectableFilters returns every HTTP filter that f can delegate to: those of
+// SelectableFilters returns every HTTP filter that m can delegate to: those of
 // its default action and those of its matcher's actions. Filters that appear
 // only in a per-route matcher are not included.
-func (f *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
-	if f.Matcher == nil {
-		return f.DefaultAction.Filters
+func (m *ExtensionWithMatcher) SelectableFilters() []filter.HTTPFilter {
+	if m.Matcher == nil {
+		return m.DefaultAction.Filters
 	}
-	return slices.Concat(f.DefaultAction.Filters, f.Matcher.selectableFilters)
+	return slices.Concat(m.DefaultAction.Filters, m.Matcher.selectableFilters)
 }
 
 // AuthzPolicyNames implements [filter.PolicyHolder].
-func (f *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
-	for _, inner := range f.SelectableFilters() {
+func (m *ExtensionWithMatcher) AuthzPolicyNames() (names []string) {
+	for _, inner := range m.SelectableFilters() {
 		if e, ok := inner.(filter.PolicyHolder); ok {
 			names = append(names, e.AuthzPolicyNames()...)
 		}

@@ -31,12 +31,12 @@ type matcherNode func(x *filter.Exchange) *Action
 
 type requestPredicate func(x *filter.Exchange) bool
 
-// match returns the action for a request, or nil. m may be nil.
-func (m *FilterSelector) match(x *filter.Exchange) *Action {
-	if m == nil {
+// match returns the action for a request, or nil. s may be nil.
+func (s *FilterSelector) match(x *filter.Exchange) *Action {
+	if s == nil {
 		return nil
 	}
-	return m.root(x)
+	return s.root(x)
 }
 
 // Compile compiles the xDS matcher m. It calls the function action to compile

@@ -187,42 +187,42 @@ type windowBucket struct {
 	requests, successes float64
 }
 
-func (h *slidingWindow) add(now time.Time, success bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.dropExpired(now)
-	last := len(h.buckets) - 1
-	if last < 0 || now.Sub(h.buckets[last].start) >= time.Second {
-		h.buckets = append(h.buckets, windowBucket{start: now})
+func (w *slidingWindow) add(now time.Time, success bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dropExpired(now)
+	last := len(w.buckets) - 1
+	if last < 0 || now.Sub(w.buckets[last].start) >= time.Second {
+		w.buckets = append(w.buckets, windowBucket{start: now})
 		last++
 	}
-	h.buckets[last].requests++
+	w.buckets[last].requests++
 	if success {
-		h.buckets[last].successes++
+		w.buckets[last].successes++
 	}
 }
 
 // dropExpired removes the buckets that are older than the window.
-func (h *slidingWindow) dropExpired(now time.Time) {
+func (w *slidingWindow) dropExpired(now time.Time) {
 	old := 0
-	for old < len(h.buckets) && now.Sub(h.buckets[old].start) >= h.duration {
+	for old < len(w.buckets) && now.Sub(w.buckets[old].start) >= w.duration {
 		old++
 	}
-	h.buckets = append(h.buckets[:0], h.buckets[old:]...)
+	w.buckets = append(w.buckets[:0], w.buckets[old:]...)
 }
 
 // counts returns the numbers of requests and successes in the window, and the
 // age of the oldest bucket in whole seconds.
-func (h *slidingWindow) counts(now time.Time) (requests, successes, age float64) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.dropExpired(now)
-	for _, s := range h.buckets {
+func (w *slidingWindow) counts(now time.Time) (requests, successes, age float64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.dropExpired(now)
+	for _, s := range w.buckets {
 		requests += s.requests
 		successes += s.successes
 	}
-	if len(h.buckets) > 0 {
-		age = math.Floor(now.Sub(h.buckets[0].start).Seconds())
+	if len(w.buckets) > 0 {
+		age = math.Floor(now.Sub(w.buckets[0].start).Seconds())
 	}
 	return requests, successes, age
 }

@@ -63,9 +63,9 @@ type limitedBody struct {
 }
 
 // Data implements [filter.BodyFilter].
-func (c *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if c.receivedBytes += uint64(len(p)); c.receivedBytes > c.parentFilter.maxBytes {
-		return nil, new(c.parentFilter.tooLargeReply("request too long"))
+func (b *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if b.receivedBytes += uint64(len(p)); b.receivedBytes > b.parentFilter.maxBytes {
+		return nil, new(b.parentFilter.tooLargeReply("request too long"))
 	}
 	return p, nil
 }

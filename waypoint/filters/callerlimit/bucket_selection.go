@@ -24,38 +24,40 @@ type requestGroupingRule struct {
 
 func parseGrouping(text string) (requestGroupingRule, error) {
 	kind, name, hasName := strings.Cut(text, ":")
-	p := requestGroupingRule{groupBy: strings.ToLower(strings.TrimSpace(kind))}
+	gr := requestGroupingRule{groupBy: strings.ToLower(strings.TrimSpace(kind))}
 	name = strings.TrimSpace(name)
 	switch {
-	case !hasName && (p.groupBy == "" || p.groupBy == "client" || p.groupBy == "namespace"):
-		return p, nil
-	case p.groupBy == "header" && httpguts.ValidHeaderFieldName(name):
-		p.headerName = strings.ToLower(name)
-		return p, nil
-	case p.groupBy == "claim":
-		p.claimPath = []string{name}
+	case !hasName && (gr.groupBy == "" || gr.groupBy == "client" || gr.groupBy == "namespace"):
+		return gr, nil
+	case gr.groupBy == "header" && httpguts.ValidHeaderFieldName(name):
+		gr.headerName = strings.ToLower(name)
+		return gr, nil
+	case gr.groupBy == "claim":
+		gr.claimPath = []string{name}
 		if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
-			p.claimPath = strings.Split(name[1:len(name)-1], "][")
+			gr.claimPath = strings.Split(name[1:len(name)-1], "][")
 		}
-		if !slices.Contains(p.claimPath, "") {
-			return p, nil
+		if !slices.Contains(gr.claimPath, "") {
+			return gr, nil
 		}
 	}
-	return p, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
+	return gr, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
 }
 
-func (p requestGroupingRule) String() string {
-	switch p.groupBy {
+func (gr requestGroupingRule) String() string {
+	switch gr.groupBy {
 	case "header":
-		return "header " + p.headerName
+		return "header " + gr.headerName
 	case "claim":
-		return "claim [" + strings.Join(p.claimPath, "][") + "]"
+		return "claim [" + strings.Join(gr.claimPath, "][") + "]"
 	}
-	return p.groupBy
+	return gr.groupBy
 }
 
 // isPerUser reports whether one client can have many buckets.
-func (p requestGroupingRule) isPerUser() bool { return p.groupBy == "header" || p.groupBy == "claim" }
+func (gr requestGroupingRule) isPerUser() bool {
+	return gr.groupBy == "header" || gr.groupBy == "claim"
+}
 
 // extractGroupKey returns the i-th value by which a rate limit groups the request
 // r, such as a header value or JWT claim. Requests to one Service with the same
@@ -67,11 +69,11 @@ func (p requestGroupingRule) isPerUser() bool { return p.groupBy == "header" || 
 // For a JWT claim, scope is the token's issuer, so that equal claims from
 // different issuers get different buckets. Otherwise scope is empty. A scope
 // never equals a client identity.
-func (p requestGroupingRule) extractGroupKey(r *extend.Request, i int) (scope, value string, ok bool) {
-	if i > 0 && p.groupBy != "header" {
+func (gr requestGroupingRule) extractGroupKey(r *extend.Request, i int) (scope, value string, ok bool) {
+	if i > 0 && gr.groupBy != "header" {
 		return "", "", false
 	}
-	switch p.groupBy {
+	switch gr.groupBy {
 	case "":
 		return "", "all", true
 	case "namespace":
@@ -80,12 +82,12 @@ func (p requestGroupingRule) extractGroupKey(r *extend.Request, i int) (scope, v
 		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
 		return "", value, ok
 	case "header":
-		value, ok = extension.Unwrap(r).Request.NthHeaderValue(p.headerName, i)
+		value, ok = extension.Unwrap(r).Request.NthHeaderValue(gr.headerName, i)
 		return "", value, ok
 	case "claim":
 		// Istio stores the claims of a verified JWT here.
 		claims := extension.Unwrap(r).Metadata.Get("envoy.filters.http.jwt_authn", "payload").GetStructValue()
-		value = claimString(filter.ValueAtPath(claims, p.claimPath))
+		value = claimString(filter.ValueAtPath(claims, gr.claimPath))
 		return claims.GetFields()["iss"].GetStringValue(), value, value != ""
 	}
 	return "", "", false
@@ -106,13 +108,13 @@ func claimString(v *structpb.Value) string {
 const maxLoggedValueBytes = 64
 
 // describeCaller returns a description of the request's sender for the log.
-func (p requestGroupingRule) describeCaller(r *extend.Request) string {
+func (gr requestGroupingRule) describeCaller(r *extend.Request) string {
 	client := r.Client()
 	caller := cmp.Or(client.Identity, client.Address)
-	_, value, _ := p.extractGroupKey(r, 0)
+	_, value, _ := gr.extractGroupKey(r, 0)
 	// A header's value may be a credential, whatever its name.
-	if value == "" || !p.isPerUser() || p.groupBy == "header" {
+	if value == "" || !gr.isPerUser() || gr.groupBy == "header" {
 		return caller
 	}
-	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValueBytes)])
+	return fmt.Sprintf("%s with %s %q", caller, gr, value[:min(len(value), maxLoggedValueBytes)])
 }

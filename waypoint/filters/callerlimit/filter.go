@@ -120,8 +120,8 @@ func (r *RateLimiterStore) maxBuckets(limit *compiledLimit, all []*compiledLimit
 	return max(int(memory/memoryPerBucket)/shares, minTokenBuckets)
 }
 
-func cached[K comparable, V any](s *filter.WeakMap[K, V], key K) *V {
-	v, _ := s.GetOrCreate(key, func() (*V, error) { return new(V), nil })
+func cached[K comparable, V any](m *filter.WeakMap[K, V], key K) *V {
+	v, _ := m.GetOrCreate(key, func() (*V, error) { return new(V), nil })
 	return v
 }
 

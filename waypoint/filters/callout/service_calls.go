@@ -66,8 +66,8 @@ func CallWithTimeout(ctx context.Context, timeout time.Duration, call func(ctx c
 
 type timeoutError time.Duration
 
-func (d timeoutError) Error() string {
-	return "no response within the timeout of " + time.Duration(d).String()
+func (e timeoutError) Error() string {
+	return "no response within the timeout of " + time.Duration(e).String()
 }
 func (timeoutError) Unwrap() error { return context.DeadlineExceeded }
 
@@ -120,14 +120,14 @@ func RequestFractionFromProto(p *typev3.FractionalPercent) RequestFraction {
 }
 
 // ShouldSampleRequest randomly decides whether a request is selected. It
-// returns true with the probability s.
-func (s RequestFraction) ShouldSampleRequest() bool { return s.SampleWithRand(rand.Uint64N) }
+// returns true with the probability f.
+func (f RequestFraction) ShouldSampleRequest() bool { return f.SampleWithRand(rand.Uint64N) }
 
 // SampleWithRand randomly decides whether a request is selected, and returns
-// true with the probability s. It gets random numbers from the given function,
+// true with the probability f. It gets random numbers from the given function,
 // which must return a number in [0, n).
-func (s RequestFraction) SampleWithRand(draw func(n uint64) uint64) bool {
-	return s.Numerator > 0 && (s.Numerator >= s.Denominator || draw(s.Denominator) < s.Numerator)
+func (f RequestFraction) SampleWithRand(draw func(n uint64) uint64) bool {
+	return f.Numerator > 0 && (f.Numerator >= f.Denominator || draw(f.Denominator) < f.Numerator)
 }
 
 // FeatureEnabled returns the default value of the feature flag f, or true if f

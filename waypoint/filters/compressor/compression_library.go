@@ -117,13 +117,13 @@ const encoderOutputBufferSize = 32 << 10
 // response. It uses a pooled encoder, which [releaseEncodingNegotiation]
 // returns to the pool. It returns false if there is not enough memory for an
 // encoder.
-func (m *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
-	if !x.TryReserveMemory(encoderOutputBufferSize + m.codec.encoderMemoryBytes) {
+func (c *candidateCompressor) startCompression(x *filter.Exchange, d *directionConfig) bool {
+	if !x.TryReserveMemory(encoderOutputBufferSize + c.codec.encoderMemoryBytes) {
 		return false
 	}
-	e := m.codec.encoderPool.Get().(*encoder)
+	e := c.codec.encoderPool.Get().(*encoder)
 	e.w.Reset(&e.outputBuf)
-	m.encoders = append(m.encoders, e)
+	c.encoders = append(c.encoders, e)
 	d.compressedCount.Inc()
 	x.AddBodyFilter(&compressedBody{d, e})
 	return true

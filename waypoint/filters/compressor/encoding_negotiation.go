@@ -71,37 +71,37 @@ var encodingNegotiationPool = sync.Pool{New: func() any { return new(encodingNeg
 type encodingNegotiationKey struct{}
 
 func addCandidateCompressor(x *filter.Exchange, m candidateCompressor) {
-	c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	n, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
-		c = encodingNegotiationPool.Get().(*encodingNegotiation)
-		x.SetPrivateData(encodingNegotiationKey{}, c)
+		n = encodingNegotiationPool.Get().(*encodingNegotiation)
+		x.SetPrivateData(encodingNegotiationKey{}, n)
 	}
-	c.candidates = append(c.candidates, m)
+	n.candidates = append(n.candidates, m)
 }
 
 func releaseEncodingNegotiation(x *filter.Exchange) {
-	if c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation); ok {
+	if n, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation); ok {
 		x.SetPrivateData(encodingNegotiationKey{}, nil)
-		for i := range c.candidates {
-			m := &c.candidates[i]
+		for i := range n.candidates {
+			m := &n.candidates[i]
 			for _, e := range m.encoders {
 				m.codec.encoderPool.Put(e)
 			}
 		}
-		clear(c.candidates)
-		*c = encodingNegotiation{candidates: c.candidates[:0]}
-		encodingNegotiationPool.Put(c)
+		clear(n.candidates)
+		*n = encodingNegotiation{candidates: n.candidates[:0]}
+		encodingNegotiationPool.Put(n)
 	}
 }
 
 func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegotiation, *candidateCompressor) {
-	c, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	n, ok := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if !ok {
 		return nil, nil
 	}
-	for i := range c.candidates {
-		if c.candidates[i].filter == f {
-			return c, &c.candidates[i]
+	for i := range n.candidates {
+		if n.candidates[i].filter == f {
+			return n, &n.candidates[i]
 		}
 	}
 	return nil, nil
@@ -112,17 +112,17 @@ func findCandidateCompressor(x *filter.Exchange, f *httpFilter) (*encodingNegoti
 // isSelected. The first call chooses the encoding for all of them. That call
 // comes from the last compressor in the chain, because responses pass the
 // filters in reverse order.
-func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompressor) bool {
+func (n *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompressor) bool {
 	count := &m.filter.counters
 	if !m.hasAcceptEncoding {
 		count.noAcceptHeader.Inc()
 		return false
 	}
-	if !c.encodingSelected {
-		c.encodingSelected = true
-		c.encoding, c.outcome = c.selectEncoding(x, m.acceptEncoding)
+	if !n.encodingSelected {
+		n.encodingSelected = true
+		n.encoding, n.outcome = n.selectEncoding(x, m.acceptEncoding)
 	}
-	selected, outcome := c.encoding == m.codec.encoding, c.outcome
+	selected, outcome := n.encoding == m.codec.encoding, n.outcome
 	if outcome == outcomeEncodingChosen && !selected {
 		outcome = outcomeOtherEncodingChosen
 	}
@@ -134,11 +134,11 @@ func (c *encodingNegotiation) isSelected(x *filter.Exchange, m *candidateCompres
 // header value, following Envoy's rules. Encoding names are case-sensitive, and
 // the highest q-value wins. In a tie, the last encoding that has choose_first
 // set wins, or the first encoding if none has it.
-func (c *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, encodingNegotiationResult) {
+func (n *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) (string, encodingNegotiationResult) {
 	var available []string // encodings enabled for this content type
 	var preferred []string
-	for i := range c.candidates {
-		m := &c.candidates[i]
+	for i := range n.candidates {
+		m := &n.candidates[i]
 		if !m.filter.responseConfig.allowsContentType(&x.Response.Fields) {
 			continue
 		}

@@ -230,24 +230,24 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 // compresses the request body if that is configured.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
-	m := candidateCompressor{filter: f, codec: f.codec, compressesResponses: f.responseConfig.enabled}
+	c := candidateCompressor{filter: f, codec: f.codec, compressesResponses: f.responseConfig.enabled}
 	remove := f.removeAcceptEncoding
 	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
-		m.compressesResponses = xdsvalue.ValueOr(r.compressResponses, m.compressesResponses)
-		m.codec = cmp.Or(r.codec, m.codec)
+		c.compressesResponses = xdsvalue.ValueOr(r.compressResponses, c.compressesResponses)
+		c.codec = cmp.Or(r.codec, c.codec)
 		remove = xdsvalue.ValueOr(r.removeAcceptEncoding, remove)
 	}
-	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
-	if m.compressesResponses && remove {
+	c.acceptEncoding, c.hasAcceptEncoding = h.Joined("accept-encoding")
+	if c.compressesResponses && remove {
 		h.DelByName("accept-encoding")
 	}
-	if d := &f.requestConfig; x.HasBody() && d.shouldCompressRequest(x.Request) && m.startCompression(x, d) {
+	if d := &f.requestConfig; x.HasBody() && d.shouldCompressRequest(x.Request) && c.startCompression(x, d) {
 		h.Del(header.ContentLength)
-		h.Append("content-encoding", m.codec.encoding)
+		h.Append("content-encoding", c.codec.encoding)
 	} else {
 		d.notCompressedCount.Inc()
 	}
-	addCandidateCompressor(x, m)
+	addCandidateCompressor(x, c)
 	return filter.Continue
 }
 
@@ -262,7 +262,7 @@ func (d *directionConfig) shouldCompressRequest(r *message.Head) bool {
 // Response compresses the response body if it is eligible and negotiation
 // selects this filter's encoding.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	c, m := findCandidateCompressor(x, f)
+	n, m := findCandidateCompressor(x, f)
 	if m == nil {
 		return
 	}
@@ -279,7 +279,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	// Envoy updates the Accept-Encoding counters before it checks the other
 	// conditions, unless the status header has to report why a response is not
 	// compressed.
-	chosen := x.HasBody() && longEnough && (reason == "" || !f.statusHeaderEnabled) && c.isSelected(x, m)
+	chosen := x.HasBody() && longEnough && (reason == "" || !f.statusHeaderEnabled) && n.isSelected(x, m)
 	if chosen && reason == "" && m.startCompression(x, d) {
 		reason = "Compressed;OriginalLength=" + h.Value(header.ContentLength)
 		f.adjustEtag(h)

@@ -77,12 +77,12 @@ func TestSelectedEncodingDoesNotLeakBetweenRequests(t *testing.T) {
 		buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", ""),
 	}
 	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
-	c := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
+	n := x.PrivateData(encodingNegotiationKey{}).(*encodingNegotiation)
 	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
 	callFinishOnFilters(chain, x)
-	if dirty := FindUnclearedStructFields(c); len(dirty) > 0 || x.PrivateData(encodingNegotiationKey{}) != nil {
+	if dirty := FindUnclearedStructFields(n); len(dirty) > 0 || x.PrivateData(encodingNegotiationKey{}) != nil {
 		t.Errorf("fields not cleared for the next request = %v, want none", dirty)
 	}
 }

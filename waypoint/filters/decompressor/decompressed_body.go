@@ -29,11 +29,11 @@ type countingReader struct {
 	err       error // never io.EOF
 }
 
-func (in *countingReader) Read(p []byte) (int, error) {
-	n, err := in.source.Read(p)
-	in.bytesRead += uint64(n)
+func (r *countingReader) Read(p []byte) (int, error) {
+	n, err := r.source.Read(p)
+	r.bytesRead += uint64(n)
 	if err != nil && err != io.EOF {
-		in.err = err
+		r.err = err
 	}
 	return n, err
 }

@@ -45,19 +45,19 @@ func testEncodings() []testEncoding {
 	}
 }
 
-func (c testEncoding) compress(text string) []byte {
+func (e testEncoding) compress(text string) []byte {
 	var b bytes.Buffer
-	w := c.newWriter(&b)
+	w := e.newWriter(&b)
 	_, _ = io.WriteString(w, text)
 	_ = w.Close()
 	return b.Bytes()
 }
 
-func (c testEncoding) buildFilter(t *testing.T, settings string) filter.HTTPFilter {
+func (e testEncoding) buildFilter(t *testing.T, settings string) filter.HTTPFilter {
 	t.Helper()
 	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{},
 		`{"decompressor_library": {"name": "lib", "typed_config":
-		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
+		{"@type": "type.googleapis.com/envoy.extensions.compression.`+e.configType+`"}}`+settings+`}`)
 	return filtertest.MustCompile(t, NewHTTPCompiler(Options{
 		Stats: metrics.NewStats(), Libraries: brotli.CompressorsByConfigType(),
 	}), "f", config)
@@ -72,15 +72,15 @@ func (readerBodySource) Close()                  {}
 
 // startRequest passes a request through the filter and returns its decompressed
 // body.
-func (c testEncoding) startRequest(
+func (e testEncoding) startRequest(
 	t *testing.T, budget *h2.MemoryBudget, compressed io.Reader,
 ) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
-	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
+	x := filtertest.New("POST", "/", "content-encoding: "+e.name)
 	callbacks := filtertest.GetFakeCallbacks(x)
 	callbacks.Body = []byte{}
 	callbacks.MemoryBudget = budget
-	c.buildFilter(t, "").Request(x)
+	e.buildFilter(t, "").Request(x)
 	callbacks.BodySource.(*decompressedBody).compressedInput.source = readerBodySource{compressed}
 	return callbacks.BodySource, callbacks
 }
@@ -90,8 +90,8 @@ func TestDecompressBody(t *testing.T) {
 	for random := rand.New(rand.NewPCG(1, 2)); long.Len() < 300<<10; {
 		fmt.Fprintln(&long, "line", random.IntN(1e6))
 	}
-	for _, c := range testEncodings() {
-		valid := c.compress(long.String())
+	for _, e := range testEncodings() {
+		valid := e.compress(long.String())
 		for _, tt := range []struct {
 			name   string
 			input  []byte
@@ -102,20 +102,20 @@ func TestDecompressBody(t *testing.T) {
 			{name: "long", input: valid, want: long.String()},
 			{name: "empty"},
 			{
-				name: "small with a high ratio", input: c.compress(strings.Repeat("a", 4000)),
+				name: "small with a high ratio", input: e.compress(strings.Repeat("a", 4000)),
 				want: strings.Repeat("a", 4000),
 			},
-			{name: "ratio exceeded", input: c.compress(strings.Repeat("a", 4<<20)), status: 413},
+			{name: "ratio exceeded", input: e.compress(strings.Repeat("a", 4<<20)), status: 413},
 			{name: "truncated", input: valid[:len(valid)/2], status: 400},
 			{name: "truncated header", input: valid[:1], status: 400},
 			{name: "no memory", input: valid, budget: 50 << 10, status: 503},
 		} {
-			t.Run(c.name+"/"+tt.name, func(t *testing.T) {
+			t.Run(e.name+"/"+tt.name, func(t *testing.T) {
 				budget := h2.NewBudget(1 << 30)
 				if tt.budget > 0 {
 					budget.SetLimit(tt.budget)
 				}
-				decompressed, _ := c.startRequest(t, budget, bytes.NewReader(tt.input))
+				decompressed, _ := e.startRequest(t, budget, bytes.NewReader(tt.input))
 				got, err := io.ReadAll(decompressed)
 				if budget.HeldBytes() != 0 {
 					t.Errorf("%d bytes are still reserved, want 0", budget.HeldBytes())
@@ -144,20 +144,20 @@ func TestDecompressBody(t *testing.T) {
 // TestBytesAfterTheCompressedData verifies that a further gzip member or zstd
 // frame is decompressed, and that other bytes never reach the application.
 func TestBytesAfterTheCompressedData(t *testing.T) {
-	for _, c := range testEncodings() {
-		for _, rest := range []string{"\n", "\r\n", "forbidden forbidden", string(c.compress("b"))} {
-			body, _ := c.startRequest(t, h2.NewBudget(1<<30), strings.NewReader(string(c.compress("a"))+rest))
+	for _, e := range testEncodings() {
+		for _, rest := range []string{"\n", "\r\n", "forbidden forbidden", string(e.compress("b"))} {
+			body, _ := e.startRequest(t, h2.NewBudget(1<<30), strings.NewReader(string(e.compress("a"))+rest))
 			got, err := io.ReadAll(body)
 			want := "a"
-			if rest == string(c.compress("b")) {
+			if rest == string(e.compress("b")) {
 				want = "ab"
 			}
-			if c.name == "br" { // The format has no way to mark a second stream.
+			if e.name == "br" { // The format has no way to mark a second stream.
 				if err == nil {
 					t.Errorf("br followed by %q: got %q, want an error", rest, got)
 				}
 			} else if string(got) != want || err != nil {
-				t.Errorf("%s followed by %q: got %q, %v, want %q", c.name, rest, got, err, want)
+				t.Errorf("%s followed by %q: got %q, %v, want %q", e.name, rest, got, err, want)
 			}
 		}
 	}
@@ -203,25 +203,25 @@ func TestZstdMemoryFollowsTheOutput(t *testing.T) {
 // readable before more input arrives, and that the decoder's memory stays
 // reserved until the request ends.
 func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
-	for _, c := range testEncodings() {
+	for _, e := range testEncodings() {
 		var compressed bytes.Buffer
-		w := c.newWriter(&compressed)
+		w := e.newWriter(&compressed)
 		_, _ = io.WriteString(w, "event")
 		_ = w.Flush()
 		budget, errWait := h2.NewBudget(1<<30), errors.New("read beyond the first event")
-		decompressed, callbacks := c.startRequest(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
+		decompressed, callbacks := e.startRequest(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
 		p := make([]byte, 100)
 		if n, err := decompressed.Read(p); string(p[:n]) != "event" || err != nil {
-			t.Errorf(`%s: Read = %q, %v, want "event"`, c.name, p[:n], err)
+			t.Errorf(`%s: Read = %q, %v, want "event"`, e.name, p[:n], err)
 		}
 		if budget.HeldBytes() == 0 {
-			t.Errorf("%s: HeldBytes() = 0, want a reservation", c.name)
+			t.Errorf("%s: HeldBytes() = 0, want a reservation", e.name)
 		}
 		if callbacks.EndRequest(); budget.HeldBytes() != 0 {
-			t.Errorf("%s: %d bytes are still reserved, want 0", c.name, budget.HeldBytes())
+			t.Errorf("%s: %d bytes are still reserved, want 0", e.name, budget.HeldBytes())
 		}
 		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {
-			t.Errorf("%s: got %v, want the error of the source", c.name, err)
+			t.Errorf("%s: got %v, want the error of the source", e.name, err)
 		}
 	}
 }

@@ -37,15 +37,15 @@ type Deps struct {
 	Log *slog.Logger
 }
 
-// WithDefaults returns a copy of p in which a nil Log or DenialLogger is
+// WithDefaults returns a copy of d in which a nil Log or DenialLogger is
 // replaced by one that logs nothing. All filters that one filter.ConfigCompiler
 // creates share the returned copy.
-func (p Deps) WithDefaults() *Deps {
-	if p.Log == nil {
-		p.Log = slog.New(slog.DiscardHandler)
+func (d Deps) WithDefaults() *Deps {
+	if d.Log == nil {
+		d.Log = slog.New(slog.DiscardHandler)
 	}
-	if p.DenialLogger == nil {
-		p.DenialLogger = rbac.NewDenialLogger(nil)
+	if d.DenialLogger == nil {
+		d.DenialLogger = rbac.NewDenialLogger(nil)
 	}
-	return &p
+	return &d
 }

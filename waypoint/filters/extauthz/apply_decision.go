@@ -50,10 +50,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) filter.Action {
-	q := authzCallParams{service: f.service}
+	p := authzCallParams{service: f.service}
 	settings := f.requestBodySettings
 	if routeConfig != nil {
-		q.service = cmp.Or(routeConfig.service, q.service)
+		p.service = cmp.Or(routeConfig.service, p.service)
 		if routeConfig.requestBodySettings != nil {
 			settings = *routeConfig.requestBodySettings
 		}
@@ -63,10 +63,10 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 	}
 	r, routeCluster := x.Route()
 	if r, _ := r.(*route.Route); r != nil {
-		q.routeMetadata = r.Metadata
+		p.routeMetadata = r.Metadata
 	}
 	if settings.maxBytes > 0 && x.Request.Upgrade == "" && x.Request.Method != http.MethodConnect {
-		tooLong, err := q.readBody(x, settings)
+		tooLong, err := p.readBody(x, settings)
 		switch {
 		case err != nil:
 			return filter.Abandon
@@ -79,17 +79,17 @@ func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *routeSettings) f
 		// The check request holds a copy of the body.
 		memory := x.NewReservation()
 		defer memory.Close()
-		if !memory.Resize(len(q.body)) {
+		if !memory.Resize(len(p.body)) {
 			return x.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the authorization service"))
 		}
 	}
-	q.contextExtensions = f.contextExtensions(x, routeConfig)
+	p.contextExtensions = f.contextExtensions(x, routeConfig)
 	began := time.Now()
-	a, err := q.service.check(x, f, &q)
+	a, err := p.service.check(x, f, &p)
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
-	f.recordCallResult(q.service.clusterName(), err)
+	f.recordCallResult(p.service.clusterName(), err)
 	if err != nil {
 		a = &checkResult{outcome: outcomeError, errorReason: err.Error()}
 	}
@@ -115,18 +115,18 @@ func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *routeSet
 // service's result, and records the decision. routeCluster is the cluster of
 // the request's route, and elapsed is the duration of the call to the service.
 func (f *httpFilter) applyResult(
-	x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration,
+	x *filter.Exchange, r *checkResult, routeCluster string, elapsed time.Duration,
 ) filter.Action {
-	if a.hasUnknownAppendAction && f.validateMutations {
+	if r.hasUnknownAppendAction && f.validateMutations {
 		return f.rejectInvalid(x, routeCluster, "a header has an unknown append_action")
 	}
-	f.storeMetadata(x, a, elapsed)
-	if f.shadowMode && a.outcome != outcomeAllowed {
-		return f.recordShadowResult(x, a, routeCluster)
+	f.storeMetadata(x, r, elapsed)
+	if f.shadowMode && r.outcome != outcomeAllowed {
+		return f.recordShadowResult(x, r, routeCluster)
 	}
-	switch a.outcome {
+	switch r.outcome {
 	case outcomeAllowed:
-		if err := f.applyMutations(x, a); err != nil {
+		if err := f.applyMutations(x, r); err != nil {
 			return f.rejectInvalid(x, routeCluster, err.Error())
 		}
 		f.counters.inc("ok", routeCluster)
@@ -134,25 +134,25 @@ func (f *httpFilter) applyResult(
 		if f.shadowMode {
 			f.storeShadowDecision(x, shadowModeAuthzResult{Result: "OK", Status: http.StatusOK})
 		}
-		if len(a.responseHeaders) > 0 {
-			x.SetPrivateData(f, a.responseHeaders)
+		if len(r.responseHeaders) > 0 {
+			x.SetPrivateData(f, r.responseHeaders)
 		}
 		return filter.Continue
 	case outcomeDenied:
 		f.counters.inc("denied", routeCluster)
-		if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
+		if err := f.validateHeaders("header", r.localReplyHeaders); err != nil {
 			return f.rejectInvalid(x, routeCluster, err.Error())
 		}
-		body := a.body
+		body := r.body
 		if f.maxDeniedBodyBytes > 0 && len(body) > f.maxDeniedBodyBytes {
 			body = body[:f.maxDeniedBodyBytes]
 		}
-		status := validStatusOr(a.status, http.StatusForbidden)
+		status := validStatusOr(r.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
 		return x.SendLocalReply(filter.Reply{
 			Status: status, Body: body, Details: responseCodeDetailsDenied,
 			ResponseFlag: telemetry.FlagUnauthorizedExternalService,
-			Headers:      a.replyHeaders(),
+			Headers:      r.replyHeaders(),
 		})
 	}
 	f.counters.inc("error", routeCluster)
@@ -161,18 +161,18 @@ func (f *httpFilter) applyResult(
 		if f.addFailOpenHeader {
 			x.Request.Fields.Append("x-envoy-auth-failure-mode-allowed", "true")
 		}
-		f.recordDecision(x, true, "the authorization service failed, and failure_mode_allow is set: "+a.errorReason)
-		x.RecordFailOpen(failures.AuthorizationService, "the authorization service failed: "+a.errorReason)
+		f.recordDecision(x, true, "the authorization service failed, and failure_mode_allow is set: "+r.errorReason)
+		x.RecordFailOpen(failures.AuthorizationService, "the authorization service failed: "+r.errorReason)
 		return filter.Continue
 	}
-	if err := f.validateHeaders("header", a.localReplyHeaders); err != nil {
+	if err := f.validateHeaders("header", r.localReplyHeaders); err != nil {
 		return f.rejectInvalid(x, routeCluster, err.Error())
 	}
-	f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
-	return x.SendLocalReply(filter.Reply{Status: validStatusOr(a.status, f.errorStatus), Body: a.body,
+	f.recordDecision(x, false, serviceFailureReasonPrefix+r.errorReason)
+	return x.SendLocalReply(filter.Reply{Status: validStatusOr(r.status, f.errorStatus), Body: r.body,
 		Details:      responseCodeDetailsError,
-		ResponseFlag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(),
-		Cause: failures.AuthorizationService, Reason: a.errorReason})
+		ResponseFlag: telemetry.FlagUnauthorizedExternalService, Headers: r.replyHeaders(),
+		Cause: failures.AuthorizationService, Reason: r.errorReason})
 }
 
 // rejectInvalid ends the request with a 500 because the service's response
@@ -195,16 +195,16 @@ func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason 
 // storeMetadata stores the dynamic metadata that the service has returned. If
 // there is any and the request is allowed, it also stores the duration of the
 // call as ext_authz_duration.
-func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed time.Duration) {
-	if len(a.metadata.GetFields()) == 0 {
+func (f *httpFilter) storeMetadata(x *filter.Exchange, r *checkResult, elapsed time.Duration) {
+	if len(r.metadata.GetFields()) == 0 {
 		return
 	}
 	if f.ignoreServiceMetadata {
 		f.counters.inc("ignored_dynamic_metadata", "")
 		return
 	}
-	x.Metadata.Merge(metadataNamespace, a.metadata)
-	if a.outcome == outcomeAllowed {
+	x.Metadata.Merge(metadataNamespace, r.metadata)
+	if r.outcome == outcomeAllowed {
 		x.Metadata.Set(metadataNamespace, "ext_authz_duration",
 			structpb.NewNumberValue(float64(elapsed.Milliseconds())))
 	}

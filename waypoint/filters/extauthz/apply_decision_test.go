@@ -28,7 +28,7 @@ func TestCheckResponseIsApplied(t *testing.T) {
 	query := func(key, value string) string {
 		return `{"ok_response":{"query_parameters_to_set":[{"key":"` + key + `","value":"` + value + `"}]}}`
 	}
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for _, c := range []struct{ config, response, want string }{
 		{"", back("x-pod", `"append_action":"APPEND_IF_EXISTS_OR_ADD"`), passes + "x-pod=1 x-pod=2"},
 		{"", back("x-pod", `"append_action":"ADD_IF_ABSENT"`), passes + "x-pod=1"},
@@ -92,8 +92,8 @@ func TestCheckResponseIsApplied(t *testing.T) {
 		},
 		{`,"failure_mode_allow":true`, `{"status":{"code":7},"error_response":{}}`, passes + "x-pod=1"},
 	} {
-		w.setResponse(c.response)
-		if got := runFilterAndFormatResult(w.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
+		e.setResponse(c.response)
+		if got := runFilterAndFormatResult(e.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
 			t.Errorf("%s%s: result = %s\nwant %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -127,7 +127,7 @@ func TestAllowedQueryCharacters(t *testing.T) {
 // TestFailureReasonNamesInvalidMutation verifies that the failure reason for an
 // invalid response names the offending mutation.
 func TestFailureReasonNamesInvalidMutation(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
 	for _, c := range []struct{ config, response, want string }{
 		{``, `"query_parameters_to_set":[{"key":"a","value":"b c"}]`, `query parameter "a" is not URL-encoded`},
@@ -138,9 +138,9 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 		{forbidden, `"headers":[{"header":{"key":"x-a","value":"1"}}]`, `not allowed to set header "x-a"`},
 		{forbidden, `"headers_to_remove":["x-a"]`, `not allowed to remove header "x-a"`},
 	} {
-		w.setResponse(`{"ok_response":{` + c.response + `}}`)
+		e.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/")
-		w.grpcFilter("grpc", c.config).Request(x)
+		e.grpcFilter("grpc", c.config).Request(x)
 		if r := x.TakeReply(); r.Cause != failures.AuthorizationService ||
 			r.Reason != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: cause, reason = %v, %s, want AuthorizationService, invalid response: %v",
@@ -162,7 +162,7 @@ func TestDecisionIsRecorded(t *testing.T) {
 		broken = `{"status":{"code":7},"error_response":{}}`
 		by     = "CUSTOM policy authz matches: "
 	)
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for _, c := range []struct {
 		config, response string
 		wanted           telemetry.Details
@@ -185,11 +185,11 @@ func TestDecisionIsRecorded(t *testing.T) {
 		},
 		{marked + `,"shadow_mode":true`, no, 0, "", ""},
 	} {
-		w.setResponse(c.response)
+		e.setResponse(c.response)
 		x := New("GET", "/")
 		x.Record.Wanted = c.wanted
 		x.Metadata.SetString("rbac", "policy", mark)
-		w.grpcFilter("grpc", c.config).Request(x)
+		e.grpcFilter("grpc", c.config).Request(x)
 		got := ""
 		if a := &x.Record.Authz; a.Verdict != nil {
 			got = a.Policy + " " + a.Result() + ": " + a.Detail
@@ -204,9 +204,9 @@ func TestDecisionIsRecorded(t *testing.T) {
 // policies is measured only if telemetry needs it, and that the measurement
 // starts at the first policy filter.
 func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{}`)
-	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
+	e := newTestEnv(t)
+	e.setResponse(`{}`)
+	f, x := e.grpcFilter("grpc", ""), New("GET", "/")
 	x.Record.Start = time.Now().Add(-time.Second)
 	if f.Request(x); x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
 		t.Error("policy time was measured without a consumer, want zero times")
@@ -222,14 +222,14 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 // TestDurationMetadataIsSetOnlyOnAllow verifies that ext_authz_duration is set
 // only if the request is allowed and the service has returned metadata.
 func TestDurationMetadataIsSetOnlyOnAllow(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for response, want := range map[string]bool{
 		`{"dynamic_metadata":{"a":"b"}}`:                     true,
 		`{"dynamic_metadata":{"a":"b"},"status":{"code":7}}`: false, `{}`: false,
 	} {
-		w.setResponse(response)
+		e.setResponse(response)
 		x := New("GET", "/")
-		w.grpcFilter("grpc", "").Request(x)
+		e.grpcFilter("grpc", "").Request(x)
 		if got := x.Metadata.Get(metadataNamespace, "ext_authz_duration"); (got != nil) != want {
 			t.Errorf("%s: ext_authz_duration = %v, want set = %v", response, got, want)
 		}
@@ -252,12 +252,12 @@ func TestPerClusterCounters(t *testing.T) {
 			"cluster.pod.ext_authz.error http.ext_authz.error http.ext_authz.shadow_error",
 		},
 	} {
-		w := newTestEnv(t)
-		w.setResponse(c.response)
+		e := newTestEnv(t)
+		e.setResponse(c.response)
 		x := New("GET", "/")
 		GetFakeCallbacks(x).Cluster = c.cluster
-		w.grpcFilter("grpc", c.config).Request(x)
-		if got := w.listCountersEqualToOne(); got != c.want {
+		e.grpcFilter("grpc", c.config).Request(x)
+		if got := e.listCountersEqualToOne(); got != c.want {
 			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
 		}
 	}
@@ -265,11 +265,11 @@ func TestPerClusterCounters(t *testing.T) {
 
 // listCountersEqualToOne returns the names of the counters whose value is 1,
 // separated by spaces.
-func (w *testEnv) listCountersEqualToOne() string {
-	w.t.Helper()
+func (e *testEnv) listCountersEqualToOne() string {
+	e.t.Helper()
 	var all strings.Builder
-	if err := w.stats.WriteText(&all, nil); err != nil {
-		w.t.Fatal(err)
+	if err := e.stats.WriteText(&all, nil); err != nil {
+		e.t.Fatal(err)
 	}
 	var names []string
 	for line := range strings.Lines(all.String()) {
@@ -284,8 +284,8 @@ func (w *testEnv) listCountersEqualToOne() string {
 // filter does not wait for the body of an upgrade or a CONNECT request.
 func TestRequestBodyLimit(t *testing.T) {
 	const whole, part = `{"max_request_bytes":3}`, `{"max_request_bytes":1,"allow_partial_message":true}`
-	w := newTestEnv(t)
-	w.setResponse(`{}`)
+	e := newTestEnv(t)
+	e.setResponse(`{}`)
 	for _, c := range []struct {
 		settings, method, upgrade, length, body string
 		want                                    string // "body size partial", or "too long"
@@ -305,8 +305,8 @@ func TestRequestBodyLimit(t *testing.T) {
 		}
 		x.Request.Upgrade, GetFakeCallbacks(x).Body = c.upgrade, []byte(c.body)
 		got := "too long"
-		if w.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
-			checks := w.requests()
+		if e.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
+			checks := e.requests()
 			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
 		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge ||

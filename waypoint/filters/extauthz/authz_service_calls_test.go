@@ -29,9 +29,9 @@ import (
 // httpServiceFilter returns a filter that calls the HTTP service in the cluster
 // "http". service holds additional JSON fields for http_service, and config
 // holds additional fields for the filter.
-func (w *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTPFilter {
-	w.t.Helper()
-	return MustCompile(w.t, NewHTTPCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+func (e *testEnv) httpServiceFilter(timeout, service, config string) filter.HTTPFilter {
+	e.t.Helper()
+	return MustCompile(e.t, NewHTTPCompiler(e.deps), "authz", ParseJSON(e.t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"`+timeout+`"}`+service+
 			`}`+config+`}`))
 }
@@ -52,9 +52,9 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 
 // checkConnection builds a network filter, runs its check for the connection c
 // and returns the denial, if any.
-func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, timeout, config string) *filter.Denial {
-	w.t.Helper()
-	f := MustCompile(w.t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(w.t, &networkv3.ExtAuthz{},
+func (e *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, timeout, config string) *filter.Denial {
+	e.t.Helper()
+	f := MustCompile(e.t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(e.t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"`+timeout+`"}`+config+`}`))
 	if d := f.Connect(c); d != nil || len(c.PendingChecks) == 0 {
@@ -66,18 +66,18 @@ func (w *testEnv) checkConnection(ctx context.Context, c *filter.Conn, cluster, 
 // TestServiceFailureIsReportedAsProblem verifies that a failing service is
 // reported as a problem that shows whether traffic is still being served.
 func TestServiceFailureIsReportedAsProblem(t *testing.T) {
-	w := newTestEnv(t) // it has no cluster "http"
+	e := newTestEnv(t) // it has no cluster "http"
 	for config, open := range map[string]bool{
 		``: false, `,"failure_mode_allow":true`: true, `,"shadow_mode":true`: true,
 	} {
 		for name, runCheck := range map[string]func(){
-			"gRPC":         func() { w.grpcFilter("http", config).Request(New("GET", "/")) },
-			"HTTP":         func() { w.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
-			"a connection": func() { w.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
+			"gRPC":         func() { e.grpcFilter("http", config).Request(New("GET", "/")) },
+			"HTTP":         func() { e.httpServiceFilter("60s", "", config).Request(New("GET", "/")) },
+			"a connection": func() { e.checkConnection(t.Context(), New("GET", "/").Conn, "http", "60s", config) },
 		} {
-			w.deps.Outages = &callout.OutageTracker{}
+			e.deps.Outages = &callout.OutageTracker{}
 			runCheck()
-			if p := w.deps.Outages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
+			if p := e.deps.Outages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
 				(p[0].TrafficImpact == problems.ServesAll) != open {
 				t.Errorf(`%s%s: Problems() = %+v, want one for "cluster http" with serves all = %v`,
 					name, config, p, open)
@@ -109,7 +109,7 @@ func TestServiceTimeoutConfig(t *testing.T) {
 // connection's denial. A timeout of 0 means no timeout.
 func TestConnectionDenialReason(t *testing.T) {
 	const by = "CUSTOM policy authz matches: "
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for _, c := range []struct {
 		cluster, timeout, response string
 		cause                      failures.Cause
@@ -127,8 +127,8 @@ func TestConnectionDenialReason(t *testing.T) {
 			by + "the authorization service failed: ", `"not there"`,
 		},
 	} {
-		w.setResponse(c.response)
-		d := w.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
+		e.setResponse(c.response)
+		d := e.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
 		if d == nil || d.Cause != c.cause || d.AuthzDecision.Detail != c.detail+d.Reason ||
 			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.AuthzDecision.Allowed {
 			t.Errorf("denial = %+v, want %+v", d, c)
@@ -139,13 +139,13 @@ func TestConnectionDenialReason(t *testing.T) {
 // TestConnectionCheckTimesOut verifies that a hanging service delays a
 // connection only until the timeout.
 func TestConnectionCheckTimesOut(t *testing.T) {
-	w := newTestEnv(t)
-	w.service.mu.Lock()
-	w.service.hangStarted = make(chan struct{})
-	w.service.mu.Unlock()
+	e := newTestEnv(t)
+	e.service.mu.Lock()
+	e.service.hangStarted = make(chan struct{})
+	e.service.mu.Unlock()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
-	if d := w.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
+	if d := e.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
 		d.ResponseCodeDetails != responseCodeDetailsError || ctx.Err() != nil {
 		t.Errorf("denial = %+v, want %v before the context ends", d, responseCodeDetailsError)
 	}
@@ -169,15 +169,15 @@ func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 			t.Context(), `,"filter_enabled_metadata":{"filter":"rbac","path":[{"key":"policy"}],"value":{"present_match":true}}`, "ext_authz.tcp.disabled", "",
 		},
 	} {
-		w := newTestEnv(t)
-		w.setResponse(`{}`)
-		w.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
-		w.checkConnection(c.ctx, New("GET", "/").Conn, "grpc", "60s", c.config)
+		e := newTestEnv(t)
+		e.setResponse(`{}`)
+		e.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
+		e.checkConnection(c.ctx, New("GET", "/").Conn, "grpc", "60s", c.config)
 		decided := ""
-		for l, n := range w.deps.AuthzDecisionMetrics.All {
+		for l, n := range e.deps.AuthzDecisionMetrics.All {
 			decided += fmt.Sprint(l.Policy, " ", l.Result(), " ", n)
 		}
-		if got := w.listCountersEqualToOne(); got != c.counted || decided != c.decided {
+		if got := e.listCountersEqualToOne(); got != c.counted || decided != c.decided {
 			t.Errorf("counted %q and %q, want %q and %q", got, decided, c.counted, c.decided)
 		}
 	}
@@ -187,8 +187,8 @@ func TestCountersForAllowedAndSkippedConnections(t *testing.T) {
 // session if the connection has one. The client's certificate is sent only with
 // include_peer_certificate.
 func TestPrincipalsFromTLS(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{}`)
+	e := newTestEnv(t)
+	e.setResponse(`{}`)
 	cert := &x509.Certificate{Raw: []byte("the client's")}
 	for config, want := range map[string]string{``: "", `,"include_peer_certificate":true`: telemetry.PEMText(cert)} {
 		x := New("GET", "/")
@@ -196,11 +196,11 @@ func TestPrincipalsFromTLS(t *testing.T) {
 		x.Conn.Handshake = &telemetry.TLS{
 			State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}},
 		}
-		if w.grpcFilter("grpc", config).Request(x) != filter.Continue ||
-			w.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
+		if e.grpcFilter("grpc", config).Request(x) != filter.Continue ||
+			e.checkConnection(t.Context(), x.Conn, "grpc", "60s", config) != nil {
 			t.Fatal("the check was denied, want it allowed")
 		}
-		checks := w.requests()
+		checks := e.requests()
 		for _, q := range checks[len(checks)-2:] {
 			from, to := q.GetAttributes().GetSource(), q.GetAttributes().GetDestination()
 			if from.GetPrincipal() != "spiffe://client" || to.GetPrincipal() != "spiffe://server" ||
@@ -224,7 +224,7 @@ func (tracingCallbacks) InjectTrace(h *message.Head) {
 // converted to valid UTF-8 unless encode_raw_headers is set.
 func TestHeadersSentToHTTPService(t *testing.T) {
 	checks := make(chan string, 1)
-	w := newHTTPTestEnv(t, func(_ http.ResponseWriter, r *http.Request) {
+	e := newHTTPTestEnv(t, func(_ http.ResponseWriter, r *http.Request) {
 		if te := r.Header.Get("te"); te != "" {
 			t.Errorf("the service received te: %s, want no hop-by-hop header", te)
 		}
@@ -241,7 +241,7 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 	} {
 		x := New("GET", "/", "x-a: 1", "x-a: \xff", "te: trailers", "a: a name of one letter")
 		x.Callbacks = tracingCallbacks{GetFakeCallbacks(x)}
-		if w.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
+		if e.httpServiceFilter(c.timeout, c.service, c.config).Request(x) != filter.Continue {
 			t.Fatalf("%s: Request() replied %+v, want Continue", c.config, x.TakeReply())
 		}
 		if got := <-checks; got != c.want {
@@ -255,14 +255,14 @@ func TestHeadersSentToHTTPService(t *testing.T) {
 // x-envoy-auth-headers-to-remove is never passed on.
 func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusForbidden} {
-		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
+		e := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 			for _, name := range []string{"x-a", "x-b", headersToRemoveHeader} {
 				w.Header().Set(name, "1")
 			}
 			w.WriteHeader(status)
 		})
 		x := New("GET", "/")
-		w.httpServiceFilter("60s",
+		e.httpServiceFilter("60s",
 			`,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
 		got := x.Metadata.NamespaceAsStruct(metadataNamespace).AsMap()
 		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
@@ -282,13 +282,13 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 		200: responseCodeDetailsError, 201: responseCodeDetailsDenied, 499: responseCodeDetailsDenied,
 		500: responseCodeDetailsError,
 	} {
-		w := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
+		e := newHTTPTestEnv(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("content-length", "100")
 			w.WriteHeader(status)
 			_, _ = w.Write([]byte("less"))
 		})
 		x := New("GET", "/")
-		w.httpServiceFilter("60s", "", "").Request(x)
+		e.httpServiceFilter("60s", "", "").Request(x)
 		if r := x.TakeReply(); r.Details != want || r.Body != "" {
 			t.Errorf("status %d: reply = %+v, want details %q and no body", status, r, want)
 		}
@@ -296,13 +296,13 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 }
 
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
-	w := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) {
+	e := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) {
 		t.Error("the service was called after the " +
 			"client disconnected, want no call")
 	})
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAborted = true
-	if a := w.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
+	if a := e.httpServiceFilter("60s", "", `,"failure_mode_allow":true`).Request(x); a != filter.Abandon {
 		t.Errorf("Request() = %v with reply %+v, want Abandon", a, x.TakeReply())
 	}
 }
@@ -311,19 +311,19 @@ func TestNoCheckAfterClientDisconnect(t *testing.T) {
 // of an ExtAuthzPerRoute configuration are sent to the authorization service
 // even if the request has no matched route.
 func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{}`)
-	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	e := newTestEnv(t)
+	e.setResponse(`{}`)
+	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
-	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
+	if e.grpcFilter("grpc", "").Request(x) != filter.Continue {
 		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
-	if got := fmt.Sprint(w.requests()[0].GetAttributes().GetContextExtensions()); got != "map[a:b]" {
+	if got := fmt.Sprint(e.requests()[0].GetAttributes().GetContextExtensions()); got != "map[a:b]" {
 		t.Errorf("context extensions = %v, want map[a:b]", got)
 	}
 }

@@ -39,9 +39,9 @@ type authzCallParams struct {
 }
 
 // readBody reads the part of the request body that is sent to the authorization
-// service, and stores it in q. It waits until that part has arrived. tooLong is
+// service, and stores it in p. It waits until that part has arrived. tooLong is
 // true if the body exceeds the limit and partial bodies are not allowed.
-func (q *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
+func (p *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong bool, err error) {
 	limit := s.maxBytes
 	if !s.allowPartial {
 		if n, ok := header.ParseContentLength(x.Request.Fields.Value(header.ContentLength)); ok && n > int64(limit) {
@@ -56,7 +56,7 @@ func (q *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong 
 	if !s.allowPartial && len(body) > s.maxBytes {
 		return true, nil
 	}
-	q.hasBody, q.body, q.bodyIsPartial, q.packBodyAsBytes = len(body) > 0, body, !complete, s.packAsBytes
+	p.hasBody, p.body, p.bodyIsPartial, p.packBodyAsBytes = len(body) > 0, body, !complete, s.packAsBytes
 	return false, nil
 }
 
@@ -92,15 +92,15 @@ func newCheckRequestConfig(c *authzv3.ExtAuthz) (a checkRequestConfig, err error
 // shouldSendHeader reports whether the named request header is sent to the
 // authorization service. A header in disallowed_headers is never sent. If
 // ignoreAllowList is true, the header does not have to be in allowed_headers.
-func (a *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool) bool {
-	return name != partialBodyHeader && !a.disallowedHeaders.Match(name) &&
-		(a.allowAllHeaders || ignoreAllowList || a.allowedHeaders.Match(name))
+func (c *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool) bool {
+	return name != partialBodyHeader && !c.disallowedHeaders.Match(name) &&
+		(c.allowAllHeaders || ignoreAllowList || c.allowedHeaders.Match(name))
 }
 
 // buildCheckRequest returns the CheckRequest that describes the request x to a
 // gRPC service.
-func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *authzCallParams) *servicev3.CheckRequest {
-	a, h, r := &f.authzRequestOptions, x.Request, x.Record
+func (f *httpFilter) buildCheckRequest(x *filter.Exchange, p *authzCallParams) *servicev3.CheckRequest {
+	c, h, r := &f.authzRequestOptions, x.Request, x.Record
 	out := f.buildCheckRequestAttributes(x.Conn, x.FilterState, &x.Metadata)
 	if s, ok := h.Get("x-envoy-downstream-service-cluster"); ok {
 		out.Source.Service = callout.SanitizeUTF8(s)
@@ -111,22 +111,22 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *authzCallParams) *
 		Scheme: callout.SanitizeUTF8(h.Scheme),
 		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), // the count cannot overflow
 	}
-	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); q.bodyIsPartial && ok {
+	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); p.bodyIsPartial && ok {
 		http.Size = n
 	}
-	a.addHeaders(http, h, q)
-	if q.packBodyAsBytes {
-		http.RawBody = q.body
+	c.addHeaders(http, h, p)
+	if p.packBodyAsBytes {
+		http.RawBody = p.body
 	} else {
-		http.Body = callout.SanitizeUTF8(string(q.body))
+		http.Body = callout.SanitizeUTF8(string(p.body))
 	}
-	out.ContextExtensions, out.Request = q.contextExtensions,
+	out.ContextExtensions, out.Request = p.contextExtensions,
 		&servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
-	out.RouteMetadataContext = callout.SelectMetadata(a.routeMetadataNamespaces, func(name string) *structpb.Struct {
-		return q.routeMetadata.GetFilterMetadata()[name]
+	out.RouteMetadataContext = callout.SelectMetadata(c.routeMetadataNamespaces, func(name string) *structpb.Struct {
+		return p.routeMetadata.GetFilterMetadata()[name]
 	})
-	for _, name := range a.typedRouteMetadataNamespaces {
-		if s := q.routeMetadata.GetTypedFilterMetadata()[name]; s != nil {
+	for _, name := range c.typedRouteMetadataNamespaces {
+		if s := p.routeMetadata.GetTypedFilterMetadata()[name]; s != nil {
 			if out.RouteMetadataContext.TypedFilterMetadata == nil {
 				out.RouteMetadataContext.TypedFilterMetadata = map[string]*anypb.Any{}
 			}
@@ -139,11 +139,11 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, q *authzCallParams) *
 // addHeaders copies the allowed headers of h to the HTTP attributes of a check
 // request. Repeated headers are joined with commas unless encode_raw_headers is
 // set.
-func (a *checkRequestConfig) addHeaders(
-	http *servicev3.AttributeContext_HttpRequest, h *message.Head, q *authzCallParams,
+func (c *checkRequestConfig) addHeaders(
+	http *servicev3.AttributeContext_HttpRequest, h *message.Head, p *authzCallParams,
 ) {
 	add := func(name, value string) {
-		if a.encodeRawHeaders {
+		if c.encodeRawHeaders {
 			http.HeaderMap.Headers = append(http.HeaderMap.Headers,
 				&corev3.HeaderValue{Key: name, RawValue: []byte(value)})
 			return
@@ -154,17 +154,17 @@ func (a *checkRequestConfig) addHeaders(
 		}
 		http.Headers[name] = value
 	}
-	if a.encodeRawHeaders {
+	if c.encodeRawHeaders {
 		http.HeaderMap = &corev3.HeaderMap{}
 	} else {
 		http.Headers = map[string]string{}
 	}
 	callout.NewHeaderView(h).ForEachHeader(func(name, value string) {
-		if a.shouldSendHeader(name, false) {
+		if c.shouldSendHeader(name, false) {
 			add(callout.SanitizeUTF8(name), value)
 		}
 	})
-	if q.hasBody {
-		add(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+	if p.hasBody {
+		add(partialBodyHeader, strconv.FormatBool(p.bodyIsPartial))
 	}
 }

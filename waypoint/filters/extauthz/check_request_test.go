@@ -24,8 +24,8 @@ import (
 // TestCheckRequestAttributes verifies that the optional attributes of a request
 // are sent to the service only if they are configured.
 func TestCheckRequestAttributes(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{}}`)
+	e := newTestEnv(t)
+	e.setResponse(`{"ok_response":{}}`)
 	sentAttributes := func(config string) string {
 		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
 		x.Conn.ServerName = "shop.example"
@@ -36,13 +36,13 @@ func TestCheckRequestAttributes(t *testing.T) {
 		}
 		x.Record.Wanted = telemetry.WantPolicyTime
 		x.Record.Start = time.Now().Add(-time.Second)
-		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
+		if e.grpcFilter("grpc", config).Request(x) != filter.Continue {
 			t.Fatalf("%s: Request() replied %+v, want Continue", config, x.TakeReply())
 		}
 		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
 			t.Errorf("policy time = %v to %v, want an interval that starts after 1s", r.PolicyStart, r.PolicyEnd)
 		}
-		checks := w.requests()
+		checks := e.requests()
 		a := checks[len(checks)-1].GetAttributes()
 		h := a.GetRequest().GetHttp()
 		if h.GetPath() != "/!" || a.GetSource().GetService() != "web!" || h.GetHeaders()["x-a"] != "1,€!" {
@@ -79,12 +79,12 @@ func TestCheckRequestAttributes(t *testing.T) {
 // TestConnectionCheckAttributes verifies the attributes that are sent for a
 // connection. An unknown address is omitted.
 func TestConnectionCheckAttributes(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{}`)
+	e := newTestEnv(t)
+	e.setResponse(`{}`)
 	for config, want := range map[string]bool{
 		"": false, `,"include_tls_session":true,"metadata_context_namespaces":["mine","none"]`: true,
 	} {
-		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		f := MustCompile(t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
 		if !f.(filter.SNIReader).ReadsServerName() {
 			t.Error("ReadsServerName() = false, want true")
@@ -96,7 +96,7 @@ func TestConnectionCheckAttributes(t *testing.T) {
 			c.PendingChecks[0].CallService(t.Context()) != nil {
 			t.Fatal("the check was denied, want it allowed")
 		}
-		checks := w.requests()
+		checks := e.requests()
 		a := checks[len(checks)-1].GetAttributes()
 		if a.GetDestination().GetService() != "shop.example" || a.GetSource().GetAddress() != nil ||
 			a.GetDestination().GetAddress().GetSocketAddress().GetPortValue() != 80 ||
@@ -131,10 +131,10 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 		{"grpc", `,"shadow_mode":true`, `{"status":{"code":7}}`, true, "denied total"},
 		{"closed", `,"shadow_mode":true`, ``, true, "error total"},
 	} {
-		w := newTestEnv(t)
-		w.setResponse(c.response)
-		w.deps.Outages = &callout.OutageTracker{}
-		f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		e := newTestEnv(t)
+		e.setResponse(c.response)
+		e.deps.Outages = &callout.OutageTracker{}
+		f := MustCompile(t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+
 				c.cluster+
 				`"},"timeout":"60s"}`+c.config+`}`))
@@ -143,14 +143,14 @@ func TestConnectionOutcomesAndCounters(t *testing.T) {
 		if passes := conn.PendingChecks[0].CallService(t.Context()) == nil; passes != c.passes {
 			t.Errorf("%s%s %s: allowed = %t, want %v", c.cluster, c.config, c.response, passes, c.passes)
 		}
-		if strings.Contains(c.counted, "failure_mode_allowed") && len(w.deps.Outages.Problems()) != 1 {
+		if strings.Contains(c.counted, "failure_mode_allowed") && len(e.deps.Outages.Problems()) != 1 {
 			t.Errorf("%s%s %s: no problem is reported, want service_down", c.cluster, c.config, c.response)
 		}
 		var got []string
 		for _, name := range []string{
 			"cx_closed", "denied", "disabled", "error", "failure_mode_allowed", "ok", "total",
 		} {
-			if n, _ := w.stats.Lookup("ext_authz.tcp." + name); n == 1 {
+			if n, _ := e.stats.Lookup("ext_authz.tcp." + name); n == 1 {
 				got = append(got, name)
 			}
 		}
@@ -189,11 +189,11 @@ func TestMutationRules(t *testing.T) {
 		},
 		{`{"disallow_expression":{"regex":"x-."}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
 	} {
-		w := newTestEnv(t)
-		w.setResponse(`{"ok_response":{` + c.response + `}}`)
+		e := newTestEnv(t)
+		e.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/", "x-a: 1")
 		got := "refused"
-		if w.grpcFilter("grpc", `,"decoder_header_mutation_rules":`+c.rules).Request(x) == filter.Continue {
+		if e.grpcFilter("grpc", `,"decoder_header_mutation_rules":`+c.rules).Request(x) == filter.Continue {
 			got, _ = x.Request.Get("x-a")
 		}
 		if got != c.want {
@@ -211,10 +211,10 @@ func TestClearRouteCacheAfterMutation(t *testing.T) {
 		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1,
 		`,"clear_route_cache":true,"clear_route_cache_headers":["x-b"]`: 0,
 	} {
-		w := newTestEnv(t)
-		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
+		e := newTestEnv(t)
+		e.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
 		x := New("GET", "/")
-		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
+		if e.grpcFilter("grpc", config).Request(x) != filter.Continue {
 			t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 		}
 		if n := GetFakeCallbacks(x).ClearRouteCalls; n != want {

@@ -75,11 +75,11 @@ func (m *headerMutation) apply(h *header.Fields) {
 // applyMutations applies the header and query mutations in the authorization
 // service's result to the request x. It returns an error if a mutation is
 // invalid or forbidden.
-func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
-	if err := f.validateHeaders("response header", a.responseHeaders); err != nil {
+func (f *httpFilter) applyMutations(x *filter.Exchange, r *checkResult) error {
+	if err := f.validateHeaders("response header", r.responseHeaders); err != nil {
 		return err
 	}
-	a.responseHeaders = slices.DeleteFunc(a.responseHeaders, func(m headerMutation) bool {
+	r.responseHeaders = slices.DeleteFunc(r.responseHeaders, func(m headerMutation) bool {
 		return !callout.CanSendHeader(m.name, m.value)
 	})
 	changed := false
@@ -88,8 +88,8 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 			changed = true
 		}
 	}
-	for i := range a.requestHeaders {
-		m := &a.requestHeaders[i]
+	for i := range r.requestHeaders {
+		m := &r.requestHeaders[i]
 		if ok, err := f.mutationRules.AllowsHeaderChange(m.name, false); err != nil {
 			return err
 		} else if !ok {
@@ -104,7 +104,7 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 		m.apply(&x.Request.Fields)
 		touch(m.name)
 	}
-	for _, name := range a.removeHeaders {
+	for _, name := range r.removeHeaders {
 		name = strings.ToLower(name)
 		if ok, err := f.mutationRules.AllowsHeaderChange(name, true); err != nil {
 			return err
@@ -114,13 +114,13 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, a *checkResult) error {
 		x.Request.Fields.DelByName(name)
 		touch(name)
 	}
-	if len(a.queryParamsToSet)+len(a.queryParamsToRemove) > 0 {
-		for _, p := range a.queryParamsToSet {
+	if len(r.queryParamsToSet)+len(r.queryParamsToRemove) > 0 {
+		for _, p := range r.queryParamsToSet {
 			if f.validateMutations && !needsNoURLEncoding(p.GetKey()+p.GetValue()) {
 				return fmt.Errorf("query parameter %q contains reserved characters", p.GetKey())
 			}
 		}
-		path, err := mutateQuery(x.Request.Path, a.queryParamsToSet, a.queryParamsToRemove)
+		path, err := mutateQuery(x.Request.Path, r.queryParamsToSet, r.queryParamsToRemove)
 		if err != nil {
 			return err
 		}
@@ -147,10 +147,10 @@ func (f *httpFilter) validateHeaders(kind string, list []headerMutation) error {
 
 // replyHeaders returns the headers of the local reply as alternating names and
 // values. It omits headers that cannot be sent.
-func (a *checkResult) replyHeaders() (list []string) {
+func (r *checkResult) replyHeaders() (list []string) {
 	var h header.Fields
-	for i := range a.localReplyHeaders {
-		if m := &a.localReplyHeaders[i]; callout.CanSendHeader(m.name, m.value) {
+	for i := range r.localReplyHeaders {
+		if m := &r.localReplyHeaders[i]; callout.CanSendHeader(m.name, m.value) {
 			m.apply(&h)
 		}
 	}

@@ -68,10 +68,10 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 // TestHeadersToRemove verifies that the names of the headers to remove are
 // case-insensitive.
 func TestHeadersToRemove(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
+	e := newTestEnv(t)
+	e.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
 	for name, f := range map[string]filter.HTTPFilter{
-		"gRPC": w.grpcFilter("grpc", ""),
+		"gRPC": e.grpcFilter("grpc", ""),
 		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set(headersToRemoveHeader, "X-Admin, x-role")
 		}, ""),
@@ -90,8 +90,8 @@ func TestHeadersToRemove(t *testing.T) {
 // TestClientCannotForgePartialBodyHeader verifies that only the proxy sets
 // x-envoy-auth-partial-body.
 func TestClientCannotForgePartialBodyHeader(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{}}`)
+	e := newTestEnv(t)
+	e.setResponse(`{"ok_response":{}}`)
 	var received atomic.Value
 	service := func(_ http.ResponseWriter, r *http.Request) {
 		received.Store(strings.Join(r.Header.Values(partialBodyHeader), ","))
@@ -113,10 +113,10 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 			received.Load() != c.want {
 			t.Errorf("%s: over HTTP the service gets %q, want %q", c.config, received.Load(), c.want)
 		}
-		if w.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
+		if e.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
 			t.Fatalf("%s: Request() over gRPC stopped, want Continue", c.config)
 		}
-		checks := w.requests()
+		checks := e.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got !=
 			c.want {
 			t.Errorf("%s: over gRPC the service gets %q, want %q", c.config, got, c.want)
@@ -128,16 +128,16 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 // for one client, such as a cookie, are not applied to the next request that
 // reuses the exchange.
 func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for name, f := range map[string]filter.HTTPFilter{
-		"gRPC": w.grpcFilter("grpc", ""),
+		"gRPC": e.grpcFilter("grpc", ""),
 		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/first" {
 				w.Header().Set("set-cookie", "session=1")
 			}
 		}, ""),
 	} {
-		w.setResponse(
+		e.setResponse(
 			`{"ok_response":{"response_headers_to_add":[{"header":{"key":"set-cookie","value":"session=1"}}]}}`)
 		x := New("GET", "/first")
 		cookie := func() string {
@@ -150,7 +150,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		if f.Request(x) != filter.Continue || cookie() != "session=1" {
 			t.Errorf("%s: the first client does not get its cookie", name)
 		}
-		w.setResponse(`{"ok_response":{}}`)
+		e.setResponse(`{"ok_response":{}}`)
 		x.Request.Path = "/second"
 		if f.Request(x) != filter.Continue || cookie() != "" {
 			t.Errorf("%s: the second request stopped or got the first one's cookie, want neither", name)
@@ -165,10 +165,10 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 // unknown append_action is skipped, or makes the response invalid if
 // validate_mutations is set.
 func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(
+	e := newTestEnv(t)
+	e.setResponse(
 		`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
-	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
+	f, x := e.grpcFilter("grpc", ""), New("GET", "/")
 	if f.Request(x) != filter.Continue {
 		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
@@ -180,7 +180,7 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 	if _, b := x.Response.Get("x-b"); !b {
 		t.Error("the other header is missing")
 	}
-	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
+	if x := New("GET", "/"); e.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop ||
 		x.TakeReply().Details != responseCodeDetailsInvalid {
 		t.Errorf("Request() with validate_mutations accepted an unknown append action, want %v",
 			responseCodeDetailsInvalid)
@@ -190,10 +190,10 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 // TestRouteDisablesRequestBody verifies that a route can withhold the body from
 // the service although the filter is configured to send it.
 func TestRouteDisablesRequestBody(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{}}`)
-	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
-	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
+	e := newTestEnv(t)
+	e.setResponse(`{"ok_response":{}}`)
+	f := e.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
+	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"disable_request_body_buffering":true}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -205,7 +205,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 		}
-		checks := w.requests()
+		checks := e.requests()
 		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetBody(); got != want {
 			t.Errorf("the service sees %q, want %q", got, want)
 		}
@@ -213,17 +213,17 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 }
 
 func TestRouteDisablesFilter(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"status":{"code":7}}`)
-	f := w.grpcFilter("grpc", "")
-	config, err := NewHTTPCompiler(w.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
+	e := newTestEnv(t)
+	e.setResponse(`{"status":{"code":7}}`)
+	f := e.grpcFilter("grpc", "")
+	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
-	if f.Request(x) != filter.Continue || len(w.requests()) != 0 {
-		t.Errorf("Request() on a disabled route made %d checks, want Continue and none", len(w.requests()))
+	if f.Request(x) != filter.Continue || len(e.requests()) != 0 {
+		t.Errorf("Request() on a disabled route made %d checks, want Continue and none", len(e.requests()))
 	}
 	if f.Request(New("GET", "/")) != filter.Stop {
 		t.Error("Request() on another route continued, want Stop")
@@ -234,11 +234,11 @@ func TestRouteDisablesFilter(t *testing.T) {
 // headers from the service are skipped, or fail the request if
 // validate_mutations is set.
 func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
+	e := newTestEnv(t)
+	e.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
 	for config, want := range map[string]filter.Action{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
 		x := New("GET", "/")
-		if got := w.grpcFilter("grpc", config).Request(x); got != want {
+		if got := e.grpcFilter("grpc", config).Request(x); got != want {
 			t.Errorf("config %q: Request() = %v, want %v", config, got, want)
 		} else if got == filter.Stop && x.TakeReply().Details != responseCodeDetailsInvalid {
 			t.Errorf("%s: the reply has other details, want %v", config, responseCodeDetailsInvalid)
@@ -250,14 +250,14 @@ func TestInvalidResponseHeadersAreSkippedOrRejected(t *testing.T) {
 // is stored for later policies. The deprecated field in ok_response takes
 // precedence.
 func TestDynamicMetadataFromResponse(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for response, want := range map[string]string{
 		`{"dynamic_metadata":{"user":"joe"}}`:                                                   "joe",
 		`{"dynamic_metadata":{"user":"joe"},"ok_response":{"dynamic_metadata":{"user":"ann"}}}`: "ann",
 	} {
-		w.setResponse(response)
+		e.setResponse(response)
 		x := New("GET", "/")
-		if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
+		if e.grpcFilter("grpc", "").Request(x) != filter.Continue {
 			t.Fatalf("%s: Request() replied %+v, want Continue", response, x.TakeReply())
 		}
 		if got := x.Metadata.Get("envoy.filters.http.ext_authz", "user").GetStringValue(); got != want {
@@ -279,14 +279,14 @@ func TestEachOutcomeIsCountedOnce(t *testing.T) {
 			"ignored_dynamic_metadata ok",
 		},
 	} {
-		w := newTestEnv(t)
-		w.setResponse(c.response)
-		w.grpcFilter(c.cluster, c.config).Request(New("GET", "/"))
+		e := newTestEnv(t)
+		e.setResponse(c.response)
+		e.grpcFilter(c.cluster, c.config).Request(New("GET", "/"))
 		var got []string
 		for _, name := range []string{
 			"denied", "disabled", "error", "failure_mode_allowed", "ignored_dynamic_metadata", "invalid", "ok",
 		} {
-			if n, _ := w.stats.Lookup("http.ext_authz." + name); n == 1 {
+			if n, _ := e.stats.Lookup("http.ext_authz." + name); n == 1 {
 				got = append(got, name)
 			} else if n != 0 {
 				t.Errorf("counter %s = %d, want 0 or 1", name, n)

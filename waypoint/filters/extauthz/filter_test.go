@@ -43,11 +43,11 @@ type fakeAuthorizer struct {
 	hangStarted  chan struct{} // if non-nil, calls close it and hang
 }
 
-func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
-	s.mu.Lock()
-	s.requests = append(s.requests, q)
-	response, hang := s.responseJSON, s.hangStarted
-	s.mu.Unlock()
+func (fa *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+	fa.mu.Lock()
+	fa.requests = append(fa.requests, q)
+	response, hang := fa.responseJSON, fa.hangStarted
+	fa.mu.Unlock()
 	if hang != nil {
 		close(hang)
 		<-ctx.Done()
@@ -68,21 +68,21 @@ type testEnv struct {
 
 func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
-	w := &testEnv{t: t, service: &fakeAuthorizer{}, stats: metrics.NewStats()}
+	e := &testEnv{t: t, service: &fakeAuthorizer{}, stats: metrics.NewStats()}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(server, w.service)
+	servicev3.RegisterAuthorizationServer(server, e.service)
 	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
-	w.deps = deps.Deps{
-		Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
+	e.deps = deps.Deps{
+		Stats: e.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
 			staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
 			staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2)),
 	}
-	return w
+	return e
 }
 
 func newClusterManager(t *testing.T, list ...*compiled.Cluster) *cluster.Manager {
@@ -94,11 +94,11 @@ func newClusterManagerWith(t *testing.T, o cluster.Options, list ...*compiled.Cl
 	t.Helper()
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
-	p := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
+	config := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
 	for _, c := range list {
-		p.Clusters[c.Name] = c
+		config.Clusters[c.Name] = c
 	}
-	m.Update(p)
+	m.Update(config)
 	return m
 }
 
@@ -117,21 +117,21 @@ func staticCluster(name string, at net.Addr, p compiled.Protocol) *compiled.Clus
 }
 
 // requests returns the check requests that the service has received.
-func (w *testEnv) requests() []*servicev3.CheckRequest {
-	w.service.mu.Lock()
-	defer w.service.mu.Unlock()
-	return w.service.requests
+func (e *testEnv) requests() []*servicev3.CheckRequest {
+	e.service.mu.Lock()
+	defer e.service.mu.Unlock()
+	return e.service.requests
 }
 
-func (w *testEnv) setResponse(response string) {
-	w.service.mu.Lock()
-	defer w.service.mu.Unlock()
-	w.service.responseJSON = response
+func (e *testEnv) setResponse(response string) {
+	e.service.mu.Lock()
+	defer e.service.mu.Unlock()
+	e.service.responseJSON = response
 }
 
-func (w *testEnv) grpcFilter(cluster, config string) filter.HTTPFilter {
-	w.t.Helper()
-	return MustCompile(w.t, NewHTTPCompiler(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
+func (e *testEnv) grpcFilter(cluster, config string) filter.HTTPFilter {
+	e.t.Helper()
+	return MustCompile(e.t, NewHTTPCompiler(e.deps), "authz", ParseJSON(e.t, &authzv3.ExtAuthz{},
 		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"timeout":"60s"}`+config+`}`))
 }
@@ -139,7 +139,7 @@ func (w *testEnv) grpcFilter(cluster, config string) filter.HTTPFilter {
 // TestServiceFailureDeniesByDefault verifies that a request passes only if the
 // service allows it, or if the service fails and failure_mode_allow is set.
 func TestServiceFailureDeniesByDefault(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	for _, c := range []struct {
 		cluster, response, details string
 		status                     int
@@ -177,9 +177,9 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 			responseCodeDetailsInvalid, 500, false,
 		},
 	} {
-		w.setResponse(c.response)
+		e.setResponse(c.response)
 		x := New("GET", "/")
-		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
+		if e.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: Request() continued, want Stop", c.cluster, c.response)
 		}
 		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details ||
@@ -193,7 +193,7 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 				c.cluster, c.response, a)
 		}
 		x = New("GET", "/")
-		passes := w.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(x) == filter.Continue
+		passes := e.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(x) == filter.Continue
 		if reported := x.Record.Tolerated != nil; passes != c.passesOpen || reported != passes {
 			t.Errorf("%s %s with failure_mode_allow: passes = %t, reported as failing open = %t; want both %t",
 				c.cluster, c.response, passes, reported, c.passesOpen)
@@ -204,11 +204,11 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 // TestShadowMode verifies that with shadow_mode the service is called and its
 // decision is recorded but not enforced.
 func TestShadowMode(t *testing.T) {
-	w := newTestEnv(t)
+	e := newTestEnv(t)
 	var log bytes.Buffer
 	events := eventlog.New(slog.New(slog.NewTextHandler(&log, nil)))
-	w.deps.DenialLogger = rbac.NewDenialLogger(events)
-	w.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
+	e.deps.DenialLogger = rbac.NewDenialLogger(events)
+	e.deps.AuthzDecisionMetrics = metrics.NewDecisions(time.Now)
 	for _, c := range []struct{ cluster, response, state string }{
 		{
 			"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"joe"}}]}}`,
@@ -220,9 +220,9 @@ func TestShadowMode(t *testing.T) {
 		},
 		{"closed", ``, `{"check_result":"ERROR","status_code":403}`},
 	} {
-		w.setResponse(c.response)
+		e.setResponse(c.response)
 		x := New("GET", "/")
-		if w.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
+		if e.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
 			t.Errorf("%s: Request() replied %+v, want Continue", c.response, x.TakeReply())
 		}
 		if got, _ := x.FilterState("authz.shadow"); got != c.state {
@@ -235,17 +235,17 @@ func TestShadowMode(t *testing.T) {
 			t.Errorf("%s: x-user = %q, want it set only by the response", c.response, user)
 		}
 	}
-	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
+	e.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
-	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
+	if e.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
 		x.TakeReply().Details != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("recorded decision for an invalid response = %+v, want Stop with %v",
 			x.Record.Authz, responseCodeDetailsInvalid)
 	}
 
-	f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+	f := MustCompile(t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
-	w.setResponse(`{"status":{"code":7}}`)
+	e.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
 	if d := c.PendingChecks[0].CallService(t.Context()); d != nil {
@@ -262,7 +262,7 @@ func TestShadowMode(t *testing.T) {
 		t.Errorf("log = %v, want dry-run denials of two requests and one connection", got)
 	}
 	var counted strings.Builder
-	if err := w.deps.AuthzDecisionMetrics.WritePrometheus(&counted); err != nil ||
+	if err := e.deps.AuthzDecisionMetrics.WritePrometheus(&counted); err != nil ||
 		strings.Count(counted.String(), "enforced") != 1 ||
 		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
 		t.Errorf("metrics = %v (error: %v), want one enforced series and a dry-run denial", counted.String(), err)
@@ -301,12 +301,12 @@ func TestHTTPDenialWithIncompleteBodyStillDenies(t *testing.T) {
 // TestFramingHeaderMutationsAreIgnored verifies that the service can neither
 // set nor remove framing headers.
 func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
-	w := newTestEnv(t)
-	w.setResponse(
+	e := newTestEnv(t)
+	e.setResponse(
 		`{"ok_response":{"headers":[{"header":{"key":"Content-Length","value":"0"}},{"header":{"key":"transfer-encoding","value":"chunked"}},{"header":{"key":"x-user","value":"joe"}}],
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
-	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
+	if e.grpcFilter("grpc", "").Request(x) != filter.Continue {
 		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
 	var got []string
@@ -321,23 +321,23 @@ func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
 // TestClientFailuresDoNotFailOpen verifies that failure_mode_allow does not
 // apply if the client disconnects or its body is unreadable or too large.
 func TestClientFailuresDoNotFailOpen(t *testing.T) {
-	w := newTestEnv(t)
-	f := w.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
+	e := newTestEnv(t)
+	f := e.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
 	x := New("POST", "/")
 	GetFakeCallbacks(x).ReadErr = errors.New("gone")
-	if f.Request(x) != filter.Abandon || len(w.requests()) > 0 {
+	if f.Request(x) != filter.Abandon || len(e.requests()) > 0 {
 		t.Error("Request() with an unreadable body did not return Abandon without a check")
 	}
 	x = New("POST", "/")
 	GetFakeCallbacks(x).Body = make([]byte, 100)
 	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge ||
-		len(w.requests()) > 0 {
+		len(e.requests()) > 0 {
 		t.Error("Request() with an oversized body did not reply 413, want 413 without a check")
 	}
 	hang := make(chan struct{})
-	w.service.mu.Lock()
-	w.service.hangStarted = hang
-	w.service.mu.Unlock()
+	e.service.mu.Lock()
+	e.service.hangStarted = hang
+	e.service.mu.Unlock()
 	x = New("GET", "/")
 	GetFakeCallbacks(x).ClientAbortSignal = hang
 	if f.Request(x) != filter.Abandon {
@@ -348,8 +348,8 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 // TestConnectionIsCheckedOncePerPolicy verifies that a connection is checked
 // once for each policy, and that the decision lasts as long as the connection.
 func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
-	w := newTestEnv(t)
-	f := MustCompile(t, NewNetworkFilterCompiler(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
+	e := newTestEnv(t)
+	f := MustCompile(t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},
 		`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
@@ -361,14 +361,14 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 		t.Fatalf("Connect() queued %d checks, want 1 and no denial", len(c.PendingChecks))
 	}
 	q := c.PendingChecks[0]
-	w.setResponse(`{"status":{"code":7}}`)
+	e.setResponse(`{"status":{"code":7}}`)
 	d := q.CallService(t.Context())
 	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
 		d.ResponseFlag != telemetry.FlagUnauthorizedExternalService ||
 		d.AuthzDecision.Policy != "shop/ask" || d.AuthzDecision.Rule != "2" {
 		t.Errorf("denial = %+v, want %v with the UAEX flag, by rule 2 of shop/ask", d, responseCodeDetailsDenied)
 	}
-	w.setResponse(`bad`)
+	e.setResponse(`bad`)
 	if d = q.CallService(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
 		t.Errorf("CallService() = %+v, want a denial with %v", d, responseCodeDetailsError)
 	}
@@ -377,11 +377,11 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if q.CallService(gone) == nil {
 		t.Error("CallService() after the client disconnected allowed the connection, want a denial")
 	}
-	w.setResponse(`{}`)
+	e.setResponse(`{}`)
 	if d = q.CallService(t.Context()); d != nil {
 		t.Errorf("CallService() = %+v, want no denial", d)
 	}
-	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
+	if p := e.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("source principal in the check = %q, want %q", p, Principal)
 	}
 	c.PendingChecks, c.PassedChecks = nil, []string{q.DeduplicationKey}

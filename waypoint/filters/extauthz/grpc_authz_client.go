@@ -31,10 +31,10 @@ func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 
 func (s *grpcService) clusterName() string { return s.Cluster }
 
-func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *authzCallParams) (*checkResult, error) {
+func (s *grpcService) check(x *filter.Exchange, f *httpFilter, p *authzCallParams) (*checkResult, error) {
 	r := &servicev3.CheckResponse{}
 	err := callout.CallExternalService(x, s.timeout, func(ctx context.Context) error {
-		return s.Call(ctx, f.Clusters, grpcCheckMethodPath, f.buildCheckRequest(x, q), r, x.InjectTrace)
+		return s.Call(ctx, f.Clusters, grpcCheckMethodPath, f.buildCheckRequest(x, p), r, x.InjectTrace)
 	})
 	if err != nil {
 		return nil, err

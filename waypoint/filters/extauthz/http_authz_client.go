@@ -91,14 +91,14 @@ func (s *httpService) clusterName() string { return s.cluster }
 
 // check sends the check request to the service. A 5xx response is treated as a
 // failure of the service.
-func (s *httpService) check(x *filter.Exchange, f *httpFilter, q *authzCallParams) (*checkResult, error) {
+func (s *httpService) check(x *filter.Exchange, f *httpFilter, p *authzCallParams) (*checkResult, error) {
 	var (
 		head *message.Head
 		body []byte
 	)
-	req := s.buildRequest(x, f, q)
+	req := s.buildRequest(x, f, p)
 	err := callout.CallExternalService(x, s.timeout, func(ctx context.Context) (err error) {
-		head, body, err = rpc.DoHTTP(ctx, f.Clusters, s.cluster, req, q.body)
+		head, body, err = rpc.DoHTTP(ctx, f.Clusters, s.cluster, req, p.body)
 		return err
 	})
 	switch {
@@ -123,7 +123,7 @@ func isDenialStatus(status int) bool {
 // buildRequest returns the headers of the check request. They include the
 // method, the path, the host and the authorization header of the client's
 // request, and the allowed headers.
-func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *authzCallParams) *message.Head {
+func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, p *authzCallParams) *message.Head {
 	h := &message.Head{
 		Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path,
 	}
@@ -145,8 +145,8 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *authzCa
 		}
 		h.Fields.SetByName(name, value)
 	})
-	if q.hasBody {
-		h.Fields.SetByName(partialBodyHeader, strconv.FormatBool(q.bodyIsPartial))
+	if p.hasBody {
+		h.Fields.SetByName(partialBodyHeader, strconv.FormatBool(p.bodyIsPartial))
 	}
 	s.headersToAdd.Apply(h, x.Record)
 	// This and the timeout header match Envoy.
@@ -160,44 +160,44 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, q *authzCa
 
 // parseResponse converts the service's HTTP response to a checkResult.
 func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
-	a := &checkResult{outcome: outcomeDenied, status: h.Status, body: string(body)}
+	r := &checkResult{outcome: outcomeDenied, status: h.Status, body: string(body)}
 	if h.Status == http.StatusOK {
-		a.outcome, a.body = outcomeAllowed, ""
+		r.outcome, r.body = outcomeAllowed, ""
 	}
 	for _, f := range h.Fields.All() {
 		set := headerMutation{name: f.Name, value: f.Value, action: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}
 		add := headerMutation{name: f.Name, value: f.Value}
 		switch {
 		case f.Name == headersToRemoveHeader:
-			if a.outcome == outcomeAllowed {
+			if r.outcome == outcomeAllowed {
 				for name := range strings.SplitSeq(f.Value, ",") {
-					a.removeHeaders = append(a.removeHeaders, strings.TrimSpace(name))
+					r.removeHeaders = append(r.removeHeaders, strings.TrimSpace(name))
 				}
 			}
 			continue
-		case a.outcome == outcomeDenied:
+		case r.outcome == outcomeDenied:
 			if s.isAllowedClientHeader(f.Name) {
-				a.localReplyHeaders = append(a.localReplyHeaders, add)
+				r.localReplyHeaders = append(r.localReplyHeaders, add)
 			}
 		default:
 			if s.upstreamHeaders.Match(f.Name) {
-				a.requestHeaders = append(a.requestHeaders, set)
+				r.requestHeaders = append(r.requestHeaders, set)
 			}
 			if s.upstreamAppendHeaders.Match(f.Name) {
-				a.requestHeaders = append(a.requestHeaders, add)
+				r.requestHeaders = append(r.requestHeaders, add)
 			}
 			if s.clientSuccessHeaders.Match(f.Name) {
-				a.responseHeaders = append(a.responseHeaders, add)
+				r.responseHeaders = append(r.responseHeaders, add)
 			}
 		}
 		if s.metadataHeaders.Match(f.Name) {
-			if a.metadata == nil {
-				a.metadata = &structpb.Struct{Fields: map[string]*structpb.Value{}}
+			if r.metadata == nil {
+				r.metadata = &structpb.Struct{Fields: map[string]*structpb.Value{}}
 			}
-			a.metadata.Fields[f.Name] = structpb.NewStringValue(callout.SanitizeUTF8(f.Value))
+			r.metadata.Fields[f.Name] = structpb.NewStringValue(callout.SanitizeUTF8(f.Value))
 		}
 	}
-	return a
+	return r
 }
 
 // isAllowedClientHeader reports whether the named header of the authorization

@@ -24,20 +24,20 @@ type shadowHeader struct {
 // recordShadowResult handles a denial or a failure of the authorization service
 // in shadow_mode. It records the result and lets the request continue. A
 // failure is recorded as such even if failure_mode_allow is set.
-func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
-	if a.outcome == outcomeError {
+func (f *httpFilter) recordShadowResult(x *filter.Exchange, r *checkResult, routeCluster string) filter.Action {
+	if r.outcome == outcomeError {
 		f.counters.inc("error", routeCluster)
 		f.counters.inc("shadow_error", "")
-		f.recordDecision(x, false, serviceFailureReasonPrefix+a.errorReason)
-		f.storeShadowDecision(x, shadowModeAuthzResult{Result: "ERROR", Status: validStatusOr(a.status, f.errorStatus)})
+		f.recordDecision(x, false, serviceFailureReasonPrefix+r.errorReason)
+		f.storeShadowDecision(x, shadowModeAuthzResult{Result: "ERROR", Status: validStatusOr(r.status, f.errorStatus)})
 		return filter.Continue
 	}
 	f.counters.inc("denied", routeCluster)
 	f.counters.inc("shadow_denied", "")
-	d := shadowModeAuthzResult{Result: "DENIED", Status: validStatusOr(a.status, http.StatusForbidden)}
-	for i := range a.localReplyHeaders {
+	d := shadowModeAuthzResult{Result: "DENIED", Status: validStatusOr(r.status, http.StatusForbidden)}
+	for i := range r.localReplyHeaders {
 		d.Headers = append(d.Headers, shadowHeader{
-			a.localReplyHeaders[i].name, callout.SanitizeUTF8(a.localReplyHeaders[i].value),
+			r.localReplyHeaders[i].name, callout.SanitizeUTF8(r.localReplyHeaders[i].value),
 		})
 	}
 	f.recordDecision(x, false, deniedReason(d.Status))

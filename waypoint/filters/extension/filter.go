@@ -44,7 +44,7 @@ func KeepAliveWithFilter(f filter.HTTPFilter, owner any) {
 	f.(interface{ protectFromGC(any) }).protectFromGC(owner)
 }
 
-func (p *baseFilter) protectFromGC(owner any) { p.objectProtectedFromGC = owner }
+func (f *baseFilter) protectFromGC(owner any) { f.objectProtectedFromGC = owner }
 
 // New creates a filter from an extension and its JSON configuration.
 // displayName is the extension's name in logs. New returns an error if the
@@ -88,11 +88,11 @@ type baseFilter struct {
 
 // wrapRequestForExtension returns the request x in the form that an extension
 // sees.
-func (p *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request {
+func (f *baseFilter) wrapRequestForExtension(x *filter.Exchange) *extend.Request {
 	combined := &struct { // a single allocation
 		extend.Request
 		requestAccessor
-	}{requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: p}}
+	}{requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: f}}
 	combined.Request.Exchange = &combined.requestAccessor
 	return &combined.Request
 }
@@ -115,20 +115,20 @@ type recoveredPanic struct {
 
 // isErrAbortHandler reports whether the panic is [http.ErrAbortHandler], with
 // which net/http handlers abort a request without a response.
-func (m *recoveredPanic) isErrAbortHandler() bool {
-	return m.value == http.ErrAbortHandler //nolint:errorlint // only this exact value
+func (p *recoveredPanic) isErrAbortHandler() bool {
+	return p.value == http.ErrAbortHandler //nolint:errorlint // only this exact value
 }
 
-func (p *baseFilter) logPanic(m *recoveredPanic) {
-	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
+func (f *baseFilter) logPanic(m *recoveredPanic) {
+	f.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
 // panicReply returns the local reply for a request during which the extension
 // has panicked.
-func (p *baseFilter) panicReply() filter.Reply {
+func (f *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
-		Reason: "extension " + p.logName + " panicked",
+		Reason: "extension " + f.logName + " panicked",
 	}
 }
 
@@ -202,26 +202,26 @@ func (h *responseHookFilter) Response(x *filter.Exchange) {
 // headerView gives an extension access to the headers of a request or response.
 type headerView struct{ head *message.Head }
 
-func (m headerView) Header(name string) string {
-	v, _ := m.head.Fields.Joined(strings.ToLower(name))
+func (hv headerView) Header(name string) string {
+	v, _ := hv.head.Fields.Joined(strings.ToLower(name))
 	return v
 }
 
-func (m headerView) SetHeader(name, value string) {
+func (hv headerView) SetHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.head.Fields.SetByName(name, value)
+		hv.head.Fields.SetByName(name, value)
 	}
 }
 
-func (m headerView) AddHeader(name, value string) {
+func (hv headerView) AddHeader(name, value string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
-		m.head.Fields.Append(name, value)
+		hv.head.Fields.Append(name, value)
 	}
 }
 
-func (m headerView) DelHeader(name string) {
+func (hv headerView) DelHeader(name string) {
 	if name = strings.ToLower(name); callout.CanSendHeader(name, "") {
-		m.head.Fields.DelByName(name)
+		hv.head.Fields.DelByName(name)
 	}
 }
 
@@ -245,27 +245,27 @@ func OverloadReply(r *extend.Request, reason string) *extend.Reply {
 	return &extend.Reply{Status: http.StatusServiceUnavailable, Why: reason}
 }
 
-func (e *requestAccessor) Method() string       { return e.head.Method }
-func (e *requestAccessor) Path() string         { return e.head.Path }
-func (e *requestAccessor) Host() string         { return e.head.Authority }
-func (e *requestAccessor) SetPath(path string)  { callout.SetPseudoHeader(e.head, ":path", path) }
-func (e *requestAccessor) SetHost(host string)  { callout.SetPseudoHeader(e.head, ":authority", host) }
-func (e *requestAccessor) Reroute()             { e.exchange.ClearRoute() }
-func (e *requestAccessor) Logger() *slog.Logger { return e.owningFilter.log }
+func (a *requestAccessor) Method() string       { return a.head.Method }
+func (a *requestAccessor) Path() string         { return a.head.Path }
+func (a *requestAccessor) Host() string         { return a.head.Authority }
+func (a *requestAccessor) SetPath(path string)  { callout.SetPseudoHeader(a.head, ":path", path) }
+func (a *requestAccessor) SetHost(host string)  { callout.SetPseudoHeader(a.head, ":authority", host) }
+func (a *requestAccessor) Reroute()             { a.exchange.ClearRoute() }
+func (a *requestAccessor) Logger() *slog.Logger { return a.owningFilter.log }
 
-func (e *requestAccessor) Route() string {
-	r, _ := e.exchange.Route()
+func (a *requestAccessor) Route() string {
+	r, _ := a.exchange.Route()
 	if to, ok := r.(*route.Route); ok && to != nil {
 		return to.Name
 	}
 	return ""
 }
 
-func (e *requestAccessor) Client() extend.Workload {
+func (a *requestAccessor) Client() extend.Workload {
 	w := extend.Workload{
-		Identity: e.exchange.Record.PeerPrincipal, Address: e.exchange.Record.DownstreamRemote.Addr().String(),
+		Identity: a.exchange.Record.PeerPrincipal, Address: a.exchange.Record.DownstreamRemote.Addr().String(),
 	}
-	if p := e.exchange.Conn.ClientWorkload; p != nil {
+	if p := a.exchange.Conn.ClientWorkload; p != nil {
 		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version
 	}
 	return w

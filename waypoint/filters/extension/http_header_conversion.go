@@ -114,8 +114,8 @@ type stringConversionCache struct {
 // clients can choose header names.
 const maxCachedHeaderNames = 256
 
-func (t *stringConversionCache) getOrConvert(name string, convert func(string) string) string {
-	known := t.resultsByInput.Load()
+func (cc *stringConversionCache) getOrConvert(name string, convert func(string) string) string {
+	known := cc.resultsByInput.Load()
 	if known != nil {
 		if c, ok := (*known)[name]; ok {
 			return c
@@ -129,6 +129,6 @@ func (t *stringConversionCache) getOrConvert(name string, convert func(string) s
 	if known != nil {
 		maps.Copy(more, *known)
 	}
-	t.resultsByInput.CompareAndSwap(known, &more) // after a lost race, a later call caches it
+	cc.resultsByInput.CompareAndSwap(known, &more) // after a lost race, a later call caches it
 	return more[name]
 }

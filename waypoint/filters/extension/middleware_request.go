@@ -161,10 +161,10 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 
 // recoverPanic must be deferred. It logs a panic of the extension and stores
 // the local reply for it in reply.
-func (p *baseFilter) recoverPanic(reply **filter.Reply) {
+func (f *baseFilter) recoverPanic(reply **filter.Reply) {
 	if v := recover(); v != nil {
-		p.logPanic(&recoveredPanic{v, debug.Stack()})
-		*reply = new(p.panicReply())
+		f.logPanic(&recoveredPanic{v, debug.Stack()})
+		*reply = new(f.panicReply())
 	}
 }
 
@@ -249,18 +249,18 @@ type forwardedBody struct {
 
 // Read implements [filter.BodySource]. If the middleware's reader rejects the
 // body by writing a response, Read returns that response as a local reply.
-func (g *forwardedBody) Read(p []byte) (int, error) {
-	n, panicked, err := g.readWithPanicRecovery(p)
+func (b *forwardedBody) Read(p []byte) (int, error) {
+	n, panicked, err := b.readWithPanicRecovery(p)
 	if panicked != nil {
 		return 0, panicked
 	}
-	if clientErr := g.middlewareCall.clientBodyError(); clientErr != nil {
+	if clientErr := b.middlewareCall.clientBodyError(); clientErr != nil {
 		return 0, clientErr
 	}
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
 		return n, new(callout.TooLargeReply("the request body exceeds a limit set by an extension"))
 	}
-	c := g.middlewareCall
+	c := b.middlewareCall
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.isLocalReply {
@@ -269,12 +269,12 @@ func (g *forwardedBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (g *forwardedBody) readWithPanicRecovery(p []byte) (n int, panicked *filter.Reply, err error) {
-	defer g.middlewareCall.middleware.recoverPanic(&panicked)
-	n, err = g.ReadCloser.Read(p)
+func (b *forwardedBody) readWithPanicRecovery(p []byte) (n int, panicked *filter.Reply, err error) {
+	defer b.middlewareCall.middleware.recoverPanic(&panicked)
+	n, err = b.ReadCloser.Read(p)
 	return n, nil, err
 }
 
-func (g *forwardedBody) Buffered() (int, bool)   { return 0, false }
-func (g *forwardedBody) Trailer() *header.Fields { return g.clientBody.Trailer() }
-func (g *forwardedBody) Close()                  { g.clientBody.Close() }
+func (b *forwardedBody) Buffered() (int, bool)   { return 0, false }
+func (b *forwardedBody) Trailer() *header.Fields { return b.clientBody.Trailer() }
+func (b *forwardedBody) Close()                  { b.clientBody.Close() }

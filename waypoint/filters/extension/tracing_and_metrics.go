@@ -60,21 +60,21 @@ func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
 // needed because the registry calls collectors on separate goroutines.
 type panicSafeCollector struct{ prometheus.Collector }
 
-func (g panicSafeCollector) Describe(out chan<- *prometheus.Desc) {
+func (c panicSafeCollector) Describe(out chan<- *prometheus.Desc) {
 	defer func() {
 		if v := recover(); v != nil {
 			out <- prometheus.NewInvalidDesc(fmt.Errorf("collector panicked: %v", v))
 		}
 	}()
-	g.Collector.Describe(out)
+	c.Collector.Describe(out)
 }
 
-func (g panicSafeCollector) Collect(out chan<- prometheus.Metric) {
+func (c panicSafeCollector) Collect(out chan<- prometheus.Metric) {
 	defer func() {
 		if v := recover(); v != nil {
 			err := fmt.Errorf("collector of an extension panicked: %v", v)
 			out <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(err), err)
 		}
 	}()
-	g.Collector.Collect(out)
+	c.Collector.Collect(out)
 }

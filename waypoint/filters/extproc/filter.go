@@ -305,19 +305,19 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if s == nil || s.processingMode.isProcessingDisabled() {
 		return filter.Continue
 	}
-	c := f.startSession(s, x)
-	action := c.sendAndApply(dirRequest, x.Request)
-	if action == filter.Continue && !c.isStopped() {
-		f.Outages.RecordCall("the external processor", c.clusterName(), false, nil)
+	se := f.startSession(s, x)
+	action := se.sendAndApply(dirRequest, x.Request)
+	if action == filter.Continue && !se.isStopped() {
+		f.Outages.RecordCall("the external processor", se.clusterName(), false, nil)
 	}
 	return action
 }
 
 func (f *httpFilter) startSession(s *routeOverridableSettings, x *filter.Exchange) *session {
-	c := newProcessorSession(f, s, x)
-	x.SetPrivateData(f, c)
-	x.OnEnd(c.close)
-	return c
+	se := newProcessorSession(f, s, x)
+	x.SetPrivateData(f, se)
+	x.OnEnd(se.close)
+	return se
 }
 
 // OnLocalReply implements [filter.LocalReplyObserver].
@@ -331,15 +331,15 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // Response implements [filter.Responder]. It sends the response to the
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PrivateData(f).(*session); ok && !c.isStopped() {
-		c.sendAndApply(dirResponse, x.Response)
+	if se, ok := x.PrivateData(f).(*session); ok && !se.isStopped() {
+		se.sendAndApply(dirResponse, x.Response)
 	}
 }
 
 // Finish implements [filter.RequestEndObserver]. It reports a failure during a
 // streamed body, whose goroutine cannot use x.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if c, ok := x.PrivateData(f).(*session); ok {
-		c.recordFailOpen(x)
+	if se, ok := x.PrivateData(f).(*session); ok {
+		se.recordFailOpen(x)
 	}
 }

@@ -199,13 +199,13 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 // forwardedBody returns the body that the filter forwards, or the error from
 // reading it.
 func forwardedBody(x *filter.Exchange) string {
-	l := GetFakeCallbacks(x)
-	if l.BodySource == nil {
-		return string(l.Body)
+	c := GetFakeCallbacks(x)
+	if c.BodySource == nil {
+		return string(c.Body)
 	}
-	defer l.BodySource.Close()
+	defer c.BodySource.Close()
 	var b bytes.Buffer
-	if _, err := io.Copy(&b, l.BodySource); err != nil {
+	if _, err := io.Copy(&b, c.BodySource); err != nil {
 		return "error: " + err.Error()
 	}
 	return b.String()
@@ -232,10 +232,10 @@ func TestSessionIsReleasedWhenStreamEnds(t *testing.T) {
 	f := (&fakeProcessor{}).startFilter(t, `,"observability_mode":true,"deferred_close_timeout":"3600s"`)
 	x := New("GET", "/")
 	f.Request(x)
-	c := x.PrivateData(f).(*session)
+	se := x.PrivateData(f).(*session)
 	GetFakeCallbacks(x).EndRequest()
 	select {
-	case <-c.ctx.Done():
+	case <-se.ctx.Done():
 	case <-time.After(time.Minute):
 		t.Error("the session is still open after the stream ended, want it canceled")
 	}

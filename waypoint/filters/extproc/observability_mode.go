@@ -23,22 +23,22 @@ const maxObservabilityQueueLen = 64
 // sendInObservabilityMode sends the request or response with the headers h to
 // an external processor in observability_mode. The request or response
 // continues without waiting for the processor.
-func (c *session) sendInObservabilityMode(s httpDirection, h *message.Head) filter.Action {
-	if err := c.observabilityStreamError(); err != nil && err != io.EOF && !c.failOpen {
-		if action := c.actionForError(err, false); action != filter.Continue {
+func (se *session) sendInObservabilityMode(s httpDirection, h *message.Head) filter.Action {
+	if err := se.observabilityStreamError(); err != nil && err != io.EOF && !se.failOpen {
+		if action := se.actionForError(err, false); action != filter.Continue {
 			return action
 		}
 	}
-	if c.observed == nil {
-		c.observed = make(chan observabilityModeMessage, maxObservabilityQueueLen)
-		go c.runObservabilityModeSender()
+	if se.observed == nil {
+		se.observed = make(chan observabilityModeMessage, maxObservabilityQueueLen)
+		go se.runObservabilityModeSender()
 	}
-	p, hasBody := c.mode[s], c.exchange.HasBody()
-	if p.sendHeaders {
-		c.observe(c.headersRequest(s, h, !hasBody))
+	m, hasBody := se.mode[s], se.exchange.HasBody()
+	if m.sendHeaders {
+		se.observe(se.headersRequest(s, h, !hasBody))
 	}
-	if hasBody && (p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.sendTrailers) {
-		c.exchange.AddBodyFilter(&bodyObserver{session: c, direction: s, httpMessageSendModes: p})
+	if hasBody && (m.bodyMode == extprocv3.ProcessingMode_STREAMED || m.sendTrailers) {
+		se.exchange.AddBodyFilter(&bodyObserver{session: se, direction: s, httpMessageSendModes: m})
 	}
 	return filter.Continue
 }
@@ -55,47 +55,47 @@ type observabilityModeMessage struct {
 // runObservabilityModeSender is the loop that sends queued messages to an
 // external processor in observability_mode. After the HTTP request has ended
 // and the queue is empty, it closes the gRPC stream and returns.
-func (c *session) runObservabilityModeSender() {
+func (se *session) runObservabilityModeSender() {
 	var err error
-	for o := range c.observed {
+	for o := range se.observed {
 		if err == nil {
-			err = c.send(o.request)
+			err = se.send(o.request)
 		}
-		c.parentFilter.MemoryBudget.Release(o.reservedMemoryBytes)
+		se.parentFilter.MemoryBudget.Release(o.reservedMemoryBytes)
 	}
-	c.observabilityDrainTimer.Stop()
-	c.closeStream()
+	se.observabilityDrainTimer.Stop()
+	se.closeStream()
 }
 
 // observabilityStreamError returns the reason why messages cannot reach the
 // observing processor, or nil if none is known yet. It does not block.
-func (c *session) observabilityStreamError() error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	byAddress := c.grpcService != nil && c.grpcService.DirectTarget != nil
-	if c.err == nil &&
-		(c.parentFilter.Clusters == nil || !byAddress && c.parentFilter.Clusters.Get(c.clusterName()) == nil) {
+func (se *session) observabilityStreamError() error {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	byAddress := se.grpcService != nil && se.grpcService.DirectTarget != nil
+	if se.err == nil &&
+		(se.parentFilter.Clusters == nil || !byAddress && se.parentFilter.Clusters.Get(se.clusterName()) == nil) {
 		return errors.New("cluster does not exist")
 	}
-	return c.err
+	return se.err
 }
 
 // observe queues q for the observing processor. If the queue is full or memory
 // is short, it drops q and all later messages of the request.
-func (c *session) observe(q *procRequest) {
-	if c.observabilityQueueOverflowed.Load() {
+func (se *session) observe(q *procRequest) {
+	if se.observabilityQueueOverflowed.Load() {
 		return
 	}
-	if size := int64(proto.Size(q)); c.parentFilter.MemoryBudget.TryReserve(size) {
+	if size := int64(proto.Size(q)); se.parentFilter.MemoryBudget.TryReserve(size) {
 		select {
-		case c.observed <- observabilityModeMessage{q, size}:
+		case se.observed <- observabilityModeMessage{q, size}:
 			return
 		default:
-			c.parentFilter.MemoryBudget.Release(size)
+			se.parentFilter.MemoryBudget.Release(size)
 		}
 	}
-	c.observabilityQueueOverflowed.Store(true)
-	c.parentFilter.incCounter("streams_failed")
+	se.observabilityQueueOverflowed.Store(true)
+	se.parentFilter.incCounter("streams_failed")
 }
 
 // A bodyObserver is a body filter that copies the body and the trailers to an

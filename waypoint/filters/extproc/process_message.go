@@ -21,29 +21,29 @@ import (
 
 // sendAndApply sends the message with the headers h to the processor, as the
 // processing mode requires, and applies the processor's responses.
-func (c *session) sendAndApply(s httpDirection, h *message.Head) filter.Action {
-	c.saveMetadataForProcessor(s)
-	if c.parentFilter.observabilityMode {
-		return c.sendInObservabilityMode(s, h)
+func (se *session) sendAndApply(s httpDirection, h *message.Head) filter.Action {
+	se.saveMetadataForProcessor(s)
+	if se.parentFilter.observabilityMode {
+		return se.sendInObservabilityMode(s, h)
 	}
-	hasBody := c.exchange.HasBody()
-	if p := c.mode[s]; h.Upgrade != "" && !p.isStreamed() {
+	hasBody := se.exchange.HasBody()
+	if m := se.mode[s]; h.Upgrade != "" && !m.isStreamed() {
 		hasBody = false // an upgraded stream cannot be buffered
 	}
-	p := &c.mode[s]
+	p := &se.mode[s]
 	var early *streamedBody
 	if p.sendHeaders {
 		startBody := func() {
-			if early == nil && hasBody && (p.isDuplex() || c.parentFilter.eagerBody && p.isStreamed()) {
-				early = c.newStreamedBody(s)
+			if early == nil && hasBody && (p.isDuplex() || se.parentFilter.eagerBody && p.isStreamed()) {
+				early = se.newStreamedBody(s)
 			}
 		}
-		a, err := c.roundTrip(s, c.headersRequest(s, h, !hasBody), startBody)
+		a, err := se.roundTrip(s, se.headersRequest(s, h, !hasBody), startBody)
 		replaced := false
 		if err == nil {
-			replaced, err = c.applyHeadersResponse(s, h, a, early)
+			replaced, err = se.applyHeadersResponse(s, h, a, early)
 		}
-		if action := c.actionForError(err,
+		if action := se.actionForError(err,
 			early != nil && early.holdsData()); action != filter.Continue ||
 			replaced {
 			return action
@@ -52,20 +52,20 @@ func (c *session) sendAndApply(s httpDirection, h *message.Head) filter.Action {
 	if h.Upgrade != "" && !p.isStreamed() && early == nil {
 		hasBody = false // the processor has overridden the mode
 	}
-	if !hasBody || c.isStopped() && early == nil {
+	if !hasBody || se.isStopped() && early == nil {
 		return filter.Continue
 	}
-	if p.bodyMode != extprocv3.ProcessingMode_NONE && !c.parentFilter.allowContentLengthHeader &&
+	if p.bodyMode != extprocv3.ProcessingMode_NONE && !se.parentFilter.allowContentLengthHeader &&
 		(p.bodyMode != extprocv3.ProcessingMode_BUFFERED || !p.sendHeaders) {
 		h.Fields.Del(header.ContentLength) // the processor may change the length
 	}
 	switch {
 	case early != nil:
-		c.exchange.SetBodySource(early)
+		se.exchange.SetBodySource(early)
 	case p.isStreamed(), p.bodyMode == extprocv3.ProcessingMode_NONE && p.sendTrailers:
-		c.exchange.SetBodySource(c.newStreamedBody(s))
+		se.exchange.SetBodySource(se.newStreamedBody(s))
 	case p.bodyMode != extprocv3.ProcessingMode_NONE:
-		return c.processBufferedBody(s, h)
+		return se.processBufferedBody(s, h)
 	}
 	return filter.Continue
 }
@@ -75,24 +75,24 @@ func (c *session) sendAndApply(s httpDirection, h *message.Head) filter.Action {
 // sent part of the body to the processor without keeping a copy, so that the
 // request cannot continue without the processor. actionForError must run on the
 // request's goroutine.
-func (c *session) actionForError(err error, bodyLost bool) filter.Action {
+func (se *session) actionForError(err error, bodyLost bool) filter.Action {
 	if errors.Is(err, callout.ErrAborted) {
 		return filter.Abandon
 	}
 	if err != nil {
-		if r := c.replyForError(err, bodyLost); r != nil {
-			return c.exchange.SendLocalReply(*r)
+		if r := se.replyForError(err, bodyLost); r != nil {
+			return se.exchange.SendLocalReply(*r)
 		}
-		c.recordFailOpen(c.exchange)
+		se.recordFailOpen(se.exchange)
 	}
 	return filter.Continue
 }
 
 // recordFailOpen reports to x if the request has continued without the
 // processor.
-func (c *session) recordFailOpen(x *filter.Exchange) {
-	if err := c.failedOpen.Load(); err != nil {
-		x.RecordFailOpen(failures.FilterFailed, "the external processor "+c.clusterName()+" failed: "+(*err).Error())
+func (se *session) recordFailOpen(x *filter.Exchange) {
+	if err := se.failedOpen.Load(); err != nil {
+		x.RecordFailOpen(failures.FilterFailed, "the external processor "+se.clusterName()+" failed: "+(*err).Error())
 	}
 }
 
@@ -100,14 +100,14 @@ func (c *session) recordFailOpen(x *filter.Exchange) {
 // attributes to send to the external processor. s selects the HTTP request or
 // the response. A snapshot is needed because the goroutines that stream bodies
 // must not access the [filter.Exchange].
-func (c *session) saveMetadataForProcessor(s httpDirection) {
-	c.metadataContext[s] = callout.SelectMetadata(c.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
-		if m := c.exchange.Metadata.NamespaceAsStruct(name); m != nil {
+func (se *session) saveMetadataForProcessor(s httpDirection) {
+	se.metadataContext[s] = callout.SelectMetadata(se.forwardedMetadataNamespaces, func(name string) *structpb.Struct {
+		if m := se.exchange.Metadata.NamespaceAsStruct(name); m != nil {
 			return m
 		}
-		return c.exchange.Conn.Metadata.NamespaceAsStruct(name)
+		return se.exchange.Conn.Metadata.NamespaceAsStruct(name)
 	})
-	c.unsentAttributes[s] = c.attributes[s].evaluateForRequest(c.exchange.Record, c.exchange.Response)
+	se.unsentAttributes[s] = se.attributes[s].evaluateForRequest(se.exchange.Record, se.exchange.Response)
 }
 
 // newRequest returns a ProcessingRequest with the common fields set. The caller
@@ -115,21 +115,21 @@ func (c *session) saveMetadataForProcessor(s httpDirection) {
 // the HTTP request or the response. Only the first message for each of the two
 // includes the attributes. newRequest also records that the processor has been
 // sent data for s.
-func (c *session) newRequest(s httpDirection) *procRequest {
+func (se *session) newRequest(s httpDirection) *procRequest {
 	q := &procRequest{
-		MetadataContext: c.metadataContext[s], Attributes: c.unsentAttributes[s],
-		ObservabilityMode: c.parentFilter.observabilityMode,
+		MetadataContext: se.metadataContext[s], Attributes: se.unsentAttributes[s],
+		ObservabilityMode: se.parentFilter.observabilityMode,
 	}
-	c.unsentAttributes[s] = nil
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.startedSendingByDirection[s] = true
+	se.unsentAttributes[s] = nil
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.startedSendingByDirection[s] = true
 	return q
 }
 
-func (c *session) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
-	q, part := c.newRequest(s),
-		&servicev3.HttpHeaders{Headers: c.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
+func (se *session) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
+	q, part := se.newRequest(s),
+		&servicev3.HttpHeaders{Headers: se.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
 	} else {
@@ -138,8 +138,8 @@ func (c *session) headersRequest(s httpDirection, h *message.Head, end bool) *pr
 	return q
 }
 
-func (c *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest {
-	q, part := c.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
+func (se *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest {
+	q, part := se.newRequest(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
 	} else {
@@ -148,9 +148,9 @@ func (c *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest 
 	return q
 }
 
-func (c *session) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
-	q, part := c.newRequest(s),
-		&servicev3.HttpTrailers{Trailers: c.parentFilter.headerMap(callout.HeaderView{Fields: t})}
+func (se *session) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
+	q, part := se.newRequest(s),
+		&servicev3.HttpTrailers{Trailers: se.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: part}
 	} else {
@@ -164,50 +164,50 @@ func (c *session) trailersRequest(s httpDirection, t *header.Fields) *procReques
 // for example request_headers and response_headers. s selects the field that
 // must be set. If that field is nil, the result is a spuriousMessageError that
 // mentions partName, such as "the headers".
-func expectResponse[T any](c *session, s httpDirection, partName string, parts ...*T) (*T, error) {
+func expectResponse[T any](se *session, s httpDirection, partName string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
 		return nil, spuriousMessageError("expected a response to " + partName)
 	}
-	c.parentFilter.incCounter("stream_msgs_received")
+	se.parentFilter.incCounter("stream_msgs_received")
 	return parts[s], nil
 }
 
 // messageTimeout returns how long the external processor may take to respond
 // about the HTTP request or response, as selected by s. It returns 0, which
 // means no timeout, in FULL_DUPLEX_STREAMED mode.
-func (c *session) messageTimeout(s httpDirection) time.Duration {
-	if c.mode[s].isDuplex() {
+func (se *session) messageTimeout(s httpDirection) time.Duration {
+	if se.mode[s].isDuplex() {
 		return 0
 	}
-	return max(c.parentFilter.messageTimeout, time.Nanosecond)
+	return max(se.parentFilter.messageTimeout, time.Nanosecond)
 }
 
 // roundTrip sends the request q to the external processor and waits for its
 // response. If q carries headers, the callback startBody is not nil, and
 // roundTrip calls it after sending q and before waiting. roundTrip must be
 // called on the request's goroutine.
-func (c *session) roundTrip(s httpDirection, q *procRequest, startBody func()) (*procResponse, error) {
-	if !c.exchange.OnAbort(c.cancelOnDownstreamAbort) {
+func (se *session) roundTrip(s httpDirection, q *procRequest, startBody func()) (*procResponse, error) {
+	if !se.exchange.OnAbort(se.cancelOnDownstreamAbort) {
 		return nil, callout.ErrAborted
 	}
-	defer c.exchange.OnAbort(nil)
-	w, err := c.sendWithTimeout(s, q)
+	defer se.exchange.OnAbort(nil)
+	w, err := se.sendWithTimeout(s, q)
 	if err != nil {
 		return nil, err
 	}
 	if startBody == nil {
-		return c.awaitResponse(s, w)
+		return se.awaitResponse(s, w)
 	}
-	for ; ; w = c.startResponseWait(s, c.messageTimeout(s), false) {
+	for ; ; w = se.startResponseWait(s, se.messageTimeout(s), false) {
 		startBody()
-		a, err := c.awaitResponse(s, w)
+		a, err := se.awaitResponse(s, w)
 		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != dirRequest {
 			return a, err
 		}
 		// The processor may override the body mode before it responds to the
 		// headers.
-		if sentBytes := c.mode[s].isDuplex(); !c.overrideMode(a.GetModeOverride()) || sentBytes ||
-			!c.mode[s].isDuplex() {
+		if sentBytes := se.mode[s].isDuplex(); !se.overrideMode(a.GetModeOverride()) || sentBytes ||
+			!se.mode[s].isDuplex() {
 			return nil, spuriousMessageError(
 				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}
@@ -216,17 +216,17 @@ func (c *session) roundTrip(s httpDirection, q *procRequest, startBody func()) (
 
 // overrideMode applies the processor's mode override m if the configuration
 // allows it, and reports whether it did.
-func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
-	if m == nil || !c.parentFilter.allowModeOverride || c.parentFilter.eagerBody ||
-		c.parentFilter.processingMode[dirRequest].isDuplex() ||
-		c.parentFilter.processingMode[dirResponse].isDuplex() {
+func (se *session) overrideMode(m *extprocv3.ProcessingMode) bool {
+	if m == nil || !se.parentFilter.allowModeOverride || se.parentFilter.eagerBody ||
+		se.parentFilter.processingMode[dirRequest].isDuplex() ||
+		se.parentFilter.processingMode[dirResponse].isDuplex() {
 		return false
 	}
-	to := c.routeOverridableSettings.processingMode.withOverride(m)
-	if !c.parentFilter.allowsMode(to) {
+	to := se.routeOverridableSettings.processingMode.withOverride(m)
+	if !se.parentFilter.allowsMode(to) {
 		return false
 	}
-	c.mode = to
+	se.mode = to
 	return true
 }
 
@@ -237,36 +237,36 @@ func (c *session) overrideMode(m *extprocv3.ProcessingMode) bool {
 // The result replaced is true if the processor's status is
 // CONTINUE_AND_REPLACE. The original body and trailers are then not sent to the
 // processor.
-func (c *session) applyHeadersResponse(
+func (se *session) applyHeadersResponse(
 	s httpDirection, h *message.Head, a *procResponse, early *streamedBody,
 ) (replaced bool, _ error) {
-	r, err := expectResponse(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
+	r, err := expectResponse(se, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
 	if err != nil {
 		return false, err
 	}
-	c.storeReturnedDynamicMetadata(a)
+	se.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
 	if early == nil {
 		// The new mode decides whether the processor controls content-length.
-		c.overrideMode(a.GetModeOverride())
+		se.overrideMode(a.GetModeOverride())
 	}
-	length := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || c.parentFilter.allowContentLengthHeader
-	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
+	length := se.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || se.parentFilter.allowContentLengthHeader
+	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
 		AllowLengthChange: length},
 		m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
-	c.maybeClearRoute(s, m)
+	se.maybeClearRoute(s, m)
 	if !replaced {
 		return false, nil
 	}
-	c.mode[s] = httpMessageSendModes{sendHeaders: true}
+	se.mode[s] = httpMessageSendModes{sendHeaders: true}
 	body, changed, err := mutatedBody(m.GetBodyMutation())
 	if err != nil {
 		return false, err
 	}
-	if !c.responseMemory.Grow(len(body)) {
+	if !se.responseMemory.Grow(len(body)) {
 		return false, rpc.ErrNoMemory
 	}
 	if early != nil && early.bypassProcessor() && !changed {
@@ -282,19 +282,19 @@ func (c *session) applyHeadersResponse(
 		if changed {
 			early.replaceWholeBody(body)
 		}
-		c.exchange.SetBodySource(early)
+		se.exchange.SetBodySource(early)
 	case changed:
-		c.exchange.SetBody(body)
+		se.exchange.SetBody(body)
 	}
 	return true, nil
 }
 
 // storeReturnedDynamicMetadata stores the dynamic metadata from the processor's
 // response, for the namespaces that the processor may write.
-func (c *session) storeReturnedDynamicMetadata(a *procResponse) {
-	for _, name := range c.receivedMetadataNamespaces {
+func (se *session) storeReturnedDynamicMetadata(a *procResponse) {
+	for _, name := range se.receivedMetadataNamespaces {
 		if s := a.GetDynamicMetadata().GetFields()[name].GetStructValue(); s != nil {
-			c.exchange.Metadata.Merge(name, s)
+			se.exchange.Metadata.Merge(name, s)
 		}
 	}
 }
@@ -303,82 +303,82 @@ func (c *session) storeReturnedDynamicMetadata(a *procResponse) {
 // routed again. It does so only if the external processor has changed the
 // request headers, and either the processor's response or route_cache_action
 // calls for it.
-func (c *session) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
+func (se *session) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
 	switch wanted := m.GetClearRouteCache(); {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
 		if wanted {
-			c.parentFilter.incCounter("clear_route_cache_ignored")
+			se.parentFilter.incCounter("clear_route_cache_ignored")
 		}
-	case c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
-		c.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
-		c.exchange.ClearRoute()
+	case se.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_CLEAR,
+		se.parentFilter.routeCacheAction == extprocv3.ExternalProcessor_DEFAULT && wanted:
+		se.exchange.ClearRoute()
 	case wanted:
-		c.parentFilter.incCounter("clear_route_cache_disabled")
+		se.parentFilter.incCounter("clear_route_cache_disabled")
 	}
 }
 
 // processBufferedBody buffers the body, sends it to the processor in one
 // message and applies the response. In BUFFERED_PARTIAL mode, it sends only as
 // much as fits in the buffer.
-func (c *session) processBufferedBody(s httpDirection, h *message.Head) filter.Action {
-	partial := c.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
-	bufferLimit := c.exchange.BodyLimit()
+func (se *session) processBufferedBody(s httpDirection, h *message.Head) filter.Action {
+	partial := se.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED_PARTIAL
+	bufferLimit := se.exchange.BodyLimit()
 	limit := bufferLimit
 	if !partial {
 		limit++ // one more byte detects an oversized body
 	}
-	body, complete, err := c.exchange.ReadBody(limit)
+	body, complete, err := se.exchange.ReadBody(limit)
 	switch {
 	case err != nil:
-		return callout.HandleReadError(c.exchange, err)
+		return callout.HandleReadError(se.exchange, err)
 	case len(body) > bufferLimit:
-		return c.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit,
+		return se.exchange.SendLocalReply(callout.BodyTooLargeReply(s == dirResponse, bufferLimit,
 			"the external processor"))
 	}
 	// The message to the processor holds a copy of the body.
-	memory := c.exchange.NewReservation()
+	memory := se.exchange.NewReservation()
 	defer memory.Close()
 	if !memory.Resize(len(body)) {
-		return c.exchange.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the external processor"))
+		return se.exchange.SendLocalReply(callout.NoMemoryReply("not enough memory to send the body to the external processor"))
 	}
-	trailers := c.exchange.Trailer()
-	a, err := c.roundTrip(s, c.bodyRequest(s, body, complete && trailers == nil), nil)
+	trailers := se.exchange.Trailer()
+	a, err := se.roundTrip(s, se.bodyRequest(s, body, complete && trailers == nil), nil)
 	if err == nil {
-		err = c.applyBodyResponse(s, h, a, len(body), partial)
+		err = se.applyBodyResponse(s, h, a, len(body), partial)
 	}
-	if err == nil && trailers != nil && c.mode[s].sendTrailers {
-		if a, err = c.roundTrip(s, c.trailersRequest(s, trailers), nil); err == nil {
-			err = c.applyTrailers(s, trailers, a)
+	if err == nil && trailers != nil && se.mode[s].sendTrailers {
+		if a, err = se.roundTrip(s, se.trailersRequest(s, trailers), nil); err == nil {
+			err = se.applyTrailers(s, trailers, a)
 		}
 	}
-	return c.actionForError(err, false)
+	return se.actionForError(err, false)
 }
 
 // applyBodyResponse applies the processor's response to a buffered body.
 // sentBytes is the number of bytes that were sent to the processor. If partial
 // is true, they may be only a prefix of the body.
-func (c *session) applyBodyResponse(
+func (se *session) applyBodyResponse(
 	s httpDirection, h *message.Head, a *procResponse, sentBytes int, partial bool,
 ) error {
-	r, err := expectResponse(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
+	r, err := expectResponse(se, s, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
 		return err
 	}
-	c.storeReturnedDynamicMetadata(a)
+	se.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
-	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
+	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
 		AllowLengthChange: !partial},
 		m.GetHeaderMutation(), false); err != nil {
 		return err
 	}
-	c.maybeClearRoute(s, m)
+	se.maybeClearRoute(s, m)
 	body, changed, err := mutatedBody(m.GetBodyMutation())
 	if err != nil {
 		return err
 	}
 	// The exchange accounts for a body that is replaced whole.
-	if partial && !c.responseMemory.Grow(len(body)) {
+	if partial && !se.responseMemory.Grow(len(body)) {
 		return rpc.ErrNoMemory
 	}
 	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&
@@ -389,19 +389,19 @@ func (c *session) applyBodyResponse(
 	case !changed:
 	case partial:
 		h.Fields.Del(header.ContentLength)
-		c.exchange.AddBodyFilter(&bodyPrefixReplacer{dropBytes: sentBytes, replacement: body})
+		se.exchange.AddBodyFilter(&bodyPrefixReplacer{dropBytes: sentBytes, replacement: body})
 	default:
-		c.exchange.SetBody(body)
+		se.exchange.SetBody(body)
 	}
 	return nil
 }
 
-func (c *session) applyTrailers(s httpDirection, t *header.Fields, a *procResponse) error {
-	r, err := expectResponse(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
+func (se *session) applyTrailers(s httpDirection, t *header.Fields, a *procResponse) error {
+	r, err := expectResponse(se, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
 	if err != nil {
 		return err
 	}
-	return c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
+	return se.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: t}, r.GetHeaderMutation(), false)
 }
 
 // A bodyPrefixReplacer is a body filter that replaces the first bytes of a
@@ -412,13 +412,13 @@ type bodyPrefixReplacer struct {
 }
 
 // Data implements [filter.BodyFilter].
-func (f *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	n := min(f.dropBytes, len(p))
-	f.dropBytes -= n
-	if f.dropBytes > 0 || f.replacement == nil {
+func (r *bodyPrefixReplacer) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	n := min(r.dropBytes, len(p))
+	r.dropBytes -= n
+	if r.dropBytes > 0 || r.replacement == nil {
 		return p[n:], nil
 	}
-	out := slices.Concat(f.replacement, p[n:])
-	f.replacement = nil
+	out := slices.Concat(r.replacement, p[n:])
+	r.replacement = nil
 	return out, nil
 }

@@ -28,17 +28,17 @@ type httpMessageSendModes struct {
 
 // isDuplex reports whether the body mode is FULL_DUPLEX_STREAMED, in which the
 // processor returns the body at its own pace.
-func (p httpMessageSendModes) isDuplex() bool {
-	return p.bodyMode == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED
+func (m httpMessageSendModes) isDuplex() bool {
+	return m.bodyMode == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED
 }
 
-func (p httpMessageSendModes) isStreamed() bool {
-	return p.bodyMode == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
+func (m httpMessageSendModes) isStreamed() bool {
+	return m.bodyMode == extprocv3.ProcessingMode_STREAMED || m.isDuplex()
 }
 
 // sendsNothing reports whether no part of the message is sent to the processor.
-func (p httpMessageSendModes) sendsNothing() bool {
-	return !p.sendHeaders && !p.sendTrailers && p.bodyMode == extprocv3.ProcessingMode_NONE
+func (m httpMessageSendModes) sendsNothing() bool {
+	return !m.sendHeaders && !m.sendTrailers && m.bodyMode == extprocv3.ProcessingMode_NONE
 }
 
 func (m processingMode) isProcessingDisabled() bool {

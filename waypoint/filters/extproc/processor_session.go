@@ -116,20 +116,20 @@ const maxQueuedResponseBytes = 1 << 20
 const defaultMaxMessageBytes = 4 << 20
 
 func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *session {
-	c := &session{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
+	se := &session{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
 			RequestBodyMode:                         s.processingMode[dirRequest].bodyMode,
 			ResponseBodyMode:                        s.processingMode[dirResponse].bodyMode,
 			SendBodyWithoutWaitingForHeaderResponse: f.eagerBody,
 		}}
-	c.responseMemory, c.maxMessageBytes = x.NewReservation(),
+	se.responseMemory, se.maxMessageBytes = x.NewReservation(),
 		max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedResponseBytes)
-	c.stateChanged.L = &c.mu
-	c.ctx, c.cancel = context.WithCancelCause(context.Background())
+	se.stateChanged.L = &se.mu
+	se.ctx, se.cancel = context.WithCancelCause(context.Background())
 	h := message.Head{}
 	x.InjectTrace(&h)
-	c.traceHeaders = h.Fields
-	return c
+	se.traceHeaders = h.Fields
+	return se
 }
 
 // errRequestEnded is returned for operations on a session whose request has
@@ -137,108 +137,108 @@ func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.E
 var errRequestEnded = errors.New("request has already ended")
 
 // close ends the session. It is called when the request ends.
-func (c *session) close() {
-	c.stop()
-	if c.observed != nil {
-		c.observabilityDrainTimer = time.AfterFunc(c.parentFilter.deferredCloseTimeout,
-			func() { c.cancel(errRequestEnded) })
-		close(c.observed) // queued messages are still sent
+func (se *session) close() {
+	se.stop()
+	if se.observed != nil {
+		se.observabilityDrainTimer = time.AfterFunc(se.parentFilter.deferredCloseTimeout,
+			func() { se.cancel(errRequestEnded) })
+		close(se.observed) // queued messages are still sent
 		return
 	}
-	c.closeStream()
+	se.closeStream()
 }
 
 // stop ends the processing, so that no more messages are sent to the processor,
 // and wakes all waiters. It reports whether the session had already been
 // stopped.
-func (c *session) stop() (wasStopped bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	wasStopped, c.processingStopped = c.processingStopped, true
-	c.stateChanged.Broadcast()
+func (se *session) stop() (wasStopped bool) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	wasStopped, se.processingStopped = se.processingStopped, true
+	se.stateChanged.Broadcast()
 	return wasStopped
 }
 
 // closeStream closes the sending side of the stream, and gives the processor a
 // grace period to close its side.
-func (c *session) closeStream() {
+func (se *session) closeStream() {
 	grace := time.Second // as in Envoy
-	if c.parentFilter.observabilityMode {
-		grace = c.parentFilter.deferredCloseTimeout
+	if se.parentFilter.observabilityMode {
+		grace = se.parentFilter.deferredCloseTimeout
 	}
-	if !c.sendMu.TryLock() {
+	if !se.sendMu.TryLock() {
 		// A send blocks for as long as the processor does not read.
-		stuck := time.AfterFunc(grace, func() { c.cancel(errRequestEnded) })
-		c.sendMu.Lock()
+		stuck := time.AfterFunc(grace, func() { se.cancel(errRequestEnded) })
+		se.sendMu.Lock()
 		stuck.Stop()
 	}
-	defer c.sendMu.Unlock()
-	if c.stream != nil {
-		c.parentFilter.incCounter("streams_closed")
+	defer se.sendMu.Unlock()
+	if se.stream != nil {
+		se.parentFilter.incCounter("streams_closed")
 	}
-	if c.sendClosed || c.stream == nil {
-		c.sendClosed = true
-		c.cancel(errRequestEnded)
+	if se.sendClosed || se.stream == nil {
+		se.sendClosed = true
+		se.cancel(errRequestEnded)
 		return
 	}
-	c.sendClosed, c.closeTimer = true, time.AfterFunc(grace, func() { c.cancel(errRequestEnded) })
-	_ = c.stream.CloseSend() // fails only if the stream has ended
+	se.sendClosed, se.closeTimer = true, time.AfterFunc(grace, func() { se.cancel(errRequestEnded) })
+	_ = se.stream.CloseSend() // fails only if the stream has ended
 }
 
 // isStopped reports whether the session has stopped sending messages to the
 // processor.
-func (c *session) isStopped() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.processingStopped
+func (se *session) isStopped() bool {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	return se.processingStopped
 }
 
 // send sends q to the processor, and opens the stream if necessary. A failure
 // of the stream is also reported to the goroutine that waits for the response.
-func (c *session) send(q *procRequest) error {
-	if c.httpService != nil {
-		return c.sendOverHTTP(q)
+func (se *session) send(q *procRequest) error {
+	if se.httpService != nil {
+		return se.sendOverHTTP(q)
 	}
-	c.sendMu.Lock()
-	defer c.sendMu.Unlock()
-	if c.sendClosed {
+	se.sendMu.Lock()
+	defer se.sendMu.Unlock()
+	if se.sendClosed {
 		return errRequestEnded
 	}
-	c.parentFilter.incCounter("stream_msgs_sent")
-	if c.stream != nil {
-		c.firstMessage = nil
-		return c.stream.Send(q)
+	se.parentFilter.incCounter("stream_msgs_sent")
+	if se.stream != nil {
+		se.firstMessage = nil
+		return se.stream.Send(q)
 	}
-	c.parentFilter.incCounter("streams_started")
-	if !c.parentFilter.observabilityMode {
-		q.ProtocolConfig = c.protocolConfig
+	se.parentFilter.incCounter("streams_started")
+	if !se.parentFilter.observabilityMode {
+		q.ProtocolConfig = se.protocolConfig
 	}
-	stream, err := c.openStream(q)
+	stream, err := se.openStream(q)
 	if rpc.IsUnprocessedCallError(err) {
-		stream, err = c.openStream(q)
+		stream, err = se.openStream(q)
 	}
 	if err != nil {
-		c.sendClosed = true
-		c.recordStreamEnd(err)
+		se.sendClosed = true
+		se.recordStreamEnd(err)
 		return err
 	}
-	c.stream, c.firstMessage = stream, q
-	go c.receiveLoop(stream)
+	se.stream, se.firstMessage = stream, q
+	go se.receiveLoop(stream)
 	return nil
 }
 
-func (c *session) openStream(q *procRequest) (*rpc.Stream, error) {
-	return c.grpcService.Open(c.ctx, c.parentFilter.Clusters, grpcProcessMethodPath, q, func(h *message.Head) {
-		h.Fields.CopyFrom(&c.traceHeaders)
+func (se *session) openStream(q *procRequest) (*rpc.Stream, error) {
+	return se.grpcService.Open(se.ctx, se.parentFilter.Clusters, grpcProcessMethodPath, q, func(h *message.Head) {
+		h.Fields.CopyFrom(&se.traceHeaders)
 	})
 }
 
 // receiveLoop receives and queues the processor's responses until the stream s
 // ends.
-func (c *session) receiveLoop(s *rpc.Stream) {
+func (se *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
-	limit := rpc.ResponseBodyLimit{MaxBytes: c.maxMessageBytes, ReserveMemory: func(n int) bool {
-		if !c.responseMemory.Grow(2 * n) { // Decoding makes a copy.
+	limit := rpc.ResponseBodyLimit{MaxBytes: se.maxMessageBytes, ReserveMemory: func(n int) bool {
+		if !se.responseMemory.Grow(2 * n) { // Decoding makes a copy.
 			return false
 		}
 		receiving = 2 * n
@@ -248,55 +248,55 @@ func (c *session) receiveLoop(s *rpc.Stream) {
 		a := &procResponse{}
 		s.MaxReceiveBytes = limit
 		err := s.Receive(a)
-		c.responseMemory.Grow(-receiving)
+		se.responseMemory.Grow(-receiving)
 		receiving = 0
 		if err == nil {
-			c.enqueueResponse(a)
+			se.enqueueResponse(a)
 			continue
 		}
 		if isProxyLimitError(err) {
 			// The stream is still open, so a send may be blocked.
-			c.cancel(err)
+			se.cancel(err)
 		}
-		c.sendMu.Lock()
+		se.sendMu.Lock()
 		s.Close()
 		// The processor was closing the connection.
-		if q := c.firstMessage; q != nil && rpc.IsUnprocessedCallError(err) && !c.sendClosed {
-			c.firstMessage = nil
-			if s, err = c.openStream(q); err == nil {
-				c.stream = s
-				c.sendMu.Unlock()
+		if q := se.firstMessage; q != nil && rpc.IsUnprocessedCallError(err) && !se.sendClosed {
+			se.firstMessage = nil
+			if s, err = se.openStream(q); err == nil {
+				se.stream = s
+				se.sendMu.Unlock()
 				continue
 			}
 		}
 		// The timer would keep the session in memory, and with it one second's
 		// worth of requests.
-		if c.sendClosed = true; c.closeTimer != nil {
-			c.closeTimer.Stop()
-			c.cancel(errRequestEnded)
+		if se.sendClosed = true; se.closeTimer != nil {
+			se.closeTimer.Stop()
+			se.cancel(errRequestEnded)
 		}
-		c.sendMu.Unlock()
-		c.recordStreamEnd(err)
+		se.sendMu.Unlock()
+		se.recordStreamEnd(err)
 		return
 	}
 }
 
 // recordStreamEnd records that the processor's stream has ended with err, and
 // wakes all waiters.
-func (c *session) recordStreamEnd(err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.err == nil {
-		c.err = err
+func (se *session) recordStreamEnd(err error) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if se.err == nil {
+		se.err = err
 	}
-	if !c.processingStopped {
+	if !se.processingStopped {
 		if err == io.EOF {
-			c.parentFilter.incCounter("streams_closed")
+			se.parentFilter.incCounter("streams_closed")
 		} else if !errors.Is(err, errMessageTimeout) {
-			c.parentFilter.incCounter("streams_failed")
+			se.parentFilter.incCounter("streams_failed")
 		}
 	}
-	c.stateChanged.Broadcast()
+	se.stateChanged.Broadcast()
 }
 
 // estimateQueuedResponseBytes estimates the memory that a response uses while
@@ -308,19 +308,19 @@ func estimateQueuedResponseBytes(a *procResponse) int {
 
 // enqueueResponse queues a response from the processor for the goroutine that
 // waits for it. It blocks while the queue is over its size limit.
-func (c *session) enqueueResponse(a *procResponse) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.processingStopped || c.parentFilter.observabilityMode {
+func (se *session) enqueueResponse(a *procResponse) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if se.processingStopped || se.parentFilter.observabilityMode {
 		return
 	}
 	if d := a.GetOverrideMessageTimeout(); d != nil {
-		c.extendTimeout(d.AsDuration())
+		se.extendTimeout(d.AsDuration())
 		return
 	}
-	if r := a.GetImmediateResponse(); r != nil && !c.parentFilter.disableImmediateResponse {
-		c.immediateResponse = r
-		c.stateChanged.Broadcast()
+	if r := a.GetImmediateResponse(); r != nil && !se.parentFilter.disableImmediateResponse {
+		se.immediateResponse = r
+		se.stateChanged.Broadcast()
 		return
 	}
 	s := dirRequest
@@ -330,43 +330,43 @@ func (c *session) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !c.startedSendingByDirection[s] || a.GetResponse() == nil && c.waiters[s] == nil {
+	if !se.startedSendingByDirection[s] || a.GetResponse() == nil && se.waiters[s] == nil {
 		s = 1 - s
 	}
-	if c.discardReplies[s] {
+	if se.discardReplies[s] {
 		return
 	}
 	size := estimateQueuedResponseBytes(a)
-	if !c.responseMemory.Grow(size) {
-		c.cancel(rpc.ErrNoMemory)
-		c.stateChanged.Broadcast()
+	if !se.responseMemory.Grow(size) {
+		se.cancel(rpc.ErrNoMemory)
+		se.stateChanged.Broadcast()
 		return
 	}
-	c.queuedResponses[s] = append(c.queuedResponses[s], a)
-	c.queuedResponseBytes += size
-	c.stateChanged.Broadcast()
+	se.queuedResponses[s] = append(se.queuedResponses[s], a)
+	se.queuedResponseBytes += size
+	se.stateChanged.Broadcast()
 	// Do not block if the other direction is waiting, because it needs
 	// responses from the same stream.
-	for c.queuedResponseBytes > maxQueuedResponseBytes && c.waiters[1-s] == nil &&
-		!c.processingStopped &&
-		!c.discardReplies[s] {
-		c.stateChanged.Wait()
+	for se.queuedResponseBytes > maxQueuedResponseBytes && se.waiters[1-s] == nil &&
+		!se.processingStopped &&
+		!se.discardReplies[s] {
+		se.stateChanged.Wait()
 	}
 }
 
 // extendTimeout handles override_message_timeout by resetting the timeout of a
 // pending wait to d.
-func (c *session) extendTimeout(d time.Duration) {
-	for _, w := range c.waiters {
+func (se *session) extendTimeout(d time.Duration) {
+	for _, w := range se.waiters {
 		if w != nil && w.timer != nil && !w.timeoutExtended && d >= time.Millisecond &&
-			d <= c.parentFilter.maxMessageTimeout {
+			d <= se.parentFilter.maxMessageTimeout {
 			w.timeoutExtended = true
 			w.timer.Reset(d)
-			c.parentFilter.incCounter("override_message_timeout_received")
+			se.parentFilter.incCounter("override_message_timeout_received")
 			return
 		}
 	}
-	c.parentFilter.incCounter("override_message_timeout_ignored")
+	se.parentFilter.incCounter("override_message_timeout_ignored")
 }
 
 // errMessageTimeout is returned if the processor does not respond within
@@ -382,99 +382,99 @@ func (immediateResponseError) Error() string { return "external processor sent a
 // nextResponse waits for the external processor's next ProcessingResponse. s
 // selects whether the response must concern the HTTP request or the HTTP
 // response. limit is the timeout, and 0 means no timeout.
-func (c *session) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
-	return c.awaitResponse(s, c.startResponseWait(s, limit, false))
+func (se *session) nextResponse(s httpDirection, limit time.Duration) (*procResponse, error) {
+	return se.awaitResponse(s, se.startResponseWait(s, limit, false))
 }
 
 // sendWithTimeout sends q and returns the waiter for its response. The timeout
 // includes the time for sending, which blocks if the processor stops reading.
-func (c *session) sendWithTimeout(s httpDirection, q *procRequest) (*processorReplyWaiter, error) {
-	w := c.startResponseWait(s, c.messageTimeout(s), true)
-	err := c.send(q)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if w.sendInProgress = false; err == nil || w.timedOut || c.immediateResponse != nil {
+func (se *session) sendWithTimeout(s httpDirection, q *procRequest) (*processorReplyWaiter, error) {
+	w := se.startResponseWait(s, se.messageTimeout(s), true)
+	err := se.send(q)
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	if w.sendInProgress = false; err == nil || w.timedOut || se.immediateResponse != nil {
 		return w, nil
 	}
-	c.endResponseWait(s, w)
+	se.endResponseWait(s, w)
 	// The processor's status explains more than the failure to send.
-	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
+	return nil, cmp.Or(context.Cause(se.ctx), se.err, err)
 }
 
 // startResponseWait starts the timer that limits how long the external
 // processor may take to respond. A limit of 0 means no timeout. The caller must
 // pass the result to awaitResponse, which does the actual waiting.
-func (c *session) startResponseWait(s httpDirection, limit time.Duration, sending bool) *processorReplyWaiter {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+func (se *session) startResponseWait(s httpDirection, limit time.Duration, sending bool) *processorReplyWaiter {
+	se.mu.Lock()
+	defer se.mu.Unlock()
 	w := &processorReplyWaiter{sendInProgress: sending}
 	if limit > 0 {
 		w.timer = time.AfterFunc(limit, func() {
-			c.mu.Lock()
-			defer c.mu.Unlock()
+			se.mu.Lock()
+			defer se.mu.Unlock()
 			if w.timedOut = true; w.sendInProgress {
-				c.cancel(errMessageTimeout)
+				se.cancel(errMessageTimeout)
 			}
-			c.stateChanged.Broadcast()
+			se.stateChanged.Broadcast()
 		})
 	}
-	c.waiters[s] = w
-	c.stateChanged.Broadcast() // enqueueResponse may have to continue
+	se.waiters[s] = w
+	se.stateChanged.Broadcast() // enqueueResponse may have to continue
 	return w
 }
 
 // endResponseWait stops waiting for a response from the external processor, and
 // releases the waiter w that startResponseWait returned. The caller must hold
-// c.mu.
-func (c *session) endResponseWait(s httpDirection, w *processorReplyWaiter) {
+// se.mu.
+func (se *session) endResponseWait(s httpDirection, w *processorReplyWaiter) {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
-	c.waiters[s] = nil
+	se.waiters[s] = nil
 }
 
 // awaitResponse blocks until the processor's response for the waiter w arrives,
 // and returns the response. After an error, the session cannot be used further.
-func (c *session) awaitResponse(s httpDirection, w *processorReplyWaiter) (*procResponse, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	defer c.endResponseWait(s, w)
-	for len(c.queuedResponses[s]) == 0 {
+func (se *session) awaitResponse(s httpDirection, w *processorReplyWaiter) (*procResponse, error) {
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	defer se.endResponseWait(s, w)
+	for len(se.queuedResponses[s]) == 0 {
 		switch {
-		case c.processingStopped, c.isBodyReaderClosed[s]:
+		case se.processingStopped, se.isBodyReaderClosed[s]:
 			return nil, errRequestEnded
-		case c.immediateResponse != nil:
-			c.processingStopped = true
-			c.parentFilter.incCounter("stream_msgs_received")
-			return nil, immediateResponseError{c.immediateResponse}
-		case w.timedOut && errors.Is(context.Cause(c.ctx), errMessageTimeout),
-			w.timedOut && c.ctx.Err() == nil && c.err == nil:
-			c.parentFilter.incCounter("message_timeouts")
+		case se.immediateResponse != nil:
+			se.processingStopped = true
+			se.parentFilter.incCounter("stream_msgs_received")
+			return nil, immediateResponseError{se.immediateResponse}
+		case w.timedOut && errors.Is(context.Cause(se.ctx), errMessageTimeout),
+			w.timedOut && se.ctx.Err() == nil && se.err == nil:
+			se.parentFilter.incCounter("message_timeouts")
 			return nil, errMessageTimeout
-		case c.ctx.Err() != nil:
-			return nil, context.Cause(c.ctx)
-		case c.err != nil:
-			return nil, c.err
+		case se.ctx.Err() != nil:
+			return nil, context.Cause(se.ctx)
+		case se.err != nil:
+			return nil, se.err
 		}
-		c.stateChanged.Wait()
+		se.stateChanged.Wait()
 	}
-	a := c.queuedResponses[s][0]
-	c.queuedResponses[s][0] = nil
-	c.queuedResponses[s] = c.queuedResponses[s][1:]
+	a := se.queuedResponses[s][0]
+	se.queuedResponses[s][0] = nil
+	se.queuedResponses[s] = se.queuedResponses[s][1:]
 	size := estimateQueuedResponseBytes(a)
-	c.queuedResponseBytes -= size
-	c.responseMemory.Grow(-size)
-	c.stateChanged.Broadcast()
+	se.queuedResponseBytes -= size
+	se.responseMemory.Grow(-size)
+	se.stateChanged.Broadcast()
 	return a, nil
 }
 
 // cancelOnDownstreamAbort cancels the stream and wakes all waiters. It is
 // called when the client disconnects or the request times out.
-func (c *session) cancelOnDownstreamAbort() {
-	c.cancel(callout.ErrAborted)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.stateChanged.Broadcast()
+func (se *session) cancelOnDownstreamAbort() {
+	se.cancel(callout.ErrAborted)
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	se.stateChanged.Broadcast()
 }
 
 // These errors report protocol violations by the processor. A
@@ -492,20 +492,20 @@ func (e invalidMutationError) Error() string { return string(e) }
 // processor's stream. It returns nil if the HTTP request or response should
 // continue without the processor. bodyLost is true if the proxy sent part of
 // the body to the processor without keeping a copy, which rules out continuing.
-func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
+func (se *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	if immediate, ok := errors.AsType[immediateResponseError](err); ok {
-		c.parentFilter.incCounter("immediate_responses_sent")
-		return c.immediateReply(immediate.ImmediateResponse)
+		se.parentFilter.incCounter("immediate_responses_sent")
+		return se.immediateReply(immediate.ImmediateResponse)
 	}
-	wasStopped := c.stop()
+	wasStopped := se.stop()
 	if err != io.EOF && !errors.Is(err, errRequestEnded) {
 		// This ends a send to a processor that has stopped reading.
-		c.cancel(errRequestEnded)
+		se.cancel(errRequestEnded)
 	}
 	if isProxyLimitError(err) {
 		// Envoy would have applied the response, so failure_mode_allow must
 		// not.
-		return new(callout.NoMemoryReply("the response of the external processor " + c.clusterName() +
+		return new(callout.NoMemoryReply("the response of the external processor " + se.clusterName() +
 			" exceeds a limit: " + err.Error()))
 	}
 	if (err == io.EOF || wasStopped) && !bodyLost { // the processor has seen enough
@@ -514,23 +514,23 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	_, isInvalid := errors.AsType[invalidMutationError](err)
 	_, isSpurious := errors.AsType[spuriousMessageError](err)
 	if isSpurious {
-		c.parentFilter.incCounter("spurious_msgs_received")
+		se.parentFilter.incCounter("spurious_msgs_received")
 	} else if isInvalid {
-		c.parentFilter.incCounter("stream_msgs_received")
+		se.parentFilter.incCounter("stream_msgs_received")
 	}
-	open := c.failOpen && !bodyLost && !isInvalid
+	open := se.failOpen && !bodyLost && !isInvalid
 	if !errors.Is(err, errRequestEnded) && !errors.Is(err, callout.ErrAborted) {
-		c.parentFilter.Outages.RecordCall("the external processor", c.clusterName(), !open, err)
+		se.parentFilter.Outages.RecordCall("the external processor", se.clusterName(), !open, err)
 	}
 	if open {
-		c.parentFilter.incCounter("failure_mode_allowed")
-		c.failedOpen.Store(new(err))
+		se.parentFilter.incCounter("failure_mode_allowed")
+		se.failedOpen.Store(new(err))
 		return nil
 	}
-	c.parentFilter.incCounter("immediate_responses_sent")
+	se.parentFilter.incCounter("immediate_responses_sent")
 	r := &filter.Reply{
-		Status: c.parentFilter.errorStatus, Cause: failures.FilterFailed,
-		Reason: "the external processor " + c.clusterName() + " failed: " + err.Error(),
+		Status: se.parentFilter.errorStatus, Cause: failures.FilterFailed,
+		Reason: "the external processor " + se.clusterName() + " failed: " + err.Error(),
 	}
 	var statusErr *rpc.StatusError
 	switch {
@@ -541,7 +541,7 @@ func (c *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	case errors.As(err, &statusErr):
 		r.Details = sanitizeResponseCodeDetails(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}",
 			statusErr.Code, statusErr.Message))
-	case c.httpService != nil:
+	case se.httpService != nil:
 		r.Details = "ext_proc_error_HTTP_ERROR"
 	default:
 		r.Details = "ext_proc_error_gRPC_error_14{" + sanitizeResponseCodeDetails(err.Error()) + "}"
@@ -557,15 +557,15 @@ func isProxyLimitError(err error) bool {
 
 // clusterName returns the name of the processor's cluster, for logs and error
 // messages.
-func (c *session) clusterName() string {
-	if c.httpService != nil {
-		return c.httpService.Cluster
+func (se *session) clusterName() string {
+	if se.httpService != nil {
+		return se.httpService.Cluster
 	}
-	return c.grpcService.Cluster
+	return se.grpcService.Cluster
 }
 
 // immediateReply converts the processor's immediate response to a local reply.
-func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
+func (se *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
 		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()),
 		Details: sanitizeResponseCodeDetails(r.GetDetails()),
@@ -578,8 +578,8 @@ func (c *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 		out.GRPCStatus = telemetry.GRPC(r.GetGrpcStatus().GetStatus())
 	}
 	var h header.Fields
-	if err := c.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: &h}, r.GetHeaders(), false); err != nil {
-		c.parentFilter.Log.Debug("failed to apply the headers of an external processor's response", "error", err)
+	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{Fields: &h}, r.GetHeaders(), false); err != nil {
+		se.parentFilter.Log.Debug("failed to apply the headers of an external processor's response", "error", err)
 	}
 	for name, value := range h.Lines {
 		out.Headers = append(out.Headers, name, value)

@@ -69,84 +69,84 @@ const memoryCopiesPerBodyChunk = 3
 
 // newStreamedBody detaches the body of the current message, which must have
 // one, and starts streaming it to the processor.
-func (c *session) newStreamedBody(s httpDirection) *streamedBody {
-	f := &streamedBody{
-		session: c, direction: s, httpMessageSendModes: c.mode[s], source: c.exchange.TakeBody(),
-		memoryReservation: c.exchange.NewReservation(),
+func (se *session) newStreamedBody(s httpDirection) *streamedBody {
+	sb := &streamedBody{
+		session: se, direction: s, httpMessageSendModes: se.mode[s], source: se.exchange.TakeBody(),
+		memoryReservation: se.exchange.NewReservation(),
 	}
-	c.exchange.OnEnd(f.Close) // a local reply may replace the message
+	se.exchange.OnEnd(sb.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
 	// accepted the upgrade, so the first Read starts sendLoop in that case.
-	if s == dirResponse || c.exchange.Request.Upgrade == "" {
-		f.start()
+	if s == dirResponse || se.exchange.Request.Upgrade == "" {
+		sb.start()
 	}
-	return f
+	return sb
 }
 
-func (f *streamedBody) start() {
-	f.sendLoopStarted = true
-	go f.sendLoop()
+func (sb *streamedBody) start() {
+	sb.sendLoopStarted = true
+	go sb.sendLoop()
 }
 
 // bypassProcessor stops sending the body to the external processor. The rest of
 // the body is forwarded unchanged. The result lost is true if part of the body
 // can no longer be forwarded, because the proxy sent it to the processor
 // without keeping a copy.
-func (f *streamedBody) bypassProcessor() (lost bool) {
-	c := f.session
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f.processorBypassed, c.discardReplies[f.direction] = true, true
-	for _, a := range c.queuedResponses[f.direction] {
-		c.queuedResponseBytes -= estimateQueuedResponseBytes(a)
-		c.responseMemory.Grow(-estimateQueuedResponseBytes(a))
+func (sb *streamedBody) bypassProcessor() (lost bool) {
+	se := sb.session
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	sb.processorBypassed, se.discardReplies[sb.direction] = true, true
+	for _, a := range se.queuedResponses[sb.direction] {
+		se.queuedResponseBytes -= estimateQueuedResponseBytes(a)
+		se.responseMemory.Grow(-estimateQueuedResponseBytes(a))
 	}
-	c.queuedResponses[f.direction] = nil
+	se.queuedResponses[sb.direction] = nil
 	// No response is awaited any more, so nothing else would end a blocked
 	// send.
-	time.AfterFunc(c.parentFilter.messageTimeout, func() {
-		if f.sendingChunk.Load() {
-			c.cancel(errMessageTimeout)
+	time.AfterFunc(se.parentFilter.messageTimeout, func() {
+		if sb.sendingChunk.Load() {
+			se.cancel(errMessageTimeout)
 		}
 	})
-	c.stateChanged.Broadcast()
-	return f.unrecoverable
+	se.stateChanged.Broadcast()
+	return sb.unrecoverable
 }
 
 // holdsData reports whether the proxy has sent part of the body to the external
 // processor without keeping a copy. That part would be lost if the processor
 // stopped responding.
-func (f *streamedBody) holdsData() bool {
-	f.session.mu.Lock()
-	defer f.session.mu.Unlock()
-	return f.unrecoverable
+func (sb *streamedBody) holdsData() bool {
+	sb.session.mu.Lock()
+	defer sb.session.mu.Unlock()
+	return sb.unrecoverable
 }
 
 // replaceWholeBody discards the original body and makes b the whole body that
 // is forwarded.
-func (f *streamedBody) replaceWholeBody(b []byte) {
-	f.unreadBytes = b
-	f.done = true
+func (sb *streamedBody) replaceWholeBody(b []byte) {
+	sb.unreadBytes = b
+	sb.done = true
 }
 
 // sendLoop reads the original body and sends each chunk to the processor as it
 // arrives.
-func (f *streamedBody) sendLoop() {
+func (sb *streamedBody) sendLoop() {
 	buf := make([]byte, maxChunkBytes)
 	for {
 		n, err := 0, error(nil)
 		for n < len(buf) && err == nil { // include buffered bytes and the end
 			var m int
-			m, err = f.source.Read(buf[n:])
+			m, err = sb.source.Read(buf[n:])
 			n += m
-			if buffered, all := f.source.Buffered(); buffered == 0 && !all {
+			if buffered, all := sb.source.Buffered(); buffered == 0 && !all {
 				break
 			}
 		}
 		if n == 0 && err == nil {
 			continue
 		}
-		if !f.sendChunk(buf[:n], err) {
+		if !sb.sendChunk(buf[:n], err) {
 			return
 		}
 	}
@@ -155,132 +155,132 @@ func (f *streamedBody) sendLoop() {
 // sendChunk queues the chunk b and sends it to the processor, as the mode
 // requires. err is the error of the read that returned b; io.EOF marks the end
 // of the body. It returns false if no more chunks should be read.
-func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
-	c := f.session
+func (sb *streamedBody) sendChunk(b []byte, err error) (more bool) {
+	se := sb.session
 	var tail *header.Fields
 	if err == io.EOF {
-		tail = f.source.Trailer()
+		tail = sb.source.Trailer()
 	}
-	c.mu.Lock()
-	for f.queuedBytes > maxQueuedChunkBytes-len(b) && f.queuedBytes > 0 && !f.closed {
-		c.stateChanged.Wait()
+	se.mu.Lock()
+	for sb.queuedBytes > maxQueuedChunkBytes-len(b) && sb.queuedBytes > 0 && !sb.closed {
+		se.stateChanged.Wait()
 	}
-	if f.closed {
-		c.mu.Unlock()
+	if sb.closed {
+		se.mu.Unlock()
 		return false
 	}
 	// A small body stays exempt from the budget, so its copies are not counted.
 	copies := 0
-	if f.queuedBytes+len(b) > maxChunkBytes {
+	if sb.queuedBytes+len(b) > maxChunkBytes {
 		copies = memoryCopiesPerBodyChunk * len(b)
 	}
-	if f.memoryReservation.Resize(f.queuedBytes + len(b) + copies) {
-		f.bytesReservedForChunkCopies = copies
+	if sb.memoryReservation.Resize(sb.queuedBytes + len(b) + copies) {
+		sb.bytesReservedForChunkCopies = copies
 	} else {
 		b, tail, err = nil, nil,
 			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
-	processing := !c.processingStopped && !f.processorBypassed && f.bodyMode != extprocv3.ProcessingMode_NONE
+	processing := !se.processingStopped && !sb.processorBypassed && sb.bodyMode != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil
 	sends := processing && (len(b) > 0 || last)
-	if f.isDuplex() && processing {
-		f.unrecoverable = f.unrecoverable || sends
+	if sb.isDuplex() && processing {
+		sb.unrecoverable = sb.unrecoverable || sends
 	} else if len(b) > 0 || sends {
-		f.queuedChunks = append(f.queuedChunks,
+		sb.queuedChunks = append(sb.queuedChunks,
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
-		f.queuedBytes += len(b)
+		sb.queuedBytes += len(b)
 	}
-	f.sourceTrailers, f.sourceEnded = tail, err == io.EOF
+	sb.sourceTrailers, sb.sourceEnded = tail, err == io.EOF
 	if err != nil && err != io.EOF {
-		f.sourceErr = err
+		sb.sourceErr = err
 		// The reader waits for the processor without a timeout.
-		c.isBodyReaderClosed[f.direction] = c.isBodyReaderClosed[f.direction] || f.isDuplex()
+		se.isBodyReaderClosed[sb.direction] = se.isBodyReaderClosed[sb.direction] || sb.isDuplex()
 	}
-	stopped := c.processingStopped || f.processorBypassed
-	f.sendingChunk.Store(sends)
-	defer f.sendingChunk.Store(false)
-	c.stateChanged.Broadcast()
-	c.mu.Unlock()
+	stopped := se.processingStopped || sb.processorBypassed
+	sb.sendingChunk.Store(sends)
+	defer sb.sendingChunk.Store(false)
+	se.stateChanged.Broadcast()
+	se.mu.Unlock()
 	if sends {
 		// The waiter reports the error.
-		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last))
+		_ = se.send(se.bodyRequest(sb.direction, bytes.Clone(b), last))
 	}
-	if tail != nil && f.sendTrailers && !stopped {
-		_ = c.send(c.trailersRequest(f.direction, tail)) // the waiter reports the error
+	if tail != nil && sb.sendTrailers && !stopped {
+		_ = se.send(se.trailersRequest(sb.direction, tail)) // the waiter reports the error
 	}
 	return err == nil
 }
 
 // Read implements [filter.BodySource].
-func (f *streamedBody) Read(p []byte) (int, error) {
-	if !f.sendLoopStarted {
-		f.start()
+func (sb *streamedBody) Read(p []byte) (int, error) {
+	if !sb.sendLoopStarted {
+		sb.start()
 	}
-	for len(f.unreadBytes) == 0 {
-		if f.done {
+	for len(sb.unreadBytes) == 0 {
+		if sb.done {
 			return 0, io.EOF
 		}
-		if err := f.nextChunk(); err != nil {
+		if err := sb.nextChunk(); err != nil {
 			return 0, err
 		}
 	}
-	n := copy(p, f.unreadBytes)
-	f.unreadBytes = f.unreadBytes[n:]
+	n := copy(p, sb.unreadBytes)
+	sb.unreadBytes = sb.unreadBytes[n:]
 	return n, nil
 }
 
 // nextChunk waits for the next part of the processed body and stores it in
-// f.unreadBytes.
-func (f *streamedBody) nextChunk() error {
-	if f.isDuplex() && !f.processorBypassed && (f.holdsData() || !f.session.isStopped()) {
-		return f.nextDuplexChunk()
+// sb.unreadBytes.
+func (sb *streamedBody) nextChunk() error {
+	if sb.isDuplex() && !sb.processorBypassed && (sb.holdsData() || !sb.session.isStopped()) {
+		return sb.nextDuplexChunk()
 	}
-	c := f.session
-	c.mu.Lock()
-	for len(f.queuedChunks) == 0 && !f.sourceEnded && f.sourceErr == nil && !f.closed {
-		c.stateChanged.Wait()
+	se := sb.session
+	se.mu.Lock()
+	for len(sb.queuedChunks) == 0 && !sb.sourceEnded && sb.sourceErr == nil && !sb.closed {
+		se.stateChanged.Wait()
 	}
 	switch {
-	case f.closed:
-		c.mu.Unlock()
+	case sb.closed:
+		se.mu.Unlock()
 		return errRequestEnded
-	case len(f.queuedChunks) == 0 && f.sourceErr != nil:
-		c.mu.Unlock()
-		return f.sourceErr
-	case len(f.queuedChunks) == 0:
-		c.mu.Unlock()
-		return f.finishTrailers()
+	case len(sb.queuedChunks) == 0 && sb.sourceErr != nil:
+		se.mu.Unlock()
+		return sb.sourceErr
+	case len(sb.queuedChunks) == 0:
+		se.mu.Unlock()
+		return sb.finishTrailers()
 	}
-	p, stopped := f.queuedChunks[0], c.processingStopped
-	c.mu.Unlock()
+	p, stopped := sb.queuedChunks[0], se.processingStopped
+	se.mu.Unlock()
 	b := p.bytes
-	if p.sentToProcessor && !stopped && !f.processorBypassed {
-		if out, err := f.awaitProcessedChunk(p); err == nil {
+	if p.sentToProcessor && !stopped && !sb.processorBypassed {
+		if out, err := sb.awaitProcessedChunk(p); err == nil {
 			b = out
-		} else if err = f.handleError(err); err != nil {
+		} else if err = sb.handleError(err); err != nil {
 			return err
 		}
 	}
-	c.mu.Lock()
-	f.queuedChunks[0] = bodyChunk{}
-	f.queuedChunks = f.queuedChunks[1:]
-	f.queuedBytes -= len(p.bytes)
-	f.memoryReservation.Resize(f.queuedBytes + f.bytesReservedForChunkCopies)
-	c.stateChanged.Broadcast()
-	c.mu.Unlock()
-	f.unreadBytes = b
+	se.mu.Lock()
+	sb.queuedChunks[0] = bodyChunk{}
+	sb.queuedChunks = sb.queuedChunks[1:]
+	sb.queuedBytes -= len(p.bytes)
+	sb.memoryReservation.Resize(sb.queuedBytes + sb.bytesReservedForChunkCopies)
+	se.stateChanged.Broadcast()
+	se.mu.Unlock()
+	sb.unreadBytes = b
 	return nil
 }
 
 // awaitProcessedChunk waits for the processor's response about the chunk p, and
 // returns the bytes to forward instead of p.
-func (f *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
-	a, err := f.session.nextResponse(f.direction,
-		max(f.session.parentFilter.messageTimeout-time.Since(p.receivedAt), time.Nanosecond))
+func (sb *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
+	a, err := sb.session.nextResponse(sb.direction,
+		max(sb.session.parentFilter.messageTimeout-time.Since(p.receivedAt), time.Nanosecond))
 	if err != nil {
 		return nil, err
 	}
-	r, err := expectResponse(f.session, f.direction, "a body", a.GetRequestBody(), a.GetResponseBody())
+	r, err := expectResponse(sb.session, sb.direction, "a body", a.GetRequestBody(), a.GetResponseBody())
 	if err != nil {
 		return nil, err
 	}
@@ -294,63 +294,63 @@ func (f *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
 // finishTrailers marks the body as complete and passes on its trailers. If the
 // trailers were sent to the external processor, it first waits for the
 // processor's response and applies the requested changes to them.
-func (f *streamedBody) finishTrailers() error {
-	f.done, f.trailer = true, f.sourceTrailers
-	if f.sourceTrailers == nil || !f.sendTrailers || f.processorBypassed || f.session.isStopped() {
+func (sb *streamedBody) finishTrailers() error {
+	sb.done, sb.trailer = true, sb.sourceTrailers
+	if sb.sourceTrailers == nil || !sb.sendTrailers || sb.processorBypassed || sb.session.isStopped() {
 		return nil
 	}
-	a, err := f.session.nextResponse(f.direction, f.session.parentFilter.messageTimeout)
+	a, err := sb.session.nextResponse(sb.direction, sb.session.parentFilter.messageTimeout)
 	if err == nil {
-		err = f.session.applyTrailers(f.direction, f.sourceTrailers, a)
+		err = sb.session.applyTrailers(sb.direction, sb.sourceTrailers, a)
 	}
 	if err != nil {
-		return f.handleError(err)
+		return sb.handleError(err)
 	}
 	return nil
 }
 
 // nextDuplexChunk waits for the next chunk or the trailers that the processor
 // returns in FULL_DUPLEX_STREAMED mode.
-func (f *streamedBody) nextDuplexChunk() error {
-	a, err := f.session.nextResponse(f.direction, 0)
+func (sb *streamedBody) nextDuplexChunk() error {
+	a, err := sb.session.nextResponse(sb.direction, 0)
 	if err != nil {
-		f.session.mu.Lock()
-		failed, closed := f.sourceErr, f.closed
-		f.session.mu.Unlock()
+		sb.session.mu.Lock()
+		failed, closed := sb.sourceErr, sb.closed
+		sb.session.mu.Unlock()
 		switch {
 		case failed != nil:
 			return failed
 		case closed:
 			return errRequestEnded
 		}
-		return f.handleError(err)
+		return sb.handleError(err)
 	}
 	r, t := a.GetRequestBody(), a.GetRequestTrailers()
-	if f.direction == dirResponse {
+	if sb.direction == dirResponse {
 		r, t = a.GetResponseBody(), a.GetResponseTrailers()
 	}
 	switch streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse(); {
 	case streamed != nil:
-		f.session.parentFilter.incCounter("stream_msgs_received")
-		f.unreadBytes, f.done = streamed.GetBody(), streamed.GetEndOfStream()
+		sb.session.parentFilter.incCounter("stream_msgs_received")
+		sb.unreadBytes, sb.done = streamed.GetBody(), streamed.GetEndOfStream()
 	case t != nil:
-		f.done = true
-		f.session.mu.Lock()
-		f.trailer = f.sourceTrailers
-		f.session.mu.Unlock()
-		if f.trailer == nil {
-			f.trailer = &header.Fields{}
+		sb.done = true
+		sb.session.mu.Lock()
+		sb.trailer = sb.sourceTrailers
+		sb.session.mu.Unlock()
+		if sb.trailer == nil {
+			sb.trailer = &header.Fields{}
 		}
-		if err := f.session.applyTrailers(f.direction, f.trailer, a); err != nil {
-			return f.handleError(err)
+		if err := sb.session.applyTrailers(sb.direction, sb.trailer, a); err != nil {
+			return sb.handleError(err)
 		}
 	default:
-		return f.handleError(spuriousMessageError("FULL_DUPLEX_STREAMED requires a streamed_response"))
+		return sb.handleError(spuriousMessageError("FULL_DUPLEX_STREAMED requires a streamed_response"))
 	}
-	if f.done {
-		f.session.mu.Lock()
-		f.unrecoverable = false
-		f.session.mu.Unlock()
+	if sb.done {
+		sb.session.mu.Lock()
+		sb.unrecoverable = false
+		sb.session.mu.Unlock()
 	}
 	return nil
 }
@@ -358,29 +358,29 @@ func (f *streamedBody) nextDuplexChunk() error {
 // handleError decides how to continue after the external processor has failed
 // with err during a streamed body. It returns the local reply that aborts the
 // body, or nil if the rest of the body is forwarded without the processor.
-func (f *streamedBody) handleError(err error) error {
-	if r := f.session.replyForError(err, f.holdsData()); r != nil {
+func (sb *streamedBody) handleError(err error) error {
+	if r := sb.session.replyForError(err, sb.holdsData()); r != nil {
 		return r
 	}
 	return nil
 }
 
 // Buffered implements [filter.BodySource].
-func (f *streamedBody) Buffered() (n int, complete bool) {
-	return len(f.unreadBytes), f.done && f.trailer == nil
+func (sb *streamedBody) Buffered() (n int, complete bool) {
+	return len(sb.unreadBytes), sb.done && sb.trailer == nil
 }
 
 // Trailer implements [filter.BodySource].
-func (f *streamedBody) Trailer() *header.Fields { return f.trailer }
+func (sb *streamedBody) Trailer() *header.Fields { return sb.trailer }
 
 // Close implements [filter.BodySource].
-func (f *streamedBody) Close() {
-	c := f.session
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f.closed = true
-	if w := c.waiters[f.direction]; w != nil { // only the reader can be waiting now
-		c.isBodyReaderClosed[f.direction] = true
+func (sb *streamedBody) Close() {
+	se := sb.session
+	se.mu.Lock()
+	defer se.mu.Unlock()
+	sb.closed = true
+	if w := se.waiters[sb.direction]; w != nil { // only the reader can be waiting now
+		se.isBodyReaderClosed[sb.direction] = true
 	}
-	c.stateChanged.Broadcast()
+	se.stateChanged.Broadcast()
 }

@@ -147,16 +147,16 @@ func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 	return a
 }
 
-// shouldInject randomly decides whether to inject a fault, with probability s.
+// shouldInject randomly decides whether to inject a fault, with probability f.
 // If header is not empty, it names a request header with which the client can
 // lower the probability.
-func shouldInject(s callout.RequestFraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
+func shouldInject(f callout.RequestFraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
 		if v, ok := parseUintHeader(x, header, 32); ok {
-			s.Numerator = min(s.Numerator, v)
+			f.Numerator = min(f.Numerator, v)
 		}
 	}
-	return s.SampleWithRand(randN)
+	return f.SampleWithRand(randN)
 }
 
 // parseUintHeader parses the first value of a request header as an unsigned

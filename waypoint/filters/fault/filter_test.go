@@ -26,39 +26,39 @@ type faultFixture struct {
 }
 
 func newFixture(t *testing.T) *faultFixture {
-	r := &faultFixture{stats: metrics.NewStats()}
-	r.compiler = newCompiler(r.stats, func(n uint64) uint64 {
-		if len(r.randomValues) == 0 {
+	f := &faultFixture{stats: metrics.NewStats()}
+	f.compiler = newCompiler(f.stats, func(n uint64) uint64 {
+		if len(f.randomValues) == 0 {
 			t.Fatal("the filter drew more random numbers than the test provides")
 		}
-		d := r.randomValues[0]
-		r.randomValues = r.randomValues[1:]
+		d := f.randomValues[0]
+		f.randomValues = f.randomValues[1:]
 		return d
 	})
-	r.faultFilter = MustCompile(t, r.compiler, "envoy.filters.http.fault", &faultv3.HTTPFault{}).(*httpFilter)
-	return r
+	f.faultFilter = MustCompile(t, f.compiler, "envoy.filters.http.fault", &faultv3.HTTPFault{}).(*httpFilter)
+	return f
 }
 
-func (r *faultFixture) sendRequest(
+func (f *faultFixture) sendRequest(
 	t *testing.T, config string, headers ...string,
 ) (*filter.Exchange, filter.Action) {
 	t.Helper()
-	route, err := r.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
+	route, err := f.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := New("GET", "/", headers...)
 	SetPerRouteConfig(x, route)
-	GetFakeCallbacks(x).ClientAborted = r.clientDisconnected
-	a := r.faultFilter.Request(x)
-	r.totalDelay = GetFakeCallbacks(x).TotalWait
+	GetFakeCallbacks(x).ClientAborted = f.clientDisconnected
+	a := f.faultFilter.Request(x)
+	f.totalDelay = GetFakeCallbacks(x).TotalWait
 	return x, a
 }
 
-func (r *faultFixture) expectStats(t *testing.T, want map[string]uint64) {
+func (f *faultFixture) expectStats(t *testing.T, want map[string]uint64) {
 	t.Helper()
 	for name, n := range want {
-		if got, _ := r.stats.Lookup("http.fault." + name); got != n {
+		if got, _ := f.stats.Lookup("http.fault." + name); got != n {
 			t.Errorf("%s is %d, want %d", name, got, n)
 		}
 	}
@@ -67,16 +67,16 @@ func (r *faultFixture) expectStats(t *testing.T, want map[string]uint64) {
 const hundredPercentJSON = `"percentage":{"numerator":100}`
 
 func TestEmptyConfigInjectsNothing(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	x := New("GET", "/")
-	if r.faultFilter.Request(x) != filter.Continue || x.Record.Flags != 0 {
+	if f.faultFilter.Request(x) != filter.Continue || x.Record.Flags != 0 {
 		t.Error("Request() with an empty config injected a fault, want none")
 	}
 }
 
 func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
-	r := newFixture(t)
-	x, a := r.sendRequest(t, `{"abort":{"http_status":418,`+hundredPercentJSON+`},"filter_metadata":{"why":"test"}}`)
+	f := newFixture(t)
+	x, a := f.sendRequest(t, `{"abort":{"http_status":418,`+hundredPercentJSON+`},"filter_metadata":{"why":"test"}}`)
 	if a != filter.Stop {
 		t.Fatalf("Request() = %v, want Stop", a)
 	}
@@ -88,10 +88,10 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 	if x.Metadata.Get("envoy.filters.http.fault", "why").GetStringValue() != "test" {
 		t.Error("filter_metadata was not written")
 	}
-	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 0, "active_faults": 1})
-	r.faultFilter.Finish(x)
-	r.faultFilter.Finish(x)
-	r.expectStats(t, map[string]uint64{"active_faults": 0})
+	f.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 0, "active_faults": 1})
+	f.faultFilter.Finish(x)
+	f.faultFilter.Finish(x)
+	f.expectStats(t, map[string]uint64{"active_faults": 0})
 }
 
 func TestGRPCAbort(t *testing.T) {
@@ -104,24 +104,24 @@ func TestGRPCAbort(t *testing.T) {
 }
 
 func TestDelayThenAbort(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	config := `{"delay":{"fixed_delay":"2s",` + hundredPercentJSON + `},"abort":{"http_status":503,` +
 		hundredPercentJSON + `}}`
-	x, a := r.sendRequest(t, config)
-	if a != filter.Stop || r.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
-		t.Errorf("Request() = %v after %v, flags %v, want Stop after 2s with DI,FI", a, r.totalDelay, x.Record.Flags)
+	x, a := f.sendRequest(t, config)
+	if a != filter.Stop || f.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
+		t.Errorf("Request() = %v after %v, flags %v, want Stop after 2s with DI,FI", a, f.totalDelay, x.Record.Flags)
 	}
-	r.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
-	r.faultFilter.Finish(x)
+	f.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
+	f.faultFilter.Finish(x)
 	// A client that disconnects during the delay gets no abort reply.
-	r.clientDisconnected = true
-	if x, a = r.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
+	f.clientDisconnected = true
+	if x, a = f.sendRequest(t, config); a != filter.Continue || x.Record.Flags.String() != "DI" {
 		t.Errorf("Request() = %v, flags %v, want Continue with DI", a, x.Record.Flags)
 	}
 }
 
 func TestFaultsApplyToConfiguredPercentage(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	config := `{"delay":{"fixed_delay":"1s","percentage":{"numerator":5,"denominator":"TEN_THOUSAND"}},"abort":{"http_status":503,"percentage":{"numerator":50}}}`
 	for _, c := range []struct {
 		draws []uint64
@@ -129,81 +129,81 @@ func TestFaultsApplyToConfiguredPercentage(t *testing.T) {
 	}{
 		{[]uint64{4, 49}, "DI,FI"}, {[]uint64{5, 49}, "FI"}, {[]uint64{4, 50}, "DI"}, {[]uint64{9999, 99}, "-"},
 	} {
-		r.randomValues = c.draws
-		if x, _ := r.sendRequest(t, config); x.Record.Flags.String() != c.flags || len(r.randomValues) > 0 {
+		f.randomValues = c.draws
+		if x, _ := f.sendRequest(t, config); x.Record.Flags.String() != c.flags || len(f.randomValues) > 0 {
 			t.Errorf("drawing %v: flags %v, want %s", c.draws, x.Record.Flags, c.flags)
 		}
 	}
 	// The percentage defaults to 0.
-	if x, _ := r.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 {
+	if x, _ := f.sendRequest(t, `{"abort":{"http_status":503}}`); x.Record.Flags != 0 {
 		t.Errorf("flags without a percentage = %v, want none", x.Record.Flags)
 	}
 }
 
 func TestMaxActiveFaults(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	config := `{"max_active_faults":1,"abort":{"http_status":503,` + hundredPercentJSON + `}}`
-	first, a := r.sendRequest(t, config)
+	first, a := f.sendRequest(t, config)
 	if a != filter.Stop {
 		t.Fatalf("Request() = %v, want Stop", a)
 	}
-	if _, a = r.sendRequest(t, config); a != filter.Continue {
+	if _, a = f.sendRequest(t, config); a != filter.Continue {
 		t.Error("Request() over max_active_faults stopped, want Continue")
 	}
-	r.expectStats(t, map[string]uint64{"faults_overflow": 1})
-	r.faultFilter.Finish(first)
-	if _, a = r.sendRequest(t, config); a != filter.Stop {
+	f.expectStats(t, map[string]uint64{"faults_overflow": 1})
+	f.faultFilter.Finish(first)
+	if _, a = f.sendRequest(t, config); a != filter.Stop {
 		t.Error("Request() after the active fault ended continued, want Stop")
 	}
 }
 
 func TestHeaderControlledFaults(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	config := `{"delay":{"header_delay":{},` + hundredPercentJSON +
 		`},"abort":{"header_abort":{},"percentage":{"numerator":50}}}`
-	if x, a := r.sendRequest(t, config); a != filter.Continue || x.Record.Flags != 0 {
+	if x, a := f.sendRequest(t, config); a != filter.Continue || x.Record.Flags != 0 {
 		t.Error("Request() without fault headers injected a fault, want none")
 	}
-	r.randomValues = []uint64{10}
-	x, a := r.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakeReply(); a != filter.Stop || r.totalDelay != 1500*time.Millisecond || got.Status != 429 {
-		t.Errorf("Request() = %v after %v: %+v, want a 429 after 1.5s", a, r.totalDelay, got)
+	f.randomValues = []uint64{10}
+	x, a := f.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
+	if got := x.TakeReply(); a != filter.Stop || f.totalDelay != 1500*time.Millisecond || got.Status != 429 {
+		t.Errorf("Request() = %v after %v: %+v, want a 429 after 1.5s", a, f.totalDelay, got)
 	}
-	r.randomValues = []uint64{10}
-	x, _ = r.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
+	f.randomValues = []uint64{10}
+	x, _ = f.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")
 	if code, _ := x.TakeReply().GRPCStatus.Code(); code != 3 {
 		t.Errorf("gRPC status = %d, want 3", code)
 	}
 	// A header can lower the percentage but cannot raise it.
-	r.randomValues = []uint64{10}
-	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
+	f.randomValues = []uint64{10}
+	if _, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
 		t.Error("Request() with a percentage equal to the random draw stopped, want Continue")
 	}
-	r.randomValues = []uint64{50}
-	if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
+	f.randomValues = []uint64{50}
+	if _, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
 		"x-envoy-fault-abort-request-percentage: 100"); a != filter.Continue {
 		t.Error("the percentage header raised the configured percentage, want Continue")
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
-		if _, a = r.sendRequest(t, config, "x-envoy-fault-abort-request: "+bad); a != filter.Continue {
+		if _, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: "+bad); a != filter.Continue {
 			t.Errorf("Request() with the invalid status %q stopped, want Continue", bad)
 		}
 	}
 	// Without header_abort and header_delay, the request headers are ignored.
-	if x, a := r.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
-		"x-envoy-fault-delay-request: 5"); a != filter.Continue || r.totalDelay != 0 {
-		t.Errorf("Request() = %v, slept %v, flags %v, want Continue without a delay", a, r.totalDelay, x.Record.Flags)
+	if x, a := f.sendRequest(t, `{"abort":{"http_status":503}}`, "x-envoy-fault-abort-request: 429",
+		"x-envoy-fault-delay-request: 5"); a != filter.Continue || f.totalDelay != 0 {
+		t.Errorf("Request() = %v, slept %v, flags %v, want Continue without a delay", a, f.totalDelay, x.Record.Flags)
 	}
 }
 
 func TestFaultAppliesOnlyToListedDownstreamNodes(t *testing.T) {
-	r := newFixture(t)
+	f := newFixture(t)
 	config := `{"downstream_nodes":["a"],"abort":{"http_status":503,` + hundredPercentJSON + `}}`
-	if _, a := r.sendRequest(t, config, "x-envoy-downstream-service-node: a"); a != filter.Stop {
+	if _, a := f.sendRequest(t, config, "x-envoy-downstream-service-node: a"); a != filter.Stop {
 		t.Error("Request() from the listed node continued, want Stop")
 	}
-	if _, a := r.sendRequest(t, config); a != filter.Continue {
+	if _, a := f.sendRequest(t, config); a != filter.Continue {
 		t.Error("Request() without a node stopped, want Continue")
 	}
 }

@@ -83,25 +83,25 @@ func newTestServiceFilter(t testing.TB, options string) filter.HTTPFilter {
 // processed it. If the filter streams the body, it is passed one byte at a
 // time.
 func filteredBody(x *filter.Exchange) (string, error) {
-	l := GetFakeCallbacks(x)
-	if len(l.BodyFilters) == 0 {
-		return string(l.Body), nil
+	c := GetFakeCallbacks(x)
+	if len(c.BodyFilters) == 0 {
+		return string(c.Body), nil
 	}
 	var chunks []string
-	for i := range l.Body {
-		chunks = append(chunks, string(l.Body[i:i+1]))
+	for i := range c.Body {
+		chunks = append(chunks, string(c.Body[i:i+1]))
 	}
-	return RunBodyFilters(x, l.Trailers, chunks...)
+	return RunBodyFilters(x, c.Trailers, chunks...)
 }
 
 // simulateResponse passes a gRPC response through the filter and returns a
 // description of the result. fields holds alternating names and values. They
 // are trailers, or headers if body is nil.
 func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fields ...string) string {
-	l := GetFakeCallbacks(x)
-	x.Response, l.Body, l.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
+	c := GetFakeCallbacks(x)
+	x.Response, c.Body, c.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
 	x.Response.Fields.Append("content-type", "application/grpc")
-	into := l.Trailers
+	into := c.Trailers
 	if body == nil {
 		into = &x.Response.Fields
 	}

@@ -53,11 +53,11 @@ func (c *transcodedCall) encodeLargeBody(
 	case !json.Valid(body):
 		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
 	}
-	e := &jsonDecoder{codec: c.codec, memoryReservation: memory}
+	jd := &jsonDecoder{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
-	e.unmarshalOptions.AllowPartial = true
-	if err := e.encodeAtFieldPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
-		return e.protoOutput, err
+	jd.unmarshalOptions.AllowPartial = true
+	if err := jd.encodeAtFieldPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
+		return jd.protoOutput, err
 	}
 	var paths []fieldPath
 	for _, b := range c.urlFieldBindings {
@@ -66,9 +66,9 @@ func (c *transcodedCall) encodeLargeBody(
 		}
 	}
 	if len(paths) == 0 {
-		return e.protoOutput, nil
+		return jd.protoOutput, nil
 	}
-	rest, bound := extractFieldsFromProtoBytes(e.protoOutput, paths)
+	rest, bound := extractFieldsFromProtoBytes(jd.protoOutput, paths)
 	return rest, withReservedMemory(memory, structureMemoryPerInputByte*len(bound), func() error {
 		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
 	})
@@ -102,45 +102,45 @@ func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracte
 
 // encodeAtFieldPath encodes the JSON value text as the field at path p in a
 // message of type d.
-func (e *jsonDecoder) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+func (jd *jsonDecoder) encodeAtFieldPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
-		return e.encodeMessage(d, text)
+		return jd.encodeMessage(d, text)
 	case 1:
-		return e.encodeField(p[0], text)
+		return jd.encodeField(p[0], text)
 	}
-	return e.encodeDelimited(p[0].Number(), func() error {
-		return e.encodeAtFieldPath(p[0].Message(), p[1:], text)
+	return jd.encodeDelimited(p[0].Number(), func() error {
+		return jd.encodeAtFieldPath(p[0].Message(), p[1:], text)
 	})
 }
 
 // convertMessage converts the JSON in text to a protobuf message of type d
 // without splitting it, and appends the encoding to the output. cost is the
 // number of bytes of memory to reserve during the conversion.
-func (e *jsonDecoder) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
-	return withReservedMemory(e.memoryReservation, cost, func() (err error) {
+func (jd *jsonDecoder) convertMessage(d protoreflect.MessageDescriptor, text []byte, cost int) error {
+	return withReservedMemory(jd.memoryReservation, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
-		if err := e.parseJSON(text, m, nil); err != nil {
+		if err := jd.parseJSON(text, m, nil); err != nil {
 			return err
 		}
-		e.protoOutput, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.protoOutput,
+		jd.protoOutput, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(jd.protoOutput,
 			m)
-		return cmp.Or(err, e.reserveOutputMemory())
+		return cmp.Or(err, jd.reserveOutputMemory())
 	})
 }
 
-func (e *jsonDecoder) reserveOutputMemory() error {
-	if !e.memoryReservation.Grow(cap(e.protoOutput) - e.reservedBytes) {
+func (jd *jsonDecoder) reserveOutputMemory() error {
+	if !jd.memoryReservation.Grow(cap(jd.protoOutput) - jd.reservedBytes) {
 		return filter.ErrNoMemory
 	}
-	e.reservedBytes = cap(e.protoOutput)
+	jd.reservedBytes = cap(jd.protoOutput)
 	return nil
 }
 
 // convertField converts value, the JSON for the field f, to protobuf wire
 // format and appends it to the output. It decodes the whole value in memory in
 // one step, rather than element by element.
-func (e *jsonDecoder) convertField(f protoreflect.FieldDescriptor, value []byte) error {
+func (jd *jsonDecoder) convertField(f protoreflect.FieldDescriptor, value []byte) error {
 	d, cost := f.ContainingMessage(), structureMemoryPerInputByte*len(value)
 	if isSingleString(value) {
 		cost = scalarMemoryPerInputByte * len(value)
@@ -149,7 +149,7 @@ func (e *jsonDecoder) convertField(f protoreflect.FieldDescriptor, value []byte)
 	if d.FullName() != protobufStructTypeName && d.FullName() != listValueType {
 		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
 	}
-	return e.convertMessage(d, value, cost)
+	return jd.convertMessage(d, value, cost)
 }
 
 // isSingleString reports whether the JSON value is a string, or an array that
@@ -161,58 +161,58 @@ func isSingleString(value []byte) bool {
 
 // encodeDelimited writes a length-delimited field whose content is appended by
 // fill.
-func (e *jsonDecoder) encodeDelimited(number protowire.Number, fill func() error) error {
+func (jd *jsonDecoder) encodeDelimited(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
-	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
+	if jd.nestingDepth++; jd.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
 	}
-	e.protoOutput = protowire.AppendTag(e.protoOutput, number, protowire.BytesType)
-	start := len(e.protoOutput)
+	jd.protoOutput = protowire.AppendTag(jd.protoOutput, number, protowire.BytesType)
+	start := len(jd.protoOutput)
 	if err := fill(); err != nil {
 		return err
 	}
-	e.nestingDepth--
-	e.protoOutput = slices.Insert(e.protoOutput, start,
-		binary.AppendUvarint(nil, uint64(len(e.protoOutput)-start))...)
+	jd.nestingDepth--
+	jd.protoOutput = slices.Insert(jd.protoOutput, start,
+		binary.AppendUvarint(nil, uint64(len(jd.protoOutput)-start))...)
 	return nil
 }
 
 // encodeMessage encodes the JSON value text as a message of type d.
-func (e *jsonDecoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
+func (jd *jsonDecoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
 	isObject, isArray := text[0] == '{', text[0] == '['
 	switch name := d.FullName(); {
 	case !isObject && !isArray:
-		return e.convertMessage(d, text, scalarMemoryPerInputByte*len(text))
-	case len(text) <= e.largeMessageBytes:
+		return jd.convertMessage(d, text, scalarMemoryPerInputByte*len(text))
+	case len(text) <= jd.largeMessageBytes:
 	case name == protobufStructTypeName && isObject, name == listValueType && isArray:
-		return e.encodeField(d.Fields().ByNumber(1), text)
+		return jd.encodeField(d.Fields().ByNumber(1), text)
 	case name == protobufValueTypeName:
 		f := d.Fields().ByName("list_value")
 		if isObject {
 			f = d.Fields().ByName("struct_value")
 		}
-		return e.encodeField(f, text)
+		return jd.encodeField(f, text)
 	case isObject && !isWellKnownType(d):
-		return e.encodeObject(d, text)
+		return jd.encodeObject(d, text)
 	}
-	return e.convertMessage(d, text, structureMemoryPerInputByte*len(text))
+	return jd.convertMessage(d, text, structureMemoryPerInputByte*len(text))
 }
 
 // encodeObject encodes a large JSON object as a message of type d, one member
 // at a time.
-func (e *jsonDecoder) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
+func (jd *jsonDecoder) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
 	// As in parseJSON, the last member with a name wins, and unknown members
 	// are dropped.
 	values := map[string][]byte{}
 	for member := range jsonElements(text) {
 		quoted, value := splitJSONObjectMember(member)
-		if name := unquote(quoted); e.fieldNamed(d, name) != nil {
+		if name := unquote(quoted); jd.fieldNamed(d, name) != nil {
 			values[name] = value
 		}
 	}
 	seen := map[protoreflect.FullName]bool{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		f, value := e.fieldNamed(d, name), values[name]
+		f, value := jd.fieldNamed(d, name), values[name]
 		if seen[f.FullName()] {
 			return fmt.Errorf("duplicate field %q", name)
 		}
@@ -223,7 +223,7 @@ func (e *jsonDecoder) encodeObject(d protoreflect.MessageDescriptor, text []byte
 			}
 			seen[oneof.FullName()] = true
 		}
-		if err := e.encodeField(f, value); err != nil {
+		if err := jd.encodeField(f, value); err != nil {
 			return err
 		}
 	}
@@ -232,11 +232,11 @@ func (e *jsonDecoder) encodeObject(d protoreflect.MessageDescriptor, text []byte
 
 // fieldNamed returns the field or extension of the message type d that a JSON
 // member name refers to, or nil if there is none.
-func (e *jsonDecoder) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+func (jd *jsonDecoder) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if !strings.HasPrefix(name, "[") {
 		return fieldByName(d, name)
 	}
-	x, err := e.unmarshalOptions.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
+	x, err := jd.unmarshalOptions.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
 	if err != nil || x.TypeDescriptor().ContainingMessage() != d {
 		return nil
 	}
@@ -244,22 +244,22 @@ func (e *jsonDecoder) fieldNamed(d protoreflect.MessageDescriptor, name string) 
 }
 
 // encodeField encodes the JSON value as the field f.
-func (e *jsonDecoder) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
+func (jd *jsonDecoder) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
-	case len(value) <= e.largeMessageBytes:
+	case len(value) <= jd.largeMessageBytes:
 	case f.IsMap() && value[0] == '{':
-		return e.encodeRepeatedInBatches(f, jsonElements(value), '{', '}')
+		return jd.encodeRepeatedInBatches(f, jsonElements(value), '{', '}')
 	case f.IsList() && value[0] == '[':
-		return e.encodeRepeatedInBatches(f, jsonElements(value), '[', ']')
+		return jd.encodeRepeatedInBatches(f, jsonElements(value), '[', ']')
 	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
-		return e.encodeDelimited(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
+		return jd.encodeDelimited(f.Number(), func() error { return jd.encodeMessage(f.Message(), value) })
 	}
-	return e.convertField(f, value)
+	return jd.convertField(f, value)
 }
 
 // encodeRepeatedInBatches encodes the items of the list or map field f, several
 // at a time.
-func (e *jsonDecoder) encodeRepeatedInBatches(
+func (jd *jsonDecoder) encodeRepeatedInBatches(
 	f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte,
 ) error {
 	batch := []byte{opening}
@@ -268,32 +268,32 @@ func (e *jsonDecoder) encodeRepeatedInBatches(
 			return nil
 		}
 		batch[len(batch)-1] = closing
-		err := e.convertField(f, batch)
+		err := jd.convertField(f, batch)
 		batch = batch[:1]
 		return err
 	}
 	for item := range items {
-		if len(batch)+len(item) > e.largeMessageBytes {
+		if len(batch)+len(item) > jd.largeMessageBytes {
 			if err := flush(); err != nil {
 				return err
 			}
 		}
 		var err error
 		flat := false
-		if len(batch) == 1 && len(item) <= e.largeMessageBytes { // Items must stay in order.
-			e.protoOutput, flat = appendFlatObject(e.protoOutput, f, item)
+		if len(batch) == 1 && len(item) <= jd.largeMessageBytes { // Items must stay in order.
+			jd.protoOutput, flat = appendFlatObject(jd.protoOutput, f, item)
 		}
 		switch {
 		case flat:
-			err = e.reserveOutputMemory()
-		case len(item) <= e.largeMessageBytes:
+			err = jd.reserveOutputMemory()
+		case len(item) <= jd.largeMessageBytes:
 			batch = append(append(batch, item...), ',')
 		case f.IsMap():
-			err = e.encodeMapEntry(f, item)
+			err = jd.encodeMapEntry(f, item)
 		case f.Kind() == protoreflect.MessageKind:
-			err = e.encodeDelimited(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
+			err = jd.encodeDelimited(f.Number(), func() error { return jd.encodeMessage(f.Message(), item) })
 		default:
-			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
+			err = jd.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
 		}
 		if err != nil {
 			return err
@@ -303,12 +303,12 @@ func (e *jsonDecoder) encodeRepeatedInBatches(
 }
 
 // encodeMapEntry encodes a large entry of the map field f.
-func (e *jsonDecoder) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
+func (jd *jsonDecoder) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
 	key, value := splitJSONObjectMember(member)
-	return e.encodeDelimited(f.Number(), func() error {
-		if err := e.convertField(f.MapKey(), key); err != nil {
+	return jd.encodeDelimited(f.Number(), func() error {
+		if err := jd.convertField(f.MapKey(), key); err != nil {
 			return err
 		}
-		return e.encodeField(f.MapValue(), value)
+		return jd.encodeField(f.MapValue(), value)
 	})
 }

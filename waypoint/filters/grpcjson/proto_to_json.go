@@ -29,49 +29,49 @@ var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 // decodeLargeMessage converts a large protobuf response message to JSON, one
 // part at a time. wire holds the encoded message.
 func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
-	p := &jsonEncoder{codec: c.codec, memoryReservation: memory}
+	e := &jsonEncoder{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
-	p.marshalOptions.AllowPartial = true
+	e.marshalOptions.AllowPartial = true
 	d := c.method.Output()
 	for _, f := range c.responseBodyField {
-		if wire, err = p.concatFieldOccurrences(wire, f.Number()); err != nil {
+		if wire, err = e.concatFieldOccurrences(wire, f.Number()); err != nil {
 			return nil, err
 		}
 		d = f.Message()
 	}
-	if err := p.writeMessage(d, wire); err != nil {
+	if err := e.writeMessage(d, wire); err != nil {
 		return nil, err
 	}
 	// Each angle bracket grows by five bytes, and indenting can triple the
 	// size.
-	cost := 2*len(p.jsonOutput) + 10*(bytes.Count(p.jsonOutput, []byte("<"))+bytes.Count(p.jsonOutput, []byte(">")))
+	cost := 2*len(e.jsonOutput) + 10*(bytes.Count(e.jsonOutput, []byte("<"))+bytes.Count(e.jsonOutput, []byte(">")))
 	if c.addWhitespace {
-		cost += 4 * len(p.jsonOutput)
+		cost += 4 * len(e.jsonOutput)
 	}
 	err = withReservedMemory(memory, cost, func() error {
-		text, err = c.formatJSON(p.jsonOutput)
+		text, err = c.formatJSON(e.jsonOutput)
 		return err
 	})
 	return text, err
 }
 
 // appendOutput appends parts to the output and reserves memory for it.
-func (p *jsonEncoder) appendOutput(parts ...[]byte) error {
+func (e *jsonEncoder) appendOutput(parts ...[]byte) error {
 	for _, part := range parts {
-		p.jsonOutput = append(p.jsonOutput, part...)
+		e.jsonOutput = append(e.jsonOutput, part...)
 	}
-	if !p.memoryReservation.Grow(cap(p.jsonOutput) - p.reservedBytes) {
+	if !e.memoryReservation.Grow(cap(e.jsonOutput) - e.reservedBytes) {
 		return filter.ErrNoMemory
 	}
-	p.reservedBytes = cap(p.jsonOutput)
+	e.reservedBytes = cap(e.jsonOutput)
 	return nil
 }
 
 // writeSeparator writes a comma unless the current object or array is still
 // empty.
-func (p *jsonEncoder) writeSeparator() {
-	if last := p.jsonOutput[len(p.jsonOutput)-1]; last != '{' && last != '[' {
-		p.jsonOutput = append(p.jsonOutput, ',')
+func (e *jsonEncoder) writeSeparator() {
+	if last := e.jsonOutput[len(e.jsonOutput)-1]; last != '{' && last != '[' {
+		e.jsonOutput = append(e.jsonOutput, ',')
 	}
 }
 
@@ -79,7 +79,7 @@ func (p *jsonEncoder) writeSeparator() {
 // serialized protobuf message wire, and returns the field's payload. The field
 // must be a non-repeated message field. If it occurs several times, the
 // payloads are concatenated, which is how protobuf merges messages.
-func (p *jsonEncoder) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
+func (e *jsonEncoder) concatFieldOccurrences(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
 		case f.number != number:
@@ -87,7 +87,7 @@ func (p *jsonEncoder) concatFieldOccurrences(wire []byte, number protowire.Numbe
 			content = slices.Clip(f.payload)
 		default:
 			before := cap(content)
-			if content = append(content, f.payload...); !p.memoryReservation.Grow(cap(content) - before) {
+			if content = append(content, f.payload...); !e.memoryReservation.Grow(cap(content) - before) {
 				return nil, filter.ErrNoMemory
 			}
 		}
@@ -98,13 +98,13 @@ func (p *jsonEncoder) concatFieldOccurrences(wire []byte, number protowire.Numbe
 // convertMessage converts wire, an encoded protobuf message of type d, to JSON
 // in one step. It temporarily reserves costPerByte bytes of memory for each
 // byte of input.
-func (p *jsonEncoder) convertMessage(
+func (e *jsonEncoder) convertMessage(
 	d protoreflect.MessageDescriptor, wire []byte, costPerByte int,
 ) (text []byte, _ error) {
-	err := withReservedMemory(p.memoryReservation, costPerByte*len(wire), func() (err error) {
+	err := withReservedMemory(e.memoryReservation, costPerByte*len(wire), func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {
-			text, err = p.marshalOptions.Marshal(m)
+			text, err = e.marshalOptions.Marshal(m)
 		}
 		return err
 	})
@@ -114,39 +114,39 @@ func (p *jsonEncoder) convertMessage(
 // convertField returns the JSON value of the field f. wire holds the protobuf
 // encoding of the field, or of some elements if it is repeated. It returns nil
 // if the field is omitted from JSON.
-func (p *jsonEncoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
+func (e *jsonEncoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
 	cost := structureMemoryPerInputByte
-	if f.Message() == nil && len(wire) > 2*p.largeMessageBytes {
+	if f.Message() == nil && len(wire) > 2*e.largeMessageBytes {
 		// It is a long string, because lists come in small batches.
 		cost = scalarMemoryPerInputByte
 	}
 	d := f.ContainingMessage()
-	text, err := p.convertMessage(d, wire, cost)
+	text, err := e.convertMessage(d, wire, cost)
 	// These print as their only field.
 	if err != nil || d.FullName() == protobufStructTypeName || d.FullName() == listValueType {
 		return text, err
 	}
 	for member := range jsonElements(text) {
-		if name, value := splitJSONObjectMember(member); unquote(name) == p.jsonName(f) {
+		if name, value := splitJSONObjectMember(member); unquote(name) == e.jsonName(f) {
 			return value, nil
 		}
 	}
 	return nil, nil
 }
 
-func (p *jsonEncoder) jsonName(f protoreflect.FieldDescriptor) string {
-	if p.marshalOptions.UseProtoNames {
+func (e *jsonEncoder) jsonName(f protoreflect.FieldDescriptor) string {
+	if e.marshalOptions.UseProtoNames {
 		return f.TextName()
 	}
 	return f.JSONName()
 }
 
 // writeMessage writes wire, an encoded protobuf message of type d, as JSON.
-func (p *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
-	if p.nestingDepth++; p.nestingDepth > 3*maxMessageDepth {
+func (e *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
+	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
 	}
-	defer func() { p.nestingDepth-- }()
+	defer func() { e.nestingDepth-- }()
 	// present holds the fields that occur. For a oneof, only the last field is
 	// kept.
 	present, size := map[protoreflect.FullName]protoreflect.FieldDescriptor{}, 0
@@ -160,24 +160,24 @@ func (p *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte
 	switch name := d.FullName(); {
 	case size != len(wire):
 		return errMalformedProtobuf
-	case size <= p.largeMessageBytes:
+	case size <= e.largeMessageBytes:
 	case name == protobufStructTypeName, name == listValueType:
-		return p.writeRepeatedField(d.Fields().ByNumber(1), wire)
+		return e.writeRepeatedField(d.Fields().ByNumber(1), wire)
 	case name == protobufValueTypeName:
 		if f := present[protobufValueTypeName+".kind"]; f != nil && f.Message() != nil {
-			return p.writeSingularField(f, wire)
+			return e.writeSingularField(f, wire)
 		}
 		cost = scalarMemoryPerInputByte
 	case name == "google.protobuf.StringValue", name == "google.protobuf.BytesValue":
 		cost = scalarMemoryPerInputByte
 	case !isWellKnownType(d):
-		return p.writeObject(d, wire, present)
+		return e.writeObject(d, wire, present)
 	}
-	text, err := p.convertMessage(d, wire, cost)
+	text, err := e.convertMessage(d, wire, cost)
 	if err != nil {
 		return err
 	}
-	return p.appendOutput(text)
+	return e.appendOutput(text)
 }
 
 // fieldOrOneofName returns the full name of the oneof that contains f, or of f
@@ -190,42 +190,42 @@ func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 }
 
 // writeObject writes a large message as a JSON object, one field at a time.
-func (p *jsonEncoder) writeObject(
+func (e *jsonEncoder) writeObject(
 	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
 ) error {
-	p.jsonOutput = append(p.jsonOutput, '{')
+	e.jsonOutput = append(e.jsonOutput, '{')
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
 		occurs := present[fieldOrOneofName(f)] == f
-		if !occurs && !p.marshalOptions.EmitDefaultValues {
+		if !occurs && !e.marshalOptions.EmitDefaultValues {
 			continue
 		}
-		start := len(p.jsonOutput)
-		p.writeSeparator()
-		p.jsonOutput = append(p.jsonOutput, `"`+p.jsonName(f)+`":`...)
-		valueStart := len(p.jsonOutput)
+		start := len(e.jsonOutput)
+		e.writeSeparator()
+		e.jsonOutput = append(e.jsonOutput, `"`+e.jsonName(f)+`":`...)
+		valueStart := len(e.jsonOutput)
 		var err error
 		switch {
 		case !occurs:
-			err = p.writeSingularField(f, nil)
+			err = e.writeSingularField(f, nil)
 		case f.Cardinality() == protoreflect.Repeated:
-			err = p.writeRepeatedField(f, wire)
+			err = e.writeRepeatedField(f, wire)
 		default:
-			err = p.writeSingularField(f, wire)
+			err = e.writeSingularField(f, wire)
 		}
 		if err != nil {
 			return err
 		}
-		if len(p.jsonOutput) == valueStart { // The field has its default value.
-			p.jsonOutput = p.jsonOutput[:start]
+		if len(e.jsonOutput) == valueStart { // The field has its default value.
+			e.jsonOutput = e.jsonOutput[:start]
 		}
 	}
-	return p.appendOutput([]byte("}"))
+	return e.appendOutput([]byte("}"))
 }
 
 // writeSingularField writes the value of the singular field f in wire, or
 // nothing if the field is omitted from JSON.
-func (p *jsonEncoder) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
+func (e *jsonEncoder) writeSingularField(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
 		if w.number == f.Number() {
@@ -233,59 +233,59 @@ func (p *jsonEncoder) writeSingularField(f protoreflect.FieldDescriptor, wire []
 		}
 	}
 	if f.Kind() == protoreflect.MessageKind && last.wireType == protowire.BytesType {
-		content, err := p.concatFieldOccurrences(wire, f.Number())
+		content, err := e.concatFieldOccurrences(wire, f.Number())
 		if err != nil {
 			return err
 		}
-		return p.writeMessage(f.Message(), content)
+		return e.writeMessage(f.Message(), content)
 	}
-	value, err := p.convertField(f, last.bytesWithTag)
+	value, err := e.convertField(f, last.bytesWithTag)
 	if err != nil {
 		return err
 	}
-	return p.appendOutput(value)
+	return e.appendOutput(value)
 }
 
 // writeRepeatedField writes the list or map field f, several items at a time.
-func (p *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
+func (e *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {
 		brackets = []byte("{}")
 	}
-	p.jsonOutput = append(p.jsonOutput, brackets[0])
+	e.jsonOutput = append(e.jsonOutput, brackets[0])
 	var batch []byte
 	flush := func() error {
 		if len(batch) == 0 {
 			return nil
 		}
-		value, err := p.convertField(f, batch)
+		value, err := e.convertField(f, batch)
 		if batch = batch[:0]; err != nil || len(value) <= len(brackets) {
 			return err
 		}
-		p.writeSeparator()
-		return p.appendOutput(value[1 : len(value)-1])
+		e.writeSeparator()
+		return e.appendOutput(value[1 : len(value)-1])
 	}
 	for w := range wireFields(wire) {
 		if w.number != f.Number() {
 			continue
 		}
 		var err error
-		if len(batch)+len(w.bytesWithTag) > p.largeMessageBytes {
+		if len(batch)+len(w.bytesWithTag) > e.largeMessageBytes {
 			err = flush()
 		}
 		switch {
 		case err != nil:
-		case len(w.payload) <= p.largeMessageBytes, f.Kind() == protoreflect.StringKind,
+		case len(w.payload) <= e.largeMessageBytes, f.Kind() == protoreflect.StringKind,
 			f.Kind() == protoreflect.BytesKind:
 			batch = append(batch, w.bytesWithTag...)
 		case f.IsMap():
-			err = p.writeMapEntry(f, w.payload)
+			err = e.writeMapEntry(f, w.payload)
 		case f.Message() != nil:
-			p.writeSeparator()
-			err = p.writeMessage(f.Message(), w.payload)
+			e.writeSeparator()
+			err = e.writeMessage(f.Message(), w.payload)
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
-				n := packedFieldSplitOffset(f.Kind(), packed, p.largeMessageBytes)
+				n := packedFieldSplitOffset(f.Kind(), packed, e.largeMessageBytes)
 				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
 				err = flush()
 			}
@@ -297,7 +297,7 @@ func (p *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []
 	if err := flush(); err != nil {
 		return err
 	}
-	return p.appendOutput(brackets[1:])
+	return e.appendOutput(brackets[1:])
 }
 
 // packedFieldSplitOffset returns an offset at which the data of a packed
@@ -320,7 +320,7 @@ func packedFieldSplitOffset(kind protoreflect.Kind, packed []byte, size int) int
 // writeMapEntry converts one large entry of the protobuf map field f to a JSON
 // "key":value pair, and appends the pair to the output. wire is the serialized
 // entry.
-func (p *jsonEncoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
+func (e *jsonEncoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
 	// Map keys are printed differently from fields, so convert a map that has
 	// only the key. Its value must be valid by itself, which an empty Value is
 	// not.
@@ -334,20 +334,20 @@ func (p *jsonEncoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte)
 		const nullValue = "\x08\x00"
 		small = appendField(small, f.MapValue().Number(), []byte(nullValue))
 	}
-	object, err := p.convertField(f, appendField(nil, f.Number(), small))
+	object, err := e.convertField(f, appendField(nil, f.Number(), small))
 	if err != nil {
 		return err
 	}
 	for member := range jsonElements(object) {
 		key, zero := splitJSONObjectMember(member)
-		p.writeSeparator()
-		p.jsonOutput = append(append(p.jsonOutput, key...), ':')
-		start := len(p.jsonOutput)
-		if err := p.writeSingularField(f.MapValue(), wire); err != nil {
+		e.writeSeparator()
+		e.jsonOutput = append(append(e.jsonOutput, key...), ':')
+		start := len(e.jsonOutput)
+		if err := e.writeSingularField(f.MapValue(), wire); err != nil {
 			return err
 		}
-		if len(p.jsonOutput) == start {
-			p.jsonOutput = append(p.jsonOutput, zero...)
+		if len(e.jsonOutput) == start {
+			e.jsonOutput = append(e.jsonOutput, zero...)
 		}
 	}
 	return nil

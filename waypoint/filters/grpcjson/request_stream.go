@@ -26,83 +26,83 @@ type streamingRequestTranscoder struct {
 var errBodyNotJSONArray = errors.New("a streaming call requires a JSON array of messages")
 
 // Data implements [filter.BodyFilter].
-func (l *streamingRequestTranscoder) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
-	if l.requestIsHTTPBody {
+func (t *streamingRequestTranscoder) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
+	if t.requestIsHTTPBody {
 		if len(p) > 0 {
-			out, err = l.appendFrame(nil, p)
+			out, err = t.appendFrame(nil, p)
 		}
 	} else {
-		out, err = l.scanArrayElements(p)
+		out, err = t.scanArrayElements(p)
 	}
 	switch {
 	case err != nil:
 		return nil, encodeErrorReply(err)
-	case len(l.partialArrayElement) > l.maxRequestBytes:
+	case len(t.partialArrayElement) > t.maxRequestBytes:
 		return nil, requestTooLargeReply()
-	case !l.memoryReservation.Resize(cap(l.partialArrayElement) + cap(out)):
+	case !t.memoryReservation.Resize(cap(t.partialArrayElement) + cap(out)):
 		return nil, noMemoryReply()
-	case trailers != nil && l.bracketDepth > 0:
+	case trailers != nil && t.bracketDepth > 0:
 		return nil, encodeErrorReply(errors.New("the body ends before the JSON array is closed"))
 	}
 	return out, nil
 }
 
-func (l *streamingRequestTranscoder) appendFrame(out, body []byte) ([]byte, error) {
-	l.messageCount++
-	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memoryReservation)
+func (t *streamingRequestTranscoder) appendFrame(out, body []byte) ([]byte, error) {
+	t.messageCount++
+	return t.appendMessage(out, body, t.contentType, t.messageCount == 1, t.memoryReservation)
 }
 
 // scanArrayElements consumes p, the next part of a request body that is a JSON
 // array. It returns one gRPC frame for each array element that is now complete.
 // The scan only finds the element boundaries; an element's JSON is validated
 // when it is converted.
-func (l *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, err error) {
+func (t *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, err error) {
 	for _, c := range p {
 		switch {
-		case l.inString:
-			l.inString, l.afterBackslash = l.afterBackslash || c != '"', !l.afterBackslash && c == '\\'
-		case l.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
+		case t.inString:
+			t.inString, t.afterBackslash = t.afterBackslash || c != '"', !t.afterBackslash && c == '\\'
+		case t.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
-		case l.bracketDepth == 0 && (l.jsonArrayEnded || c != '['):
+		case t.bracketDepth == 0 && (t.jsonArrayEnded || c != '['):
 			return nil, errBodyNotJSONArray
-		case l.bracketDepth == 0:
-			l.bracketDepth++
+		case t.bracketDepth == 0:
+			t.bracketDepth++
 			continue
-		case l.bracketDepth == 1 && (c == ',' || c == ']'):
-			if out, err = l.flushArrayElement(out); err != nil {
+		case t.bracketDepth == 1 && (c == ',' || c == ']'):
+			if out, err = t.flushArrayElement(out); err != nil {
 				return nil, err
 			}
 			if c == ']' {
-				l.bracketDepth, l.jsonArrayEnded = 0, true
+				t.bracketDepth, t.jsonArrayEnded = 0, true
 			}
 			continue
 		case c == '"':
-			l.inString = true
+			t.inString = true
 		case c == '{' || c == '[':
-			l.bracketDepth++
+			t.bracketDepth++
 		case c == '}' || c == ']':
-			if l.bracketDepth--; l.bracketDepth == 1 { // send without waiting for the comma
-				l.partialArrayElement = append(l.partialArrayElement, c)
-				if out, err = l.flushArrayElement(out); err != nil {
+			if t.bracketDepth--; t.bracketDepth == 1 { // send without waiting for the comma
+				t.partialArrayElement = append(t.partialArrayElement, c)
+				if out, err = t.flushArrayElement(out); err != nil {
 					return nil, err
 				}
 				continue
 			}
-			if l.bracketDepth == 0 {
+			if t.bracketDepth == 0 {
 				return nil, errBodyNotJSONArray
 			}
 		}
-		l.partialArrayElement = append(l.partialArrayElement, c)
+		t.partialArrayElement = append(t.partialArrayElement, c)
 	}
 	return out, nil
 }
 
 // flushArrayElement appends the gRPC frame for the buffered array element to
 // out, if there is such an element.
-func (l *streamingRequestTranscoder) flushArrayElement(out []byte) ([]byte, error) {
-	text := bytes.TrimSpace(l.partialArrayElement)
-	if l.partialArrayElement = nil; len(text) == 0 {
+func (t *streamingRequestTranscoder) flushArrayElement(out []byte) ([]byte, error) {
+	text := bytes.TrimSpace(t.partialArrayElement)
+	if t.partialArrayElement = nil; len(text) == 0 {
 		return out, nil
 	}
-	return l.appendFrame(out, text)
+	return t.appendFrame(out, text)
 }

@@ -34,8 +34,8 @@ type claimHeader struct {
 	claimPath  []string
 }
 
-func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string) {
-	o = claimForwarding{
+func newClaimForwarding(c *jwtv3.JwtProvider) (f claimForwarding, notes []string) {
+	f = claimForwarding{
 		padPayloadBase64:     c.GetPadForwardPayloadHeader(),
 		spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims(),
 	}
@@ -47,13 +47,13 @@ func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string
 			notes = append(notes, fmt.Sprintf("%s: header %q cannot be set", field, s))
 			return "", false
 		}
-		if !slices.Contains(o.headerNames, s) {
-			o.headerNames = append(o.headerNames, s)
+		if !slices.Contains(f.headerNames, s) {
+			f.headerNames = append(f.headerNames, s)
 		}
 		return s, true
 	}
 	if h := c.GetForwardPayloadHeader(); h != "" {
-		o.payloadHeader, _ = name("forward_payload_header", h)
+		f.payloadHeader, _ = name("forward_payload_header", h)
 	}
 	for i, to := range c.GetClaimToHeaders() {
 		field := fmt.Sprintf("claim_to_headers[%d]", i)
@@ -68,24 +68,24 @@ func newClaimForwarding(c *jwtv3.JwtProvider) (o claimForwarding, notes []string
 				path = append(path, s.GetKey())
 			}
 		}
-		o.claimHeaders = append(o.claimHeaders, claimHeader{h, path})
+		f.claimHeaders = append(f.claimHeaders, claimHeader{h, path})
 	}
-	return o, notes
+	return f, notes
 }
 
 // convertClaimsToHeaders returns the headers that expose the claims of the
 // token t to the upstream, as alternating names and values. If a claim is not a
 // legal header value, the second result is the name of the first affected
 // header, and the request must be rejected.
-func (o *claimForwarding) convertClaimsToHeaders(t *parsedToken) (list []string, invalid string) {
-	if o.payloadHeader != "" {
+func (f *claimForwarding) convertClaimsToHeaders(t *parsedToken) (list []string, invalid string) {
+	if f.payloadHeader != "" {
 		v := t.encodedPayload
-		if o.padPayloadBase64 {
+		if f.padPayloadBase64 {
 			v += strings.Repeat("=", (4-len(v)%4)%4)
 		}
-		list = append(list, o.payloadHeader, v)
+		list = append(list, f.payloadHeader, v)
 	}
-	for _, c := range o.claimHeaders {
+	for _, c := range f.claimHeaders {
 		switch s := claimHeaderValue(filter.ValueAtPath(t.claims, c.claimPath)); {
 		case s == "":
 		case strings.ContainsFunc(s, isControlChar): // a line break would inject a header
@@ -125,9 +125,9 @@ func claimHeaderValue(v *structpb.Value) string {
 
 // splitSpaceDelimitedClaims returns the claims as policies see them, with each
 // space-delimited claim split into a list. It does not modify claims.
-func (o *claimForwarding) splitSpaceDelimitedClaims(claims *structpb.Struct) *structpb.Struct {
+func (f *claimForwarding) splitSpaceDelimitedClaims(claims *structpb.Struct) *structpb.Struct {
 	out := claims
-	for _, name := range o.spaceDelimitedClaims {
+	for _, name := range f.spaceDelimitedClaims {
 		v, ok := claims.GetFields()[name].GetKind().(*structpb.Value_StringValue)
 		if !ok {
 			continue

@@ -11,13 +11,13 @@ import (
 // failureReason explains for the failure log why JWT verification ended with
 // status s. It returns the category of the failure and a description. The
 // description quotes claims of the token, which have not been verified.
-func (c *verification) failureReason(s verifyStatus) (failures.Cause, string) {
-	if c.jwksFailureReason != "" &&
+func (v *verification) failureReason(s verifyStatus) (failures.Cause, string) {
+	if v.jwksFailureReason != "" &&
 		(s == statusJWKSFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
-		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailureReason+"; "+c.describeIssuer(), "; ")
+		return failures.TokenKeysMissing, strings.TrimSuffix(v.jwksFailureReason+"; "+v.describeIssuer(), "; ")
 	}
 	reason := s.String()
-	if t := c.lastTokenClaims; t != nil {
+	if t := v.lastTokenClaims; t != nil {
 		switch s {
 		case statusExpired:
 			reason += " since " + formatUnixTime(t.expiresAt)
@@ -27,17 +27,17 @@ func (c *verification) failureReason(s verifyStatus) (failures.Cause, string) {
 			reason += fmt.Sprintf(": %q", strings.Join(t.audiences[:min(len(t.audiences), 3)], ","))
 		}
 	}
-	if issuer := c.describeIssuer(); issuer != "" {
+	if issuer := v.describeIssuer(); issuer != "" {
 		reason += "; " + issuer
 	}
 	return failures.TokenRefused, reason
 }
 
-func (c *verification) describeIssuer() string {
-	if c.lastTokenClaims == nil || c.lastTokenClaims.issuer == "" {
+func (v *verification) describeIssuer() string {
+	if v.lastTokenClaims == nil || v.lastTokenClaims.issuer == "" {
 		return ""
 	}
-	return fmt.Sprintf("issuer %q", c.lastTokenClaims.issuer[:min(len(c.lastTokenClaims.issuer), 100)])
+	return fmt.Sprintf("issuer %q", v.lastTokenClaims.issuer[:min(len(v.lastTokenClaims.issuer), 100)])
 }
 
 func formatUnixTime(seconds uint64) string {

@@ -237,21 +237,21 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	// Use the request's start time, so that checking the request again later
 	// gives the same result.
-	c := &verification{exchange: x, filter: f, now: x.Record.Start}
+	v := &verification{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
-	switch s := r.evaluate(c); {
-	case c.didClientDisconnect:
+	switch s := r.evaluate(v); {
+	case v.didClientDisconnect:
 		return filter.Abandon
 	case s != statusValid:
 		f.counters.denied.Inc()
 		reply := f.rejectionReply(x.Request, path, s)
-		reply.Cause, reply.Reason = c.failureReason(s)
+		reply.Cause, reply.Reason = v.failureReason(s)
 		return x.SendLocalReply(reply)
 	}
 	f.counters.allowed.Inc()
-	if c.invalidClaimHeader != "" {
-		return x.SendLocalReply(invalidClaimHeaderReply(c.invalidClaimHeader))
+	if v.invalidClaimHeader != "" {
+		return x.SendLocalReply(invalidClaimHeaderReply(v.invalidClaimHeader))
 	}
 	return filter.Continue
 }

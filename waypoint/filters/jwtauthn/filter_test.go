@@ -206,11 +206,11 @@ func TestInvalidTokensAreRejected(t *testing.T) {
 // TestTokenIsFoundInHeaderQueryOrCookie verifies how tokens are extracted from
 // default and custom headers, query parameters and cookies.
 func TestTokenIsFoundInHeaderQueryOrCookie(t *testing.T) {
-	w := newJWTFilterFixture(nil)
-	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
-	byDefault := w.buildFilter(t, w.providerJSON(t, `,"forward":true`), "")
-	chosen := w.buildFilter(t,
-		w.providerJSON(t,
+	f := newJWTFilterFixture(nil)
+	good, bad := f.sign(t, "RS256", `{"iss":"me"}`), f.sign(t, "ES256", `{"iss":"me"}`)
+	byDefault := f.buildFilter(t, f.providerJSON(t, `,"forward":true`), "")
+	chosen := f.buildFilter(t,
+		f.providerJSON(t,
 			`,"from_headers":[{"name":"X-Token"},{"name":"x-auth","value_prefix":"jwt="}],"from_params":["t"],"from_cookies":["c"]`), "")
 	const none, wrong, two = "401 Jwt is missing", "401 Jwks doesn't have key to match kid or alg from Jwt",
 		"401 Found multiple Jwt tokens"

@@ -112,9 +112,9 @@ func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 
 // providerJSON returns the JSON of a provider for the issuer "me", with an
 // inline RS256 key and the additional fields.
-func (w *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
+func (f *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 	t.Helper()
-	keys, err := json.Marshal(w.jwksJSON(t, "RS256"))
+	keys, err := json.Marshal(f.jwksJSON(t, "RS256"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,12 +126,12 @@ func (w *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 // the argument provider. The argument fields holds additional JSON fields of
 // the filter. If they include no rules, every request needs a token from that
 // provider.
-func (w *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTPFilter {
+func (f *jwtFilterFixture) buildFilter(t testing.TB, provider, fields string) filter.HTTPFilter {
 	t.Helper()
 	if !strings.Contains(fields, `"rules"`) {
 		fields += `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`
 	}
-	return MustCompile(t, w.ConfigCompiler, "jwt",
+	return MustCompile(t, f.ConfigCompiler, "jwt",
 		ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
 }
 

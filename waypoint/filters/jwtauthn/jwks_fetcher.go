@@ -103,17 +103,17 @@ type fetchedJWKS struct {
 // starts a fetch and waits for it. It returns [callout.ErrAborted] if the
 // client disconnects while waiting. Any other error means that no keys are
 // available.
-func (r *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCounters) (*keySet, error) {
-	if l := r.latestJWKS.Load(); l != nil && now.Before(l.expiresAt) {
+func (f *jwksFetcher) currentKeys(x *filter.Exchange, now time.Time, c *filterCounters) (*keySet, error) {
+	if l := f.latestJWKS.Load(); l != nil && now.Before(l.expiresAt) {
 		if now.After(l.renewAt) {
-			r.startFetch(now, c)
+			f.startFetch(now, c)
 		}
 		return l.keys, nil
 	}
-	if err := r.waitForFetch(x, r.startFetch(now, c)); err != nil {
+	if err := f.waitForFetch(x, f.startFetch(now, c)); err != nil {
 		return nil, err
 	}
-	if l := r.latestJWKS.Load(); l != nil && time.Now().Before(l.expiresAt) {
+	if l := f.latestJWKS.Load(); l != nil && time.Now().Before(l.expiresAt) {
 		return l.keys, nil
 	}
 	return nil, errNoKeys
@@ -125,15 +125,15 @@ var errNoKeys = errors.New("JWKS is not available")
 // It returns nil if there is no newer JWKS. If oldKeys is still the cached JWKS
 // and is at least minJWKSAgeForRefetch old, refetchKeys fetches the JWKS again
 // and waits for the result.
-func (r *jwksFetcher) refetchKeys(
+func (f *jwksFetcher) refetchKeys(
 	x *filter.Exchange, oldKeys *keySet, now time.Time, c *filterCounters,
 ) (*keySet, error) {
-	l := r.latestJWKS.Load()
+	l := f.latestJWKS.Load()
 	if l.keys == oldKeys && now.Sub(l.fetchedAt) >= minJWKSAgeForRefetch {
-		if err := r.waitForFetch(x, r.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {
+		if err := f.waitForFetch(x, f.startFetch(now, c)); errors.Is(err, callout.ErrAborted) {
 			return nil, err
 		}
-		l = r.latestJWKS.Load()
+		l = f.latestJWKS.Load()
 	}
 	if l.keys == oldKeys {
 		return nil, nil
@@ -144,7 +144,7 @@ func (r *jwksFetcher) refetchKeys(
 // waitForFetch waits until a JWKS fetch ends, which closes the channel done, or
 // until the client of the request x disconnects. It returns errNoKeys if the
 // channel is nil.
-func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) error {
+func (f *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) error {
 	if done == nil {
 		return errNoKeys
 	}
@@ -154,84 +154,84 @@ func (r *jwksFetcher) waitForFetch(x *filter.Exchange, done <-chan struct{}) err
 // startFetch starts a fetch unless one is already in flight, and returns a
 // channel that is closed when the fetch ends. It returns nil if the delay after
 // a failed fetch has not yet passed.
-func (r *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct{} {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.fetchDone == nil && !now.Before(r.earliestNextFetch) {
-		r.fetchDone = make(chan struct{})
-		go r.runFetch(c)
+func (f *jwksFetcher) startFetch(now time.Time, c *filterCounters) <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.fetchDone == nil && !now.Before(f.earliestNextFetch) {
+		f.fetchDone = make(chan struct{})
+		go f.runFetch(c)
 	}
-	return r.fetchDone
+	return f.fetchDone
 }
 
-func (r *jwksFetcher) runFetch(c *filterCounters) {
+func (f *jwksFetcher) runFetch(c *filterCounters) {
 	// A cluster from the same push may not exist yet.
-	known := r.clusters.Get(r.cluster) != nil
-	l, err := r.fetchWithRetries()
+	known := f.clusters.Get(f.cluster) != nil
+	l, err := f.fetchWithRetries()
 	if err == nil {
-		if old := r.latestJWKS.Load(); old != nil && old.bodyHash == l.bodyHash {
+		if old := f.latestJWKS.Load(); old != nil && old.bodyHash == l.bodyHash {
 			// Keep the same pointer, so that cached tokens stay verified.
 			l.keys = old.keys
 		}
-		r.latestJWKS.Store(l)
+		f.latestJWKS.Store(l)
 	}
-	if known || !r.asyncFetch {
-		r.outages.RecordCall("the JWKS endpoint", r.cluster, true, err)
+	if known || !f.asyncFetch {
+		f.outages.RecordCall("the JWKS endpoint", f.cluster, true, err)
 	}
 	c.recordJWKSFetch(err)
-	next := r.refetchDelay
+	next := f.refetchDelay
 	if err == nil {
 		next = time.Until(l.renewAt)
 	}
-	if r.asyncFetch {
-		r.scheduleFetch(next)
+	if f.asyncFetch {
+		f.scheduleFetch(next)
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if err != nil && known {
-		r.earliestNextFetch = time.Now().Add(r.refetchDelay)
+		f.earliestNextFetch = time.Now().Add(f.refetchDelay)
 	}
-	close(r.fetchDone)
-	r.fetchDone = nil
+	close(f.fetchDone)
+	f.fetchDone = nil
 }
 
-// fetchWithRetries fetches the keys and retries failures up to r.maxRetries
-// times with jittered exponential backoff. r.timeout limits all attempts
+// fetchWithRetries fetches the keys and retries failures up to f.maxRetries
+// times with jittered exponential backoff. f.timeout limits all attempts
 // together.
-func (r *jwksFetcher) fetchWithRetries() (l *fetchedJWKS, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), r.timeout)
+func (f *jwksFetcher) fetchWithRetries() (l *fetchedJWKS, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), f.timeout)
 	defer cancel()
-	wait := r.baseBackoff
-	for left := r.maxRetries; ; left-- {
-		if l, err = r.fetchOnce(ctx); err == nil || left == 0 {
+	wait := f.baseBackoff
+	for left := f.maxRetries; ; left-- {
+		if l, err = f.fetchOnce(ctx); err == nil || left == 0 {
 			return l, err
 		}
 		select {
 		case <-time.After(rand.N(wait)):
-			wait = min(2*wait, r.maxBackoff)
+			wait = min(2*wait, f.maxBackoff)
 		case <-ctx.Done():
 			return nil, err
 		}
 	}
 }
 
-func (r *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
-	q := &message.Head{Method: http.MethodGet, Scheme: r.scheme, Authority: r.authority, Path: r.path}
-	head, body, err := rpc.DoHTTP(ctx, r.clusters, r.cluster, q, nil)
+func (f *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
+	q := &message.Head{Method: http.MethodGet, Scheme: f.scheme, Authority: f.authority, Path: f.path}
+	head, body, err := rpc.DoHTTP(ctx, f.clusters, f.cluster, q, nil)
 	if err != nil {
 		return nil, err
 	}
 	if head.Status != http.StatusOK {
-		return nil, fmt.Errorf("cluster %q: HTTP status %d", r.cluster, head.Status)
+		return nil, fmt.Errorf("cluster %q: HTTP status %d", f.cluster, head.Status)
 	}
 	set, err := parseJWKS(body)
 	if err != nil {
-		return nil, fmt.Errorf("cluster %q: response is not a valid JWKS: %w", r.cluster, err)
+		return nil, fmt.Errorf("cluster %q: response is not a valid JWKS: %w", f.cluster, err)
 	}
 	now := time.Now()
-	early := min(max(jwksRenewalLeadTime, r.cacheDuration/10), r.cacheDuration/2)
+	early := min(max(jwksRenewalLeadTime, f.cacheDuration/10), f.cacheDuration/2)
 	return &fetchedJWKS{
-		keys: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(r.cacheDuration - early),
-		expiresAt: now.Add(r.cacheDuration),
+		keys: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(f.cacheDuration - early),
+		expiresAt: now.Add(f.cacheDuration),
 	}, nil
 }

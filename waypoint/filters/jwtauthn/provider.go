@@ -100,18 +100,18 @@ type verifiedToken struct {
 	sizeBytes              int
 }
 
-// verifyToken verifies the extracted token f for the request that c describes,
+// verifyToken verifies the extracted token f for the request that v describes,
 // using the token cache if possible. If audiences is non-nil, it replaces the
 // provider's audiences. The returned token is nil unless the status is
 // statusValid.
 func (p *provider) verifyToken(
-	c *verification, f *extractedToken, audiences jwtrule.Audiences,
+	v *verification, f *extractedToken, audiences jwtrule.Audiences,
 ) (*verifiedToken, verifyStatus) {
-	a := c.filter.caches.tokenCache.get(p.id, f.rawToken)
-	c.filter.counters.recordCacheLookup(a != nil)
+	a := v.filter.caches.tokenCache.get(p.id, f.rawToken)
+	v.filter.counters.recordCacheLookup(a != nil)
 	var t *parsedToken
 	if a != nil {
-		c.lastTokenClaims = &a.registeredClaims
+		v.lastTokenClaims = &a.registeredClaims
 	} else {
 		var s verifyStatus
 		// Clone the string, because it may stay in the cache for long and is a
@@ -119,12 +119,12 @@ func (p *provider) verifyToken(
 		if t, s = parseToken(strings.Clone(f.rawToken)); s != statusValid {
 			return nil, s
 		}
-		c.lastTokenClaims = &t.registeredClaims
+		v.lastTokenClaims = &t.registeredClaims
 	}
-	if s := p.validateClaims(c, f, c.lastTokenClaims, audiences); s != statusValid {
+	if s := p.validateClaims(v, f, v.lastTokenClaims, audiences); s != statusValid {
 		return nil, s
 	}
-	set, s := p.currentKeys(c)
+	set, s := p.currentKeys(v)
 	if s != statusValid {
 		return nil, s
 	}
@@ -137,21 +137,21 @@ func (p *provider) verifyToken(
 		}
 	}
 	if s = set.verifySignature(t); s == statusUnknownKey && p.jwksFetcher != nil {
-		if set, s = p.refetchKeys(c, set); s == statusValid {
+		if set, s = p.refetchKeys(v, set); s == statusValid {
 			s = set.verifySignature(t)
 		}
 	}
 	if s != statusValid {
 		if set != nil {
-			c.jwksFailureReason = cmp.Or(set.describeIstiodFetchFailure(), c.jwksFailureReason)
+			v.jwksFailureReason = cmp.Or(set.describeIstiodFetchFailure(), v.jwksFailureReason)
 		}
 		return nil, s
 	}
 	if p.jwksFetcher != nil { // local keys are checked when they are compiled
-		c.filter.caches.warnShortSecret(p.issuer, set)
+		v.filter.caches.warnShortSecret(p.issuer, set)
 	}
 	a = p.newVerifiedToken(t, set)
-	c.filter.caches.tokenCache.put(p.id, a)
+	v.filter.caches.tokenCache.put(p.id, a)
 	return a, statusValid
 }
 
@@ -160,12 +160,12 @@ func (p *provider) verifyToken(
 // even if the token's signature check is cached. A non-nil audiences argument
 // overrides the provider's list of allowed audiences.
 func (p *provider) validateClaims(
-	c *verification, f *extractedToken, t *registeredClaims, audiences jwtrule.Audiences,
+	v *verification, f *extractedToken, t *registeredClaims, audiences jwtrule.Audiences,
 ) verifyStatus {
 	if !f.allowsIssuer(t.issuer) {
 		return statusUnknownIssuer
 	}
-	now := uint64(max(c.now.Unix(), 0))
+	now := uint64(max(v.now.Unix(), 0))
 	if s := t.checkValidityPeriod(now, p.clockSkewSeconds); s != statusValid {
 		return s
 	}
@@ -187,39 +187,39 @@ func (p *provider) validateClaims(
 	return statusValid
 }
 
-func (p *provider) currentKeys(c *verification) (*keySet, verifyStatus) {
+func (p *provider) currentKeys(v *verification) (*keySet, verifyStatus) {
 	if p.jwksFetcher == nil {
 		if p.localKeys == nil {
 			return nil, statusNoValidKeys
 		}
 		return p.localKeys, statusValid
 	}
-	set, err := p.jwksFetcher.currentKeys(c.exchange, c.now, c.filter.counters)
+	set, err := p.jwksFetcher.currentKeys(v.exchange, v.now, v.filter.counters)
 	if err != nil {
-		c.jwksFailureReason = "the waypoint could not fetch the JWKS from " + p.jwksFetcher.scheme + "://" +
+		v.jwksFailureReason = "the waypoint could not fetch the JWKS from " + p.jwksFetcher.scheme + "://" +
 			p.jwksFetcher.authority + p.jwksFetcher.path
 	}
-	return set, c.recordFetchResult(err)
+	return set, v.recordFetchResult(err)
 }
 
 // refetchKeys returns a JWKS that is newer than the given one, and fetches it
 // if the limits on refetching permit. It returns statusUnknownKey if no newer
 // JWKS is available.
-func (p *provider) refetchKeys(c *verification, set *keySet) (*keySet, verifyStatus) {
-	newer, err := p.jwksFetcher.refetchKeys(c.exchange, set, c.now, c.filter.counters)
+func (p *provider) refetchKeys(v *verification, set *keySet) (*keySet, verifyStatus) {
+	newer, err := p.jwksFetcher.refetchKeys(v.exchange, set, v.now, v.filter.counters)
 	if err == nil && newer == nil {
 		return nil, statusUnknownKey
 	}
-	return newer, c.recordFetchResult(err)
+	return newer, v.recordFetchResult(err)
 }
 
 // recordFetchResult converts the error of a JWKS fetch to a status. It also
-// records in c whether the client disconnected during the fetch.
-func (c *verification) recordFetchResult(err error) verifyStatus {
+// records in v whether the client disconnected during the fetch.
+func (v *verification) recordFetchResult(err error) verifyStatus {
 	if err == nil {
 		return statusValid
 	}
-	c.didClientDisconnect = c.didClientDisconnect || errors.Is(err, callout.ErrAborted)
+	v.didClientDisconnect = v.didClientDisconnect || errors.Is(err, callout.ErrAborted)
 	return statusJWKSFetchFailed
 }
 
@@ -249,9 +249,9 @@ func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken 
 // headers and dynamic metadata. Unless the provider has forward set, it also
 // removes the JWT from the request. f describes where in the request the JWT
 // was found.
-func (p *provider) addClaimsToRequest(c *verification, f *extractedToken, a *verifiedToken) {
-	h := c.exchange.Request
-	c.invalidClaimHeader = cmp.Or(c.invalidClaimHeader, a.invalidClaimHeaderName)
+func (p *provider) addClaimsToRequest(v *verification, f *extractedToken, a *verifiedToken) {
+	h := v.exchange.Request
+	v.invalidClaimHeader = cmp.Or(v.invalidClaimHeader, a.invalidClaimHeaderName)
 	for i := 0; i < len(a.claimHeaderPairs); i += 2 {
 		h.Fields.Append(a.claimHeaderPairs[i], a.claimHeaderPairs[i+1])
 	}
@@ -259,13 +259,13 @@ func (p *provider) addClaimsToRequest(c *verification, f *extractedToken, a *ver
 		f.removeToken(h)
 	}
 	if a.headerMetadata != nil {
-		c.exchange.Metadata.Set(metadataNamespace, p.headerMetadataKey, a.headerMetadata)
+		v.exchange.Metadata.Set(metadataNamespace, p.headerMetadataKey, a.headerMetadata)
 	}
 	if a.payloadMetadata != nil {
-		c.exchange.Metadata.Set(metadataNamespace, p.payloadMetadataKey, a.payloadMetadata)
+		v.exchange.Metadata.Set(metadataNamespace, p.payloadMetadataKey, a.payloadMetadata)
 	}
 	if p.clearRouteCache && (a.payloadMetadata != nil || len(a.claimHeaderPairs) > 0) {
-		c.exchange.ClearRoute()
+		v.exchange.ClearRoute()
 	}
 }
 

@@ -146,13 +146,13 @@ func TestShortSecretIsLoggedOnce(t *testing.T) {
 		bytes, warnings int
 	}{{"HS256", 31, 1}, {"HS256", 32, 0}, {"", 31, 1}, {"HS512", 63, 1}, {"HS512", 64, 0}} {
 		var log bytes.Buffer
-		w := newJWTFilterFixture(nil)
-		w.ConfigCompiler = NewHTTPCompiler(deps.Deps{
-			Stats: w.stats, Log: slog.New(slog.NewTextHandler(&log, nil)),
+		f := newJWTFilterFixture(nil)
+		f.ConfigCompiler = NewHTTPCompiler(deps.Deps{
+			Stats: f.stats, Log: slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		jwks := fmt.Sprintf(`{"keys":[{"kty":"oct","alg":%q,"k":%q}]}`, c.alg, base64URL(make([]byte, c.bytes)))
 		for range 2 {
-			w.buildFilter(t, fmt.Sprintf(`{"issuer":"me","local_jwks":{"inline_string":%q}}`, jwks), "")
+			f.buildFilter(t, fmt.Sprintf(`{"issuer":"me","local_jwks":{"inline_string":%q}}`, jwks), "")
 		}
 		if got := strings.Count(log.String(), "short HMAC secret"); got != c.warnings {
 			t.Errorf("%q with %d bytes: got %d warnings, want %d", c.alg, c.bytes, got, c.warnings)

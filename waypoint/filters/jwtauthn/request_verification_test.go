@@ -37,18 +37,18 @@ func checkCounters(t *testing.T, stats *metrics.Stats, want string) {
 
 // hmacProviderJSON returns the JSON of a provider for the given issuer, with an
 // inline HS256 key and the additional fields.
-func (w *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string) string {
+func (f *jwtFilterFixture) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
-	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) +
+	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(f.jwksJSON(t, "HS256")) +
 		`}` + fields + `}`
 }
 
 // buildFilterWithRequirement returns a filter that applies one JWT requirement
 // to all requests. The arguments providers and requires hold the JSON of the
 // providers and of the requirement.
-func (w *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTPFilter {
+func (f *jwtFilterFixture) buildFilterWithRequirement(t *testing.T, providers, requires string) filter.HTTPFilter {
 	t.Helper()
-	return MustCompile(t, w.ConfigCompiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
+	return MustCompile(t, f.ConfigCompiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{},
 		`{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
@@ -71,19 +71,19 @@ func TestEachRequestIsCountedOnce(t *testing.T) {
 		{"OPTIONS", "", []string{method}, "denied 1"},
 		{"GET", "", []string{origin, method}, "denied 1"},
 	} {
-		w, x := newJWTFilterFixture(nil), New(c.method, "/", c.headers...)
+		f, x := newJWTFilterFixture(nil), New(c.method, "/", c.headers...)
 		if c.route != "" {
-			route, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
+			route, err := f.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
 			SetPerRouteConfig(x, route)
 		}
-		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
+		if got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
 			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
 			t.Errorf("%+v: reply = %q, want %v", c, got, c.want)
 		}
-		checkCounters(t, w.stats, c.want)
+		checkCounters(t, f.stats, c.want)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestClaimHeadersAreSetOnce(t *testing.T) {
 // to the second. The allowed clock skew is one minute unless the provider sets
 // another value.
 func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
-	w := newJWTFilterFixture(nil)
+	f := newJWTFilterFixture(nil)
 	for _, c := range []struct {
 		fields, claims string
 		now            int64
@@ -144,9 +144,9 @@ func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 		{`,"max_lifetime":"100s"`, `"exp":1100`, 1000, statusVerificationFailed},
 		{`,"max_lifetime":"100s"`, `"exp":999`, 1000, statusValid},
 	} {
-		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
+		x := New("GET", "/", bearerHeader(f.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
-		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", c.fields), ""),
+		if got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", c.fields), ""),
 			x); got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s%s at %d: %q, want %v", c.claims, c.fields, c.now, got, c.want)
 		}
@@ -166,13 +166,13 @@ func expectedReplyForStatus(s verifyStatus) string {
 // gets when several providers fail. An invalid token takes precedence over an
 // unknown issuer, which takes precedence over a missing token.
 func TestMostSpecificProviderFailureIsReported(t *testing.T) {
-	w := newJWTFilterFixture(nil)
-	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
-		w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
+	f := newJWTFilterFixture(nil)
+	providers := `"p":` + f.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` +
+		f.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
 	tokens := map[verifyStatus]string{
-		statusExpired:       w.sign(t, "HS256", `{"iss":"me","exp":1}`),
-		statusUnknownIssuer: w.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x",
-		statusValid: w.sign(t, "HS256", `{"iss":"me"}`),
+		statusExpired:       f.sign(t, "HS256", `{"iss":"me","exp":1}`),
+		statusUnknownIssuer: f.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x",
+		statusValid: f.sign(t, "HS256", `{"iss":"me"}`),
 	}
 	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`,
 		`{"allow_missing":{}}`
@@ -198,7 +198,7 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 				x.Request.Fields.Append(name, tokens[s])
 			}
 		}
-		if got := runFilter(w.buildFilterWithRequirement(t, providers, c.requires),
+		if got := runFilter(f.buildFilterWithRequirement(t, providers, c.requires),
 			x); got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s: %v and %v: %q, want %v", c.requires, c.p, c.q, got, c.want)
 		}
@@ -210,10 +210,10 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 // failures, such as a missing token, cannot be attributed to a provider. Those
 // are stored only if the filter has exactly one provider.
 func TestFailedStatusInMetadata(t *testing.T) {
-	w := newJWTFilterFixture(nil)
-	one := `"p":` + w.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
-	two := one + `,"q":` + w.hmacProviderJSON(t, "other", `,"failed_status_in_metadata":"failed"`)
-	old, others := w.sign(t, "HS256", `{"iss":"me","exp":1}`), w.sign(t, "HS256", `{"iss":"you"}`)
+	f := newJWTFilterFixture(nil)
+	one := `"p":` + f.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
+	two := one + `,"q":` + f.hmacProviderJSON(t, "other", `,"failed_status_in_metadata":"failed"`)
+	old, others := f.sign(t, "HS256", `{"iss":"me","exp":1}`), f.sign(t, "HS256", `{"iss":"you"}`)
 	const required, tried = `{"provider_name":"p"}`, `{"allow_missing_or_failed":{}}`
 	for _, c := range []struct{ providers, requires, token, want string }{
 		{one, required, "", "1 Jwt is missing"},
@@ -223,20 +223,20 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		{one, tried, others, "24 Jwt issuer is not configured"},
 		{two, tried, others, ""},
 		{one, tried, "a.b.c", "5 Jwt header is an invalid Base64url encoded"},
-		{one, tried, w.sign(t, "HS384", `{"iss":"me"}`), "32 Jwks doesn't have key to match kid or alg from Jwt"},
-		{one, tried, w.sign(t, "HS256", `{"iss":"me"}`), ""},
+		{one, tried, f.sign(t, "HS384", `{"iss":"me"}`), "32 Jwks doesn't have key to match kid or alg from Jwt"},
+		{one, tried, f.sign(t, "HS256", `{"iss":"me"}`), ""},
 		{one, tried, "", ""},
 		{
 			`"p":{"local_jwks":{"inline_string":"{}"},"failed_status_in_metadata":"failed"}`, required, others,
 			"31 Jwks doesn't have any valid public key",
 		},
-		{`"p":` + w.hmacProviderJSON(t, "me", ""), required, old, ""},
+		{`"p":` + f.hmacProviderJSON(t, "me", ""), required, old, ""},
 	} {
 		x := New("GET", "/")
 		if c.token != "" {
 			x = New("GET", "/", bearerHeader(c.token))
 		}
-		w.buildFilterWithRequirement(t, c.providers, c.requires).Request(x)
+		f.buildFilterWithRequirement(t, c.providers, c.requires).Request(x)
 		got := ""
 		if x.Metadata.NamespaceAsStruct(metadataNamespace) != nil {
 			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ",
@@ -346,8 +346,8 @@ func TestSpaceDelimitedClaimsBecomeLists(t *testing.T) {
 	if s != statusValid {
 		t.Fatalf("parseToken() status = %v, want valid", s)
 	}
-	o := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
-	if got := fmt.Sprint(o.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
+	f := claimForwarding{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
+	if got := fmt.Sprint(f.splitSpaceDelimitedClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
 		t.Errorf("claims = %s, want map[a:[x y] b:[z] n:1 other:x y]", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {

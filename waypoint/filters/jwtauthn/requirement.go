@@ -104,22 +104,22 @@ func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r jwtRequ
 	return r, err
 }
 
-// evaluate returns statusValid if the request of c meets the requirement.
+// evaluate returns statusValid if the request of v meets the requirement.
 // Otherwise it returns the failure status that Envoy would report.
-func (r *jwtRequirement) evaluate(c *verification) verifyStatus {
+func (r *jwtRequirement) evaluate(v *verification) verifyStatus {
 	switch r.kind {
 	case requireOneProvider:
-		return r.evaluateProvider(c)
+		return r.evaluateProvider(v)
 	case requireValidIfPresent:
-		return r.verifyPresentTokens(c)
+		return r.verifyPresentTokens(v)
 	case requireAll:
 		for i := range r.children {
-			if s := r.children[i].evaluate(c); s != statusValid {
+			if s := r.children[i].evaluate(v); s != statusValid {
 				return s
 			}
 		}
 	case requireAny:
-		return r.evaluateRequiresAny(c)
+		return r.evaluateRequiresAny(v)
 	}
 	return statusValid
 }
@@ -128,11 +128,11 @@ func (r *jwtRequirement) evaluate(c *verification) verifyStatus {
 // succeeds. If all children fail, it returns the most specific status. An
 // invalid token takes precedence over an unknown issuer, which takes precedence
 // over a missing token.
-func (r *jwtRequirement) evaluateRequiresAny(c *verification) verifyStatus {
+func (r *jwtRequirement) evaluateRequiresAny(v *verification) verifyStatus {
 	worst := statusTokenMissing
 	for i := range r.children {
-		s := r.children[i].evaluate(c)
-		if s == statusValid || c.didClientDisconnect {
+		s := r.children[i].evaluate(v)
+		if s == statusValid || v.didClientDisconnect {
 			return s
 		}
 		if s != statusTokenMissing && s != statusUnknownIssuer || worst == statusTokenMissing {
@@ -152,46 +152,46 @@ const typicalMaxTokensPerRequest = 4
 // evaluateProvider requires a valid token from r.provider. All tokens in the
 // provider's locations must be valid, because the upstream might otherwise use
 // an invalid one.
-func (r *jwtRequirement) evaluateProvider(c *verification) verifyStatus {
+func (r *jwtRequirement) evaluateProvider(v *verification) verifyStatus {
 	p := r.provider
-	p.removeTokenDerivedHeaders(c.exchange.Request)
+	p.removeTokenDerivedHeaders(v.exchange.Request)
 	var list [typicalMaxTokensPerRequest]extractedToken
-	tokens := p.tokenLocations.findTokens(c.exchange.Request, list[:0])
+	tokens := p.tokenLocations.findTokens(v.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return c.recordFailure(c.filter.soleJWTProvider, statusTokenMissing)
+		return v.recordFailure(v.filter.soleJWTProvider, statusTokenMissing)
 	}
 	for i := range slices.Backward(tokens) {
-		a, s := p.verifyToken(c, &tokens[i], r.audiences)
+		a, s := p.verifyToken(v, &tokens[i], r.audiences)
 		if s != statusValid {
-			return c.recordFailure(p, s)
+			return v.recordFailure(p, s)
 		}
-		p.addClaimsToRequest(c, &tokens[i], a)
+		p.addClaimsToRequest(v, &tokens[i], a)
 	}
 	return statusValid
 }
 
 // verifyPresentTokens verifies the tokens that the request has in any
 // provider's locations. It succeeds if there are no tokens.
-func (r *jwtRequirement) verifyPresentTokens(c *verification) verifyStatus {
+func (r *jwtRequirement) verifyPresentTokens(v *verification) verifyStatus {
 	var list [typicalMaxTokensPerRequest]extractedToken
-	tokens := c.filter.tokenLocations.findTokens(c.exchange.Request, list[:0])
+	tokens := v.filter.tokenLocations.findTokens(v.exchange.Request, list[:0])
 	if len(tokens) == 0 {
 		return statusValid
 	}
 	first := statusValid
 	for i := range slices.Backward(tokens) {
-		p, s := c.filter.providerForToken(tokens[i].rawToken)
+		p, s := v.filter.providerForToken(tokens[i].rawToken)
 		if s == statusValid {
 			var a *verifiedToken
-			if a, s = p.verifyToken(c, &tokens[i], nil); s == statusValid {
-				p.addClaimsToRequest(c, &tokens[i], a)
+			if a, s = p.verifyToken(v, &tokens[i], nil); s == statusValid {
+				p.addClaimsToRequest(v, &tokens[i], a)
 				continue
 			}
 		}
-		if c.recordFailure(p, s); first == statusValid {
+		if v.recordFailure(p, s); first == statusValid {
 			first = s
 		}
-		if c.didClientDisconnect {
+		if v.didClientDisconnect {
 			return s
 		}
 	}
@@ -230,9 +230,9 @@ func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
 
 // recordFailure writes s to the dynamic metadata if p sets
 // failed_status_in_metadata, and returns s. p may be nil.
-func (c *verification) recordFailure(p *provider, s verifyStatus) verifyStatus {
+func (v *verification) recordFailure(p *provider, s verifyStatus) verifyStatus {
 	if p != nil && p.failedStatusMetadataKey != "" {
-		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusMetadataKey,
+		v.exchange.Metadata.Set(metadataNamespace, p.failedStatusMetadataKey,
 			structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
 				"code": structpb.NewNumberValue(float64(s)), "message": structpb.NewStringValue(s.String()),
 			}}))

@@ -31,35 +31,35 @@ type sharedJWTCaches struct {
 // warnShortSecret logs a warning, once per issuer, if keys has a short HMAC
 // secret. Envoy accepts such a secret, so the filter does too, but anyone who
 // holds a token can test guesses offline.
-func (m *sharedJWTCaches) warnShortSecret(issuer string, keys *keySet) {
+func (c *sharedJWTCaches) warnShortSecret(issuer string, keys *keySet) {
 	length, required := keys.shortSecret()
 	if length == 0 {
 		return
 	}
-	if _, warned := m.warnedIssuers.LoadOrStore(issuer, true); !warned {
-		m.log.Warn("JWKS has a short HMAC secret, which may be guessed from a token; use a longer secret",
+	if _, warned := c.warnedIssuers.LoadOrStore(issuer, true); !warned {
+		c.log.Warn("JWKS has a short HMAC secret, which may be guessed from a token; use a longer secret",
 			"issuer", issuer, "bytes", length, "recommended_bytes", required)
 	}
 }
 
 // fetcherFor returns the shared JWKS fetcher for s, creating it if necessary.
 // With async_fetch, a new fetcher starts fetching immediately.
-func (m *sharedJWTCaches) fetcherFor(s jwksSource) *jwksFetcher {
-	r, _ := m.fetchersByJWKSSource.GetOrCreate(s, func() (*jwksFetcher, error) {
-		r := &jwksFetcher{jwksSource: s, clusters: m.clusterManager, outages: m.outages}
+func (c *sharedJWTCaches) fetcherFor(s jwksSource) *jwksFetcher {
+	f, _ := c.fetchersByJWKSSource.GetOrCreate(s, func() (*jwksFetcher, error) {
+		r := &jwksFetcher{jwksSource: s, clusters: c.clusterManager, outages: c.outages}
 		if s.asyncFetch {
 			r.scheduleFetch(0)
 		}
 		return r, nil
 	})
-	return r
+	return f
 }
 
 // scheduleFetch starts a JWKS fetch after the delay d. The timer holds only a
-// weak pointer to r. If no filter uses r any more and it is garbage collected,
+// weak pointer to f. If no filter uses f any more and it is garbage collected,
 // the fetch does not happen.
-func (r *jwksFetcher) scheduleFetch(d time.Duration) {
-	p := weak.Make(r)
+func (f *jwksFetcher) scheduleFetch(d time.Duration) {
+	p := weak.Make(f)
 	time.AfterFunc(d, func() {
 		if r := p.Value(); r != nil {
 			r.startFetch(time.Now(), nil)

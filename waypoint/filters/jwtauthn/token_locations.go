@@ -66,9 +66,9 @@ func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 
 // findTokens appends the tokens in the request h to list and returns the
 // extended list.
-func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []extractedToken {
-	for i := range all {
-		l := &all[i]
+func (tl tokenLocations) findTokens(h *message.Head, list []extractedToken) []extractedToken {
+	for i := range tl {
+		l := &tl[i]
 		f := extractedToken{tokenLocation: l}
 		ok := false
 		switch l.Kind {

@@ -121,11 +121,11 @@ func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 
 // checkValidityPeriod checks the token's nbf and exp claims against now, which
 // is in Unix seconds. It tolerates a clock skew of skew seconds.
-func (t *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
-	if jwtrule.Premature(t.notBefore, now, skew) {
+func (c *registeredClaims) checkValidityPeriod(now, skew uint64) verifyStatus {
+	if jwtrule.Premature(c.notBefore, now, skew) {
 		return statusNotYetValid
 	}
-	if t.hasExpiry && jwtrule.Expired(t.expiresAt, now, skew) {
+	if c.hasExpiry && jwtrule.Expired(c.expiresAt, now, skew) {
 		return statusExpired
 	}
 	return statusValid

@@ -74,18 +74,18 @@ type filterFactory struct {
 func newCompiler(
 	o deps.Deps, now func() time.Duration, randN func(n uint64) uint64,
 ) filter.ConfigCompiler[filter.HTTPFilter] {
-	s := &filterFactory{Deps: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
+	f := &filterFactory{Deps: o, limitersByConfig: &limiterCache{}, now: now, randN: randN}
 	out := filter.NewCompiler(
 		func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTPFilter, error) {
-			c, err := s.compileSettings(string(name), config)
-			return &httpFilter{Named: name, filterFactory: s, rateLimitSettings: c}, err
+			c, err := f.compileSettings(string(name), config)
+			return &httpFilter{Named: name, filterFactory: f, rateLimitSettings: c}, err
 		})
 	out.NewPerRouteAt = func(location string, config proto.Message) (any, error) {
 		c, err := filter.ValidateConfig[*localv3.LocalRateLimit](config)
 		if err != nil {
 			return nil, err
 		}
-		routeSettings, err := s.compileSettings("route "+location, c)
+		routeSettings, err := f.compileSettings("route "+location, c)
 		if err != nil {
 			return nil, err
 		}
@@ -121,13 +121,13 @@ type rateLimitSettings struct {
 	enabledCount, okCount, limitedCount, enforcedCount, shadowLimitedCount *metrics.Counter
 }
 
-func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
+func (f *filterFactory) compileSettings(location string, c *localv3.LocalRateLimit) (*rateLimitSettings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
 		return nil, errors.New(
 			"local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
 	}
 	counter := func(name string) *metrics.Counter {
-		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
+		return f.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &rateLimitSettings{
 		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.RequestFraction{}),
@@ -157,10 +157,10 @@ func (s *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 	if out.limitConfig, err = newLimitConfig(c); err != nil {
 		return nil, err
 	}
-	if err = out.compileLimitsAndHeaders(c, s.RouteOptions); err != nil {
+	if err = out.compileLimitsAndHeaders(c, f.RouteOptions); err != nil {
 		return nil, err
 	}
-	out.limiters, err = s.limitersFor(location, c)
+	out.limiters, err = f.limitersFor(location, c)
 	return out, err
 }
 
@@ -194,7 +194,7 @@ func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o
 
 func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 	const defaultMaxDynamic = 20 // Envoy's default max_dynamic_descriptors
-	p := &limitConfig{
+	lc := &limitConfig{
 		maxDynamicBuckets:          xdsvalue.ValueOr(c.GetMaxDynamicDescriptors(), defaultMaxDynamic),
 		alwaysConsumeDefaultBucket: xdsvalue.ValueOr(c.GetAlwaysConsumeDefaultTokenBucket(), true),
 	}
@@ -203,15 +203,15 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 		if err != nil {
 			return nil, err
 		}
-		p.defaultBucketConfig = &all
+		lc.defaultBucketConfig = &all
 	}
-	return p, p.addDescriptorLimits(c.GetDescriptors())
+	return lc, lc.addDescriptorLimits(c.GetDescriptors())
 }
 
 // limitersFor returns the limiters for the configuration c at the given
 // location. Only the bucket-related fields of c are part of the cache key, so
 // other fields can change without resetting the buckets.
-func (s *filterFactory) limitersFor(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
+func (f *filterFactory) limitersFor(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
 		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),
@@ -221,7 +221,7 @@ func (s *filterFactory) limitersFor(location string, c *localv3.LocalRateLimit) 
 	if err != nil {
 		return nil, err
 	}
-	return s.limitersByConfig.getOrCreateLimiterGroup(location + "\x00" + string(b)), nil
+	return f.limitersByConfig.getOrCreateLimiterGroup(location + "\x00" + string(b)), nil
 }
 
 type httpFilter struct {

@@ -42,28 +42,28 @@ type rateLimitFixture struct {
 }
 
 func newFixture(t testing.TB) *rateLimitFixture {
-	w := &rateLimitFixture{t: t, stats: metrics.NewStats()}
-	w.compiler = newCompiler(deps.Deps{Stats: w.stats}, func() time.Duration { return w.now },
+	f := &rateLimitFixture{t: t, stats: metrics.NewStats()}
+	f.compiler = newCompiler(deps.Deps{Stats: f.stats}, func() time.Duration { return f.now },
 		func(uint64) uint64 {
-			d := w.randomValues[0]
-			w.randomValues = w.randomValues[1:]
+			d := f.randomValues[0]
+			f.randomValues = f.randomValues[1:]
 			return d
 		})
-	return w
+	return f
 }
 
-func (w *rateLimitFixture) buildFilter(config string) *httpFilter {
-	w.t.Helper()
-	return MustCompile(w.t, w.compiler, filterName,
-		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`)).(*httpFilter)
+func (f *rateLimitFixture) buildFilter(config string) *httpFilter {
+	f.t.Helper()
+	return MustCompile(f.t, f.compiler, filterName,
+		ParseJSON(f.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`)).(*httpFilter)
 }
 
-func (w *rateLimitFixture) buildRouteConfig(place, config string) any {
-	w.t.Helper()
-	r, err := w.compiler.NewPerRouteAt(place,
-		ParseJSON(w.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
+func (f *rateLimitFixture) buildRouteConfig(place, config string) any {
+	f.t.Helper()
+	r, err := f.compiler.NewPerRouteAt(place,
+		ParseJSON(f.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 	if err != nil {
-		w.t.Fatal(err)
+		f.t.Fatal(err)
 	}
 	return r
 }
@@ -109,18 +109,18 @@ func sendRequests(n int, f *httpFilter, x func() *filter.Exchange) string {
 
 func defaultRequest() *filter.Exchange { return newRequest("a") }
 
-func (w *rateLimitFixture) expectEqual(got, want string) {
-	w.t.Helper()
+func (f *rateLimitFixture) expectEqual(got, want string) {
+	f.t.Helper()
 	if got != want {
-		w.t.Errorf("got %s, want %s", got, want)
+		f.t.Errorf("got %s, want %s", got, want)
 	}
 }
 
-func (w *rateLimitFixture) expectCounters(want map[string]uint64) {
-	w.t.Helper()
+func (f *rateLimitFixture) expectCounters(want map[string]uint64) {
+	f.t.Helper()
 	for name, n := range want {
-		if got, _ := w.stats.Lookup("limit.http_local_rate_limit." + name); got != n {
-			w.t.Errorf("%s is %d, want %d", name, got, n)
+		if got, _ := f.stats.Lookup("limit.http_local_rate_limit." + name); got != n {
+			f.t.Errorf("%s is %d, want %d", name, got, n)
 		}
 	}
 }
@@ -151,11 +151,11 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 // TestDefaultsLimitNothing verifies that the filter limits nothing without
 // filter_enabled, or without a bucket.
 func TestDefaultsLimitNothing(t *testing.T) {
-	w := newFixture(t)
-	w.expectEqual(sendRequests(3, w.buildFilter(twoTokenBucket), defaultRequest), "200 200 200")
-	w.expectCounters(map[string]uint64{"enabled": 0})
-	w.expectEqual(sendRequests(3, w.buildFilter(alwaysEnforcedJSON), defaultRequest), "200 200 200")
-	w.expectCounters(map[string]uint64{"enabled": 3, "ok": 3})
+	f := newFixture(t)
+	f.expectEqual(sendRequests(3, f.buildFilter(twoTokenBucket), defaultRequest), "200 200 200")
+	f.expectCounters(map[string]uint64{"enabled": 0})
+	f.expectEqual(sendRequests(3, f.buildFilter(alwaysEnforcedJSON), defaultRequest), "200 200 200")
+	f.expectCounters(map[string]uint64{"enabled": 3, "ok": 3})
 }
 
 func TestUnenforcedLimitLetsRequestsThrough(t *testing.T) {
@@ -261,8 +261,8 @@ func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	runtime.KeepAlive(f) // the old config stays active during a push
 
 	// The buckets of a configuration are released when it is no longer in use.
-	m := w.buildFilter(twoTokenBucket).limitersByConfig
-	testutil.WaitFor(t, "the buckets to be released", func() bool { runtime.GC(); return m.Len() == 0 })
+	c := w.buildFilter(twoTokenBucket).limitersByConfig
+	testutil.WaitFor(t, "the buckets to be released", func() bool { runtime.GC(); return c.Len() == 0 })
 }
 
 // TestIdleLimitersAreRemoved verifies that limiters with full, unused buckets
@@ -384,7 +384,7 @@ func TestConcurrentRequestsRespectLimit(t *testing.T) {
 }
 
 func TestInvalidConfigIsRejected(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	for config, want := range map[string]string{
 		`"local_cluster_rate_limit":{}`:                           "local_cluster_rate_limit",
 		`"token_bucket":{"max_tokens":1,"fill_interval":"0.01s"}`: "fill_interval",
@@ -395,7 +395,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`"rate_limits":[{"hits_addend":{"number":1,"is_negative_hits":true},"actions":[{"remote_address":{}}]}]`:                                                                        "is_negative_hits",
 		`"response_headers_to_add":[{"header":{"key":":status","value":"200"}}]`:                                                                                                        "response_headers_to_add[0]",
 	} {
-		_, err := w.compiler.New(filterName,
+		_, err := f.compiler.New(filterName,
 			ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want %q", config, err, want)

@@ -35,9 +35,9 @@ type descriptorLimit struct {
 	hasWildcard bool
 }
 
-// addDescriptorLimits compiles the descriptors field, given as list, into p.
-func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
-	p.limitIndexByKey = map[string]int{}
+// addDescriptorLimits compiles the descriptors field, given as list, into lc.
+func (lc *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
+	lc.limitIndexByKey = map[string]int{}
 	for i, c := range list {
 		l := descriptorLimit{shadowMode: c.GetShadowMode()}
 		for _, e := range c.GetEntries() {
@@ -49,16 +49,16 @@ func (p *limitConfig) addDescriptorLimits(list []*ratelimitv3.LocalRateLimitDesc
 			return fmt.Errorf("descriptors[%d].%w", i, err)
 		}
 		key := string(appendDescriptorKey(nil, l.entries))
-		if _, duplicate := p.limitIndexByKey[key]; duplicate {
+		if _, duplicate := lc.limitIndexByKey[key]; duplicate {
 			return fmt.Errorf("descriptors[%d]: duplicate descriptor entries", i)
 		}
 		// Wildcard limits are indexed too, so that duplicates are detected. No
 		// request has an empty descriptor value.
-		p.limitIndexByKey[key] = i
+		lc.limitIndexByKey[key] = i
 		if l.hasWildcard {
-			p.wildcards = append(p.wildcards, i)
+			lc.wildcards = append(lc.wildcards, i)
 		}
-		p.descriptorLimits = append(p.descriptorLimits, l)
+		lc.descriptorLimits = append(lc.descriptorLimits, l)
 	}
 	return nil
 }
@@ -106,10 +106,10 @@ const (
 	lruEntryBytes        = 250 // excluding the key
 )
 
-func newLimiter(p *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
-	l := &limiter{limitConfig: p, usedBytes: total}
-	if p.defaultBucketConfig != nil {
-		l.defaultBucket = newBucket(*p.defaultBucketConfig, now)
+func newLimiter(lc *limitConfig, now time.Duration, total *atomic.Int64) *limiter {
+	l := &limiter{limitConfig: lc, usedBytes: total}
+	if lc.defaultBucketConfig != nil {
+		l.defaultBucket = newBucket(*lc.defaultBucketConfig, now)
 	}
 	l.trackMemory(limiterOverheadBytes)
 	return l

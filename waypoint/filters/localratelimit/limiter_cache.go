@@ -17,8 +17,8 @@ type limiterCache struct {
 	filter.WeakMap[string, limitersByFilterChain]
 }
 
-func (m *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChain {
-	p, _ := m.GetOrCreate(key, func() (*limitersByFilterChain, error) {
+func (c *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChain {
+	p, _ := c.GetOrCreate(key, func() (*limitersByFilterChain, error) {
 		return &limitersByFilterChain{limitersByKey: map[rateLimiterScope]*limiter{}}, nil
 	})
 	return p
@@ -62,60 +62,60 @@ const (
 	maxConnLimiterBytes = 16 << 20
 )
 
-func (p *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConfig, now time.Duration) *limiter {
-	p.mu.RLock()
-	l := p.limitersByKey[w]
-	p.mu.RUnlock()
-	if l != nil && !p.exceedsMemoryLimit() {
+func (c *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConfig, now time.Duration) *limiter {
+	c.mu.RLock()
+	l := c.limitersByKey[w]
+	c.mu.RUnlock()
+	if l != nil && !c.exceedsMemoryLimit() {
 		return l
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if len(p.limitersByKey) >= max(p.cleanupAt, minIdleSweepThreshold) || p.exceedsMemoryLimit() {
-		p.removeIdleLimiters(now, w)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if len(c.limitersByKey) >= max(c.cleanupAt, minIdleSweepThreshold) || c.exceedsMemoryLimit() {
+		c.removeIdleLimiters(now, w)
 	}
-	if l = p.limitersByKey[w]; l != nil {
+	if l = c.limitersByKey[w]; l != nil {
 		return l
 	}
 	var total *atomic.Int64
 	if w.connID != 0 {
-		total = &p.perConnBytes
+		total = &c.perConnBytes
 	}
 	l = newLimiter(config, now, total)
-	p.limitersByKey[w] = l
+	c.limitersByKey[w] = l
 	return l
 }
 
 // removeIdleLimiters deletes the idle rate limiters from the set. If the
 // remaining limiters use too much memory, it also evicts some per-connection
 // limiters. keep identifies a limiter that must not be evicted. The caller must
-// hold p.mu.
-func (p *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep rateLimiterScope) {
+// hold c.mu.
+func (c *limitersByFilterChain) removeIdleLimiters(now time.Duration, keep rateLimiterScope) {
 	drop := func(w rateLimiterScope, l *limiter) {
-		delete(p.limitersByKey, w)
+		delete(c.limitersByKey, w)
 		l.removeFromMemoryAccounting()
 	}
-	for w, l := range p.limitersByKey {
+	for w, l := range c.limitersByKey {
 		if l.isIdleSince(now - limiterIdleTimeout) {
 			drop(w, l)
 		}
 	}
-	if p.exceedsMemoryLimit() {
-		for w, l := range p.limitersByKey {
+	if c.exceedsMemoryLimit() {
+		for w, l := range c.limitersByKey {
 			if w.connID != 0 && w != keep {
 				drop(w, l)
 			}
-			if p.perConnBytes.Load() <= maxConnLimiterBytes/4*3 {
+			if c.perConnBytes.Load() <= maxConnLimiterBytes/4*3 {
 				break
 			}
 		}
 	}
-	p.cleanupAt = 2 * len(p.limitersByKey)
+	c.cleanupAt = 2 * len(c.limitersByKey)
 	// A single connection can exceed maxConnLimiterBytes. Raising the limit
 	// avoids a sweep on each of its requests.
-	p.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, p.perConnBytes.Load()/4*5))
+	c.maxBytesBeforeEviction.Store(max(maxConnLimiterBytes, c.perConnBytes.Load()/4*5))
 }
 
-func (p *limitersByFilterChain) exceedsMemoryLimit() bool {
-	return p.perConnBytes.Load() > max(p.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
+func (c *limitersByFilterChain) exceedsMemoryLimit() bool {
+	return c.perConnBytes.Load() > max(c.maxBytesBeforeEviction.Load(), maxConnLimiterBytes)
 }

@@ -38,7 +38,7 @@ const (
 
 // methods returns the Lua methods of the class, including __pairs if it has
 // one.
-func (c envoyAPIObjectType) methods() vm.NativeFuncsByName {
+func (t envoyAPIObjectType) methods() vm.NativeFuncsByName {
 	return [objectClassCount]func() vm.NativeFuncsByName{
 		streamHandleClass: streamHandleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
 		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
@@ -46,7 +46,7 @@ func (c envoyAPIObjectType) methods() vm.NativeFuncsByName {
 		metadataClass: metadataMethods, routeClass: routeMethods, publicKeyClass: publicKeyMethods,
 		statsClass:   statsMethods,
 		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
-	}[c]()
+	}[t]()
 }
 
 // These are the two log levels that Envoy has and slog lacks.
@@ -82,10 +82,10 @@ func (s *scriptState) metatable(c envoyAPIObjectType) *vm.Table {
 
 // pushObject wraps the Go value data in a Lua object of the given class, such
 // as headers, and pushes the object onto the Lua stack. It returns 1, the
-// number of values pushed. The object may reference c, so a script that stores
-// the object can keep c from being garbage collected.
-func (c *invocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data any) int {
-	return t.Return(t.NewUserdata(data, c.luaState.metatable(of), scriptInvocationSizeBytes).AsLuaValue())
+// number of values pushed. The object may reference in, so a script that stores
+// the object can keep in from being garbage collected.
+func (in *invocation) pushObject(t *vm.Thread, of envoyAPIObjectType, data any) int {
+	return t.Return(t.NewUserdata(data, in.luaState.metatable(of), scriptInvocationSizeBytes).AsLuaValue())
 }
 
 // runningScriptCall returns the script call that the Lua thread t is running.
@@ -119,8 +119,8 @@ func selfInvocation(t *vm.Thread) *invocation {
 // which the method was called.
 func objectMethod(of envoyAPIObjectType) vm.NativeFunc {
 	return func(t *vm.Thread) int {
-		c := selfInvocation(t)
-		return c.pushObject(t, of, c)
+		in := selfInvocation(t)
+		return in.pushObject(t, of, in)
 	}
 }
 
@@ -144,8 +144,8 @@ func streamHandleMethods() vm.NativeFuncsByName {
 	// part of the configuration.
 	configured := func(of envoyAPIObjectType, part func(*invocation) *structpb.Struct) vm.NativeFunc {
 		return func(t *vm.Thread) int {
-			c := selfInvocation(t)
-			return c.pushObject(t, of, part(c))
+			in := selfInvocation(t)
+			return in.pushObject(t, of, part(in))
 		}
 	}
 	return vm.NativeFuncsByName{
@@ -193,22 +193,22 @@ func streamHandleMethods() vm.NativeFuncsByName {
 	}
 }
 
-func (c *invocation) route() *route.Route {
-	r, _ := c.exchange.Route()
+func (in *invocation) route() *route.Route {
+	r, _ := in.exchange.Route()
 	matched, _ := r.(*route.Route)
 	return matched
 }
 
-func (c *invocation) routeMetadata() *structpb.Struct {
-	if r := c.route(); r != nil {
-		return c.luaFilter.luaFilterMetadata(r.Metadata)
+func (in *invocation) routeMetadata() *structpb.Struct {
+	if r := in.route(); r != nil {
+		return in.luaFilter.luaFilterMetadata(r.Metadata)
 	}
 	return nil
 }
 
-func (c *invocation) virtualHostMetadata() *structpb.Struct {
-	if r := c.route(); r != nil && r.VirtualHost != nil {
-		return c.luaFilter.luaFilterMetadata(r.VirtualHost.Metadata)
+func (in *invocation) virtualHostMetadata() *structpb.Struct {
+	if r := in.route(); r != nil && r.VirtualHost != nil {
+		return in.luaFilter.luaFilterMetadata(r.VirtualHost.Metadata)
 	}
 	return nil
 }

@@ -16,22 +16,22 @@ type bodyBuffer struct {
 
 // readWholeBody implements handle:body(alwaysWrap).
 func readWholeBody(t *vm.Thread) int {
-	c := selfInvocation(t)
-	c.checkHeadersUnsent(t, "call body()")
-	if c.body == nil {
+	in := selfInvocation(t)
+	in.checkHeadersUnsent(t, "call body()")
+	if in.body == nil {
 		var bytes []byte
 		var action filter.Action
-		t.RunWithStateUnlocked(func() { bytes, action = callout.ReadWholeBody(c.exchange, "a Lua script") })
+		t.RunWithStateUnlocked(func() { bytes, action = callout.ReadWholeBody(in.exchange, "a Lua script") })
 		if action != filter.Continue {
-			c.abortWith(action)
+			in.abortWith(action)
 		}
 		t.AddTime(bodyTime(bytes))
-		c.body = &bodyBuffer{call: c, bytes: bytes}
+		in.body = &bodyBuffer{call: in, bytes: bytes}
 	}
-	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
+	if len(in.body.bytes) == 0 && !t.Arg(2).Truthy() {
 		return 0
 	}
-	return c.pushObject(t, bufferClass, c.body)
+	return in.pushObject(t, bufferClass, in.body)
 }
 
 func selfBuffer(t *vm.Thread) *bodyBuffer {

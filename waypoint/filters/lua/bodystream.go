@@ -34,48 +34,48 @@ const (
 
 // startBodyStream arranges for the suspended script to receive the request or
 // response body chunk by chunk as it arrives.
-func (c *invocation) startBodyStream() {
+func (in *invocation) startBodyStream() {
 	// The headers are sent before the script sees a chunk. On Envoy, a script
 	// that changes the body's size must therefore change content-length first.
-	p := c.luaState.script
-	if c.changesLength || c.isResponse && p.rewritesResponse || !c.isResponse && p.rewritesRequest {
-		c.head.Fields.Del(header.ContentLength)
+	ls := in.luaState.script
+	if in.changesLength || in.isResponse && ls.rewritesResponse || !in.isResponse && ls.rewritesRequest {
+		in.head.Fields.Del(header.ContentLength)
 	}
-	c.exchange.AddBodyFilter(c.bodyStream)
-	c.exchange.OnEnd(c.bodyStream.close)
-	c.detachFromRequest()
+	in.exchange.AddBodyFilter(in.bodyStream)
+	in.exchange.OnEnd(in.bodyStream.close)
+	in.detachFromRequest()
 }
 
 // Data implements [filter.BodyFilter].
 func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.call
-	if c == nil {
+	in := s.call
+	if in == nil {
 		return nil, errRequestEnded
 	}
 	s.bodyEnded, s.trailers = trailers != nil, trailers
 	if s.scriptWaitsFor == awaitsNothing || s.scriptWaitsFor == awaitsTrailers && !s.bodyEnded {
 		return p, nil
 	}
-	c.luaState.Lock()
-	defer c.luaState.Unlock()
-	chunk := &bodyBuffer{call: c, bytes: p}
-	_, s.err = c.resume(func(t *vm.Thread) {
+	in.luaState.Lock()
+	defer in.luaState.Unlock()
+	chunk := &bodyBuffer{call: in, bytes: p}
+	_, s.err = in.resume(func(t *vm.Thread) {
 		t.AddTime(bodyTime(p))
 		awaited := s.scriptWaitsFor
 		s.scriptWaitsFor = awaitsNothing
-		c.chargeMemory(t, -s.lastReplacementChunkSize)
+		in.chargeMemory(t, -s.lastReplacementChunkSize)
 		if awaited == awaitsChunk {
-			c.pushObject(t, bufferClass, chunk)
+			in.pushObject(t, bufferClass, chunk)
 		} else {
-			c.pushTrailers(t, trailers)
+			in.pushTrailers(t, trailers)
 		}
 	})
 	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSize()
 	chunk.bytes, chunk.alreadyForwarded = nil, true
 	if s.err != nil {
-		if reply := c.handleError(s.err); reply != nil {
+		if reply := in.handleError(s.err); reply != nil {
 			return nil, reply
 		}
 	}
@@ -87,65 +87,65 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 func (s *bodyStream) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	c := s.call
-	c.luaState.Lock()
-	defer c.luaState.Unlock()
-	c.closeLuaThread(s.err)
+	in := s.call
+	in.luaState.Lock()
+	defer in.luaState.Unlock()
+	in.closeLuaThread(s.err)
 	s.call = nil
-	c.clearRequestRefs()
+	in.clearRequestRefs()
 }
 
 // receivedTrailers reports whether the whole body has been read, and returns
 // the trailers if so.
-func (c *invocation) receivedTrailers() (trailers *header.Fields, ended bool) {
+func (in *invocation) receivedTrailers() (trailers *header.Fields, ended bool) {
 	switch {
-	case c.pendingMetadata != nil:
-		return c.bodyStream.trailers, c.bodyStream.bodyEnded
-	case c.body != nil:
-		return c.exchange.Trailer(), true
+	case in.pendingMetadata != nil:
+		return in.bodyStream.trailers, in.bodyStream.bodyEnded
+	case in.body != nil:
+		return in.exchange.Trailer(), true
 	}
-	return nil, !c.exchange.HasBody()
+	return nil, !in.exchange.HasBody()
 }
 
 // awaitBodyPart suspends the script until [bodyStream.Data] resumes it with a
 // chunk or the trailers, as selected by kind.
-func (c *invocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) int {
+func (in *invocation) awaitBodyPart(t *vm.Thread, kind scriptWaitReason) int {
 	if !t.IsRootThread() {
 		abortScriptf("a coroutine cannot wait for body chunks or trailers")
 	}
 	n := t.Yield(0)
-	if c.bodyStream == nil {
-		c.bodyStream = &bodyStream{call: c}
+	if in.bodyStream == nil {
+		in.bodyStream = &bodyStream{call: in}
 	}
-	c.bodyStream.scriptWaitsFor = kind
+	in.bodyStream.scriptWaitsFor = kind
 	return n
 }
 
 // bodyChunks implements handle:bodyChunks().
 func bodyChunks(t *vm.Thread) int {
-	c := selfInvocation(t)
-	c.checkHeadersUnsent(t, "call bodyChunks()")
+	in := selfInvocation(t)
+	in.checkHeadersUnsent(t, "call bodyChunks()")
 	return t.Return(t.NewFunction(func(t *vm.Thread) int {
-		if _, ended := c.checkScope(t).receivedTrailers(); ended {
+		if _, ended := in.checkScope(t).receivedTrailers(); ended {
 			return t.Return(vm.Value{})
 		}
-		return c.awaitBodyPart(t, awaitsChunk)
-	}, c.streamHandleObject.AsLuaValue()))
+		return in.awaitBodyPart(t, awaitsChunk)
+	}, in.streamHandleObject.AsLuaValue()))
 }
 
 // awaitTrailers implements handle:trailers().
 func awaitTrailers(t *vm.Thread) int {
-	c := selfInvocation(t)
-	if trailers, ended := c.receivedTrailers(); ended {
-		return c.pushTrailers(t, trailers)
+	in := selfInvocation(t)
+	if trailers, ended := in.receivedTrailers(); ended {
+		return in.pushTrailers(t, trailers)
 	}
-	return c.awaitBodyPart(t, awaitsTrailers)
+	return in.awaitBodyPart(t, awaitsTrailers)
 }
 
 // pushTrailers pushes a Lua object for the trailers, or nil if there are none.
-func (c *invocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
+func (in *invocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
 	if trailers == nil || trailers.Len() == 0 {
 		return t.Return(vm.Value{})
 	}
-	return c.pushObject(t, headersClass, &headerView{call: c, trailers: trailers})
+	return in.pushObject(t, headersClass, &headerView{call: in, trailers: trailers})
 }

@@ -56,8 +56,8 @@ const scriptInvocationSizeBytes = int(unsafe.Sizeof(invocation{}))
 var errRequestEnded = errors.New("the request has ended")
 
 // abortWith aborts the script and makes the filter return the action a.
-func (c *invocation) abortWith(a filter.Action) {
-	c.abortAction = a
+func (in *invocation) abortWith(a filter.Action) {
+	in.abortAction = a
 	vm.AbortScript(errRequestEnded)
 }
 
@@ -67,25 +67,25 @@ func abortScriptf(format string, args ...any) { vm.AbortScript(fmt.Errorf(format
 
 // run runs the script until it returns or waits for a part of the body, and
 // returns the filter's action.
-func (c *invocation) run(p *loadedScript) filter.Action {
-	x := c.exchange
-	c.luaFilter.executions.Inc()
-	s, err := p.lockLuaState(x.Conn)
+func (in *invocation) run(ls *loadedScript) filter.Action {
+	x := in.exchange
+	in.luaFilter.executions.Inc()
+	s, err := ls.lockLuaState(x.Conn)
 	if err != nil {
-		return x.SendLocalReply(c.luaFilter.failureReply(err))
+		return x.SendLocalReply(in.luaFilter.failureReply(err))
 	}
-	c.luaState, c.luaThread = s, s.startLuaThread(c)
-	waiting, err := c.resume(c.pushHandlerFunction)
+	in.luaState, in.luaThread = s, s.startLuaThread(in)
+	waiting, err := in.resume(in.pushHandlerFunction)
 	if !waiting {
-		c.closeLuaThread(err)
+		in.closeLuaThread(err)
 	}
 	s.Unlock()
 
-	action := c.applyScriptResult(err, waiting)
+	action := in.applyScriptResult(err, waiting)
 	if waiting {
-		c.startBodyStream()
+		in.startBodyStream()
 	} else {
-		c.clearRequestRefs()
+		in.clearRequestRefs()
 	}
 	return action
 }
@@ -94,32 +94,32 @@ func (c *invocation) run(p *loadedScript) filter.Action {
 // invocation's error, or nil. If the script's global variables have exceeded
 // their memory limit, they are reset and a warning is logged. The request still
 // continues, because its script has already finished.
-func (c *invocation) closeLuaThread(err error) {
-	if err := c.luaState.closeLuaThread(c.luaThread, err); err != nil {
-		c.luaFilter.errors.Inc()
-		c.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter",
-			c.luaFilter.Name(), "err", err)
+func (in *invocation) closeLuaThread(err error) {
+	if err := in.luaState.closeLuaThread(in.luaThread, err); err != nil {
+		in.luaFilter.errors.Inc()
+		in.luaFilter.deps.Log.Warn("resetting the global variables of a Lua script", "filter",
+			in.luaFilter.Name(), "err", err)
 	}
 }
 
-func (c *invocation) pushHandlerFunction(t *vm.Thread) {
-	handler := c.luaState.onRequest
-	if c.isResponse {
-		handler = c.luaState.onResponse
+func (in *invocation) pushHandlerFunction(t *vm.Thread) {
+	handler := in.luaState.onRequest
+	if in.isResponse {
+		handler = in.luaState.onResponse
 	}
 	t.CountGoMemoryAgainstLimit(scriptInvocationSizeBytes)
-	c.streamHandleObject = vm.Userdata{
-		Data: c, Metatable: c.luaState.metatable(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
+	in.streamHandleObject = vm.Userdata{
+		Data: in, Metatable: in.luaState.metatable(streamHandleClass), DataBytes: scriptInvocationSizeBytes,
 	}
-	t.Return(handler, c.streamHandleObject.AsLuaValue())
+	t.Return(handler, in.streamHandleObject.AsLuaValue())
 }
 
 // resume runs the Lua script until it finishes or yields. The function push
 // supplies the values to pass to the script. The result waiting is true if the
 // script yielded to wait for more of the body. Any other yield is an error.
-func (c *invocation) resume(push func(*vm.Thread)) (waiting bool, err error) {
-	yielded, err := c.luaThread.Resume(c.luaState.script.timeLimit, push)
-	if yielded && (c.bodyStream == nil || c.bodyStream.scriptWaitsFor == awaitsNothing) {
+func (in *invocation) resume(push func(*vm.Thread)) (waiting bool, err error) {
+	yielded, err := in.luaThread.Resume(in.luaState.script.timeLimit, push)
+	if yielded && (in.bodyStream == nil || in.bodyStream.scriptWaitsFor == awaitsNothing) {
 		return false, errUnexpectedYield
 	}
 	return yielded, err
@@ -133,56 +133,56 @@ const scriptBytesExemptFromLimit = 4 << 10
 // applyScriptResult applies the script's changes or its error err to the
 // request, and returns the filter's action. waiting is true if the script is
 // suspended until more of the body arrives.
-func (c *invocation) applyScriptResult(err error, waiting bool) filter.Action {
+func (in *invocation) applyScriptResult(err error, waiting bool) filter.Action {
 	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
-		if reply := c.handleError(err); reply != nil {
-			return c.exchange.SendLocalReply(*reply)
+		if reply := in.handleError(err); reply != nil {
+			return in.exchange.SendLocalReply(*reply)
 		}
 	}
-	added := c.bytesAddedToRequest
-	if c.body != nil {
-		added -= c.body.replacementSize() // SetBody reserves it until it is forwarded
+	added := in.bytesAddedToRequest
+	if in.body != nil {
+		added -= in.body.replacementSize() // SetBody reserves it until it is forwarded
 	}
 	// While the script waits, its task accounts for this memory.
-	if added > scriptBytesExemptFromLimit && !waiting && !c.exchange.TryReserveMemory(added) {
-		return c.exchange.SendLocalReply(c.luaFilter.failureReply(vm.ErrMemoryLimit))
+	if added > scriptBytesExemptFromLimit && !waiting && !in.exchange.TryReserveMemory(added) {
+		return in.exchange.SendLocalReply(in.luaFilter.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
-		return c.abortAction
+		return in.abortAction
 	}
-	if b := c.body; b != nil && b.changedByScript {
-		c.exchange.SetBody(b.bytes)
-		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
+	if b := in.body; b != nil && b.changedByScript {
+		in.exchange.SetBody(b.bytes)
+		in.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
-	if c.headersChanged && !c.isResponse && c.luaFilter.clearRouteCache {
-		c.exchange.ClearRoute()
+	if in.headersChanged && !in.isResponse && in.luaFilter.clearRouteCache {
+		in.exchange.ClearRoute()
 	}
 	return filter.Continue
 }
 
-// clearRequestRefs sets the fields of c that refer to the finished request to
-// nil. A script can keep c alive by storing an object, such as its stream
+// clearRequestRefs sets the fields of in that refer to the finished request to
+// nil. A script can keep in alive by storing an object, such as its stream
 // handle, in a global variable. Without this cleanup, the request's memory
 // would stay alive too.
-func (c *invocation) clearRequestRefs() {
-	if c.body != nil {
-		c.body.bytes = nil
+func (in *invocation) clearRequestRefs() {
+	if in.body != nil {
+		in.body.bytes = nil
 	}
-	c.luaFilter, c.exchange, c.head, c.filterContext, c.luaThread = nil, nil, nil, nil, nil
-	c.bodyStream, c.pendingMetadata, c.metadataBytes = nil, nil, nil
+	in.luaFilter, in.exchange, in.head, in.filterContext, in.luaThread = nil, nil, nil, nil, nil
+	in.bodyStream, in.pendingMetadata, in.metadataBytes = nil, nil, nil
 }
 
 // chargeMemory accounts for n bytes that the script adds to the request.
-func (c *invocation) chargeMemory(t *vm.Thread, n int) {
+func (in *invocation) chargeMemory(t *vm.Thread, n int) {
 	t.CountGoMemoryAgainstLimit(n)
-	c.bytesAddedToRequest += n
+	in.bytesAddedToRequest += n
 }
 
 // handleError counts and logs a script's error. It returns a local reply if the
 // request must fail, and nil if the request continues.
-func (c *invocation) handleError(err error) *filter.Reply {
-	f := c.luaFilter
+func (in *invocation) handleError(err error) *filter.Reply {
+	f := in.luaFilter
 	if e, ok := errors.AsType[*vm.Error](err); ok && (e.AbortReason != nil || e.IsUnsupportedFeature) {
 		return new(f.failureReply(err))
 	}
@@ -190,10 +190,10 @@ func (c *invocation) handleError(err error) *filter.Reply {
 	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
 	reason := fmt.Sprintf("the Lua script %s failed: %.300s", f.displayName(), err)
 	record := func(x *filter.Exchange) { x.RecordFailOpen(failures.FilterFailed, reason) }
-	if p := c.pendingMetadata; p != nil {
+	if p := in.pendingMetadata; p != nil {
 		p.add(requestStateKey{isScriptError: true}, record)
 	} else {
-		record(c.exchange)
+		record(in.exchange)
 	}
 	return nil
 }
@@ -213,29 +213,29 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 	}
 }
 
-// checkScope returns c if it is the script invocation that the Lua thread t is
+// checkScope returns in if it is the script invocation that the Lua thread t is
 // running. Otherwise it raises the same Lua error as Envoy. This stops a script
 // from using an API object outside the invocation that created the object.
-func (c *invocation) checkScope(t *vm.Thread) *invocation {
-	if t.HostData() != c {
+func (in *invocation) checkScope(t *vm.Thread) *invocation {
+	if t.HostData() != in {
 		t.Errorf("object used outside of proper scope")
 	}
-	return c
+	return in
 }
 
 // checkHeadersUnsent raises a Lua error if the headers have already been
 // forwarded. action names the attempted operation in the error message.
-func (c *invocation) checkHeadersUnsent(t *vm.Thread, action string) {
-	if c.pendingMetadata != nil {
+func (in *invocation) checkHeadersUnsent(t *vm.Thread, action string) {
+	if in.pendingMetadata != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
 }
 
 // respondWithLocalReply implements handle:respond(headers, body).
 func respondWithLocalReply(t *vm.Thread) int {
-	c := selfInvocation(t)
-	c.checkHeadersUnsent(t, "call respond()")
-	if c.isResponse {
+	in := selfInvocation(t)
+	in.checkHeadersUnsent(t, "call respond()")
+	if in.isResponse {
 		t.Errorf("respond not currently supported in the response path")
 	}
 	r := filter.Reply{
@@ -252,7 +252,7 @@ func respondWithLocalReply(t *vm.Thread) int {
 	if r.Status < 200 || r.Status > 599 {
 		t.Errorf(":status must be between 200-599")
 	}
-	c.chargeMemory(t, size)
-	c.abortWith(c.exchange.SendLocalReply(r))
+	in.chargeMemory(t, size)
+	in.abortWith(in.exchange.SendLocalReply(r))
 	return 0
 }

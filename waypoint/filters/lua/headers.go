@@ -24,25 +24,25 @@ const headerOverheadBytes = 96
 // headers:get() operates on, and the script invocation that they belong to.
 func headersFromSelfArg(t *vm.Thread) (*invocation, callout.HeaderView) {
 	f := selfUserdata[*headerView](t)
-	c := f.call.checkScope(t)
-	h := callout.NewHeaderView(c.head)
+	in := f.call.checkScope(t)
+	h := callout.NewHeaderView(in.head)
 	if f.trailers != nil {
 		h = callout.HeaderView{Fields: f.trailers}
 	} else if f.isRequest {
-		h = callout.NewHeaderView(c.exchange.Request)
+		h = callout.NewHeaderView(in.exchange.Request)
 	}
-	return c, h
+	return in, h
 }
 
 // getHeadersForModification is like headersFromSelfArg, for methods that modify
 // the headers. It raises an error if the headers have already been forwarded.
 func getHeadersForModification(t *vm.Thread) (*invocation, callout.HeaderView) {
-	c, h := headersFromSelfArg(t)
+	in, h := headersFromSelfArg(t)
 	if h.Head != nil {
-		c.checkHeadersUnsent(t, "modify the headers")
-		c.headersChanged = true
+		in.checkHeadersUnsent(t, "modify the headers")
+		in.headersChanged = true
 	}
-	return c, h
+	return in, h
 }
 
 func headerNameArg(t *vm.Thread) string { return strings.ToLower(t.CheckString(2)) }
@@ -71,9 +71,9 @@ func headerMethods() vm.NativeFuncsByName {
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			c, h := getHeadersForModification(t)
+			in, h := getHeadersForModification(t)
 			name := headerNameArg(t)
-			c.changesLength = c.changesLength || name == "content-length"
+			in.changesLength = in.changesLength || name == "content-length"
 			h.Del(name)
 			return 0
 		},
@@ -88,13 +88,13 @@ func headerMethods() vm.NativeFuncsByName {
 // bypass the script's access checks. Envoy accepts the header and runs the rest
 // of the script.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := getHeadersForModification(t)
+	in, h := getHeadersForModification(t)
 	name, value := headerNameArg(t), t.CheckString(3)
-	c.changesLength = c.changesLength || name == "content-length"
+	in.changesLength = in.changesLength || name == "content-length"
 	if old, ok := h.Get(name, 0); ok && !add {
-		c.chargeMemory(t, max(len(value)-len(old), 0))
+		in.chargeMemory(t, max(len(value)-len(old), 0))
 	} else {
-		c.chargeMemory(t, headerOverheadBytes+len(name)+len(value))
+		in.chargeMemory(t, headerOverheadBytes+len(name)+len(value))
 	}
 	if strings.ContainsAny(value, "\r\n\x00") {
 		abortScriptf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
@@ -106,7 +106,7 @@ func setHeader(t *vm.Thread, add bool) int {
 		abortScriptf("invalid name or value of header %.100q", name)
 	case outcome == callout.SetHeaderProtected && name != "content-length":
 		// setBytes updates content-length.
-		c.luaFilter.warn("ignoring a connection-level header that a Lua script set", "header", name)
+		in.luaFilter.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
 	return 0
 }

@@ -180,12 +180,12 @@ func TestRequestsFlowWhileScriptRunsAway(t *testing.T) {
 			while h:headers():get("spin") and h:stats():gauge("stop"):value() == 0 do end
 			if h:headers():get("stop") then h:stats():gauge("stop"):set(1) end
 		end`)
-	p := f.defaultScript
-	p.timeLimit = time.Hour
-	p.slowCalls.runawayUntil.Store(time.Now().Add(time.Hour).UnixNano())
+	ls := f.defaultScript
+	ls.timeLimit = time.Hour
+	ls.slowCalls.runawayUntil.Store(time.Now().Add(time.Hour).UnixNano())
 	const extra = 3
 	statuses := make(chan int)
-	for range len(p.luaStates) - 1 + extra {
+	for range len(ls.luaStates) - 1 + extra {
 		go func() { statuses <- replyStatus(f, filtertest.New("GET", "/", "spin: 1")) }()
 	}
 	for range extra {
@@ -197,13 +197,13 @@ func TestRequestsFlowWhileScriptRunsAway(t *testing.T) {
 	if got := replyStatus(f, filtertest.New("GET", "/", "stop: 1")); got != 0 {
 		t.Errorf("an ordinary request got the reply %d, want none", got)
 	}
-	for range len(p.luaStates) - 1 {
+	for range len(ls.luaStates) - 1 {
 		if got := <-statuses; got != 0 {
 			t.Errorf("a slow call that finished got the reply %d, want none", got)
 		}
 	}
 	// The test times out if the spare states are never released.
-	for budget.HeldBytes() > int64(p.boundStates())*maxIdleLuaStateBytes {
+	for budget.HeldBytes() > int64(ls.boundStates())*maxIdleLuaStateBytes {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
@@ -215,18 +215,18 @@ func TestSlowCallsQueueUnlessScriptRunsAway(t *testing.T) {
 		function envoy_on_request(h)
 			while h:stats():gauge("stop"):value() == 0 do end
 		end`)
-	p := f.defaultScript
-	p.timeLimit = time.Hour
+	ls := f.defaultScript
+	ls.timeLimit = time.Hour
 	var requests sync.WaitGroup
 	var failed atomic.Int32
-	for range 2 * len(p.luaStates) {
+	for range 2 * len(ls.luaStates) {
 		requests.Go(func() {
 			if replyStatus(f, filtertest.New("GET", "/")) != 0 {
 				failed.Add(1)
 			}
 		})
 	}
-	for int(p.slowCalls.count.Load()) < len(p.luaStates)-1 {
+	for int(ls.slowCalls.count.Load()) < len(ls.luaStates)-1 {
 		time.Sleep(10 * time.Millisecond)
 	}
 	time.Sleep(10 * furtherSlowCallTime) // a call becomes slow in the last state

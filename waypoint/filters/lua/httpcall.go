@@ -50,8 +50,8 @@ type outboundCall struct {
 // httpCall implements handle:httpCall(cluster, headers, body, timeout,
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
-	c := selfInvocation(t)
-	o := &outboundCall{clusters: c.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: c.luaState.script}
+	in := selfInvocation(t)
+	o := &outboundCall{clusters: in.luaFilter.deps.Clusters, cluster: t.CheckString(2), script: in.luaState.script}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
 	}
@@ -61,18 +61,18 @@ func httpCall(t *vm.Thread) int {
 	t.ChargeScratch(len(body))
 	o.body = []byte(body)
 
-	c.exchange.InjectTrace(o.requestHead)
+	in.exchange.InjectTrace(o.requestHead)
 	o.requestHead.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
 		o.requestHead.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
-	} else if o.async || c.pendingMetadata != nil {
+	} else if o.async || in.pendingMetadata != nil {
 		o.timeout = fallbackCallTimeout
 	}
 	if o.async {
-		c.luaFilter.startAsyncHTTPCall(o, size+len(body))
+		in.luaFilter.startAsyncHTTPCall(o, size+len(body))
 		return 0
 	}
-	return o.sendAndWait(t, c)
+	return o.sendAndWait(t, in)
 }
 
 // readHeadersArg reads the headers of the outbound request from the script's
@@ -142,28 +142,28 @@ func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) 
 // sendAndWait sends the request and pushes the response's headers and body on
 // the Lua stack. As in Envoy, a call that fails gets a synthetic 503 or 504
 // response.
-func (o *outboundCall) sendAndWait(t *vm.Thread, c *invocation) int {
+func (o *outboundCall) sendAndWait(t *vm.Thread, in *invocation) int {
 	defer o.releaseMemory()
 	var head *message.Head
 	var body []byte
 	var err error
 	start := time.Now()
 	t.RunWithStateUnlocked(func() {
-		err = callout.CallExternalService(c.exchange, o.timeout, func(ctx context.Context) (err error) {
+		err = callout.CallExternalService(in.exchange, o.timeout, func(ctx context.Context) (err error) {
 			head, body, err = o.send(ctx)
 			return err
 		})
 	})
 	switch {
-	case errors.Is(err, callout.ErrAborted) && c.isResponse:
+	case errors.Is(err, callout.ErrAborted) && in.isResponse:
 		// The cause may be a timeout. The client must not get a response that
 		// the script has not finished processing.
-		c.abortWith(c.exchange.SendLocalReply(filter.Reply{
+		in.abortWith(in.exchange.SendLocalReply(filter.Reply{
 			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
 			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
 	case errors.Is(err, callout.ErrAborted):
-		c.abortWith(filter.Abandon)
+		in.abortWith(filter.Abandon)
 	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
 		vm.AbortScript(vm.ErrMemoryLimit)
 	case errors.Is(err, context.DeadlineExceeded):

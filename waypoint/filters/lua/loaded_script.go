@@ -80,41 +80,41 @@ func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	states := min(runtime.GOMAXPROCS(0), maxLuaStates)
-	p := &loadedScript{
+	ls := &loadedScript{
 		source: source, filterDeps: o, timeLimit: callTimeLimit,
 		memoryBudget: &memoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
 		luaStates: make([]lazyLuaState, states+spareStates),
 	}
-	p.slowCalls.cpus = make(chan struct{}, max(states-1, 1))
+	ls.slowCalls.cpus = make(chan struct{}, max(states-1, 1))
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&memoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
-		loadTimeLimit, p.recordUnsupportedFeature)
+	s, err := ls.newState(&memoryBudget{budget: o.MemoryBudget, checkLimitsWithoutReserving: true},
+		loadTimeLimit, ls.recordUnsupportedFeature)
 	if err != nil {
 		return nil, err
 	}
-	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
-	p.rewritesRequest, p.rewritesResponse = s.rewritesChunks(s.onRequest), s.rewritesChunks(s.onResponse)
-	runtime.AddCleanup(p, (*memoryBudget).releaseAll, p.memoryBudget)
-	return p, nil
+	ls.hasOnRequest, ls.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
+	ls.rewritesRequest, ls.rewritesResponse = s.rewritesChunks(s.onRequest), s.rewritesChunks(s.onResponse)
+	runtime.AddCleanup(ls, (*memoryBudget).releaseAll, ls.memoryBudget)
+	return ls, nil
 }
 
 // boundStates returns the number of states that connections are bound to.
-func (p *loadedScript) boundStates() int { return len(p.luaStates) - spareStates }
+func (ls *loadedScript) boundStates() int { return len(ls.luaStates) - spareStates }
 
 // lockLuaState locks and returns the Lua state that serves conn, or another one
 // while a slow call occupies that state.
-func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
+func (ls *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
-	home := &p.luaStates[maphash.Comparable(p.seedForPickingLuaState, conn.RemoteAddr)%uint64(p.boundStates())]
+	home := &ls.luaStates[maphash.Comparable(ls.seedForPickingLuaState, conn.RemoteAddr)%uint64(ls.boundStates())]
 	for {
-		s, slowCallDone, err := p.lockSlot(home)
+		s, slowCallDone, err := ls.lockSlot(home)
 		if slowCallDone == nil {
 			return s, err
 		}
 		// Try the spare states first. slices.Backward would copy their mutexes.
-		for i := len(p.luaStates) - 1; i >= 0; i-- {
-			s, _, err := p.lockSlot(&p.luaStates[i])
+		for i := len(ls.luaStates) - 1; i >= 0; i-- {
+			s, _, err := ls.lockSlot(&ls.luaStates[i])
 			if s != nil {
 				return s, nil
 			}
@@ -129,11 +129,11 @@ func (p *loadedScript) lockLuaState(conn *filter.Conn) (*scriptState, error) {
 // lockSlot locks and returns the state in slot, and creates it if necessary. If a
 // slow call occupies the state, lockSlot instead returns a channel that is closed
 // when that call ends.
-func (p *loadedScript) lockSlot(slot *lazyLuaState) (*scriptState, <-chan struct{}, error) {
+func (ls *loadedScript) lockSlot(slot *lazyLuaState) (*scriptState, <-chan struct{}, error) {
 	for {
 		s := slot.state.Load()
 		if s == nil {
-			if err := p.createLuaStateIfMissing(slot); err != nil {
+			if err := ls.createLuaStateIfMissing(slot); err != nil {
 				return nil, nil, err
 			}
 			continue
@@ -149,13 +149,13 @@ func (p *loadedScript) lockSlot(slot *lazyLuaState) (*scriptState, <-chan struct
 	}
 }
 
-func (p *loadedScript) createLuaStateIfMissing(slot *lazyLuaState) error {
+func (ls *loadedScript) createLuaStateIfMissing(slot *lazyLuaState) error {
 	slot.loadMu.Lock()
 	defer slot.loadMu.Unlock()
 	if slot.state.Load() != nil {
 		return nil
 	}
-	s, err := p.newState(p.memoryBudget, p.timeLimit, nil)
+	s, err := ls.newState(ls.memoryBudget, ls.timeLimit, nil)
 	slot.state.Store(s)
 	return err
 }
@@ -163,17 +163,17 @@ func (p *loadedScript) createLuaStateIfMissing(slot *lazyLuaState) error {
 // recordUnsupportedFeature checks whether r, a name that the Lua script uses,
 // refers to a feature that this proxy does not support. If so, it records a
 // warning for the unsupported-configuration report.
-func (p *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
+func (ls *loadedScript) recordUnsupportedFeature(r vm.UndeclaredReference) {
 	const maxNotes = 20
 	problem := r.UnsupportedMessage()
 	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {
 		problem = method + " is not supported: " + unsupportedMethods[method]
 	}
-	if problem == "" || len(p.warnings) == maxNotes {
+	if problem == "" || len(ls.warnings) == maxNotes {
 		return
 	}
-	if note := fmt.Sprintf("script line %d: %s", r.Line, problem); !slices.Contains(p.warnings, note) {
-		p.warnings = append(p.warnings, note)
+	if note := fmt.Sprintf("script line %d: %s", r.Line, problem); !slices.Contains(ls.warnings, note) {
+		ls.warnings = append(ls.warnings, note)
 	}
 }
 

@@ -20,43 +20,43 @@ type memoryBudget struct {
 // proxy has no memory limit.
 const defaultMemoryCapacity = 128 << 20
 
-func (a *memoryBudget) maxReservableBytes() int64 {
-	if a.budget == nil {
+func (b *memoryBudget) maxReservableBytes() int64 {
+	if b.budget == nil {
 		return defaultMemoryCapacity
 	}
-	return a.budget.MaxReservableBytes()
+	return b.budget.MaxReservableBytes()
 }
 
 // maxScriptBytes returns the memory limit for one Lua script, in bytes. The
 // limit is three quarters of the memory that all filters share, so that the
 // filters of other Services always have a quarter left.
-func (a *memoryBudget) maxScriptBytes() int64 { return a.maxReservableBytes() / 4 * 3 }
+func (b *memoryBudget) maxScriptBytes() int64 { return b.maxReservableBytes() / 4 * 3 }
 
 // maxGlobalsBytes returns how many bytes of global variables one Lua
 // interpreter may keep between requests. A script runs in several interpreters,
 // and states is their number. The limit is stricter than
 // [memoryBudget.maxScriptBytes], so that a script that leaks memory cannot
 // permanently starve other scripts.
-func (a *memoryBudget) maxGlobalsBytes(states int) int {
-	return max(int(a.maxReservableBytes())/2/states, 1<<20)
+func (b *memoryBudget) maxGlobalsBytes(states int) int {
+	return max(int(b.maxReservableBytes())/2/states, 1<<20)
 }
 
-func (a *memoryBudget) Reserve(n int) bool {
-	if a.reservedBytes.Add(int64(n)) > a.maxScriptBytes() ||
-		!a.checkLimitsWithoutReserving && !a.budget.TryReserve(int64(n)) {
-		a.reservedBytes.Add(-int64(n))
+func (b *memoryBudget) Reserve(n int) bool {
+	if b.reservedBytes.Add(int64(n)) > b.maxScriptBytes() ||
+		!b.checkLimitsWithoutReserving && !b.budget.TryReserve(int64(n)) {
+		b.reservedBytes.Add(-int64(n))
 		return false
 	}
 	return true
 }
 
-func (a *memoryBudget) Release(n int) {
-	a.reservedBytes.Add(-int64(n))
-	if !a.checkLimitsWithoutReserving {
-		a.budget.Release(int64(n))
+func (b *memoryBudget) Release(n int) {
+	b.reservedBytes.Add(-int64(n))
+	if !b.checkLimitsWithoutReserving {
+		b.budget.Release(int64(n))
 	}
 }
 
 // releaseAll returns all reserved memory to the budget. It is called when the
 // configuration no longer uses the script.
-func (a *memoryBudget) releaseAll() { a.Release(int(a.reservedBytes.Load())) }
+func (b *memoryBudget) releaseAll() { b.Release(int(b.reservedBytes.Load())) }

@@ -264,10 +264,10 @@ type fakeCallbacksWithBlockingRead struct {
 	readStarted, unblockRead chan struct{}
 }
 
-func (l *fakeCallbacksWithBlockingRead) ReadBody(limit int) ([]byte, bool, error) {
-	close(l.readStarted)
-	<-l.unblockRead
-	return l.FakeCallbacks.ReadBody(limit)
+func (r *fakeCallbacksWithBlockingRead) ReadBody(limit int) ([]byte, bool, error) {
+	close(r.readStarted)
+	<-r.unblockRead
+	return r.FakeCallbacks.ReadBody(limit)
 }
 
 // TestWaitingRequestDoesNotBlockLuaState tests two requests on one connection,

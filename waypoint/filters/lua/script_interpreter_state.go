@@ -23,10 +23,10 @@ type scriptState struct {
 }
 
 // newState creates a Lua state and runs the script's top-level code in it.
-func (p *loadedScript) newState(
+func (ls *loadedScript) newState(
 	memory *memoryBudget, limit time.Duration, observe func(vm.UndeclaredReference),
 ) (*scriptState, error) {
-	s := &scriptState{State: vm.New(memory), script: p}
+	s := &scriptState{State: vm.New(memory), script: ls}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
 	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
@@ -34,7 +34,7 @@ func (p *loadedScript) newState(
 	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
 
 	task := s.startLuaThread(nil)
-	yielded, err := task.Resume(limit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	yielded, err := task.Resume(limit, func(t *vm.Thread) { t.Push(t.Load("script", ls.source, observe)) })
 	if yielded {
 		err = errUnexpectedYield
 	}
@@ -47,7 +47,7 @@ func (p *loadedScript) newState(
 		s.Close()
 		return nil, err
 	}
-	s.lock.script = p
+	s.lock.script = ls
 	s.Locker, s.OnTick = &s.lock, s.lock.onTick
 	return s, nil
 }
@@ -72,9 +72,9 @@ func (s *scriptState) retainGlobal(name string) vm.Value {
 	return v
 }
 
-func (s *scriptState) startLuaThread(c *invocation) *vm.Thread {
+func (s *scriptState) startLuaThread(in *invocation) *vm.Thread {
 	s.openThreadCount++
-	return s.NewRootThread(c)
+	return s.NewRootThread(in)
 }
 
 // closeLuaThread closes the Lua coroutine that ran one invocation of the
@@ -83,8 +83,8 @@ func (s *scriptState) startLuaThread(c *invocation) *vm.Thread {
 // the interpreter s accepts no further invocations.
 func (s *scriptState) closeLuaThread(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseRootThread(task)
-	p := s.script
-	if limit := p.memoryBudget.maxGlobalsBytes(p.boundStates()); !s.closing && s.GlobalsExceedBytes(limit) {
+	ls := s.script
+	if limit := ls.memoryBudget.maxGlobalsBytes(ls.boundStates()); !s.closing && s.GlobalsExceedBytes(limit) {
 		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
@@ -113,8 +113,8 @@ func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
 	}
 	t.ChargeScratch(3 * len(text)) // for formatting
 	name := canonicalFilterName
-	if c := t.HostData().(*invocation); c != nil {
-		name = c.luaFilter.Name()
+	if in := t.HostData().(*invocation); in != nil {
+		name = in.luaFilter.Name()
 	}
 	log.Log(context.Background(), level, "script log: "+text, "filter", name)
 }

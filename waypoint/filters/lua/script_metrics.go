@@ -44,17 +44,17 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 		}
 		return r
 	}, name)
-	p := runningScriptCall(t).luaState.script
+	ls := runningScriptCall(t).luaState.script
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch isGauge, known := s.isGaugeByName[name]; {
 	case known && isGauge != gauge:
 		abortScriptf("statistic %.100q already exists with another type", name)
-	case !known && p.metricsMemoryBytes+len(name)+statOverheadBytes > maxStatBytes:
+	case !known && ls.metricsMemoryBytes+len(name)+statOverheadBytes > maxStatBytes:
 		vm.AbortScript(errTooManyStats)
 	case !known:
 		s.isGaugeByName[strings.Clone(name)] = gauge
-		p.metricsMemoryBytes += len(name) + statOverheadBytes
+		ls.metricsMemoryBytes += len(name) + statOverheadBytes
 	}
 	return "http.lua." + name
 }

@@ -105,9 +105,9 @@ func (l *stateLock) onTick(used, limit time.Duration) {
 }
 
 // retireSpareStates releases the spare states unless a call is slow.
-func (p *loadedScript) retireSpareStates() {
-	for i := p.boundStates(); i < len(p.luaStates) && p.slowCalls.count.Load() == 0; i++ {
-		if s := p.luaStates[i].state.Load(); s != nil {
+func (ls *loadedScript) retireSpareStates() {
+	for i := ls.boundStates(); i < len(ls.luaStates) && ls.slowCalls.count.Load() == 0; i++ {
+		if s := ls.luaStates[i].state.Load(); s != nil {
 			s.Lock()
 			s.closing = true
 			s.freeIfUnused()

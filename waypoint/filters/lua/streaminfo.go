@@ -40,10 +40,10 @@ func dynamicMetadataMethods() vm.NativeFuncsByName {
 				selfInvocation(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			c, namespace, key := selfInvocation(t), t.CheckString(2), t.CheckString(3)
+			in, namespace, key := selfInvocation(t), t.CheckString(2), t.CheckString(3)
 			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
-			c.setEntry(t, requestStateKey{namespace: namespace, key: key},
+			in.setEntry(t, requestStateKey{namespace: namespace, key: key},
 				converter.resultBytes, func(x *filter.Exchange) {
 					x.Metadata.Set(namespace, key, v)
 				})
@@ -97,8 +97,8 @@ func streamInfoMethods() vm.NativeFuncsByName {
 func filterStateMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"get": func(t *vm.Thread) int {
-			c := selfInvocation(t)
-			v, ok := c.exchange.FilterState(t.CheckString(2))
+			in := selfInvocation(t)
+			v, ok := in.exchange.FilterState(t.CheckString(2))
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
@@ -124,8 +124,8 @@ func connectionMethods() vm.NativeFuncsByName {
 func connectionInfoMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"dynamicMetadata": func(t *vm.Thread) int {
-			c := selfInvocation(t)
-			return c.pushObject(t, metadataClass, metadataToStruct(&c.exchange.Conn.Metadata))
+			in := selfInvocation(t)
+			return in.pushObject(t, metadataClass, metadataToStruct(&in.exchange.Conn.Metadata))
 		},
 		"dynamicTypedMetadata": noopMethod,
 	}

@@ -22,12 +22,12 @@ type bodyStreamCallbacks struct {
 	traceHeaders header.Fields
 }
 
-func (d *bodyStreamCallbacks) Route() (any, string) { return d.matchedRoute, d.cluster }
+func (c *bodyStreamCallbacks) Route() (any, string) { return c.matchedRoute, c.cluster }
 func (*bodyStreamCallbacks) ClearRoute()            {}
 func (*bodyStreamCallbacks) OnAbort(func()) bool    { return true }
 
-func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
-	for name, value := range d.traceHeaders.Lines {
+func (c *bodyStreamCallbacks) InjectTrace(request *message.Head) {
+	for name, value := range c.traceHeaders.Lines {
 		request.Fields.SetByName(name, value)
 	}
 }
@@ -35,8 +35,8 @@ func (d *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 // detachFromRequest replaces the script invocation's [filter.Exchange] and
 // headers with copies, so that the script can keep running outside the
 // request's goroutine.
-func (c *invocation) detachFromRequest() {
-	x, d, traced := c.exchange, &bodyStreamCallbacks{}, &message.Head{}
+func (in *invocation) detachFromRequest() {
+	x, d, traced := in.exchange, &bodyStreamCallbacks{}, &message.Head{}
 	d.matchedRoute, d.cluster = x.Route()
 	x.InjectTrace(traced)
 	d.traceHeaders = traced.Fields
@@ -50,16 +50,16 @@ func (c *invocation) detachFromRequest() {
 		return true
 	})
 	head := &message.Head{}
-	head.CopyFrom(c.head)
+	head.CopyFrom(in.head)
 
-	c.pendingMetadata, _ = x.PrivateData(c.luaFilter).(*pendingMetadata)
-	if c.pendingMetadata == nil {
-		c.pendingMetadata = &pendingMetadata{
+	in.pendingMetadata, _ = x.PrivateData(in.luaFilter).(*pendingMetadata)
+	if in.pendingMetadata == nil {
+		in.pendingMetadata = &pendingMetadata{
 			changes: map[requestStateKey]func(*filter.Exchange){},
 		}
-		x.SetPrivateData(c.luaFilter, c.pendingMetadata)
+		x.SetPrivateData(in.luaFilter, in.pendingMetadata)
 	}
-	c.exchange, c.head = clone, head
+	in.exchange, in.head = clone, head
 }
 
 // A requestStateKey identifies an entry of the dynamic metadata or of the
@@ -86,16 +86,16 @@ type pendingMetadata struct {
 //
 // While a body is streaming, the script works on a copy of the request's state.
 // In that case apply is also queued, to run later on the real request.
-func (c *invocation) setEntry(t *vm.Thread, key requestStateKey, size int, apply func(*filter.Exchange)) {
+func (in *invocation) setEntry(t *vm.Thread, key requestStateKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	c.chargeMemory(t, size-c.metadataBytes[key])
-	if c.metadataBytes == nil {
-		c.metadataBytes = map[requestStateKey]int{}
+	in.chargeMemory(t, size-in.metadataBytes[key])
+	if in.metadataBytes == nil {
+		in.metadataBytes = map[requestStateKey]int{}
 	}
-	c.metadataBytes[key] = size
-	apply(c.exchange)
-	if p := c.pendingMetadata; p != nil {
+	in.metadataBytes[key] = size
+	apply(in.exchange)
+	if p := in.pendingMetadata; p != nil {
 		p.add(key, apply)
 	}
 }

@@ -125,23 +125,23 @@ type baggageCache struct {
 // keys, so the whole cache is cleared when it exceeds the limit.
 const maxCacheBytes = 2 << 20
 
-func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
-	p.mu.RLock()
-	peer, ok := p.peers[baggage]
-	p.mu.RUnlock()
+func (c *baggageCache) lookup(baggage string) *telemetry.Peer {
+	c.mu.RLock()
+	peer, ok := c.peers[baggage]
+	c.mu.RUnlock()
 	if ok {
 		return peer
 	}
 	baggage = strings.Clone(baggage) // do not retain the request's header buffer
 	peer = ParseBaggage(baggage)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if existing, ok := p.peers[baggage]; ok {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if existing, ok := c.peers[baggage]; ok {
 		return existing
 	}
-	if p.totalKeyBytes += len(baggage); p.peers == nil || p.totalKeyBytes > maxCacheBytes {
-		p.peers, p.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
+	if c.totalKeyBytes += len(baggage); c.peers == nil || c.totalKeyBytes > maxCacheBytes {
+		c.peers, c.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
 	}
-	p.peers[baggage] = peer
+	c.peers[baggage] = peer
 	return peer
 }

@@ -169,37 +169,37 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.enabledFraction.ShouldSampleRequest() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
-	q := f.buildQuery(x, false)
-	if q.hasSkippedLimits {
+	r := f.buildQuery(x, false)
+	if r.hasSkippedLimits {
 		x.SetPrivateData(f, &requestState{applyOnEnd: true})
 	}
-	if len(q.descriptors) == 0 {
+	if len(r.descriptors) == 0 {
 		return filter.Continue
 	}
-	a, err := f.callService(x, q.toProto(x))
+	a, err := f.callService(x, r.toProto(x))
 	if errors.Is(err, callout.ErrAborted) {
 		x.SetPrivateData(f, nil)
 		return filter.Abandon
 	}
 	f.recordCallResult(err)
 	if err != nil {
-		f.incCounter("error", q.upstreamCluster)
+		f.incCounter("error", r.upstreamCluster)
 		if f.failureModeDeny.ShouldSampleRequest() {
 			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error",
 				ResponseFlag: telemetry.FlagRateLimitServiceError,
 				Cause:        failures.RateLimitService, Reason: err.Error()})
 		}
-		f.incCounter("failure_mode_allowed", q.upstreamCluster)
+		f.incCounter("failure_mode_allowed", r.upstreamCluster)
 		x.RecordFailOpen(failures.RateLimitService, "the rate limit service failed: "+err.Error())
 		return filter.Continue
 	}
 	x.Metadata.Merge(f.metadataNamespace, a.GetDynamicMetadata())
 	overLimit := a.GetOverallCode() == servicev3.RateLimitResponse_OVER_LIMIT
-	headers := f.headersToAdd(a, q.descriptors, overLimit)
+	headers := f.headersToAdd(a, r.descriptors, overLimit)
 	if !overLimit {
-		f.incCounter("ok", q.upstreamCluster)
+		f.incCounter("ok", r.upstreamCluster)
 	} else {
-		f.incCounter("over_limit", q.upstreamCluster)
+		f.incCounter("over_limit", r.upstreamCluster)
 		if f.enforcedFraction.ShouldSampleRequest() {
 			return f.replyOverLimit(x, a, headers)
 		}
@@ -210,7 +210,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		}
 	}
 	if len(headers) > 0 {
-		x.SetPrivateData(f, &requestState{headers, q.hasSkippedLimits})
+		x.SetPrivateData(f, &requestState{headers, r.hasSkippedLimits})
 	}
 	return filter.Continue
 }

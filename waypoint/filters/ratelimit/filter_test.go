@@ -117,7 +117,7 @@ type rateLimitFixture struct {
 const filterName = "envoy.filters.http.ratelimit"
 
 func newFixture(t *testing.T) *rateLimitFixture {
-	w := &rateLimitFixture{
+	f := &rateLimitFixture{
 		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, callReceived: make(chan struct{}, 100)},
 		stats: metrics.NewStats(),
 	}
@@ -126,7 +126,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	servicev3.RegisterRateLimitServiceServer(server, w.service)
+	servicev3.RegisterRateLimitServiceServer(server, f.service)
 	go func() { _ = server.Serve(l) }() // returns when Stop is called
 	t.Cleanup(server.Stop)
 
@@ -150,20 +150,20 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		"closed":                     to("closed", testutil.ClosedAddress(t), compiled.UpstreamHTTP2),
 		"shop":                       to("shop", testutil.ClosedAddress(t), compiled.UpstreamHTTP1),
 	}})
-	w.compiler = NewHTTPCompiler(deps.Deps{
-		Stats: w.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
+	f.compiler = NewHTTPCompiler(deps.Deps{
+		Stats: f.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
 	})
-	return w
+	return f
 }
 
 // buildFilter returns a filter that calls the service in the named cluster. Its
 // timeout is long, so that the tests do not depend on timing.
-func (w *rateLimitFixture) buildFilter(cluster, config string) filter.HTTPFilter {
-	w.t.Helper()
+func (f *rateLimitFixture) buildFilter(cluster, config string) filter.HTTPFilter {
+	f.t.Helper()
 	if config != "" {
 		config = "," + config
 	}
-	return MustCompile(w.t, w.compiler, filterName, ParseJSON(w.t, &limitv3.RateLimit{},
+	return MustCompile(f.t, f.compiler, filterName, ParseJSON(f.t, &limitv3.RateLimit{},
 		`{"domain":"shop","timeout":"60s","rate_limit_service":{"transport_api_version":"V3",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+
 			`"},"initial_metadata":[{"key":"X-Token","value":"t"}]}}`+config+`}`))
@@ -172,14 +172,14 @@ func (w *rateLimitFixture) buildFilter(cluster, config string) filter.HTTPFilter
 const serviceCluster = "outbound|8081||limits.shop"
 
 // newRequest returns a request whose route has the given rate_limits.
-func (w *rateLimitFixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
-	w.t.Helper()
-	rc := ParseJSON(w.t, &routev3.RouteConfiguration{},
+func (f *rateLimitFixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
+	f.t.Helper()
+	rc := ParseJSON(f.t, &routev3.RouteConfiguration{},
 		`{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
 		"routes":[{"match":{"prefix":"/"},"route":{"cluster":"shop","rate_limits":`+rateLimits+`}}]}]}`)
 	routes, notes, err := route.Compile(rc, route.Options{NodeCluster: "waypoint.shop"})
 	if err != nil || len(notes) > 0 {
-		w.t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
+		f.t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	x := New("GET", "/", headers...)
 	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
@@ -207,11 +207,11 @@ func runFilter(f filter.HTTPFilter, x *filter.Exchange) (*filter.Reply, string) 
 	return r, strings.Join(list, " ")
 }
 
-func (w *rateLimitFixture) expectCounters(want map[string]uint64) {
-	w.t.Helper()
+func (f *rateLimitFixture) expectCounters(want map[string]uint64) {
+	f.t.Helper()
 	for name, n := range want {
-		if got, _ := w.stats.Lookup("cluster.shop.ratelimit." + name); got != n {
-			w.t.Errorf("%s is %d, want %d", name, got, n)
+		if got, _ := f.stats.Lookup("cluster.shop.ratelimit." + name); got != n {
+			f.t.Errorf("%s is %d, want %d", name, got, n)
 		}
 	}
 }
@@ -259,9 +259,9 @@ const overLimitResponse = `{"overall_code":"OVER_LIMIT","raw_body":"c2xvd2Vy","r
 	{"code":"OVER_LIMIT","current_limit":{"requests_per_unit":10,"unit":"SECOND","name":"per user"},"duration_until_reset":"0.5s"}]}`
 
 func TestRequestOverLimitIsRejected(t *testing.T) {
-	w := newFixture(t)
-	w.service.setResponse(overLimitResponse)
-	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
+	f := newFixture(t)
+	f.service.setResponse(overLimitResponse)
+	r, headers := runFilter(f.buildFilter(serviceCluster, ""), f.newRequest(perUserLimits, "x-user: joe"))
 	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" ||
 		r.ResponseFlag != telemetry.FlagRateLimited {
 		t.Fatalf(`reply = %+v, want 429 "slower" with request_rate_limited and the RL flag`, r)
@@ -269,65 +269,65 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	if headers != "content-type text/x x-envoy-ratelimited true" {
 		t.Errorf("reply headers = %q, want content-type text/x and x-envoy-ratelimited true", headers)
 	}
-	w.expectCounters(map[string]uint64{"over_limit": 1})
+	f.expectCounters(map[string]uint64{"over_limit": 1})
 
-	r, headers = runFilter(w.buildFilter(serviceCluster,
+	r, headers = runFilter(f.buildFilter(serviceCluster,
 		`"rate_limited_status":{"code":503},"rate_limited_as_resource_exhausted":true,"disable_x_envoy_ratelimited_header":true,
 		"enable_x_ratelimit_headers":"DRAFT_VERSION_03","stat_prefix":"mine","response_headers_to_add":[{"header":{"key":"x-why","value":"%REQ(x-user)%"}}]`),
-		w.newRequest(perUserLimits, "x-user: joe"))
+		f.newRequest(perUserLimits, "x-user: joe"))
 	if code, _ := r.GRPCStatus.Code(); r.Status != 503 || code != 8 {
 		t.Errorf("reply = %+v, want 503 with gRPC status 8", r)
 	}
 	if want := `content-type text/x x-ratelimit-limit 10, 100;w=3600, 10;w=1;name="per user" x-ratelimit-remaining 0 x-ratelimit-reset 0 x-why joe`; headers != want {
 		t.Errorf("headers %s\nwant    %s", headers, want)
 	}
-	w.expectCounters(map[string]uint64{"mine.over_limit": 1})
+	f.expectCounters(map[string]uint64{"mine.over_limit": 1})
 
-	if r, headers = runFilter(w.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
-		w.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
+	if r, headers = runFilter(f.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
+		f.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
 		t.Errorf("reply headers = %q, want retry-after 1 last", headers)
 	}
-	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
-		w.newRequest(perUserLimits, "x-user: joe")); r != nil ||
+	if r, headers = runFilter(f.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
+		f.newRequest(perUserLimits, "x-user: joe")); r != nil ||
 		!strings.Contains(headers, "x-envoy-ratelimited true") {
 		t.Errorf("reply and headers when not enforced = %+v, %s, want no reply and x-envoy-ratelimited", r, headers)
 	}
-	n := w.service.requestCount()
-	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
-		w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
+	n := f.service.requestCount()
+	if r, _ = runFilter(f.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
+		f.newRequest(perUserLimits, "x-user: joe")); r != nil || f.service.requestCount() != n {
 		t.Errorf("reply when not enabled = %+v, want none and no call", r)
 	}
-	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`),
-		w.newRequest(perUserLimits, "x-user: joe")); r != nil {
+	if r, _ = runFilter(f.buildFilter(serviceCluster, `"request_type":"internal"`),
+		f.newRequest(perUserLimits, "x-user: joe")); r != nil {
 		t.Errorf("reply with request_type internal = %+v, want none", r)
 	}
 }
 
 func TestServiceErrorFollowsFailureMode(t *testing.T) {
-	w := newFixture(t)
-	w.service.mutateUnderLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
+	f := newFixture(t)
+	f.service.mutateUnderLock(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
 	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
-		x := w.newRequest(perUserLimits, "x-user: joe")
-		if r, _ := runFilter(w.buildFilter(to, ""), x); r != nil || x.Record.Tolerated == nil {
+		x := f.newRequest(perUserLimits, "x-user: joe")
+		if r, _ := runFilter(f.buildFilter(to, ""), x); r != nil || x.Record.Tolerated == nil {
 			t.Errorf("%s: reply %+v, tolerated failure %+v; want only the latter", to, r, x.Record.Tolerated)
 		}
-		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`),
-			w.newRequest(perUserLimits, "x-user: joe"))
+		r, headers := runFilter(f.buildFilter(to, `"failure_mode_deny":true`),
+			f.newRequest(perUserLimits, "x-user: joe"))
 		if r == nil || r.Status != 500 || r.Body != "" || headers != "" ||
 			r.Details != "rate_limiter_error" ||
 			r.ResponseFlag != telemetry.FlagRateLimitServiceError {
 			t.Errorf("%s: reply = %+v %s, want an empty 500 with rate_limiter_error and the RLSE flag", to, r, headers)
 		}
 	}
-	w.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
-	if r, _ := runFilter(w.buildFilter(serviceCluster,
+	f.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
+	if r, _ := runFilter(f.buildFilter(serviceCluster,
 		`"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`),
-		w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
+		f.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
 		t.Errorf("reply = %+v, want 503", r)
 	}
 	// After the service recovers, the next request calls it immediately.
-	w.service.setResponse(overLimitResponse)
-	if r, _ := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe")); r == nil {
+	f.service.setResponse(overLimitResponse)
+	if r, _ := runFilter(f.buildFilter(serviceCluster, ""), f.newRequest(perUserLimits, "x-user: joe")); r == nil {
 		t.Error("the request was allowed, want it limited")
 	}
 }
@@ -361,7 +361,7 @@ func TestClientDisconnectsDuringCall(t *testing.T) {
 }
 
 func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	const filterLimits, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`,
 		`[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
 	for _, c := range []struct{ filter, route, limits, want string }{
@@ -373,17 +373,17 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 		{filterLimits, ``, staged, "shop generic_key=filter"},
 		{filterLimits, `{"rate_limits":[{"actions":[{"remote_address":{}}]}]}`, staged, "shop remote_address=10.0.0.1"},
 	} {
-		w.service.mutateUnderLock(func(s *fakeService) { s.requests = nil })
-		x := w.newRequest(c.limits)
+		f.service.mutateUnderLock(func(s *fakeService) { s.requests = nil })
+		x := f.newRequest(c.limits)
 		if c.route != "" {
-			r, err := w.compiler.NewPerRouteConfig(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
+			r, err := f.compiler.NewPerRouteConfig(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
 			SetPerRouteConfig(x, r)
 		}
-		_, _ = runFilter(w.buildFilter(serviceCluster, c.filter), x)
-		if got := w.service.lastRequest(); got != c.want {
+		_, _ = runFilter(f.buildFilter(serviceCluster, c.filter), x)
+		if got := f.service.lastRequest(); got != c.want {
 			t.Errorf("%+v: rate limit request = %q, want %q", c, got, c.want)
 		}
 	}
@@ -412,7 +412,7 @@ func TestApplyOnStreamDoneCallsServiceAfterRequest(t *testing.T) {
 }
 
 func TestInvalidConfigIsRejected(t *testing.T) {
-	w := newFixture(t)
+	f := newFixture(t)
 	for config, want := range map[string]string{
 		`"rate_limit_service":{"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"x"}}}`: "rate_limit_service.grpc_service.google_grpc",
 		`"rate_limit_service":{"grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                                                         "transport_api_version",
@@ -421,7 +421,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		if !strings.Contains(config, "domain") {
 			config += `,"domain":"x"`
 		}
-		if _, err := w.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil ||
+		if _, err := f.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil ||
 			!strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want %q", config, err, want)
 		}

@@ -62,7 +62,7 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServi
 	return q
 }
 
-func (q *rateLimitServiceRequest) addDescriptors(
+func (r *rateLimitServiceRequest) addDescriptors(
 	limits []route.RateLimit, stage uint32, x *filter.Exchange, done bool,
 ) {
 	for i := range limits {
@@ -71,23 +71,23 @@ func (q *rateLimitServiceRequest) addDescriptors(
 			continue
 		}
 		if l.OnStreamDone != done {
-			q.hasSkippedLimits = true
+			r.hasSkippedLimits = true
 			continue
 		}
-		q.descriptors = l.AppendDescriptor(q.descriptors, x)
+		r.descriptors = l.AppendDescriptor(r.descriptors, x)
 	}
 }
 
-// toProto returns q as a request message for the rate limit service.
-func (q *rateLimitServiceRequest) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
-	m := &servicev3.RateLimitRequest{Domain: q.domain}
+// toProto returns r as a request message for the rate limit service.
+func (r *rateLimitServiceRequest) toProto(x *filter.Exchange) *servicev3.RateLimitRequest {
+	m := &servicev3.RateLimitRequest{Domain: r.domain}
 	if v, ok := x.FilterState(hitsAddendKey); ok {
 		if n, err := strconv.ParseUint(v, 10, 32); err == nil {
 			m.HitsAddend = uint32(n)
 		}
 	}
-	for i := range q.descriptors {
-		d := &q.descriptors[i]
+	for i := range r.descriptors {
+		d := &r.descriptors[i]
 		out := &ratelimitv3.RateLimitDescriptor{IsNegativeHits: d.NegativeHits}
 		for _, e := range d.Entries {
 			out.Entries = append(out.Entries,

@@ -30,14 +30,14 @@ type auditLine struct {
 
 // writeAuditLine writes the decision d of the named filter to w as one line of
 // JSON. shadow specifies whether shadow rules made the decision.
-func writeAuditLine(w io.Writer, name string, q *requestAttributes, d *authz.Decision, shadow bool) {
-	r := &q.authzRequest
+func writeAuditLine(w io.Writer, name string, a *requestAttributes, d *authz.Decision, shadow bool) {
+	r := &a.authzRequest
 	line := auditLine{
 		Timestamp: time.Now().UTC(), FilterName: name, MatchedRule: d.Policy, Authorized: d.Allowed,
 		IsShadowDecision: shadow,
 		Method:           r.Method, Authority: r.Authority, Path: pathWithoutQuery(r.Path),
 	}
-	line.Principal, _ = q.FilterState(authz.PeerPrincipal)
+	line.Principal, _ = a.FilterState(authz.PeerPrincipal)
 	if line.Principal == "" && r.Peer != nil && len(r.Peer.URISANs) > 0 {
 		line.Principal = r.Peer.URISANs[0]
 	}

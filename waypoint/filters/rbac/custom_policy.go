@@ -21,46 +21,46 @@ const extAuthzStatPrefix = "istio_ext_authz_"
 //
 // Call NewExtAuthzDecision once per policy and decision, and reuse the result.
 func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics.Decisions) *DecisionTelemetry {
-	v := &DecisionTelemetry{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
+	t := &DecisionTelemetry{Verdict: base, dryRun: dryRun, counter: &metrics.Counter{}}
 	if decisions == nil {
-		return v
+		return t
 	}
 	counters, release := decisions.Use([]metrics.DecisionLabels{
-		{Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun},
+		{Policy: t.Policy, Action: t.Action, Allowed: t.Allowed, DryRun: dryRun},
 	})
-	v.counter = counters[0]
-	runtime.AddCleanup(v, func(release func()) { release() }, release)
-	return v
+	t.counter = counters[0]
+	runtime.AddCleanup(t, func(release func()) { release() }, release)
+	return t
 }
 
-// RecordRequest reports the authorization outcome v for the request x. It
+// RecordRequest reports the authorization outcome t for the request x. It
 // increments the decision metric, logs a denial, and stores the outcome in the
 // request's telemetry record. A dry-run outcome is not stored there, because
 // that record describes only enforced decisions.
-func (d *DenialLogger) RecordRequest(x *filter.Exchange, v *DecisionTelemetry, reason string) {
-	if v.record(&x.Record.Authz, reason); !v.Allowed {
-		q := newHTTPRequestAttributes(x)
-		defer q.release()
-		d.logDenial(q, v, reason, nil)
+func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, reason string) {
+	if t.record(&x.Record.Authz, reason); !t.Allowed {
+		a := newHTTPRequestAttributes(x)
+		defer a.release()
+		d.logDenial(a, t, reason, nil)
 	}
 }
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
-func (d *DenialLogger) RecordConn(c *filter.Conn, v *DecisionTelemetry, reason string) {
-	if v.record(&c.Authz, reason); !v.Allowed {
-		q := newConnQuery(c)
-		defer q.release()
-		d.logDenial(q, v, reason, nil)
+func (d *DenialLogger) RecordConn(c *filter.Conn, t *DecisionTelemetry, reason string) {
+	if t.record(&c.Authz, reason); !t.Allowed {
+		a := newConnQuery(c)
+		defer a.release()
+		d.logDenial(a, t, reason, nil)
 	}
 }
 
-// record reports that the authorization decision v was made for a request or
-// connection. It increments the decision's counter. Unless v is a dry run, it
-// also stores v and reason in the given [telemetry.Authz], for access logs and
+// record reports that the authorization decision t was made for a request or
+// connection. It increments the decision's counter. Unless t is a dry run, it
+// also stores t and reason in the given [telemetry.Authz], for access logs and
 // metrics.
-func (v *DecisionTelemetry) record(to *telemetry.Authz, reason string) {
-	v.counter.Inc()
-	if !v.dryRun {
-		*to = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}
+func (t *DecisionTelemetry) record(to *telemetry.Authz, reason string) {
+	t.counter.Inc()
+	if !t.dryRun {
+		*to = telemetry.Authz{Verdict: &t.Verdict, Detail: reason}
 	}
 }

@@ -52,16 +52,16 @@ func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 		for subject, requestAttrs := range map[string]string{
 			"request": `request="GET /" host=shop.example `, "connection": "",
 		} {
-			l, x := newDenialRecorder(), New("GET", "/")
+			r, x := newDenialRecorder(), New("GET", "/")
 			v := rbac.NewExtAuthzDecision(telemetry.Verdict{
 				Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed,
 			},
-				c.dryRun, l.DecisionMetrics)
+				c.dryRun, r.DecisionMetrics)
 			a := &x.Record.Authz
 			if subject == "request" {
-				l.DenialLogger.RecordRequest(x, v, c.reason)
+				r.DenialLogger.RecordRequest(x, v, c.reason)
 			} else {
-				l.DenialLogger.RecordConn(x.Conn, v, c.reason)
+				r.DenialLogger.RecordConn(x.Conn, v, c.reason)
 				a = &x.Conn.Authz
 			}
 			record, line := "", ""
@@ -71,7 +71,7 @@ func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 			if record != c.record {
 				t.Errorf("%s: record %q, want %q", subject, record, c.record)
 			}
-			if got, want := formatDecisionMetrics(l.DecisionMetrics), "shop/opa CUSTOM "+c.series+" 1"; got != want {
+			if got, want := formatDecisionMetrics(r.DecisionMetrics), "shop/opa CUSTOM "+c.series+" 1"; got != want {
 				t.Errorf("%s: series %q, want %q", subject, got, want)
 			}
 			if c.message != "" {
@@ -79,7 +79,7 @@ func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 					`level=INFO msg="%s %s" %ssource=%s policy=shop/opa reason=%q destination=10.96.0.10:80`, subject,
 					c.message, requestAttrs, Principal, c.logged)
 			}
-			if got := strings.Join(l.flushLines(t), "\n"); got != line {
+			if got := strings.Join(r.flushLines(t), "\n"); got != line {
 				t.Errorf("log\n%s\nwant\n%s", got, line)
 			}
 		}
@@ -108,13 +108,13 @@ func TestDistinctDenialsGetSeparateLogLines(t *testing.T) {
 		{"0", "GET", "/b", "it says no"}:       2,
 		{"0", "GET", "/a", "it is away"}:       2,
 	} {
-		l := newDenialRecorder()
+		r := newDenialRecorder()
 		for _, d := range []denial{first, second} {
 			v := rbac.NewExtAuthzDecision(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"},
-				false, l.DecisionMetrics)
-			l.DenialLogger.RecordRequest(New(d.method, d.path), v, d.reason)
+				false, r.DecisionMetrics)
+			r.DenialLogger.RecordRequest(New(d.method, d.path), v, d.reason)
 		}
-		if lines := l.flushLines(t); len(lines) != want {
+		if lines := r.flushLines(t); len(lines) != want {
 			t.Errorf("%v: lines %q, want %d", second, lines, want)
 		}
 	}
@@ -134,15 +134,15 @@ func TestOnlyDenyingShadowRulesAreLogged(t *testing.T) {
 	} {
 		config := `"shadow_rules_stat_prefix":"` + c.prefix + `","shadow_rules":` +
 			singlePolicyJSON("DENY", "p", `{"destination_port":`+c.port+`}`, matchAnyJSON)
-		check := func(l *denialRecorder, f any, m *filter.DynamicMetadata, namespace string) {
+		check := func(r *denialRecorder, f any, m *filter.DynamicMetadata, namespace string) {
 			t.Helper()
 			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
 				t.Errorf("%s %s: shadow result = %q, want %q", namespace, config, got, c.result)
 			}
-			if got := formatDecisionMetrics(l.DecisionMetrics); got != c.series {
+			if got := formatDecisionMetrics(r.DecisionMetrics); got != c.series {
 				t.Errorf("%s %s: series = %q, want %q", namespace, config, got, c.series)
 			}
-			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
+			if lines := r.flushLines(t); (lines[0] != "") != c.logged {
 				t.Errorf("%s %s: log = %q, want a line = %v", namespace, config, lines, c.logged)
 			}
 			if got := f.(filter.PolicyHolder).AuthzPolicyNames(); !slices.Equal(got, []string{"p"}) {

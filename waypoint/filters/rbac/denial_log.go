@@ -55,9 +55,9 @@ func NewDenialLogger(events *eventlog.Log) *DenialLogger {
 }
 
 // explainDecision returns a sentence that explains why the given policy set
-// allows or denies the request or connection q. Explanations are rate limited
+// allows or denies the request or connection a. Explanations are rate limited
 // to save CPU time, and it returns "" if that limit has been reached.
-func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttributes, now time.Time) string {
+func (d *DenialLogger) explainDecision(set *authz.PolicySet, a *requestAttributes, now time.Time) string {
 	d.mu.Lock()
 	clauses := d.cpuLimiterForExplanations.take(now, explainedConditionsPerSecond,
 		maxConditionsPerExplanation+explanationBaseTokenCost) - explanationBaseTokenCost
@@ -65,12 +65,12 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttribute
 	if clauses <= 0 {
 		return ""
 	}
-	w := set.Why(&q.authzRequest, clauses)
+	w := set.Why(&a.authzRequest, clauses)
 	d.mu.Lock()
 	d.cpuLimiterForExplanations.refund(clauses - w.Spent)
 	d.mu.Unlock()
 	reason := reasontext.Explain(w)
-	if !w.Decision.Allowed && strings.Contains(reason, "JWT ") && q.hasUnverifiedToken() {
+	if !w.Decision.Allowed && strings.Contains(reason, "JWT ") && a.hasUnverifiedToken() {
 		reason += "; the request has a bearer token that was not verified: either no RequestAuthentication " +
 			"applies to this Service, or it reads tokens from another header"
 	}
@@ -79,12 +79,12 @@ func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *requestAttribute
 
 // hasUnverifiedToken reports whether the request carries a token in one of the
 // default locations although it has no verified claims.
-func (q *requestAttributes) hasUnverifiedToken() bool {
-	if q.exchange == nil || q.exchange.Metadata.Get("envoy.filters.http.jwt_authn", "payload") != nil {
+func (a *requestAttributes) hasUnverifiedToken() bool {
+	if a.exchange == nil || a.exchange.Metadata.Get("envoy.filters.http.jwt_authn", "payload") != nil {
 		return false
 	}
-	value, _ := q.exchange.Request.Get("authorization")
-	_, _, inQuery := q.exchange.Request.QueryParam("access_token", message.PercentDecode)
+	value, _ := a.exchange.Request.Get("authorization")
+	_, _, inQuery := a.exchange.Request.QueryParam("access_token", message.PercentDecode)
 	return inQuery || strings.HasPrefix(value, "Bearer ")
 }
 
@@ -110,76 +110,76 @@ var denialMessages = [2][2]string{
 	{"request denied", "request would be denied by a dry-run policy"},
 }
 
-// logDenial logs that the request or connection q was denied by the policy that
-// v names. If reason is empty and set is non-nil, logDenial derives the reason
+// logDenial logs that the request or connection a was denied by the policy that
+// t names. If reason is empty and set is non-nil, logDenial derives the reason
 // by evaluating the policies in set. Similar denials are merged into one log
 // line with a count, and the reason is derived only once per line.
-func (d *DenialLogger) logDenial(q *requestAttributes, v *DecisionTelemetry, reason string, set *authz.PolicySet) {
+func (d *DenialLogger) logDenial(a *requestAttributes, t *DecisionTelemetry, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
 	}
-	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
-	source, ok := q.FilterState(authz.PeerPrincipal)
-	kind := eventlog.Key{Cause: v.Policy, Subject: source, Route: message}
+	message := denialMessages[boolToIndex(a.exchange != nil)][boolToIndex(t.dryRun)]
+	source, ok := a.FilterState(authz.PeerPrincipal)
+	kind := eventlog.Key{Cause: t.Policy, Subject: source, Route: message}
 	// An external service decided. One CUSTOM policy can have many reasons, so
 	// group by reason too.
-	if v.policyNameValue == nil {
+	if t.policyNameValue == nil {
 		kind.ReasonHash = failures.HashReason(reason)
 	}
-	if q.exchange == nil {
+	if a.exchange == nil {
 		// A connection has no record yet, and its destination selects the
 		// chain.
-		kind.FilterChainName = q.authzRequest.Destination.String()
+		kind.FilterChainName = a.authzRequest.Destination.String()
 	} else {
-		kind.FilterChainName = q.exchange.Record.FilterChain
-		kind.ReasonHash += failures.HashReason(q.authzRequest.Method + " " + pathWithoutQuery(q.authzRequest.Path))
+		kind.FilterChainName = a.exchange.Record.FilterChain
+		kind.ReasonHash += failures.HashReason(a.authzRequest.Method + " " + pathWithoutQuery(a.authzRequest.Path))
 	}
-	if v.Rule != "" {
-		kind.Cause += " " + v.Rule
+	if t.Rule != "" {
+		kind.Cause += " " + t.Rule
 	}
 	example := d.events.CountEvent(kind)
 	if example == nil {
 		return
 	}
 	if reason == "" && set != nil {
-		reason = d.explainDecision(set, q, q.startTime())
+		reason = d.explainDecision(set, a, a.startTime())
 	}
-	l := &denialEvent{
-		message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()),
-		destination: q.authzRequest.Destination,
+	e := &denialEvent{
+		message: message, policy: t.Policy, rule: t.Rule, reason: cmp.Or(reason, t.Reason()),
+		destination: a.authzRequest.Destination,
 	}
 	if ok {
-		l.source = truncateAndClone(source)
-	} else if q.authzRequest.SourceIP.IsValid() {
-		l.source = q.authzRequest.SourceIP.String()
+		e.source = truncateAndClone(source)
+	} else if a.authzRequest.SourceIP.IsValid() {
+		e.source = a.authzRequest.SourceIP.String()
 	}
-	if q.exchange != nil {
-		l.requestSummary, l.host = truncateAndClone(q.authzRequest.Method+" "+pathWithoutQuery(q.authzRequest.Path)),
-			truncateAndClone(q.authzRequest.Authority)
-		id, _ := q.exchange.Request.Get("x-request-id")
-		l.requestID = truncateAndClone(id)
+	if a.exchange != nil {
+		e.requestSummary, e.host = truncateAndClone(a.authzRequest.Method+" "+pathWithoutQuery(a.authzRequest.Path)),
+			truncateAndClone(a.authzRequest.Authority)
+		id, _ := a.exchange.Request.Get("x-request-id")
+		e.requestID = truncateAndClone(id)
 	}
-	example.Enqueue(l)
+	example.Enqueue(e)
 }
 
 // LogLine implements [eventlog.LoggableEvent].
-func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
+func (e *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	add := func(name, value string) {
 		if value != "" {
 			attrs = append(attrs, slog.String(name, value))
 		}
 	}
-	add("request", l.requestSummary)
-	add("host", l.host)
-	add("source", l.source)
-	add("policy", l.policy)
-	add("rule", l.rule)
-	add("reason", l.reason)
-	if l.destination.IsValid() {
-		add("destination", l.destination.String())
+	add("request", e.requestSummary)
+	add("host", e.host)
+	add("source", e.source)
+	add("policy", e.policy)
+	add("rule", e.rule)
+	add("reason", e.reason)
+	if e.destination.IsValid() {
+		add("destination", e.destination.String())
 	}
-	add("request_id", l.requestID)
-	return slog.LevelInfo, l.message, attrs
+	add("request_id", e.requestID)
+	return slog.LevelInfo, e.message, attrs
 }
 
 // A tokenBucket is a rate limiter whose capacity is two seconds' worth of
@@ -191,29 +191,29 @@ type tokenBucket struct {
 
 // take refills the bucket at perSecond tokens per second up to the time now,
 // and then removes up to n tokens. It returns the number of tokens removed.
-func (l *tokenBucket) take(now time.Time, perSecond float64, n int) int {
+func (b *tokenBucket) take(now time.Time, perSecond float64, n int) int {
 	const burst = 2
-	if l.lastRefill.IsZero() {
-		l.tokens = burst * perSecond
-	} else if passed := now.Sub(l.lastRefill); passed > 0 {
-		l.tokens = min(l.tokens+passed.Seconds()*perSecond, burst*perSecond)
+	if b.lastRefill.IsZero() {
+		b.tokens = burst * perSecond
+	} else if passed := now.Sub(b.lastRefill); passed > 0 {
+		b.tokens = min(b.tokens+passed.Seconds()*perSecond, burst*perSecond)
 	}
-	if now.After(l.lastRefill) {
-		l.lastRefill = now
+	if now.After(b.lastRefill) {
+		b.lastRefill = now
 	}
-	got := min(n, int(l.tokens))
-	l.tokens -= float64(got)
+	got := min(n, int(b.tokens))
+	b.tokens -= float64(got)
 	return got
 }
 
-func (l *tokenBucket) refund(n int) { l.tokens += float64(n) }
+func (b *tokenBucket) refund(n int) { b.tokens += float64(n) }
 
 // startTime returns the start time of the request, which avoids reading the
 // clock. For a connection, or if the start time is unset, it returns the
 // current time.
-func (q *requestAttributes) startTime() time.Time {
-	if q.exchange == nil || q.exchange.Record.Start.IsZero() {
+func (a *requestAttributes) startTime() time.Time {
+	if a.exchange == nil || a.exchange.Record.Start.IsZero() {
 		return time.Now()
 	}
-	return q.exchange.Record.Start
+	return a.exchange.Record.Start
 }

@@ -30,44 +30,44 @@ type denialRecorder struct {
 	logOutput bytes.Buffer
 }
 
-func (l *denialRecorder) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.logOutput.Write(p)
+func (r *denialRecorder) Write(p []byte) (int, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.logOutput.Write(p)
 }
 
 func newDenialRecorder() *denialRecorder {
-	l := &denialRecorder{}
-	log := slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
+	r := &denialRecorder{}
+	log := slog.New(slog.NewTextHandler(r, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
 		}
 		return a
 	}}))
-	l.events = eventlog.New(log)
-	l.Options = rbac.Options{
+	r.events = eventlog.New(log)
+	r.Options = rbac.Options{
 		Stats: metrics.NewStats(), DecisionMetrics: metrics.NewDecisions(time.Now),
-		DenialLogger: rbac.NewDenialLogger(l.events),
+		DenialLogger: rbac.NewDenialLogger(r.events),
 	}
-	return l
+	return r
 }
 
 // flushLines flushes the pending log events and returns all lines logged so
 // far.
-func (l *denialRecorder) flushLines(t *testing.T) []string {
+func (r *denialRecorder) flushLines(t *testing.T) []string {
 	t.Helper()
 	ended, stop := context.WithCancel(context.Background())
 	stop()
-	if err := l.events.Run(ended); err != nil {
+	if err := r.events.Run(ended); err != nil {
 		t.Fatal(err)
 	}
-	return strings.Split(strings.TrimSuffix(l.logOutput.String(), "\n"), "\n")
+	return strings.Split(strings.TrimSuffix(r.logOutput.String(), "\n"), "\n")
 }
 
-func (l *denialRecorder) checkDecisionMetrics(t *testing.T, want ...string) {
+func (r *denialRecorder) checkDecisionMetrics(t *testing.T, want ...string) {
 	t.Helper()
 	var b strings.Builder
-	if err := l.DecisionMetrics.WritePrometheus(&b); err != nil {
+	if err := r.DecisionMetrics.WritePrometheus(&b); err != nil {
 		t.Fatal(err)
 	}
 	for _, w := range want {
@@ -91,10 +91,10 @@ const (
 // in the telemetry record and in one log line, and that the metric counts the
 // decision.
 func TestDenialsAreReported(t *testing.T) {
-	l := newDenialRecorder()
-	allow := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	r := newDenialRecorder()
+	allow := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
-	deny := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	deny := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+
 			`}`))
 	through := func(x *filter.Exchange) *telemetry.Authz {
@@ -131,7 +131,7 @@ func TestDenialsAreReported(t *testing.T) {
 		t.Errorf("logged decision = %s\nwant %s", got, want)
 	}
 
-	lines := l.flushLines(t)
+	lines := r.flushLines(t)
 	want := []string{
 		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal +
 			` policy=none reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\"" destination=10.96.0.10:80 request_id=42`,
@@ -141,7 +141,7 @@ func TestDenialsAreReported(t *testing.T) {
 	if strings.Join(lines, "\n") != strings.Join(want, "\n") {
 		t.Errorf("log\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))
 	}
-	l.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
+	r.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/no-admin",action="DENY",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/read",action="ALLOW",result="allowed",enforcement="enforced"} 2`,
 		`policy="none",action="DENY",result="allowed",enforcement="enforced"} 4`)
@@ -150,26 +150,26 @@ func TestDenialsAreReported(t *testing.T) {
 // TestDryRunDenialIsReported verifies that a dry-run denial is logged and
 // counted, but is not written to the telemetry record.
 func TestDryRunDenialIsReported(t *testing.T) {
-	l := newDenialRecorder()
-	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	r := newDenialRecorder()
+	f := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+
 			singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
 		t.Errorf("recorded decision = %+v, want Continue without a verdict", x.Record.Authz)
 	}
-	if got := strings.Join(l.flushLines(t),
+	if got := strings.Join(r.flushLines(t),
 		"\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Errorf("log = %v, want a dry-run denial of GET / by shop/no-admin rules[2]", got)
 	}
-	l.checkDecisionMetrics(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
+	r.checkDecisionMetrics(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
 }
 
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
-	l := newDenialRecorder()
-	l.Options.Stats = metrics.NewStats()
-	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n",
+	r := newDenialRecorder()
+	r.Options.Stats = metrics.NewStats()
+	f := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n",
 		ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
 			`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+
 			`,"shadow_rules":`+
@@ -179,18 +179,18 @@ func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
 		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result",
 			x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
-	if lines := strings.Join(l.flushLines(t), "\n"); lines != "" {
+	if lines := strings.Join(r.flushLines(t), "\n"); lines != "" {
 		t.Errorf("logged %q, want nothing", lines)
 	}
-	l.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
-	checkCounters(t, l.Options.Stats, map[string]uint64{
+	r.checkDecisionMetrics(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
+	checkCounters(t, r.Options.Stats, map[string]uint64{
 		"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1,
 	})
 }
 
 func TestDeniedConnectionIsReported(t *testing.T) {
-	l := newDenialRecorder()
-	f := MustCompile(t, rbac.NewNetworkFilterCompiler(l.Options), "n", ParseJSON(t, &networkv3.RBAC{},
+	r := newDenialRecorder()
+	f := MustCompile(t, rbac.NewNetworkFilterCompiler(r.Options), "n", ParseJSON(t, &networkv3.RBAC{},
 		`{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
 	c := New("GET", "/").Conn
@@ -201,7 +201,7 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 	if got := formatAuthzLogFields(&c.Authz); got != "none||ALLOW|denied|"+reason {
 		t.Errorf("logged decision = %q, want %q", got, "none||ALLOW|denied|"+reason)
 	}
-	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
+	if got := strings.Join(r.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
 		` policy=none reason="`+reason+
 		`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
 		t.Errorf(`log = %v, want one "connection denied" line with the reason %q and the hint about TCP`, got, reason)
@@ -211,10 +211,10 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 // TestDenialFloodIsRateLimited verifies that many identical denials produce
 // only one log line, and do not displace the line for another policy.
 func TestDenialFloodIsRateLimited(t *testing.T) {
-	l := newDenialRecorder()
-	f := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	r := newDenialRecorder()
+	f := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
-	other := MustCompile(t, rbac.NewHTTPCompiler(l.Options), "n", ParseJSON(t, &httpv3.RBAC{},
+	other := MustCompile(t, rbac.NewHTTPCompiler(r.Options), "n", ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	start, explained := time.Now(), 0
 	const flood = 50_000
@@ -236,7 +236,7 @@ func TestDenialFloodIsRateLimited(t *testing.T) {
 	x.Record.Start = start.Add(time.Second)
 	f.Request(x)
 
-	lines := l.flushLines(t)
+	lines := r.flushLines(t)
 	if len(lines) != 2 || !strings.Contains(lines[0], fmt.Sprint("times=", flood+1)) {
 		t.Errorf("log = %q, want two lines, the first with times=%v", lines, flood+1)
 	}

@@ -43,8 +43,8 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		explained = `DENY policy p matched: method is "GET"`
 	)
 	at := time.Unix(1, 0)
-	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))
-	defer q.release()
+	a := newHTTPRequestAttributes(filtertest.New("GET", "/"))
+	defer a.release()
 	for _, c := range []struct {
 		headers int
 		left    float64
@@ -58,7 +58,7 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 		{1000, explainedConditionsPerSecond, named},
 	} {
 		d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: c.left, lastRefill: at}}
-		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
+		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), a, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
 	}
@@ -70,11 +70,11 @@ func TestDenialExplanationLimitsEvaluatedConditions(t *testing.T) {
 // evaluates.
 func TestDenialExplanationsAreRateLimitedByPolicySize(t *testing.T) {
 	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
-	q := newHTTPRequestAttributes(filtertest.New("GET", "/"))
-	defer q.release()
+	a := newHTTPRequestAttributes(filtertest.New("GET", "/"))
+	defer a.release()
 	d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: 5000, lastRefill: at}}
-	d.explainDecision(set, q, at)
-	if want := 5000 - explanationBaseTokenCost - set.Why(&q.authzRequest,
+	d.explainDecision(set, a, at)
+	if want := 5000 - explanationBaseTokenCost - set.Why(&a.authzRequest,
 		maxConditionsPerExplanation).Spent; d.cpuLimiterForExplanations.tokens != float64(want) {
 		t.Errorf("%v clauses are left, want %d", d.cpuLimiterForExplanations.tokens, want)
 	}
@@ -84,7 +84,7 @@ func TestDenialExplanationsAreRateLimitedByPolicySize(t *testing.T) {
 // seconds' worth of tokens. It must also accept timestamps that are out of
 // order, because requests pass their start time.
 func TestTokenBucket(t *testing.T) {
-	var l tokenBucket
+	var b tokenBucket
 	for _, step := range []struct {
 		at              time.Duration
 		requested, want int
@@ -97,7 +97,7 @@ func TestTokenBucket(t *testing.T) {
 		{time.Second, 1000, 70},          // the interval is not credited twice
 		{time.Hour, 1000, 200},
 	} {
-		if got := l.take(time.Unix(1, 0).Add(step.at), 100, step.requested); got != step.want {
+		if got := b.take(time.Unix(1, 0).Add(step.at), 100, step.requested); got != step.want {
 			t.Errorf("at %v: %d of %d, want %d", step.at, got, step.requested, step.want)
 		}
 	}

@@ -60,7 +60,7 @@ func newProbe[F any](d *DryRuns, chain, protocol string, filters []F) (_ *probe,
 	return &probe{d, dryRunTarget{service, protocol, dryrun.Version(digests)}, covered}, first
 }
 
-func (j *commonRBACFilter) common() *commonRBACFilter { return j }
+func (f *commonRBACFilter) common() *commonRBACFilter { return f }
 
 func (p *policySets) isDryRun() bool {
 	return p.Shadow != nil && strings.HasPrefix(p.ShadowRulesStatPrefix, dryRunStatPrefix)
@@ -82,27 +82,27 @@ func (*probe) Name() string { return "" }
 
 // Request implements [filter.HTTPFilter].
 func (p *probe) Request(x *filter.Exchange) filter.Action {
-	q := newHTTPRequestAttributes(x)
-	defer q.release()
-	p.count(q)
+	a := newHTTPRequestAttributes(x)
+	defer a.release()
+	p.count(a)
 	return filter.Continue
 }
 
 // Connect implements [filter.NetworkFilter].
 func (p *probe) Connect(c *filter.Conn) *filter.Denial {
-	q := newConnQuery(c)
-	defer q.release()
-	p.count(q)
+	a := newConnQuery(c)
+	defer a.release()
+	p.count(a)
 	return nil
 }
 
-func (p *probe) count(q *requestAttributes) {
+func (p *probe) count(a *requestAttributes) {
 	var stages [4]authz.Stage // istiod generates at most three
 	chain := authz.Chain(stages[:0])
 	for _, f := range p.filters {
 		sets := &f.policySets
-		if q.exchange != nil {
-			if r, ok := q.exchange.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
+		if a.exchange != nil {
+			if r, ok := a.exchange.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 				sets = &r.policySets
 			}
 		}
@@ -114,12 +114,12 @@ func (p *probe) count(q *requestAttributes) {
 	}
 	call := dryRunCall{
 		dryRunTarget:  p.target,
-		allowed:       chain.Decide(&q.authzRequest).Allowed,
-		dryRunAllowed: chain.DecideAsEnforced(&q.authzRequest).Allowed,
+		allowed:       chain.Decide(&a.authzRequest).Allowed,
+		dryRunAllowed: chain.DecideAsEnforced(&a.authzRequest).Allowed,
 	}
-	call.client, _ = q.FilterState(filter.PeerPrincipalKey)
+	call.client, _ = a.FilterState(filter.PeerPrincipalKey)
 	if p.target.service == "" {
-		if w := p.runs.lookupPeer(q.conn.LocalAddr.Addr()); w != nil {
+		if w := p.runs.lookupPeer(a.conn.LocalAddr.Addr()); w != nil {
 			call.namespace = w.Namespace
 			call.workload = w.Workload
 		}

@@ -166,9 +166,9 @@ func (p policySets) AuthzPolicyNames() (names []string) {
 		if set == nil {
 			continue
 		}
-		for _, v := range set.decisions {
-			if v.Policy != telemetry.NoPolicy && !slices.Contains(names, v.Policy) {
-				names = append(names, v.Policy)
+		for _, t := range set.decisions {
+			if t.Policy != telemetry.NoPolicy && !slices.Contains(names, t.Policy) {
+				names = append(names, t.Policy)
 			}
 		}
 	}
@@ -187,10 +187,10 @@ var decisionMetadataValues = [2]*structpb.Value{
 // and the name of the matching policy. If no policy matched, it does not
 // overwrite a policy name from an earlier RBAC filter, as in Envoy.
 func setDecisionMetadata(
-	m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, v *DecisionTelemetry,
+	m *filter.DynamicMetadata, namespace string, keys rules.Keys, d *authz.Decision, t *DecisionTelemetry,
 ) {
 	if d.Policy != "" {
-		m.Set(namespace, keys.Policy, v.policyNameValue)
+		m.Set(namespace, keys.Policy, t.policyNameValue)
 	}
 	m.Set(namespace, keys.Result, decisionMetadataValues[boolToIndex(d.Allowed)])
 }
@@ -245,21 +245,21 @@ func newRBACFilterCore(base string, name filter.Named, c ruleConfig, f *rules.Fi
 // denial is neither counted there nor logged if an enforced ALLOW policy would
 // still allow the request. Denials by the shadow rules that select requests for
 // ext_authz are not logged either.
-func (j *commonRBACFilter) evaluateShadow(
-	q *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
+func (f *commonRBACFilter) evaluateShadow(
+	a *requestAttributes, p *policySets, m *filter.DynamicMetadata, namespace string, keys rules.Keys,
 ) {
-	d := authorizeSNIForms(p.Shadow, &q.authzRequest)
-	v := p.shadowOutcomes.lookup(&d)
-	j.shadowCounters.countDecision(&d, p.PerRuleStats)
-	setDecisionMetadata(m, namespace, keys, &d, v)
-	if d.Allowed || !p.isAllowedByEnforcedPolicy(q, &d) {
-		v.counter.Inc()
+	d := authorizeSNIForms(p.Shadow, &a.authzRequest)
+	t := p.shadowOutcomes.lookup(&d)
+	f.shadowCounters.countDecision(&d, p.PerRuleStats)
+	setDecisionMetadata(m, namespace, keys, &d, t)
+	if d.Allowed || !p.isAllowedByEnforcedPolicy(a, &d) {
+		t.counter.Inc()
 		if !d.Allowed && p.ShadowRulesStatPrefix != extAuthzStatPrefix {
-			j.denialLogger.logDenial(q, v, "", p.Shadow)
+			f.denialLogger.logDenial(a, t, "", p.Shadow)
 		}
 	}
 	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
-		writeAuditLine(j.auditWriter, j.Name(), q, &d, true)
+		writeAuditLine(f.auditWriter, f.Name(), a, &d, true)
 	}
 }
 
@@ -267,11 +267,11 @@ func (j *commonRBACFilter) evaluateShadow(
 // policies deny is allowed by an enforced ALLOW policy. shadow is the dry-run
 // decision. One matching ALLOW policy is enough, so enforcing the dry-run
 // policies would not deny such a request.
-func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *authz.Decision) bool {
+func (p *policySets) isAllowedByEnforcedPolicy(a *requestAttributes, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := authorizeSNIForms(p.Enforced, &q.authzRequest)
+	d := authorizeSNIForms(p.Enforced, &a.authzRequest)
 	return d.Action == authz.Allow && d.Allowed
 }
 
@@ -281,19 +281,19 @@ func (p *policySets) isAllowedByEnforcedPolicy(q *requestAttributes, shadow *aut
 //
 // A stored denial always includes an explanation. A request that a policy
 // allowed gets an explanation only if wanted includes telemetry.WantReasons.
-func (j *commonRBACFilter) recordDecision(
-	q *requestAttributes, p *policySets, d *authz.Decision, v *DecisionTelemetry, record *telemetry.Authz,
+func (f *commonRBACFilter) recordDecision(
+	a *requestAttributes, p *policySets, d *authz.Decision, t *DecisionTelemetry, record *telemetry.Authz,
 	wanted telemetry.Details,
 ) {
-	j.enforcedCounters.countDecision(d, p.PerRuleStats)
-	if v.shouldReplaceRecordedDecision(record, d.Action) {
-		*record = telemetry.Authz{Verdict: &v.Verdict}
+	f.enforcedCounters.countDecision(d, p.PerRuleStats)
+	if t.shouldReplaceRecordedDecision(record, d.Action) {
+		*record = telemetry.Authz{Verdict: &t.Verdict}
 		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
-			record.Detail = j.denialLogger.explainDecision(p.Enforced, q, q.startTime())
+			record.Detail = f.denialLogger.explainDecision(p.Enforced, a, a.startTime())
 		}
 	}
 	if p.EnforcedAudit.Wants(*d) && p.EnforcedAudit.Stdout {
-		writeAuditLine(j.auditWriter, j.Name(), q, d, false)
+		writeAuditLine(f.auditWriter, f.Name(), a, d, false)
 	}
 }
 
@@ -337,24 +337,24 @@ func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
 	if p.Enforced == nil && p.Shadow == nil {
 		return filter.Continue
 	}
-	q := newHTTPRequestAttributes(x)
-	defer q.release()
+	a := newHTTPRequestAttributes(x)
+	defer a.release()
 	if p.Shadow != nil {
-		f.evaluateShadow(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
+		f.evaluateShadow(a, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
 	}
 	if p.Enforced == nil {
 		return filter.Continue
 	}
-	d, v := p.enforcedOutcomes.evaluateCounted(q)
-	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
-	f.recordDecision(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
+	d, t := p.enforcedOutcomes.evaluateCounted(a)
+	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, t)
+	f.recordDecision(a, p, &d, t, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
 		x.Metadata.Set(rules.LogNamespace, rules.LogKey, accessLogHintValues[boolToIndex(hint)])
 	}
 	switch {
 	case !d.Allowed:
 		x.Record.Policy = d.Policy
-		f.denialLogger.logDenial(q, v, x.Record.Authz.Detail, nil)
+		f.denialLogger.logDenial(a, t, x.Record.Authz.Detail, nil)
 		return x.SendLocalReply(filter.Reply{
 			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: d.Details,
 		})

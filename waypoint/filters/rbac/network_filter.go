@@ -64,19 +64,19 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.Enforced == nil && f.Shadow == nil {
 		return nil
 	}
-	q := newConnQuery(c)
-	defer q.release()
+	a := newConnQuery(c)
+	defer a.release()
 	if f.Shadow != nil {
-		f.evaluateShadow(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
+		f.evaluateShadow(a, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
 	}
 	if f.Enforced == nil {
 		return nil
 	}
-	d, v := f.enforcedOutcomes.evaluateCounted(q)
-	f.recordDecision(q, &f.policySets, &d, v, &c.Authz, c.LogFieldsToCollect)
+	d, t := f.enforcedOutcomes.evaluateCounted(a)
+	f.recordDecision(a, &f.policySets, &d, t, &c.Authz, c.LogFieldsToCollect)
 	if d.Allowed {
 		return nil
 	}
-	f.denialLogger.logDenial(q, v, cmp.Or(c.Authz.Detail, v.Reason())+telemetry.TCPDenialHint, nil)
+	f.denialLogger.logDenial(a, t, cmp.Or(c.Authz.Detail, t.Reason())+telemetry.TCPDenialHint, nil)
 	return &filter.Denial{TerminationDetails: d.Details, CloseDelay: f.DelayDeny}
 }

@@ -21,36 +21,36 @@ var (
 // this RBAC filter writes dynamic metadata that a later filter, such as
 // ext_authz, may act on. That is assumed for any filter with shadow_rules,
 // except for the shadow rules that Istio generates for dry-run policies.
-func (j *commonRBACFilter) WritesRequestMetadata() bool {
-	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunStatPrefix)
+func (f *commonRBACFilter) WritesRequestMetadata() bool {
+	return f.Shadow != nil && !strings.HasPrefix(f.ShadowRulesStatPrefix, dryRunStatPrefix)
 }
 
 // Reevaluate implements [filter.Reevaluator]. It evaluates the filter's
 // policies again for a stream or TCP session that is already open. It logs a
 // denial, so that the operator can see why the stream or session was reset.
-func (j *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
-	if j.Enforced == nil {
+func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
+	if f.Enforced == nil {
 		return nil, true
 	}
-	var q *requestAttributes
+	var a *requestAttributes
 	if x.Request != nil {
-		q = newHTTPRequestAttributes(x)
+		a = newHTTPRequestAttributes(x)
 	} else {
-		q = newConnQuery(x.Conn)
+		a = newConnQuery(x.Conn)
 	}
-	defer q.release()
-	d := authorizeSNIForms(j.Enforced, &q.authzRequest)
-	if q.wasRouteMetadataRead || stale && q.readMutable {
+	defer a.release()
+	d := authorizeSNIForms(f.Enforced, &a.authzRequest)
+	if a.wasRouteMetadataRead || stale && a.readMutable {
 		return nil, false
 	}
 	if d.Allowed {
 		return nil, true
 	}
-	v := j.enforcedOutcomes.lookup(&d)
-	reason := j.denialLogger.explainDecision(j.Enforced, q, q.startTime())
-	j.denialLogger.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
+	t := f.enforcedOutcomes.lookup(&d)
+	reason := f.denialLogger.explainDecision(f.Enforced, a, a.startTime())
+	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
 	return &filter.Denial{
-			TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &v.Verdict, Detail: reason},
+			TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &t.Verdict, Detail: reason},
 		},
 		true
 }

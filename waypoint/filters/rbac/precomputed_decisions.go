@@ -61,13 +61,13 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 		if vs.decisions[k] != nil {
 			continue // a matcher tree may repeat a name
 		}
-		v := &DecisionTelemetry{
+		t := &DecisionTelemetry{
 			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
 		}
-		vs.decisions[k] = v
-		all = append(all, v)
+		vs.decisions[k] = t
+		all = append(all, t)
 		labels = append(labels, metrics.DecisionLabels{
-			Policy: v.Policy, Action: v.Action, Allowed: v.Allowed, DryRun: dryRun,
+			Policy: t.Policy, Action: t.Action, Allowed: t.Allowed, DryRun: dryRun,
 		})
 	}
 	counters, release := counts.Use(labels)
@@ -95,28 +95,28 @@ func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry
 }
 
 // lookup returns the precomputed counter and log data for the authorization
-// decision d. The decision must have been made by vs.policySet.
-func (vs *policyDecisionTable) lookup(d *authz.Decision) *DecisionTelemetry {
-	return vs.decisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
+// decision d. The decision must have been made by t.policySet.
+func (t *policyDecisionTable) lookup(d *authz.Decision) *DecisionTelemetry {
+	return t.decisions[policyDecisionKey{d.Policy, d.Action, d.Allowed}]
 }
 
-// evaluateCounted evaluates the RBAC policies for the request or connection q,
+// evaluateCounted evaluates the RBAC policies for the request or connection a,
 // and increments the counter for the resulting decision. It returns the
 // decision and the precomputed data for logging that decision.
-func (vs *policyDecisionTable) evaluateCounted(q *requestAttributes) (authz.Decision, *DecisionTelemetry) {
-	d := authorizeSNIForms(vs.policySet, &q.authzRequest)
-	v := vs.lookup(&d)
+func (t *policyDecisionTable) evaluateCounted(a *requestAttributes) (authz.Decision, *DecisionTelemetry) {
+	d := authorizeSNIForms(t.policySet, &a.authzRequest)
+	v := t.lookup(&d)
 	v.counter.Inc()
 	return d, v
 }
 
-// shouldReplaceRecordedDecision reports whether the RBAC decision v should be
+// shouldReplaceRecordedDecision reports whether the RBAC decision t should be
 // stored in a request's telemetry, which holds only one decision. current is
 // the decision from an earlier RBAC filter, if any.
 //
 // A denial is always stored. An allow decision is stored if a policy matched,
 // or if there is no earlier decision. A decision of rules with the action LOG
 // is never stored, because such rules do not affect access.
-func (v *DecisionTelemetry) shouldReplaceRecordedDecision(current *telemetry.Authz, action authz.Action) bool {
-	return !v.Allowed || action != authz.Log && (current.Verdict == nil || v.Policy != telemetry.NoPolicy)
+func (t *DecisionTelemetry) shouldReplaceRecordedDecision(current *telemetry.Authz, action authz.Action) bool {
+	return !t.Allowed || action != authz.Log && (current.Verdict == nil || t.Policy != telemetry.NoPolicy)
 }

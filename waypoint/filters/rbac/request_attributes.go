@@ -32,9 +32,9 @@ var queryPool = sync.Pool{New: func() any { return &requestAttributes{} }}
 // newHTTPRequestAttributes returns a pooled query for the request x. The caller
 // must release it.
 func newHTTPRequestAttributes(x *filter.Exchange) *requestAttributes {
-	q := newConnQuery(x.Conn)
-	q.exchange = x
-	h, r := x.Request, &q.authzRequest
+	a := newConnQuery(x.Conn)
+	a.exchange = x
+	h, r := x.Request, &a.authzRequest
 	r.HTTP = true
 	r.Method, r.Scheme, r.Authority, r.Path = h.Method, h.Scheme, h.Authority, h.Path
 	// The listener has normalized the path.
@@ -45,81 +45,81 @@ func newHTTPRequestAttributes(x *filter.Exchange) *requestAttributes {
 	} else {
 		r.AlsoRemoteIP = x.UntrustedClientAddr
 	}
-	r.Headers, r.Metadata = q, q
-	return q
+	r.Headers, r.Metadata = a, a
+	return a
 }
 
 // newConnQuery returns a pooled query for the connection c. The caller must
 // release it.
 func newConnQuery(c *filter.Conn) *requestAttributes {
-	q := queryPool.Get().(*requestAttributes)
-	q.conn = c
+	a := queryPool.Get().(*requestAttributes)
+	a.conn = c
 	remote := c.RemoteAddr.Addr().Unmap()
-	q.authzRequest = authz.Request{
-		FilterState: q,
+	a.authzRequest = authz.Request{
+		FilterState: a,
 		SourceIP:    remote, DirectRemoteIP: remote, RemoteIP: remote,
 		Destination: netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
 		ServerName:  c.ServerName,
 	}
 	if !c.LocalAddr.IsValid() {
-		q.authzRequest.Destination = netip.AddrPort{}
+		a.authzRequest.Destination = netip.AddrPort{}
 	}
 	if c.TLS {
-		q.peer = authz.Peer{DNSSANs: c.PeerDNSSANs, Subject: c.PeerSubject}
+		a.peer = authz.Peer{DNSSANs: c.PeerDNSSANs, Subject: c.PeerSubject}
 		if c.PeerURISAN != "" {
-			q.peerURISANStorage[0] = c.PeerURISAN
-			q.peer.URISANs = q.peerURISANStorage[:]
+			a.peerURISANStorage[0] = c.PeerURISAN
+			a.peer.URISANs = a.peerURISANStorage[:]
 		}
-		q.authzRequest.Peer = &q.peer
+		a.authzRequest.Peer = &a.peer
 	}
-	return q
+	return a
 }
 
 // PoliciesAllowRequest reports whether the given chain of authorization
 // policies allows the request x. It updates no metrics and logs nothing, so
 // other filters can use a policy as a match condition.
 func PoliciesAllowRequest(chain authz.Chain, x *filter.Exchange) bool {
-	q := newHTTPRequestAttributes(x)
-	defer q.release()
-	return chain.Decide(&q.authzRequest).Allowed
+	a := newHTTPRequestAttributes(x)
+	defer a.release()
+	return chain.Decide(&a.authzRequest).Allowed
 }
 
-func (q *requestAttributes) release() {
-	*q = requestAttributes{}
-	queryPool.Put(q)
+func (a *requestAttributes) release() {
+	*a = requestAttributes{}
+	queryPool.Put(a)
 }
 
 // Header implements [authz.Headers]. It returns the request's headers and
 // pseudo-headers, except :protocol. Envoy's policies never see :protocol,
 // because Envoy converts such an HTTP/2 request to an upgrade request first.
-func (q *requestAttributes) Header(name string, i int) (string, bool) {
+func (a *requestAttributes) Header(name string, i int) (string, bool) {
 	if name == ":protocol" {
 		return "", false
 	}
-	q.readMutable = true
-	return q.exchange.Request.NthHeaderValue(name, i)
+	a.readMutable = true
+	return a.exchange.Request.NthHeaderValue(name, i)
 }
 
 // FilterState implements [authz.FilterState].
-func (q *requestAttributes) FilterState(key string) (string, bool) {
+func (a *requestAttributes) FilterState(key string) (string, bool) {
 	if key != filter.PeerPrincipalKey {
-		q.readMutable = true
+		a.readMutable = true
 	}
-	if q.exchange != nil {
-		return q.exchange.FilterState(key)
+	if a.exchange != nil {
+		return a.exchange.FilterState(key)
 	}
-	return q.conn.FilterState.Get(key)
+	return a.conn.FilterState.Get(key)
 }
 
 // Metadata implements [authz.Metadata].
-func (q *requestAttributes) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
+func (a *requestAttributes) Metadata(source authz.MetadataSource, namespace string) *structpb.Struct {
 	if source == authz.DynamicMetadata {
-		q.readMutable = true
-		return q.exchange.Metadata.NamespaceAsStruct(namespace)
+		a.readMutable = true
+		return a.exchange.Metadata.NamespaceAsStruct(namespace)
 	}
-	q.wasRouteMetadataRead = true
-	if q.exchange.Record.Metadata == nil {
+	a.wasRouteMetadataRead = true
+	if a.exchange.Record.Metadata == nil {
 		return nil
 	}
-	return q.exchange.Record.Metadata.Lookup(telemetry.MetadataRoute, namespace, nil).GetStructValue()
+	return a.exchange.Record.Metadata.Lookup(telemetry.MetadataRoute, namespace, nil).GetStructValue()
 }

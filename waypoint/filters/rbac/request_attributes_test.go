@@ -22,16 +22,16 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.ServerName = true, filtertest.Principal, "shop.example"
 	x.IgnorePathParameters = true
 	x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.1")
-	q := newHTTPRequestAttributes(x)
-	request := reflect.ValueOf(&q.authzRequest).Elem()
+	a := newHTTPRequestAttributes(x)
+	request := reflect.ValueOf(&a.authzRequest).Elem()
 	for i := range request.NumField() {
 		name := request.Type().Field(i).Name
 		if v := request.Field(i); v.IsZero() != slices.Contains(never, name) {
 			t.Errorf("field %s = %v, want zero = %v", name, v, slices.Contains(never, name))
 		}
 	}
-	q.release()
-	if left := filtertest.FindUnclearedStructFields(q); len(left) > 0 {
+	a.release()
+	if left := filtertest.FindUnclearedStructFields(a); len(left) > 0 {
 		t.Errorf("fields not cleared for the next request = %v, want none", left)
 	}
 }

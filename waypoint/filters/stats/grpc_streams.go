@@ -92,19 +92,19 @@ type (
 // call, it saves the source and destination of the gRPC stream, for use as
 // labels in the periodic message count metrics. It may run on the request's
 // goroutine or on the goroutine that forwards the request body.
-func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if s.sentUpstream.Load() {
+func (o *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if o.sentUpstream.Load() {
 		return p, nil
 	}
-	r := s.exchange.Record
-	sh := &s.tracker.shards[s.shardIndex]
+	r := o.exchange.Record
+	sh := &o.tracker.shards[o.shardIndex]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	w := &s.labeledRecord
+	w := &o.labeledRecord
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
-	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.exchange.Request.Authority
-	s.sentUpstream.Store(true)
+	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, o.exchange.Request.Authority
+	o.sentUpstream.Store(true)
 	return p, nil
 }
 
@@ -113,14 +113,14 @@ func (s *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 // stream's messages can then be counted before the stream ends, and always with
 // the same labels. Only the request's goroutine may call Data, because an
 // expression can read any attribute of the request.
-func (s *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if s.labelsEvaluated {
+func (o *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if o.labelsEvaluated {
 		return p, nil
 	}
-	v := s.tracker.filterChainMetrics.Values(s.exchange.Record)
-	sh := &s.tracker.shards[s.shardIndex]
+	v := o.tracker.filterChainMetrics.Values(o.exchange.Record)
+	sh := &o.tracker.shards[o.shardIndex]
 	sh.mu.Lock()
-	s.labelValues, s.labelsEvaluated = v, true
+	o.labelValues, o.labelsEvaluated = v, true
 	sh.mu.Unlock()
 	return p, nil
 }

@@ -45,14 +45,14 @@ func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	return newPluginManager(o).httpFilterCompiler()
 }
 
-func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
+func (pm *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.ConfigCompiler[filter.HTTPFilter]{
 		New: func(name string, config proto.Message) (filter.HTTPFilter, error) {
 			c, ok := config.(*httpv3.Wasm)
 			if !ok {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
-			f, err := h.compilePluginFilter(name, c.GetConfig())
+			f, err := pm.compilePluginFilter(name, c.GetConfig())
 			if err == nil {
 				return f, nil
 			}
@@ -65,7 +65,7 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 			if errors.As(err, &waitErr) {
 				a.moduleStillLoading = waitErr.awaitedResource
 			}
-			if h.isRateLimit(c.GetConfig()) { // valid or not, it must not drain requests
+			if pm.isRateLimit(c.GetConfig()) { // valid or not, it must not drain requests
 				return filter.NonAuthzHTTPFilter{HTTPFilter: a}, nil
 			}
 			return a, nil
@@ -76,9 +76,9 @@ func (h *pluginManager) httpFilterCompiler() filter.ConfigCompiler[filter.HTTPFi
 // compilePluginFilter returns the filter for the plugin configuration c. It
 // returns a *pluginNotReadyError while the module is being fetched or the
 // plugin is starting, and if either has failed.
-func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTPFilter, error) {
+func (pm *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig) (filter.HTTPFilter, error) {
 	if builtIn, ok := compiledInExtensionName(c); ok {
-		return h.compileExtension(name, builtIn, c)
+		return pm.compileExtension(name, builtIn, c)
 	}
 	config, err := marshalWithoutAgentEnv(c)
 	if err != nil {
@@ -87,17 +87,17 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	startupKey := name + "\x00" + string(config)
 	key := startupKey + "\x00" + reloadVersion(c.GetVmConfig())
 	// A running plugin no longer depends on its file or registry.
-	if f := h.runningPluginCache.Lookup(key); f != nil {
+	if f := pm.runningPluginCache.Lookup(key); f != nil {
 		return f, nil
 	}
-	source, inline, err := h.moduleSource(c.GetVmConfig())
+	source, inline, err := pm.moduleSource(c.GetVmConfig())
 	if err != nil {
 		return nil, err
 	}
-	if h.ReplacePluginsWithNoops {
+	if pm.ReplacePluginsWithNoops {
 		return newNoopPluginPlaceholder(name), nil
 	}
-	l := h.loadModule(pluginDisplayName(name, c), source, inline, c.GetVmConfig())
+	l := pm.loadModule(pluginDisplayName(name, c), source, inline, c.GetVmConfig())
 	tries, got := l.resultVersion.Load(), l.result.Load()
 	pending := &filter.AwaitedResource{
 		DisplayName:   "the module of plugin " + pluginDisplayName(name, c),
@@ -110,9 +110,9 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 	case got.err != nil:
 		return nil, &pluginNotReadyError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.startFilter(pluginStartupKey{startupKey, got.module}, pluginDisplayName(name, c),
+	f, err := pm.startFilter(pluginStartupKey{startupKey, got.module}, pluginDisplayName(name, c),
 		func(s *startup) (filter.HTTPFilter, error) {
-			p, err := newPlugin(h, got.module, pluginDisplayName(name, c), c)
+			p, err := newPlugin(pm, got.module, pluginDisplayName(name, c), c)
 			if err != nil {
 				return nil, err
 			}
@@ -124,7 +124,7 @@ func (h *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig)
 			return f, nil
 		})
 	if running, ok := f.(*httpFilter); ok {
-		return h.runningPluginCache.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
+		return pm.runningPluginCache.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
 	if waitErr, ok := errors.AsType[*pluginNotReadyError](err); ok {
 		// The module stays loaded for as long as the chain waits for the
@@ -196,7 +196,7 @@ func compiledInExtensionName(plugin *wasmv3.PluginConfig) (name string, ok bool)
 // compileExtension returns the filter for a Go extension that is built into the
 // binary and selected by a WasmPlugin's image URL. name is the filter's name,
 // and extension is the extension's name.
-func (h *pluginManager) compileExtension(
+func (pm *pluginManager) compileExtension(
 	name, extension string, plugin *wasmv3.PluginConfig,
 ) (filter.HTTPFilter, error) {
 	// Without a pluginConfig, istiod sends an Any that has no type.
@@ -207,7 +207,7 @@ func (h *pluginManager) compileExtension(
 		}
 	}
 	var names []string
-	for _, e := range h.Extensions {
+	for _, e := range pm.Extensions {
 		if e.Name() == extension {
 			// The key omits the resource version, so that only a change of
 			// pluginConfig resets the filter's state.
@@ -215,9 +215,9 @@ func (h *pluginManager) compileExtension(
 				filterNameAndConfig: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()},
 					"\x00"),
 			}
-			return h.startFilter(key, pluginDisplayName(name, plugin),
+			return pm.startFilter(key, pluginDisplayName(name, plugin),
 				func(s *startup) (filter.HTTPFilter, error) {
-					f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
+					f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), pm.Log)
 					if err == nil {
 						fromprogram.KeepAliveWithFilter(f, s)
 					}
@@ -226,9 +226,9 @@ func (h *pluginManager) compileExtension(
 		}
 		names = append(names, e.Name())
 	}
-	if h.isRateLimit(plugin) {
-		f, err := fromprogram.New(name, extension, h.RateLimits.NewExtensionForPlugin(pluginDisplayName(name, plugin)),
-			[]byte(config.GetValue()), h.Log)
+	if pm.isRateLimit(plugin) {
+		f, err := fromprogram.New(name, extension, pm.RateLimits.NewExtensionForPlugin(pluginDisplayName(name, plugin)),
+			[]byte(config.GetValue()), pm.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -241,10 +241,10 @@ func (h *pluginManager) compileExtension(
 }
 
 // isRateLimit reports whether plugin selects the built-in rate limit filter.
-func (h *pluginManager) isRateLimit(plugin *wasmv3.PluginConfig) bool {
+func (pm *pluginManager) isRateLimit(plugin *wasmv3.PluginConfig) bool {
 	name, ok := compiledInExtensionName(plugin)
-	return ok && name == callerlimit.Name && h.RateLimits != nil &&
-		!slices.ContainsFunc(h.Extensions, func(e extend.Extension) bool { return e.Name() == name })
+	return ok && name == callerlimit.Name && pm.RateLimits != nil &&
+		!slices.ContainsFunc(pm.Extensions, func(e extend.Extension) bool { return e.Name() == name })
 }
 
 // NewNetworkFilterCompiler returns the compiler for Envoy's Wasm network
@@ -295,6 +295,6 @@ func newNoopPluginPlaceholder(name string, notes ...string) *noopPluginPlacehold
 	}
 }
 
-func (f *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource {
-	return f.moduleStillLoading
+func (p *noopPluginPlaceholder) AwaitedResource() *filter.AwaitedResource {
+	return p.moduleStillLoading
 }

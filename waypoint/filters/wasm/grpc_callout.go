@@ -137,21 +137,21 @@ func openGRPCStream(in *moduleInstance, a []uint64) abiStatus {
 	if got != statusOK {
 		return got
 	}
-	d := &grpcCallState{
+	cs := &grpcCallState{
 		sendQueue:         make(chan grpcSendItem, maxUnsentMessages),
 		unsentReservation: filter.NewReservation(in.plugin.host.Budget),
 	}
-	return in.startCallout(d, 0, 0, a[8], func(ctx context.Context, token uint64) {
-		in.runGRPCStream(ctx, service, method, token, d)
+	return in.startCallout(cs, 0, 0, a[8], func(ctx context.Context, token uint64) {
+		in.runGRPCStream(ctx, service, method, token, cs)
 	})
 }
 
 // runGRPCStream opens a gRPC stream and sends the messages that the plugin
-// queues in d, until the stream ends.
+// queues in cs, until the stream ends.
 func (in *moduleInstance) runGRPCStream(
-	ctx context.Context, service *rpc.GRPCService, method string, token uint64, d *grpcCallState,
+	ctx context.Context, service *rpc.GRPCService, method string, token uint64, cs *grpcCallState,
 ) {
-	defer d.unsentReservation.Close()
+	defer cs.unsentReservation.Close()
 	stream, err := service.Open(ctx, in.plugin.host.Clusters, method, nil, nil)
 	if err != nil {
 		in.deliverGRPCClose(token, finalGRPCResult(ctx, err))
@@ -165,16 +165,16 @@ func (in *moduleInstance) runGRPCStream(
 	defer stream.Close()
 	// Cancel before closing, so that the end of the stream does not count as a
 	// failure of its endpoint.
-	defer d.cancel()
+	defer cs.cancel()
 	for {
 		select {
 		case <-done:
 			return
-		case s := <-d.sendQueue:
+		case s := <-cs.sendQueue:
 			if s.message != nil {
 				_ = stream.Send(s.message) // receiveGRPCStream reports errors
-				d.unsentBytes.Add(-s.sizeBytes)
-				d.unsentReservation.Grow(-int(s.sizeBytes))
+				cs.unsentBytes.Add(-s.sizeBytes)
+				cs.unsentReservation.Grow(-int(s.sizeBytes))
 			}
 			if s.endStream {
 				_ = stream.CloseSend() // receiveGRPCStream reports errors
@@ -210,11 +210,11 @@ func (in *moduleInstance) receiveGRPCStream(ctx context.Context, s *rpc.Stream, 
 // call's final event, and the call is forgotten.
 func (in *moduleInstance) deliverGRPCEvent(token uint64, last bool, a *calloutResult, e pluginCallback, n uint64) {
 	in.invokeRootCallback(func() bool {
-		d := in.grpcCalls[token]
+		cs := in.grpcCalls[token]
 		if last {
 			delete(in.grpcCalls, token)
 		}
-		return d != nil
+		return cs != nil
 	}, a, e, rootContextID, token, n)
 }
 
@@ -224,47 +224,47 @@ func (in *moduleInstance) deliverGRPCClose(token uint64, a *calloutResult) {
 
 // enqueueSend queues a message or the end of the stream. It fails the current
 // request if the queue is over its limits.
-func (d *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatus {
+func (cs *grpcCallState) enqueueSend(in *moduleInstance, s grpcSendItem) abiStatus {
 	// Only the plugin adds to the queue, so it cannot fill up after this check.
-	if len(d.sendQueue) == cap(d.sendQueue) || d.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
-		!d.unsentReservation.Grow(int(s.sizeBytes)) {
+	if len(cs.sendQueue) == cap(cs.sendQueue) || cs.unsentBytes.Load()+s.sizeBytes > maxUnsentBytes ||
+		!cs.unsentReservation.Grow(int(s.sizeBytes)) {
 		return in.failOverLimit("unsent gRPC messages")
 	}
-	d.unsentBytes.Add(s.sizeBytes)
-	d.sendQueue <- s
+	cs.unsentBytes.Add(s.sizeBytes)
+	cs.sendQueue <- s
 	return statusOK
 }
 
 func grpcSend(in *moduleInstance, a []uint64) abiStatus {
 	b := in.readBytes(a[1], a[2])
-	d := in.grpcCalls[a[0]]
+	cs := in.grpcCalls[a[0]]
 	switch {
-	case d == nil:
+	case cs == nil:
 		return statusNotFound
-	case d.sendQueue == nil:
+	case cs.sendQueue == nil:
 		return statusBadArgument
 	}
 	m, err := wrapSerializedMessage(b)
 	if err != nil {
 		return statusBadArgument
 	}
-	return d.enqueueSend(in, grpcSendItem{message: m, sizeBytes: int64(len(b)), endStream: a[3] != 0})
+	return cs.enqueueSend(in, grpcSendItem{message: m, sizeBytes: int64(len(b)), endStream: a[3] != 0})
 }
 
 func grpcClose(in *moduleInstance, a []uint64) abiStatus {
-	if d := in.grpcCalls[a[0]]; d != nil && d.sendQueue != nil {
-		return d.enqueueSend(in, grpcSendItem{endStream: true})
+	if cs := in.grpcCalls[a[0]]; cs != nil && cs.sendQueue != nil {
+		return cs.enqueueSend(in, grpcSendItem{endStream: true})
 	}
 	return grpcCancel(in, a)
 }
 
 func grpcCancel(in *moduleInstance, a []uint64) abiStatus {
 	token := a[0]
-	d := in.grpcCalls[token]
-	if d == nil {
+	cs := in.grpcCalls[token]
+	if cs == nil {
 		return statusNotFound
 	}
 	delete(in.grpcCalls, token)
-	d.cancel()
+	cs.cancel()
 	return statusOK
 }

@@ -60,10 +60,10 @@ func handleProxyGetStatus(in *moduleInstance, a []uint64) abiStatus {
 // ID is written to the plugin's memory at the address tokenAt.
 //
 // The call reserves size bytes of the proxy's memory budget until it ends. A
-// timeout of 0 means no timeout. For a gRPC call, d lets the plugin cancel the
-// call. For an HTTP call, d is nil.
+// timeout of 0 means no timeout. For a gRPC call, cs lets the plugin cancel the
+// call. For an HTTP call, cs is nil.
 func (in *moduleInstance) startCallout(
-	d *grpcCallState, timeout time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
+	cs *grpcCallState, timeout time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
 ) abiStatus {
 	p := in.plugin
 	if p.calloutsInFlight.Load() >= maxConcurrentCalls {
@@ -84,8 +84,8 @@ func (in *moduleInstance) startCallout(
 	} else {
 		ctx, cancel = context.WithCancel(context.Background())
 	}
-	if d != nil {
-		d.cancel, in.grpcCalls[uint64(token)] = cancel, d
+	if cs != nil {
+		cs.cancel, in.grpcCalls[uint64(token)] = cancel, cs
 	}
 	go func() {
 		defer p.host.Budget.Release(int64(size))

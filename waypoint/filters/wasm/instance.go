@@ -196,8 +196,8 @@ func (in *moduleInstance) terminate() {
 	for _, s := range in.streamContextsByID {
 		s.wakeUp()
 	}
-	for _, d := range in.grpcCalls {
-		d.cancel()
+	for _, cs := range in.grpcCalls {
+		cs.cancel()
 	}
 	in.setOnTickTimerPeriod(0)
 	if in.wazeroModule != nil {

@@ -182,16 +182,16 @@ func TestSharedQueueIsBounded(t *testing.T) {
 // the channel.
 type channelBodySource chan string
 
-func (p channelBodySource) Read(b []byte) (int, error) {
-	chunk, more := <-p
+func (s channelBodySource) Read(b []byte) (int, error) {
+	chunk, more := <-s
 	if !more {
 		return 0, io.EOF
 	}
 	return copy(b, chunk), nil
 }
-func (p channelBodySource) Buffered() (int, bool)   { return 0, false }
-func (p channelBodySource) Trailer() *header.Fields { return nil }
-func (p channelBodySource) Close()                  {}
+func (s channelBodySource) Buffered() (int, bool)   { return 0, false }
+func (s channelBodySource) Trailer() *header.Fields { return nil }
+func (s channelBodySource) Close()                  {}
 
 // TestBodyResumesBetweenChunks verifies that paused body bytes are forwarded as
 // soon as the plugin resumes, without waiting for another chunk.

@@ -47,15 +47,15 @@ type memoryBudget struct {
 }
 
 func newMemoryPool(limit func() int64) *memoryBudget {
-	p := &memoryBudget{processMemoryLimitFunc: limit}
-	p.memoryReleasedCond.L = &p.mu
-	return p
+	b := &memoryBudget{processMemoryLimitFunc: limit}
+	b.memoryReleasedCond.L = &b.mu
+	return b
 }
 
 // processMemoryLimit returns the memory limit of the process.
-func (p *memoryBudget) processMemoryLimit() int64 {
-	if p.processMemoryLimitFunc != nil {
-		if limit := p.processMemoryLimitFunc(); limit > 0 {
+func (b *memoryBudget) processMemoryLimit() int64 {
+	if b.processMemoryLimitFunc != nil {
+		if limit := b.processMemoryLimitFunc(); limit > 0 {
 			return limit
 		}
 	}
@@ -78,21 +78,21 @@ func (e *memoryError) Error() string {
 // is additional memory that the caller needs only briefly, such as for a copy.
 // It must be available now, but is not reserved. If there is not enough memory,
 // reserve returns a *memoryError that mentions purpose.
-func (p *memoryBudget) reserve(purpose string, n, extra int64) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	limit := p.processMemoryLimit()
-	if free := min(limit/2-p.usedBytes, limit/4*3-p.usedBytes-extra); n > free {
+func (b *memoryBudget) reserve(purpose string, n, extra int64) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	limit := b.processMemoryLimit()
+	if free := min(limit/2-b.usedBytes, limit/4*3-b.usedBytes-extra); n > free {
 		return &memoryError{purpose, n, free, limit}
 	}
-	p.usedBytes += n
+	b.usedBytes += n
 	return nil
 }
 
-func (p *memoryBudget) release(n int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.usedBytes -= n
+func (b *memoryBudget) release(n int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.usedBytes -= n
 }
 
 // hasMemoryForAnotherInstance reports whether there is enough memory to start
@@ -100,42 +100,42 @@ func (p *memoryBudget) release(n int64) {
 // Extra instances only add throughput. They may therefore bring the pool's
 // usage to at most a third of the process's memory limit, which leaves memory
 // for other plugins to start.
-func (p *memoryBudget) hasMemoryForAnotherInstance(n int64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.usedBytes+n <= p.processMemoryLimit()/3
+func (b *memoryBudget) hasMemoryForAnotherInstance(n int64) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.usedBytes+n <= b.processMemoryLimit()/3
 }
 
 // runWithReservedMemory reserves n bytes, calls f, and then releases the bytes.
 // If other calls of runWithReservedMemory are using the needed memory, this
 // call waits for them to finish. If the pool's long-lived reservations leave
 // less than n bytes, f is not called, and the result is a *memoryError.
-func (p *memoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
-	p.mu.Lock()
+func (b *memoryBudget) runWithReservedMemory(purpose string, n int64, f func()) error {
+	b.mu.Lock()
 	for {
-		limit := p.processMemoryLimit()
-		free := limit/4*3 - p.usedBytes
+		limit := b.processMemoryLimit()
+		free := limit/4*3 - b.usedBytes
 		if n > free {
-			p.mu.Unlock()
+			b.mu.Unlock()
 			return &memoryError{purpose, n, free, limit}
 		}
-		if n <= free-p.scratchBytes {
+		if n <= free-b.scratchBytes {
 			break
 		}
-		p.memoryReleasedCond.Wait()
+		b.memoryReleasedCond.Wait()
 	}
-	p.scratchBytes += n
-	p.mu.Unlock()
+	b.scratchBytes += n
+	b.mu.Unlock()
 	defer func() {
-		if n > p.processMemoryLimit()/8 {
+		if n > b.processMemoryLimit()/8 {
 			// Machine code is outside of the heap, so the garbage collector
 			// sees no pressure.
 			debug.FreeOSMemory()
 		}
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.scratchBytes -= n
-		p.memoryReleasedCond.Broadcast()
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.scratchBytes -= n
+		b.memoryReleasedCond.Broadcast()
 	}()
 	f()
 	return nil

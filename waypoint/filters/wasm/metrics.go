@@ -32,28 +32,28 @@ type metricRegistry struct {
 // may derive them from client input.
 const maxMetricNameBytes = 1 << 20
 
-func (c *metricRegistry) findByID(i uint64) (m pluginMetric, ok bool) {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	if i == 0 || i > uint64(len(c.definedMetrics)) {
+func (r *metricRegistry) findByID(i uint64) (m pluginMetric, ok bool) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if i == 0 || i > uint64(len(r.definedMetrics)) {
 		return m, false
 	}
-	return c.definedMetrics[i-1], true
+	return r.definedMetrics[i-1], true
 }
 
 // defineMetric implements proxy_define_metric. As in Envoy, the metric is named
 // wasmcustom.NAME.
 func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	text := in.readBytes(a[1], a[2])
-	name, stats, c := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
+	name, stats, r := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
 	m := pluginMetric{name: name}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if id := c.idsByName[name]; id != 0 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if id := r.idsByName[name]; id != 0 {
 		return in.writeUint32(a[3], id)
 	}
-	if c.totalNameBytes += len(name) + entryOverheadBytes; c.totalNameBytes > maxMetricNameBytes {
-		c.totalNameBytes -= len(name) + entryOverheadBytes
+	if r.totalNameBytes += len(name) + entryOverheadBytes; r.totalNameBytes > maxMetricNameBytes {
+		r.totalNameBytes -= len(name) + entryOverheadBytes
 		in.plugin.reportError(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure
 	}
@@ -67,12 +67,12 @@ func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	default:
 		return statusBadArgument
 	}
-	c.definedMetrics = append(c.definedMetrics, m)
-	if c.idsByName == nil {
-		c.idsByName = map[string]uint32{}
+	r.definedMetrics = append(r.definedMetrics, m)
+	if r.idsByName == nil {
+		r.idsByName = map[string]uint32{}
 	}
-	c.idsByName[name] = uint32(len(c.definedMetrics)) // bounded by maxMetricNameBytes
-	return in.writeUint32(a[3], c.idsByName[name])
+	r.idsByName[name] = uint32(len(r.definedMetrics)) // bounded by maxMetricNameBytes
+	return in.writeUint32(a[3], r.idsByName[name])
 }
 
 func incrementMetric(in *moduleInstance, a []uint64) abiStatus {

@@ -145,7 +145,7 @@ const noChecksum = "nil"
 // moduleSource finds a Wasm plugin's code from its VM configuration. For a
 // remote module, it returns the download location. For an inline module or a
 // local file, it returns the module's bytes instead.
-func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, inline []byte, err error) {
+func (pm *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, inline []byte, err error) {
 	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
 	switch {
 	case len(local.GetInlineBytes()) > 0:
@@ -153,7 +153,7 @@ func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, 
 	case local.GetInlineString() != "":
 		return s, []byte(local.GetInlineString()), nil
 	case local.GetFilename() != "":
-		if inline, err = readModuleFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
+		if inline, err = readModuleFile(local.GetFilename(), pm.maxModuleBytes()); err != nil {
 			err = fmt.Errorf("failed to read the module: %w", err)
 		}
 		return s, inline, err
@@ -169,7 +169,7 @@ func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, 
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
-		if s.PullSecret = h.PullSecrets.pullSecretByName(ref); s.PullSecret == "" {
+		if s.PullSecret = pm.PullSecrets.pullSecretByName(ref); s.PullSecret == "" {
 			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
@@ -178,8 +178,8 @@ func (h *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource, 
 
 // maxModuleBytes returns the size of the largest module that may be read into
 // memory. A larger one could not be compiled anyway.
-func (h *pluginManager) maxModuleBytes() int64 {
-	return min(h.memory.processMemoryLimit()/8, cmp.Or(h.Fetcher.MaxModuleBytes, fetch.DefaultMaxModuleBytes))
+func (pm *pluginManager) maxModuleBytes() int64 {
+	return min(pm.memory.processMemoryLimit()/8, cmp.Or(pm.Fetcher.MaxModuleBytes, fetch.DefaultMaxModuleBytes))
 }
 
 // addSizeLimitHint extends an error about a Wasm module that is too large, so
@@ -228,7 +228,7 @@ func reloadVersion(c *wasmv3.VmConfig) string {
 // module, and starts that work in the background if necessary. A module is
 // fetched only once, unless its pull policy is Always and the WasmPlugin has
 // changed. name identifies the plugin in the log.
-func (h *pluginManager) loadModule(
+func (pm *pluginManager) loadModule(
 	name string, s fetch.ModuleSource, inline []byte, c *wasmv3.VmConfig,
 ) *moduleLoadState {
 	sum := sha256.Sum256(inline)
@@ -237,14 +237,14 @@ func (h *pluginManager) loadModule(
 		key += "\n" + reloadVersion(c)
 	}
 	// As in Istio's agent, a module that is present needs no pull secret.
-	if l := h.loadedModules.Lookup(key); l != nil {
+	if l := pm.loadedModules.Lookup(key); l != nil {
 		return l
 	}
 	// The registry may respond differently to another secret.
 	secret := c.GetEnvironmentVariables().GetKeyValues()[pullSecretEnv]
-	l, _ := h.moduleFetchesBySource.GetOrCreate(key+"\n"+secret, func() (*moduleLoadState, error) {
+	l, _ := pm.moduleFetchesBySource.GetOrCreate(key+"\n"+secret, func() (*moduleLoadState, error) {
 		l := &moduleLoadState{source: key}
-		go h.fetchWithRetry(name, s, inline, weak.Make(l))
+		go pm.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
 	})
 	return l
@@ -252,30 +252,30 @@ func (h *pluginManager) loadModule(
 
 // compileOnce compiles a module, unless one with the same bytes is in use. A
 // plugin therefore keeps running if its image is pulled again and is unchanged.
-func (h *pluginManager) compileOnce(bytes []byte) (*module, error) {
+func (pm *pluginManager) compileOnce(bytes []byte) (*module, error) {
 	sum := sha256.Sum256(bytes)
-	if m := h.modulesByContent.Lookup(sum); m != nil {
+	if m := pm.modulesByContent.Lookup(sum); m != nil {
 		return m, nil
 	}
-	m, err := compileWithinMemoryLimit(h.memory, bytes)
-	return h.modulesByContent.GetOrCreate(sum, func() (*module, error) { return m, err })
+	m, err := compileWithinMemoryLimit(pm.memory, bytes)
+	return pm.modulesByContent.GetOrCreate(sum, func() (*module, error) { return m, err })
 }
 
 // fetchWithRetry fetches and compiles a module and stores the result in to.
 // After a failure it retries with backoff, until to is no longer referenced.
-func (h *pluginManager) fetchWithRetry(
+func (pm *pluginManager) fetchWithRetry(
 	name string, s fetch.ModuleSource, inline []byte, to weak.Pointer[moduleLoadState],
 ) {
-	for pause := h.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
+	for pause := pm.fetchRetryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
 		bytes, err := inline, error(nil)
 		if inline == nil {
-			s.MaxModuleBytes = h.maxModuleBytes()
-			bytes, err = h.Fetcher.FetchModule(context.Background(), s)
+			s.MaxModuleBytes = pm.maxModuleBytes()
+			bytes, err = pm.Fetcher.FetchModule(context.Background(), s)
 		}
 		got := &loadResult{err: addSizeLimitHint(err)}
 		if err == nil {
-			if got.module, got.err = h.compileOnce(bytes); isOutOfMemory(got.err) {
+			if got.module, got.err = pm.compileOnce(bytes); isOutOfMemory(got.err) {
 				garbageCollectUnusedPlugins()
 			}
 		}
@@ -284,18 +284,18 @@ func (h *pluginManager) fetchWithRetry(
 			return
 		}
 		if got.err != nil {
-			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url",
+			pm.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url",
 				fetch.RedactURLCredentials(s.URL), "err",
 				got.err, "again_in", pause)
 		} else {
-			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url",
+			pm.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url",
 				fetch.RedactURLCredentials(s.URL), "bytes",
 				len(bytes), "took", time.Since(began).Round(time.Millisecond))
-			_, _ = h.loadedModules.GetOrCreate(l.source, func() (*moduleLoadState, error) { return l, nil })
+			_, _ = pm.loadedModules.GetOrCreate(l.source, func() (*moduleLoadState, error) { return l, nil })
 		}
 		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
 			l.resultVersion.Add(1)
-			h.notifyChange()
+			pm.notifyChange()
 		}
 		l = nil //nolint:ineffassign,wastedassign // Drop the reference, so that the load can be collected while this goroutine sleeps.
 		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {

@@ -130,11 +130,11 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	defer server.Close()
 	log := &testutil.Buffer{}
 	var changes atomic.Int32
-	h := newPluginManager(Options{
+	pm := newPluginManager(Options{
 		OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil)),
 	})
-	h.fetchRetryDelay = 10 * time.Millisecond
-	c := h.httpFilterCompiler()
+	pm.fetchRetryDelay = 10 * time.Millisecond
+	c := pm.httpFilterCompiler()
 
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "one"))
 	if err != nil || requestGreetingHeader(first) != "one" {
@@ -187,7 +187,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	host, h := server.Listener.Addr().String(), newPluginManager(Options{})
+	host, pm := server.Listener.Addr().String(), newPluginManager(Options{})
 	for _, c := range []struct {
 		url, policy string
 		wantPull    bool
@@ -199,7 +199,7 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 	} {
 		code := remotePluginConfig(t, c.url, "").GetConfig().GetVmConfig().GetCode()
 		load := func(version string) *moduleLoadState {
-			return h.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
+			return pm.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
 				&wasmv3.VmConfig{Code: code, EnvironmentVariables: &wasmv3.EnvironmentVariables{
 					KeyValues: map[string]string{
 						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,

@@ -17,47 +17,47 @@ type instanceLock struct {
 
 // newAlreadyAcquiredLock returns a lock that the caller already holds.
 func newAlreadyAcquiredLock() *instanceLock {
-	g := &instanceLock{handoffChan: make(chan struct{}, 1)}
-	g.contenders.Store(1)
-	return g
+	l := &instanceLock{handoffChan: make(chan struct{}, 1)}
+	l.contenders.Store(1)
+	return l
 }
 
 // tryLock acquires the lock if it is free, and reports whether it did.
-func (g *instanceLock) tryLock() bool { return g.contenders.CompareAndSwap(0, 1) }
+func (l *instanceLock) tryLock() bool { return l.contenders.CompareAndSwap(0, 1) }
 
-func (g *instanceLock) lock() {
-	if g.contenders.Add(1) > 1 {
-		<-g.handoffChan
+func (l *instanceLock) lock() {
+	if l.contenders.Add(1) > 1 {
+		<-l.handoffChan
 	}
 }
 
 // lockWithin acquires the lock and returns true. It returns false without the
 // lock if one holder keeps the lock for the whole given duration.
-func (g *instanceLock) lockWithin(limit time.Duration) bool {
-	if g.contenders.Add(1) == 1 {
+func (l *instanceLock) lockWithin(limit time.Duration) bool {
+	if l.contenders.Add(1) == 1 {
 		return true
 	}
 	for stuck := false; !stuck; {
-		before := g.handoffCount.Load()
+		before := l.handoffCount.Load()
 		select {
-		case <-g.handoffChan:
+		case <-l.handoffChan:
 			return true
 		case <-time.After(limit):
-			stuck = g.handoffCount.Load() == before
+			stuck = l.handoffCount.Load() == before
 		}
 	}
-	for n := g.contenders.Load(); n > 1; n = g.contenders.Load() {
-		if g.contenders.CompareAndSwap(n, n-1) {
+	for n := l.contenders.Load(); n > 1; n = l.contenders.Load() {
+		if l.contenders.CompareAndSwap(n, n-1) {
 			return false
 		}
 	}
-	<-g.handoffChan // the holder has just handed us the lock
+	<-l.handoffChan // the holder has just handed us the lock
 	return true
 }
 
-func (g *instanceLock) unlock() {
-	if g.contenders.Add(-1) > 0 {
-		g.handoffCount.Add(1)
-		g.handoffChan <- struct{}{}
+func (l *instanceLock) unlock() {
+	if l.contenders.Add(-1) > 0 {
+		l.handoffCount.Add(1)
+		l.handoffChan <- struct{}{}
 	}
 }

@@ -48,10 +48,10 @@ type configuredPlugin struct {
 
 // newPlugin creates a plugin and starts its first instance. It returns an error
 // if the plugin fails to start or rejects its configuration.
-func newPlugin(h *pluginManager, m *module, name string, c *wasmv3.PluginConfig) (*configuredPlugin, error) {
+func newPlugin(pm *pluginManager, m *module, name string, c *wasmv3.PluginConfig) (*configuredPlugin, error) {
 	p := &configuredPlugin{
-		host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
-		closed: make(chan struct{}), log: h.Log.With("plugin", name),
+		host: pm, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
+		closed: make(chan struct{}), log: pm.Log.With("plugin", name),
 	}
 	p.allowStopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
 	var err error

@@ -83,8 +83,8 @@ func newPluginManager(o Options) *pluginManager {
 	return &pluginManager{Options: o, fetchRetryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
 }
 
-func (h *pluginManager) notifyChange() {
-	if h.OnRecompileNeeded != nil {
-		go h.OnRecompileNeeded() // the caller may hold a lock that it needs
+func (pm *pluginManager) notifyChange() {
+	if pm.OnRecompileNeeded != nil {
+		go pm.OnRecompileNeeded() // the caller may hold a lock that it needs
 	}
 }

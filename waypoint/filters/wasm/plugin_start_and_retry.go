@@ -47,21 +47,21 @@ type pluginStartupKey struct {
 // The function create builds the filter. It must store its *pluginStartup
 // argument in the filter. That reference keeps the cache entry alive, so the
 // plugin is not started a second time.
-func (h *pluginManager) startFilter(
+func (pm *pluginManager) startFilter(
 	key pluginStartupKey, name string, create func(*startup) (filter.HTTPFilter, error),
 ) (filter.HTTPFilter, error) {
 	var launch bool
-	s, _ := h.startupStateByPlugin.GetOrCreate(key, func() (*startup, error) {
+	s, _ := pm.startupStateByPlugin.GetOrCreate(key, func() (*startup, error) {
 		launch = true
 		return &startup{firstAttemptDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
-	wait := launch && h.startingPluginCount.Add(1) == 1
+	wait := launch && pm.startingPluginCount.Add(1) == 1
 	if launch {
-		go h.startWithRetry(s, create)
-		go h.warnIfStartHangs(name, s.firstAttemptDone)
+		go pm.startWithRetry(s, create)
+		go pm.warnIfStartHangs(name, s.firstAttemptDone)
 	}
-	if h.ReplacePluginsWithNoops {
+	if pm.ReplacePluginsWithNoops {
 		<-s.firstAttemptDone
 	} else if wait {
 		select {
@@ -89,20 +89,20 @@ func (h *pluginManager) startFilter(
 // warnIfStartHangs logs a warning unless done is closed within a minute. Nothing
 // limits the time that a Go filter takes to configure itself, and its previous
 // version keeps running meanwhile.
-func (h *pluginManager) warnIfStartHangs(name string, done <-chan struct{}) {
+func (pm *pluginManager) warnIfStartHangs(name string, done <-chan struct{}) {
 	select {
 	case <-done:
 	case <-time.After(time.Minute):
-		h.Log.Warn("the plugin has been starting for a minute; its new configuration is not in effect", "plugin", name)
+		pm.Log.Warn("the plugin has been starting for a minute; its new configuration is not in effect", "plugin", name)
 	}
 }
 
 // startWithRetry starts a Wasm plugin by running the given constructor. If
 // there is not enough memory, it retries for as long as the plugin is
 // configured, because a previous version of the plugin may still hold memory.
-func (h *pluginManager) startWithRetry(s *startup, create func(*startup) (filter.HTTPFilter, error)) {
+func (pm *pluginManager) startWithRetry(s *startup, create func(*startup) (filter.HTTPFilter, error)) {
 	target := weak.Make(s)
-	for pause := h.fetchRetryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
+	for pause := pm.fetchRetryDelay / 10; s != nil && pm.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
 		garbageCollectUnusedPlugins()
 		s = target.Value()
@@ -112,7 +112,7 @@ func (h *pluginManager) startWithRetry(s *startup, create func(*startup) (filter
 // attemptStart makes one attempt to start a Wasm plugin by running the given
 // constructor. It stores the result in s and reports whether the attempt should
 // be repeated.
-func (h *pluginManager) attemptStart(s *startup, create func(*startup) (filter.HTTPFilter, error)) (retry bool) {
+func (pm *pluginManager) attemptStart(s *startup, create func(*startup) (filter.HTTPFilter, error)) (retry bool) {
 	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
@@ -120,11 +120,11 @@ func (h *pluginManager) attemptStart(s *startup, create func(*startup) (filter.H
 		}
 		first := s.result.Swap(got) == nil
 		if first {
-			h.startingPluginCount.Add(-1)
+			pm.startingPluginCount.Add(-1)
 			close(s.firstAttemptDone)
 		}
 		if first && s.isAwaitedByFilterChain.Load() || !first && !retry {
-			h.notifyChange()
+			pm.notifyChange()
 		}
 	}()
 	got.filter, got.err = create(s)

@@ -62,21 +62,21 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 		"wat/table-grow.wasm": "table size limit", "wat/memory-grow.wasm": "memory limit of 16 MiB",
 		"wat/recursion.wasm": "call stack limit", "plugin.wasm": "execution limit",
 	} {
-		h := newPluginManager(Options{MemoryLimit: mebibytes(64)})
+		pm := newPluginManager(Options{MemoryLimit: mebibytes(64)})
 		config := filePluginConfig(t, module, "")
 		config.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
-		f, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", config)
+		f, err := compilePlugin(t, pm.httpFilterCompiler(), "wasm", config)
 		if err != nil {
 			t.Fatal(err)
 		}
-		idle := h.memory.usedBytes
+		idle := pm.memory.usedBytes
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
 		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
 			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
-		if h.memory.usedBytes >= idle {
-			t.Errorf("%s: reserved %d bytes, want fewer than the earlier %d", module, h.memory.usedBytes, idle)
+		if pm.memory.usedBytes >= idle {
+			t.Errorf("%s: reserved %d bytes, want fewer than the earlier %d", module, pm.memory.usedBytes, idle)
 		}
 		runtime.KeepAlive(f)
 	}
@@ -116,16 +116,16 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 func TestStartupIsRetried(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(128 << 20)
-	h := newPluginManager(Options{MemoryLimit: limit.Load})
-	h.fetchRetryDelay = 10 * time.Millisecond
+	pm := newPluginManager(Options{MemoryLimit: limit.Load})
+	pm.fetchRetryDelay = 10 * time.Millisecond
 	config := filePluginConfig(t, "wat/large-memory.wasm", "")
-	_, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", config)
+	_, err := compilePlugin(t, pm.httpFilterCompiler(), "wasm", config)
 	waitErr, ok := errors.AsType[*pluginNotReadyError](err)
 	if !ok || !isOutOfMemory(err) {
 		t.Fatal(err)
 	}
 	limit.Store(1 << 30)
-	eventually(t, "the plugin starts", func() bool { _, err := h.httpFilterCompiler().New("wasm", config); return err == nil })
+	eventually(t, "the plugin starts", func() bool { _, err := pm.httpFilterCompiler().New("wasm", config); return err == nil })
 	if !waitErr.awaitedResource.IsDoneLoading() {
 		t.Error("IsDoneLoading() = false, want true so that the chain is recompiled")
 	}
@@ -171,15 +171,15 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 // configured can finish its work, and that all its memory is then released.
 func TestShutdownReleasesMemory(t *testing.T) {
 	log := &testutil.Buffer{}
-	h := newPluginManager(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
-	if _, err := compilePlugin(t, h.httpFilterCompiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
+	pm := newPluginManager(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
+	if _, err := compilePlugin(t, pm.httpFilterCompiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the memory is released", func() bool {
 		runtime.GC()
-		h.memory.mu.Lock()
-		defer h.memory.mu.Unlock()
-		return h.memory.usedBytes == 0
+		pm.memory.mu.Lock()
+		defer pm.memory.mu.Unlock()
+		return pm.memory.usedBytes == 0
 	})
 	if _, after, _ := strings.Cut(log.String(), "flushed"); !strings.Contains(after, "deleted") {
 		t.Errorf("want proxy_done and then proxy_on_delete, got:\n%s", log)

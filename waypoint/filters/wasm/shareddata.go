@@ -78,8 +78,8 @@ func (s *crossPluginStore) reserve(pool *memoryBudget, more int) bool {
 // makeRoom evicts the least recently used values if the store lacks room for more
 // bytes. The ABI cannot delete a key, so a plugin that has a key for each user
 // would otherwise fail from some point on until the proxy restarts.
-func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
-	capacity := sharedDataCapacity(h.memory)
+func (s *crossPluginStore) makeRoom(pm *pluginManager, more int) {
+	capacity := sharedDataCapacity(pm.memory)
 	if s.sizeBytes+more <= capacity || time.Since(s.lastEviction) < time.Second {
 		return
 	}
@@ -101,11 +101,11 @@ func (s *crossPluginStore) makeRoom(h *pluginManager, more int) {
 	maps.DeleteFunc(s.values, func(key [2]string, v sharedValue) bool {
 		evict := !v.lastUsed.After(newest)
 		if evict {
-			s.reserve(h.memory, -len(key[1])-len(v.value)-entryOverheadBytes)
+			s.reserve(pm.memory, -len(key[1])-len(v.value)-entryOverheadBytes)
 		}
 		return evict
 	})
-	h.Log.Warn("the shared data of Wasm plugins is full; evicted the least recently used keys",
+	pm.Log.Warn("the shared data of Wasm plugins is full; evicted the least recently used keys",
 		"keys", before-len(s.values))
 }
 

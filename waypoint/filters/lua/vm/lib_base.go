@@ -47,13 +47,13 @@ func (s *State) openBaseLibrary() {
 	s.SetField(s.globals, "ipairs", s.newPairsFunction(eventIpairs, s.NewFunction(ipairsNext), Int(0)))
 }
 
-// newPairsFunction returns the Lua built-in function pairs or ipairs. e names
+// newPairsFunction returns the Lua built-in function pairs or ipairs. mi names
 // the metamethod (__pairs or __ipairs) that the built-in calls if its table has
 // one. Otherwise the built-in returns three values for a for loop: the given
 // iterator, the table, and the initial key start.
-func (s *State) newPairsFunction(e metamethodID, iterator, start Value) Value {
+func (s *State) newPairsFunction(mi metamethodID, iterator, start Value) Value {
 	return s.NewFunction(func(t *Thread) int {
-		handler := t.metamethod(t.Arg(1), e)
+		handler := t.metamethod(t.Arg(1), mi)
 		if handler.IsNil() {
 			return t.Return(iterator, t.CheckTable(1).Value(), start)
 		}

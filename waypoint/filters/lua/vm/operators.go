@@ -31,11 +31,11 @@ const (
 	metaEventCount
 )
 
-func (e metamethodID) String() string {
+func (mi metamethodID) String() string {
 	return [...]string{
 		"__add", "__sub", "__mul", "__div", "__mod", "__pow", "__unm", "__index", "__newindex", "__call", "__len",
 		"__concat", "__eq", "__lt", "__le", "__tostring", "__pairs", "__ipairs", "__metatable", "__mode",
-	}[e]
+	}[mi]
 }
 
 // maxIndexMetamethodChain is LuaJIT's limit on a chain of __index or __newindex
@@ -52,19 +52,19 @@ func (s *State) metatable(v Value) *Table {
 	return s.typeMetatables[v.Kind()]
 }
 
-func (s *State) metamethod(v Value, e metamethodID) Value {
+func (s *State) metamethod(v Value, mi metamethodID) Value {
 	if meta := s.metatable(v); meta != nil {
-		return meta.Get(s.metamethodNames[e])
+		return meta.Get(s.metamethodNames[mi])
 	}
 	return Value{}
 }
 
-// binaryMetamethod returns the metamethod e of x, or that of y if x has none.
-func (s *State) binaryMetamethod(x, y Value, e metamethodID) Value {
-	if handler := s.metamethod(x, e); !handler.IsNil() {
+// binaryMetamethod returns the metamethod mi of x, or that of y if x has none.
+func (s *State) binaryMetamethod(x, y Value, mi metamethodID) Value {
+	if handler := s.metamethod(x, mi); !handler.IsNil() {
 		return handler
 	}
-	return s.metamethod(y, e)
+	return s.metamethod(y, mi)
 }
 
 // startMetamethod begins a call to the Lua metamethod handler with the given

@@ -96,8 +96,8 @@ func New(budget Budget) *State {
 	s.tick.Store(true) // the first check starts the timer
 	s.random.seed(rand.Float64())
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
-	for e := range metaEventCount {
-		s.metamethodNames[e] = s.String(e.String())
+	for mi := range metaEventCount {
+		s.metamethodNames[mi] = s.String(mi.String())
 	}
 	s.openLibraries()
 	return s

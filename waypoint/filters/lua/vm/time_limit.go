@@ -70,11 +70,11 @@ func (s *State) handleTick() {
 }
 
 // stopMeasuring ends the measurement, if there is one, and returns its result.
-func (w *stopwatch) stopMeasuring() time.Duration {
-	if !w.measuring {
+func (s *stopwatch) stopMeasuring() time.Duration {
+	if !s.measuring {
 		return 0
 	}
 	defer runtime.UnlockOSThread()
-	w.measuring = false
-	return threadCPUTime() - w.startCPUTime
+	s.measuring = false
+	return threadCPUTime() - s.startCPUTime
 }

@@ -130,48 +130,48 @@ type codeGenerator struct {
 	depth int
 }
 
-func (s *codeGenerator) randomExpr() []byte {
-	if s.depth++; s.depth > 200 {
-		return []byte{0x41, byte(s.IntN(64))}
+func (g *codeGenerator) randomExpr() []byte {
+	if g.depth++; g.depth > 200 {
+		return []byte{0x41, byte(g.IntN(64))}
 	}
-	switch s.IntN(9) {
+	switch g.IntN(9) {
 	case 0:
-		return []byte{0x41, byte(s.IntN(64))}
+		return []byte{0x41, byte(g.IntN(64))}
 	case 1:
-		return []byte{0x20, byte(s.IntN(2))}
+		return []byte{0x20, byte(g.IntN(2))}
 	case 2:
-		return slices.Concat(s.randomExpr(), s.randomExpr(),
-			[]byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[s.IntN(6)]})
+		return slices.Concat(g.randomExpr(), g.randomExpr(),
+			[]byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[g.IntN(6)]})
 	case 3:
-		return slices.Concat(s.randomExpr(), []byte{opIf, typeI32}, s.randomExpr(), []byte{0x05},
-			s.randomExpr(), []byte{opEnd})
+		return slices.Concat(g.randomExpr(), []byte{opIf, typeI32}, g.randomExpr(), []byte{0x05},
+			g.randomExpr(), []byte{opEnd})
 	case 4: // loads a byte from memory
-		return slices.Concat(s.randomExpr(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
+		return slices.Concat(g.randomExpr(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
 	case 5: // fills memory
-		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(),
-			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
+		return slices.Concat([]byte{0x41, 0}, g.randomExpr(), g.randomExpr(),
+			[]byte{0x41, 63, 0x71, 0xfc, 11, 0}, g.randomExpr())
 	case 6: // a short loop with a private counter
-		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty},
-			s.randomExprWithoutLoops(),
-			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
+		return slices.Concat([]byte{0x41, byte(g.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty},
+			g.randomExprWithoutLoops(),
+			[]byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, g.randomExpr())
 	case 7:
-		return slices.Concat([]byte{0x02, typeI32}, s.randomExpr(), []byte{0x0c, 0, opEnd})
+		return slices.Concat([]byte{0x02, typeI32}, g.randomExpr(), []byte{0x0c, 0, opEnd})
 	default:
-		return slices.Concat(s.randomExpr(), []byte{0x22, 1})
+		return slices.Concat(g.randomExpr(), []byte{0x22, 1})
 	}
 }
 
 // randomExprWithoutLoops returns an expression that contains no loops.
-func (s *codeGenerator) randomExprWithoutLoops() []byte {
-	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(s.IntN(64)), 0x73}
+func (g *codeGenerator) randomExprWithoutLoops() []byte {
+	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(g.IntN(64)), 0x73}
 }
 
 // TestInstrumentationPreservesResults verifies that random modules compute the
 // same results with and without instrumentation.
 func TestInstrumentationPreservesResults(t *testing.T) {
 	for seed := range uint64(150) {
-		s := &codeGenerator{Rand: rand.New(rand.NewPCG(seed, 1))}
-		wasm := buildModule(s.randomExpr()...)
+		g := &codeGenerator{Rand: rand.New(rand.NewPCG(seed, 1))}
+		wasm := buildModule(g.randomExpr()...)
 		for _, x := range []uint64{0, 7} {
 			want, err := runModule(t, wasm, x, 0)
 			got, metered := runModule(t, mustInstrument(t, wasm), x, 100)
