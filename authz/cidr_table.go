@@ -19,7 +19,8 @@ type cidrTable struct {
 func newCIDRTable(entries map[string]indexRef) *cidrTable {
 	n := len(entries)
 	t := &cidrTable{
-		prefixes: make([]netip.Prefix, 0, n), parentCIDRIndexes: make([]int32, n),
+		prefixes:            make([]netip.Prefix, 0, n),
+		parentCIDRIndexes:   make([]int32, n),
 		policiesByCIDRIndex: make([]indexRef, n),
 	}
 	for text := range entries {

@@ -101,7 +101,8 @@ func countClausesPreventingMatch(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
-			if n++; r.Attribute == "any" { // no request can match, so rank it last
+			n++
+			if r.Attribute == "any" { // no request can match, so rank it last
 				n += rankPenaltyForImpossibleRule
 			}
 			continue
@@ -185,7 +186,9 @@ func (e *requestEvaluator) pickPoliciesForExplanation(
 
 func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 	x := PolicyExplanation{
-		Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action,
+		Policy:  p.name,
+		Source:  p.onMatch.Source,
+		Action:  p.onMatch.Action,
 		Matched: e.matchPolicy(p),
 	}
 	if whole := (And{p.permissions, p.principals}); x.Matched {

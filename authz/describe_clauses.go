@@ -21,8 +21,9 @@ func (e *requestEvaluator) describeLeafClause(c Clause) Reason {
 		}
 	case *Path:
 		return Reason{
-			Attribute: "path", Wanted: c.Pattern.String(),
-			Got: e.describePath(func(path string) bool { return c.Pattern.match(path, possibleMatch) }),
+			Attribute: "path",
+			Wanted:    c.Pattern.String(),
+			Got:       e.describePath(func(path string) bool { return c.Pattern.match(path, possibleMatch) }),
 		}
 	case *URITemplate:
 		return Reason{

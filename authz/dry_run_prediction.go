@@ -34,7 +34,8 @@ func (c Chain) DecideAsEnforced(r *Request) Verdict {
 			}
 		}
 		if allow != nil {
-			if v.Decision, v.Stage = *allow, i; !allow.Allowed {
+			v.Decision, v.Stage = *allow, i
+			if !allow.Allowed {
 				break
 			}
 		}

@@ -91,6 +91,8 @@ func (c *repeatedHeaderCache) release(pool *sync.Pool) {
 	}
 	clear(c.headers)
 	clear(c.values)
-	c.headers, c.values, c.joinedValues = c.headers[:0], c.values[:0], c.joinedValues[:0]
+	c.headers = c.headers[:0]
+	c.values = c.values[:0]
+	c.joinedValues = c.joinedValues[:0]
 	pool.Put(c)
 }

@@ -37,7 +37,8 @@ type policyIndexBuilder struct {
 // minAlternatives alternatives.
 func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	b := &policyIndexBuilder{
-		minPoliciesToIndex: minPolicies, minOperands: minAlternatives,
+		minPoliciesToIndex: minPolicies,
+		minOperands:        minAlternatives,
 		lookupKeyExtractor: newIndexKeyExtractor(),
 	}
 	for i := range s.policies {
@@ -232,10 +233,10 @@ func (tb *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNo
 	tables := make(map[lookupTableID]*policyLookupTable, len(sizes))
 	keys := make(map[lookupTableID]map[string]indexRef, len(sizes))
 	for id, size := range sizes {
-		tables[id], keys[id] = &policyLookupTable{
+		tables[id] = &policyLookupTable{
 			attribute: id.attribute, matchType: id.matchType, earliest: -1,
-		},
-			make(map[string]indexRef, size)
+		}
+		keys[id] = make(map[string]indexRef, size)
 	}
 	firstGroup := len(tb.policyGroups)
 	for i, c := range candidates {

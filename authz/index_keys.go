@@ -206,7 +206,8 @@ func (x *keyExtractor) extractOr(n int, part func(i int) []indexCondition) []ind
 	}
 	parts := make([][]indexCondition, n)
 	for i := range n {
-		if parts[i] = part(i); len(parts[i]) == 0 {
+		parts[i] = part(i)
+		if len(parts[i]) == 0 {
 			return nil
 		}
 	}
@@ -291,8 +292,14 @@ func (x *keyExtractor) estimateSelectivity(c *indexCondition) int {
 	for i := range c.anyOfKeys {
 		k := &c.anyOfKeys[i]
 		rank := [...]int{
-			keyExact: 0, keyExactIgnoreCase: 1, keyCIDR: 3, keyPrefix: 4, keyPrefixIgnoreCase: 4, keySuffix: 5,
-			keySuffixIgnoreCase: 5, keyPort: 8,
+			keyExact:            0,
+			keyExactIgnoreCase:  1,
+			keyCIDR:             3,
+			keyPrefix:           4,
+			keyPrefixIgnoreCase: 4,
+			keySuffix:           5,
+			keySuffixIgnoreCase: 5,
+			keyPort:             8,
 		}[k.matchType]
 		switch a := &x.attributesSeen[k.attributeIndex]; {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
@@ -341,9 +348,13 @@ func hashKey(text string, seed uint32) uint32 {
 }
 
 func (x *keyExtractor) extractPattern(a indexedAttribute, p *Pattern) []indexCondition {
-	exactly, begins, ends := keyExact, keyPrefix, keySuffix
+	exactly := keyExact
+	begins := keyPrefix
+	ends := keySuffix
 	if p.ignoreCase {
-		exactly, begins, ends = keyExactIgnoreCase, keyPrefixIgnoreCase, keySuffixIgnoreCase
+		exactly = keyExactIgnoreCase
+		begins = keyPrefixIgnoreCase
+		ends = keySuffixIgnoreCase
 	}
 	switch p.matchOp {
 	case opExact:
@@ -452,7 +463,9 @@ func (x *keyExtractor) extractMetadata(m *MetadataIs, t ValueTest, topLevel bool
 	switch t := t.(type) {
 	case *ValueString:
 		return x.extractPattern(indexedAttribute{
-			kind: attrMetadata, ipAddressKind: Address(m.From), name: metadataAttributeName(m),
+			kind:                   attrMetadata,
+			ipAddressKind:          Address(m.From),
+			name:                   metadataAttributeName(m),
 			clauseWithMetadataPath: m,
 		}, &t.Pattern)
 	case *ValueListHas:

@@ -31,9 +31,11 @@ type affixTable struct {
 
 func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTable {
 	t := &affixTable{
-		keys: make([]string, 0, len(entries)), parents: make([]int32, len(entries)),
+		keys:               make([]string, 0, len(entries)),
+		parents:            make([]int32, len(entries)),
 		policiesByKeyIndex: make([]indexRef, len(entries)),
-		ignoreCase:         fold, isSuffixTable: backward,
+		ignoreCase:         fold,
+		isSuffixTable:      backward,
 	}
 	for text := range entries {
 		t.keys = append(t.keys, text)

@@ -103,7 +103,8 @@ func (r *regexIgnoreCaseRewriter) rewriteNext(n int) error {
 func (r *regexIgnoreCaseRewriter) expandQuotedLiteral() error {
 	text, rest, _ := strings.Cut(r.remainingExpr[2:], `\E`)
 	for _, c := range text {
-		if r.remainingExpr = regexp.QuoteMeta(string(c)); r.remainingExpr == string(c) {
+		r.remainingExpr = regexp.QuoteMeta(string(c))
+		if r.remainingExpr == string(c) {
 			if err := r.rewriteNextToken(); err != nil {
 				return err
 			}

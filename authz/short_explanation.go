@@ -49,8 +49,10 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		p := &s.policies[first]
 		w.Decision, w.Looked = p.onMatch, 1
 		w.Policy = PolicyExplanation{
-			Policy: p.name, Source: p.onMatch.Source,
-			Action: p.onMatch.Action, Matched: true,
+			Policy:  p.name,
+			Source:  p.onMatch.Source,
+			Action:  p.onMatch.Action,
+			Matched: true,
 		}
 		if size, ok := p.countLeafClauses(maxClauses); ok {
 			w.Spent = size
@@ -71,7 +73,9 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		if d := countClausesPreventingMatch(reasons); i == 0 || d < nearest {
 			nearest = d
 			w.Policy = PolicyExplanation{
-				Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action,
+				Policy:  p.name,
+				Source:  p.onMatch.Source,
+				Action:  p.onMatch.Action,
 				Reasons: reasons,
 			}
 		}

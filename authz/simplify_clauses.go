@@ -26,7 +26,8 @@ func simplifyClause(c Clause) (Clause, error) {
 		if err != nil {
 			return nil, err
 		}
-		switch parts = slices.DeleteFunc(parts, isMatchAllClause); len(parts) {
+		parts = slices.DeleteFunc(parts, isMatchAllClause)
+		switch len(parts) {
 		case 0:
 			return Always{}, nil
 		case 1:
@@ -143,13 +144,15 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		return &f, nil
 	case *FilterStateIP:
 		f := *c
-		if f.Ranges = slices.Clone(c.Ranges); slices.ContainsFunc(f.Ranges, isInvalidPrefix) {
+		f.Ranges = slices.Clone(c.Ranges)
+		if slices.ContainsFunc(f.Ranges, isInvalidPrefix) {
 			return nil, fmt.Errorf("filter state %q: invalid address range", c.Key)
 		}
 		return &f, nil
 	case *MetadataIs:
 		m := *c
-		if m.Path = slices.Clone(c.Path); len(m.Path) == 0 {
+		m.Path = slices.Clone(c.Path)
+		if len(m.Path) == 0 {
 			return nil, fmt.Errorf("metadata %q: path must not be empty", c.Filter)
 		}
 		value, err := copyValueMatcher(c.Value)

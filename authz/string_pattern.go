@@ -78,7 +78,9 @@ func AddressIn(ranges ...netip.Prefix) Pattern {
 // instead.
 func (p Pattern) IgnoreCase() Pattern {
 	if p.matchOp < opRegex {
-		p.ignoreCase, p.displayText, p.textToMatch = true, p.textToMatch, lowerASCII(p.textToMatch)
+		p.ignoreCase = true
+		p.displayText = p.textToMatch
+		p.textToMatch = lowerASCII(p.textToMatch)
 	}
 	return p
 }

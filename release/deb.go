@@ -29,10 +29,16 @@ func (r *releaseBuilder) writeDebPackages(docs []bundledFile) error {
 	}
 	for _, arch := range linuxArchitectures(r.targets) {
 		info := nfpm.WithDefaults(&nfpm.Info{
-			Name: "gowaypoint", Arch: arch, Platform: "linux", Version: r.version, Section: "net",
-			Priority: "optional", MTime: r.date,
-			Maintainer: "The gowaypoint project", Homepage: "https://github.com/gowaypoint/gowaypoint",
-			License: "Apache-2.0",
+			Name:       "gowaypoint",
+			Arch:       arch,
+			Platform:   "linux",
+			Version:    r.version,
+			Section:    "net",
+			Priority:   "optional",
+			MTime:      r.date,
+			Maintainer: "The gowaypoint project",
+			Homepage:   "https://github.com/gowaypoint/gowaypoint",
+			License:    "Apache-2.0",
 			Description: "Waypoint proxy and authorization policy tools for Istio ambient mode\n" +
 				"Run a local mesh with \"waypoint demo\", test AuthorizationPolicies with\n" +
 				"\"waypoint authz\", and check whether an Envoy waypoint can be migrated with\n" +
@@ -56,7 +62,8 @@ func (r *releaseBuilder) writeDebPackages(docs []bundledFile) error {
 
 func (r *releaseBuilder) packageFile(source, destination string, mode os.FileMode) *files.Content {
 	return &files.Content{
-		Source: source, Destination: destination,
-		FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: r.date},
+		Source:      source,
+		Destination: destination,
+		FileInfo:    &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: r.date},
 	}
 }

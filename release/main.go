@@ -140,8 +140,8 @@ func (r *releaseBuilder) sourceDateEpoch(ctx context.Context) (time.Time, error)
 // and returns its standard output.
 func (r *releaseBuilder) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
-	c.Dir, c.Env = r.checkoutDir,
-		append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
+	c.Dir = r.checkoutDir
+	c.Env = append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
 	c.Env = append(c.Env, env...)
 	var out bytes.Buffer
 	c.Stdout, c.Stderr = &out, os.Stderr

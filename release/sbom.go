@@ -36,7 +36,9 @@ func (r *releaseBuilder) writeSBOM(ctx context.Context) error {
 	product := newSPDXPackage("gowaypoint", r.version, "pkg:golang/github.com/gowaypoint/gowaypoint@v"+r.version)
 	product.PackageLicenseDeclared, product.PackageLicenseConcluded = "Apache-2.0", "Apache-2.0"
 	doc := &spdx.Document{
-		SPDXVersion: spdx.Version, DataLicense: spdx.DataLicense, SPDXIdentifier: "DOCUMENT",
+		SPDXVersion:       spdx.Version,
+		DataLicense:       spdx.DataLicense,
+		SPDXIdentifier:    "DOCUMENT",
 		DocumentName:      "gowaypoint-" + r.version,
 		DocumentNamespace: "https://github.com/gowaypoint/gowaypoint/releases/v" + r.version + "/sbom",
 		CreationInfo: &spdx.CreationInfo{
@@ -49,7 +51,8 @@ func (r *releaseBuilder) writeSBOM(ctx context.Context) error {
 	deps := []*spdx.Package{stdlibPackage()}
 	for _, m := range modules {
 		p := newSPDXPackage(m.Path, m.Version, "pkg:golang/"+m.Path+"@"+m.Version)
-		if p.PackageLicenseDeclared = detectLicense(filesByModule[m.Path]); p.PackageLicenseDeclared == "" {
+		p.PackageLicenseDeclared = detectLicense(filesByModule[m.Path])
+		if p.PackageLicenseDeclared == "" {
 			return fmt.Errorf("SBOM: cannot identify the license of %s", m.Path)
 		}
 		deps = append(deps, p)
@@ -72,8 +75,9 @@ func stdlibPackage() *spdx.Package {
 	p := newSPDXPackage("stdlib", version, "pkg:golang/stdlib@"+version)
 	p.PackageLicenseDeclared = "BSD-3-Clause"
 	p.PackageExternalReferences = append(p.PackageExternalReferences, &spdx.PackageExternalReference{
-		Category: common.CategorySecurity, RefType: common.TypeSecurityCPE23Type,
-		Locator: "cpe:2.3:a:golang:go:" + version + ":*:*:*:*:*:*:*",
+		Category: common.CategorySecurity,
+		RefType:  common.TypeSecurityCPE23Type,
+		Locator:  "cpe:2.3:a:golang:go:" + version + ":*:*:*:*:*:*:*",
 	})
 	return p
 }
@@ -104,10 +108,14 @@ func detectLicense(files []bundledFile) string {
 
 func newSPDXPackage(name, version, purl string) *spdx.Package {
 	return &spdx.Package{
-		PackageName: name, PackageSPDXIdentifier: spdx.ElementID("Package-" +
-			invalidIDChars.ReplaceAllString(name, "-")), PackageVersion: version,
-		PackageDownloadLocation: "NOASSERTION", PackageLicenseConcluded: "NOASSERTION",
-		PackageLicenseDeclared: "NOASSERTION", PackageCopyrightText: "NOASSERTION",
+		PackageName: name,
+		PackageSPDXIdentifier: spdx.ElementID("Package-" +
+			invalidIDChars.ReplaceAllString(name, "-")),
+		PackageVersion:          version,
+		PackageDownloadLocation: "NOASSERTION",
+		PackageLicenseConcluded: "NOASSERTION",
+		PackageLicenseDeclared:  "NOASSERTION",
+		PackageCopyrightText:    "NOASSERTION",
 		PackageExternalReferences: []*spdx.PackageExternalReference{
 			{Category: common.CategoryPackageManager, RefType: common.TypePackageManagerPURL, Locator: purl},
 		},
@@ -116,7 +124,8 @@ func newSPDXPackage(name, version, purl string) *spdx.Package {
 
 func newRelationship(from spdx.ElementID, kind string, to *spdx.Package) *spdx.Relationship {
 	return &spdx.Relationship{
-		RefA: common.MakeDocElementID("", string(from)), Relationship: kind,
-		RefB: common.MakeDocElementID("", string(to.PackageSPDXIdentifier)),
+		RefA:         common.MakeDocElementID("", string(from)),
+		Relationship: kind,
+		RefB:         common.MakeDocElementID("", string(to.PackageSPDXIdentifier)),
 	}
 }

@@ -21,8 +21,11 @@ import (
 // are used.
 func DryRun(c Config, res config.Resources) (*config.Report, []config.UnsupportedFieldOccurrence, error) {
 	s, err := New(Config{
-		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors,
-		Extensions: c.Extensions, dryRun: true,
+		Node:        c.Node,
+		Logger:      slog.New(slog.DiscardHandler),
+		Compressors: c.Compressors,
+		Extensions:  c.Extensions,
+		dryRun:      true,
 		// Only Run connects to this target.
 		XDS: xdsclient.Config{Target: "localhost:0", Plaintext: true},
 	})
@@ -55,7 +58,8 @@ func redirectLogsToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessL
 		file.Path = os.DevNull
 		if a, err := anypb.New(&file); err == nil {
 			out[i] = &accesslogv3.AccessLog{
-				Name: l.GetName(), Filter: l.GetFilter(),
+				Name:       l.GetName(),
+				Filter:     l.GetFilter(),
 				ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: a},
 			}
 		}

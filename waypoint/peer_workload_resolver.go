@@ -38,13 +38,20 @@ func (r *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 		return peer.(*telemetry.Peer)
 	}
 	peer, _ := r.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
-		Namespace: w.Namespace, Cluster: w.ClusterID,
-		CanonicalService: w.CanonicalName, CanonicalRevision: w.CanonicalRevision,
+		Namespace:         w.Namespace,
+		Cluster:           w.ClusterID,
+		CanonicalService:  w.CanonicalName,
+		CanonicalRevision: w.CanonicalRevision,
 		// Workload discovery has no app and version labels, so Istio uses the
 		// canonical name and revision.
-		App: w.CanonicalName, Version: w.CanonicalRevision,
-		Workload: w.WorkloadName, Type: w.WorkloadType.String(), Name: w.Name,
-		Identity: w.Identity(), Region: w.Region, Zone: w.Zone,
+		App:      w.CanonicalName,
+		Version:  w.CanonicalRevision,
+		Workload: w.WorkloadName,
+		Type:     w.WorkloadType.String(),
+		Name:     w.Name,
+		Identity: w.Identity(),
+		Region:   w.Region,
+		Zone:     w.Zone,
 	})
 	return peer.(*telemetry.Peer)
 }
@@ -101,8 +108,11 @@ func parseWorkloadMetadata(s string) *telemetry.Peer {
 		return nil
 	}
 	p := &telemetry.Peer{
-		Workload: parts[0], Namespace: parts[1], CanonicalService: parts[2], CanonicalRevision: parts[3],
-		Cluster: parts[4],
+		Workload:          parts[0],
+		Namespace:         parts[1],
+		CanonicalService:  parts[2],
+		CanonicalRevision: parts[3],
+		Cluster:           parts[4],
 	}
 	if p.CanonicalService != "" && p.CanonicalRevision == "" {
 		p.CanonicalRevision = "latest" // istiod omits this default

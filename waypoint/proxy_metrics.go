@@ -24,36 +24,60 @@ import (
 // telemetry that was dropped to avoid blocking. Their names get the prefix
 // waypoint_.
 func (s *Server) proxyMetrics() []promfunc.Metric {
-	x, tcp, t, out := &s.httpProxyDeps.Stats, &s.tcpProxyDeps.Stats, s.tunnelServer, s.telemetry
+	x := &s.httpProxyDeps.Stats
+	tcp := &s.tcpProxyDeps.Stats
+	t := s.tunnelServer
+	out := s.telemetry
 	return []promfunc.Metric{
 		{
-			Name: "config_fields", Labels: []string{"class"}, Collect: s.emitXDSFieldSupportMetrics, Type: gaugeMetricType,
-			Help: "xDS fields set in the active configuration, by support class.",
+			Name:    "config_fields",
+			Labels:  []string{"class"},
+			Collect: s.emitXDSFieldSupportMetrics,
+			Type:    gaugeMetricType,
+			Help:    "xDS fields set in the active configuration, by support class.",
 		},
 		promfunc.Gauge("config_refusals", func() int {
 			return len(s.ConfigReport().FailClosedResources)
 		}, "Filter chains, routes and other resources that reject traffic because their configuration is "+
 			"unsupported; see /census."),
-		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedConfigCount, Type: gaugeMetricType,
+		{
+			Name:    "config_behind",
+			Labels:  []string{"serves"},
+			Collect: s.collectUnappliedConfigCount,
+			Type:    gaugeMetricType,
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
-				"if the previous version is still active, or nobody if the resource fails closed."},
-		{Name: "config_behind_seconds", Labels: []string{"part", "serves"},
-			Collect: s.emitStaleConfigAgeMetrics, Type: gaugeMetricType,
+				"if the previous version is still active, or nobody if the resource fails closed.",
+		},
+		{
+			Name:    "config_behind_seconds",
+			Labels:  []string{"part", "serves"},
+			Collect: s.emitStaleConfigAgeMetrics,
+			Type:    gaugeMetricType,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
-				"are exported."},
-		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gaugeMetricType,
+				"are exported.",
+		},
+		{
+			Name:    "problems",
+			Labels:  []string{"problem"},
+			Collect: s.collectProblemsByKind,
+			Type:    gaugeMetricType,
 			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 " +
-				"if the whole waypoint is affected. See /top for details."},
+				"if the whole waypoint is affected. See /top for details.",
+		},
 		promfunc.Counter("config_compiles_total", s.configUpdater.CompileCount.Load, "Configuration compilations."),
 		promfunc.Gauge("config_compile_seconds", func() float64 {
 			return time.Duration(s.configUpdater.LastCompileNanos.Load()).Seconds()
 		}, "Duration of the last configuration compilation."),
-		{Name: "config_age_seconds", Type: gaugeMetricType, Help: "Seconds since the active configuration was applied.",
+		{
+			Name: "config_age_seconds",
+			Type: gaugeMetricType,
+			Help: "Seconds since the active configuration was applied.",
 			Collect: func(emit promfunc.EmitFunc) {
 				if at := s.configUpdater.ActivatedUnixNanos.Load(); at != 0 {
 					emit(time.Since(time.Unix(0, at)).Seconds())
 				}
-			}},
+			},
+		},
 		promfunc.Gauge("config_version", func() uint64 {
 			return s.activeConfig.Load().Version
 		}, "Sequence number of the active configuration within this process."),
@@ -72,14 +96,21 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("mirrored_requests_total", x.Mirrors.Load, "Mirrored requests sent."),
 		promfunc.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load,
 			"Requests not mirrored because the mirror cluster does not exist or the request is a protocol upgrade."),
-		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counterMetricType,
-			Help: "Requests that exceeded a limit of the built-in rate limit filter.",
+		{
+			Name:   "rate_limited_requests_total",
+			Labels: []string{"plugin", "limit", "dry_run"},
+			Type:   counterMetricType,
+			Help:   "Requests that exceeded a limit of the built-in rate limit filter.",
 			Collect: func(emit promfunc.EmitFunc) {
 				for series, n := range out.callerRateLimits.ExceededCounts {
 					emit(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
 				}
-			}},
-		{Name: "failures_total", Labels: []string{"cause"}, Type: counterMetricType,
+			},
+		},
+		{
+			Name:   "failures_total",
+			Labels: []string{"cause"},
+			Type:   counterMetricType,
 			Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in " +
 				"docs/guides/troubleshooting.md.",
 			Collect: func(emit promfunc.EmitFunc) {
@@ -88,7 +119,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 				for cause, n := range out.failureLog.CountsByCause() {
 					emit(float64(n), failures.Cause(cause).String()) // cause is less than NumCauses
 				}
-			}},
+			},
+		},
 		promfunc.Counter("tcp_sessions_total", tcp.TotalSessions.Load, "TCP sessions started."),
 		promfunc.Gauge("tcp_sessions_active", tcp.ActiveSessions.Load, "Open TCP sessions."),
 		promfunc.Counter("tcp_sessions_denied_total", tcp.Denied.Load,
@@ -161,23 +193,32 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("xds_connection_failures_total", func() uint64 {
 			return s.xds.Status().Failures
 		}, "Failed attempts to connect to istiod."),
-		{Name: "xds_last_update_timestamp_seconds", Labels: []string{"type"}, Type: gaugeMetricType,
-			Help: "Unix time of the last update from istiod, by resource type.", Collect: func(emit promfunc.EmitFunc) {
+		{
+			Name:   "xds_last_update_timestamp_seconds",
+			Labels: []string{"type"},
+			Type:   gaugeMetricType,
+			Help:   "Unix time of the last update from istiod, by resource type.",
+			Collect: func(emit promfunc.EmitFunc) {
 				for _, url := range s.xds.Types() {
 					if at := s.xds.Stats(url).LastUpdate; !at.IsZero() {
 						emit(float64(at.UnixMilli())/1000, url[strings.LastIndexByte(url, '.')+1:])
 					}
 				}
-			}},
+			},
+		},
 		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.RejectedConns.Load,
 			"Downstream and upstream connections rejected because the process is close to its open file limit."),
-		{Name: "certificate_end_timestamp_seconds", Type: gaugeMetricType,
+		{
+			Name: "certificate_end_timestamp_seconds",
+			Type: gaugeMetricType,
 			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
-				"through its lifetime.", Collect: func(emit promfunc.EmitFunc) {
+				"through its lifetime.",
+			Collect: func(emit promfunc.EmitFunc) {
 				if end, ok := s.secrets.Status(identity.WorkloadSecret).Expiry(); ok {
 					emit(float64(end.Unix()))
 				}
-			}},
+			},
+		},
 		promfunc.Gauge("goroutines", func() uint64 {
 			return readRuntimeMetric("/sched/goroutines:goroutines")
 		}, "Current number of goroutines."),
@@ -185,9 +226,11 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			return readRuntimeMetric("/memory/classes/heap/objects:bytes")
 		}, "Memory used by heap objects, including garbage that has not been collected yet."),
 		{
-			Name: "memory_limit_bytes", Type: gaugeMetricType,
+			Name: "memory_limit_bytes",
+			Type: gaugeMetricType,
 			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's " +
-				"memory limit.", Collect: func(emit promfunc.EmitFunc) {
+				"memory limit.",
+			Collect: func(emit promfunc.EmitFunc) {
 				// MaxInt64 means no limit.
 				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 {
 					emit(float64(limit))
@@ -211,9 +254,14 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Gauge("upstream_retries_active", s.sumOverClusters(func(c *cluster.Stats) int64 {
 			return c.RetriesActive.Load()
 		}), "Retries in flight."),
-		{Name: "endpoints", Labels: []string{"state"}, Collect: s.collectEndpointsByState, Type: gaugeMetricType,
+		{
+			Name:    "endpoints",
+			Labels:  []string{"state"},
+			Collect: s.collectEndpointsByState,
+			Type:    gaugeMetricType,
 			Help: "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by " +
-				"outlier detection) or silent (not accepting connections or not responding to requests)."},
+				"outlier detection) or silent (not accepting connections or not responding to requests).",
+		},
 	}
 }
 

@@ -53,7 +53,9 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 		formatOptions: format.Options{
 			Env: os.LookupEnv, Hostname: host, CEL: cel.NewEnv(cfg.Node), Find: exchange.HeaderGetter,
 		},
-		metricsRegistry: cfg.MetricsRegistry, logFiles: cfg.LogFiles, events: eventlog.New(cfg.Logger),
+		metricsRegistry: cfg.MetricsRegistry,
+		logFiles:        cfg.LogFiles,
+		events:          eventlog.New(cfg.Logger),
 	}
 	o.denialLogger, o.failureLog = rbac.NewDenialLogger(o.events), diagnosis.NewLog(o.events)
 	o.callerRateLimits = callerlimit.NewRegistry(o.events)
@@ -68,12 +70,17 @@ func newTelemetryOutputs(cfg *Config, clusters *cluster.Manager) *telemetryOutpu
 	}
 	o.accessLogServices = accesslog.NewServices(accesslog.ServiceOptions{
 		Dial: func(cluster string) (accesslog.Dialer, error) { return collectorDialer(clusters, cluster), nil },
-		Node: cfg.Node, Log: cfg.Logger,
+		Node: cfg.Node,
+		Log:  cfg.Logger,
 	})
 	o.tracing = tracing.NewProvider(tracing.Options{
-		Dial:        func(cluster string) (tracing.Dialer, error) { return collectorDialer(clusters, cluster), nil },
-		ServiceName: cfg.Node.GetCluster(), NodeID: cfg.Node.GetId(), Zone: cfg.Node.GetLocality().GetZone(),
-		LocalAddress: nodeAddress(cfg.Node), Format: o.formatOptions, Log: cfg.Logger,
+		Dial:         func(cluster string) (tracing.Dialer, error) { return collectorDialer(clusters, cluster), nil },
+		ServiceName:  cfg.Node.GetCluster(),
+		NodeID:       cfg.Node.GetId(),
+		Zone:         cfg.Node.GetLocality().GetZone(),
+		LocalAddress: nodeAddress(cfg.Node),
+		Format:       o.formatOptions,
+		Log:          cfg.Logger,
 	})
 	return o
 }

@@ -84,14 +84,19 @@ func (m *stateMachine) snapshotForTypeURL(typeURL string) TypeSnapshot {
 		return TypeSnapshot{TypeURL: typeURL}
 	}
 	out := TypeSnapshot{
-		TypeURL: typeURL, Wildcard: s.wildcard, Names: sortedNames(s.wantedNames), TypeStats: s.stats,
-		Entries: make([]Entry, 0, len(s.entries)),
+		TypeURL:   typeURL,
+		Wildcard:  s.wildcard,
+		Names:     sortedNames(s.wantedNames),
+		TypeStats: s.stats,
+		Entries:   make([]Entry, 0, len(s.entries)),
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
 		out.Entries = append(out.Entries, Entry{
-			Name: name, Accepted: s.publicResource(e.accepted), LastUpdated: e.lastUpdated,
-			Failure: e.failure,
+			Name:        name,
+			Accepted:    s.publicResource(e.accepted),
+			LastUpdated: e.lastUpdated,
+			Failure:     e.failure,
 		})
 	}
 	return out
@@ -107,7 +112,8 @@ func (m *stateMachine) rejectedEntries(typeURL string) (out []Entry) {
 	for name, e := range s.entries {
 		if e.failure != nil {
 			out = append(out, Entry{
-				Name: name, Accepted: s.publicResource(e.accepted),
+				Name:        name,
+				Accepted:    s.publicResource(e.accepted),
 				LastUpdated: e.lastUpdated,
 				Failure:     e.failure,
 			})

@@ -216,7 +216,8 @@ func (f *framePool) Put(part *[]byte) {
 		if !b.contains(*part) {
 			continue
 		}
-		if b.buffersInUse--; b.buffersInUse == 0 {
+		b.buffersInUse--
+		if b.buffersInUse == 0 {
 			f.scheduleIdleBlockRelease()
 		}
 		return

@@ -210,7 +210,9 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 			e.failure = fail
 			continue
 		}
-		e.accepted, e.lastUpdated, e.failure = s.convertResourceForCache(r), now, nil
+		e.accepted = s.convertResourceForCache(r)
+		e.lastUpdated = now
+		e.failure = nil
 	}
 	for _, name := range p.update.Removed {
 		delete(s.entries, name)

@@ -71,7 +71,9 @@ func (m *stateMachine) ensureSubscription(typeURL string) *subscription {
 // connect resets the per-stream state for a new stream, on which all
 // subscriptions must be requested again.
 func (m *stateMachine) connect() {
-	m.streamOpen, m.nodeSent, m.pendingAcks = true, false, nil
+	m.streamOpen = true
+	m.nodeSent = false
+	m.pendingAcks = nil
 	for _, s := range m.ordered {
 		s.resetStreamState()
 	}

@@ -57,8 +57,13 @@ func (o *Options) parseRequest(r *http.Request) (*parsedRequest, *requestError) 
 	}
 	r = stripUnsafeUpgrades(r)
 	out := &parsedRequest{nextHandlerRequest: r, authzRequest: &authz.Request{
-		HTTP: true, Method: r.Method, Scheme: "http", Authority: r.Host, PathNormalized: true,
-		Headers: httpHeaders(r.Header), Destination: o.destinationAddr(r),
+		HTTP:           true,
+		Method:         r.Method,
+		Scheme:         "http",
+		Authority:      r.Host,
+		PathNormalized: true,
+		Headers:        httpHeaders(r.Header),
+		Destination:    o.destinationAddr(r),
 	}}
 	if err := o.parseTarget(r, out); err != nil {
 		return nil, err

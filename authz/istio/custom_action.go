@@ -58,7 +58,9 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 	for _, p := range policies {
 		// Before 1.30, all policies form one group, which supports only one
 		// provider.
-		name, key, prefix := p.Spec.GetProvider().GetName(), "", extAuthzPolicyNamePrefix+"-"
+		name := p.Spec.GetProvider().GetName()
+		key := ""
+		prefix := extAuthzPolicyNamePrefix + "-"
 		if t.Version.groupsByProvider() {
 			key = name
 			if name != "" {
@@ -156,7 +158,8 @@ func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvide
 		c.HTTP = p.httpFilterConfig(prefix)
 		return c
 	}
-	if c.Network = p.networkFilterConfig(prefix); c.Network == nil {
+	c.Network = p.networkFilterConfig(prefix)
+	if c.Network == nil {
 		return nil
 	}
 	return c

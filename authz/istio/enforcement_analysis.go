@@ -40,7 +40,10 @@ func (m *Mesh) Enforcements() func(*Policy) Enforcement {
 
 func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	an := &analyzer{
-		mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace,
+		mesh:                   x,
+		policy:                 p,
+		version:                x.Version.orNewest(),
+		rootNamespace:          x.RootNamespace,
 		proxiesAlreadyInResult: map[EnforcedBy]bool{},
 	}
 	if an.rootNamespace == "" {

@@ -88,14 +88,16 @@ func (r *Rules) customActionFilters() (out []rbacFilter) {
 
 func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
 	return &httprbacv3.RBAC{
-		Rules: f.rules.Enforced, ShadowRules: f.rules.Shadow,
+		Rules:                 f.rules.Enforced,
+		ShadowRules:           f.rules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 	}
 }
 
 func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
 	return &networkrbacv3.RBAC{
-		Rules: f.rules.Enforced, ShadowRules: f.rules.Shadow,
+		Rules:                 f.rules.Enforced,
+		ShadowRules:           f.rules.Shadow,
 		ShadowRulesStatPrefix: f.shadowStatPrefix,
 		StatPrefix:            tcpStatPrefix,
 	}

@@ -209,19 +209,20 @@ func legacyHeaders(c *httpProvider) []string {
 // policyPrefix matched.
 func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
-		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError,
+		TransportApiVersion:   corev3.ApiVersion_V3,
+		StatusOnError:         p.statusOnError,
 		FilterEnabledMetadata: newExtAuthzEnabledMatcher(httpRBACFilter, policyPrefix),
 	}
 	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
-		out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(),
-			requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
+		out.FailureModeAllow = c.GetFailOpen()
+		out.WithRequestBody = requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 		return out
 	}
 	c := p.httpConfig
 	out.Services = &httpextauthzv3.ExtAuthz_HttpService{HttpService: p.httpService()}
-	out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(),
-		requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
+	out.FailureModeAllow = c.GetFailOpen()
+	out.WithRequestBody = requestBodyBufferSettings(c.GetIncludeRequestBodyInCheck())
 	out.AllowedHeaders = headerNameMatchers(c.GetIncludeRequestHeadersInCheck())
 	if out.AllowedHeaders == nil {
 		out.AllowedHeaders = headerNameMatchers(legacyHeaders(c))
@@ -232,8 +233,9 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 func (p *extAuthzProvider) httpService() *httpextauthzv3.HttpService {
 	c := p.httpConfig
 	out := &httpextauthzv3.HttpService{PathPrefix: c.GetPathPrefix(), ServerUri: &corev3.HttpUri{
-		Uri: "http://" + p.hostname, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster},
-		Timeout: timeoutOrDefault(c.GetTimeout()),
+		Uri:              "http://" + p.hostname,
+		HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster},
+		Timeout:          timeoutOrDefault(c.GetTimeout()),
 	}}
 	more := c.GetIncludeAdditionalHeadersInCheck()
 	for _, name := range slices.Sorted(maps.Keys(more)) {
@@ -261,7 +263,8 @@ func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkexta
 		return nil
 	}
 	return &networkextauthzv3.ExtAuthz{
-		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(),
+		StatPrefix:            tcpStatPrefix,
+		FailureModeAllow:      p.grpcConfig.GetFailOpen(),
 		TransportApiVersion:   corev3.ApiVersion_V3,
 		GrpcService:           p.grpcService(),
 		FilterEnabledMetadata: newExtAuthzEnabledMatcher(tcpRBACFilter, policyPrefix),
@@ -289,8 +292,9 @@ func requestBodyBufferSettings(b *extAuthzRequestBody) *httpextauthzv3.BufferSet
 		return nil
 	}
 	return &httpextauthzv3.BufferSettings{
-		MaxRequestBytes: b.GetMaxRequestBytes(), AllowPartialMessage: b.GetAllowPartialMessage(),
-		PackAsBytes: b.GetPackAsBytes(),
+		MaxRequestBytes:     b.GetMaxRequestBytes(),
+		AllowPartialMessage: b.GetAllowPartialMessage(),
+		PackAsBytes:         b.GetPackAsBytes(),
 	}
 }
 

@@ -35,9 +35,11 @@ func (t *Target) remoteJWKS(r *securityv1beta1.JWTRule) *jwtv3.RemoteJwks {
 	}
 	return &jwtv3.RemoteJwks{
 		HttpUri: &corev3.HttpUri{
-			Uri: r.GetJwksUri(), HttpUpstreamType: &corev3.HttpUri_Cluster{
+			Uri: r.GetJwksUri(),
+			HttpUpstreamType: &corev3.HttpUri_Cluster{
 				Cluster: outboundCluster(host, uint32(port)),
-			}, Timeout: timeout,
+			},
+			Timeout: timeout,
 		},
 		CacheDuration: &durationpb.Duration{Seconds: 300},
 	}

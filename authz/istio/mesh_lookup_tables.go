@@ -56,14 +56,21 @@ func (li labelIndex[T]) ensureNamespace(namespace string) *namespaceLabelIndex[T
 
 func (m *Mesh) buildIndex() *meshIndex {
 	x := &meshIndex{
-		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{},
-		servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
-		servicesByWaypoint: map[*Gateway][]*Service{}, waypointsUsedByWorkloads: map[string]bool{},
-		workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{},
-		servicesByWorkload: map[*Workload][]*Service{}, sliceIndexByService: map[*Service]int{},
-		workloadIsRestrictedCache: map[*Workload]bool{}, servicesReachableWithoutWaypoint: map[*Gateway][]*Service{},
-		tcpServices:              map[*Gateway][]*Service{},
-		gatewayCanReachNamespace: map[gatewayNamespacePair]bool{},
+		Mesh:                             m,
+		gateways:                         map[string]*Gateway{},
+		gatewaysByName:                   map[string]*Gateway{},
+		servicesByNamespace:              map[string][]*Service{},
+		servicesByName:                   map[string]*Service{},
+		servicesByWaypoint:               map[*Gateway][]*Service{},
+		waypointsUsedByWorkloads:         map[string]bool{},
+		workloads:                        labelIndex[*Workload]{},
+		policies:                         labelIndex[*Policy]{},
+		servicesByWorkload:               map[*Workload][]*Service{},
+		sliceIndexByService:              map[*Service]int{},
+		workloadIsRestrictedCache:        map[*Workload]bool{},
+		servicesReachableWithoutWaypoint: map[*Gateway][]*Service{},
+		tcpServices:                      map[*Gateway][]*Service{},
+		gatewayCanReachNamespace:         map[gatewayNamespacePair]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // the first gateway with a name wins
 		g := &m.Gateways[i]

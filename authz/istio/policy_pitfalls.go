@@ -282,9 +282,10 @@ func (an *analyzer) addWarning(kind policyMisconfigurationKind, field string, ar
 	}
 	r := strings.NewReplacer(pairs...)
 	t := Pitfall{
-		ID: misconfigurationMessageTemplates[kind].id, Field: field,
-		Text: r.Replace(misconfigurationMessageTemplates[kind].text),
-		Fix:  r.Replace(misconfigurationMessageTemplates[kind].fix),
+		ID:    misconfigurationMessageTemplates[kind].id,
+		Field: field,
+		Text:  r.Replace(misconfigurationMessageTemplates[kind].text),
+		Fix:   r.Replace(misconfigurationMessageTemplates[kind].fix),
 	}
 	if !slices.Contains(an.analysisResult.Traps, t) {
 		an.analysisResult.Traps = append(an.analysisResult.Traps, t)

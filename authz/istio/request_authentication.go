@@ -221,13 +221,17 @@ func anyOfJWTRequirement(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 
 func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
-		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
-		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
-		PayloadInMetadata: jwtPayloadKey, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{
+		Issuer:               r.GetIssuer(),
+		Audiences:            r.GetAudiences(),
+		Forward:              r.GetForwardOriginalToken(),
+		ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
+		PayloadInMetadata:    jwtPayloadKey,
+		NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{
 			SpaceDelimitedClaims: spaceDelimitedClaims(r, t.Version),
 		},
 		ClearRouteCache: true, // waypoint routes may match on claims
-		FromParams:      r.GetFromParams(), FromCookies: r.GetFromCookies(),
+		FromParams:      r.GetFromParams(),
+		FromCookies:     r.GetFromCookies(),
 	}
 	for _, c := range r.GetOutputClaimToHeaders() {
 		p.ClaimToHeaders = append(p.ClaimToHeaders,

@@ -21,19 +21,30 @@ import (
 func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operation) []ruleField[*rbacv3.Permission] {
 	return []ruleField[*rbacv3.Permission]{
 		{
-			fieldPath: path + ".hosts", values: o.GetHosts(), notValues: o.GetNotHosts(), httpOnly: true,
+			fieldPath:         path + ".hosts",
+			values:            o.GetHosts(),
+			notValues:         o.GetNotHosts(),
+			httpOnly:          true,
 			buildValueMatcher: hostPermission,
 		},
 		{
-			fieldPath: path + ".methods", values: o.GetMethods(), notValues: o.GetNotMethods(), httpOnly: true,
+			fieldPath:         path + ".methods",
+			values:            o.GetMethods(),
+			notValues:         o.GetNotMethods(),
+			httpOnly:          true,
 			buildValueMatcher: t.methodPermission,
 		},
 		{
-			fieldPath: path + ".paths", values: o.GetPaths(), notValues: o.GetNotPaths(), httpOnly: true,
+			fieldPath:         path + ".paths",
+			values:            o.GetPaths(),
+			notValues:         o.GetNotPaths(),
+			httpOnly:          true,
 			buildValueMatcher: pathPermission,
 		},
 		{
-			fieldPath: path + ".ports", values: o.GetPorts(), notValues: o.GetNotPorts(),
+			fieldPath:         path + ".ports",
+			values:            o.GetPorts(),
+			notValues:         o.GetNotPorts(),
 			buildValueMatcher: portPermission,
 		},
 	}

@@ -28,28 +28,40 @@ const (
 func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
 	return []ruleField[*rbacv3.Principal]{
 		{
-			fieldPath: path + ".principals", values: t.expandAliases(s.GetPrincipals()),
-			notValues: t.expandAliases(s.GetNotPrincipals()), buildValueMatcher: t.identityPrincipal,
+			fieldPath:         path + ".principals",
+			values:            t.expandAliases(s.GetPrincipals()),
+			notValues:         t.expandAliases(s.GetNotPrincipals()),
+			buildValueMatcher: t.identityPrincipal,
 		},
 		{
-			fieldPath: path + ".requestPrincipals", values: s.GetRequestPrincipals(),
-			notValues: s.GetNotRequestPrincipals(),
-			httpOnly:  true, buildListMatcher: jwtPrincipal,
+			fieldPath:        path + ".requestPrincipals",
+			values:           s.GetRequestPrincipals(),
+			notValues:        s.GetNotRequestPrincipals(),
+			httpOnly:         true,
+			buildListMatcher: jwtPrincipal,
 		},
 		{
-			fieldPath: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(),
+			fieldPath:         path + ".serviceAccounts",
+			values:            s.GetServiceAccounts(),
+			notValues:         s.GetNotServiceAccounts(),
 			buildValueMatcher: t.serviceAccountPrincipal,
 		},
 		{
-			fieldPath: path + ".trustDomains", values: t.expandTrustDomains(s.GetTrustDomains()),
-			notValues: t.expandTrustDomains(s.GetNotTrustDomains()), buildValueMatcher: t.trustDomainPrincipal,
+			fieldPath:         path + ".trustDomains",
+			values:            t.expandTrustDomains(s.GetTrustDomains()),
+			notValues:         t.expandTrustDomains(s.GetNotTrustDomains()),
+			buildValueMatcher: t.trustDomainPrincipal,
 		},
 		{
-			fieldPath: path + ".namespaces", values: s.GetNamespaces(), notValues: s.GetNotNamespaces(),
+			fieldPath:         path + ".namespaces",
+			values:            s.GetNamespaces(),
+			notValues:         s.GetNotNamespaces(),
 			buildValueMatcher: t.namespacePrincipal,
 		},
 		{
-			fieldPath: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(),
+			fieldPath:         path + ".remoteIpBlocks",
+			values:            s.GetRemoteIpBlocks(),
+			notValues:         s.GetNotRemoteIpBlocks(),
 			buildValueMatcher: remoteIPPrincipal,
 		},
 		t.withSourceIPConverter(ruleField[*rbacv3.Principal]{
@@ -76,11 +88,13 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	case key == "source.serviceAccount" && t.target.Version.supportsServiceAccounts():
 		f.buildValueMatcher = t.serviceAccountPrincipal
 	case key == "source.trustDomain" && t.target.Version.supportsTrustDomains():
-		f.buildValueMatcher, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values),
-			t.expandTrustDomains(f.notValues)
+		f.buildValueMatcher = t.trustDomainPrincipal
+		f.values = t.expandTrustDomains(f.values)
+		f.notValues = t.expandTrustDomains(f.notValues)
 	case key == "source.principal":
-		f.buildValueMatcher, f.values, f.notValues = t.identityPrincipal, t.expandAliases(f.values),
-			t.expandAliases(f.notValues)
+		f.buildValueMatcher = t.identityPrincipal
+		f.values = t.expandAliases(f.values)
+		f.notValues = t.expandAliases(f.notValues)
 	case key == "request.auth.principal":
 		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
 	case key == "request.auth.audiences":

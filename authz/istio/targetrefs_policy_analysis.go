@@ -125,8 +125,10 @@ func (an *analyzer) analyzeWaypointWidePolicy(g *Gateway) {
 
 func (an *analyzer) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
 	want := Object{
-		Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: an.policy.Namespace,
-		Name: ref.GetName(),
+		Group:     targetGroupByKind[ref.GetKind()],
+		Kind:      ref.GetKind(),
+		Namespace: an.policy.Namespace,
+		Name:      ref.GetName(),
 	}
 	for _, s := range an.mesh.servicesByNamespace[want.Namespace] {
 		if s.Kind == want.Kind && s.Name == want.Name {

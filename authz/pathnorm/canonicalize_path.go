@@ -89,7 +89,8 @@ func canonicalize(path string) (string, bool) {
 					i++
 				}
 			case two > 0 && atSegmentEnd(rest[one+two:]): // "..": also drop the previous segment
-				if out = out[:parentPathLen(out)]; percentIndex >= len(out) {
+				out = out[:parentPathLen(out)]
+				if percentIndex >= len(out) {
 					percentIndex = -1
 				}
 				i += one + two

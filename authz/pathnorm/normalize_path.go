@@ -61,7 +61,9 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	changed := false
 	if o.UnescapeSlashes && strings.IndexByte(path, '%') >= 0 {
 		if p := unescapeSlashes(path); p != path {
-			path, changed, unescaped = p, true, true
+			path = p
+			changed = true
+			unescaped = true
 		}
 	}
 	if o.Normalize && strings.Contains(path, ";") {

@@ -73,7 +73,8 @@ func (r *policyFileReader) addPath(name string) {
 		r.addFile(name, info, false)
 	default:
 		found := len(r.sources)
-		if r.addDir(name, 0); len(r.sources) == found && len(r.errs) == 0 {
+		r.addDir(name, 0)
+		if len(r.sources) == found && len(r.errs) == 0 {
 			r.errs = append(r.errs, fmt.Errorf("%s: no manifests found (*.yaml, *.yml, *.json)", name))
 		}
 	}
@@ -130,7 +131,8 @@ func (r *policyFileReader) addFile(name string, info fs.FileInfo, inDir bool) {
 		return
 	}
 	data, err := r.readFile(name, maxTotalPolicyBytes-r.totalBytes+1)
-	if r.totalBytes += int64(len(data)); err == nil && r.totalBytes > maxTotalPolicyBytes {
+	r.totalBytes += int64(len(data))
+	if err == nil && r.totalBytes > maxTotalPolicyBytes {
 		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxTotalPolicyBytes>>20)
 	}
 	if err != nil {

@@ -213,8 +213,8 @@ func (f *Filter) compilePolicySets(s filterPolicyConfig, l rbacFilterKind) error
 			return err
 		}
 		f.EnforcedAudit, f.EnforcedPolicies = enforced.auditOptions, enforced.policyNames()
-		f.alwaysSetsAccessLogHint, f.logHintOnMatch = !enforced.isMatcherTree && enforced.action == authz.Log,
-			enforced.hasLogAction
+		f.alwaysSetsAccessLogHint = !enforced.isMatcherTree && enforced.action == authz.Log
+		f.logHintOnMatch = enforced.hasLogAction
 	}
 	if shadow != nil {
 		if f.Shadow, err = shadow.compile(); err != nil {

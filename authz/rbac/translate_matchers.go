@@ -72,7 +72,9 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 	case *routev3.HeaderMatcher_PresentMatch:
 		h.Test, h.Present = authz.HeaderPresent, match.PresentMatch
 	case *routev3.HeaderMatcher_RangeMatch:
-		h.Test, h.From, h.To = authz.HeaderInRange, match.RangeMatch.GetStart(), match.RangeMatch.GetEnd()
+		h.Test = authz.HeaderInRange
+		h.From = match.RangeMatch.GetStart()
+		h.To = match.RangeMatch.GetEnd()
 	case *routev3.HeaderMatcher_ExactMatch:
 		h.Pattern = authz.Exact(match.ExactMatch)
 		// In this deprecated field, unlike in string_match, "" matches any

@@ -67,8 +67,9 @@ func buildImage(o imageOptions) ([]byte, error) {
 			Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
 		})
 		docker = append(docker, tarball.Descriptor{
-			Config: blobPath(manifest.Config.Digest.String()), RepoTags: tags,
-			Layers: []string{blobPath(manifest.Layers[0].Digest.String())},
+			Config:   blobPath(manifest.Config.Digest.String()),
+			RepoTags: tags,
+			Layers:   []string{blobPath(manifest.Layers[0].Digest.String())},
 		})
 	}
 	indexEntry := images[0]
@@ -89,7 +90,10 @@ func newImage(binary []byte, arch, version string, o imageOptions) (v1.Image, er
 	created := v1.Time{Time: o.creationTime.UTC()}
 	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
 	base, err = mutate.ConfigFile(base, &v1.ConfigFile{
-		Created: created, Architecture: arch, OS: "linux", RootFS: v1.RootFS{Type: "layers"},
+		Created:      created,
+		Architecture: arch,
+		OS:           "linux",
+		RootFS:       v1.RootFS{Type: "layers"},
 		Config: v1.Config{
 			// This is Istio's proxy user. The pod sets it too, and OpenShift
 			// may override it.

@@ -39,7 +39,8 @@ func buildLayer(binary []byte, o imageOptions) (v1.Layer, error) {
 		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: pilotAgentPath},
 		// These files name the user and group IDs, for tools that display them.
 		{
-			path: "etc/passwd", mode: 0o644,
+			path: "etc/passwd",
+			mode: 0o644,
 			data: []byte("root:x:0:0:root:/:/sbin/nologin\nistio-proxy:x:1337:1337:istio-proxy:/:/sbin/nologin\n"),
 		},
 		{path: "etc/group", mode: 0o644, data: []byte("root:x:0:\nistio-proxy:x:1337:\n")},
@@ -97,8 +98,14 @@ func writeTar(w io.Writer, files []tarEntry, modified time.Time) error {
 	out := tar.NewWriter(w)
 	for _, f := range sorted {
 		h := &tar.Header{
-			Name: f.path, Mode: f.mode, Uid: f.uid, Gid: f.gid, Size: int64(len(f.data)), ModTime: modified,
-			Typeflag: tar.TypeReg, Format: tar.FormatUSTAR,
+			Name:     f.path,
+			Mode:     f.mode,
+			Uid:      f.uid,
+			Gid:      f.gid,
+			Size:     int64(len(f.data)),
+			ModTime:  modified,
+			Typeflag: tar.TypeReg,
+			Format:   tar.FormatUSTAR,
 		}
 		switch {
 		case strings.HasSuffix(f.path, "/"):

@@ -152,7 +152,9 @@ func (d *disturbance) checkPolicy(ctx context.Context, service int) error {
 		c := d.mesh.newCaller(service)
 		defer c.Close()
 		return c.Do(&load.Call{
-			Method: "GET", Path: meshStatusPath(version), WantBodySize: 200,
+			Method:       "GET",
+			Path:         meshStatusPath(version),
+			WantBodySize: 200,
 			Headers: []hpack.HeaderField{
 				{Name: backend.SizeHeader, Value: "200"}, {Name: backend.IDHeader, Value: "1"},
 			},

@@ -41,8 +41,11 @@ func (l *Lab) measureMesh(
 	ctx, cancel := context.WithTimeout(ctx, l.LongWarmup+l.LongDuration+5*time.Minute)
 	defer cancel()
 	m := &meshRun{scenarioRun: scenarioRun{lab: l, proxyCPUs: l.ProxyCPUs, long: true, sample: &Sample{
-		Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC(),
-		OfferedRate: scenario.OfferedRate, ProxyCPUCount: len(l.ProxyCPUs),
+		Scenario:      scenario.Name,
+		ProxyName:     kind.Name,
+		StartTime:     time.Now().UTC(),
+		OfferedRate:   scenario.OfferedRate,
+		ProxyCPUCount: len(l.ProxyCPUs),
 	}}}
 	defer m.close()
 	config := testmesh.Config{ListenIP: l.loopbackAddr(3), PodIP: l.loopbackAddr(2), VIP: testmesh.ServiceVIP(0)}
@@ -55,8 +58,12 @@ func (l *Lab) measureMesh(
 		return nil, err
 	}
 	m.proxy, m.memory, err = l.startProxy(ctx, kind, proxyproc.ProxySetup{
-		Config: config, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, CPUs: l.ProxyCPUs,
-		ControlPlane: m.control, IstioStats: true,
+		Config:       config,
+		Identity:     l.waypointIdentity,
+		RootPEM:      l.ca.RootPEM,
+		CPUs:         l.ProxyCPUs,
+		ControlPlane: m.control,
+		IstioStats:   true,
 	})
 	if err != nil {
 		return nil, err
@@ -144,16 +151,20 @@ func (m *meshRun) startControlPlane(config testmesh.MultiServiceWaypointConfig) 
 	for i := range meshClients {
 		name := meshAccount(i)
 		workloads = append(workloads, testmesh.Workload{
-			Name: name, Address: m.lab.loopbackAddr(byte(firstClientHost + i)), ServiceAccount: name,
-			CanonicalName: name,
+			Name:           name,
+			Address:        m.lab.loopbackAddr(byte(firstClientHost + i)),
+			ServiceAccount: name,
+			CanonicalName:  name,
 		})
 	}
 	for service := range config.ServiceCount {
 		name := testmesh.ServiceName(service)
 		for i := range meshPods {
 			workloads = append(workloads, testmesh.Workload{
-				Name: fmt.Sprint(name, "-", i), Address: m.podAddr(service, i), ServiceAccount: "helloworld",
-				CanonicalName: name,
+				Name:           fmt.Sprint(name, "-", i),
+				Address:        m.podAddr(service, i),
+				ServiceAccount: "helloworld",
+				CanonicalName:  name,
 			})
 		}
 	}
@@ -169,7 +180,8 @@ func (m *meshRun) connect(ctx context.Context, addr string) error {
 			return err
 		}
 		conn, err := load.Dial(ctx, load.Target{
-			Addr: addr, TLS: id.TLSConfig(m.lab.waypointIdentity.SPIFFE),
+			Addr:      addr,
+			TLS:       id.TLSConfig(m.lab.waypointIdentity.SPIFFE),
 			LocalAddr: &net.TCPAddr{IP: m.lab.loopbackAddr(byte(firstClientHost + client)).AsSlice()},
 		})
 		if err != nil {
@@ -186,7 +198,9 @@ func (m *meshRun) connect(ctx context.Context, addr string) error {
 func (m *meshRun) newCaller(tunnel int) *load.Caller {
 	client, service := meshTunnel(tunnel)
 	return &load.Caller{
-		Conn: m.conns[client], GRPC: meshUsesGRPC(service), Next: meshCalls(tunnel),
+		Conn:      m.conns[client],
+		GRPC:      meshUsesGRPC(service),
+		Next:      meshCalls(tunnel),
 		Authority: netip.AddrPortFrom(testmesh.ServiceVIP(service), testmesh.ServicePort).String(),
 		Host:      testmesh.ServiceName(service) + ":8080",
 	}

@@ -60,8 +60,10 @@ func NewLab() (*Lab, error) {
 	}
 	l := &Lab{WarmupDuration: time.Second, MeasureDuration: 3 * time.Second, ca: ca}
 	for account, id := range map[string]**testmesh.Identity{
-		"client": &l.clientIdentity, "helloworld": &l.podIdentity, "waypoint": &l.waypointIdentity,
-		"stranger": &l.deniedClientIdentity,
+		"client":     &l.clientIdentity,
+		"helloworld": &l.podIdentity,
+		"waypoint":   &l.waypointIdentity,
+		"stranger":   &l.deniedClientIdentity,
 	} {
 		if *id, err = ca.Issue("default", account); err != nil {
 			return nil, err
@@ -200,8 +202,11 @@ func (l *Lab) measureOnCPUs(
 	ctx, cancel := context.WithTimeout(ctx, loadTime+5*time.Minute)
 	defer cancel()
 	c := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: l.loopbackAddr(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}),
-		Policy: scenario.Policy, PortProtocol: scenario.PortProtocol,
+		ListenIP:     l.loopbackAddr(3),
+		PodIP:        l.loopbackAddr(2),
+		VIP:          netip.AddrFrom4([4]byte{10, 96, 0, 1}),
+		Policy:       scenario.Policy,
+		PortProtocol: scenario.PortProtocol,
 	}
 	b, err := backend.Start(netip.AddrPortFrom(c.PodIP, testmesh.HBONEPort).String(),
 		netip.AddrPortFrom(c.PodIP, testmesh.ServicePort).String(),
@@ -211,7 +216,8 @@ func (l *Lab) measureOnCPUs(
 	}
 	defer b.Close()
 	target := load.Target{
-		Addr: c.HBONEAddress(), TLS: l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
+		Addr:             c.HBONEAddress(),
+		TLS:              l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
 		ConnectAuthority: c.Authority(),
 		Host:             "helloworld:8080",
 		LocalAddr:        &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
@@ -227,7 +233,11 @@ func (l *Lab) measureOnCPUs(
 	}
 	if scenario.setUpExtraHTTPFilter != nil {
 		s := filterSetup{
-			isEnvoy: kind.IsEnvoy, config: &c, target: target, request: get, backend: b,
+			isEnvoy:     kind.IsEnvoy,
+			config:      &c,
+			target:      target,
+			request:     get,
+			backend:     b,
 			extProcAddr: netip.AddrPortFrom(l.loopbackAddr(5), 0),
 		}
 		defer s.close()
@@ -264,12 +274,21 @@ func (l *Lab) measureOnCPUs(
 		defer func() { _ = proxyproc.SetHighPriority(false) }()
 	}
 	run := &scenarioRun{
-		lab: l, proxyCPUs: cpus, sharesCPUsWithLoadGenerator: sharedWithLoad, proxy: proxy,
-		proxyOnlyCopiesBytes: kind.OnlyCopiesBytes, target: target, request: get,
-		memory: memory, long: scenario.OfferedRate > 0,
+		lab:                         l,
+		proxyCPUs:                   cpus,
+		sharesCPUsWithLoadGenerator: sharedWithLoad,
+		proxy:                       proxy,
+		proxyOnlyCopiesBytes:        kind.OnlyCopiesBytes,
+		target:                      target,
+		request:                     get,
+		memory:                      memory,
+		long:                        scenario.OfferedRate > 0,
 		sample: &Sample{
-			Scenario: scenario.Name, ProxyName: kind.Name, StartTime: time.Now().UTC(),
-			OfferedRate: scenario.OfferedRate, ProxyCPUCount: len(cpus),
+			Scenario:      scenario.Name,
+			ProxyName:     kind.Name,
+			StartTime:     time.Now().UTC(),
+			OfferedRate:   scenario.OfferedRate,
+			ProxyCPUCount: len(cpus),
 		},
 	}
 	defer func() { load.CloseAll(run.conns) }()
@@ -308,7 +327,8 @@ func (s *scenarioRun) measurementWindow() load.MeasurementWindow {
 		warmup, duration = cmp.Or(s.lab.LongWarmup, warmup), cmp.Or(s.lab.LongDuration, duration)
 	}
 	return load.MeasurementWindow{
-		Warmup: warmup, Duration: duration,
+		Warmup:   warmup,
+		Duration: duration,
 		OnStart: func() {
 			s.startProfile("profile", duration)
 			allocs := s.readAllocations()
@@ -386,7 +406,9 @@ func (s *scenarioRun) recordResult(r *load.Result, err error) error {
 	}
 	percent := func(d time.Duration) float64 { return 100 * d.Seconds() / r.Elapsed.Seconds() }
 	o := s.sample
-	o.Requests, o.DurationSeconds, o.RequestsPerSec = r.RequestCount, r.Elapsed.Seconds(), r.RequestsPerSecond()
+	o.Requests = r.RequestCount
+	o.DurationSeconds = r.Elapsed.Seconds()
+	o.RequestsPerSec = r.RequestsPerSecond()
 	proxy := s.endUsage.proxyCPU - s.startUsage.proxyCPU
 	o.CPUMicrosPerReq = microseconds(proxy) / float64(r.RequestCount)
 	o.P50Micros = microseconds(r.Latency.Quantile(0.5))
@@ -399,8 +421,8 @@ func (s *scenarioRun) recordResult(r *load.Result, err error) error {
 		o.LoadGeneratorDelayP99Micros = microseconds(r.ScheduleDelay.Quantile(0.99))
 	}
 	o.AllocsPerReq = float64(s.endUsage.allocs-s.startUsage.allocs) / float64(r.RequestCount)
-	o.ProxyCPUPercent, o.LoadGeneratorCPUPercent = percent(proxy),
-		percent(s.endUsage.loadGeneratorCPU-s.startUsage.loadGeneratorCPU)
+	o.ProxyCPUPercent = percent(proxy)
+	o.LoadGeneratorCPUPercent = percent(s.endUsage.loadGeneratorCPU - s.startUsage.loadGeneratorCPU)
 	if len(s.proxyCPUs) > 0 { // otherwise the load would count as noise
 		o.UnrelatedProcessCPUPercent = percent(s.endUsage.busyCPU-s.startUsage.busyCPU) - o.ProxyCPUPercent
 		if s.sharesCPUsWithLoadGenerator {

@@ -23,8 +23,9 @@ const (
 // number of tunnels.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKind) (ScalabilityResult, error) {
 	r := ScalabilityResult{
-		Description: "idle tunnels: memory retained a minute after they close", CostUnit: "MB",
-		InputSizes: [3]int{99, 990, 9900},
+		Description: "idle tunnels: memory retained a minute after they close",
+		CostUnit:    "MB",
+		InputSizes:  [3]int{99, 990, 9900},
 	}
 	_, err := l.measureOnCPUs(ctx, kind,
 		Scenario{Name: "retained-memory", runLoad: func(ctx context.Context, s *scenarioRun) error {

@@ -51,8 +51,12 @@ func PerformanceTargets() []PerformanceTarget {
 		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
 		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
 		{
-			Description: "CPU in the scenario with the highest ratio", ScenarioNames: []string{ScenarioMeshRate},
-			Unit: UnitRatio, Limit: 0.75, RelativeToEnvoy: true, computeValue: highestCPURatio,
+			Description:     "CPU in the scenario with the highest ratio",
+			ScenarioNames:   []string{ScenarioMeshRate},
+			Unit:            UnitRatio,
+			Limit:           0.75,
+			RelativeToEnvoy: true,
+			computeValue:    highestCPURatio,
 		},
 		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 2.0/3),
 		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.30),
@@ -63,28 +67,37 @@ func PerformanceTargets() []PerformanceTarget {
 		envoyTarget("CPU per request with a repeated RS256 token", ScenarioJWT, printedCPU, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
-			ScenarioNames: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
-			computeValue: extraCPUPerRequest("policies-10000", "policies-1"),
+			ScenarioNames: []string{"policies-1", "policies-10000"},
+			Unit:          UnitMicros,
+			Limit:         1,
+			computeValue:  extraCPUPerRequest("policies-10000", "policies-1"),
 		},
 		{
 			// Envoy has no Istio metrics, so its value covers only access logs
 			// and tracing.
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
-			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn}, Unit: UnitRatio, Limit: 1.25,
-			computeValue: newRatioToBaselineFunc(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
+			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn},
+			Unit:          UnitRatio,
+			Limit:         1.25,
+			computeValue:  newRatioToBaselineFunc(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
 		},
 		// This is the highest rate of the series that Envoy sustains on one core.
 		newLatencyTarget("P99 latency at 2,000 requests/s", "open-2000", p99Millis),
 		{
-			Description:   "P99 latency with ten stalled downloads on the connection, relative to none",
-			ScenarioNames: []string{ScenarioSmallRequests, ScenarioStalledDownloads},
-			Unit:          UnitRatio, Limit: 2, NeedsSustainedRate: true,
-			computeValue: newRatioToBaselineFunc(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
+			Description:        "P99 latency with ten stalled downloads on the connection, relative to none",
+			ScenarioNames:      []string{ScenarioSmallRequests, ScenarioStalledDownloads},
+			Unit:               UnitRatio,
+			Limit:              2,
+			NeedsSustainedRate: true,
+			computeValue:       newRatioToBaselineFunc(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
 		},
 		{
-			Description:   "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
-			ScenarioNames: []string{ScenarioTwoCoreScaling}, Unit: UnitRatio, Limit: 1.7, HigherIsBetter: true,
-			computeValue: medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
+			Description:    "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
+			ScenarioNames:  []string{ScenarioTwoCoreScaling},
+			Unit:           UnitRatio,
+			Limit:          1.7,
+			HigherIsBetter: true,
+			computeValue:   medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
 		},
 		// The limit allows for flow-control windows that must grow twice, once
 		// on each side of the proxy.
@@ -110,8 +123,12 @@ func PerformanceTargets() []PerformanceTarget {
 // envoyTarget returns a target that limits m to a fraction of Envoy's value.
 func envoyTarget(description, scenarioName string, m printableMetric, limit float64) PerformanceTarget {
 	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{scenarioName}, Unit: UnitRatio, Limit: limit,
-		RelativeToEnvoy: true, computeValue: ratioToEnvoy(scenarioName, m),
+		Description:     description,
+		ScenarioNames:   []string{scenarioName},
+		Unit:            UnitRatio,
+		Limit:           limit,
+		RelativeToEnvoy: true,
+		computeValue:    ratioToEnvoy(scenarioName, m),
 	}
 }
 
@@ -139,8 +156,11 @@ func highestCPURatio(r *Report, proxyName string) (float64, bool) {
 // limitTarget returns a target that limits the median of m.
 func limitTarget(description, scenarioName string, m metric, limit float64, unit string) PerformanceTarget {
 	return PerformanceTarget{
-		Description: description, ScenarioNames: []string{scenarioName}, Unit: unit, Limit: limit,
-		computeValue: medianValue(scenarioName, m),
+		Description:   description,
+		ScenarioNames: []string{scenarioName},
+		Unit:          unit,
+		Limit:         limit,
+		computeValue:  medianValue(scenarioName, m),
 	}
 }
 

@@ -52,7 +52,9 @@ func summaryTableRows() []summaryTableRow {
 	const saturated, cpu = "Mesh, saturated", "CPU per request"
 	const updates, largeUpdates = "Mesh with updates, 50 Services", "Mesh with updates, 1,000 Services"
 	fixed := fmt.Sprintf("Mesh, %d requests/s", meshRate)
-	p50, p99, p999 := newPrintableLatency(p50Millis), newPrintableLatency(p99Millis), newPrintableLatency(p999Millis)
+	p50 := newPrintableLatency(p50Millis)
+	p99 := newPrintableLatency(p99Millis)
+	p999 := newPrintableLatency(p999Millis)
 	return []summaryTableRow{
 		{saturated, "Throughput", ScenarioMesh, printableMetric{valueFromSample: requestsPerSecond}, "requests/s"},
 		{saturated, cpu, ScenarioMesh, printedCPU, "µs"},

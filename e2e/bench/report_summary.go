@@ -107,7 +107,9 @@ func (r *Report) samplesOf(scenarioName, proxyName string) []*Sample {
 func (r *Report) Summarize() {
 	r.Summary = nil
 	for _, first := range r.Samples {
-		scenario, proxy, reference := first.Scenario, first.ProxyName, r.ReferenceProxy
+		scenario := first.Scenario
+		proxy := first.ProxyName
+		reference := r.ReferenceProxy
 		samples := r.samplesOf(scenario, proxy)
 		if first != samples[0] {
 			continue

@@ -83,53 +83,87 @@ const (
 func Scenarios() []Scenario {
 	scenarios := []Scenario{
 		{
-			Name: "1x1", Description: "closed loop, 1 connection × 1 tunnel", HasFloor: true, OnlyInFullSuite: true,
-			runLoad: closedLoopLoad(1, 1),
+			Name:            "1x1",
+			Description:     "closed loop, 1 connection × 1 tunnel",
+			HasFloor:        true,
+			OnlyInFullSuite: true,
+			runLoad:         closedLoopLoad(1, 1),
 		},
 		{
-			Name: "2x50", Description: "closed loop, 2 connections × 50 tunnels", InShortSuite: true,
-			HasFloor: true, slow: true, runLoad: closedLoopLoad(2, 50),
+			Name:         "2x50",
+			Description:  "closed loop, 2 connections × 50 tunnels",
+			InShortSuite: true,
+			HasFloor:     true,
+			slow:         true,
+			runLoad:      closedLoopLoad(2, 50),
 		},
 		{
-			Name: Scenario4Conns99Tunnels, Description: "closed loop, 4 connections × 99 tunnels", InShortSuite: true,
-			HasFloor: true, slow: true, runLoad: closedLoopLoad(4, 99),
+			Name:         Scenario4Conns99Tunnels,
+			Description:  "closed loop, 4 connections × 99 tunnels",
+			InShortSuite: true,
+			HasFloor:     true,
+			slow:         true,
+			runLoad:      closedLoopLoad(4, 99),
 		},
 		{
-			Name: "churn", Description: "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
-			InShortSuite: true, slow: true, runLoad: tunnelChurnLoad(2, 25),
+			Name:         "churn",
+			Description:  "a new tunnel for each request, 2 connections × 25 concurrent tunnels",
+			InShortSuite: true,
+			slow:         true,
+			runLoad:      tunnelChurnLoad(2, 25),
 		},
 		{
-			Name: "tls-new", Description: "a new TLS connection for each request, 8 at a time", OnlyInFullSuite: true,
-			runLoad: newConnectionChurnWorkload(8),
+			Name:            "tls-new",
+			Description:     "a new TLS connection for each request, 8 at a time",
+			OnlyInFullSuite: true,
+			runLoad:         newConnectionChurnWorkload(8),
 		},
 		{
-			Name: ScenarioNoTraffic, Description: "one service and no traffic", InShortSuite: true,
-			slowWithEnvoy: true, runLoad: newIdleTunnelWorkload(0, 0),
+			Name:          ScenarioNoTraffic,
+			Description:   "one service and no traffic",
+			InShortSuite:  true,
+			slowWithEnvoy: true,
+			runLoad:       newIdleTunnelWorkload(0, 0),
 		},
 		{
-			Name: ScenarioIdleTunnels, Description: "100 connections × 99 tunnels, one request on each, then idle",
-			InShortSuite: true, slow: true, runLoad: newIdleTunnelWorkload(100, 99),
+			Name:         ScenarioIdleTunnels,
+			Description:  "100 connections × 99 tunnels, one request on each, then idle",
+			InShortSuite: true,
+			slow:         true,
+			runLoad:      newIdleTunnelWorkload(100, 99),
 		},
 		{
-			Name: "bodies-1MiB", Description: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
-			InShortSuite: true, HasFloor: true, runLoad: downloadLoop(2, 8, 1<<20),
+			Name:         "bodies-1MiB",
+			Description:  "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels",
+			InShortSuite: true,
+			HasFloor:     true,
+			runLoad:      downloadLoop(2, 8, 1<<20),
 		},
 		{
-			Name: "bodies-16KiB", Description: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
-			OnlyInFullSuite: true, runLoad: downloadLoop(2, 50, 16<<10),
+			Name:            "bodies-16KiB",
+			Description:     "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels",
+			OnlyInFullSuite: true,
+			runLoad:         downloadLoop(2, 50, 16<<10),
 		},
 		{
-			Name: "uploads-1MiB", Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
-			Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
-			runLoad: uploadLoop(2, 8, 1<<20),
+			Name:        "uploads-1MiB",
+			Description: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels",
+			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			warmUp:      warmUpWithUploads,
+			runLoad:     uploadLoop(2, 8, 1<<20),
 		},
 		{
-			Name: "downloads", Description: "eight concurrent 150 MB downloads",
-			OnlyInFullSuite: true, HasFloor: true, runLoad: concurrentDownloads(8, 150_000_000, 0),
+			Name:            "downloads",
+			Description:     "eight concurrent 150 MB downloads",
+			OnlyInFullSuite: true,
+			HasFloor:        true,
+			runLoad:         concurrentDownloads(8, 150_000_000, 0),
 		},
 		{
-			Name: "downloads-slow", Description: "eight concurrent 150 MB downloads, each read at 25 MB/s",
-			OnlyInFullSuite: true, runLoad: concurrentDownloads(8, 150_000_000, 25_000_000),
+			Name:            "downloads-slow",
+			Description:     "eight concurrent 150 MB downloads, each read at 25 MB/s",
+			OnlyInFullSuite: true,
+			runLoad:         concurrentDownloads(8, 150_000_000, 25_000_000),
 		},
 	}
 	// The policy scenarios use the concurrency of 2x50. With fewer concurrent
@@ -140,11 +174,13 @@ func Scenarios() []Scenario {
 	// of Envoy's result.
 	for _, n := range []int{1, 1000, 10_000} {
 		scenarios = append(scenarios, Scenario{
-			Name: "policies-" + strconv.Itoa(n), Description: fmt.Sprintf(
+			Name: "policies-" + strconv.Itoa(n),
+			Description: fmt.Sprintf(
 				"like 2x50, with policies on method, path and client (%s in all), of which the last matches",
 				formatThousands(n)),
 			Policy:          testmesh.AllowPolicyOptions{PolicyCount: n, MatchPrincipal: true},
-			OnlyInFullSuite: true, runLoad: closedLoopLoad(2, 50),
+			OnlyInFullSuite: true,
+			runLoad:         closedLoopLoad(2, 50),
 		})
 	}
 	return slices.Concat(meshScenarios(), scenarios, fixedRequestRateScenarios(), idleCPUScenarios(),

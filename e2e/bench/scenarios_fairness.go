@@ -36,20 +36,31 @@ func fairnessScenarios() []Scenario {
 		smallRequestTunnels)
 	return []Scenario{
 		{
-			Name: ScenarioSmallRequests, Description: small, OfferedRate: smallRequestsPerSecond, HasFloor: true,
-			OnlyInFullSuite: true, runLoad: smallRequestsDuringDownloads(nil),
+			Name:            ScenarioSmallRequests,
+			Description:     small,
+			OfferedRate:     smallRequestsPerSecond,
+			HasFloor:        true,
+			OnlyInFullSuite: true,
+			runLoad:         smallRequestsDuringDownloads(nil),
 		},
 		{
-			Name: ScenarioStalledDownloads, Description: small + ", plus ten stalled 1 GB downloads",
-			OfferedRate: smallRequestsPerSecond, OnlyInFullSuite: true,
-			runLoad: smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+			Name:            ScenarioStalledDownloads,
+			Description:     small + ", plus ten stalled 1 GB downloads",
+			OfferedRate:     smallRequestsPerSecond,
+			OnlyInFullSuite: true,
+			runLoad:         smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
 		},
-		{Name: "small-flowing", Description: small + ", plus ten downloads at 10 MB/s each", OnlyInFullSuite: true,
-			OfferedRate: smallRequestsPerSecond, runLoad: smallRequestsDuringDownloads(
+		{
+			Name:            "small-flowing",
+			Description:     small + ", plus ten downloads at 10 MB/s each",
+			OnlyInFullSuite: true,
+			OfferedRate:     smallRequestsPerSecond,
+			runLoad: smallRequestsDuringDownloads(
 				func(t *load.Tunnel, r *load.Request) error {
 					r.ReadBytesPerSecond = downloadBytesPerSecond
 					return t.Do(r) // cut short when the connection closes
-				})},
+				}),
+		},
 	}
 }
 

@@ -31,33 +31,43 @@ import (
 func filterScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "lua-2x50", slow: true,
+			Name:                 "lua-2x50",
+			slow:                 true,
 			Description:          "like 2x50, with a Lua script that reads one request header and sets another",
-			setUpExtraHTTPFilter: addLuaFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addLuaFilter,
+			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name: "buffer-2x50", OnlyInFullSuite: true,
-			Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy:      testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, setUpExtraHTTPFilter: addBufferFilter,
-			warmUp:  warmUpBufferFilter,
-			runLoad: closedLoopLoad(2, 50),
+			Name:                 "buffer-2x50",
+			OnlyInFullSuite:      true,
+			Description:          "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
+			Policy:               testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			setUpExtraHTTPFilter: addBufferFilter,
+			warmUp:               warmUpBufferFilter,
+			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name: "ext-proc-2x50", slow: true,
+			Name:                 "ext-proc-2x50",
+			slow:                 true,
 			Description:          "like 2x50, with an external processor (ext_proc) that adds a request header",
-			setUpExtraHTTPFilter: addExtProcFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addExtProcFilter,
+			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name: "wasm-2x50", slow: true,
+			Name: "wasm-2x50",
+			slow: true,
 			Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees " +
 				"the response",
-			setUpExtraHTTPFilter: addWasmFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addWasmFilter,
+			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name: "ratelimit-2x50", OnlyInFullSuite: true,
+			Name:            "ratelimit-2x50",
+			OnlyInFullSuite: true,
 			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
 				"local_ratelimit with a total limit only",
-			setUpExtraHTTPFilter: addRateLimitFilter, runLoad: closedLoopLoad(2, 50),
+			setUpExtraHTTPFilter: addRateLimitFilter,
+			runLoad:              closedLoopLoad(2, 50),
 		},
 	}
 }
@@ -127,8 +137,10 @@ func addRateLimitFilter(_ context.Context, s *filterSetup) error {
 	if s.isEnvoy {
 		always := map[string]any{"default_value": map[string]any{"numerator": 100}}
 		s.addFilter("local_ratelimit.v3.LocalRateLimit", map[string]any{
-			"stat_prefix": "limit", "filter_enabled": always, "filter_enforced": always,
-			"token_bucket": map[string]any{"max_tokens": 1e6, "tokens_per_fill": 1e6, "fill_interval": "1s"},
+			"stat_prefix":     "limit",
+			"filter_enabled":  always,
+			"filter_enforced": always,
+			"token_bucket":    map[string]any{"max_tokens": 1e6, "tokens_per_fill": 1e6, "fill_interval": "1s"},
 		})
 		return nil
 	}
@@ -167,7 +179,9 @@ func warmUpBufferFilter(s *scenarioRun, t *load.Tunnel) error {
 	}
 	const wantBody = "Payload Too Large"
 	long := s.target.NewUploadRequest(bufferFilterMaxBodyBytes + 1)
-	long.WantStatus, long.WantBodyLength, long.WantBody = 413, int64(len(wantBody)), []byte(wantBody)
+	long.WantStatus = 413
+	long.WantBodyLength = int64(len(wantBody))
+	long.WantBody = []byte(wantBody)
 	return errors.Join(t.Do(s.target.NewDeniedGetRequest("/")), t.Do(long))
 }
 

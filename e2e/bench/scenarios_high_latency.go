@@ -32,15 +32,20 @@ func highLatencyScenarios() []Scenario {
 		highLatencyBodyBytes/1_000_000)
 	return []Scenario{
 		{
-			Name: ScenarioHighLatencyUpload, Description: fmt.Sprintf(format, "from the client"), InShortSuite: true,
+			Name:            ScenarioHighLatencyUpload,
+			Description:     fmt.Sprintf(format, "from the client"),
+			InShortSuite:    true,
 			OnlyInFullSuite: true,
-			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			warmUp:          warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),
 		},
 		{
-			Name: ScenarioHighLatencyDownload, Description: fmt.Sprintf(format, "to the client"), InShortSuite: true,
+			Name:            ScenarioHighLatencyDownload,
+			Description:     fmt.Sprintf(format, "to the client"),
+			InShortSuite:    true,
 			OnlyInFullSuite: true,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
@@ -56,8 +61,8 @@ func highLatencyTransfer(request func(load.Target) *load.Request) func(context.C
 			return err
 		}
 		pod, direct := s.lab.loopbackAddr(2), s.target
-		direct.Addr, direct.ConnectAuthority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
-			netip.AddrPortFrom(pod, testmesh.ServicePort).String()
+		direct.Addr = netip.AddrPortFrom(pod, testmesh.HBONEPort).String()
+		direct.ConnectAuthority = netip.AddrPortFrom(pod, testmesh.ServicePort).String()
 		// The backend accepts only the waypoint.
 		direct.TLS = s.lab.waypointIdentity.TLSConfig(s.lab.podIdentity.SPIFFE)
 		s.sample.TransferWithoutProxySeconds, err = s.timeHighLatencyRequest(ctx, direct, r)

@@ -18,17 +18,22 @@ const ScenarioGRPC = "grpc"
 func http2Scenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: ScenarioGRPC, InShortSuite: true, slow: true,
+			Name:         ScenarioGRPC,
+			InShortSuite: true,
+			slow:         true,
 			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
-			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
-			warmUp:  warmUpHTTP2(newUnaryGRPCRequest, deniedHTTP2Request("GET")),
-			runLoad: http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
+			PortProtocol: testmesh.HTTP2,
+			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			warmUp:       warmUpHTTP2(newUnaryGRPCRequest, deniedHTTP2Request("GET")),
+			runLoad:      http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
 		},
 		{
-			Name: "http2", Description: "HTTP/2 GET requests, 2 connections × 4 tunnels × 25 streams",
+			Name:            "http2",
+			Description:     "HTTP/2 GET requests, 2 connections × 4 tunnels × 25 streams",
 			OnlyInFullSuite: true,
-			PortProtocol:    testmesh.HTTP2, warmUp: warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
-			runLoad: http2StreamLoad(2, 4, 25, http2Get),
+			PortProtocol:    testmesh.HTTP2,
+			warmUp:          warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
+			runLoad:         http2StreamLoad(2, 4, 25, http2Get),
 		},
 	}
 }

@@ -30,8 +30,11 @@ func jwtScenarios() []Scenario {
 	return []Scenario{{
 		Name:         ScenarioJWT,
 		Description:  "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
-		InShortSuite: true, slow: true,
-		UseJWT: true, warmUp: warmUpWithJWT, runLoad: closedLoopLoad(2, 50),
+		InShortSuite: true,
+		slow:         true,
+		UseJWT:       true,
+		warmUp:       warmUpWithJWT,
+		runLoad:      closedLoopLoad(2, 50),
 	}}
 }
 
@@ -109,8 +112,10 @@ func warmUpWithJWT(s *scenarioRun, t *load.Tunnel) error {
 	const wantBody = "Jwt verification fails"
 	at := bytes.LastIndexByte(s.request.WireBytes, '.') + 10 // an offset in the signature
 	forged := &load.Request{
-		WireBytes: bytes.Clone(s.request.WireBytes), WantStatus: 401, WantBodyLength: int64(len(wantBody)),
-		WantBody: []byte(wantBody),
+		WireBytes:      bytes.Clone(s.request.WireBytes),
+		WantStatus:     401,
+		WantBodyLength: int64(len(wantBody)),
+		WantBody:       []byte(wantBody),
 	}
 	forged.WireBytes[at] = 'A' + (forged.WireBytes[at]+1)%26
 	return errors.Join(t.Do(forged), t.Close())

@@ -24,8 +24,11 @@ func fixedRequestRateScenarios() []Scenario {
 			Name: fmt.Sprintf("open-%d", rate),
 			Description: fmt.Sprintf("open loop, %s requests/s over %d connections × %d tunnels",
 				formatThousands(rate), rateSeriesConns, rateSeriesTunnelsPerConn),
-			OfferedRate: rate, HasFloor: true, InShortSuite: rate == 5000, slow: true,
-			runLoad: openLoopLoad(rateSeriesConns, rateSeriesTunnelsPerConn),
+			OfferedRate:  rate,
+			HasFloor:     true,
+			InShortSuite: rate == 5000,
+			slow:         true,
+			runLoad:      openLoopLoad(rateSeriesConns, rateSeriesTunnelsPerConn),
 		})
 	}
 	return scenarios
@@ -54,7 +57,10 @@ const keepaliveInterval = 10 * time.Second
 
 func idleCPUScenarios() []Scenario {
 	return []Scenario{{
-		Name: ScenarioIdleCPU, HasFloor: true, OnlyInFullSuite: true, runLoad: measureIdleCPU,
+		Name:            ScenarioIdleCPU,
+		HasFloor:        true,
+		OnlyInFullSuite: true,
+		runLoad:         measureIdleCPU,
 		Description: fmt.Sprintf("%d connections × %d open tunnels, no requests",
 			rateSeriesConns, rateSeriesTunnelsPerConn),
 	}}

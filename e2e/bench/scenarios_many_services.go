@@ -50,7 +50,8 @@ func manyServicesScenarios() []Scenario {
 			Name: "services-" + strconv.Itoa(n),
 			Description: fmt.Sprintf("startup, memory and configuration updates with services (%s in all)",
 				formatThousands(n)),
-			OnlyInFullSuite: n != 10_000, slow: true,
+			OnlyInFullSuite: n != 10_000,
+			slow:            true,
 			customMeasureFunc: func(
 				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
 			) (*Sample, error) {
@@ -104,8 +105,10 @@ func (l *Lab) measureManyServices(
 		defer m.backends[i].Close()
 	}
 	config := testmesh.Config{
-		ListenIP: l.loopbackAddr(3), PodIP: m.runningBackendIPs[0], VIP: testmesh.ServiceVIP(0),
-		Policy: scenario.Policy,
+		ListenIP: l.loopbackAddr(3),
+		PodIP:    m.runningBackendIPs[0],
+		VIP:      testmesh.ServiceVIP(0),
+		Policy:   scenario.Policy,
 	}
 	m.resources, err = testmesh.MultiServiceWaypointConfig{
 		Config: config, ServiceCount: n, PodAddr: m.podIPForService, OmitIstioExtensions: kind.IsEnvoy,
@@ -121,14 +124,18 @@ func (l *Lab) measureManyServices(
 	}
 	defer m.controlPlane.Close()
 	m.clientTarget = load.Target{
-		Addr: config.HBONEAddress(), TLS: l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
+		Addr:      config.HBONEAddress(),
+		TLS:       l.clientIdentity.TLSConfig(l.waypointIdentity.SPIFFE),
 		LocalAddr: &net.TCPAddr{IP: l.loopbackAddr(1).AsSlice()},
 	}
 
 	runtime.GC() // collect setup garbage before timing
 	began := time.Now()
 	proxy, memory, err := l.startProxy(ctx, kind, proxyproc.ProxySetup{
-		Config: config, Identity: l.waypointIdentity, RootPEM: l.ca.RootPEM, ClientAddr: l.loopbackAddr(1),
+		Config:       config,
+		Identity:     l.waypointIdentity,
+		RootPEM:      l.ca.RootPEM,
+		ClientAddr:   l.loopbackAddr(1),
 		CPUs:         l.ProxyCPUs,
 		ControlPlane: m.controlPlane,
 	})

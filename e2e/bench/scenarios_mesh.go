@@ -68,7 +68,9 @@ Envoy keeps only the statistics that Istio enables by default, so its scrape is 
 func meshScenarios() []Scenario {
 	scenario := func(name, description string, rate, services int, disturbed bool) Scenario {
 		return Scenario{
-			Name: name, Description: description, OfferedRate: rate,
+			Name:        name,
+			Description: description,
+			OfferedRate: rate,
 			customMeasureFunc: func(
 				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
 			) (*Sample, error) {

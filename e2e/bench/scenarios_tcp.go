@@ -16,9 +16,16 @@ import (
 func tcpScenarios() []Scenario {
 	echo := func(name, description string, conns, tunnelsPerConn, rate int) Scenario {
 		return Scenario{
-			Name: name, Description: "TCP echo with 500-byte messages, " + description, PortProtocol: testmesh.TCP,
-			Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true}, HasFloor: true, OfferedRate: rate,
-			OnlyInFullSuite: rate > 0, slow: true, warmUp: warmUpTCP, runLoad: tcpEchoLoad(conns, tunnelsPerConn),
+			Name:            name,
+			Description:     "TCP echo with 500-byte messages, " + description,
+			PortProtocol:    testmesh.TCP,
+			Policy:          testmesh.AllowPolicyOptions{MatchPrincipal: true},
+			HasFloor:        true,
+			OfferedRate:     rate,
+			OnlyInFullSuite: rate > 0,
+			slow:            true,
+			warmUp:          warmUpTCP,
+			runLoad:         tcpEchoLoad(conns, tunnelsPerConn),
 		}
 	}
 	return []Scenario{

@@ -18,23 +18,34 @@ import (
 func telemetryScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "access-log-2x50", Description: "like 2x50, with Istio's default access log written to a pipe",
-			OnlyInFullSuite: true, AccessLog: true, runLoad: closedLoopLoad(2, 50),
+			Name:            "access-log-2x50",
+			Description:     "like 2x50, with Istio's default access log written to a pipe",
+			OnlyInFullSuite: true,
+			AccessLog:       true,
+			runLoad:         closedLoopLoad(2, 50),
 		},
 		{
-			Name: "tracing-100-2x50", Description: "like 2x50, with every request traced to a Zipkin collector",
-			OnlyInFullSuite: true, Tracing: true, runLoad: closedLoopLoad(2, 50),
+			Name:            "tracing-100-2x50",
+			Description:     "like 2x50, with every request traced to a Zipkin collector",
+			OnlyInFullSuite: true,
+			Tracing:         true,
+			runLoad:         closedLoopLoad(2, 50),
 		},
 		{
 			Name:            ScenarioTelemetryOff,
 			Description:     "like 2x50, with all telemetry off, including Istio's default metrics",
-			OnlyInFullSuite: true, DisableMetrics: true, runLoad: closedLoopLoad(2, 50),
+			OnlyInFullSuite: true,
+			DisableMetrics:  true,
+			runLoad:         closedLoopLoad(2, 50),
 		},
 		{
-			Name:            ScenarioTelemetryOn,
-			Description:     "like 2x50, with metrics, Istio's default access log and 1% tracing",
-			OnlyInFullSuite: true, AccessLog: true, Tracing: true, TraceSamplePercent: 1,
-			runLoad: closedLoopLoad(2, 50),
+			Name:               ScenarioTelemetryOn,
+			Description:        "like 2x50, with metrics, Istio's default access log and 1% tracing",
+			OnlyInFullSuite:    true,
+			AccessLog:          true,
+			Tracing:            true,
+			TraceSamplePercent: 1,
+			runLoad:            closedLoopLoad(2, 50),
 		},
 	}
 }
@@ -67,8 +78,8 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 			t.close()
 			return nil, err
 		}
-		setup.Config.Telemetry.ZipkinCollectorAddr, setup.Config.Telemetry.SamplePercent = collector,
-			scenario.TraceSamplePercent
+		setup.Config.Telemetry.ZipkinCollectorAddr = collector
+		setup.Config.Telemetry.SamplePercent = scenario.TraceSamplePercent
 		t.traceSamplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
 	}
 	setup.Config.Telemetry.DisableMetrics = scenario.DisableMetrics

@@ -16,8 +16,10 @@ import (
 // binary, that ztunnel carries wrk's connections, which requires root.
 func wrkScenarios() []Scenario {
 	return []Scenario{{
-		Name: "wrk", Description: "wrk -t4 -c200, with one HBONE tunnel per connection",
-		OnlyInFullSuite: true, runLoad: runWrk,
+		Name:            "wrk",
+		Description:     "wrk -t4 -c200, with one HBONE tunnel per connection",
+		OnlyInFullSuite: true,
+		runLoad:         runWrk,
 	}}
 }
 

@@ -68,13 +68,16 @@ func Decode(manifests []string) (Objects, error) {
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
 	out := Objects{
-		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{},
+		Deployments:       map[string]*appsv1.Deployment{},
+		Services:          map[string]*corev1.Service{},
 		ServiceAccounts:   map[string]*corev1.ServiceAccount{},
 		Gateways:          map[string]*gatewayv1.Gateway{},
 		Autoscalers:       map[string]*autoscalingv2.HorizontalPodAutoscaler{},
-		DisruptionBudgets: map[string]*policyv1.PodDisruptionBudget{}, ConfigMaps: map[string]*corev1.ConfigMap{},
-		NetworkPolicies: map[string]*networkingv1.NetworkPolicy{}, PodMonitors: map[string]*PodMonitor{},
-		PrometheusRules: map[string]*PrometheusRule{},
+		DisruptionBudgets: map[string]*policyv1.PodDisruptionBudget{},
+		ConfigMaps:        map[string]*corev1.ConfigMap{},
+		NetworkPolicies:   map[string]*networkingv1.NetworkPolicy{},
+		PodMonitors:       map[string]*PodMonitor{},
+		PrometheusRules:   map[string]*PrometheusRule{},
 	}
 	for _, text := range manifests {
 		if handled, err := out.decodePrometheusObject(text); err != nil {

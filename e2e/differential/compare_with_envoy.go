@@ -242,7 +242,8 @@ func (r *Report) recordFailure(
 	p *pair.ChainPolicies, request *pair.Request, c *pair.ConnSettings, description string,
 ) {
 	r.withLock(func() {
-		if r.FailureCount++; len(r.Failures) < maxReportedFailures &&
+		r.FailureCount++
+		if len(r.Failures) < maxReportedFailures &&
 			(len(r.Failures) == 0 || r.Failures[len(r.Failures)-1].PolicySet != p) {
 			r.Failures = append(r.Failures, MismatchWithEnvoy{p, request, c, description})
 		}

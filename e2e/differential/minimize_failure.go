@@ -83,8 +83,9 @@ func (we *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 				}
 				r := newReport()
 				view, _ := p.Request.ToAuthzRequest(we.ConnSettings, 0)
-				if r.recordComparison(p.PolicySet, compiled, p.Request, we.ConnSettings, view,
-					outcomes[i]); len(r.Failures) > 0 {
+				r.recordComparison(p.PolicySet, compiled, p.Request, we.ConnSettings, view,
+					outcomes[i])
+				if len(r.Failures) > 0 {
 					we.Description = r.Failures[0].Description
 					return i, nil
 				}

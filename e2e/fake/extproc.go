@@ -71,8 +71,8 @@ func (ps llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSe
 			return nil //nolint:nilerr // the proxy closed the stream
 		}
 		if c := q.GetProtocolConfig(); c != nil {
-			duplex, duplexResponse = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED,
-				c.GetResponseBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
+			duplex = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
+			duplexResponse = c.GetResponseBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
 		}
 		for _, all := range []map[string]*structpb.Struct{
 			q.GetAttributes(), q.GetMetadataContext().GetFilterMetadata(),
@@ -89,8 +89,9 @@ func (ps llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSe
 		case *servicev3.ProcessingRequest_RequestHeaders:
 			saw = append(saw, "head")
 			delay, _ = time.ParseDuration(get(part.RequestHeaders.GetHeaders(), "do-processor-delay"))
-			if withheld = duplex && !part.RequestHeaders.GetEndOfStream() &&
-				get(part.RequestHeaders.GetHeaders(), "upgrade") == ""; withheld {
+			withheld = duplex && !part.RequestHeaders.GetEndOfStream() &&
+				get(part.RequestHeaders.GetHeaders(), "upgrade") == ""
+			if withheld {
 				continue
 			}
 			a.Response = &servicev3.ProcessingResponse_RequestHeaders{
@@ -106,7 +107,8 @@ func (ps llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSe
 			}
 			body := part.RequestBody.GetBody()
 			if withheld {
-				if held = append(held, body...); !part.RequestBody.GetEndOfStream() {
+				held = append(held, body...)
+				if !part.RequestBody.GetEndOfStream() {
 					continue
 				}
 				body = held

@@ -207,7 +207,9 @@ func readFixture(path string) (*fixture, error) {
 			if err := end(); err != nil {
 				return nil, err
 			}
-			name, text, start = strings.TrimSpace(next), nil, i+2
+			name = strings.TrimSpace(next)
+			text = nil
+			start = i + 2
 			continue
 		}
 		text = append(text, line)
@@ -324,7 +326,9 @@ func parseKeyValueWord(w string) (key, value, op string, err error) {
 	if i < 0 {
 		return w, "", "", nil
 	}
-	key, value, op = w[:i], w[i+1:], w[i:i+1]
+	key = w[:i]
+	value = w[i+1:]
+	op = w[i : i+1]
 	if strings.HasPrefix(value, `"`) {
 		value, err = strconv.Unquote(value)
 		if err != nil {

@@ -270,13 +270,16 @@ func (s *tcpSession) readN(n int, limit time.Duration) (string, error) {
 		}
 		select {
 		case p := <-s.pendingRead:
-			s.unreadBytes, s.readErr, s.pendingRead = append(s.unreadBytes, p.bytes...), p.err, nil
+			s.unreadBytes = append(s.unreadBytes, p.bytes...)
+			s.readErr = p.err
+			s.pendingRead = nil
 		case <-late:
 			return "", nil
 		}
 	}
 	text := string(s.unreadBytes[:min(n, len(s.unreadBytes))])
-	if s.unreadBytes = s.unreadBytes[len(text):]; len(text) < n {
+	s.unreadBytes = s.unreadBytes[len(text):]
+	if len(text) < n {
 		return text, s.readErr
 	}
 	return text, nil
@@ -333,7 +336,8 @@ func (fr *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, e
 		}
 	}
 	text, err := s.readN(want, limit)
-	if o.values["recv"] = text; err != nil && text == "" {
+	o.values["recv"] = text
+	if err != nil && text == "" {
 		o.values["closed"], o.values["recv"] = "yes", "closed: "+err.Error()
 	}
 	return o, nil

@@ -70,8 +70,12 @@ func RunFixture(t testing.TB, path string) *Mesh {
 	}
 	m := Start(t, o)
 	fr := &fixtureRunner{
-		t: t, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
-		webSockets: map[string]*websocket.Conn{},
+		t:           t,
+		mesh:        m,
+		fixture:     f,
+		httpClients: httpClients{},
+		tcpSessions: map[string]*tcpSession{},
+		webSockets:  map[string]*websocket.Conn{},
 	}
 	fr.checkUnsupportedConfig()
 	for _, s := range sections {
@@ -128,8 +132,12 @@ func (m *Mesh) ReplayRequests(path string) {
 	f, err := readFixture(path)
 	testutil.NoError(m.T, err)
 	fr := &fixtureRunner{
-		t: m.T, mesh: m, fixture: f, httpClients: httpClients{}, tcpSessions: map[string]*tcpSession{},
-		webSockets: map[string]*websocket.Conn{},
+		t:           m.T,
+		mesh:        m,
+		fixture:     f,
+		httpClients: httpClients{},
+		tcpSessions: map[string]*tcpSession{},
+		webSockets:  map[string]*websocket.Conn{},
 	}
 	for _, s := range f.sections {
 		for _, r := range s.requests {
@@ -146,7 +154,10 @@ func (m *Mesh) RunFixtureLine(t testing.TB, line string) {
 	r, err := parseRequest(line)
 	testutil.NoError(t, err)
 	fr := &fixtureRunner{
-		t: t, mesh: m, fixture: &fixture{path: "a line"}, httpClients: httpClients{},
+		t:           t,
+		mesh:        m,
+		fixture:     &fixture{path: "a line"},
+		httpClients: httpClients{},
 		tcpSessions: map[string]*tcpSession{},
 		webSockets:  map[string]*websocket.Conn{},
 	}
@@ -171,7 +182,8 @@ func (fr *fixtureRunner) checkUnsupportedConfig() {
 			return strings.Contains(problem, want)
 		})
 		if i < 0 {
-			if unwanted++; unwanted <= 5 { // one error can affect many resources
+			unwanted++
+			if unwanted <= 5 { // one error can affect many resources
 				fr.t.Errorf("%s: census: %s", fr.fixture.path, problem)
 			}
 			continue

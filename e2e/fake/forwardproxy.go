@@ -46,7 +46,8 @@ func handleProxyTunnel(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		n, err := r.Body.Read(buffer)
-		if chunk = buffer[:n]; n == 0 && err != nil {
+		chunk = buffer[:n]
+		if n == 0 && err != nil {
 			return
 		}
 	}

@@ -31,8 +31,11 @@ func serveLegacyTLS(p *Pod, l net.Listener) {
 	ca, key := testutil.Must(x509.ParseCertificate(issuer.Certificate[0])), issuer.PrivateKey.(*rsa.PrivateKey)
 	serial := []byte{0x71, 0x23, 0x45, 0x67}
 	leaf := &x509.Certificate{
-		SerialNumber: new(big.Int).SetBytes(serial), Subject: pkix.Name{CommonName: p.Name + ".example.com"},
-		DNSNames: []string{"*.example.com"}, NotBefore: ca.NotBefore, NotAfter: ca.NotAfter,
+		SerialNumber: new(big.Int).SetBytes(serial),
+		Subject:      pkix.Name{CommonName: p.Name + ".example.com"},
+		DNSNames:     []string{"*.example.com"},
+		NotBefore:    ca.NotBefore,
+		NotAfter:     ca.NotAfter,
 	}
 	cfg := &tls.Config{}
 	trait := p.Name[strings.LastIndex(p.Name, "-")+1:]

@@ -33,7 +33,8 @@ func (s *rateLimitService) ShouldRateLimit(
 	a := &servicev3.RateLimitResponse{OverallCode: servicev3.RateLimitResponse_OK}
 	for _, d := range q.GetDescriptors() {
 		status := s.checkDescriptor(q.GetDomain(), d)
-		if a.Statuses = append(a.Statuses, status); status.GetCode() == servicev3.RateLimitResponse_OVER_LIMIT {
+		a.Statuses = append(a.Statuses, status)
+		if status.GetCode() == servicev3.RateLimitResponse_OVER_LIMIT {
 			a.OverallCode = servicev3.RateLimitResponse_OVER_LIMIT
 		}
 	}

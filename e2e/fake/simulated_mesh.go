@@ -132,12 +132,17 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 	}
 	collectors, _ := bootstrap.ReadCollectors(m.Istiod.meshConfig.GetDefaultConfig(), nil)
 	m.Waypoint, err = waypoint.New(waypoint.Config{
-		Collectors: collectors,
-		Extensions: testExtensions, Compressors: brotli.CompressorsByConfigType(),
-		Node: m.xdsNode(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
-		Listen: m.listenHBONE, Dialer: m, Resolver: resolver,
-		Drain:  waypoint.DrainOptions{GracePeriod: 50 * time.Millisecond},
-		Logger: slog.New(slog.NewMultiHandler(logs...)),
+		Collectors:  collectors,
+		Extensions:  testExtensions,
+		Compressors: brotli.CompressorsByConfigType(),
+		Node:        m.xdsNode(),
+		XDS:         xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true},
+		Secrets:     store,
+		Listen:      m.listenHBONE,
+		Dialer:      m,
+		Resolver:    resolver,
+		Drain:       waypoint.DrainOptions{GracePeriod: 50 * time.Millisecond},
+		Logger:      slog.New(slog.NewMultiHandler(logs...)),
 	})
 	testutil.NoError(t, err)
 	ctx, stop := context.WithCancel(context.Background())
@@ -166,15 +171,22 @@ func (m *Mesh) xdsNode() *corev3.Node {
 		"service.istio.io/canonical-name": "waypoint", "service.istio.io/canonical-revision": "latest",
 	}
 	meta, err := structpb.NewStruct(map[string]any{
-		"NAMESPACE": "default", "SERVICE_ACCOUNT": "waypoint", "CLUSTER_ID": "Kubernetes",
-		"MESH_ID": "cluster.local", "NETWORK": "",
-		"NAME": "waypoint", "WORKLOAD_NAME": "waypoint", "INSTANCE_IPS": waypointIP, "ISTIO_VERSION": "1.32.0",
-		"LABELS": labels,
+		"NAMESPACE":       "default",
+		"SERVICE_ACCOUNT": "waypoint",
+		"CLUSTER_ID":      "Kubernetes",
+		"MESH_ID":         "cluster.local",
+		"NETWORK":         "",
+		"NAME":            "waypoint",
+		"WORKLOAD_NAME":   "waypoint",
+		"INSTANCE_IPS":    waypointIP,
+		"ISTIO_VERSION":   "1.32.0",
+		"LABELS":          labels,
 	})
 	testutil.NoError(m.T, err)
 	return &corev3.Node{
-		Id:      "waypoint~" + waypointIP + "~waypoint.default~default.svc.cluster.local",
-		Cluster: "waypoint.default", Metadata: meta,
+		Id:       "waypoint~" + waypointIP + "~waypoint.default~default.svc.cluster.local",
+		Cluster:  "waypoint.default",
+		Metadata: meta,
 	}
 }
 

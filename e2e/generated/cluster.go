@@ -87,8 +87,11 @@ func (c *Cluster) deploy(m Mesh) Mesh {
 		case "ConfigMap":
 		case "Deployment":
 			p := &pod{
-				namespace: o.Namespace(), name: o.Name(), account: o.Text("spec.template.spec.serviceAccountName"),
-				ip: podIP, labels: stringMap(o.Get("spec.template.metadata.labels")),
+				namespace: o.Namespace(),
+				name:      o.Name(),
+				account:   o.Text("spec.template.spec.serviceAccountName"),
+				ip:        podIP,
+				labels:    stringMap(o.Get("spec.template.metadata.labels")),
 			}
 			p.enroll(stringMap(m.Find("Namespace//" + p.namespace).Get("metadata.labels")))
 			c.pods[o.ID()] = p
@@ -264,6 +267,8 @@ func (c *Cluster) deliver(f flow) Outcome {
 	if p != nil && c.onDeliver != nil {
 		c.onDeliver(p, f, out)
 	}
-	out.Host, out.Path, out.Header = f.Host, cmp.Or(f.Path, "/"), f.Header
+	out.Host = f.Host
+	out.Path = cmp.Or(f.Path, "/")
+	out.Header = f.Header
 	return out
 }

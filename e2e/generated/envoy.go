@@ -43,11 +43,16 @@ func (c *Cluster) envoyOf(p *pod) *envoy {
 		return p.envoy
 	}
 	proxy := &model.Proxy{
-		ID: p.name + "." + p.namespace, ConfigNamespace: p.namespace, IPAddresses: []string{p.ip.String()},
-		Labels: p.labels,
+		ID:              p.name + "." + p.namespace,
+		ConfigNamespace: p.namespace,
+		IPAddresses:     []string{p.ip.String()},
+		Labels:          p.labels,
 		Metadata: &model.NodeMetadata{
-			IstioVersion: istioVersion, Labels: p.labels, ServiceAccount: p.account, ClusterID: "Kubernetes",
-			EnableHBONE: true,
+			IstioVersion:   istioVersion,
+			Labels:         p.labels,
+			ServiceAccount: p.account,
+			ClusterID:      "Kubernetes",
+			EnableHBONE:    true,
 		},
 	}
 	if p.kind == gatewayPod {

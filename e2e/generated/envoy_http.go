@@ -30,7 +30,9 @@ import (
 func allows(rules *rbacv3.RBAC, f *flow, isHTTP bool, claims map[string]any) bool {
 	r := &authz.Request{HTTP: isHTTP, Destination: f.to}
 	if isHTTP {
-		r.Method, r.Authority, r.Path = f.Method, f.Host, f.Path
+		r.Method = f.Method
+		r.Authority = f.Host
+		r.Path = f.Path
 		r.SetHeaders(f.Header)
 	}
 	var err error

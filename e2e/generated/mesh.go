@@ -21,14 +21,22 @@ type Mesh []Object
 type Object map[string]any
 
 var apiVersions = map[string]string{
-	"Namespace": "v1", "Service": "v1", "Pod": "v1", "ConfigMap": "v1", "Deployment": "apps/v1",
-	"Gateway": "gateway.networking.k8s.io/v1", "GatewayClass": "gateway.networking.k8s.io/v1",
-	"HTTPRoute":           "gateway.networking.k8s.io/v1",
-	"AuthorizationPolicy": "security.istio.io/v1", "PeerAuthentication": "security.istio.io/v1",
+	"Namespace":             "v1",
+	"Service":               "v1",
+	"Pod":                   "v1",
+	"ConfigMap":             "v1",
+	"Deployment":            "apps/v1",
+	"Gateway":               "gateway.networking.k8s.io/v1",
+	"GatewayClass":          "gateway.networking.k8s.io/v1",
+	"HTTPRoute":             "gateway.networking.k8s.io/v1",
+	"AuthorizationPolicy":   "security.istio.io/v1",
+	"PeerAuthentication":    "security.istio.io/v1",
 	"RequestAuthentication": "security.istio.io/v1",
-	"ServiceEntry":          "networking.istio.io/v1", "VirtualService": "networking.istio.io/v1",
-	"DestinationRule": "networking.istio.io/v1", "Sidecar": "networking.istio.io/v1",
-	"TrafficExtension": "extensions.istio.io/v1alpha1",
+	"ServiceEntry":          "networking.istio.io/v1",
+	"VirtualService":        "networking.istio.io/v1",
+	"DestinationRule":       "networking.istio.io/v1",
+	"Sidecar":               "networking.istio.io/v1",
+	"TrafficExtension":      "extensions.istio.io/v1alpha1",
 }
 
 // NewObject returns an object with the given namespace/name. labels and spec are

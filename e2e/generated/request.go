@@ -58,7 +58,10 @@ func Requests(m Mesh, seed uint64, n int) []Request {
 		"Service/shop/db", "ServiceEntry/shop/legacy", "Deployment/shop/cart-v1", "Deployment/shop/db",
 	}
 	ports := map[string][]int{
-		"cart": {80, 80, 80, 9000, 5432}, "admin": {80}, "legacy": {80}, "db": {8080, 5432},
+		"cart":    {80, 80, 80, 9000, 5432},
+		"admin":   {80},
+		"legacy":  {80},
+		"db":      {8080, 5432},
 		"cart-v1": {8080, 9090, 5432, 7070},
 	}
 	var all []Request
@@ -76,7 +79,9 @@ func Requests(m Mesh, seed uint64, n int) []Request {
 			"Service": target.Name() + ".shop.svc.cluster.local", "ServiceEntry": "legacy.example", "Deployment": "pod",
 		}[target.Kind()]
 		if r.Port == 80 && target.Kind() == "Service" && m.Find("Gateway/edge/edge") != nil && g.chance(35) {
-			r.Client, r.Identity, r.Host = "Gateway/edge/edge", "cluster.local/ns/edge/sa/edge-istio", "shop.example"
+			r.Client = "Gateway/edge/edge"
+			r.Identity = "cluster.local/ns/edge/sa/edge-istio"
+			r.Host = "shop.example"
 		}
 		r.Method = g.pick("GET", "GET", "POST")
 		r.Path = g.pick("/", "/a", "/a", "/b", "/admin", "/api", "/api/a", "/api/admin", "/apiary")

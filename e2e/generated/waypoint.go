@@ -62,8 +62,13 @@ func (c *Cluster) waypointOf(p *pod) *runningWaypoint {
 			Id:      fmt.Sprintf("waypoint~%s~%s.%s~%[3]s.svc.cluster.local", p.ip, p.name, p.namespace),
 			Cluster: p.name + "." + p.namespace,
 			Metadata: testutil.Must(structpb.NewStruct(map[string]any{
-				"NAMESPACE": p.namespace, "SERVICE_ACCOUNT": p.account, "CLUSTER_ID": "Kubernetes", "NAME": p.name,
-				"INSTANCE_IPS": p.ip.String(), "ISTIO_VERSION": istioVersion, "LABELS": labels,
+				"NAMESPACE":       p.namespace,
+				"SERVICE_ACCOUNT": p.account,
+				"CLUSTER_ID":      "Kubernetes",
+				"NAME":            p.name,
+				"INSTANCE_IPS":    p.ip.String(),
+				"ISTIO_VERSION":   istioVersion,
+				"LABELS":          labels,
 			})),
 		},
 		XDS:     xdsclient.Config{Target: c.ads, Plaintext: true},
@@ -154,7 +159,9 @@ func report(conn net.Conn, a arrival) {
 			return
 		}
 		_, _ = io.Copy(io.Discard, r.Body)
-		a.Host, a.Path, a.Header = r.Host, r.RequestURI, r.Header
+		a.Host = r.Host
+		a.Path = r.RequestURI
+		a.Header = r.Header
 		fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\ncontent-length: 0\r\narrival: %s\r\n\r\n", testutil.Must(json.Marshal(a)))
 	}
 }
@@ -183,12 +190,16 @@ func (c *Cluster) sendToWaypoint(client, p *pod, f flow) Outcome {
 	if json.Unmarshal([]byte(text), &a) != nil {
 		return c.endedAtWaypoint(&f, status)
 	}
-	f.to, f.transport, f.identity = a.To, a.Transport, ""
+	f.to = a.To
+	f.transport = a.Transport
+	f.identity = ""
 	if a.Transport == hbone {
 		f.identity = p.identity()
 	}
 	if !f.TCP {
-		f.Host, f.Path, f.Header = a.Host, a.Path, a.Header
+		f.Host = a.Host
+		f.Path = a.Path
+		f.Header = a.Header
 	}
 	return c.deliver(f)
 }

@@ -83,8 +83,10 @@ func (p *SamplePolicy) parse() error {
 	if object.APIVersion != "security.istio.io/v1" && object.APIVersion != "security.istio.io/v1beta1" {
 		return errors.New(object.APIVersion)
 	}
-	p.Kind, p.Namespace, p.Name, p.Annotations = object.Kind, object.Metadata.Namespace, object.Metadata.Name,
-		object.Metadata.Annotations
+	p.Kind = object.Kind
+	p.Namespace = object.Metadata.Namespace
+	p.Name = object.Metadata.Name
+	p.Annotations = object.Metadata.Annotations
 	if p.Name == "" || p.Namespace == "" {
 		return errors.New("no name or no namespace")
 	}
@@ -107,8 +109,10 @@ func (p *SamplePolicy) parse() error {
 
 func (p *SamplePolicy) asPolicy() istio.Policy {
 	return istio.Policy{
-		Namespace: p.Namespace, Name: p.Name, Annotations: p.Annotations,
-		Spec: p.Spec.(*securityv1beta1.AuthorizationPolicy),
+		Namespace:   p.Namespace,
+		Name:        p.Name,
+		Annotations: p.Annotations,
+		Spec:        p.Spec.(*securityv1beta1.AuthorizationPolicy),
 	}
 }
 

@@ -94,8 +94,11 @@ func (b *testCaseBatch) istiodRequest() *builder.Request {
 	}
 	for _, c := range b.cases {
 		out.Cases = append(out.Cases, builder.Case{
-			Objects: c.IndexesOfAppliedPolicies, Mesh: c.Mesh.configYAML, MultipleProviders: c.MultipleAuthzProviders,
-			Gateway: c.Chain.Gateway, Service: c.Chain.Service,
+			Objects:           c.IndexesOfAppliedPolicies,
+			Mesh:              c.Mesh.configYAML,
+			MultipleProviders: c.MultipleAuthzProviders,
+			Gateway:           c.Chain.Gateway,
+			Service:           c.Chain.Service,
 		})
 	}
 	return out
@@ -105,10 +108,13 @@ func (b *testCaseBatch) istiodRequest() *builder.Request {
 // to an istio.Target for Istio version v.
 func (c *TestCase) istioTarget(v istio.Version) istio.Target {
 	t := istio.Target{
-		Version: v, RootNamespace: c.Mesh.RootNamespace,
-		Gateway:   istio.Object{Namespace: c.Chain.Gateway.Namespace, Name: c.Chain.Gateway.Name},
-		Providers: c.Mesh.extensionProviders, MultipleProviders: c.MultipleAuthzProviders, Hosts: map[string][]string{},
-		JWKS: fetchJWKS,
+		Version:           v,
+		RootNamespace:     c.Mesh.RootNamespace,
+		Gateway:           istio.Object{Namespace: c.Chain.Gateway.Namespace, Name: c.Chain.Gateway.Name},
+		Providers:         c.Mesh.extensionProviders,
+		MultipleProviders: c.MultipleAuthzProviders,
+		Hosts:             map[string][]string{},
+		JWKS:              fetchJWKS,
 	}
 	if c.Mesh.TrustDomain != "" || len(c.Mesh.TrustDomainAliases) > 0 {
 		t.TrustDomains = append([]string{c.Mesh.TrustDomain}, c.Mesh.TrustDomainAliases...)

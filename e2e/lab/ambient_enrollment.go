@@ -108,7 +108,10 @@ func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sa
 		return nil, err
 	}
 	server := &ztun.Server{
-		IP: ip, Identity: identity, Dial: sandbox.Dial, MeshConfig: &l.ztunnelConfig,
+		IP:         ip,
+		Identity:   identity,
+		Dial:       sandbox.Dial,
+		MeshConfig: &l.ztunnelConfig,
 		ResolveService: func(ctx context.Context, authority string) (string, bool) {
 			pods, port, err := l.resolveServiceAuthority(ctx, authority)
 			return net.JoinHostPort(ip, port), err == nil && slices.Contains(pods, ip)
@@ -181,8 +184,10 @@ func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount strin
 		return nil, err
 	}
 	ca := ztun.CA{
-		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: l.istiodHost(),
-		RootPEM: root, ClusterID: clusterID,
+		Address:    net.JoinHostPort(nodeIP, "15012"),
+		ServerName: l.istiodHost(),
+		RootPEM:    root,
+		ClusterID:  clusterID,
 	}
 	return ca.FetchIdentity(ctx, FormatSPIFFEID(namespace, serviceAccount), token, certificateTTL)
 }
@@ -331,7 +336,9 @@ func (l *Lab) newTunnelPool(
 		return nil, err
 	}
 	return &ztun.Pool{
-		Identity: identity, PeerIdentity: peer, Dial: dial,
+		Identity:     identity,
+		PeerIdentity: peer,
+		Dial:         dial,
 		ResolveNextHop: func(ctx context.Context) (string, error) {
 			ip, err := address(ctx)
 			return net.JoinHostPort(ip, strconv.Itoa(ztun.HBONEPort)), err

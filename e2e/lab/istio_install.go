@@ -49,9 +49,13 @@ func (i installation) istiodHost() string { return i.istiodService() + "." + i.i
 // output that are not installed in the test cluster. Istio's workloads run as
 // plain processes or not at all, and the API server cannot reach webhooks.
 var skippedManifestKinds = map[string]bool{
-	"Deployment": true, "DaemonSet": true, "HorizontalPodAutoscaler": true, "PodDisruptionBudget": true,
-	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
-	"CustomResourceDefinition": true, // applied earlier, from the same module
+	"Deployment":                     true,
+	"DaemonSet":                      true,
+	"HorizontalPodAutoscaler":        true,
+	"PodDisruptionBudget":            true,
+	"MutatingWebhookConfiguration":   true,
+	"ValidatingWebhookConfiguration": true,
+	"CustomResourceDefinition":       true, // applied earlier, from the same module
 }
 
 // installIstio applies the CRDs and the manifests that istioctl generates with

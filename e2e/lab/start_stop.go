@@ -90,8 +90,11 @@ func StartClusterWithOptions(
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
 	l := &Lab{
-		logf: logf, stop: stop, trafficCaptureEnabled: options.CaptureTraffic,
-		kubernetes: &kubeControlPlane{toolsDir: tools}, installation: chooseInstallation(),
+		logf:                  logf,
+		stop:                  stop,
+		trafficCaptureEnabled: options.CaptureTraffic,
+		kubernetes:            &kubeControlPlane{toolsDir: tools},
+		installation:          chooseInstallation(),
 	}
 	defer func() {
 		if err != nil {
@@ -124,9 +127,14 @@ func StartClusterWithOptions(
 	}
 
 	l.PodRunner = &runner.Runner{
-		Client: l.KubeClient, NodeName: nodeName, Network: network,
-		StateDir: filepath.Join(stateDir, "node"), Logf: logf,
-		Images: defaultImages(), ExtraHostsEntries: l.hostsFileEntries(), AttachPodNetwork: l.enrollPod,
+		Client:            l.KubeClient,
+		NodeName:          nodeName,
+		Network:           network,
+		StateDir:          filepath.Join(stateDir, "node"),
+		Logf:              logf,
+		Images:            defaultImages(),
+		ExtraHostsEntries: l.hostsFileEntries(),
+		AttachPodNetwork:  l.enrollPod,
 	}
 	maps.Copy(l.PodRunner.Images, options.ExtraImages)
 	if l.services, err = watchServices(running, l.KubeClient); err != nil {
@@ -217,7 +225,8 @@ func defaultImages() map[string]runner.Image {
 	hello := func(version string) runner.Image {
 		return runner.Image{
 			HostFiles:  map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
-			Entrypoint: []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
+			Entrypoint: []string{"/helloworld"},
+			Env:        []string{"SERVICE_VERSION=" + version},
 		}
 	}
 	agent := "/usr/local/bin/pilot-agent" // Istio expects this path
@@ -225,18 +234,21 @@ func defaultImages() map[string]runner.Image {
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
 		// These images are used in docs/getting-started/kubernetes.md.
 		"mccutchen/go-httpbin:2.18.3": {
-			HostFiles: hello("").HostFiles, Entrypoint: hello("").Entrypoint,
-			Env: []string{"PORT=8080"},
+			HostFiles:  hello("").HostFiles,
+			Entrypoint: hello("").Entrypoint,
+			Env:        []string{"PORT=8080"},
 		},
 		"curlimages/curl:8.17.0": hello(""),
 		"gowaypoint/waypoint:0.1.0": {
 			HostFiles: map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			// The guide must wait for the pod.
-			Entrypoint: []string{agent}, PullDuration: 2 * time.Second,
+			Entrypoint:   []string{agent},
+			PullDuration: 2 * time.Second,
 		},
 		SlowWaypointImage: {
-			HostFiles:  map[string]string{agent: filepath.Join(programsDir, "waypoint")},
-			Entrypoint: []string{agent}, PullDuration: 3 * time.Second,
+			HostFiles:    map[string]string{agent: filepath.Join(programsDir, "waypoint")},
+			Entrypoint:   []string{agent},
+			PullDuration: 3 * time.Second,
 		},
 		WaypointImage: {
 			HostFiles:  map[string]string{agent: filepath.Join(programsDir, "waypoint")},

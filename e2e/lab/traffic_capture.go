@@ -27,7 +27,8 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 		return err
 	}
 	client, err := xdsclient.New(xdsclient.Config{
-		Target: net.JoinHostPort(nodeIP, "15010"), Plaintext: true,
+		Target:    net.JoinHostPort(nodeIP, "15010"),
+		Plaintext: true,
 		Node: &corev3.Node{
 			Id: "ztunnel~" + nodeIP + "~ztunnel-lab." + l.istioNamespace + "~" + l.istioNamespace +
 				".svc.cluster.local",

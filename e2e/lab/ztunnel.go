@@ -28,12 +28,18 @@ func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner
 		return nil, err
 	}
 	return ztunnel.Start(ctx, sandbox.Namespace, ztunnel.Config{
-		Binary: filepath.Join(programsDir, "ztunnel"), Namespace: pod.Namespace, Pod: pod.Name,
-		ServiceAccount: pod.Spec.ServiceAccountName,
-		Node:           nodeName, IP: sandbox.IP, Network: pod.Labels[networkLabel],
-		IstiodAddr: netip.AddrPortFrom(podSubnet.Addr(), 15012), RootPEM: root, ServiceAccountToken: token,
-		Dir:     filepath.Join(stateDir, "ztunnel", string(pod.UID)),
-		LogFile: filepath.Join(logDir, "ztunnel-"+pod.Name+".log"),
+		Binary:              filepath.Join(programsDir, "ztunnel"),
+		Namespace:           pod.Namespace,
+		Pod:                 pod.Name,
+		ServiceAccount:      pod.Spec.ServiceAccountName,
+		Node:                nodeName,
+		IP:                  sandbox.IP,
+		Network:             pod.Labels[networkLabel],
+		IstiodAddr:          netip.AddrPortFrom(podSubnet.Addr(), 15012),
+		RootPEM:             root,
+		ServiceAccountToken: token,
+		Dir:                 filepath.Join(stateDir, "ztunnel", string(pod.UID)),
+		LogFile:             filepath.Join(logDir, "ztunnel-"+pod.Name+".log"),
 	})
 }
 

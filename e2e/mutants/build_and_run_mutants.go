@@ -108,7 +108,9 @@ func (b *mutantTestBinary) runTests(
 	defer cancel()
 	c := exec.CommandContext(ctx, b.binaryPath, "-test.short", "-test.failfast", "-test.parallel", "8", "-test.run",
 		"^("+strings.Join(names, "|")+")$")
-	c.Dir, c.Env, c.WaitDelay = b.Dir, append(os.Environ(), env), time.Second
+	c.Dir = b.Dir
+	c.Env = append(os.Environ(), env)
+	c.WaitDelay = time.Second
 	return c.CombinedOutput()
 }
 
@@ -168,7 +170,8 @@ func forEachParallel[T any](all []T, jobs int, f func(T) error) error {
 	for i := range errs {
 		workers.Go(func() {
 			for one := range next {
-				if errs[i] = f(one); errs[i] != nil {
+				errs[i] = f(one)
+				if errs[i] != nil {
 					for range next { //nolint:revive // drain the queue to stop other workers
 					}
 				}

@@ -47,8 +47,10 @@ func newModule(ctx context.Context, dir string) (*goModule, error) {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
 	m := &goModule{
-		dir: dir, packages: map[string]*listedPackage{}, importersByPackage: map[string][]string{},
-		fileSet: token.NewFileSet(),
+		dir:                dir,
+		packages:           map[string]*listedPackage{},
+		importersByPackage: map[string][]string{},
+		fileSet:            token.NewFileSet(),
 	}
 	exports := map[string]string{}
 	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) {
@@ -59,7 +61,8 @@ func newModule(ctx context.Context, dir string) (*goModule, error) {
 		if err := d.Decode(p); err != nil {
 			return nil, err
 		}
-		if exports[p.ImportPath] = p.Export; p.DepOnly {
+		exports[p.ImportPath] = p.Export
+		if p.DepOnly {
 			continue
 		}
 		below, err := filepath.Rel(dir, p.Dir)

@@ -84,8 +84,10 @@ func (mu mutation) generateRuntimeToggleCode(n int) codeInsertion {
 		from, to := mu.file.tokenFile.Offset(whole.Pos()), mu.file.tokenFile.Offset(whole.End())
 		changed := string(mu.file.src[from:mu.startOffset]) + mu.replacement + string(mu.file.src[mu.endOffset:to])
 		return codeInsertion{
-			node: whole, codeBefore: fmt.Sprintf("mutantPick[%s](%d, %s, ",
-				mu.file.typeString(mu.file.pkg.typeInfo.TypeOf(whole)), n, changed), codeAfter: ")",
+			node: whole,
+			codeBefore: fmt.Sprintf("mutantPick[%s](%d, %s, ",
+				mu.file.typeString(mu.file.pkg.typeInfo.TypeOf(whole)), n, changed),
+			codeAfter: ")",
 		}
 	}
 	switch node := mu.node.(type) {
@@ -98,14 +100,17 @@ func (mu mutation) generateRuntimeToggleCode(n int) codeInsertion {
 		case token.LAND, token.LOR:
 			// Use De Morgan's law, so that each operand is written only once.
 			return codeInsertion{
-				node: node, codeBefore: "(((bool(",
+				node:                node,
+				codeBefore:          "(((bool(",
 				replacementOperator: ") != " + on + ") " + node.Op.String() + " (bool(",
 				codeAfter:           ") != " + on + ")) != " + on + ")",
 			}
 		}
 		return codeInsertion{
-			node: node, codeBefore: fmt.Sprintf("mutant%s(%d, ", helperNameByOperator[node.Op], n),
-			replacementOperator: ",", codeAfter: ")",
+			node:                node,
+			codeBefore:          fmt.Sprintf("mutant%s(%d, ", helperNameByOperator[node.Op], n),
+			replacementOperator: ",",
+			codeAfter:           ")",
 		}
 	}
 	if path := mu.enclosingNodes(); len(path) > 1 && isInStmtHeader(path[len(path)-2]) {

@@ -31,8 +31,16 @@ func (mu mutation) mutatedSource() []byte {
 
 // operatorSwaps maps each operator to one that it is easily confused with.
 var operatorSwaps = map[token.Token]string{
-	token.LSS: "<=", token.LEQ: "<", token.GTR: ">=", token.GEQ: ">", token.EQL: "!=", token.NEQ: "==",
-	token.LAND: "||", token.LOR: "&&", token.ADD: "-", token.SUB: "+",
+	token.LSS:  "<=",
+	token.LEQ:  "<",
+	token.GTR:  ">=",
+	token.GEQ:  ">",
+	token.EQL:  "!=",
+	token.NEQ:  "==",
+	token.LAND: "||",
+	token.LOR:  "&&",
+	token.ADD:  "-",
+	token.SUB:  "+",
 }
 
 // listMutations returns all possible mutations of the function bodies in file.
@@ -45,8 +53,14 @@ func listMutations(file *sourceFile) []mutation {
 		line := file.tokenFile.Line(from)
 		shown, _, _ := strings.Cut(string(text[at(file.tokenFile.LineStart(line)):]), "\n")
 		all = append(all, mutation{
-			file: file, node: node, line: line, kind: kind, startOffset: at(from), endOffset: at(to), replacement: with,
-			sourceLine: strings.TrimSpace(shown),
+			file:        file,
+			node:        node,
+			line:        line,
+			kind:        kind,
+			startOffset: at(from),
+			endOffset:   at(to),
+			replacement: with,
+			sourceLine:  strings.TrimSpace(shown),
 		})
 	}
 	remove := func(kind string, n ast.Node) { add(kind, n.Pos(), n.End(), "") }

@@ -35,8 +35,11 @@ func loadSourcePackage(
 	p *listedPackage, relDir string, fileSet *token.FileSet, importer types.Importer,
 ) (*sourcePackage, error) {
 	s := &sourcePackage{
-		listedPackage: p, relDir: relDir, fileSet: fileSet, importer: importer,
-		typeInfo: types.Info{Types: map[ast.Expr]types.TypeAndValue{}},
+		listedPackage: p,
+		relDir:        relDir,
+		fileSet:       fileSet,
+		importer:      importer,
+		typeInfo:      types.Info{Types: map[ast.Expr]types.TypeAndValue{}},
 	}
 	var trees []*ast.File
 	for _, name := range p.GoFiles {

@@ -67,25 +67,33 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 		t.Fatal(err)
 	}
 	w := &testWaypoint{compiledFilterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
-		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100,
-		MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
-		SuppressEnvoyHeaders: true,
+		Routes:                routes,
+		Filters:               []compiled.Filter{compiled.NewFilter(f)},
+		MaxRequestHeaders:     100,
+		MaxRequestHeaderBytes: 60 << 10,
+		ServerHeader:          hcmv3.HttpConnectionManager_PASS_THROUGH,
+		SuppressEnvoyHeaders:  true,
 	}}, endpointServer: &http.Server{Handler: endpoint}} // only the test waypoint connects to it
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const unlimited = 1 << 30
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
-		Name: "endpoint", CircuitBreakers: compiled.CircuitBreakers{
+		Name: "endpoint",
+		CircuitBreakers: compiled.CircuitBreakers{
 			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: "endpoint", DisplayName: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
-				Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+				Key:         "endpoint",
+				DisplayName: "endpoint",
+				Address:     netip.MustParseAddrPort("10.0.0.1:80"),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: "10.0.0.1:80"}},
 			},
 		},
 	}}})
 	w.exchangeEnv = &exchange.Proxy{
-		Clusters: clusters, Logger: slog.New(slog.DiscardHandler),
+		Clusters:   clusters,
+		Logger:     slog.New(slog.DiscardHandler),
 		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	t.Cleanup(func() {
@@ -166,7 +174,9 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	}
 	defer tr.CloseIdleConnections()
 	q := r.Clone(r.Context())
-	q.RequestURI, q.URL.Scheme, q.URL.Host = "", "http", "endpoint.test"
+	q.RequestURI = ""
+	q.URL.Scheme = "http"
+	q.URL.Host = "endpoint.test"
 	resp, err := tr.RoundTrip(q)
 	if err != nil {
 		panic(http.ErrAbortHandler) // the waypoint closed the connection

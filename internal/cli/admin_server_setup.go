@@ -15,8 +15,12 @@ func adminEndpointSources(
 	s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func(),
 ) admin.DataSources {
 	return admin.DataSources{
-		Proxy: s, IgnoredSettings: reports, Version: version, Revision: buildRevision(), LogLevel: level,
-		Quit: func() { quit(); os.Exit(0) }, // exit immediately, without draining
+		Proxy:           s,
+		IgnoredSettings: reports,
+		Version:         version,
+		Revision:        buildRevision(),
+		LogLevel:        level,
+		Quit:            func() { quit(); os.Exit(0) }, // exit immediately, without draining
 	}
 }
 
@@ -30,8 +34,10 @@ func adminOptions(b *bootstrap.Bootstrap, log *slog.Logger) admin.Options {
 		prometheus = loopback
 	}
 	return admin.Options{
-		AdminAddr: joinHostPort(loopback, b.Ports.Admin), StatusAddr: joinHostPort(any, b.Ports.Status),
+		AdminAddr:      joinHostPort(loopback, b.Ports.Admin),
+		StatusAddr:     joinHostPort(any, b.Ports.Status),
 		HealthAddr:     joinHostPort(any, b.Ports.Health),
-		PrometheusAddr: joinHostPort(prometheus, b.Ports.Prometheus), Logger: log,
+		PrometheusAddr: joinHostPort(prometheus, b.Ports.Prometheus),
+		Logger:         log,
 	}
 }

@@ -35,7 +35,10 @@ func newLogger(w io.Writer, asJSON bool, level *slog.LevelVar) *slog.Logger {
 // logLevels maps the level names of Istio's --log_output_level flag to slog
 // levels.
 var logLevels = map[string]slog.Level{
-	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
+	"debug": slog.LevelDebug,
+	"info":  slog.LevelInfo,
+	"warn":  slog.LevelWarn,
+	"error": slog.LevelError,
 	"fatal": slog.LevelError,
 	"none":  slog.LevelError + 100,
 }

@@ -104,8 +104,9 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	}
 	registry := waypoint.NewRegistry(b.Node,
 		metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
-	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node,
-		admin.NewCertRequestMetricsRecorder(registry.Agent)
+	b.Identity.Log = log
+	b.Identity.Node = b.Node
+	b.Identity.CSR.OnRequestDone = admin.NewCertRequestMetricsRecorder(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
@@ -113,20 +114,32 @@ func runProxy(ctx context.Context, args []string, extensions []extend.Extension)
 	log.Info("workload certificate", "source", source.String())
 
 	server, err := waypoint.New(waypoint.Config{
-		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store,
-		Network:         b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
-		MetricsRegistry: registry, LogDenialReasons: b.LogDenialReasons, DisableFailureLog: b.DisableFailureLog,
-		ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways,
-		DialPolicy: dialPolicy(b), Collectors: b.Collectors,
+		Node:               b.Node,
+		XDS:                xdsConfig(b),
+		IdentitySource:     source,
+		Secrets:            store,
+		Network:            b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
+		MetricsRegistry:    registry,
+		LogDenialReasons:   b.LogDenialReasons,
+		DisableFailureLog:  b.DisableFailureLog,
+		ConnectionLifetime: b.ConnectionLifetime,
+		MaxConnections:     b.MaxConnections,
+		TrustedGateways:    b.TrustedGateways,
+		DialPolicy:         dialPolicy(b),
+		Collectors:         b.Collectors,
 		// A drain duration of zero in ProxyConfig means "close immediately",
 		// but a zero DrainTime would select the default.
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
 		Drain: waypoint.DrainOptions{
 			GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum,
 		},
-		Logger: log, LogFiles: files, Compressors: brotli.CompressorsByConfigType(), Extensions: extensions,
+		Logger:             log,
+		LogFiles:           files,
+		Compressors:        brotli.CompressorsByConfigType(),
+		Extensions:         extensions,
 		InsecureRegistries: b.InsecureRegistries,
-		WasmBlockedRanges:  b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
+		WasmBlockedRanges:  b.WasmBlockedRanges,
+		WasmMaxBytes:       b.WasmMaxBytes,
 	})
 	if err != nil {
 		return err
@@ -221,9 +234,14 @@ const (
 
 func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	d := b.Discovery
-	c := xdsclient.Config{Target: d.Address, Plaintext: d.Plaintext, ServerName: d.ServerName,
-		Metadata:  map[string]string{},
-		Keepalive: d.KeepaliveInterval, KeepaliveTimeout: d.KeepaliveTimeout}
+	c := xdsclient.Config{
+		Target:           d.Address,
+		Plaintext:        d.Plaintext,
+		ServerName:       d.ServerName,
+		Metadata:         map[string]string{},
+		Keepalive:        d.KeepaliveInterval,
+		KeepaliveTimeout: d.KeepaliveTimeout,
+	}
 	for k, v := range d.Headers {
 		c.Metadata[k] = v
 	}

@@ -78,7 +78,9 @@ type planResult struct {
 func (f *rolloutFlags) runSteps(
 	c *cobra.Command, state *rollout.Snapshot, waypoint string, steps []rollout.KubectlStep, notes ...string,
 ) (err error) {
-	out, log, k := c.OutOrStdout(), c.ErrOrStderr(), f.cluster.kubectlCommand()
+	out := c.OutOrStdout()
+	log := c.ErrOrStderr()
+	k := f.cluster.kubectlCommand()
 	result := planResult{Effects: state.Effects(k, waypoint, steps), Notes: notes, Commands: []string{}}
 	for i := range steps {
 		result.Commands = append(result.Commands, steps[i].ShellCommand(k))
@@ -114,7 +116,8 @@ func (f *rolloutFlags) runSteps(
 		fmt.Fprintln(log, "\nNothing was changed. Add --yes to run these commands.")
 	default:
 		result.Verification, err = state.Run(c.Context(), k, waypoint, steps, f.verify, out, log)
-		if result.Applied = err == nil; result.Verification != "" {
+		result.Applied = err == nil
+		if result.Verification != "" {
 			fmt.Fprintln(out, sanitizeForTerminal(result.Verification))
 		}
 	}
@@ -139,7 +142,9 @@ func (f *rolloutFlags) fetchSnapshot(ctx context.Context, gateway, revision stri
 }
 
 func applyCommand() *cobra.Command {
-	f, o, canary := &rolloutFlags{}, rollout.DedicatedWaypointOptions{}, ""
+	f := &rolloutFlags{}
+	o := rollout.DedicatedWaypointOptions{}
+	canary := ""
 	c := &cobra.Command{
 		Use:   "apply --service-account NAME --image IMAGE",
 		Short: "Deploy a waypoint for the workloads of one service account",

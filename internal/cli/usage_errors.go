@@ -100,9 +100,14 @@ var (
 // valueHints describes the valid values of the flag types whose parsers have
 // errors that are not meant for users.
 var valueHints = map[string]string{
-	"bool": "true or false", "int": "an integer", "int64": "an integer", "uint16": "an integer from 0 to 65535",
-	"float64": "a number", "duration": "a duration with a unit, such as 90s or 2h",
-	"stringToString": "NAME=VALUE", "stringSlice": "a list of values separated by commas",
+	"bool":           "true or false",
+	"int":            "an integer",
+	"int64":          "an integer",
+	"uint16":         "an integer from 0 to 65535",
+	"float64":        "a number",
+	"duration":       "a duration with a unit, such as 90s or 2h",
+	"stringToString": "NAME=VALUE",
+	"stringSlice":    "a list of values separated by commas",
 }
 
 // flagError rewrites an error from parsing the flags of c.

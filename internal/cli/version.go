@@ -29,8 +29,10 @@ func versionCommand() *cobra.Command {
 			switch {
 			case output == "json":
 				return json.NewEncoder(out).Encode(map[string]any{"clientVersion": map[string]string{
-					"version": version, "revision": buildRevision(), "golang_version": runtime.Version(),
-					"istio_version": bootstrap.IstioVersion,
+					"version":        version,
+					"revision":       buildRevision(),
+					"golang_version": runtime.Version(),
+					"istio_version":  bootstrap.IstioVersion,
 				}})
 			case short:
 				fmt.Fprintln(out, version)

@@ -76,8 +76,11 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 	path := rf.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
 	if found, err := witness.Generate(rf.mesh.Policies,
-		witness.Options{Settings: *rf.mesh.Target(rf.service),
-			RequestTemplate: tries[0], MaxRequests: maxExampleCandidates}); err == nil {
+		witness.Options{
+			Settings:        *rf.mesh.Target(rf.service),
+			RequestTemplate: tries[0],
+			MaxRequests:     maxExampleCandidates,
+		}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
 	defaultPod, _ := findClientPod(rf.mesh, "")
@@ -85,9 +88,13 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 		if !isCurlFriendly(&q, len(rf.mesh.JWTRules(rf.service)) > 0) {
 			continue
 		}
-		q.ClientIdentity, q.SourceIP, q.RemoteIP = clientPod.ServiceAccount.Principal(), clientPod.IP, clientPod.IP
-		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", hostHeader(rf.name, rf.service, rf.port),
-			rf.port, rf.service.VIP
+		q.ClientIdentity = clientPod.ServiceAccount.Principal()
+		q.SourceIP = clientPod.IP
+		q.RemoteIP = clientPod.IP
+		q.Scheme = "http"
+		q.Host = hostHeader(rf.name, rf.service, rf.port)
+		q.Port = rf.port
+		q.DestinationIP = rf.service.VIP
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			continue

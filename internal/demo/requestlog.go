@@ -71,9 +71,14 @@ func newRequestLog(path string) (*requestLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := &requestLog{accessLogFile: f, quit: make(chan struct{}), done: make(chan struct{}),
-		pendingRequests: map[string]*loggedRequest{}, pendingEntries: map[string]accessLogEntry{},
-		watchers: map[chan *loggedRequest]bool{}}
+	l := &requestLog{
+		accessLogFile:   f,
+		quit:            make(chan struct{}),
+		done:            make(chan struct{}),
+		pendingRequests: map[string]*loggedRequest{},
+		pendingEntries:  map[string]accessLogEntry{},
+		watchers:        map[chan *loggedRequest]bool{},
+	}
 	go l.tailAccessLog()
 	return l, nil
 }

@@ -76,7 +76,8 @@ func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error 
 	collectResponseCodeDetails(ctx, seen, byID)
 	bad := 0
 	for _, r := range results {
-		if r.compareWithExpected(); r.mismatch != "" {
+		r.compareWithExpected()
+		if r.mismatch != "" {
 			bad++
 		}
 	}

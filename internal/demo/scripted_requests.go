@@ -36,7 +36,10 @@ const (
 
 func requestExpectingBackendVersion(version string) scriptedRequest {
 	return scriptedRequest{
-		method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: " + version,
+		method:      "GET",
+		path:        "/hello",
+		wantStatus:  200,
+		wantBody:    "Hello version: " + version,
 		balanced:    true,
 		wantDetails: viaUpstreamDetails,
 	}
@@ -44,14 +47,20 @@ func requestExpectingBackendVersion(version string) scriptedRequest {
 
 func requestExpectingDenial(method string) scriptedRequest {
 	return scriptedRequest{
-		method: method, path: "/hello", wantStatus: 403, wantBody: deniedBody,
+		method:      method,
+		path:        "/hello",
+		wantStatus:  403,
+		wantBody:    deniedBody,
 		wantDetails: noAllowMatchDetails,
 	}
 }
 
 func requestExpectingAllow(method string) scriptedRequest {
 	return scriptedRequest{
-		method: method, path: "/hello", wantStatus: 200, wantBody: "Hello version: v",
+		method:      method,
+		path:        "/hello",
+		wantStatus:  200,
+		wantBody:    "Hello version: v",
 		wantDetails: viaUpstreamDetails,
 	}
 }
@@ -72,52 +81,94 @@ var scriptedDemoSteps = []scenarioStep{
 		requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
 		requestExpectingAllow("HEAD"),
 	}},
-	{title: "also allow POST from admin (admin-may-post.yaml)", extraManifestFiles: []string{"admin-may-post.yaml"},
+	{
+		title:              "also allow POST from admin (admin-may-post.yaml)",
+		extraManifestFiles: []string{"admin-may-post.yaml"},
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"), requestExpectingDenial("POST"),
 			withClientServiceAccount("admin", requestExpectingAllow("POST")),
 			withClientServiceAccount("admin", requestExpectingDenial("DELETE")), withClientServiceAccount("admin", requestExpectingAllow("GET")),
-		}},
-	{title: "deny /internal except for admin (deny-internal.yaml)", extraManifestFiles: []string{"deny-internal.yaml"},
+		},
+	},
+	{
+		title:              "deny /internal except for admin (deny-internal.yaml)",
+		extraManifestFiles: []string{"deny-internal.yaml"},
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"),
-			{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
-			{method: "GET", path: "/a/../internal/x", wantStatus: 403, wantBody: deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 			{
-				method: "GET", path: "/internal/x", account: "admin", wantStatus: 200,
+				method:      "GET",
+				path:        "/internal/x",
+				wantStatus:  403,
+				wantBody:    deniedBody,
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]",
+			},
+			{
+				method:      "GET",
+				path:        "/a/../internal/x",
+				wantStatus:  403,
+				wantBody:    deniedBody,
+				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]",
+			},
+			{
+				method:      "GET",
+				path:        "/internal/x",
+				account:     "admin",
+				wantStatus:  200,
 				wantBody:    "GET /internal/x",
 				wantDetails: viaUpstreamDetails,
 			},
-		}},
-	{title: "route by header and path (route-by-header.yaml)", extraManifestFiles: []string{"route-by-header.yaml"},
+		},
+	},
+	{
+		title:              "route by header and path (route-by-header.yaml)",
+		extraManifestFiles: []string{"route-by-header.yaml"},
 		requests: []scriptedRequest{
 			{
-				method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1",
+				method:      "GET",
+				path:        "/hello",
+				wantStatus:  200,
+				wantBody:    "Hello version: v1",
 				wantDetails: viaUpstreamDetails,
 			},
 			{
-				method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200,
-				wantBody: "Hello version: v2", wantDetails: viaUpstreamDetails,
-			},
-			{
-				method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200,
-				wantBody: "Hello version: v1", wantDetails: viaUpstreamDetails,
-			},
-			{
-				method: "GET", path: "/api/users", wantStatus: 200, wantBody: "GET /users",
+				method:      "GET",
+				path:        "/hello",
+				header:      map[string]string{"x-version": "v2"},
+				wantStatus:  200,
+				wantBody:    "Hello version: v2",
 				wantDetails: viaUpstreamDetails,
 			},
 			{
-				method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello",
+				method:      "GET",
+				path:        "/hello",
+				header:      map[string]string{"x-version": "v3"},
+				wantStatus:  200,
+				wantBody:    "Hello version: v1",
+				wantDetails: viaUpstreamDetails,
+			},
+			{
+				method:      "GET",
+				path:        "/api/users",
+				wantStatus:  200,
+				wantBody:    "GET /users",
+				wantDetails: viaUpstreamDetails,
+			},
+			{
+				method:      "GET",
+				path:        "/old/page",
+				wantStatus:  301,
+				wantBody:    "/hello",
 				wantDetails: "direct_response",
 			},
 			{
-				method: "POST", path: "/old/page", wantStatus: 403, wantBody: deniedBody,
+				method:      "POST",
+				path:        "/old/page",
+				wantStatus:  403,
+				wantBody:    deniedBody,
 				wantDetails: noAllowMatchDetails,
 			},
-		}},
+		},
+	},
 	{title: "deny clients outside the pod IP range (deny-strangers.yaml)",
 		extraManifestFiles: []string{"deny-strangers.yaml"},
 		requests: []scriptedRequest{

@@ -116,8 +116,12 @@ type runningDemo struct {
 // waypoint is ready. The caller must call Close to stop them.
 func startEnvironment(ctx context.Context, o Options, files []manifests.File) (d *runningDemo, err error) {
 	d = &runningDemo{
-		opts: o, waypointPodIP: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{}),
-		files: files, warnings: make(filterWarnings, 16),
+		opts:          o,
+		waypointPodIP: manifests.WaypointIP,
+		network:       node.NewNetwork(),
+		ready:         make(chan struct{}),
+		files:         files,
+		warnings:      make(filterWarnings, 16),
 	}
 	defer func() {
 		if err != nil {
@@ -191,7 +195,8 @@ func (d *runningDemo) Close() {
 }
 
 func (d *runningDemo) openLog() error {
-	if d.log = d.opts.Log; d.log != nil {
+	d.log = d.opts.Log
+	if d.log != nil {
 		return nil
 	}
 	f, err := os.CreateTemp("", "waypoint-demo-*.log") // kept after exit for troubleshooting
@@ -292,7 +297,9 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 			fmt.Sprintf("PROXY_CONFIG={\"discoveryAddress\":%q,\"terminationDrainDuration\":\"0.1s\"}",
 				d.controlPlane.Addr()),
 		},
-		RootDir: d.podRootDir, Version: d.opts.Version, InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+		RootDir:        d.podRootDir,
+		Version:        d.opts.Version,
+		InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	})
 	if err != nil {
 		return err
@@ -305,16 +312,21 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	}
 	token := d.ca.NewToken(account.Principal())
 	d.waypointServer, err = waypoint.New(waypoint.Config{
-		Node: b.Node, IdentitySource: source, Secrets: store,
-		Logger: slog.New(slog.NewMultiHandler(d.log.Handler(), d.warnings)),
+		Node:           b.Node,
+		IdentitySource: source,
+		Secrets:        store,
+		Logger:         slog.New(slog.NewMultiHandler(d.log.Handler(), d.warnings)),
 		XDS: xdsclient.Config{
-			Target: b.Discovery.Address, ServerName: controlplane.ServerName,
-			RootCAs: func() (*x509.CertPool, error) { return d.ca.RootCertPool(), nil },
-			Token:   func() (string, error) { return token, nil },
+			Target:     b.Discovery.Address,
+			ServerName: controlplane.ServerName,
+			RootCAs:    func() (*x509.CertPool, error) { return d.ca.RootCertPool(), nil },
+			Token:      func() (string, error) { return token, nil },
 		},
-		Listen: d.network.ListenFuncFor(d.waypointPodIP), Dialer: d.network,
-		Drain: waypoint.DrainOptions{GracePeriod: b.Drain.Termination}, Compressors: brotli.CompressorsByConfigType(),
-		Extensions: d.opts.Extensions,
+		Listen:      d.network.ListenFuncFor(d.waypointPodIP),
+		Dialer:      d.network,
+		Drain:       waypoint.DrainOptions{GracePeriod: b.Drain.Termination},
+		Compressors: brotli.CompressorsByConfigType(),
+		Extensions:  d.opts.Extensions,
 	})
 	if err != nil {
 		return err
@@ -338,7 +350,9 @@ func (d *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *boo
 	addr := func(port int) string { return d.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
 	d.admin = admin.New(d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit),
 		admin.Options{
-			AdminAddr: addr(b.Ports.Admin), StatusAddr: addr(b.Ports.Status), HealthAddr: addr(b.Ports.Health),
+			AdminAddr:      addr(b.Ports.Admin),
+			StatusAddr:     addr(b.Ports.Status),
+			HealthAddr:     addr(b.Ports.Health),
 			PrometheusAddr: addr(b.Ports.Prometheus),
 			Logger:         d.log,
 		})

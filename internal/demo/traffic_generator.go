@@ -87,7 +87,8 @@ func (d *runningDemo) startTraffic(ctx context.Context) (stop func()) {
 func pickWeightedRequest(plan []generatedRequest) (picked generatedRequest, ok bool) {
 	total := 0
 	for _, call := range plan {
-		if total += call.weight; rand.IntN(total) < call.weight {
+		total += call.weight
+		if rand.IntN(total) < call.weight {
 			picked = call
 		}
 	}

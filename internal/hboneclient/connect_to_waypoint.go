@@ -26,10 +26,13 @@ func Connect(
 	ctx context.Context, raw net.Conn, client tls.Certificate, roots *x509.CertPool, identity string,
 ) (*h2.Conn, error) {
 	t := tls.Client(raw, &tls.Config{
-		Certificates: []tls.Certificate{client}, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
+		Certificates: []tls.Certificate{client},
+		NextProtos:   []string{"h2"},
+		MinVersion:   tls.VersionTLS13,
 		// A mesh peer has a SPIFFE identity instead of a host name, so
 		// VerifyConnection replaces the default verification.
-		InsecureSkipVerify: true, VerifyConnection: func(s tls.ConnectionState) error {
+		InsecureSkipVerify: true,
+		VerifyConnection: func(s tls.ConnectionState) error {
 			return verifyWaypointCert(&s, roots, identity)
 		}, // see above
 	})

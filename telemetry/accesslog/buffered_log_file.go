@@ -94,8 +94,13 @@ func (f *Files) Open(path string) (*File, error) {
 		return file, err
 	}
 	file := &File{
-		owner: f, path: path, flushRequested: make(chan struct{}, 1), quit: make(chan struct{}),
-		done: make(chan struct{}), openedAt: time.Now(), flushTimer: time.NewTimer(f.opts.FlushInterval),
+		owner:          f,
+		path:           path,
+		flushRequested: make(chan struct{}, 1),
+		quit:           make(chan struct{}),
+		done:           make(chan struct{}),
+		openedAt:       time.Now(),
+		flushTimer:     time.NewTimer(f.opts.FlushInterval),
 	}
 	opened := make(chan error, 1)
 	go func() { opened <- file.reopen() }()

@@ -102,9 +102,12 @@ func compileSink(
 ) (logSink, error) {
 	config := l.GetTypedConfig()
 	isType := func(m proto.Message) bool { return config.MessageIs(m) }
-	file, stdout, stderr := &filev3.FileAccessLog{}, &streamv3.StdoutAccessLog{}, &streamv3.StderrAccessLog{}
-	http, tcp, otel := &grpcv3.HttpGrpcAccessLogConfig{}, &grpcv3.TcpGrpcAccessLogConfig{},
-		&otelv3.OpenTelemetryAccessLogConfig{}
+	file := &filev3.FileAccessLog{}
+	stdout := &streamv3.StdoutAccessLog{}
+	stderr := &streamv3.StderrAccessLog{}
+	http := &grpcv3.HttpGrpcAccessLogConfig{}
+	tcp := &grpcv3.TcpGrpcAccessLogConfig{}
+	otel := &otelv3.OpenTelemetryAccessLogConfig{}
 	switch {
 	case isType(file):
 		return unmarshalAndCompile(config, file, func() (logSink, error) {

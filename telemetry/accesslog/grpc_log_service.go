@@ -213,7 +213,9 @@ func (s *grpcAccessLogStream) open(ctx context.Context) error {
 		cancel()
 		return err
 	}
-	s.conn, s.stream, s.cancel = conn, stream, cancel
+	s.conn = conn
+	s.stream = stream
+	s.cancel = cancel
 	ended := make(chan *status.Status, 1)
 	s.serverCloseStatus = ended
 	// The service sends no response until it closes the stream.

@@ -165,12 +165,17 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 		batch = int(size.GetValue())
 	}
 	return delivery.NewQueue(delivery.QueueOptions[proto.Message]{
-		Send: send, Close: close, Size: proto.Size,
+		Send:    send,
+		Close:   close,
+		Size:    proto.Size,
 		Buffer:  delivery.Load{Items: math.MaxInt, Bytes: s.opts.Buffer},
 		Batch:   delivery.Load{Items: math.MaxInt, Bytes: batch},
 		Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
-		Flush:   cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout,
-		Keep: s.opts.Keep, Counts: &s.deliveryCounts,
+		Flush:   cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval),
+		Idle:    s.opts.Idle,
+		Timeout: timeout,
+		Keep:    s.opts.Keep,
+		Counts:  &s.deliveryCounts,
 		Losses: delivery.LossLogger{
 			Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service",
 		},

@@ -86,8 +86,8 @@ func otlpString(s string) *commonpb.AnyValue {
 func (s *Services) compileOTLPSink(
 	c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any),
 ) (logSink, error) {
-	service, common := c.GetGrpcService(),
-		c.GetCommonConfig() //nolint:staticcheck // deprecated, but istiod sends it
+	service := c.GetGrpcService()
+	common := c.GetCommonConfig() //nolint:staticcheck // deprecated, but istiod sends it
 	if service == nil {
 		service = common.GetGrpcService()
 	}
@@ -134,8 +134,9 @@ func (s *Services) compileOTLPSink(
 		if size == nil {
 			size = common.GetBufferSizeBytes()
 		}
-		cluster, resource := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(),
-			service.GetEnvoyGrpc().GetClusterName()), s.otlpResource(c, o)
+		cluster := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(),
+			service.GetEnvoyGrpc().GetClusterName())
+		resource := s.otlpResource(c, o)
 		return s.newQueue(cluster, to.Timeout, flush, size, func(ctx context.Context, batch []proto.Message) error {
 			scope := &otlppb.ScopeLogs{}
 			for _, m := range batch {

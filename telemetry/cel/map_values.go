@@ -290,7 +290,8 @@ func (m staticMap) keys() []string { return slices.Sorted(maps.Keys(m)) }
 func nodeMap(n *corev3.Node) lazyMap {
 	a := types.DefaultTypeAdapter
 	return lazyMap{staticMap{
-		"id": types.String(n.GetId()), "cluster": types.String(n.GetCluster()),
+		"id":       types.String(n.GetId()),
+		"cluster":  types.String(n.GetCluster()),
 		"metadata": a.NativeToValue(structOrEmpty(n.GetMetadata())),
 		"locality": localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(),
 			n.GetLocality().GetSubZone()),

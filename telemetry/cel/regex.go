@@ -129,7 +129,9 @@ func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.R
 		if err != nil {
 			return nil, err
 		}
-		optimizations = append(optimizations, &interpreter.RegexOptimization{Function: name, RegexIndex: 1,
+		optimizations = append(optimizations, &interpreter.RegexOptimization{
+			Function:   name,
+			RegexIndex: 1,
 			Factory: func(
 				call interpreter.InterpretableCall, expression string,
 			) (interpreter.InterpretableCall, error) {
@@ -141,7 +143,8 @@ func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.R
 					func(values ...ref.Val) ref.Val {
 						return apply(re, values)
 					}), nil
-			}})
+			},
+		})
 	}
 	return optimizations, nil
 }

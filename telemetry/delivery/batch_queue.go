@@ -119,7 +119,9 @@ func (q *Queue[T]) Put(item T) {
 	q.totalSize.increaseBy(1, size)
 	if !q.senderRunning {
 		ctx, cancel := context.WithCancel(context.Background())
-		q.senderRunning, q.cancelSend, q.done = true, cancel, make(chan struct{})
+		q.senderRunning = true
+		q.cancelSend = cancel
+		q.done = make(chan struct{})
 		go q.sendLoop(ctx, q.done)
 	}
 	if q.pendingSize.hasReachedLimit(q.opts.Batch) {
@@ -166,7 +168,9 @@ func (q *Queue[T]) dequeueAllForSending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	list = q.pendingItems
-	q.pendingItems, q.spareItemBuffer, q.pendingSize = q.spareItemBuffer[:0], nil, Load{}
+	q.pendingItems = q.spareItemBuffer[:0]
+	q.spareItemBuffer = nil
+	q.pendingSize = Load{}
 	return list, q.closed
 }
 
@@ -189,7 +193,9 @@ func (q *Queue[T]) stopSenderIfQueueEmpty() bool {
 	if len(q.pendingItems) > 0 {
 		return false
 	}
-	q.senderRunning, q.pendingItems, q.spareItemBuffer = false, nil, nil
+	q.senderRunning = false
+	q.pendingItems = nil
+	q.spareItemBuffer = nil
 	return true
 }
 
@@ -257,7 +263,9 @@ func (q *Queue[T]) logFailureBeforeRetry(err error) {
 func (q *Queue[T]) Stop(ctx context.Context) {
 	q.mu.Lock()
 	q.closed = true
-	running, done, quit := q.senderRunning, q.done, q.cancelSend
+	running := q.senderRunning
+	done := q.done
+	quit := q.cancelSend
 	q.mu.Unlock()
 	if !running {
 		return

@@ -81,6 +81,8 @@ func (l *LossLogger) End() {
 	if l.lostItemCount > 0 {
 		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.lastDeliveryErr,
 			"lost", l.lostItemCount)
-		l.lastLossLogTime, l.deliveryFailing, l.lostItemCount = time.Now(), true, 0
+		l.lastLossLogTime = time.Now()
+		l.deliveryFailing = true
+		l.lostItemCount = 0
 	}
 }

@@ -239,7 +239,9 @@ func (f *Failure) explainServiceFailure() (reason, hint string) {
 }
 
 func (f *Failure) explainConnectFailure() (reason, hint string) {
-	service, endpoint, port := f.Service, f.Endpoint, f.Endpoint.Address.Port()
+	service := f.Service
+	endpoint := f.Endpoint
+	port := f.Endpoint.Address.Port()
 	switch f.Cause {
 	case NameNotFound:
 		return "failed to resolve the endpoint's DNS name: " + f.detailOr("no response from DNS"),

@@ -120,8 +120,9 @@ func Compile(s string, o Options) (*Format, error) {
 			op = compiledCommand{textOperator: absentOperator, appendJSONValue: absentOperator}
 		}
 		f.operators, f.typedJSON = append(f.operators, op.textOperator), op.appendJSONValue
-		f.compiledSegments, f.trailingText = append(f.compiledSegments,
-			logFormatSegment{f.trailingText, op.getString, op.textOperator}), ""
+		f.compiledSegments = append(f.compiledSegments,
+			logFormatSegment{f.trailingText, op.getString, op.textOperator})
+		f.trailingText = ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -220,7 +221,8 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 		start := len(dst)
 		dst = append(dst, '"')
 		var k valueKind
-		switch dst, k = f.typedJSON(dst, r); k {
+		dst, k = f.typedJSON(dst, r)
+		switch k {
 		case kindAbsent:
 			return append(dst[:start], "null"...), false
 		case kindRawJSON:
@@ -328,7 +330,10 @@ func parseCommand(s string) (formatToken, int) {
 			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
 				return formatToken{
-						text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1,
+						text:            s[:total-1],
+						command:         s[:n],
+						arg:             s[n+1 : end],
+						hasArg:          end > n+1,
 						maxOutputLength: length,
 					},
 					total

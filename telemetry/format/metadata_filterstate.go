@@ -99,7 +99,9 @@ func compactJSON(b []byte) []byte {
 // and other objects from its FilterState.
 func compileFilterState(p formatToken, _ Options) (operator, error) {
 	f := strings.SplitN(p.arg, ":", 3)
-	key, form, field := f[0], "TYPED", ""
+	key := f[0]
+	form := "TYPED"
+	field := ""
 	if key == "" {
 		return nil, errors.New("the operator requires a filter state key in parentheses")
 	}

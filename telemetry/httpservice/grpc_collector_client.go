@@ -75,8 +75,10 @@ func NewRemote(s *corev3.GrpcService, o Options) (*Remote, error) {
 		return nil, fmt.Errorf("envoy_grpc.cluster_name %q: %w", e.GetClusterName(), err)
 	}
 	r := &Remote{
-		Headers: metadata.MD{}, Timeout: cmp.Or(max(s.GetTimeout().AsDuration(), 0), o.Timeout, DefaultTimeout),
-		authority: cmp.Or(e.GetAuthority(), Host(e.GetClusterName())), dial: dial,
+		Headers:   metadata.MD{},
+		Timeout:   cmp.Or(max(s.GetTimeout().AsDuration(), 0), o.Timeout, DefaultTimeout),
+		authority: cmp.Or(e.GetAuthority(), Host(e.GetClusterName())),
+		dial:      dial,
 	}
 	for _, h := range s.GetInitialMetadata() {
 		if err := addConfiguredHeader(h, o, func(name, value string) { r.Headers.Append(name, value) }); err != nil {

@@ -132,7 +132,9 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 		return nil, fmt.Errorf("cluster %q: %w", cluster, err)
 	}
 	c := &Client{
-		URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout),
+		URL:        "http://collector" + path,
+		Headers:    http.Header{},
+		Timeout:    cmp.Or(o.Timeout, DefaultTimeout),
 		hostHeader: host,
 	}
 	c.httpClient = http.Client{
@@ -140,7 +142,8 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 			// Requests are sent one at a time, so few idle connections are
 			// needed, and not for long.
-			MaxIdleConns: 2, IdleConnTimeout: time.Minute,
+			MaxIdleConns:    2,
+			IdleConnTimeout: time.Minute,
 		}, host},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}

@@ -94,7 +94,8 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for _, s := range used {
-			if s.refCount--; s.refCount == 0 {
+			s.refCount--
+			if s.refCount == 0 {
 				s.unusedSince = d.now()
 			}
 		}

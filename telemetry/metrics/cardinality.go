@@ -39,7 +39,9 @@ type LabelValues struct {
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
 	c := Cardinality{
-		LabelSets: len(m.seriesByLabels), Max: m.opts.MaxSeries, Refused: m.seriesOverflowCount.Load(),
+		LabelSets:    len(m.seriesByLabels),
+		Max:          m.opts.MaxSeries,
+		Refused:      m.seriesOverflowCount.Load(),
 		Idle:         m.opts.Idle,
 		IdleWhenMany: min(m.opts.Idle, highCardinalityIdleTimeout),
 	}

@@ -162,7 +162,8 @@ func (s *Stats) ensureStat(template string, values []string, fill func(*envoySta
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if st = s.statsByKey[k]; st == nil {
+	st = s.statsByKey[k]
+	if st == nil {
 		st = newStat(template, values)
 		fill(st)
 		s.statsByKey[k] = st

@@ -127,7 +127,8 @@ func NewMesh(o MeshOptions) *Mesh {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	m := &Mesh{
-		opts: o, seriesByLabels: map[seriesID]*timeSeriesGroup{},
+		opts:              o,
+		seriesByLabels:    map[seriesID]*timeSeriesGroup{},
 		values:            map[valueKey]*metricValue{},
 		statsConfigs:      map[string]*statsConfig{},
 		lastIdleSweepTime: o.Now(),
@@ -287,10 +288,16 @@ func (c *Chain) seriesFor(
 	d time.Duration,
 ) *timeSeriesGroup {
 	k := seriesKey{
-		config: c.config, sourcePeer: r.Source, destinationPeer: r.Destination, service: r.Service,
+		config:                 c.config,
+		sourcePeer:             r.Source,
+		destinationPeer:        r.Destination,
+		service:                r.Service,
 		principal:              r.PeerPrincipal,
-		concatenatedCELResults: string(v), responseFlags: flags, responseCode: code, kind: sh,
-		isMTLS: r.LocalPrincipal != "",
+		concatenatedCELResults: string(v),
+		responseFlags:          flags,
+		responseCode:           code,
+		kind:                   sh,
+		isMTLS:                 r.LocalPrincipal != "",
 	}
 	if sh == seriesKindHTTP && r.GRPC {
 		k.grpcStatus, k.isGRPC = grpc, true
@@ -302,7 +309,8 @@ func (c *Chain) seriesFor(
 	sd := &c.meshMetrics.seriesCacheShards[k.shardIndex()]
 	if last := sd.lastFoundEntry.Load(); last != nil && last.key == k {
 		// The order matters; see removeIdleLocked.
-		if last.markUsed(now); !last.deleted.Load() {
+		last.markUsed(now)
+		if !last.deleted.Load() {
 			return last.timeSeriesGroup
 		}
 	}
@@ -398,7 +406,8 @@ func (m *Mesh) existingSeriesLocked(id seriesID, k *seriesKey) *timeSeriesGroup 
 	since := m.opts.Now().Sub(m.lastIdleSweepTime)
 	s := m.seriesByLabels[id]
 	if s == nil && len(m.seriesByLabels) >= m.opts.MaxSeries && since < sweepIntervalAtSeriesLimit {
-		if s = m.overflowSeries[k.kind]; s != nil {
+		s = m.overflowSeries[k.kind]
+		if s != nil {
 			m.seriesOverflowCount.Add(1)
 		}
 	}
@@ -595,7 +604,8 @@ func (m *Mesh) removeIdleLocked(now time.Time, maxIdle time.Duration) {
 		}
 		delete(m.seriesByLabels, id)
 		for _, c := range s.valuePerMetric[:len(metricsByTrafficType[id.kind])] {
-			if c.refCount--; c.refCount == 0 {
+			c.refCount--
+			if c.refCount == 0 {
 				m.releaseExemplars(c)
 				delete(m.values, c.metricAndLabels)
 			}

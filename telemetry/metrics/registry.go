@@ -53,8 +53,13 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 		o.Logger = log
 	}
 	r := &Registry{
-		Mesh: NewMesh(o), Stats: NewStats(), Decisions: NewDecisions(time.Now), Routes: &Routes{},
-		proxyRegistry: prometheus.NewRegistry(), agentRegistry: prometheus.NewRegistry(), log: log,
+		Mesh:          NewMesh(o),
+		Stats:         NewStats(),
+		Decisions:     NewDecisions(time.Now),
+		Routes:        &Routes{},
+		proxyRegistry: prometheus.NewRegistry(),
+		agentRegistry: prometheus.NewRegistry(),
+		log:           log,
 		scrapeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source.",
 		}, []string{"type"}),

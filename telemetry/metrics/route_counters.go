@@ -133,8 +133,10 @@ func (routes *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
 
 func routeKeyFor(r *telemetry.Record) RouteKey {
 	k := RouteKey{
-		Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(),
-		Route: cmp.Or(r.RouteName, "-"),
+		Service: r.CalledService(),
+		Backend: r.BackendService(),
+		Port:    r.DownstreamLocal.Port(),
+		Route:   cmp.Or(r.RouteName, "-"),
 	}
 	if r.Protocol == "" {
 		k.Route = "tcp"

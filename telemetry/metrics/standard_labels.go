@@ -139,7 +139,8 @@ func destinationServiceLabels(r *telemetry.Record, hostFallback bool) (host, nam
 			host = r.Service.Host
 		}
 		namespace = r.Service.Namespace
-		if name = r.Service.Name; name == "" {
+		name = r.Service.Name
+		if name == "" {
 			name, _, _ = strings.Cut(host, ".")
 		}
 	}

@@ -37,7 +37,9 @@ func (s *Stats) EnvoyCounter(name string) *Counter {
 	if st == nil {
 		family, tags := extractTags(name)
 		st = &envoyStat{
-			name: strings.ReplaceAll(name, ":", "_"), promFamily: family, tags: tags,
+			name:           strings.ReplaceAll(name, ":", "_"),
+			promFamily:     family,
+			tags:           tags,
 			renderedLabels: renderLabels(tags),
 			counter:        &Counter{},
 		}

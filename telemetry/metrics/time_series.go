@@ -132,7 +132,9 @@ func (h *histogram) observe(v uint64) {
 // binary search is written out to avoid function calls, because it runs three
 // times per request.
 func (h *histogram) bucketIndex(v uint64) int {
-	f, low, high := float64(v), 0, len(h.bucketBounds)
+	f := float64(v)
+	low := 0
+	high := len(h.bucketBounds)
 	for low < high {
 		mid := int(uint(low+high) >> 1)
 		if h.bucketBounds[mid] < f {

@@ -56,7 +56,8 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 			return nil, fmt.Errorf("http_service.%w", err)
 		}
 		return &Collector{
-			Timeout: client.Timeout, Close: client.Close,
+			Timeout:      client.Timeout,
+			Close:        client.Close,
 			getTransport: func() (Transport, error) { return HTTP{client}, nil },
 		}, nil
 	}

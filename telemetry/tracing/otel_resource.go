@@ -24,7 +24,9 @@ import (
 func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resource, error) {
 	attributes := map[string]string{}
 	if isTrueOrUnset(c.GetSetTelemetrySdkResourceAttributes()) {
-		attributes["telemetry.sdk.name"], attributes["telemetry.sdk.language"], attributes["telemetry.sdk.version"] = "opentelemetry", "go", otel.Version()
+		attributes["telemetry.sdk.name"] = "opentelemetry"
+		attributes["telemetry.sdk.language"] = "go"
+		attributes["telemetry.sdk.version"] = otel.Version()
 	}
 	if isTrueOrUnset(c.GetSetServiceNameResourceAttribute()) {
 		// Envoy's default.
@@ -133,7 +135,8 @@ func detectStaticAttributes(c *corev3.TypedExtensionConfig, _ *Options) (found [
 func parseKeyValuePairs(list, separator string) (all [][2]string) {
 	for pair := range strings.SplitSeq(list, separator) {
 		k, v, ok := strings.Cut(pair, "=")
-		if k, v = strings.TrimSpace(k), strings.TrimSpace(v); ok && k != "" && v != "" && !strings.Contains(v, "=") {
+		k, v = strings.TrimSpace(k), strings.TrimSpace(v)
+		if ok && k != "" && v != "" && !strings.Contains(v, "=") {
 			all = append(all, [2]string{k, v})
 		}
 	}

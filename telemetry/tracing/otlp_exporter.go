@@ -50,7 +50,9 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 	if isTrueOrUnset(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
-	return &spanExporter{exportTimeout: to.Timeout, close: to.Close,
+	return &spanExporter{
+		exportTimeout: to.Timeout,
+		close:         to.Close,
 		sendBatch: func(ctx context.Context, batch []finishedSpan) error {
 			spans := make([]*tracepb.Span, len(batch))
 			for i := range batch {
@@ -61,7 +63,8 @@ func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*spanExporter,
 					{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}},
 				},
 			})
-		}}, nil
+		},
+	}, nil
 }
 
 // isTrueOrUnset returns the value of v, or true if v is nil.
@@ -71,11 +74,13 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{
 		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.spanContext.traceIDHigh),
 			f.spanContext.traceIDLow),
-		SpanId: binary.BigEndian.AppendUint64(nil, f.spanContext.id),
-		Flags:  uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
-		Name:   toValidUTF8(f.name), // tracing.operation may include a header
-		Kind:   tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start),
-		EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
+		SpanId:            binary.BigEndian.AppendUint64(nil, f.spanContext.id),
+		Flags:             uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
+		Name:              toValidUTF8(f.name), // tracing.operation may include a header
+		Kind:              tracepb.Span_SPAN_KIND_SERVER,
+		StartTimeUnixNano: unixNanos(f.start),
+		EndTimeUnixNano:   unixNanos(f.start.Add(f.duration)),
+		Status:            &tracepb.Status{},
 	}
 	if f.spanContext.parentID != 0 {
 		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.spanContext.parentID)

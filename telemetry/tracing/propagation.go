@@ -34,9 +34,13 @@ const (
 )
 
 var headerNames = [...]string{
-	B3: "b3", B3TraceID: "x-b3-traceid", B3SpanID: "x-b3-spanid", B3ParentSpanID: "x-b3-parentspanid",
-	B3Sampled:   "x-b3-sampled",
-	Traceparent: "traceparent", Tracestate: "tracestate",
+	B3:             "b3",
+	B3TraceID:      "x-b3-traceid",
+	B3SpanID:       "x-b3-spanid",
+	B3ParentSpanID: "x-b3-parentspanid",
+	B3Sampled:      "x-b3-sampled",
+	Traceparent:    "traceparent",
+	Tracestate:     "tracestate",
 }
 
 // String returns the header's name in lowercase.

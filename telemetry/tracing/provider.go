@@ -110,11 +110,17 @@ func newSpanQueue(
 	out *spanExporter, size int, counts *delivery.Counts, log *slog.Logger,
 ) *delivery.Queue[finishedSpan] {
 	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
-		Send: out.sendBatch, Close: out.close, Size: finishedSpan.sizeBytes, Timeout: out.exportTimeout,
-		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
+		Send:    out.sendBatch,
+		Close:   out.close,
+		Size:    finishedSpan.sizeBytes,
+		Timeout: out.exportTimeout,
+		Buffer:  delivery.Load{Items: size, Bytes: 16 << 20},
+		Batch:   delivery.Load{Items: spanBatchSize, Bytes: 2 << 20},
 		Message: delivery.Load{Items: 500, Bytes: 2 << 20},
-		Flush:   time.Second, Idle: 5 * time.Minute, Counts: counts,
-		Losses: delivery.LossLogger{Log: log, What: "spans", Where: "the trace collector"},
+		Flush:   time.Second,
+		Idle:    5 * time.Minute,
+		Counts:  counts,
+		Losses:  delivery.LossLogger{Log: log, What: "spans", Where: "the trace collector"},
 	})
 }
 
@@ -162,7 +168,8 @@ func (p *Provider) releaseExporter(e *refCountedSpanExporter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	// Still in use, or already closed.
-	if e.refCount--; e.refCount > 0 || p.exporters[e.configKey] != e {
+	e.refCount--
+	if e.refCount > 0 || p.exporters[e.configKey] != e {
 		return
 	}
 	delete(p.exporters, e.configKey)

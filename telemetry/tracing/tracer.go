@@ -75,11 +75,15 @@ func (p *Provider) Tracer(
 	}
 	report := func(f string, args ...any) { unsupported = append(unsupported, "tracing."+fmt.Sprintf(f, args...)) }
 	t = &Tracer{
-		provider: p, requestIDConfig: id,
-		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()),
+		provider:        p,
+		requestIDConfig: id,
+		clientSampling:  toBasisPoints(c.GetClientSampling()),
+		randomSampling:  toBasisPoints(c.GetRandomSampling()),
 		overallSampling: toBasisPoints(c.GetOverallSampling()),
 		// Envoy's default path length is 256.
-		maxPathTagLength: 256, propagationDisabled: c.GetNoContextPropagation(), addsVerboseEvents: c.GetVerbose(),
+		maxPathTagLength:    256,
+		propagationDisabled: c.GetNoContextPropagation(),
+		addsVerboseEvents:   c.GetVerbose(),
 	}
 	if v := c.GetMaxPathTagLength(); v != nil {
 		t.maxPathTagLength = int(v.GetValue())
@@ -152,8 +156,9 @@ func (t *Tracer) applyProviderConfig(c *tracev3.Tracing_Http, report func(string
 		if err := config.UnmarshalTo(o); err != nil {
 			return err
 		}
-		t.propagation, t.traceID128Bit, t.rootSpansPerMinute = propagateW3C, true,
-			dynatraceMaxTracesPerMinute(o.GetSampler())
+		t.propagation = propagateW3C
+		t.traceID128Bit = true
+		t.rootSpansPerMinute = dynatraceMaxTracesPerMinute(o.GetSampler())
 		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
 		t.exporter, err = t.provider.acquireExporter(c, func() (*spanExporter, error) {
@@ -256,15 +261,17 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 		s.spanContext.sharesSpanIDWithCaller = true
 	case in.hasParent:
 		s.spanContext = spanContext{
-			traceIDHigh: in.parentSpan.traceIDHigh, traceIDLow: in.parentSpan.traceIDLow, parentID: in.parentSpan.id,
-			id:         randomNonZeroID(),
-			traceState: in.parentSpan.traceState,
+			traceIDHigh: in.parentSpan.traceIDHigh,
+			traceIDLow:  in.parentSpan.traceIDLow,
+			parentID:    in.parentSpan.id,
+			id:          randomNonZeroID(),
+			traceState:  in.parentSpan.traceState,
 		}
 	default:
 		s.spanContext = t.newRootContext()
 	}
-	s.spanContext.usesB3SingleHeader, s.spanContext.hasOrphanedTracestate = in.usesB3SingleHeader,
-		in.hasTracestateWithoutParent
+	s.spanContext.usesB3SingleHeader = in.usesB3SingleHeader
+	s.spanContext.hasOrphanedTracestate = in.hasTracestateWithoutParent
 	s.spanContext.sampled = reason != NotTraced
 	switch {
 	case in.sampled != nil:
@@ -288,7 +295,8 @@ func (t *Tracer) extractContext(h telemetry.Headers) incomingTraceContext {
 			b3Decision := in.sampled
 			// An x-b3-sampled header without B3 IDs names no parent, but its
 			// decision still applies.
-			if in = extractW3C(h); b3Decision != nil {
+			in = extractW3C(h)
+			if b3Decision != nil {
 				in.sampled = b3Decision
 			}
 		}

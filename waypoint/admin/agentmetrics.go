@@ -16,27 +16,37 @@ func (s *Server) agentMetrics() []promfunc.Metric {
 		return func() uint64 { return of(s.dataSources.XDSClient().Status()) }
 	}
 	return []promfunc.Metric{
-		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.",
-			Type: prometheus.GaugeValue, Collect: func(emit promfunc.EmitFunc) {
+		{
+			Name: "startup_duration_seconds",
+			Help: "The time from the process starting to being marked ready.",
+			Type: prometheus.GaugeValue,
+			Collect: func(emit promfunc.EmitFunc) {
 				if took := s.startupDuration.Load(); took != nil {
 					emit(took.Seconds())
 				}
-			}},
+			},
+		},
 		{
 			Name: "cert_expiry_seconds",
 			Help: "The time remaining, in seconds, before the certificate chain will expire. A negative value " +
 				"indicates the cert is expired.",
-			Labels: []string{"resource_name"}, Type: prometheus.GaugeValue, Collect: s.collectCertExpiry,
+			Labels:  []string{"resource_name"},
+			Type:    prometheus.GaugeValue,
+			Collect: s.collectCertExpiry,
 		},
 		promfunc.Counter("istiod_connection_failures", xds(func(st xdsclient.Status) uint64 { return st.Failures }),
 			"The total number of connection failures to Istiod."),
-		{Name: "istiod_connection_terminations", Help: "The total number of connections to Istiod that ended.",
-			Labels: []string{"type"}, Type: prometheus.CounterValue,
+		{
+			Name:   "istiod_connection_terminations",
+			Help:   "The total number of connections to Istiod that ended.",
+			Labels: []string{"type"},
+			Type:   prometheus.CounterValue,
 			Collect: func(emit promfunc.EmitFunc) {
 				st := s.dataSources.XDSClient().Status()
 				emit(float64(st.Cancelled), "cancelled")
 				emit(float64(st.Broken), "error")
-			}},
+			},
+		},
 		promfunc.Counter("xds_proxy_requests", xds(func(st xdsclient.Status) uint64 { return st.Requests }),
 			"The total number of xDS requests sent."),
 		promfunc.Counter("xds_proxy_responses", xds(func(st xdsclient.Status) uint64 { return st.Responses }),
@@ -82,7 +92,8 @@ func NewCertRequestMetricsRecorder(agent prometheus.Registerer) func(latency tim
 		if lastFailed {
 			retries.Inc()
 		}
-		if lastFailed = err != nil; lastFailed {
+		lastFailed = err != nil
+		if lastFailed {
 			failed.Inc()
 		}
 	}

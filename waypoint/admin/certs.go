@@ -31,8 +31,10 @@ func certificateDetails(name string, certs []*x509.Certificate) []*adminv3.Certi
 		d := &adminv3.CertificateDetails{
 			// Envoy reports the file path or "<inline>" here. The secret's name
 			// is more useful.
-			Path: name, SerialNumber: c.SerialNumber.Text(16),
-			ValidFrom: timestamppb.New(c.NotBefore), ExpirationTime: timestamppb.New(c.NotAfter),
+			Path:           name,
+			SerialNumber:   c.SerialNumber.Text(16),
+			ValidFrom:      timestamppb.New(c.NotBefore),
+			ExpirationTime: timestamppb.New(c.NotAfter),
 		}
 		if left := time.Until(c.NotAfter); left > 0 {
 			d.DaysUntilExpiration = uint64(left / (24 * time.Hour))

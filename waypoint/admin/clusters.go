@@ -123,11 +123,14 @@ func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {
 		c := all[name]
 		l := c.Config().CircuitBreakers
 		status := &adminv3.ClusterStatus{
-			Name: name, AddedViaApi: true, ObservabilityName: name,
+			Name:              name,
+			AddedViaApi:       true,
+			ObservabilityName: name,
 			CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
 				MaxConnections:     wrapperspb.UInt32(l.MaxConnections),
 				MaxPendingRequests: wrapperspb.UInt32(l.MaxPending),
-				MaxRequests:        wrapperspb.UInt32(l.MaxRequests), MaxRetries: wrapperspb.UInt32(l.MaxRetries),
+				MaxRequests:        wrapperspb.UInt32(l.MaxRequests),
+				MaxRetries:         wrapperspb.UInt32(l.MaxRetries),
 			}}},
 		}
 		for _, h := range c.Hosts() {
@@ -141,13 +144,17 @@ func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {
 func hostStatus(h *cluster.Host) *adminv3.HostStatus {
 	e := h.Endpoint()
 	return &adminv3.HostStatus{
-		Address: parseAddress(e.DisplayName), HealthStatus: &adminv3.HostHealthStatus{
+		Address: parseAddress(e.DisplayName),
+		HealthStatus: &adminv3.HostHealthStatus{
 			EdsHealthStatus:         cmp.Or(edsHealthNames[e.Health].status, corev3.HealthStatus_HEALTHY),
 			FailedOutlierCheck:      h.Ejected(),
 			FailedActiveHealthCheck: h.Liveness() != cluster.Responsive,
 			ActiveHcTimeout:         h.Liveness() != cluster.Responsive,
 		},
-		Weight: e.Weight, Hostname: e.Hostname, Priority: e.Priority, Stats: hostStats(h),
+		Weight:   e.Weight,
+		Hostname: e.Hostname,
+		Priority: e.Priority,
+		Stats:    hostStats(h),
 		Locality: &corev3.Locality{Region: e.Locality.Region, Zone: e.Locality.Zone, SubZone: e.Locality.SubZone},
 	}
 }

@@ -62,7 +62,8 @@ func (s *Server) buildBootstrapDump(nameFilter) proto.Message {
 	b := &bootstrapv3.Bootstrap{
 		Node: s.dataSources.Node(),
 		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{
-			LdsConfig: ads, CdsConfig: ads,
+			LdsConfig: ads,
+			CdsConfig: ads,
 			AdsConfig: &corev3.ApiConfigSource{
 				ApiType: corev3.ApiConfigSource_DELTA_GRPC, TransportApiVersion: corev3.ApiVersion_V3,
 			},
@@ -150,7 +151,8 @@ func (s *Server) buildListenersDump(names nameFilter) proto.Message {
 		}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{
-				VersionInfo: e.Accepted.Version, Listener: redactResource(e.Accepted.Any()),
+				VersionInfo: e.Accepted.Version,
+				Listener:    redactResource(e.Accepted.Any()),
 				LastUpdated: timestampOrNil(e.LastUpdated),
 			}
 		}
@@ -170,8 +172,10 @@ func (s *Server) buildSecretsDump(names nameFilter) proto.Message {
 			continue // encoding a secret cannot fail
 		}
 		out := &adminv3.SecretsConfigDump_DynamicSecret{
-			Name: sec.Name, VersionInfo: sec.Version, LastUpdated: timestampOrNil(sec.LastUpdated),
-			Secret: redactResource(a),
+			Name:        sec.Name,
+			VersionInfo: sec.Version,
+			LastUpdated: timestampOrNil(sec.LastUpdated),
+			Secret:      redactResource(a),
 		}
 		if sec.Warming {
 			if sec.Err != nil {

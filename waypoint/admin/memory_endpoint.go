@@ -24,10 +24,16 @@ func readMemoryUsage() *adminv3.Memory {
 		"/memory/classes/heap/released:bytes", // released to the operating system
 		"/memory/classes/total:bytes",         // mapped by the runtime
 	)
-	objects, unused, free, released, total := v[0].Value.Uint64(), v[1].Value.Uint64(), v[2].Value.Uint64(),
-		v[3].Value.Uint64(), v[4].Value.Uint64()
+	objects := v[0].Value.Uint64()
+	unused := v[1].Value.Uint64()
+	free := v[2].Value.Uint64()
+	released := v[3].Value.Uint64()
+	total := v[4].Value.Uint64()
 	return &adminv3.Memory{
-		Allocated: objects, HeapSize: objects + unused + free, PageheapUnmapped: released, PageheapFree: free,
+		Allocated:          objects,
+		HeapSize:           objects + unused + free,
+		PageheapUnmapped:   released,
+		PageheapFree:       free,
 		TotalPhysicalBytes: total - released,
 	}
 }

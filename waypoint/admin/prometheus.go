@@ -79,7 +79,8 @@ type seriesFilterWriter struct {
 // completes it.
 func (f *seriesFilterWriter) Write(b []byte) (int, error) {
 	for part := range bytes.Lines(b) {
-		if f.partialLine = append(f.partialLine, part...); part[len(part)-1] != '\n' {
+		f.partialLine = append(f.partialLine, part...)
+		if part[len(part)-1] != '\n' {
 			break
 		}
 		if err := f.filterLine(f.partialLine); err != nil {

@@ -119,7 +119,9 @@ func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	out, controller, started := json.NewEncoder(w), http.NewResponseController(w), false
+	out := json.NewEncoder(w)
+	controller := http.NewResponseController(w)
+	started := false
 	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapStreamMessage) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())

@@ -51,11 +51,11 @@ func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.R
 	}
 	merged := &all[0]
 	for _, c := range all[1:] {
-		merged.UnsupportedFields, merged.Notes = appendUnique(merged.UnsupportedFields, c.UnsupportedFields),
-			appendUnique(merged.Notes, c.Notes)
-		merged.StaleResources, merged.FailClosedResources = appendUnique(merged.StaleResources,
-			c.StaleResources),
-			appendUnique(merged.FailClosedResources, c.FailClosedResources)
+		merged.UnsupportedFields = appendUnique(merged.UnsupportedFields, c.UnsupportedFields)
+		merged.Notes = appendUnique(merged.Notes, c.Notes)
+		merged.StaleResources = appendUnique(merged.StaleResources,
+			c.StaleResources)
+		merged.FailClosedResources = appendUnique(merged.FailClosedResources, c.FailClosedResources)
 		merged.StartupSettings = appendUnique(merged.StartupSettings, c.StartupSettings)
 	}
 	if r.URL.Query().Get("format") == "json" {
@@ -104,10 +104,10 @@ func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
 // merge adds another replica's view of the service. All replicas share the same
 // endpoints, so the request counts are added and the worst health is kept.
 func (s *serviceStatus) merge(other *serviceStatus) {
-	s.EndpointCount, s.HealthyEndpoints = max(s.EndpointCount, other.EndpointCount),
-		min(s.HealthyEndpoints, other.HealthyEndpoints)
-	s.ConfigErrors, s.Policies = appendUnique(s.ConfigErrors, other.ConfigErrors),
-		appendUnique(s.Policies, other.Policies)
+	s.EndpointCount = max(s.EndpointCount, other.EndpointCount)
+	s.HealthyEndpoints = min(s.HealthyEndpoints, other.HealthyEndpoints)
+	s.ConfigErrors = appendUnique(s.ConfigErrors, other.ConfigErrors)
+	s.Policies = appendUnique(s.Policies, other.Policies)
 	s.Routes = appendUnique(s.Routes, other.Routes)
 	s.Rules = appendUnique(s.Rules, other.Rules)
 	s.Skipped = appendUnique(s.Skipped, other.Skipped)
@@ -122,8 +122,9 @@ func (s *serviceStatus) merge(other *serviceStatus) {
 			continue
 		}
 		sum := &s.EndpointDetails[i]
-		sum.ActiveRequests, sum.TotalRequests, sum.FailedRequests = sum.ActiveRequests+e.ActiveRequests,
-			sum.TotalRequests+e.TotalRequests, sum.FailedRequests+e.FailedRequests
+		sum.ActiveRequests = sum.ActiveRequests + e.ActiveRequests
+		sum.TotalRequests = sum.TotalRequests + e.TotalRequests
+		sum.FailedRequests = sum.FailedRequests + e.FailedRequests
 		if e.Health != healthyHostFlagText {
 			sum.Health = e.Health
 		}

@@ -62,7 +62,9 @@ func (s *Server) ports() []*portServer {
 // does not bind any port.
 func New(src DataSources, o Options) *Server {
 	s := &Server{
-		dataSources: src, log: cmp.Or(o.Logger, slog.Default()), loggerLevels: newLoggerLevels(src.LogLevel),
+		dataSources:  src,
+		log:          cmp.Or(o.Logger, slog.Default()),
+		loggerLevels: newLoggerLevels(src.LogLevel),
 		statsMatcher: newStatsMatcher(src.StatsInclusion),
 	}
 	s.adminPort = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
@@ -106,7 +108,9 @@ func newHTTPServer(h http.Handler, log *slog.Logger) *http.Server {
 		Handler: h,
 		// Request headers are small and arrive promptly. An idle timeout of one
 		// minute covers probe and scrape intervals.
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       time.Minute,
+		MaxHeaderBytes:    64 << 10,
 		// Log errors such as aborted scrapes at debug level.
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}

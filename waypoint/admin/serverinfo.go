@@ -17,15 +17,21 @@ import (
 func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 	uptime := durationpb.New(time.Since(s.dataSources.StartTime()).Truncate(time.Second))
 	writeProtoJSON(w, &adminv3.ServerInfo{
-		Version: s.versionString(), State: s.envoyServerState(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
-		HotRestartVersion: hotRestartVersion, Node: s.dataSources.Node(),
+		Version:            s.versionString(),
+		State:              s.envoyServerState(),
+		UptimeCurrentEpoch: uptime,
+		UptimeAllEpochs:    uptime,
+		HotRestartVersion:  hotRestartVersion,
+		Node:               s.dataSources.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
-			Concurrency: uint32(runtime.GOMAXPROCS(0)),
-			LogLevel:    s.loggerLevels.levelName(mainLogger), ServiceCluster: s.dataSources.Node().GetCluster(),
-			ServiceNode: s.dataSources.Node().GetId(),
-			ServiceZone: s.dataSources.Node().GetLocality().GetZone(), DisableHotRestart: true,
-			DrainStrategy: adminv3.CommandLineOptions_Immediate,
-			Mode:          adminv3.CommandLineOptions_Serve,
+			Concurrency:       uint32(runtime.GOMAXPROCS(0)),
+			LogLevel:          s.loggerLevels.levelName(mainLogger),
+			ServiceCluster:    s.dataSources.Node().GetCluster(),
+			ServiceNode:       s.dataSources.Node().GetId(),
+			ServiceZone:       s.dataSources.Node().GetLocality().GetZone(),
+			DisableHotRestart: true,
+			DrainStrategy:     adminv3.CommandLineOptions_Immediate,
+			Mode:              adminv3.CommandLineOptions_Serve,
 		},
 	})
 }

@@ -111,8 +111,13 @@ func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 				pod = w.Name + "." + w.Namespace
 			}
 			s.EndpointDetails = append(s.EndpointDetails, serviceEndpoint{
-				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Pod: pod, Health: health,
-				ActiveRequests: clampToUint64(h.InFlightCount()), TotalRequests: h.Stats.RequestsTotal.Load(),
+				Cluster:        c.Name,
+				Address:        e.DisplayName,
+				Workload:       workloadName(e.Workload),
+				Pod:            pod,
+				Health:         health,
+				ActiveRequests: clampToUint64(h.InFlightCount()),
+				TotalRequests:  h.Stats.RequestsTotal.Load(),
 				FailedRequests: h.Stats.RequestsError.Load(),
 			})
 		}

@@ -43,10 +43,11 @@ type unsupportedConfigReport struct {
 func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 	rep := s.dataSources.ConfigReport()
 	c := &unsupportedConfigReport{ // encode empty lists as [], not null
-		FieldCounts:       map[string]int{},
-		UnsupportedFields: append([]config.UnsupportedField{}, rep.UnsupportedFields...),
-		StaleResources:    []config.FailClosedResource{}, FailClosedResources: []config.FailClosedResource{},
-		Notes: append([]config.Warning{}, rep.Notes...),
+		FieldCounts:         map[string]int{},
+		UnsupportedFields:   append([]config.UnsupportedField{}, rep.UnsupportedFields...),
+		StaleResources:      []config.FailClosedResource{},
+		FailClosedResources: []config.FailClosedResource{},
+		Notes:               append([]config.Warning{}, rep.Notes...),
 		StartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
 			s.statsMatcher.warningsForUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,

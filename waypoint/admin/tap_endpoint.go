@@ -30,8 +30,11 @@ type TapStreamMessage struct {
 
 func parseTapFilter(q url.Values) tap.Filter {
 	return tap.Filter{
-		Service: q.Get("service"), Path: q.Get("path"), Status: q.Get("status"), Client: q.Get("client"),
-		Cause: q.Get("cause"),
+		Service: q.Get("service"),
+		Path:    q.Get("path"),
+		Status:  q.Get("status"),
+		Client:  q.Get("client"),
+		Cause:   q.Get("cause"),
 	}
 }
 

@@ -77,10 +77,12 @@ type DecisionCount struct {
 // keeps that counting enabled for another 30 seconds.
 func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 	t := TopResponse{
-		NodeID: s.dataSources.Node().GetId(), Decisions: []DecisionCount{},
+		NodeID:                   s.dataSources.Node().GetId(),
+		Decisions:                []DecisionCount{},
 		FailureCounts:            s.dataSources.FailureLog().FailureGroups(),
-		FailureCauseDescriptions: map[failures.Cause]string{}, ServerState: s.envoyServerState().String(),
-		Problems: s.dataSources.Problems().ListActiveProblems(),
+		FailureCauseDescriptions: map[failures.Cause]string{},
+		ServerState:              s.envoyServerState().String(),
+		Problems:                 s.dataSources.Problems().ListActiveProblems(),
 	}
 	log := s.dataSources.FailureLog()
 	t.Retried, t.FailedOpen = log.Retried(), log.FailedOpen()
@@ -97,8 +99,8 @@ func (s *Server) serveTop(w http.ResponseWriter, _ *http.Request) {
 		t.ControlPlane.Error = now.LastError
 	}
 	t.RouteCounts, t.CountingSince = s.dataSources.MetricsRegistry().Routes.Snapshot()
-	t.CallerCounts, t.AppClientErrors = s.dataSources.MetricsRegistry().Routes.Callers(),
-		s.dataSources.FailureLog().BackendResponseCountsByStatus()
+	t.CallerCounts = s.dataSources.MetricsRegistry().Routes.Callers()
+	t.AppClientErrors = s.dataSources.FailureLog().BackendResponseCountsByStatus()
 	if t.RouteCounts == nil {
 		t.RouteCounts = []metrics.RouteCounts{}
 	}

@@ -55,7 +55,9 @@ func (r fallbackTypeResolver) FindMessageByURL(url string) (protoreflect.Message
 // because most proxies never need it.
 var unknownType = sync.OnceValue(func() protoreflect.MessageType {
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("undecoded.proto"), Package: proto.String("waypoint.admin"), Syntax: proto.String("proto3"),
+		Name:    proto.String("undecoded.proto"),
+		Package: proto.String("waypoint.admin"),
+		Syntax:  proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{{
 			Name: proto.String("Undecoded"),
 			Field: []*descriptorpb.FieldDescriptorProto{
@@ -74,8 +76,10 @@ func optionalField(
 	name string, number int32, kind descriptorpb.FieldDescriptorProto_Type,
 ) *descriptorpb.FieldDescriptorProto {
 	return &descriptorpb.FieldDescriptorProto{
-		Name: proto.String(name), Number: proto.Int32(number), Type: kind.Enum(),
-		Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
+		Name:   proto.String(name),
+		Number: proto.Int32(number),
+		Type:   kind.Enum(),
+		Label:  descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
 	}
 }
 

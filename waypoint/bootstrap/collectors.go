@@ -71,9 +71,11 @@ func ReadCollectors(pc *meshv1.ProxyConfig, env map[string]string) (Collectors, 
 func zipkinTracer() *tracev3.Tracing_Http {
 	// Marshaling fails only for strings that are not UTF-8.
 	config, _ := anypb.New(&tracev3.ZipkinConfig{
-		CollectorCluster: zipkinCluster, CollectorEndpoint: "/api/v2/spans",
+		CollectorCluster:         zipkinCluster,
+		CollectorEndpoint:        "/api/v2/spans",
 		CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON,
-		TraceId_128Bit:           true, SharedSpanContext: wrapperspb.Bool(false),
+		TraceId_128Bit:           true,
+		SharedSpanContext:        wrapperspb.Bool(false),
 	})
 	return &tracev3.Tracing_Http{
 		Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config},
@@ -97,7 +99,8 @@ func (r *collectorReader) cluster(name, setting, address string) *compiled.Clust
 		return nil
 	}
 	return &compiled.Cluster{
-		Name: name, Warm: true,
+		Name: name,
+		Warm: true,
 		DNS: &compiled.DNS{
 			Names: []compiled.DNSName{
 				{Host: host, Port: port, Template: compiled.Endpoint{Weight: 1, Hostname: host}},
@@ -105,7 +108,8 @@ func (r *collectorReader) cluster(name, setting, address string) *compiled.Clust
 			RefreshRate: 30 * time.Second, // Istio's value for Zipkin
 			RespectTTL:  true,
 			// Trying every address works in both IP families.
-			Logical: true, Family: clusterv3.Cluster_ALL,
+			Logical: true,
+			Family:  clusterv3.Cluster_ALL,
 		},
 	}
 }
@@ -118,7 +122,8 @@ func (r *collectorReader) parseAddress(address string) (string, uint16, error) {
 	}
 	// Istio expands this variable itself, for collectors that run on each node.
 	if host == "$(HOST_IP)" {
-		if host = r.env["HOST_IP"]; host == "" {
+		host = r.env["HOST_IP"]
+		if host == "" {
 			return "", 0, errors.New("HOST_IP is not set")
 		}
 	}

@@ -34,9 +34,13 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 	}
 	var rep settingReportList
 	texts := map[string]*string{
-		"domain": &f.Domain, "meshConfig": &f.MeshConfigFile, "serviceCluster": &f.ServiceCluster,
-		"proxyLogLevel": &f.ProxyLogLevel, "proxyComponentLogLevel": &f.ProxyComponentLogLevel,
-		"log_output_level": &f.LogOutputLevel, "outlierLogPath": &f.OutlierLogPath,
+		"domain":                 &f.Domain,
+		"meshConfig":             &f.MeshConfigFile,
+		"serviceCluster":         &f.ServiceCluster,
+		"proxyLogLevel":          &f.ProxyLogLevel,
+		"proxyComponentLogLevel": &f.ProxyComponentLogLevel,
+		"log_output_level":       &f.LogOutputLevel,
+		"outlierLogPath":         &f.OutlierLogPath,
 	}
 	if len(args) > 0 && args[0] == "proxy" {
 		args = args[1:]

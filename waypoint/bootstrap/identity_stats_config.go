@@ -48,16 +48,20 @@ func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 		ServerName:           expectedServerName(pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]),
 		Plaintext:            pc.GetControlPlaneAuthPolicy() == meshv1.AuthenticationPolicy_NONE,
 		SendTokenInPlaintext: env.getBool("XDS_AUTH_PLAINTEXT", false),
-		RootCA:               env.vars["XDS_ROOT_CA"], TokenFile: token, TokenOptional: optional, ClusterID: clusterID,
-		Headers:           env.varsWithPrefix("XDS_HEADER_"),
-		KeepaliveInterval: env.getDuration("GRPC_KEEPALIVE_INTERVAL", 30*time.Second),
-		KeepaliveTimeout:  env.getDuration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
+		RootCA:               env.vars["XDS_ROOT_CA"],
+		TokenFile:            token,
+		TokenOptional:        optional,
+		ClusterID:            clusterID,
+		Headers:              env.varsWithPrefix("XDS_HEADER_"),
+		KeepaliveInterval:    env.getDuration("GRPC_KEEPALIVE_INTERVAL", 30*time.Second),
+		KeepaliveTimeout:     env.getDuration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
 	}
 	if b.Discovery.Plaintext {
 		env.settingReports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE",
 			"the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
 	}
-	switch b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]; b.CompliancePolicy {
+	b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]
+	switch b.CompliancePolicy {
 	case "", "fips-140-2", "fips-140-3", "pqc":
 	default:
 		return fmt.Errorf("invalid COMPLIANCE_POLICY %q: must be fips-140-2, fips-140-3 or pqc", b.CompliancePolicy)
@@ -88,16 +92,25 @@ func (b *Bootstrap) buildCAAndXDSConfig(env envReader) error {
 		env.settingReports.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
 	}
 	b.Identity = identity.SourceConfig{
-		RootDir: b.RootDir, FileMountedCerts: env.getBool("FILE_MOUNTED_CERTS", false),
-		SDSSocket:  env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"],
-		SDSTimeout: env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
+		RootDir:          b.RootDir,
+		FileMountedCerts: env.getBool("FILE_MOUNTED_CERTS", false),
+		SDSSocket:        env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"],
+		SDSTimeout:       env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0),
+		OutputDir:        env.vars["OUTPUT_CERTS"],
 		CSR: identity.CSRConfig{
-			Address: caAddress, ServerName: expectedServerName(caAddress, caName), RootCAFile: caRoot,
-			TokenFile: token, TokenOptional: optional, ClusterID: clusterID, Headers: env.varsWithPrefix("CA_HEADER_"),
-			CertSigner:  env.vars["ISTIO_META_CERT_SIGNER"],
-			TrustDomain: env.getString("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
-			ServiceAccount: env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
-			KeyKind:        key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
+			Address:           caAddress,
+			ServerName:        expectedServerName(caAddress, caName),
+			RootCAFile:        caRoot,
+			TokenFile:         token,
+			TokenOptional:     optional,
+			ClusterID:         clusterID,
+			Headers:           env.varsWithPrefix("CA_HEADER_"),
+			CertSigner:        env.vars["ISTIO_META_CERT_SIGNER"],
+			TrustDomain:       env.getString("TRUST_DOMAIN", "cluster.local"),
+			Namespace:         env.vars["POD_NAMESPACE"],
+			ServiceAccount:    env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
+			KeyKind:           key,
+			TTL:               env.getDuration("SECRET_TTL", 24*time.Hour),
 			RenewalGraceRatio: env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
 			GraceJitter:       env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
 		},

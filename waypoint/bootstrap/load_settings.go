@@ -192,8 +192,10 @@ func Load(o Options) (*Bootstrap, error) {
 		return nil, err
 	}
 	b.Ports = Ports{
-		Admin: int(b.ProxyConfig.GetProxyAdminPort()), Status: int(b.ProxyConfig.GetStatusPort()),
-		Health: env.getPort("ENVOY_STATUS_PORT", 15021), Prometheus: env.getPort("ENVOY_PROMETHEUS_PORT", 15090),
+		Admin:      int(b.ProxyConfig.GetProxyAdminPort()),
+		Status:     int(b.ProxyConfig.GetStatusPort()),
+		Health:     env.getPort("ENVOY_STATUS_PORT", 15021),
+		Prometheus: env.getPort("ENVOY_PROMETHEUS_PORT", 15090),
 	}
 	b.Drain = DrainConfig{
 		Termination: b.ProxyConfig.GetTerminationDrainDuration().AsDuration(),

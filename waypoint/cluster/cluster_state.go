@@ -128,7 +128,8 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 	cur := c.snapshot.Load()
 	sanCheckAdded := cfg.AutoSANValidation && !cur.cfg.AutoSANValidation
 	s := &snapshot{
-		cfg: cfg, hosts: make([]*Host, 0, len(endpoints)),
+		cfg:          cfg,
+		hosts:        make([]*Host, 0, len(endpoints)),
 		warmingState: c.computeNextWarmingState(cur.warmingState, cfg),
 	}
 	c.ejectedHostCount = 0
@@ -170,7 +171,8 @@ func (c *Cluster) setEndpointsLocked(cfg *compiled.Cluster, endpoints []*compile
 		}
 	}
 	if cfg.DynamicDNS != nil {
-		if s.dnsCache = cur.dnsCache; cur.dnsCache == nil || cur.cfg.DynamicDNS != cfg.DynamicDNS {
+		s.dnsCache = cur.dnsCache
+		if cur.dnsCache == nil || cur.cfg.DynamicDNS != cfg.DynamicDNS {
 			s.dnsCache = &dnsCache{cluster: c, cfg: cfg.DynamicDNS, entries: map[string]*dnsCacheEntry{}}
 		}
 	}

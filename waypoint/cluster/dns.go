@@ -45,8 +45,10 @@ func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
 	ctx, cancel := context.WithCancel(context.Background())
 	first := make(chan struct{})
 	r := &dnsRefresher{
-		cfg: cfg, cancel: cancel, initialResolutionDone: first,
-		endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names)),
+		cfg:                   cfg,
+		cancel:                cancel,
+		initialResolutionDone: first,
+		endpointsByName:       make([][]*compiled.Endpoint, len(cfg.Names)),
 	}
 	var firstLookup sync.WaitGroup
 	firstLookup.Add(len(cfg.Names))

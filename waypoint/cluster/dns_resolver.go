@@ -62,7 +62,9 @@ func (r *ttlReportingDNSResolver) lookup(
 	ctx context.Context, network, host string, strict bool,
 ) ([]netip.Addr, time.Duration, error) {
 	recorder := &ttlRecorder{}
-	one := net.Resolver{PreferGo: true, StrictErrors: strict,
+	one := net.Resolver{
+		PreferGo:     true,
+		StrictErrors: strict,
 		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 			dial := r.dial
 			if dial == nil {
@@ -76,7 +78,8 @@ func (r *ttlReportingDNSResolver) lookup(
 				return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttlRecorder: recorder}, PacketConn: p}, nil
 			}
 			return &dnsConn{Conn: c, ttlRecorder: recorder, isTCP: true}, nil
-		}}
+		},
+	}
 	addrs, err := one.LookupNetIP(ctx, network, host)
 	return addrs, recorder.shortestTTL(), err
 }

@@ -99,8 +99,9 @@ func (c *dnsCache) pickHost(authority string, port uint16) (*Host, error) {
 	}
 	if c.pendingRequests >= c.cfg.MaxPendingRequests {
 		return nil, &DNSNameError{
-			Name: host, IsDNSCacheOverflow: true,
-			Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", c.pendingRequests),
+			Name:               host,
+			IsDNSCacheOverflow: true,
+			Err:                fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", c.pendingRequests),
 		}
 	}
 	done := e.lookupDone
@@ -224,9 +225,12 @@ func (c *dnsCache) newEndpointFromResolvedIPs(e *dnsCacheEntry, addrs []netip.Ad
 	dial := dialHop(addrs, e.port)
 	dial.ClientChosen = true
 	return &compiled.Endpoint{
-		Key: e.EndpointKey, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1,
-		Hostname: e.hostname,
-		Hops:     append([]compiled.Hop{dial}, c.cfg.Hops...),
+		Key:         e.EndpointKey,
+		DisplayName: dial.Dial,
+		Address:     netip.AddrPortFrom(addrs[0], e.port),
+		Weight:      1,
+		Hostname:    e.hostname,
+		Hops:        append([]compiled.Hop{dial}, c.cfg.Hops...),
 	}
 }
 

@@ -61,8 +61,11 @@ func (h *Host) openHTTP2Tunnel(
 	}
 	for {
 		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, poolConfig{
-			http2: cfg.HTTP2, headerOptions: cfg.Headers, idleTimeout: cfg.IdleTimeout,
-			maxRequests: cfg.MaxRequests, maxAge: cfg.MaxConnectionDuration,
+			http2:         cfg.HTTP2,
+			headerOptions: cfg.Headers,
+			idleTimeout:   cfg.IdleTimeout,
+			maxRequests:   cfg.MaxRequests,
+			maxAge:        cfg.MaxConnectionDuration,
 		})
 		if err != nil {
 			return nil, err

@@ -61,10 +61,13 @@ func (m *Manager) GoogleGRPCCluster(name string, to GoogleGRPCTarget) *Cluster {
 
 func (t GoogleGRPCTarget) clusterConfig(name string) *compiled.Cluster {
 	c := &compiled.Cluster{
-		Name: name, Protocol: compiled.UpstreamHTTP2, LB: compiled.LBConfig{Policy: compiled.RoundRobin},
+		Name:     name,
+		Protocol: compiled.UpstreamHTTP2,
+		LB:       compiled.LBConfig{Policy: compiled.RoundRobin},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-			MaxRequests: noCircuitBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit,
+			MaxPending:     noCircuitBreakerLimit,
+			MaxRequests:    noCircuitBreakerLimit,
 		},
 		Warm: true, // expects no endpoints from istiod
 	}
@@ -85,7 +88,8 @@ func (s *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval
 	defer s.mu.Unlock()
 	for to, c := range s.byTarget {
 		c.closeExpired(now, interval)
-		if c.timeSinceLastUse += interval; c.usedSinceSweep || c.isBusy() {
+		c.timeSinceLastUse += interval
+		if c.usedSinceSweep || c.isBusy() {
 			c.usedSinceSweep, c.timeSinceLastUse = false, 0
 		}
 		if c.timeSinceLastUse >= googleGRPCIdleTimeout {

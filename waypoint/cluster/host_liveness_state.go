@@ -248,7 +248,9 @@ func (l *livenessLog) logChange(h *Host, s HostLiveness) {
 	now := time.Now()
 	suppressed := 0
 	if now.Sub(l.rateLimitWindowStart) > time.Minute {
-		suppressed, l.rateLimitWindowStart, l.lineCount = max(l.lineCount-maxLivenessLogLines, 0), now, 0
+		suppressed = max(l.lineCount-maxLivenessLogLines, 0)
+		l.rateLimitWindowStart = now
+		l.lineCount = 0
 	}
 	l.lineCount++
 	shouldLog := l.lineCount <= maxLivenessLogLines

@@ -216,7 +216,8 @@ func (p *HTTP2Pool) openStream(
 				continue
 			case <-ctx.Done():
 				return nil, nil, &ConnectError{
-					Step: "pool", Err: context.Cause(ctx),
+					Step:     "pool",
+					Err:      context.Cause(ctx),
 					TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
 				}
 			}

@@ -120,7 +120,8 @@ func newMaglevTable(shares []normalizedHostWeight, size uint64) maglevTable {
 			}
 			m[at] = s.host
 			o.next++
-			if filled++; filled == n {
+			filled++
+			if filled == n {
 				return m
 			}
 		}

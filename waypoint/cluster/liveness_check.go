@@ -100,7 +100,8 @@ func (m *Manager) checkLiveness() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.clusters = append(busy, r.clusters...)
-	if r.running = len(r.clusters) > 0; r.running {
+	r.running = len(r.clusters) > 0
+	if r.running {
 		time.AfterFunc(livenessTickInterval, m.checkLiveness)
 	}
 }
@@ -168,9 +169,12 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		// Load last, so that started >= responded.
 		now.startedRequests = h.Stats.RequestsTotal.Load()
 		e.ticksSinceResponse++
-		if e.responded = atLastResponse != e.requestsAtResponse ||
-			!e.hasBeenCheckedOnce; e.responded {
-			e.hasBeenCheckedOnce, e.requestsAtResponse, e.ticksSinceResponse = true, atLastResponse, 0
+		e.responded = atLastResponse != e.requestsAtResponse ||
+			!e.hasBeenCheckedOnce
+		if e.responded {
+			e.hasBeenCheckedOnce = true
+			e.requestsAtResponse = atLastResponse
+			e.ticksSinceResponse = 0
 			e.beforeResponse.own, e.beforeResponse.all = e.trafficCounts, was.trafficCounts
 			e.beforeResponse.activeElsewhere = was.active - e.prevInFlight
 		}
@@ -183,7 +187,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 		e.recentRequestCounts[0] = now.startedRequests
 	}
 	c.prevCounts.active = active
-	if c.prevCounts.ticks++; c.prevCounts.ticks%livenessTicksPerMinute ==
+	c.prevCounts.ticks++
+	if c.prevCounts.ticks%livenessTicksPerMinute ==
 		0 {
 		c.halveGracePeriods(v)
 	}
@@ -286,15 +291,19 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 	// Requests that have already timed out also count as waiting, because a
 	// rate limit service may allow only 20 ms.
 	if e.recentRequestCounts[1] <= e.requestsAtResponse {
-		e.silentTicks, e.nextPingTick, e.pingPending = 0, 0, false
+		e.silentTicks = 0
+		e.nextPingTick = 0
+		e.pingPending = false
 		return false
 	}
 	hops := h.Endpoint().Hops
-	if e.silentTicks++; e.silentTicks <= e.nextPingTick || len(hops) == 0 ||
+	e.silentTicks++
+	if e.silentTicks <= e.nextPingTick || len(hops) == 0 ||
 		hops[len(hops)-1].Connect == nil {
 		return false
 	}
-	if e.pingPending = !e.pingPending; e.pingPending {
+	e.pingPending = !e.pingPending
+	if e.pingPending {
 		e.nextPingTick = e.silentTicks + livenessTicksPerSecond
 		return c.manager.hboneConnPool.pingConnGroup(computeConnPoolKey(hops[:len(hops)-1]))
 	}

@@ -255,7 +255,9 @@ func (c *Cluster) checkOutliers() {
 		c.outlierCheckPending.Store(false)
 		return
 	}
-	now, changed, reschedule := time.Now(), false, false
+	now := time.Now()
+	changed := false
+	reschedule := false
 	hosts := c.outlierDetectionHostsLocked(v)
 	for _, h := range hosts {
 		switch s := &h.outlierState; {
@@ -276,7 +278,8 @@ func (c *Cluster) checkOutliers() {
 	if changed {
 		c.rebuildLevelsLocked()
 	}
-	if c.outlierCheckPending.Store(reschedule); reschedule {
+	c.outlierCheckPending.Store(reschedule)
+	if reschedule {
 		time.AfterFunc(outlierInterval(cfg), c.checkOutliers)
 	}
 }
@@ -326,8 +329,8 @@ func (h *Host) recordFailurePercentageSample(o OutlierDetectionResult) {
 // requests in the interval.
 func (c *Cluster) ejectByFailurePercentage(s *snapshot, hosts []*Host, changed *bool) (busy bool) {
 	cfg := s.cfg.Outlier.FailurePercentage
-	responses, attempts := func(o *outlierState) *outlierDetectionCounters { return &o.responseCounts },
-		func(o *outlierState) *outlierDetectionCounters { return &o.connectAttempts }
+	responses := func(o *outlierState) *outlierDetectionCounters { return &o.responseCounts }
+	attempts := func(o *outlierState) *outlierDetectionCounters { return &o.connectAttempts }
 	for _, kind := range []struct {
 		of             func(*outlierState) *outlierDetectionCounters
 		enforcePercent uint32

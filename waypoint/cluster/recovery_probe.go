@@ -50,7 +50,9 @@ const (
 // start begins probing the host h, which has just gone down. prevState is the
 // host's previous liveness state.
 func (p *hostRecoveryProbe) start(h *Host, prevState HostLiveness) {
-	p.ticksLeft, p.backoffTicks, p.livenessAfterSuccessfulDial = 0, minProbeBackoffTicks, prevState
+	p.ticksLeft = 0
+	p.backoffTicks = minProbeBackoffTicks
+	p.livenessAfterSuccessfulDial = prevState
 	if h.Liveness() == Unresponsive {
 		p.ticksLeft = maxProbeBackoffTicks
 	}
@@ -62,7 +64,8 @@ func (p *hostRecoveryProbe) probeIfDue(h *Host) {
 	if p.inFlight.Load() {
 		return
 	}
-	if p.ticksLeft--; p.ticksLeft > 0 {
+	p.ticksLeft--
+	if p.ticksLeft > 0 {
 		return
 	}
 	if h.Liveness() == Unresponsive {

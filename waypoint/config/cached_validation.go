@@ -40,8 +40,9 @@ type Validator struct {
 // NewResourceValidator returns a Validator with an empty cache.
 func NewResourceValidator() *Validator {
 	return &Validator{
-		hashSeed: maphash.MakeSeed(), validHashes: map[uint64]struct{}{},
-		needsWalk: map[protoreflect.FullName]bool{},
+		hashSeed:    maphash.MakeSeed(),
+		validHashes: map[uint64]struct{}{},
+		needsWalk:   map[protoreflect.FullName]bool{},
 	}
 }
 
@@ -87,7 +88,8 @@ func (va *Validator) validateCached(ec *errorCollector, h uint64, check func()) 
 		return
 	}
 	before := len(ec.errs)
-	if check(); len(ec.errs) == before && before < maxValidationErrors {
+	check()
+	if len(ec.errs) == before && before < maxValidationErrors {
 		va.markValid(h)
 	}
 }
@@ -224,7 +226,8 @@ func (va *Validator) validateFilterChain(ec *errorCollector, i int, raw []byte, 
 	others := ec.errs
 	defer func() { ec.errs = others }()
 	ec.errs = nil
-	if ec.checkChain(i, fc); len(ec.errs) > 0 {
+	ec.checkChain(i, fc)
+	if len(ec.errs) > 0 {
 		return multiValidationError(ec.errs)
 	}
 	va.markValid(h)

@@ -47,7 +47,8 @@ func (c *chainCompiler) compileAddressDetector(
 		d.Header = strings.ToLower(m.GetHeaderName())
 		if s := m.GetRejectWithStatus(); s != nil {
 			// Envoy replaces a status that is not an error.
-			if d.RejectStatus = int(s.GetCode()); d.RejectStatus < http.StatusBadRequest {
+			d.RejectStatus = int(s.GetCode())
+			if d.RejectStatus < http.StatusBadRequest {
 				d.RejectStatus = http.StatusForbidden
 			}
 		}

@@ -43,11 +43,15 @@ type compileCache struct {
 
 func newCompileCache() compileCache {
 	return compileCache{
-		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{},
-		internalClusters: map[string]*compiled.Cluster{}, awaitingSecrets: map[string]bool{},
-		clustersWithIssues: map[string]bool{}, secretRefCounts: map[SecretRef]int{},
-		clustersByEDSName: map[string][]string{}, prevEDSNames: map[string]bool{},
-		loadedExtensions: map[string]extensionVersion{},
+		listeners:          map[string]*compiledListener{},
+		clusters:           map[string]*compiledCluster{},
+		internalClusters:   map[string]*compiled.Cluster{},
+		awaitingSecrets:    map[string]bool{},
+		clustersWithIssues: map[string]bool{},
+		secretRefCounts:    map[SecretRef]int{},
+		clustersByEDSName:  map[string][]string{},
+		prevEDSNames:       map[string]bool{},
+		loadedExtensions:   map[string]extensionVersion{},
 	}
 }
 
@@ -223,14 +227,16 @@ func (c *compileCache) removeCluster(name string) {
 	delete(c.internalClusters, name)
 	delete(c.clustersWithIssues, name)
 	for _, s := range old.settings.secrets {
-		if c.secretRefCounts[s]--; c.secretRefCounts[s] == 0 {
+		c.secretRefCounts[s]--
+		if c.secretRefCounts[s] == 0 {
 			delete(c.secretRefCounts, s)
 		}
 	}
 	if eds := old.settings.edsName; eds != "" {
 		c.markEDSSubscriptionChanged(eds)
-		if c.clustersByEDSName[eds] = slices.DeleteFunc(c.clustersByEDSName[eds],
-			func(other string) bool { return other == name }); len(c.clustersByEDSName[eds]) == 0 {
+		c.clustersByEDSName[eds] = slices.DeleteFunc(c.clustersByEDSName[eds],
+			func(other string) bool { return other == name })
+		if len(c.clustersByEDSName[eds]) == 0 {
 			delete(c.clustersByEDSName, eds)
 		}
 	}

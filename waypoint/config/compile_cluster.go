@@ -95,11 +95,15 @@ func (co *compilation) compileCluster(name string) *compiled.Cluster {
 	if err != nil {
 		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.cluster, c.dependencies, c.edsStats = out, from.dependenciesSoFar, usage
-	if delete(co.clustersWithIssues, name); c.hasProblems() {
+	c.cluster = out
+	c.dependencies = from.dependenciesSoFar
+	c.edsStats = usage
+	delete(co.clustersWithIssues, name)
+	if c.hasProblems() {
 		co.clustersWithIssues[name] = true
 	}
-	if delete(co.internalClusters, name); out.InternalListener != nil {
+	delete(co.internalClusters, name)
+	if out.InternalListener != nil {
 		co.internalClusters[name] = out
 	}
 	return out
@@ -244,8 +248,9 @@ func compileTCPKeepalive(k *corev3.TcpKeepalive) *net.KeepAliveConfig {
 // fields that come from c.
 func (cs *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clusterSettings {
 	clone := *cs
-	clone.clusterTemplate.Name, clone.clusterTemplate.AltStatName, clone.clusterTemplate.Metadata = c.GetName(),
-		c.GetAltStatName(), c.GetMetadata()
+	clone.clusterTemplate.Name = c.GetName()
+	clone.clusterTemplate.AltStatName = c.GetAltStatName()
+	clone.clusterTemplate.Metadata = c.GetMetadata()
 	if clone.discoveryType == clusterv3.Cluster_EDS {
 		clone.edsName = c.GetEdsClusterConfig().GetServiceName()
 		if clone.edsName == "" {
@@ -257,7 +262,8 @@ func (cs *clusterSettings) cloneWithNameAndEndpoints(c *clusterv3.Cluster) *clus
 	clone.setServiceNameForTelemetry(c.GetMetadata())
 	if d := clone.clusterTemplate.DynamicDNS; d != nil {
 		own := *d
-		if own.HostWildcard = clone.clusterTemplate.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
+		own.HostWildcard = clone.clusterTemplate.Service.Host
+		if !strings.HasPrefix(own.HostWildcard, "*") {
 			own.HostWildcard = "" // only the routes restrict the names
 		}
 		clone.clusterTemplate.DynamicDNS = &own
@@ -269,7 +275,8 @@ func (cs *clusterSettings) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
 		return cs.compileDynamicDNS(d, ct)
 	}
-	switch cs.discoveryType = c.GetType(); cs.discoveryType {
+	cs.discoveryType = c.GetType()
+	switch cs.discoveryType {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
 		cs.clusterTemplate.DNS = &compiled.DNS{
@@ -293,7 +300,8 @@ func (cs *clusterSettings) setServiceNameForTelemetry(m *corev3.Metadata) {
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
 		cs.clusterTemplate.Service = telemetry.Service{
-			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(),
+			Host:      s["host"].GetStringValue(),
+			Name:      s["name"].GetStringValue(),
 			Namespace: s["namespace"].GetStringValue(),
 		}
 	}

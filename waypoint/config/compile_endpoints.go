@@ -38,7 +38,10 @@ func (cs *clusterSettings) compileEndpoints(
 	}
 	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointBuilder{
-		clusterSettings: cs, cluster: c, depRecorder: from, seenEndpointKeys: map[string]bool{},
+		clusterSettings:       cs,
+		cluster:               c,
+		depRecorder:           from,
+		seenEndpointKeys:      map[string]bool{},
 		clusterHasOneEndpoint: total == 1,
 	}
 	for _, loc := range cla.GetEndpoints() {
@@ -67,7 +70,8 @@ func (b *endpointBuilder) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv
 	}
 	b.seenEndpointKeys[ep.Key] = true
 	before := len(b.cluster.Endpoints)
-	if ep.ConfigErr = b.resolveEndpoint(ep, lb); ep.ConfigErr != nil {
+	ep.ConfigErr = b.resolveEndpoint(ep, lb)
+	if ep.ConfigErr != nil {
 		b.cluster.Endpoints = append(b.cluster.Endpoints, ep)
 	}
 	if len(b.cluster.Endpoints) == before {
@@ -104,7 +108,8 @@ func (cs *clusterSettings) newEndpoint(
 		Weight:   max(1, xdsvalue.ValueOr(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
 		Locality: compiled.Locality{
-			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(),
+			Region:  loc.GetLocality().GetRegion(),
+			Zone:    loc.GetLocality().GetZone(),
 			SubZone: loc.GetLocality().GetSubZone(),
 		},
 		LocalityWeight: loc.GetLoadBalancingWeight().GetValue(),

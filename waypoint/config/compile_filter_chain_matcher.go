@@ -320,7 +320,9 @@ func mergeProtocolMatches(a, b *compiled.ProtocolMatch) *compiled.ProtocolMatch 
 	}
 	or := func(s compiled.SniffedProtocol) *compiled.Chain { return cmp.Or(a.ForProtocol(s), b.ForProtocol(s)) }
 	return &compiled.ProtocolMatch{
-		HTTP10: or(compiled.HTTP10), HTTP11: or(compiled.HTTP11), H2C: or(compiled.H2C),
+		HTTP10:  or(compiled.HTTP10),
+		HTTP11:  or(compiled.HTTP11),
+		H2C:     or(compiled.H2C),
 		Default: or(compiled.UnknownProtocol),
 	}
 }

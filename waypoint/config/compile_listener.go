@@ -81,7 +81,8 @@ func (co *compilation) compileListener(name string, r Resource, old *compiledLis
 	c.compileChains(chains)
 	c.compileDefaultChain()
 	logs, notes, err := c.comp.opt.compileAccessLogs(l.GetAccessLog())
-	if out.configWarnings = notes; err != nil {
+	out.configWarnings = notes
+	if err != nil {
 		out.configWarnings = append(out.configWarnings, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
@@ -226,8 +227,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
 				"supports only a single catch-all chain", len(chains)))
 	}
-	c.result.socketListener, c.result.stats = out,
-		[]*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}
+	c.result.socketListener = out
+	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}
 	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
 }
 
@@ -265,7 +266,10 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	}
 	chains := c.result.filterChains()
 	m := &matcherCompiler{
-		comp: c.comp, listener: c.result, decoder: c.decoder, result: out,
+		comp:         c.comp,
+		listener:     c.result,
+		decoder:      c.decoder,
+		result:       out,
 		chainsByName: make(map[string]*compiledChain, len(chains)),
 		prevRanges: previousItems[compiledIPRange]{
 			elements: c.previousListener.ipRanges,

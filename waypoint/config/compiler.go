@@ -81,7 +81,9 @@ type Compiler struct {
 // New returns a Compiler with an empty cache.
 func New(o Options) *Compiler {
 	return &Compiler{
-		compileCache: newCompileCache(), opt: o, fieldCounter: newFieldCounter(),
+		compileCache: newCompileCache(),
+		opt:          o,
+		fieldCounter: newFieldCounter(),
 		latestConfig: &compiled.Config{Clusters: map[string]*compiled.Cluster{}},
 	}
 }
@@ -137,7 +139,10 @@ func (c *Compiler) CompileIncrementally(res Resources, changed Changes) *compile
 			config.InternalListeners[name] = ls.internalListener
 		}
 	}
-	c.prevListeners, c.latestConfig, c.fullReport, c.problemsOnlyReport = co.internalListeners, config, nil, nil
+	c.prevListeners = co.internalListeners
+	c.latestConfig = config
+	c.fullReport = nil
+	c.problemsOnlyReport = nil
 	return config
 }
 
@@ -157,8 +162,10 @@ type compilation struct {
 
 func (c *Compiler) newResourceGraph(res *Resources) *compilation {
 	return &compilation{
-		Compiler: c, resources: res, commonSettingsCache: newCompiledSettingsCache(),
-		internalListeners: map[string]resolvedInternalListener{},
+		Compiler:            c,
+		resources:           res,
+		commonSettingsCache: newCompiledSettingsCache(),
+		internalListeners:   map[string]resolvedInternalListener{},
 	}
 }
 

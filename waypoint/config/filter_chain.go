@@ -106,7 +106,8 @@ func (co *compilation) compileSerializedChain(f *rawChain) *compiledChain {
 // result's ConfigErr, which makes the chain fail closed.
 func (co *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
 	c := &chainCompiler{
-		anyDecoder: newAnyDecoder(), depRecorder: &depRecorder{compilation: co},
+		anyDecoder:      newAnyDecoder(),
+		depRecorder:     &depRecorder{compilation: co},
 		chainBeingBuilt: &compiledChain{name: fc.GetName(), runtimeChain: &compiled.Chain{Name: fc.GetName()}},
 	}
 	c.chainBeingBuilt.hasFilterChainMatch = fc.GetFilterChainMatch() != nil && proto.Size(fc.GetFilterChainMatch()) > 0
@@ -136,8 +137,10 @@ func (co *compilation) compileChain(fc *listenerv3.FilterChain) *compiledChain {
 // remains, so that the proxy can respond with 500 instead of closing the
 // connection.
 func (c *compiledChain) failClosed(err error) {
-	c.runtimeChain.ConfigErr, c.runtimeChain.TCP, c.runtimeChain.NetworkFilters, c.runtimeChain.NetworkPlan = err,
-		nil, nil, nil
+	c.runtimeChain.ConfigErr = err
+	c.runtimeChain.TCP = nil
+	c.runtimeChain.NetworkFilters = nil
+	c.runtimeChain.NetworkPlan = nil
 	// The manager is this chain's own copy; see [chainCompiler.compileHCM].
 	if h := c.runtimeChain.HTTP; h != nil {
 		h.Filters, h.RecheckPlan, h.Routes = nil, nil, nil

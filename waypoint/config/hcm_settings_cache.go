@@ -73,9 +73,9 @@ func (c *chainCompiler) compileHCM(raw []byte) {
 		c.addError("not a valid %s: %w", typeHCM, err)
 		return
 	}
-	c.filterTypes, c.disabledFilters, c.accessInfo = m.filterTypes,
-		m.disabledFilters,
-		m.accessInfo
+	c.filterTypes = m.filterTypes
+	c.disabledFilters = m.disabledFilters
+	c.accessInfo = m.accessInfo
 	c.compileRoutes(routes, &h)
 	c.externalProtos = append(c.externalProtos, routes)
 }

@@ -135,8 +135,10 @@ func (l *tunnelingListener) buildHops(ci internalListenerConnInfo) ([]compiled.H
 			"metadata has no destination", l.listenerName)
 	}
 	c := &compiled.ConnectRequest{
-		Authority: authority, UsePost: l.usePOST, WantsPeerInfo: l.readsPeerHeaders,
-		Cluster: l.upstreamCluster.name,
+		Authority:     authority,
+		UsePost:       l.usePOST,
+		WantsPeerInfo: l.readsPeerHeaders,
+		Cluster:       l.upstreamCluster.name,
 	}
 	for _, h := range l.connectHeaders {
 		v, ok := h.value.eval(&ci)
@@ -147,8 +149,12 @@ func (l *tunnelingListener) buildHops(ci internalListenerConnInfo) ([]compiled.H
 	}
 	to := &l.upstreamCluster.clusterSettings.clusterTemplate
 	return append(hops, compiled.Hop{
-		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests,
-		ConnectTimeout: to.ConnectTimeout, TCPKeepalive: to.TCPKeepalive,
+		Connect:        c,
+		HTTP2:          to.HTTP2,
+		IdleTimeout:    to.IdleTimeout,
+		MaxRequests:    to.MaxRequests,
+		ConnectTimeout: to.ConnectTimeout,
+		TCPKeepalive:   to.TCPKeepalive,
 	}), nil
 }
 
@@ -163,8 +169,9 @@ func (l *tunnelingListener) buildDialStepsToCluster(
 	switch {
 	case c.listener != nil:
 		return c.listener.buildHops(internalListenerConnInfo{
-			endpointMetadata: c.internalEndpointMetadata, upstreamTransportSocket: c.transportSocket,
-			filterState: shared,
+			endpointMetadata:        c.internalEndpointMetadata,
+			upstreamTransportSocket: c.transportSocket,
+			filterState:             shared,
 		})
 	case c.endpointHostPort != "":
 		return []compiled.Hop{{Dial: c.endpointHostPort}}, nil

@@ -135,8 +135,9 @@ func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
 	r := &compiledIPRange{
-		chainRefs: x.chainRefs, filterChainMatchErrors: x.errs,
-		xdsFieldStats: m.comp.fieldCounter.countFields(x.decoder, one),
+		chainRefs:              x.chainRefs,
+		filterChainMatchErrors: x.errs,
+		xdsFieldStats:          m.comp.fieldCounter.countFields(x.decoder, one),
 	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)

@@ -66,7 +66,8 @@ func (co *compilation) newestOrLastGoodCluster(previous, cs *clusterSettings) *c
 		}
 		u.tlsSecretsInUse = out.secrets
 	} else {
-		if u.newestVersionErr = co.checkSecrets(cs.secrets); u.newestVersionErr == nil ||
+		u.newestVersionErr = co.checkSecrets(cs.secrets)
+		if u.newestVersionErr == nil ||
 			co.checkSecrets(u.tlsSecretsInUse) != nil {
 			return cs
 		}

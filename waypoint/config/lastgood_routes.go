@@ -94,8 +94,9 @@ func (co *compilation) applyLastGoodRoutes(ch, last *compiledChain) {
 	if x.runtimeChain.ConfigErr != nil {
 		return
 	}
-	x.serializedChain, x.failedValidation, x.lastGoodRoutes = ch.serializedChain, true,
-		&lastGoodRoutes{good, ch.runtimeChain.ConfigErr}
+	x.serializedChain = ch.serializedChain
+	x.failedValidation = true
+	x.lastGoodRoutes = &lastGoodRoutes{good, ch.runtimeChain.ConfigErr}
 	*ch = *x
 }
 

@@ -89,7 +89,8 @@ func (d *anyDecoder) compileLBPolicyList(
 		}
 		more, ok := d.compileLBExtension(lb, a, nested)
 		notes = append(notes, more...)
-		if found = ok; !ok {
+		found = ok
+		if !ok {
 			if unknown = messageNameFromURL(a.GetTypeUrl()); typedStructTypes[unknown] {
 				e, _ := d.unpack(a) //nolint:errcheck // the policy is unsupported either way
 				unknown = e.TypeName

@@ -93,7 +93,8 @@ func evalPortPredicate(p *listenerv3.ListenerFilterChainMatchPredicate, port int
 	count := func(rules []*listenerv3.ListenerFilterChainMatchPredicate) (n int, err error) {
 		for _, r := range rules {
 			matched, failed := evalPortPredicate(r, port, edges)
-			if err = cmp.Or(err, failed); matched {
+			err = cmp.Or(err, failed)
+			if matched {
 				n++
 			}
 		}

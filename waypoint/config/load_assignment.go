@@ -206,7 +206,9 @@ func (co *compilation) compileEndpointsIncrementally(
 	usages := make([]*fieldStats, 0, len(a.endpoints)+1)
 	usages = append(usages, co.fieldCounter.countFields(newAnyDecoder(), a.ClusterLoadAssignment))
 	list := endpointBuilder{
-		clusterSettings: c.settings, cluster: out, depRecorder: from,
+		clusterSettings:       c.settings,
+		cluster:               out,
+		depRecorder:           from,
 		seenEndpointKeys:      make(map[string]bool, len(a.endpoints)),
 		clusterHasOneEndpoint: len(a.endpoints) == 1,
 	}

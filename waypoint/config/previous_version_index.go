@@ -28,7 +28,8 @@ func (pi *previousItems[T]) findByKey(key []byte) *T {
 	has := func(part *T) bool { return pi.keyOf(part) == string(key) }
 	at := pi.nextExpectedPosition
 	if at >= len(pi.elements) || !has(pi.elements[at]) {
-		if pi.lookupMissCount++; pi.lookupMissCount <= maxLinearSearches {
+		pi.lookupMissCount++
+		if pi.lookupMissCount <= maxLinearSearches {
 			at = slices.IndexFunc(pi.elements, has)
 		} else {
 			at = pi.ensureIndex()[string(key)] - 1

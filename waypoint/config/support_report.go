@@ -141,8 +141,9 @@ func (s compileStatus) hasIssues() bool {
 func (c *Compiler) forEachCompileStatus(onlyFaulty bool, visit func(compileStatus)) {
 	for _, name := range slices.Sorted(maps.Keys(c.loops.failClosed)) {
 		visit(compileStatus{
-			resourceKind: "Cluster", resourceName: name,
-			configErr: c.loops.failClosed[name].ConfigErr,
+			resourceKind: "Cluster",
+			resourceName: name,
+			configErr:    c.loops.failClosed[name].ConfigErr,
 		})
 	}
 	// The endpoints of a forwarder's cluster need not be usable by themselves.
@@ -171,9 +172,11 @@ func (c *compiledCluster) hasProblems() (found bool) {
 
 func (c *compiledCluster) visitIssues(name string, forwarded bool, visit func(compileStatus)) {
 	s := compileStatus{
-		resourceKind: "Cluster", resourceName: name, xdsFieldStats: c.settings.xdsFieldStats,
-		reportNotes: c.settings.reportNotes,
-		configErr:   c.cluster.ConfigErr,
+		resourceKind:  "Cluster",
+		resourceName:  name,
+		xdsFieldStats: c.settings.xdsFieldStats,
+		reportNotes:   c.settings.reportNotes,
+		configErr:     c.cluster.ConfigErr,
 	}
 	if c.settings.fallback != nil {
 		s.newestVersionErr = c.settings.fallback.newestVersionErr
@@ -181,14 +184,17 @@ func (c *compiledCluster) visitIssues(name string, forwarded bool, visit func(co
 	visit(s)
 	if c.edsStats != nil {
 		visit(compileStatus{
-			resourceKind: "ClusterLoadAssignment", resourceName: c.settings.edsName,
+			resourceKind:  "ClusterLoadAssignment",
+			resourceName:  c.settings.edsName,
 			xdsFieldStats: []*fieldStats{c.edsStats},
 		})
 	}
 	for _, ep := range c.cluster.Endpoints {
 		if ep.ConfigErr != nil && !forwarded {
 			visit(compileStatus{
-				resourceKind: "Cluster", resourceName: name, subresourceKind: "endpoint",
+				resourceKind:    "Cluster",
+				resourceName:    name,
+				subresourceKind: "endpoint",
 				subresourceName: ep.DisplayName,
 				configErr:       ep.ConfigErr,
 			})
@@ -198,9 +204,12 @@ func (c *compiledCluster) visitIssues(name string, forwarded bool, visit func(co
 
 func (l *compiledListener) visitIssues(name string, onlyFaulty bool, visit func(compileStatus)) {
 	s := compileStatus{
-		resourceKind: "Listener", resourceName: name, xdsFieldStats: l.stats, reportNotes: l.configWarnings,
-		configErr:  l.configErr(),
-		shouldNACK: l.wasPreviouslyValid,
+		resourceKind:  "Listener",
+		resourceName:  name,
+		xdsFieldStats: l.stats,
+		reportNotes:   l.configWarnings,
+		configErr:     l.configErr(),
+		shouldNACK:    l.wasPreviouslyValid,
 	}
 	if l.tunnelingListener != nil {
 		s.configErr = l.tunnelingListener.err
@@ -217,10 +226,15 @@ func (l *compiledListener) visitIssues(name string, onlyFaulty bool, visit func(
 
 func (ch *compiledChain) status(listener string) compileStatus {
 	s := compileStatus{
-		resourceKind: "Listener", resourceName: listener, subresourceKind: "filter chain", subresourceName: ch.name,
-		xdsFieldStats: ch.xdsFieldStats, reportNotes: ch.reportNotes,
-		configErr: ch.runtimeChain.ConfigErr, invalidRoutesErr: ch.routeErr,
-		shouldNACK: ch.failedValidation || ch.wasPreviouslyValid && len(ch.pendingResources) == 0,
+		resourceKind:     "Listener",
+		resourceName:     listener,
+		subresourceKind:  "filter chain",
+		subresourceName:  ch.name,
+		xdsFieldStats:    ch.xdsFieldStats,
+		reportNotes:      ch.reportNotes,
+		configErr:        ch.runtimeChain.ConfigErr,
+		invalidRoutesErr: ch.routeErr,
+		shouldNACK:       ch.failedValidation || ch.wasPreviouslyValid && len(ch.pendingResources) == 0,
 	}
 	if ch.lastGoodRoutes != nil {
 		s.newestVersionErr = ch.lastGoodRoutes.newestRoutesErr
@@ -271,7 +285,10 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 				e := entries[f.Rule]
 				if e == nil {
 					e = &UnsupportedField{
-						Path: f.Path, Class: f.SupportLevel, Reason: f.Reason, Resource: s.String(),
+						Path:         f.Path,
+						Class:        f.SupportLevel,
+						Reason:       f.Reason,
+						Resource:     s.String(),
 						ExampleValue: f.exampleValue,
 					}
 					entries[f.Rule] = e
@@ -285,9 +302,12 @@ func (c *Compiler) buildReport(onlyFaulty bool) *Report {
 		for i, reason := range [...]error{s.configErr, s.invalidRoutesErr, s.newestVersionErr} {
 			if reason != nil {
 				r.Unapplied = append(r.Unapplied, UnappliedResource{
-					Resource: s.String(), Reason: reason.Error(), ServesLastGood: i == 2,
+					Resource:             s.String(),
+					Reason:               reason.Error(),
+					ServesLastGood:       i == 2,
 					ShouldReportToIstiod: s.shouldNACK,
-					TypeURL:              s.typeURL(), Name: s.resourceName,
+					TypeURL:              s.typeURL(),
+					Name:                 s.resourceName,
 				})
 			}
 		}
@@ -311,10 +331,16 @@ func (c *Compiler) UnsupportedFieldFindings() (out []UnsupportedFieldOccurrence)
 		for _, f := range mergeXDSFieldStats(s.xdsFieldStats).unsupportedFields {
 			out = append(out, UnsupportedFieldOccurrence{
 				UnsupportedField: UnsupportedField{
-					Path: f.Path, Class: f.SupportLevel, Reason: f.Reason, Count: f.count, Resource: s.String(),
+					Path:         f.Path,
+					Class:        f.SupportLevel,
+					Reason:       f.Reason,
+					Count:        f.count,
+					Resource:     s.String(),
 					ExampleValue: f.exampleValue,
 				},
-				TypeURL: s.typeURL(), Name: s.resourceName, FilterChainName: s.subresourceName,
+				TypeURL:         s.typeURL(),
+				Name:            s.resourceName,
+				FilterChainName: s.subresourceName,
 			})
 		}
 	})

@@ -116,8 +116,11 @@ func (l *tunnelingListener) compileSetFilterStateConfig(m *setstatev3.Config) er
 		}
 		share := v.GetSharedWithUpstream().Number()
 		l.filterStateEntries = append(l.filterStateEntries, filterStateEntry{
-			key: v.GetObjectKey(), value: f, skipIfEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0,
-			transitive: share == 2,
+			key:           v.GetObjectKey(),
+			value:         f,
+			skipIfEmpty:   v.GetSkipIfEmpty(),
+			shareUpstream: share != 0,
+			transitive:    share == 2,
 		})
 	}
 	return nil
@@ -216,7 +219,8 @@ func (co *compilation) resolveConnectTunnelCluster(l *tunnelingListener, visitin
 	cla := cs.inlineAssignment
 	if cs.edsName != "" {
 		e, ok := co.resources.Endpoints[cs.edsName]
-		if to.rawAssignment = e.Serialized; !ok {
+		to.rawAssignment = e.Serialized
+		if !ok {
 			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
 		}
 		var err error
@@ -239,8 +243,8 @@ func (co *compilation) resolveConnectTunnelCluster(l *tunnelingListener, visitin
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_EnvoyInternalAddress:
 		next := a.EnvoyInternalAddress.GetServerListenerName()
-		to.listener, to.internalEndpointMetadata = co.resolveTunnelingListener(next, visiting),
-			lb.GetMetadata()
+		to.listener = co.resolveTunnelingListener(next, visiting)
+		to.internalEndpointMetadata = lb.GetMetadata()
 	case *corev3.Address_SocketAddress:
 		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
 			return fmt.Errorf("cluster %q: %w", to.name, err)

@@ -41,8 +41,10 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 	packed := c.GetTypedExtensionProtocolOptions()[httpOptionsKey]
 	if packed == nil {
 		//nolint:staticcheck // Like Envoy, fall back to the deprecated fields.
-		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(),
-			c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
+		h1 := c.GetHttpProtocolOptions()
+		h2 := c.GetHttp2ProtocolOptions()
+		common := c.GetCommonHttpProtocolOptions()
+		maxReq := c.GetMaxRequestsPerConnection()
 		if h2 != nil {
 			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(h2)
 		}
@@ -89,8 +91,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
 	case *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig:
-		out.Protocol, out.HTTP2 = compiled.UseDownstream,
-			compileHTTP2Settings(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
+		out.Protocol = compiled.UseDownstream
+		out.HTTP2 = compileHTTP2Settings(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
 		out.Headers.Case = d.compileHeaderCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
 		return notes,

@@ -107,7 +107,8 @@ func mergeXDSFieldStats(ts []*fieldStats) *fieldStats {
 // the unsupported ones. It reuses the Any messages that d has already decoded.
 func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldStats {
 	w := xdsFieldWalker{
-		xdsFieldCounter: c, decoder: d,
+		xdsFieldCounter:   c,
+		decoder:           d,
 		unsupportedFields: map[*xdsfields.Rule]*unsupportedFieldOccurrences{},
 	}
 	for _, m := range ms {

@@ -49,8 +49,10 @@ func (l *Log) LogApplicationResponse(failure *Failure) {
 	r := failure.Record
 	l.Recent.Add(r)
 	kind := eventlog.Key{
-		Cause: "application " + strconv.Itoa(r.ResponseCode), Subject: cmp.Or(r.UpstreamCluster, r.FilterChain),
-		FilterChainName: r.FilterChain, Route: r.RouteName,
+		Cause:           "application " + strconv.Itoa(r.ResponseCode),
+		Subject:         cmp.Or(r.UpstreamCluster, r.FilterChain),
+		FilterChainName: r.FilterChain,
+		Route:           r.RouteName,
 	}
 	if example := l.eventLog.CountEvent(kind); example != nil {
 		failure.Cause = failures.EndpointError
@@ -66,8 +68,10 @@ func (l *Log) BackendResponseCountsByStatus() []FailureCount {
 	for _, seen := range l.eventLog.Summaries() {
 		if e, ok := seen.LatestSampleEvent.(backendResponseLogEvent); ok {
 			all = append(all, FailureCount{
-				LogEntry: *e.entry, FailureGroupID: strconv.Itoa(e.entry.Status), Count: seen.Count,
-				LastFailureAt: seen.LastEventAt,
+				LogEntry:       *e.entry,
+				FailureGroupID: strconv.Itoa(e.entry.Status),
+				Count:          seen.Count,
+				LastFailureAt:  seen.LastEventAt,
 			})
 		}
 	}

@@ -82,7 +82,8 @@ func (failure *Failure) diagnoseClosedPort(f *failures.Failure) {
 	if failure.Host == nil || failure.Cluster == nil {
 		return
 	}
-	if f.Seen = failure.Host.LastConnected(); !f.Seen.IsZero() {
+	f.Seen = failure.Host.LastConnected()
+	if !f.Seen.IsZero() {
 		f.Cause = failures.EndpointDown
 		return
 	}

@@ -70,9 +70,12 @@ type Failure struct {
 func (failure *Failure) DiagnoseFailure() *failures.Failure {
 	r := failure.Record
 	f := &failures.Failure{
-		Cause: failure.Cause, Session: r.Protocol == "", Limit: failure.ExpiredTimeout, Setting: failure.LimitSettingName,
-		Status: failure.LocalReplyStatus,
-		Said:   failures.Clean(failure.Detail),
+		Cause:   failure.Cause,
+		Session: r.Protocol == "",
+		Limit:   failure.ExpiredTimeout,
+		Setting: failure.LimitSettingName,
+		Status:  failure.LocalReplyStatus,
+		Said:    failures.Clean(failure.Detail),
 	}
 	if m, ok := errors.AsType[*message.MalformedError](failure.Err); ok {
 		// The surrounding sentence already calls the message invalid.
@@ -106,7 +109,9 @@ func (failure *Failure) DiagnoseFailure() *failures.Failure {
 		if to := parseClusterName(r.UpstreamCluster); to.host == "" {
 			f.Service = failures.Service{}
 		} else if to.subset == "zero-weight" {
-			f.Cause, f.Service, f.Subset = failures.ConfiguredAnswer, failures.Service{}, ""
+			f.Cause = failures.ConfiguredAnswer
+			f.Service = failures.Service{}
+			f.Subset = ""
 		}
 	case failures.CircuitBreaker:
 		f.Most = failure.circuitBreakerLimit()
@@ -139,7 +144,8 @@ func (failure *Failure) DiagnoseFailure() *failures.Failure {
 // and lists its ports in f, since the client may have used the wrong port.
 func (failure *Failure) diagnoseNoService(f *failures.Failure) {
 	f.Service = failures.Service{Port: failure.TunnelDst.Port()}
-	if f.Said = failure.TunnelDst.String(); !failure.TunnelDst.IsValid() {
+	f.Said = failure.TunnelDst.String()
+	if !failure.TunnelDst.IsValid() {
 		f.Said = ""
 	}
 	if failure.Listener == nil || failure.Listener.Addresses == nil || !failure.TunnelDst.IsValid() {
@@ -168,10 +174,13 @@ func (failure *Failure) setAffectedService(f *failures.Failure) {
 	if name.host == "" || useRequested {
 		name = requested
 	}
-	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host,
-		cmp.Or(name.port, failure.Record.DownstreamLocal.Port())
+	f.Subset = name.subset
+	f.Service.Host = name.host
+	f.Service.Port = cmp.Or(name.port, failure.Record.DownstreamLocal.Port())
 	if s := failure.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
-		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
+		f.Service.Host = s.Host
+		f.Service.Name = s.Name
+		f.Service.Namespace = s.Namespace
 	}
 	setService(&f.Service)
 }
@@ -222,7 +231,9 @@ func (failure *Failure) setFailureEndpoint(f *failures.Failure) {
 	f.Endpoint.Address = r.UpstreamAddress
 	// Otherwise p names a ServiceEntry.
 	if p := r.Destination; p != nil && p.Name != "" && f.Service.Kind == "Service" {
-		f.Endpoint.Kind, f.Endpoint.Name, f.Endpoint.Namespace = "Pod", p.Name, p.Namespace
+		f.Endpoint.Kind = "Pod"
+		f.Endpoint.Name = p.Name
+		f.Endpoint.Namespace = p.Namespace
 	} else if !r.UpstreamAddress.IsValid() {
 		f.Endpoint.Name = r.UpstreamHost
 	}

@@ -70,9 +70,11 @@ func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 		reason++
 	}
 	k := eventlog.Key{
-		Cause: f.Cause.String(), Subject: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		Cause:           f.Cause.String(),
+		Subject:         cmp.Or(r.UpstreamCluster, r.FilterChain),
 		FilterChainName: r.FilterChain,
-		Route:           r.RouteName, ReasonHash: reason,
+		Route:           r.RouteName,
+		ReasonHash:      reason,
 	}
 	if example := l.eventLog.CountEvent(k); example != nil {
 		example.Enqueue(newLogEntry(r, f))
@@ -106,8 +108,10 @@ func groupsOf[E eventlog.LoggableEvent](l *Log, entryOf func(E) *LogEntry) []Fai
 	for _, seen := range l.eventLog.Summaries() {
 		if e, ok := seen.LatestSampleEvent.(E); ok {
 			all = append(all, FailureCount{
-				LogEntry: *entryOf(e), FailureGroupID: strconv.FormatUint(seen.Key.ReasonHash, 36),
-				Count: seen.Count, LastFailureAt: seen.LastEventAt,
+				LogEntry:       *entryOf(e),
+				FailureGroupID: strconv.FormatUint(seen.Key.ReasonHash, 36),
+				Count:          seen.Count,
+				LastFailureAt:  seen.LastEventAt,
 			})
 		}
 	}
@@ -141,11 +145,17 @@ type LogEntry struct {
 
 func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
 	l := &LogEntry{
-		Cause: f.Cause, Reason: f.Reason(), TroubleshootingHint: f.Hint(), Host: failures.Clean(r.Authority),
-		ClientIdentity: failures.Clean(r.PeerPrincipal),
-		Status:         r.ResponseCode, ResponseFlags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName,
-		Cluster:   r.UpstreamCluster,
-		RequestID: failures.Clean(r.RequestID),
+		Cause:               f.Cause,
+		Reason:              f.Reason(),
+		TroubleshootingHint: f.Hint(),
+		Host:                failures.Clean(r.Authority),
+		ClientIdentity:      failures.Clean(r.PeerPrincipal),
+		Status:              r.ResponseCode,
+		ResponseFlags:       r.Flags.Words(),
+		Service:             f.Service.Host,
+		Route:               r.RouteName,
+		Cluster:             r.UpstreamCluster,
+		RequestID:           failures.Clean(r.RequestID),
 	}
 	if called := parseClusterName(r.FilterChain).host; called != "" && called != l.Service {
 		l.Service, l.Backend = called, l.Service

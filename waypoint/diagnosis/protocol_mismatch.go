@@ -31,13 +31,17 @@ func (failure *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
 	case failure.Cause == failures.WrongProtocol:
 		f.Protocol, f.Speaks = expected, failure.Detail
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
-		f.Cause, f.Protocol, f.Speaks = failures.WrongProtocol, expected, "TLS"
+		f.Cause = failures.WrongProtocol
+		f.Protocol = expected
+		f.Speaks = "TLS"
 	case m != nil && strings.HasSuffix(m.Details, ".too_many_headers"):
 		f.Setting = "max_headers_count"
 	case m != nil && strings.HasSuffix(m.Details, ".headers_too_large"):
 		f.Setting = "max_response_headers_kb"
 	case errors.Is(failure.Err, h2.ErrNotHTTP2):
-		f.Cause, f.Protocol, f.Said = failures.WrongProtocol, expected, ""
+		f.Cause = failures.WrongProtocol
+		f.Protocol = expected
+		f.Said = ""
 	case failure.Host != nil && !HasClusterResponded(failure.Host.Cluster()):
 		f.Protocol = expected
 	}

@@ -104,7 +104,9 @@ func New(log *slog.Logger) *Log {
 		log = slog.New(slog.DiscardHandler)
 	}
 	return &Log{
-		log: log, wakeWriter: make(chan struct{}, 1), counters: map[Key]*Counter{},
+		log:                      log,
+		wakeWriter:               make(chan struct{}, 1),
+		counters:                 map[Key]*Counter{},
 		lastLogged:               map[Key]*time.Time{},
 		reasons:                  map[Key]int{},
 		limiterForRepeatedEvents: tokenBucket{capacity: repeatedEventLineBurst},
@@ -265,7 +267,11 @@ func (l *Log) dequeueLogLine(now time.Time) (c *Counter, times int, event Loggab
 	c = l.pending[i]
 	l.pending = slices.Delete(l.pending, i, i+1)
 	times, event = c.countSinceLastLine, c.nextEventToLog
-	c.nextEventToLog, c.countSinceLastLine, c.sampled, c.lastLoggedAt, *c.lastLogged = nil, 0, false, now, now
+	c.nextEventToLog = nil
+	c.countSinceLastLine = 0
+	c.sampled = false
+	c.lastLoggedAt = now
+	*c.lastLogged = now
 	return c, times, event, 0
 }
 

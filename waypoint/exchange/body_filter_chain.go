@@ -111,7 +111,8 @@ func (c *bodyFilterChain) markComplete(trailers *header.Fields) {
 // after those bytes were read.
 func (c *bodyFilterChain) applyNewFilters() error {
 	from := c.filtersApplied
-	if c.filtersApplied = len(c.filters); from == c.filtersApplied || len(c.buffered) == 0 && !c.complete {
+	c.filtersApplied = len(c.filters)
+	if from == c.filtersApplied || len(c.buffered) == 0 && !c.complete {
 		return nil
 	}
 	var trailers *header.Fields
@@ -121,7 +122,8 @@ func (c *bodyFilterChain) applyNewFilters() error {
 	var out []byte // nil until a filter changes a chunk
 	for done, all := 0, false; !all; {
 		chunk, now := c.buffered[done:min(len(c.buffered), done+maxFilterChunkBytes)], (*header.Fields)(nil)
-		if all = done+len(chunk) == len(c.buffered); all {
+		all = done+len(chunk) == len(c.buffered)
+		if all {
 			now = trailers
 		}
 		changed, err := c.runFilters(from, chunk, now)

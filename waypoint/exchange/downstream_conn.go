@@ -84,9 +84,12 @@ func (proxy *Proxy) ServeConn(c *DownstreamConn) error {
 		p.SetIdleTimeout(chain.HTTP.IdleTimeout + chain.HTTP.DrainTimeout)
 	}
 	o := h1.Options{
-		Prefix: c.Prefix, AcceptHTTP10: chain.HTTP.AcceptHTTP10,
-		MaxHeaderBytes: chain.HTTP.MaxRequestHeaderBytes,
-		MaxHeaderCount: chain.HTTP.MaxRequestHeaders, HeaderCase: chain.HTTP.HeaderCase, Budget: proxy.MemoryBudget,
+		Prefix:            c.Prefix,
+		AcceptHTTP10:      chain.HTTP.AcceptHTTP10,
+		MaxHeaderBytes:    chain.HTTP.MaxRequestHeaderBytes,
+		MaxHeaderCount:    chain.HTTP.MaxRequestHeaders,
+		HeaderCase:        chain.HTTP.HeaderCase,
+		Budget:            proxy.MemoryBudget,
 		RejectAbsoluteURL: chain.HTTP.RejectAbsoluteURL,
 	}
 	if ignored := chain.HTTP.IgnoredUpgrades; ignored != nil {
@@ -102,7 +105,9 @@ func (proxy *Proxy) ServeConn(c *DownstreamConn) error {
 // connection's request count so far and its expiry time.
 func (proxy *Proxy) serveHTTP1(c *DownstreamConn, o h1.Options, used connUsage) error {
 	l := http1LoopPool.Get().(*http1Loop)
-	l.proxy, l.conn, l.connUsage = proxy, c, used
+	l.proxy = proxy
+	l.conn = c
+	l.connUsage = used
 	l.codec.Reset(c.Conn, o)
 	l.suspender, _ = c.Conn.(suspender)
 	return l.run()
@@ -183,7 +188,10 @@ func (l *http1Loop) Suspend() (resume func()) {
 	if l.codec.HasPartialHeaders() {
 		return func() { _ = l.run() }
 	}
-	env, c, o, used := l.proxy, l.conn, l.codec.Options(), l.connUsage
+	env := l.proxy
+	c := l.conn
+	o := l.codec.Options()
+	used := l.connUsage
 	c.Conn.OnReset(nil)
 	return func() { _ = env.serveHTTP1(c, o, used) }
 }

@@ -42,7 +42,9 @@ func (e *exchange) recordReplyFailure(r *filter.Reply) {
 	code, _ := r.GRPCStatus.Code()
 	if r.Status >= http.StatusBadRequest || code > 0 {
 		t := e.ensureOptional()
-		t.cause, t.status, t.reason = r.Cause, r.Status, r.Reason
+		t.cause = r.Cause
+		t.status = r.Status
+		t.reason = r.Reason
 	}
 }
 
@@ -70,12 +72,20 @@ func (e *exchange) diagnoseFailure() {
 		}
 	}
 	failure := diagnosis.Failure{
-		Cause: t.cause, Record: r, LocalReplyStatus: t.status, Detail: t.reason, Err: t.err,
-		Request: &e.fwd.req,
-		Routes:  e.hcm.Routes, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: t.host,
-		AwaitingRequestBody: e.isAwaitingRequestBody(), ReusedConnection: t.reusedConnection,
-		IsRedirectLoop:    t.isRedirectLoop,
-		FirstAttemptStart: t.firstAttemptStart,
+		Cause:               t.cause,
+		Record:              r,
+		LocalReplyStatus:    t.status,
+		Detail:              t.reason,
+		Err:                 t.err,
+		Request:             &e.fwd.req,
+		Routes:              e.hcm.Routes,
+		Route:               e.fwd.route,
+		Cluster:             e.fwd.cluster,
+		Host:                t.host,
+		AwaitingRequestBody: e.isAwaitingRequestBody(),
+		ReusedConnection:    t.reusedConnection,
+		IsRedirectLoop:      t.isRedirectLoop,
+		FirstAttemptStart:   t.firstAttemptStart,
 	}
 	if t.cause == failures.NoService {
 		failure.TunnelDst, _ = netip.ParseAddrPort(e.fwd.req.Authority)
@@ -125,10 +135,15 @@ func (e *exchange) isAwaitingRequestBody() bool {
 // checkRedirectLoop records a failure if the redirect with the given status
 // leads to an endless series of redirects.
 func (e *exchange) checkRedirectLoop(status int) {
-	if e.hcm.Routes.RedirectsForever(&route.Request{Head: &e.fwd.req, Metadata: e.x.Metadata.Get,
-		HasClientCert: e.x.Conn.TLS}) {
+	if e.hcm.Routes.RedirectsForever(&route.Request{
+		Head:          &e.fwd.req,
+		Metadata:      e.x.Metadata.Get,
+		HasClientCert: e.x.Conn.TLS,
+	}) {
 		t := e.ensureOptional()
-		t.cause, t.status, t.isRedirectLoop = failures.ConfiguredAnswer, status, true
+		t.cause = failures.ConfiguredAnswer
+		t.status = status
+		t.isRedirectLoop = true
 	}
 }
 
@@ -147,7 +162,8 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	}
 	switch er {
 	case endReasonRouteTimeout:
-		if limit = e.fwd.deadlines.routeLimit; forward.Timeout != limit {
+		limit = e.fwd.deadlines.routeLimit
+		if forward.Timeout != limit {
 			setting = "grpc-timeout"
 		}
 	case endReasonPerTryTimeout:
@@ -155,11 +171,13 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	case endReasonPerTryIdleTimeout:
 		limit = e.fwd.retry.policy.PerTryIdleTimeout
 	case endReasonStreamIdleTimeout:
-		if limit = e.hcm.StreamIdleTimeout; forward.IdleTimeout > 0 {
+		limit = e.hcm.StreamIdleTimeout
+		if forward.IdleTimeout > 0 {
 			limit, setting = forward.IdleTimeout, "idle_timeout"
 		}
 	case endReasonMaxStreamDuration:
-		if limit = e.hcm.MaxStreamDuration; forward.MaxStreamDuration > 0 {
+		limit = e.hcm.MaxStreamDuration
+		if forward.MaxStreamDuration > 0 {
 			limit = forward.MaxStreamDuration
 		}
 	case endReasonUpstreamMaxDuration:

@@ -30,7 +30,11 @@ func (e *exchange) Route() (any, string) {
 	return r, e.clusterName(r)
 }
 
-func (e *exchange) ClearRoute() { e.fwd.route, e.routed, e.weightedCluster = nil, false, nil }
+func (e *exchange) ClearRoute() {
+	e.fwd.route = nil
+	e.routed = false
+	e.weightedCluster = nil
+}
 
 func (e *exchange) OnAbort(f func()) bool { return e.fwd.deadlines.onAbort(f) }
 
@@ -114,8 +118,9 @@ func (e *exchange) ensureResponseFilters() *bodyFilterChain {
 	}
 	// A local reply's body is complete.
 	if e.optional != nil && e.optional.replyBody != "" {
-		e.responseFilters.buffered, e.responseFilters.complete = append(e.responseFilters.buffered,
-			e.optional.replyBody...), true
+		e.responseFilters.buffered = append(e.responseFilters.buffered,
+			e.optional.replyBody...)
+		e.responseFilters.complete = true
 		e.optional.replyBody = ""
 	}
 	return e.responseFilters

@@ -248,7 +248,9 @@ func (e *exchange) SetBodySource(s filter.BodySource) {
 func (e *exchange) SetBody(b []byte) {
 	if e.x.Response == nil {
 		if e.noRequestBody {
-			e.noRequestBody, e.fwd.body.none, e.fwd.body.complete = false, false, true
+			e.noRequestBody = false
+			e.fwd.body.none = false
+			e.fwd.body.complete = true
 		}
 		e.fwd.body.recordReadError(e.fwd.body.replaceBody(b, e.budget()))
 		return

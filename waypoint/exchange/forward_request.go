@@ -100,7 +100,8 @@ func (e *exchange) recordDestination(r *route.Route) {
 	}
 	name := e.clusterName(r)
 	e.fwd.rec.UpstreamCluster = name
-	if e.fwd.cluster = e.fwd.proxy.Clusters.Get(name); e.fwd.cluster == nil {
+	e.fwd.cluster = e.fwd.proxy.Clusters.Get(name)
+	if e.fwd.cluster == nil {
 		return
 	}
 	e.fwd.rec.UpstreamClusterAlt = e.fwd.cluster.Config().AltStatName
@@ -153,7 +154,8 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	var handler TunnelHandler
 	noDestination := endReasonNoService.localReply()
 	if to := e.fwd.cluster.Config().InternalListener; to != nil {
-		if handler = e.fwd.proxy.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to); to.ConfigErr != nil {
+		handler = e.fwd.proxy.NewTunnelHandler(&e.x, e.saveTunnelAuthzState(), to)
+		if to.ConfigErr != nil {
 			noDestination.Cause, noDestination.Reason = failures.RefusedConfig, to.ConfigErr.Error()
 		}
 	}
@@ -164,8 +166,9 @@ func (e *exchange) terminateConnect(r *route.Route) TunnelHandler {
 	e.fwd.resp.Reset()
 	e.fwd.resp.Status = http.StatusOK
 	e.fwd.rec.ResponseCodeDetails = "via_upstream"
-	e.fwd.rec.Attempts, e.fwd.rec.UpstreamHost, e.fwd.rec.Link = 1,
-		internalHostPrefix+e.fwd.cluster.Config().InternalListener.Name+"/", internalConn
+	e.fwd.rec.Attempts = 1
+	e.fwd.rec.UpstreamHost = internalHostPrefix + e.fwd.cluster.Config().InternalListener.Name + "/"
+	e.fwd.rec.Link = internalConn
 	// Send only :status and the headers that filters add, as Envoy does.
 	// ztunnel fails if the response has content-length.
 	if !e.runResponseFilters(&e.fwd.resp, true) {
@@ -332,7 +335,9 @@ func (e *exchange) runAttempt(pick *cluster.PickContext) *failure {
 		// The client has received a 1xx response from this attempt and may act
 		// on it, for example by sending its body. As in Envoy, that rules out
 		// retries.
-		e.fwd.retry.retryOn, e.fwd.retry.maxRetries, e.fwd.retry.noTransparentRetry = 0, 0, true
+		e.fwd.retry.retryOn = 0
+		e.fwd.retry.maxRetries = 0
+		e.fwd.retry.noTransparentRetry = true
 	}
 	if f != nil {
 		return f
@@ -378,8 +383,8 @@ func (e *exchange) rejectEnvoyHeader() bool {
 			continue
 		}
 		r := endReasonStrictHeaderCheck.explainedReply("a filter set header " + name + " to an invalid value")
-		r.Body, r.Details = fmt.Sprintf("invalid header '%s' with value '%s'", name, v),
-			r.Details+"{"+name+"}"
+		r.Body = fmt.Sprintf("invalid header '%s' with value '%s'", name, v)
+		r.Details = r.Details + "{" + name + "}"
 		e.sendLocalReply(r)
 		return true
 	}

@@ -227,7 +227,9 @@ func (e *exchange) filterResponseChunk(p []byte) ([]byte, error) {
 		e.fwd.rec.Timing.UpstreamFirstBody = telemetry.At(e.fwd.deadlines.elapsed())
 		if e.fwd.resp.Status == http.StatusBadRequest && diagnosis.IsTLSRequiredResponse(p) {
 			t := e.ensureOptional()
-			t.cause, t.status, t.reason = failures.WrongProtocol, e.fwd.resp.Status, "TLS"
+			t.cause = failures.WrongProtocol
+			t.status = e.fwd.resp.Status
+			t.reason = "TLS"
 		}
 	}
 	e.fwd.rec.UpstreamWireBytesReceived += uint64(len(p))

@@ -59,8 +59,9 @@ func (u headerUnderscoreFilter) apply(f *header.Fields) bool {
 func (u headerUnderscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{
-			Status: http.StatusBadRequest, Details: "unexpected_underscore",
-			Body: http.StatusText(http.StatusBadRequest),
+			Status:  http.StatusBadRequest,
+			Details: "unexpected_underscore",
+			Body:    http.StatusText(http.StatusBadRequest),
 		}
 	}
 	return p, nil

@@ -131,8 +131,11 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 		e.recheck.checkedChain = chain
 		e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.snapshots,
 			recheck.FixedAttributes{
-				DownstreamConn: e.x.Conn, Remote: e.fwd.rec.DownstreamRemote, DirectRemote: e.fwd.rec.DownstreamDirectRemote,
-				UntrustedClientAddr: e.x.UntrustedClientAddr, IgnorePathParameters: e.x.IgnorePathParameters,
+				DownstreamConn:       e.x.Conn,
+				Remote:               e.fwd.rec.DownstreamRemote,
+				DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
+				UntrustedClientAddr:  e.x.UntrustedClientAddr,
+				IgnorePathParameters: e.x.IgnorePathParameters,
 			})
 	}
 	return e.recheck.result
@@ -192,9 +195,11 @@ type TunnelAuthzState struct {
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
-		ChainResolverForCONNECT: e.recheck.chains, HBONEConn: e.x.Conn, NetworkFilters: e.chain.NetworkPlan,
-		httpFiltersAtAdmission: e.hcm.RecheckPlan,
-		savedCONNECTAttributes: e.fwd.proxy.savedCONNECTRequests.Intern(e.x.Conn.ID, &e.recheck.snapshots),
+		ChainResolverForCONNECT: e.recheck.chains,
+		HBONEConn:               e.x.Conn,
+		NetworkFilters:          e.chain.NetworkPlan,
+		httpFiltersAtAdmission:  e.hcm.RecheckPlan,
+		savedCONNECTAttributes:  e.fwd.proxy.savedCONNECTRequests.Intern(e.x.Conn.ID, &e.recheck.snapshots),
 	}
 	if a.HBONEConn == &e.connCopy {
 		a.HBONEConn = e.recheck.sharedConn

@@ -157,7 +157,8 @@ func (b *requestBody) processChunk(p []byte, err error) (_ []byte, failed error)
 		return nil, failed
 	}
 	for _, c := range b.mirrors {
-		if c.enqueue(p); b.complete {
+		c.enqueue(p)
+		if b.complete {
 			c.markComplete(b.trailer)
 		}
 	}

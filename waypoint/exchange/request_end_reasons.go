@@ -198,8 +198,11 @@ func (er *endReason) localReply() filter.Reply {
 		return er.resetReply("", false)
 	}
 	a := filter.Reply{
-		Status: er.localReplyStatus, ResponseFlag: er.responseFlag, Details: er.responseCodeDetails,
-		Body: er.replyBody, Cause: er.cause,
+		Status:       er.localReplyStatus,
+		ResponseFlag: er.responseFlag,
+		Details:      er.responseCodeDetails,
+		Body:         er.replyBody,
+		Cause:        er.cause,
 	}
 	if !er.hasFlag(reasonIsTimeout) {
 		a.Reason = er.explanationForLog
@@ -228,9 +231,11 @@ func (er *endReason) resetReply(transport string, retried bool) filter.Reply {
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: er.localReplyStatus, ResponseFlag: er.responseFlag, Cause: er.cause,
-		Details: resetDetails("before", details),
-		Body:    "upstream connect error or disconnect/reset before headers. " + reported + er.replyBody,
+		Status:       er.localReplyStatus,
+		ResponseFlag: er.responseFlag,
+		Cause:        er.cause,
+		Details:      resetDetails("before", details),
+		Body:         "upstream connect error or disconnect/reset before headers. " + reported + er.replyBody,
 	}
 }
 
@@ -251,9 +256,14 @@ func resetDetails(when, reason string) string {
 // and returns its local reply. m is the codec's error.
 func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	e.fwd.proxy.Stats.Malformed.Add(1)
-	r := filter.Reply{Status: m.Status, Body: http.StatusText(m.Status), Details: m.Details,
+	r := filter.Reply{
+		Status:       m.Status,
+		Body:         http.StatusText(m.Status),
+		Details:      m.Details,
 		ResponseFlag: telemetry.FlagDownstreamProtocolError,
-		Cause:        failures.BadRequest, Reason: m.Reason}
+		Cause:        failures.BadRequest,
+		Reason:       m.Reason,
+	}
 	if m.Status == http.StatusNotFound {
 		r.Body = ""
 	}
@@ -412,7 +422,9 @@ func (e *exchange) replyWithFailure(f *failure) {
 		return
 	}
 	t := e.ensureOptional()
-	t.host, t.err, t.exceededPoolLimitName = f.host, f.err, f.breaker
+	t.host = f.host
+	t.err = f.err
+	t.exceededPoolLimitName = f.breaker
 	// Two in a row are not a race.
 	t.reusedConnection = f.staleConn && !e.fwd.retry.noTransparentRetry
 	var r filter.Reply
@@ -476,8 +488,10 @@ func (e *exchange) recordBodyFilterError(err error) {
 		r = endReasonOverloaded.localReply()
 	} else if reported, ok := errors.AsType[*filter.Reply](err); ok {
 		r = filter.Reply{
-			ResponseFlag: reported.ResponseFlag, Details: cmp.Or(reported.Details,
-				r.Details), Cause: cmp.Or(reported.Cause, r.Cause),
+			ResponseFlag: reported.ResponseFlag,
+			Details: cmp.Or(reported.Details,
+				r.Details),
+			Cause:  cmp.Or(reported.Cause, r.Cause),
 			Reason: reported.Reason,
 		}
 	}

@@ -131,11 +131,16 @@ func (proxy *Proxy) serveRequest(
 	down message.Stream, conn *filter.Conn, shared bool, chain *compiled.Chain, chains ChainResolver,
 ) {
 	e := proxy.pool.get()
-	if e.x.Conn = conn; shared {
+	e.x.Conn = conn
+	if shared {
 		e.connCopy, e.recheck.sharedConn = *conn, conn
 		e.x.Conn = &e.connCopy
 	}
-	e.fwd.proxy, e.downstream, e.chain, e.hcm, e.recheck.chains = proxy, down, chain, chain.HTTP, chains
+	e.fwd.proxy = proxy
+	e.downstream = down
+	e.chain = chain
+	e.hcm = chain.HTTP
+	e.recheck.chains = chains
 	handler := e.run()
 	// A tunnel may stay open for hours, and must not hold on to its exchange.
 	e.release()
@@ -183,7 +188,9 @@ func (e *exchange) initRequest(end bool) {
 	if e.hcm.Routes != nil {
 		e.x.IgnorePathParameters = e.hcm.Routes.IgnorePathParameters
 	}
-	e.x.Request, e.x.Response, e.x.Record = &e.fwd.req, nil, &e.fwd.rec
+	e.x.Request = &e.fwd.req
+	e.x.Response = nil
+	e.x.Record = &e.fwd.rec
 	e.fwd.body.none = end
 }
 
@@ -215,7 +222,8 @@ func (e *exchange) runRequestFilters() bool {
 	if !e.fwd.body.none {
 		// A body filter failed, either now or when a later filter read or
 		// replaced the body.
-		if e.fwd.body.recordReadError(e.fwd.body.applyNewFilters()); e.fwd.body.errorReply.Load() != nil {
+		e.fwd.body.recordReadError(e.fwd.body.applyNewFilters())
+		if e.fwd.body.errorReply.Load() != nil {
 			e.abandonRequest()
 			return false
 		}
@@ -264,7 +272,8 @@ func (e *exchange) runResponseFilters(head *message.Head, end bool) bool {
 	}
 	for i := e.filtersRun - 1; i >= 0; i-- {
 		if r := e.hcm.Filters[i].Responder; r != nil {
-			if r.Response(&e.x); e.x.HasReply() {
+			r.Response(&e.x)
+			if e.x.HasReply() {
 				return false
 			}
 		}
@@ -281,7 +290,8 @@ func (e *exchange) runLocalReplyObservers() bool {
 	}
 	for i := len(e.hcm.Filters) - 1; i >= e.filtersRun; i-- {
 		if b, ok := e.hcm.Filters[i].HTTPFilter.(filter.LocalReplyObserver); ok {
-			if b.OnLocalReply(&e.x); e.x.HasReply() {
+			b.OnLocalReply(&e.x)
+			if e.x.HasReply() {
 				return false
 			}
 		}
@@ -323,7 +333,10 @@ func (s *recheckState) reset() {
 		s.responseStarted.Store(false)
 	}
 	s.drainTimer.Stop()
-	s.chains, s.checkedChain, s.result, s.denial = nil, nil, recheck.Decision{}, nil
+	s.chains = nil
+	s.checkedChain = nil
+	s.result = recheck.Decision{}
+	s.denial = nil
 }
 
 // An pool reuses exchanges across requests. It holds a weak pointer to every

@@ -308,7 +308,9 @@ func (e *exchange) resolveClientAddress() bool {
 	if e.fwd.req.Method == http.MethodConnect {
 		return true
 	}
-	r, fields, hops := &e.fwd.rec, &e.fwd.req.Fields, int(e.hcm.XFFTrustedHops)
+	r := &e.fwd.rec
+	fields := &e.fwd.req.Fields
+	hops := int(e.hcm.XFFTrustedHops)
 	trusted := e.fwd.proxy.TrustedGateways.Matches(r.PeerPrincipal)
 	if !trusted {
 		fields.Del(header.XEnvoyExternalAddress)

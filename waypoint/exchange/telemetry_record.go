@@ -124,7 +124,10 @@ func (e *exchange) emitTelemetry() {
 	if r.UpstreamWireBytesSent > 0 {
 		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.fwd.body.sizeDelta)
 	}
-	r.Method, r.Scheme, r.Authority, r.Path = e.fwd.req.Method, e.fwd.req.Scheme, e.fwd.req.Authority, e.fwd.req.Path
+	r.Method = e.fwd.req.Method
+	r.Scheme = e.fwd.req.Scheme
+	r.Authority = e.fwd.req.Authority
+	r.Path = e.fwd.req.Path
 	r.WireBytesReceived += r.BytesReceived
 	r.WireBytesSent += r.BytesSent
 	if e.hasFailed() {
@@ -377,8 +380,11 @@ func (c *traceCarrier) Set(h tracing.Header, value string) {
 func (c *traceCarrier) Del(h tracing.Header) { c.Fields.Del(tracingHeaderIDs[h]) }
 
 var tracingHeaderIDs = [...]header.ID{
-	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID,
+	tracing.B3:             header.B3,
+	tracing.B3TraceID:      header.XB3TraceID,
+	tracing.B3SpanID:       header.XB3SpanID,
 	tracing.B3ParentSpanID: header.XB3ParentSpanID,
-	tracing.B3Sampled:      header.XB3Sampled, tracing.Traceparent: header.Traceparent,
-	tracing.Tracestate: header.Tracestate,
+	tracing.B3Sampled:      header.XB3Sampled,
+	tracing.Traceparent:    header.Traceparent,
+	tracing.Tracestate:     header.Tracestate,
 }

@@ -157,8 +157,10 @@ func (fo *forwarder) dial(host *cluster.Host, version message.Version) (cluster.
 // error to outlier detection if host is at fault.
 func (fo *forwarder) classifyDialError(host *cluster.Host, err error) *failure {
 	f := &failure{
-		endReason: endReasonConnectFailure, transportReason: cluster.TransportFailureReason(err),
-		host: host, err: err,
+		endReason:       endReasonConnectFailure,
+		transportReason: cluster.TransportFailureReason(err),
+		host:            host,
+		err:             err,
 	}
 	if ce, ok := errors.AsType[*cluster.ConnectError](err); ok && ce.TimedOut {
 		f.endReason = endReasonConnectTimeout

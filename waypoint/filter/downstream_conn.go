@@ -151,8 +151,12 @@ func RunPendingChecks(c interface {
 // does not set r.FilterChain.
 func (c *Conn) FillRecord(r *telemetry.Record) {
 	r.DownstreamRemote, r.DownstreamLocal = c.RemoteAddr, c.LocalAddr
-	r.ConnectionID, r.RequestedServerName, r.Listener = c.ID, c.ServerName, c.ListenerName
-	r.Source, r.TLS, r.FilterState = c.ClientWorkload, c.Handshake, &c.FilterState
+	r.ConnectionID = c.ID
+	r.RequestedServerName = c.ServerName
+	r.Listener = c.ListenerName
+	r.Source = c.ClientWorkload
+	r.TLS = c.Handshake
+	r.FilterState = &c.FilterState
 	if c.TLS {
 		r.PeerPrincipal, r.LocalPrincipal = c.PeerURISAN, c.LocalURISAN
 		return

@@ -104,7 +104,10 @@ func (x *Exchange) Reset() {
 	x.ClearFilterPrivateData()
 	x.Metadata.Reset()
 	x.State.Reset()
-	x.Conn, x.Response, x.UntrustedClientAddr, x.IgnorePathParameters = nil, nil, netip.Addr{}, false
+	x.Conn = nil
+	x.Response = nil
+	x.UntrustedClientAddr = netip.Addr{}
+	x.IgnorePathParameters = false
 }
 
 // SetPrivateData stores a filter's private value until the request ends. owner

@@ -35,7 +35,9 @@ func putBuffer(b *connBuffer) {
 	if b == nil || cap(b.data) > maxPooledBufferSize {
 		return
 	}
-	b.data, b.readPos, b.headerLines = b.data[:0], 0, b.headerLines[:0]
+	b.data = b.data[:0]
+	b.readPos = 0
+	b.headerLines = b.headerLines[:0]
 	bufferPool.Put(b)
 }
 

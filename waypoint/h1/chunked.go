@@ -50,14 +50,16 @@ func (d *chunkDecoder) nextChunkData(b []byte, maxData int) (data, rest []byte, 
 
 // consume records that n bytes of chunk data have been read.
 func (d *chunkDecoder) consume(n int) {
-	if d.remaining -= int64(n); d.remaining == 0 {
+	d.remaining -= int64(n)
+	if d.remaining == 0 {
 		d.state = chunkAtDataCR
 	}
 }
 
 func (d *chunkDecoder) decodeFramingByte(c byte) error {
 	if d.state <= chunkInExtension {
-		if d.sizeLineLen++; d.sizeLineLen > maxChunkLineBytes {
+		d.sizeLineLen++
+		if d.sizeLineLen > maxChunkLineBytes {
 			return badRequest("a chunk-size line is too long")
 		}
 	}
@@ -97,7 +99,10 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 		if c != '\n' {
 			return badRequest("chunk data is not followed by CRLF")
 		}
-		d.state, d.remaining, d.sizeDigitCount, d.sizeLineLen = chunkAtSize, 0, 0, 0
+		d.state = chunkAtSize
+		d.remaining = 0
+		d.sizeDigitCount = 0
+		d.sizeLineLen = 0
 	}
 	return nil
 }
@@ -129,7 +134,8 @@ func (d *chunkDecoder) finishSizeLine(c byte) error {
 		return nil
 	}
 	d.state = chunkInData
-	if d.overheadBytes += int64(d.sizeLineLen) - 16 - 2*d.remaining; d.overheadBytes < 0 {
+	d.overheadBytes += int64(d.sizeLineLen) - 16 - 2*d.remaining
+	if d.overheadBytes < 0 {
 		d.overheadBytes = 0
 	}
 	if d.overheadBytes > maxChunkOverhead {

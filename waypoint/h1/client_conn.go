@@ -126,7 +126,9 @@ func (c *ClientConn) WriteHead(h *message.Head, end bool) error {
 	case (end || switchesProtocol) && n > 0:
 		return w.discardHeaders(errBodyTooShort)
 	case switchesProtocol:
-		w.bodyKind, end, n = noBody, true, -1
+		w.bodyKind = noBody
+		end = true
+		n = -1
 		if c.request.upgradeProtocol != "" {
 			hw.addField("connection", "upgrade")
 			hw.addField("upgrade", c.request.upgradeProtocol)

@@ -56,7 +56,8 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 			return lines,
 				newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in a header value")
 		}
-		if size += n + valueEnd - value; size > l.MaxHeaderBytes {
+		size += n + valueEnd - value
+		if size > l.MaxHeaderBytes {
 			return lines, message.HeadersTooLarge("http1", l.MaxHeaderBytes)
 		}
 		lines = append(lines, headerLine{pos, pos + n, value, valueEnd})
@@ -113,7 +114,8 @@ func (c *connectionOptions) applyConnectionHeader(value string, f *header.Fields
 		if name == "" {
 			continue
 		}
-		if nominated++; nominated >= maxConnectionOptions && !c.isResponse {
+		nominated++
+		if nominated >= maxConnectionOptions && !c.isResponse {
 			return newMalformedError(http.StatusBadRequest, detailConnectionHeaderRejected,
 				"Connection header lists too many headers")
 		}

@@ -159,8 +159,11 @@ func (r *messageReader) skip(n int) {
 // beginBody prepares r to read a body with the framing fr. It reports whether
 // the body is empty.
 func (r *messageReader) beginBody(fr *framing) (end bool) {
-	r.bodyKind, r.remainingBodyBytes, r.decoder, r.trailerEndSearchOffset, r.err = fr.bodyKind, fr.contentLength,
-		chunkDecoder{isResponse: fr.isResponse}, 0, nil
+	r.bodyKind = fr.bodyKind
+	r.remainingBodyBytes = fr.contentLength
+	r.decoder = chunkDecoder{isResponse: fr.isResponse}
+	r.trailerEndSearchOffset = 0
+	r.err = nil
 	r.bodyStarted.Store(false)
 	r.isMessageFullyRead.Store(false)
 	r.hasBodyFramingError.Store(false)
@@ -222,7 +225,8 @@ func (r *messageReader) read(p []byte) (n int, err error) {
 // countBodyBytes records that n body bytes are being returned to the caller.
 func (r *messageReader) countBodyBytes(n int) {
 	if r.bodyKind == fixedLengthBody && !r.isConnUpgraded.Load() {
-		if r.remainingBodyBytes -= int64(n); r.remainingBodyBytes == 0 {
+		r.remainingBodyBytes -= int64(n)
+		if r.remainingBodyBytes == 0 {
 			r.finish()
 		}
 	}

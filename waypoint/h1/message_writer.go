@@ -31,7 +31,10 @@ type messageWriter struct {
 
 // beginMessage prepares w for the next message.
 func (w *messageWriter) beginMessage() {
-	w.bodyKind, w.remainingBodyBytes, w.headersWritten, w.err = noBody, 0, false, nil
+	w.bodyKind = noBody
+	w.remainingBodyBytes = 0
+	w.headersWritten = false
+	w.err = nil
 	w.done.Store(false)
 }
 

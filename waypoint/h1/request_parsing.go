@@ -56,7 +56,8 @@ func (fh *framingHeaders) removeIgnoredUpgrades(ignored func(protocol string) bo
 			kept = append(kept, protocol)
 		}
 	}
-	if fh.upgrade = strings.Join(kept, ","); fh.upgrade == "" {
+	fh.upgrade = strings.Join(kept, ",")
+	if fh.upgrade == "" {
 		fh.upgradeCount = 0
 	}
 }
@@ -209,7 +210,8 @@ func ValidAuthority(a string) bool {
 		if err != nil || !ip.Is6() || ip.Zone() != "" {
 			return false
 		}
-		if port = a[end+1:]; port == "" {
+		port = a[end+1:]
+		if port == "" {
 			return true
 		}
 		return port[0] == ':' && validPort(port[1:])

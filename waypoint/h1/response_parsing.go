@@ -98,7 +98,9 @@ func (fh *framingHeaders) adjustResponseFraming(h *message.Head, fr *framing, q 
 		}
 		h.Upgrade = fh.upgrade
 		h.Fields.Del(header.ContentLength)
-		fr.bodyKind, fr.contentLength, fr.keepAlive = upgradedConnectionBody, 0, false
+		fr.bodyKind = upgradedConnectionBody
+		fr.contentLength = 0
+		fr.keepAlive = false
 	case s < 200 || s == 204:
 		// As with Envoy's strict_1xx_and_204_response_headers, a zero length is
 		// harmless, but any other length would consume the next message.

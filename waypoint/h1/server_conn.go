@@ -40,7 +40,9 @@ type ServerStream struct {
 // first. conn may be nil, to detach c before it is pooled. The previous
 // connection must have been closed, and its streams must no longer be in use.
 func (c *ServerConn) Reset(conn message.TransportConn, o Options) {
-	c.currentStream.serverConn, c.partialHeaders, c.currentStream.reader.headerScanPos = c, nil, 0
+	c.currentStream.serverConn = c
+	c.partialHeaders = nil
+	c.currentStream.reader.headerScanPos = 0
 	c.closeAfterResponse.Store(false)
 	c.currentStream.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
@@ -62,9 +64,12 @@ func (c *ServerConn) CloseAfterNextResponse() { c.closeAfterResponse.Store(true)
 func (c *ServerConn) WaitForNextRequest() (message.Stream, error) {
 	s := &c.currentStream
 	s.beginExchange()
-	s.clientAborted, s.closeAfterResponse, s.closingForOverload, s.wantsUpgrade, s.method, s.reqFraming = false,
-		false, false,
-		false, "", framing{}
+	s.clientAborted = false
+	s.closeAfterResponse = false
+	s.closingForOverload = false
+	s.wantsUpgrade = false
+	s.method = ""
+	s.reqFraming = framing{}
 	s.needs100Continue.Store(false)
 	c.restorePartialHeaders()
 	if s.reader.buf == nil {

@@ -159,7 +159,8 @@ func (q *pooledByteQueue) popChunk(limit int64) *chunk {
 // update q.queuedBytes.
 func (q *pooledByteQueue) unlinkHead() {
 	h := q.head
-	if q.head = h.next; q.head == nil {
+	q.head = h.next
+	if q.head == nil {
 		q.tail = nil
 	}
 	h.next = nil

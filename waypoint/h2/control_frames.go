@@ -105,7 +105,8 @@ func (c *Conn) applyPeerInitialWindow(size int64) error {
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.send.maxWindow += delta
-		if s.send.window += delta; s.send.window > maxWindow {
+		s.send.window += delta
+		if s.send.window > maxWindow {
 			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
 		if s.send.window > 0 {
@@ -144,7 +145,8 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		}
 		fw.mu.Lock()
 		defer fw.mu.Unlock()
-		if fw.connSendWindow += n; fw.connSendWindow > maxWindow {
+		fw.connSendWindow += n
+		if fw.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
 		fw.sendWindowFairness.update(fw.connSendWindow)

@@ -89,7 +89,9 @@ func appendFrameHeader(b []byte, length int, typ frameType, flags uint8, streamI
 
 // putFrameLength overwrites the length field of the frame that starts at b[0].
 func putFrameLength(b []byte, length int) {
-	b[0], b[1], b[2] = byte(length>>16), byte(length>>8), byte(length)
+	b[0] = byte(length >> 16)
+	b[1] = byte(length >> 8)
+	b[2] = byte(length)
 }
 
 func appendRSTStream(b []byte, streamID uint32, code message.ResetCode) []byte {

@@ -82,7 +82,8 @@ func (c *Conn) readLoop(prefix []byte) error {
 	buffered, smallReads := 0, 0
 	for {
 		n, readErr := copy(buf[buffered:], prefix), error(nil)
-		if prefix = prefix[n:]; n == 0 {
+		prefix = prefix[n:]
+		if n == 0 {
 			n, readErr = c.fillBuffer(buf, buffered)
 		}
 		buffered += n
@@ -112,14 +113,17 @@ func (c *Conn) readLoop(prefix []byte) error {
 			buf = large[:]
 		default:
 			copy(buf, rest)
-			if smallReads++; buffered > smallReadBufferSize {
+			smallReads++
+			if buffered > smallReadBufferSize {
 				smallReads = 0
 			}
 			if smallReads > readsBeforeBufferShrink && len(rest) == 0 {
 				if large != nil {
 					readBufferPool.Put(large)
 				}
-				large, buf, smallReads = nil, small, 0
+				large = nil
+				buf = small
+				smallReads = 0
 			}
 		}
 		buffered = len(rest)
@@ -304,7 +308,8 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 			return 0, newConnError(message.ProtocolError, "DATA has more padding than payload")
 		}
 	}
-	if r.connRecvWindow -= int64(h.length); r.connRecvWindow < 0 {
+	r.connRecvWindow -= int64(h.length)
+	if r.connRecvWindow < 0 {
 		return 0, newConnError(message.FlowControlError, "connection flow-control window exceeded")
 	}
 	r.pendingCredit += int64(h.length)
@@ -334,7 +339,11 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 		}
 	}
 	r.currentDataFrame = dataFrame{
-		isPartiallyRead: true, stream: s, remaining: data, padding: padding, endStream: end,
+		isPartiallyRead: true,
+		stream:          s,
+		remaining:       data,
+		padding:         padding,
+		endStream:       end,
 		canReadZeroCopy: h.length >= minZeroCopyBytes && !h.has(flagPadded),
 	}
 	c.finishDataFrame()
@@ -356,7 +365,8 @@ func (c *Conn) acceptData(s *Stream, frame, data int, end bool) (bool, error) {
 		credit = v.window.nextWindowUpdateIncrement(v.bodyQueue.queuedBytes+data, c)
 	}
 	v.mu.Unlock()
-	if v.bodyBytes += int64(data); data > 0 {
+	v.bodyBytes += int64(data)
+	if data > 0 {
 		s.dataFramesReceived.Add(1)
 	}
 	switch {

@@ -94,7 +94,9 @@ func freeOutputBuffer(b *outputBuffer) {
 func (fw *frameWriter) init(bulk LargeBodyTransport) {
 	fw.vectored = bulk
 	fw.writerCond.L, fw.dataWritableCond.L, fw.headersWritableCond.L = &fw.mu, &fw.mu, &fw.mu
-	fw.connSendWindow, fw.peerInitialWindow, fw.peerMaxFrameSize = defaultWindow, defaultWindow, defaultMaxFrameSize
+	fw.connSendWindow = defaultWindow
+	fw.peerInitialWindow = defaultWindow
+	fw.peerMaxFrameSize = defaultMaxFrameSize
 	fw.sendWindowFairness.update(defaultWindow)
 	fw.headerEncoder.init(fw)
 }
@@ -220,7 +222,9 @@ func (fw *frameWriter) writeLoop(w io.Writer, wrote *atomic.Int64) error {
 
 		buf, blocks := fw.buf, fw.zeroCopy
 		fw.buf, fw.queuedControlFrames = nil, 0
-		fw.zeroCopy, fw.queuedZeroCopyBytes, fw.spareZeroCopy = fw.spareZeroCopy, 0, nil
+		fw.zeroCopy = fw.spareZeroCopy
+		fw.queuedZeroCopyBytes = 0
+		fw.spareZeroCopy = nil
 		fw.bufferSwapCount++
 		fw.inlineWrites.updateAllowanceOnFlush()
 		fw.wakeNextWaiter()

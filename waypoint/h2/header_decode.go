@@ -66,8 +66,13 @@ const (
 // in head.
 func (b *headerBlock) begin(kind headerBlockKind, head *message.Head) {
 	b.kind, b.head = kind, head
-	b.size, b.fieldCount, b.tooLarge, b.malformedReason = 0, 0, false, ""
-	b.sawRegularHeader, b.seenPseudoHeaders, b.contentLength = false, 0, -1
+	b.size = 0
+	b.fieldCount = 0
+	b.tooLarge = false
+	b.malformedReason = ""
+	b.sawRegularHeader = false
+	b.seenPseudoHeaders = 0
+	b.contentLength = -1
 	clear(b.cookieCrumbs)
 	b.cookieCrumbs = b.cookieCrumbs[:0]
 	b.cookieFieldIndex = -1

@@ -214,7 +214,9 @@ func (c *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value 
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
 		if len(code) <= len(s.encoded) {
-			s.name, s.value, s.tableGeneration = name, value, c.tableGeneration
+			s.name = name
+			s.value = value
+			s.tableGeneration = c.tableGeneration
 			s.encodedLen = uint8(copy(s.encoded[:], code)) // at most 3
 		}
 	case code[0]&0x40 != 0: // added to the table (RFC 7541, 6.2.1)

@@ -17,8 +17,11 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 	}
 	r := &c.reader
 	b := &r.block
-	b.streamID, b.endStream, b.stream, b.continuationCount, b.resetCode = h.streamID, h.has(flagEndStream), nil,
-		0, message.NoError
+	b.streamID = h.streamID
+	b.endStream = h.has(flagEndStream)
+	b.stream = nil
+	b.continuationCount = 0
+	b.resetCode = message.NoError
 	kind, err := c.classifyHeaders(h)
 	if err != nil {
 		return err
@@ -150,7 +153,8 @@ func (c *Conn) onContinuation(h frameHeader, p []byte) error {
 	if !b.incomplete {
 		return newConnError(message.ProtocolError, "CONTINUATION without HEADERS")
 	}
-	if b.continuationCount++; b.continuationCount > c.opts.AbuseLimits.MaxContinuations {
+	b.continuationCount++
+	if b.continuationCount > c.opts.AbuseLimits.MaxContinuations {
 		return newConnError(message.EnhanceYourCalm, "too many CONTINUATION frames")
 	}
 	return c.addHeaderFragment(h, p)
@@ -249,7 +253,9 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	s.isExtendedConnect = head.Upgrade != ""
 	v := &s.recv
 	v.nextUnreadHeaders, v.headersOnly = head, b.endStream
-	v.endStream, v.finalHeadersSeen, v.handlerNotStarted = b.endStream, true, true
+	v.endStream = b.endStream
+	v.finalHeadersSeen = true
+	v.handlerNotStarted = true
 	v.isTunnel = s.isConnect
 	v.contentLength = b.contentLength
 	if b.tooLarge { // the headers are incomplete
@@ -310,7 +316,9 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 		return head, c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
 	}
 	if final {
-		v.finalHeadersSeen, v.isTunnel, v.bodyForbidden = true, tunnel, bodiless
+		v.finalHeadersSeen = true
+		v.isTunnel = tunnel
+		v.bodyForbidden = bodiless
 		if !bodiless {
 			v.contentLength = b.contentLength
 		}

@@ -56,7 +56,9 @@ func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool)
 	p := &r.handlerSuspension
 	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.waitingForPeerData, p.wasIdle, p.suspendRequested = true, false, false
+	p.waitingForPeerData = true
+	p.wasIdle = false
+	p.suspendRequested = false
 	t.conn.scheduleIdleStreamCheck()
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
@@ -118,7 +120,8 @@ func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
 		if (p.waitingForPeerData || p.resumeHandler != nil) && p.idleTimeout > 0 &&
 			r.bodyQueue.queuedBytes == 0 && !r.readClosed {
 			left := p.idleTimeout - time.Duration(now-p.idleSinceUnixNanos)
-			if idle = left <= 0; !idle && (nextTimeout == 0 || left < nextTimeout) {
+			idle = left <= 0
+			if !idle && (nextTimeout == 0 || left < nextTimeout) {
 				nextTimeout = left
 			}
 		}
@@ -126,7 +129,8 @@ func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
 			r.readClosed, r.readShutdown = true, true
 		}
 		if p.waitingForPeerData {
-			if p.suspendRequested = p.wasIdle; p.suspendRequested {
+			p.suspendRequested = p.wasIdle
+			if p.suspendRequested {
 				suspended++
 				r.readCond.Broadcast()
 			} else {

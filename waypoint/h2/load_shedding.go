@@ -9,7 +9,8 @@ import "github.com/gowaypoint/gowaypoint/waypoint/message"
 // call.
 func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
 	c.forEachBusyStream(func(_ *Stream, slow bool) {
-		if streams++; slow {
+		streams++
+		if slow {
 			stalled++
 		}
 	})

@@ -26,7 +26,10 @@ type recvWindow struct {
 
 func newRecvWindow(first int64, c *Conn) recvWindow {
 	return recvWindow{
-		initialSize: first, maxInitialSize: first, size: first, availableBytes: first,
+		initialSize:      first,
+		maxInitialSize:   first,
+		size:             first,
+		availableBytes:   first,
 		sampleStartNanos: int64(time.Since(c.startTime)),
 	}
 }
@@ -130,7 +133,9 @@ func (w *recvWindow) targetSizeForLowRTT(now, rtt int64, queued int) (want int64
 		return 0
 	}
 	fast := w.hasPreviousRateSample && now-w.sampleStartNanos < rtt
-	w.sampleStartNanos, w.sampleBytes, w.hasPreviousRateSample = now, 0, true
+	w.sampleStartNanos = now
+	w.sampleBytes = 0
+	w.hasPreviousRateSample = true
 	if !fast || int64(queued) >= w.size/8 {
 		return 0
 	}

@@ -90,7 +90,9 @@ func (l *perStreamSendLimits) update(window int64) {
 // s may use now. A result of zero or less means that s must wait. The caller
 // must hold s.conn.writer.mu.
 func (s *Stream) windowShare() int64 {
-	w, l, left := &s.send, &s.conn.writer.sendWindowFairness, s.conn.writer.connSendWindow
+	w := &s.send
+	l := &s.conn.writer.sendWindowFairness
+	left := s.conn.writer.connSendWindow
 	sent := w.maxWindow - w.window // sent but not yet credited
 	limit := left
 	if others := l.maxConnWindow - left - sent; !w.windowUpdateReceived && others > l.maxConnWindow/8 {

@@ -389,7 +389,8 @@ func (s *Stream) write(p *vectoredPayload) (n int, err error) {
 		s.send.sentData = s.send.sentData || k > 0
 		fw.connSendWindow -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= minQuotaFrameSize {
+		left -= int(k)
+		if left == 0 || k >= minQuotaFrameSize {
 			fw.dataFramesSent.Add(1)
 		}
 		if left == 0 && fw.canWriteDirectly() {
@@ -467,7 +468,9 @@ func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffe
 	fw, w := &s.conn.writer, &s.send
 	fw.reserveBufferSpace(frameHeaderLen + max(length, typicalHeaderBlockSize))
 	b := fw.ensureBuffer()
-	w.lastFrameOffset, w.lastFrameGeneration, w.hasQueuedAnyFrame = int32(len(b.b)), fw.bufferSwapCount, true
+	w.lastFrameOffset = int32(len(b.b))
+	w.lastFrameGeneration = fw.bufferSwapCount
+	w.hasQueuedAnyFrame = true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
 	fw.inlineWrites.queuedFrames++
 	return b

@@ -95,7 +95,8 @@ func (w *WorkerPool) trimIdle() {
 	clear(w.idleWorkers[rest:])
 	w.idleWorkers = w.idleWorkers[:rest]
 	w.minIdle = rest
-	if w.trimScheduled = rest > 0; w.trimScheduled {
+	w.trimScheduled = rest > 0
+	if w.trimScheduled {
 		time.AfterFunc(workerTrimInterval, w.trimIdle)
 	}
 	w.mu.Unlock()

@@ -68,7 +68,8 @@ func (c *Conn) readDataFramesZeroCopy(head []byte) (n int, err error) {
 				return n, nil
 			}
 			c.stats.bytesRead.Add(int64(k))
-			if n += k; err != nil {
+			n += k
+			if err != nil {
 				return n, err
 			}
 		}
@@ -186,7 +187,8 @@ func (c *Conn) finishReadBatch() {
 		r.streamsToWake[i] = nil
 		s.recv.queuedForWakeup = false
 		if s.recv.handlerNotStarted || s.recv.isHandlerSuspended.Load() {
-			if r.numHandlersStarted++; r.numHandlersStarted%maxHandlerStartsBeforeGosched == 0 {
+			r.numHandlersStarted++
+			if r.numHandlersStarted%maxHandlerStartsBeforeGosched == 0 {
 				runtime.Gosched()
 			}
 		}

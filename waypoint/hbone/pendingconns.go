@@ -90,7 +90,8 @@ func (cl *PendingConnLimiter) removeLocked(w *pendingConn) {
 	w.countedByLimiter.Store(false)
 	cl.pendingCount--
 	l := cl.pendingByClientIP[w.clientIP]
-	if l.Remove(w.element); l.Len() == 0 {
+	l.Remove(w.element)
+	if l.Len() == 0 {
 		delete(cl.pendingByClientIP, w.clientIP)
 	}
 }

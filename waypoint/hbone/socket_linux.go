@@ -59,7 +59,9 @@ func (s *socket) readNonBlocking(p []byte) (int, error) {
 
 func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	t := &s.readState
-	t.buf, t.n, t.err = p, 0, nil
+	t.buf = p
+	t.n = 0
+	t.err = nil
 	err := t.raw.Read(step)
 	t.buf = nil
 	switch {
@@ -87,7 +89,9 @@ func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
-	t.buf, t.n, t.err = p, 0, nil
+	t.buf = p
+	t.n = 0
+	t.err = nil
 	err := t.raw.Write(step)
 	t.buf = nil
 	if err == nil {

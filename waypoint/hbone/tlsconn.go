@@ -86,7 +86,8 @@ func (c *TLSConn) WriteBuffers(bufs [][]byte) (n int64, err error) {
 	for _, p := range bufs {
 		k, writeErr := c.Conn.Write(p)
 		n += int64(k)
-		if err = writeErr; err != nil {
+		err = writeErr
+		if err != nil {
 			break
 		}
 	}
@@ -230,12 +231,14 @@ func (b *tlsRecordBatcher) flush() error {
 func (b *tlsRecordBatcher) tryFlush(tlsErr error) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.err = cmp.Or(b.err, tlsErr); b.err != nil {
+	b.err = cmp.Or(b.err, tlsErr)
+	if b.err != nil {
 		return false
 	}
 	if b.buf != nil {
 		var n int
-		if n, b.err = b.socket.writeReady(*b.buf); b.err != nil || n < len(*b.buf) {
+		n, b.err = b.socket.writeReady(*b.buf)
+		if b.err != nil || n < len(*b.buf) {
 			*b.buf = slices.Delete(*b.buf, 0, n)
 			return false
 		}

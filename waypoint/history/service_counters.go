@@ -88,7 +88,8 @@ func (s *serviceCounters) flushCountsToHistory() {
 	p.Requests += total
 	// Skip the slowest 1% of the requests.
 	for i, slower := numLatencyBuckets-1, uint32(0); i >= 0 && total > 0; i-- {
-		if slower += histogram[i]; slower > total/100 {
+		slower += histogram[i]
+		if slower > total/100 {
 			p.P99LatencyMicros = max(bucketUpperBound(i), 1)
 			break
 		}
@@ -96,7 +97,8 @@ func (s *serviceCounters) flushCountsToHistory() {
 
 	s.pointRingBuffer[s.sampleCount%PointsPerSeries] = p
 	s.sampleCount++
-	if s.idleIntervals++; p.Requests > 0 {
+	s.idleIntervals++
+	if p.Requests > 0 {
 		s.idleIntervals = 0
 	}
 }

@@ -134,7 +134,8 @@ func (re *Recorder) sampleAllServices() {
 	for host, s := range re.services {
 		// Retiring the shared counters lets their chains look for a free slot
 		// again.
-		if s.flushCountsToHistory(); s.idleIntervals >= PointsPerSeries ||
+		s.flushCountsToHistory()
+		if s.idleIntervals >= PointsPerSeries ||
 			host == "" && len(re.services) < maxServices {
 			s.noLongerTracked.Store(true)
 			delete(re.services, host)
@@ -192,7 +193,8 @@ func (re *Recorder) Report(hosts []string) *TrafficReport {
 	re.mu.Lock()
 	defer re.mu.Unlock()
 	report := &TrafficReport{
-		EndTime: now, StepSeconds: SampleInterval.Seconds(),
+		EndTime:           now,
+		StepSeconds:       SampleInterval.Seconds(),
 		ConfigChangeTimes: recentConfigChangeTimes(re.configChangeTimes, now),
 		Services:          map[string]Series{},
 	}
@@ -213,7 +215,8 @@ func (re *Recorder) Report(hosts []string) *TrafficReport {
 func (re *Recorder) Close() {
 	re.mu.Lock()
 	defer re.mu.Unlock()
-	if re.closed = true; re.timer != nil {
+	re.closed = true
+	if re.timer != nil {
 		re.timer.Stop()
 	}
 }

@@ -42,8 +42,10 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 		return nil, err
 	}
 	c := &ClientContext{
-		commonTLSContext: *base, sni: ctx.GetSni(),
-		autoHostSNI: ctx.GetAutoHostSni(), verifySANMatchesSNI: ctx.GetAutoSniSanValidation(),
+		commonTLSContext:    *base,
+		sni:                 ctx.GetSni(),
+		autoHostSNI:         ctx.GetAutoHostSni(),
+		verifySANMatchesSNI: ctx.GetAutoSniSanValidation(),
 	}
 	if c.peerVerifierSource == nil && c.verifySANMatchesSNI {
 		return nil, fieldErrorf("auto_sni_san_validation",

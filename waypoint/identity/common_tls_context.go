@@ -150,8 +150,8 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 	case *tlsv3.CommonTlsContext_ValidationContext:
 		ref.fieldPath, ref.defaults = commonContextPath+".validation_context", t.ValidationContext
 	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
-		ref.fieldPath, sds = commonContextPath+".validation_context_sds_secret_config",
-			t.ValidationContextSdsSecretConfig
+		ref.fieldPath = commonContextPath + ".validation_context_sds_secret_config"
+		sds = t.ValidationContextSdsSecretConfig
 	case *tlsv3.CommonTlsContext_CombinedValidationContext:
 		ref.fieldPath = commonContextPath + ".combined_validation_context.default_validation_context"
 		ref.defaults = t.CombinedValidationContext.GetDefaultValidationContext()

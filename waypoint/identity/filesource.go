@@ -19,8 +19,11 @@ type fileSource struct {
 
 func newFileSource(c SourceConfig, dir string, p credentialSelection) *fileSource {
 	return &fileSource{
-		dir: filepath.Join(c.RootDir, dir), credentialsToLoad: p, log: c.Log, outputDir: resolveOutputDir(c),
-		rootDir: c.RootDir,
+		dir:               filepath.Join(c.RootDir, dir),
+		credentialsToLoad: p,
+		log:               c.Log,
+		outputDir:         resolveOutputDir(c),
+		rootDir:           c.RootDir,
 	}
 }
 

@@ -40,7 +40,10 @@ func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Authentic
 	}
 	if len(cs.PeerCertificates) > 0 {
 		c := cs.PeerCertificates[0]
-		p.URISAN, p.URISANs, p.DNSSANs, p.Subject = certIdentity(c), uriSANs(c), c.DNSNames, c.Subject.String()
+		p.URISAN = certIdentity(c)
+		p.URISANs = uriSANs(c)
+		p.DNSSANs = c.DNSNames
+		p.Subject = c.Subject.String()
 	}
 	return p
 }

@@ -107,7 +107,9 @@ func (v *peerVerifier) loadTrustedRoots(root, path string, ctx *tlsv3.Certificat
 		if err != nil {
 			return fieldErrorf(path+".trusted_ca", "%v", err)
 		}
-		v.trustedRootPool, v.trustedRootCerts, v.unparsableRoots = newCertPool(certs), certs, skipped
+		v.trustedRootPool = newCertPool(certs)
+		v.trustedRootCerts = certs
+		v.unparsableRoots = skipped
 	case ctx.GetSystemRootCerts() != nil:
 		if v.trustedRootPool, err = x509.SystemCertPool(); err != nil {
 			return fieldErrorf(path+".system_root_certs", "%v", err)

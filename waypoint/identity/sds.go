@@ -113,8 +113,10 @@ func (s *sdsSource) streamSecret(
 			return applied, err
 		}
 		request = &discoveryv3.DiscoveryRequest{
-			TypeUrl: secretTypeURL, ResourceNames: []string{name}, ResponseNonce: response.GetNonce(),
-			VersionInfo: request.GetVersionInfo(),
+			TypeUrl:       secretTypeURL,
+			ResourceNames: []string{name},
+			ResponseNonce: response.GetNonce(),
+			VersionInfo:   request.GetVersionInfo(),
 		}
 		if err := applySDSResponse(response, name, apply); err != nil {
 			s.log.Error("failed to apply a secret from the SDS server; keeping the previous one", "secret",

@@ -73,8 +73,11 @@ func (h *secretHolder) status() SecretStatus {
 	sec, err := h.load()
 	if err != nil {
 		return SecretStatus{
-			Name: h.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: h.name},
-			Warming: h.isNeededByTLSConfig.Load(), Err: err,
+			Name:    h.name,
+			Version: "uninitialized",
+			Secret:  &tlsv3.Secret{Name: h.name},
+			Warming: h.isNeededByTLSConfig.Load(),
+			Err:     err,
 		}
 	}
 	return sec.SecretStatus

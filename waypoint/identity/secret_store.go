@@ -80,7 +80,9 @@ func NewStore(o StoreOptions) *SecretStore {
 	}
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return &SecretStore{
-		rootDir: cmp.Or(o.RootDir, "."), log: log, now: o.Now,
+		rootDir:     cmp.Or(o.RootDir, "."),
+		log:         log,
+		now:         o.Now,
 		watcher:     newFileWatcher(cmp.Or(o.FileReloadDebounce, 100*time.Millisecond), log),
 		entries:     map[string]*secretHolder{},
 		subscribers: map[*func(string)]bool{},

@@ -145,8 +145,11 @@ func (c *ServerContext) verifyClient(cs tls.ConnectionState, now time.Time) erro
 		return err
 	}
 	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {
-		return &VerifyError{FailedCheck: "identity", ClaimedPeerIdentity: certIdentity(leaf),
-			Err: fmt.Errorf("a SPIFFE certificate must have exactly one URI SAN, but this one has %q", uris)}
+		return &VerifyError{
+			FailedCheck:         "identity",
+			ClaimedPeerIdentity: certIdentity(leaf),
+			Err:                 fmt.Errorf("a SPIFFE certificate must have exactly one URI SAN, but this one has %q", uris),
+		}
 	}
 	return nil
 }

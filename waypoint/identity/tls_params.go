@@ -29,7 +29,10 @@ type tlsParams struct {
 var defaultCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
 var curvesByName = map[string]tls.CurveID{
-	"X25519": tls.X25519, "P-256": tls.CurveP256, "P-384": tls.CurveP384, "P-521": tls.CurveP521,
+	"X25519":         tls.X25519,
+	"P-256":          tls.CurveP256,
+	"P-384":          tls.CurveP384,
+	"P-521":          tls.CurveP521,
 	"X25519MLKEM768": tls.X25519MLKEM768,
 }
 
@@ -78,8 +81,10 @@ const tlsParamsFieldPath = "common_tls_context.tls_params"
 // 1.3 for servers and TLS 1.2 for clients.
 func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 	out := tlsParams{
-		minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12,
-		cipherSuites: defaultCipherSuites, curves: defaultCurves,
+		minVersion:   tls.VersionTLS12,
+		maxVersion:   tls.VersionTLS12,
+		cipherSuites: defaultCipherSuites,
+		curves:       defaultCurves,
 	}
 	if server {
 		out.maxVersion = tls.VersionTLS13
@@ -102,7 +107,8 @@ func compileTLSParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
 			tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
-		if out.curves = resolveNames(curvesByName, names); len(out.curves) == 0 {
+		out.curves = resolveNames(curvesByName, names)
+		if len(out.curves) == 0 {
 			return out, fieldErrorf(tlsParamsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}

@@ -50,7 +50,9 @@ func (s *SecretStore) SetTrustAnchors(pem []byte) error {
 		return errNoCertificates
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.hashInputs = string(pem), nil, nil
+		t.caRootCertsPEM = string(pem)
+		t.domainRoots = nil
+		t.hashInputs = nil
 	})
 }
 
@@ -78,7 +80,9 @@ func (s *SecretStore) SetTrustDomains(roots map[string][]byte) error {
 		named = append(named, []byte(name), roots[name])
 	}
 	return s.updateTrustBundle(func(t *rootCertSources) {
-		t.caRootCertsPEM, t.domainRoots, t.hashInputs = string(all), pools, named
+		t.caRootCertsPEM = string(all)
+		t.domainRoots = pools
+		t.hashInputs = named
 	})
 }
 
@@ -117,7 +121,8 @@ func (s *SecretStore) SetCRL(pem []byte) error {
 func (s *SecretStore) updateTrustBundle(change func(*rootCertSources)) error {
 	s.mu.Lock()
 	t := s.rootCertSources
-	if change(&t); t.caRootCertsPEM == "" {
+	change(&t)
+	if t.caRootCertsPEM == "" {
 		s.rootCertSources = t
 		s.mu.Unlock()
 		return nil

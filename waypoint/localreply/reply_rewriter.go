@@ -109,8 +109,14 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
-	defer func() { rec.ResponseCode, rec.ResponseHeaders, rec.LocalReplyBody = status, headers, "" }()
-	use, text, oldType := r.defaultFormat, body, h.Fields.Value(header.ContentType)
+	defer func() {
+		rec.ResponseCode = status
+		rec.ResponseHeaders = headers
+		rec.LocalReplyBody = ""
+	}()
+	use := r.defaultFormat
+	text := body
+	oldType := h.Fields.Value(header.ContentType)
 	if i := slices.IndexFunc(r.mappers, func(m responseMapper) bool { return m.matches(rec) }); i >= 0 {
 		m := &r.mappers[i]
 		m.headers.Apply(h, rec) // the headers see the original status

@@ -136,7 +136,8 @@ func (e *Evictor) isBelowFairShareLocked(
 ) bool {
 	mine, theirs := 0, victim.busyStreams
 	if l := e.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
-		if mine = l.busyStreams; l.totalsForClient != busiest {
+		mine = l.busyStreams
+		if l.totalsForClient != busiest {
 			mine, theirs = l.totalsForClient.busyTunnelCount, busiest.busyTunnelCount
 		}
 	}

@@ -58,7 +58,8 @@ const (
 func (r *Releaser) TunnelsReleased(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.freedTunnels += n; r.freedTunnels >= releaseAfterTunnels {
+	r.freedTunnels += n
+	if r.freedTunnels >= releaseAfterTunnels {
 		r.scheduleReleaseLocked()
 	}
 }
@@ -120,7 +121,9 @@ func (r *Releaser) scheduleReleaseLocked() {
 	time.AfterFunc(max(minReleaseDelay, pause-time.Since(r.lastReleaseAt)), func() {
 		r.mu.Lock()
 		began := time.Now()
-		r.freedTunnels, r.lastReleaseAt, r.releaseScheduled = 0, began, false
+		r.freedTunnels = 0
+		r.lastReleaseAt = began
+		r.releaseScheduled = false
 		r.mu.Unlock()
 		debug.FreeOSMemory()
 		r.mu.Lock()

@@ -114,13 +114,16 @@ type AdmissionLimiter struct {
 
 // NewMonitor returns a Monitor with the given options.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{opts: o, maxBytesInUse: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
+	m := &Monitor{
+		opts:          o,
+		maxBytesInUse: int64(float64(o.LimitBytes) * maxLiveMemoryFraction),
 		runtimeMetrics: []metrics.Sample{
 			{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"},
 			{Name: "/memory/classes/os-stacks:bytes"},
 			{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 			{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
-		}}
+		},
+	}
 	if m.opts.OnLoadChange == nil {
 		m.opts.OnLoadChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}
@@ -144,7 +147,9 @@ func (m *Monitor) SetLimit(limit int64) {
 // number currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	l := &AdmissionLimiter{
-		monitor: m, inFlight: inFlight, costBytes: cost,
+		monitor:     m,
+		inFlight:    inFlight,
+		costBytes:   cost,
 		remeasureAt: math.MaxInt64,
 	}
 	l.limit.Store(math.MaxInt64)
@@ -193,7 +198,8 @@ func (m *Monitor) measureLocked() {
 		for _, k := range m.limiters {
 			inFlight, more := k.inFlight.Load(), max(m.maxBytesInUse-live-rampingUp, 0)/k.costBytes
 			k.limit.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
-			if k.remeasureAt = math.MaxInt64; more >= minRemeasureHeadroom {
+			k.remeasureAt = math.MaxInt64
+			if more >= minRemeasureHeadroom {
 				k.remeasureAt = inFlight + more/2
 			}
 		}
@@ -226,7 +232,9 @@ const requestMemoryRampUpTime = time.Second
 // hold the Monitor's lock.
 func (l *AdmissionLimiter) recentCount(inFlight int64) int64 {
 	if now := time.Now(); now.Sub(l.inFlightCountSampledAt) >= requestMemoryRampUpTime {
-		l.olderSample, l.newerSample, l.inFlightCountSampledAt = l.newerSample, inFlight, now
+		l.olderSample = l.newerSample
+		l.newerSample = inFlight
+		l.inFlightCountSampledAt = now
 	}
 	return max(inFlight-l.olderSample, 0)
 }

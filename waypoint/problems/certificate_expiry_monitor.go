@@ -82,15 +82,17 @@ func (c *CertificateMonitor) CheckExpiry() error {
 // Problems implements [CheckFunc].
 func (c *CertificateMonitor) Problems() []Problem {
 	p := Problem{
-		Kind: CertificateUnavailable, TrafficImpact: ServesAll,
-		Hint: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
+		Kind:          CertificateUnavailable,
+		TrafficImpact: ServesAll,
+		Hint:          "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod.",
 	}
 	v, cause := c.currentValidity()
 	now := time.Now()
 	if v == nil {
 		p.ReportAfter = c.ProxyStartTime.Add(istiodUnreachableGracePeriod)
-		p.Reason, p.TrafficImpact, p.Since = "no workload certificate has been issued, so clients cannot connect",
-			ServesNone, c.ProxyStartTime
+		p.Reason = "no workload certificate has been issued, so clients cannot connect"
+		p.TrafficImpact = ServesNone
+		p.Since = c.ProxyStartTime
 		if cause != nil {
 			p.Error = cause.Error()
 		}
@@ -99,15 +101,21 @@ func (c *CertificateMonitor) Problems() []Problem {
 	expiry := v.notAfter.Format(time.RFC3339)
 	switch begin := v.notAfter.Add(-v.lifetime() / certExpiryWarningDivisor); {
 	case now.After(v.notAfter):
-		p.Reason, p.TrafficImpact, p.Since = "the workload certificate expired at "+expiry+
-			" and has not been renewed; clients reject it", ServesNone, v.notAfter
+		p.Reason = "the workload certificate expired at " + expiry +
+			" and has not been renewed; clients reject it"
+		p.TrafficImpact = ServesNone
+		p.Since = v.notAfter
 	case now.After(v.notReadyAt()):
-		p.Reason, p.TrafficImpact, p.Since = "the workload certificate has not been renewed and expires at "+expiry+
-			"; the pod is no longer ready", ServesNone, v.notReadyAt()
+		p.Reason = "the workload certificate has not been renewed and expires at " + expiry +
+			"; the pod is no longer ready"
+		p.TrafficImpact = ServesNone
+		p.Since = v.notReadyAt()
 	default:
-		p.Reason, p.Since, p.ReportAfter = "the workload certificate has not been renewed; clients "+
-			"will reject it "+
-			"after it expires at "+expiry, begin, begin
+		p.Reason = "the workload certificate has not been renewed; clients " +
+			"will reject it " +
+			"after it expires at " + expiry
+		p.Since = begin
+		p.ReportAfter = begin
 	}
 	return []Problem{p}
 }
@@ -161,7 +169,9 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	if now.Sub(f.lastAt) > handshakeFailureTTL {
 		*f = handshakeFailures{firstAt: now}
 	}
-	f.lastAt, f.lastErr, f.count = now, err, f.count+1
+	f.lastAt = now
+	f.lastErr = err
+	f.count = f.count + 1
 	f.lastClient, _, _ = net.SplitHostPort(remote.String())
 	h.ProblemNotifier.Notify()
 }
@@ -180,8 +190,13 @@ func (f *handshakeFailures) toProblems(reason string) []Problem {
 		return nil
 	}
 	return []Problem{{
-		Kind: CertificateRejected, Reason: reason, Error: f.lastErr.Error(), AffectedScope: "client " + f.lastClient,
-		TrafficImpact: ServesNone, Since: f.firstAt, Expires: f.lastAt.Add(handshakeFailureTTL),
+		Kind:          CertificateRejected,
+		Reason:        reason,
+		Error:         f.lastErr.Error(),
+		AffectedScope: "client " + f.lastClient,
+		TrafficImpact: ServesNone,
+		Since:         f.firstAt,
+		Expires:       f.lastAt.Add(handshakeFailureTTL),
 		Hint: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one " +
 			"with the older root (" + strconv.Itoa(f.count) + " connections have failed so far).",
 	}}

@@ -26,10 +26,12 @@ func NewIstiodReachabilityCheck(client *xdsclient.Client, started time.Time, ser
 			serves = ServesLastGoodConfig
 		}
 		return []Problem{{
-			Kind:   IstiodUnreachable,
-			Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied",
-			Error:  st.LastError, TrafficImpact: serves, Since: since,
-			ReportAfter: since.Add(istiodUnreachableGracePeriod),
+			Kind:          IstiodUnreachable,
+			Reason:        "istiod is unreachable, so changes to policies, routes and endpoints are not applied",
+			Error:         st.LastError,
+			TrafficImpact: serves,
+			Since:         since,
+			ReportAfter:   since.Add(istiodUnreachableGracePeriod),
 			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also " +
 				"check istiod's logs for errors about this pod.",
 		}}

@@ -100,11 +100,15 @@ const secretRetentionDelay = 5 * time.Second
 // New returns an Updater that has no configuration yet.
 func New(o Options) *Updater {
 	return &Updater{
-		Options: o, unsupportedConfigReport: &config.Report{}, compiler: config.New(o.CompilerOptions),
-		resourceValidator: config.NewResourceValidator(),
-		pendingChanges:    config.Changes{}, updateNotifier: problems.NewNotifier(),
-		recompiledClusters: map[string]bool{}, changedClusters: map[string]bool{},
-		emptyConfigDelayer: emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
+		Options:                 o,
+		unsupportedConfigReport: &config.Report{},
+		compiler:                config.New(o.CompilerOptions),
+		resourceValidator:       config.NewResourceValidator(),
+		pendingChanges:          config.Changes{},
+		updateNotifier:          problems.NewNotifier(),
+		recompiledClusters:      map[string]bool{},
+		changedClusters:         map[string]bool{},
+		emptyConfigDelayer:      emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 

@@ -39,8 +39,10 @@ type emptyConfigDelayer struct {
 func emptiesConfig(activeConfig, nextConfig *compiled.Config) (config.UnappliedResource, bool) {
 	all := func(removed, url string) (config.UnappliedResource, bool) {
 		return config.UnappliedResource{
-			Resource: "every " + removed, Reason: "istiod removed every " + removed,
-			ServesLastGood: true, TypeURL: url,
+			Resource:       "every " + removed,
+			Reason:         "istiod removed every " + removed,
+			ServesLastGood: true,
+			TypeURL:        url,
 		}, true
 	}
 	switch {
@@ -69,7 +71,9 @@ func (d *emptyConfigDelayer) computeRemainingDelay(
 		d.delayed = config.UnappliedResource{}
 		return 0
 	case !began:
-		d.applyEmptyConfigAt, d.receivedOnXDSStreamID, d.resent = time.Now().Add(d.delay), stream, false
+		d.applyEmptyConfigAt = time.Now().Add(d.delay)
+		d.receivedOnXDSStreamID = stream
+		d.resent = false
 	case d.resent || !time.Now().Before(d.applyEmptyConfigAt):
 		d.log.Error("applied an empty configuration; no traffic is being served", "why", removed.Reason,
 			"confirmed", d.resent)

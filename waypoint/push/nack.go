@@ -47,7 +47,8 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 			details = x.Reason + " (the last valid version stays active)"
 		}
 		key := reason{x.Name, x.Reason}
-		switch parts[key]++; {
+		parts[key]++
+		switch {
 		case parts[key] == 1:
 			outIndex[key] = len(out)
 			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
@@ -82,7 +83,9 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	}
 	for _, b := range u.allUnappliedXDSResources() {
 		p := problems.Problem{
-			Kind: problems.ConfigFailsClosed, Reason: b.Reason, Hint: troubleshootingHint(&b),
+			Kind:          problems.ConfigFailsClosed,
+			Reason:        b.Reason,
+			Hint:          troubleshootingHint(&b),
 			AffectedScope: b.Resource,
 			TrafficImpact: problems.ServesNone,
 		}
@@ -94,7 +97,9 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	report := u.activeConfigReport()
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
-			Kind: problems.ConfigPartlySupported, Reason: reason, AffectedScope: part,
+			Kind:          problems.ConfigPartlySupported,
+			Reason:        reason,
+			AffectedScope: part,
 			TrafficImpact: problems.ServesAll,
 		})
 	}
@@ -173,7 +178,8 @@ func (u *Updater) allUnappliedXDSResources() []config.UnappliedResource {
 		}
 		for _, e := range u.XDS.Failures(url) {
 			out = append(out, config.UnappliedResource{
-				Resource: url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name, Reason: e.Failure.Details,
+				Resource:       url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name,
+				Reason:         e.Failure.Details,
 				ServesLastGood: e.Accepted != nil,
 			})
 		}

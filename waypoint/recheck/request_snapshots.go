@@ -139,8 +139,12 @@ func CheckRequest(old, current *Plan, s *Snapshots, fixed FixedAttributes) Decis
 		}
 		at := &s.snapshots[stages]
 		return p.Reevaluate(&filter.Exchange{
-			Conn: fixed.DownstreamConn, Request: at.head, Metadata: at.dynamicMetadata, State: at.filterState,
-			UntrustedClientAddr: fixed.UntrustedClientAddr, IgnorePathParameters: fixed.IgnorePathParameters,
+			Conn:                 fixed.DownstreamConn,
+			Request:              at.head,
+			Metadata:             at.dynamicMetadata,
+			State:                at.filterState,
+			UntrustedClientAddr:  fixed.UntrustedClientAddr,
+			IgnorePathParameters: fixed.IgnorePathParameters,
 			Record: &telemetry.Record{
 				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
 			},

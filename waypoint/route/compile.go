@@ -173,10 +173,14 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 
 func (c *compiler) compileVirtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
 	defer func(outer error) { c.routeErr = outer }(c.routeErr)
-	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
+	host := &VirtualHost{
+		Name:                   v.GetName(),
+		Metadata:               v.GetMetadata(),
+		Config:                 cfg,
 		AttemptCountInRequest:  v.GetIncludeRequestAttemptCount(),
 		AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(),
-		SendTimeoutRetryHeader: v.GetIncludeIsTimeoutRetryHeader()}
+		SendTimeoutRetryHeader: v.GetIncludeIsTimeoutRetryHeader(),
+	}
 	if len(v.GetDomains()) == 0 {
 		return nil, errors.New("domains: must not be empty")
 	}
@@ -235,7 +239,9 @@ func (c *compiler) compileRoute(
 		return nil, err
 	}
 	out := &Route{
-		Name: r.GetName(), Metadata: r.GetMetadata(), VirtualHost: host,
+		Name:               r.GetName(),
+		Metadata:           r.GetMetadata(),
+		VirtualHost:        host,
 		Operation:          r.GetDecorator().GetOperation(),
 		PropagateOperation: r.GetDecorator() != nil && xdsvalue.ValueOr(r.GetDecorator().GetPropagate(), true),
 	}

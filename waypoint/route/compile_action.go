@@ -27,9 +27,11 @@ func (c *compiler) compileRouteAction(
 	a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost,
 ) (f *Forward, err error) {
 	f = &Forward{
-		NotFoundStatus: 503, Timeout: xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
-		PrefixRewrite: a.GetPrefixRewrite(), pathMatchToRewrite: m,
-		AppendXFH: a.GetAppendXForwardedHost(),
+		NotFoundStatus:     503,
+		Timeout:            xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
+		PrefixRewrite:      a.GetPrefixRewrite(),
+		pathMatchToRewrite: m,
+		AppendXFH:          a.GetAppendXForwardedHost(),
 	}
 	switch a.GetClusterNotFoundResponseCode() {
 	case routev3.RouteAction_NOT_FOUND:
@@ -195,8 +197,8 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 // max_grpc_timeout is ignored, as in Envoy. The limit then comes from
 // max_stream_duration.grpc_timeout_header_max.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
-	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()),
-		timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
+	f.IdleTimeout = timeoutOverride(a.GetIdleTimeout())
+	f.MaxStreamDuration = timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
 	if a.GetMaxStreamDuration() == nil {
 		if t := a.GetMaxGrpcTimeout(); t != nil {
 			f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
@@ -248,9 +250,14 @@ func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) err
 
 func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Match) (*Redirect, error) {
 	r := &Redirect{
-		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(),
-		Port: a.GetPortRedirect(),
-		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(),
+		Status:             301,
+		HTTPS:              a.GetHttpsRedirect(),
+		Scheme:             a.GetSchemeRedirect(),
+		Host:               a.GetHostRedirect(),
+		Port:               a.GetPortRedirect(),
+		Path:               a.GetPathRedirect(),
+		PrefixRewrite:      a.GetPrefixRewrite(),
+		StripQuery:         a.GetStripQuery(),
 		pathMatchToRewrite: m,
 	}
 	switch a.GetResponseCode() {

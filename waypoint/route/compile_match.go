@@ -41,7 +41,9 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 		if err != nil {
 			return wrapFieldError("safe_regex", err)
 		}
-		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
+		out.Kind = PathRegex
+		out.Path = p.SafeRegex.GetRegex()
+		out.regex = re
 	default: // checkFields has failed the route
 		out.Kind = PathAny
 	}

@@ -117,15 +117,17 @@ func (c *compiler) compileRateLimitAction(path string, a *routev3.RateLimit_Acti
 	case *routev3.RateLimit_Action_DestinationCluster_:
 		return destinationClusterAction, nil
 	case *routev3.RateLimit_Action_RequestHeaders_:
-		name, key, skip := strings.ToLower(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(),
-			a.RequestHeaders.GetSkipIfAbsent()
+		name := strings.ToLower(a.RequestHeaders.GetHeaderName())
+		key := a.RequestHeaders.GetDescriptorKey()
+		skip := a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
 			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
-		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(),
-			a.QueryParameters.GetSkipIfAbsent()
+		name := a.QueryParameters.GetQueryParameterName()
+		key := a.QueryParameters.GetDescriptorKey()
+		skip := a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
 			return optionalEntry(key, v, ok, skip)
@@ -231,8 +233,9 @@ func (c *compiler) compileAddressMatchAction(
 	if err != nil {
 		return nil, wrapFieldError("remote_address_match.descriptor_value", err)
 	}
-	key, defaultValue, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(),
-		m.GetAddressMatcher().GetInvertMatch()
+	key := cmp.Or(m.GetDescriptorKey(), "remote_address_match")
+	defaultValue := m.GetDefaultValue()
+	invert := m.GetAddressMatcher().GetInvertMatch()
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		a := downstreamClientIP(x)
 		if slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) }) == invert {

@@ -28,9 +28,12 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 	}
 	r := &RetryPolicy{
 		// Envoy's defaults.
-		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.ValueOr(p.GetNumRetries(), 1), MaxHostPicks: 1,
-		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
-		BackoffBase: defaultBackoff,
+		Conditions:        ParseRetryOn(p.GetRetryOn()),
+		MaxRetries:        xdsvalue.ValueOr(p.GetNumRetries(), 1),
+		MaxHostPicks:      1,
+		PerTryTimeout:     p.GetPerTryTimeout().AsDuration(),
+		PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
+		BackoffBase:       defaultBackoff,
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
 		if t = strings.TrimSpace(t); t != "" && retryConditionsByName[t] == 0 {
@@ -107,9 +110,12 @@ func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev
 			// the wrong host. The fields are reported as unsupported.
 			continue
 		}
-		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100},
+		m := Mirror{
+			Cluster:      p.GetCluster(),
+			Part:         Fraction{100, 100},
 			HostSuffix:   !p.GetDisableShadowHostSuffixAppend(),
-			TraceSampled: optionalBool(p.GetTraceSampled())}
+			TraceSampled: optionalBool(p.GetTraceSampled()),
+		}
 		if f := p.GetRuntimeFraction(); f != nil {
 			m.Part = *c.compileFraction(f, path+"."+fieldPath+".runtime_fraction")
 		}
@@ -143,7 +149,8 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 				}
 			}
 		case *routev3.RouteAction_HashPolicy_ConnectionProperties_:
-			if h.SourceIP = s.ConnectionProperties.GetSourceIp(); !h.SourceIP {
+			h.SourceIP = s.ConnectionProperties.GetSourceIp()
+			if !h.SourceIP {
 				continue
 			}
 		case *routev3.RouteAction_HashPolicy_QueryParameter_:

@@ -57,7 +57,9 @@ func CompileFilterMatch(m *routev3.RouteMatch) (out *Match, notes []string, err 
 		return nil, nil, errors.New("path_match_policy: is not supported")
 	}
 	only := &routev3.RouteMatch{
-		PathSpecifier: m.GetPathSpecifier(), CaseSensitive: m.GetCaseSensitive(), Headers: m.GetHeaders(),
+		PathSpecifier:   m.GetPathSpecifier(),
+		CaseSensitive:   m.GetCaseSensitive(),
+		Headers:         m.GetHeaders(),
 		QueryParameters: m.GetQueryParameters(),
 	}
 	out, c := &Match{}, newCompiler(Options{})

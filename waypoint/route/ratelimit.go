@@ -114,7 +114,9 @@ func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []De
 		if !ok {
 			return list
 		}
-		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hitsAddend.subtractsHits
+		d.Hits = n
+		d.HasHits = true
+		d.NegativeHits = l.hitsAddend.subtractsHits
 	}
 	return append(list, d)
 }

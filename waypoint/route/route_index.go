@@ -111,7 +111,8 @@ func (x *routeLookupIndex) ensureIndexForAttribute(k literalMatchCondition) *sin
 		return nil
 	}
 	x.indexes = append(x.indexes, singleAttributeRouteIndex{
-		attributeKind: k.kind, name: k.name,
+		attributeKind: k.kind,
+		name:          k.name,
 		headerMatcher: newHeaderMatch(k.name),
 	})
 	return &x.indexes[len(x.indexes)-1]

@@ -52,7 +52,8 @@ func (t *virtualHostTable) add(domain string, v *VirtualHost) error {
 		if t.byExactDomain == nil {
 			t.byExactDomain = map[string]*VirtualHost{}
 		}
-		if ok = t.byExactDomain[d] == nil; ok {
+		ok = t.byExactDomain[d] == nil
+		if ok {
 			t.byExactDomain[d] = v
 		}
 	}

@@ -47,7 +47,8 @@ func (l ResponseBodyLimit) readAll(r io.Reader) ([]byte, error) {
 			body = append(make([]byte, 0, size), body...)
 		}
 		n, err := r.Read(body[len(body):cap(body)])
-		switch body = body[:len(body)+n]; {
+		body = body[:len(body)+n]
+		switch {
 		case len(body) > l.MaxBytes:
 			return body, ErrResponseTooLarge
 		case err == io.EOF:

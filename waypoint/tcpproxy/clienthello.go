@@ -48,8 +48,8 @@ func (s *Session) inspectClientHello(in *sniff.Inspector) {
 	}
 	s.serverName.Store(&h.ServerName)
 	s.recheckMu.Lock()
-	s.connInfo.ServerName, s.connInfo.UnreadableHello = h.ServerName,
-		h.DetectionResult == sniff.UnreadableHello
+	s.connInfo.ServerName = h.ServerName
+	s.connInfo.UnreadableHello = h.DetectionResult == sniff.UnreadableHello
 	s.recheckMu.Unlock()
 	chain, _ := s.chainResolver.RecheckChain()
 	if validateTCPChain(chain) != nil || !chain.ReadsServerName {

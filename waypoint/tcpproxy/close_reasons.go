@@ -17,22 +17,26 @@ import (
 // failure log.
 var (
 	reasonNoFilterChain = filter.Denial{
-		TerminationDetails: "filter_chain_not_found", ResponseFlag: telemetry.FlagNoRouteFound,
-		Cause: failures.NoService,
+		TerminationDetails: "filter_chain_not_found",
+		ResponseFlag:       telemetry.FlagNoRouteFound,
+		Cause:              failures.NoService,
 	}
 	reasonUnsupportedConfig = filter.Denial{
-		TerminationDetails: "config_refused", ResponseFlag: telemetry.FlagNoFilterConfigFound,
-		Cause: failures.RefusedConfig,
+		TerminationDetails: "config_refused",
+		ResponseFlag:       telemetry.FlagNoFilterConfigFound,
+		Cause:              failures.RefusedConfig,
 	}
 	reasonProtocolChanged = filter.Denial{
-		TerminationDetails: "filter_chain_changed_protocol", ResponseFlag: telemetry.FlagNoRouteFound,
-		Cause: failures.NoService,
+		TerminationDetails: "filter_chain_changed_protocol",
+		ResponseFlag:       telemetry.FlagNoRouteFound,
+		Cause:              failures.NoService,
 	}
 	// A policy on the server name cannot be evaluated, although the server may
 	// be able to parse the ClientHello.
 	reasonUnreadableHello = filter.Denial{
-		TerminationDetails: "tls_hello_unreadable", Cause: failures.BadRequest,
-		Reason: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed",
+		TerminationDetails: "tls_hello_unreadable",
+		Cause:              failures.BadRequest,
+		Reason:             "a policy matches on the SNI, but the TLS ClientHello cannot be parsed",
 	}
 	reasonPolicyChanged    = filter.Denial{TerminationDetails: "policy_changed"}
 	reasonDrainTimeExpired = filter.Denial{TerminationDetails: "configuration_changed", Cause: failures.DurationLimit}
@@ -53,8 +57,9 @@ var (
 	}
 
 	reasonMaxDuration = filter.Denial{
-		TerminationDetails: "max_connection_duration", ResponseFlag: telemetry.FlagDurationTimeout,
-		Cause: failures.DurationLimit,
+		TerminationDetails: "max_connection_duration",
+		ResponseFlag:       telemetry.FlagDurationTimeout,
+		Cause:              failures.DurationLimit,
 	}
 	reasonIdleTimeout = filter.Denial{
 		TerminationDetails: "tcp_session_idle_timeout", Cause: failures.IdleTimeout,
@@ -68,7 +73,11 @@ var (
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.telemetryRecord
 	failure := diagnosis.Failure{
-		Cause: d.Cause, Record: r, Detail: d.Reason, Err: s.connectErr, Host: s.failedHost,
+		Cause:     d.Cause,
+		Record:    r,
+		Detail:    d.Reason,
+		Err:       s.connectErr,
+		Host:      s.failedHost,
 		TunnelDst: s.connInfo.LocalAddr,
 	}
 	if r.UpstreamCluster != "" {
@@ -85,8 +94,8 @@ func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 		}
 	}
 	if d == &reasonDrainTimeExpired {
-		failure.ExpiredTimeout, failure.LimitSettingName = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime),
-			recheck.DrainSettingName
+		failure.ExpiredTimeout = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime)
+		failure.LimitSettingName = recheck.DrainSettingName
 	}
 	s.env.FailureLog.Diagnose(&failure)
 }

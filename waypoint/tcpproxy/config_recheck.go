@@ -32,7 +32,8 @@ func (s *Session) Recheck() {
 	}
 	chain, tunnel := s.chainResolver.RecheckChain()
 	result, reason := s.recheckAgainstChainLocked(chain)
-	switch result = result.Stricter(tunnel); {
+	result = result.Stricter(tunnel)
+	switch {
 	case result.Action == recheck.Deny:
 		s.abort(result.PolicyDenial)
 	case !way.HasCurrentTLS():
@@ -57,8 +58,8 @@ func (s *Session) recheckAgainstChainLocked(chain *compiled.Chain) (_ recheck.De
 		return recheck.Decision{Action: recheck.Deny, PolicyDenial: &reasonUnreadableHello}, nil
 	}
 	if chain != s.lastCheckedFilterChain {
-		s.lastCheckedFilterChain, s.decisionAfterConfigPush = chain,
-			recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
+		s.lastCheckedFilterChain = chain
+		s.decisionAfterConfigPush = recheck.CheckConnection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.connInfo)
 	}
 	return s.decisionAfterConfigPush, &reasonDrainTimeExpired
 }

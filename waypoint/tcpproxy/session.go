@@ -165,7 +165,8 @@ func (s *Session) Serve(in *sniff.Inspector) {
 	r.PeerPrincipal, _ = s.connInfo.FilterState.Get(filter.PeerPrincipalKey)
 	r.LocalPrincipal, _ = s.connInfo.FilterState.Get(filter.LocalPrincipalKey)
 	// A push may have arrived during the admission.
-	if s.Recheck(); !s.isClosed() {
+	s.Recheck()
+	if !s.isClosed() {
 		s.run(chain, in)
 	}
 	s.emitFinalTelemetry(chain)
@@ -198,8 +199,9 @@ func (s *Session) runFilters(chain *compiled.Chain) *filter.Denial {
 	if chain.ReadsServerName && s.connInfo.UnreadableHello {
 		return &reasonUnreadableHello
 	}
-	s.connInfo.Authz, s.connInfo.LogFieldsToCollect, s.connInfo.PendingChecks = telemetry.Authz{},
-		chain.TCP.LogDetails, nil
+	s.connInfo.Authz = telemetry.Authz{}
+	s.connInfo.LogFieldsToCollect = chain.TCP.LogDetails
+	s.connInfo.PendingChecks = nil
 	s.connInfo.Metadata.Reset()
 	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(s.connInfo); d != nil {
@@ -230,7 +232,9 @@ func (s *Session) runExternalAuthzChecks(chain *compiled.Chain) *filter.Denial {
 	for _, q := range checks {
 		s.connInfo.PassedChecks = append(s.connInfo.PassedChecks, q.DeduplicationKey)
 	}
-	s.connInfo.PendingChecks, s.connInfo.Admitted, s.admittedChain = nil, true, chain
+	s.connInfo.PendingChecks = nil
+	s.connInfo.Admitted = true
+	s.admittedChain = chain
 	return nil
 }
 
@@ -328,7 +332,8 @@ func (s *Session) selectCluster(tcp *compiled.TCPProxy) *cluster.Cluster {
 func pickWeightedCluster(tcp *compiled.TCPProxy) (name string) {
 	x := rand.Uint32N(max(tcp.TotalWeight, 1))
 	for _, c := range tcp.Clusters {
-		if name = c.Name; x < c.Weight {
+		name = c.Name
+		if x < c.Weight {
 			break
 		}
 		x -= c.Weight

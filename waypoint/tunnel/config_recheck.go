@@ -167,8 +167,8 @@ func (c *tunneledConn) rerunNetworkFilters() *view {
 		if allowed {
 			c.connectAuthz.HBONEConn, c.connectAuthz.NetworkFilters = outer, v.connectChain.NetworkPlan
 			if c.needsRecheck(v) {
-				c.connInfo.PassedChecks, c.admittedFilters = inside.PassedChecks,
-					v.destinationChain.NetworkPlan
+				c.connInfo.PassedChecks = inside.PassedChecks
+				c.admittedFilters = v.destinationChain.NetworkPlan
 			}
 			c.decideLocked(next)
 			if !inside.FilterState.Equal(&c.connInfo.FilterState) {

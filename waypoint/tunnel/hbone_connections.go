@@ -26,12 +26,16 @@ import (
 // callbacks use the configuration that is active when they are called.
 func (s *listeningSocket) newAcceptor() *hbone.Acceptor {
 	return &hbone.Acceptor{
-		TLSConfig: s.tlsConfig, H2Options: s.h2Options, OnOpen: s.onConnOpened, Handler: s.serveConnect,
+		TLSConfig:          s.tlsConfig,
+		H2Options:          s.h2Options,
+		OnOpen:             s.onConnOpened,
+		Handler:            s.serveConnect,
 		ShouldRejectStream: s.shouldRejectTunnel,
 		OnHandshakeError:   s.server.OnHandshakeError,
 		OnTunnelsReleased:  s.server.Releaser.TunnelsReleased,
 		ConnLimit:          &s.server.ConnLimit,
-		PendingConns:       &s.server.PendingConns, Logger: s.server.Log,
+		PendingConns:       &s.server.PendingConns,
+		Logger:             s.server.Log,
 	}
 }
 
@@ -94,8 +98,11 @@ type hboneClient struct {
 func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.RemoteAddr)
 	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID: s.server.newConnID(), LocalAddr: hbone.AddrPort(c.LocalAddr), RemoteAddr: remote,
-		RemoteAddrString: remote.String(), TLS: true,
+		ID:               s.server.newConnID(),
+		LocalAddr:        hbone.AddrPort(c.LocalAddr),
+		RemoteAddr:       remote,
+		RemoteAddrString: remote.String(),
+		TLS:              true,
 		// Policies and logs must see the name in lower case, as in Envoy.
 		ServerName: sniff.LowercaseSNI(c.TLS.ServerName),
 		Handshake:  &telemetry.TLS{State: &c.TLS},
@@ -104,8 +111,10 @@ func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
 		info.ListenerName = l.Name
 		if ctx, err := s.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
 			peer := ctx.AuthenticatedPeer(&c.TLS)
-			info.PeerURISAN, info.LocalURISAN, info.PeerSubject, info.PeerDNSSANs = peer.URISAN, peer.LocalURISAN,
-				peer.Subject, peer.DNSSANs
+			info.PeerURISAN = peer.URISAN
+			info.LocalURISAN = peer.LocalURISAN
+			info.PeerSubject = peer.Subject
+			info.PeerDNSSANs = peer.DNSSANs
 			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
@@ -170,7 +179,10 @@ func (s *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 		return true
 	}
 	r := telemetry.Record{
-		Start: time.Now(), Protocol: telemetry.HTTP2, Method: http.MethodConnect, FilterChain: chain.Name,
+		Start:               time.Now(),
+		Protocol:            telemetry.HTTP2,
+		Method:              http.MethodConnect,
+		FilterChain:         chain.Name,
 		ResponseCodeDetails: "overload",
 	}
 	info.FillRecord(&r)

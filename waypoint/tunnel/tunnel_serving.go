@@ -124,7 +124,9 @@ func (s *Server) newTunnelHandler(
 	}
 	c := &tunneledConn{server: s, connectAuthz: a, listenerName: to.Name, internalListener: to}
 	in := &c.connInfo
-	in.ID, in.ClientWorkload, in.StartUnixNanos = s.newConnID(), x.Conn.ClientWorkload, x.Record.Start.UnixNano()
+	in.ID = s.newConnID()
+	in.ClientWorkload = x.Conn.ClientWorkload
+	in.StartUnixNanos = x.Record.Start.UnixNano()
 	in.ListenerName, in.BufferLimit = to.Name, to.BufferLimit
 	x.Conn.FilterState.ForUpstream(&x.State, &in.FilterState)
 	// Restore the addresses as the original_dst listener filter does.
@@ -199,7 +201,9 @@ type tunneledConn struct {
 
 // Serve implements [exchange.TunnelHandler].
 func (c *tunneledConn) Serve(t message.TransportConn) {
-	s, to, leaf := c.server, c.internalListener, c.chains
+	s := c.server
+	to := c.internalListener
+	leaf := c.chains
 	// A long-lived tunnel must not keep an old configuration alive.
 	c.internalListener, c.chains = nil, nil
 	port := c.connInfo.LocalAddr.Port()
@@ -278,8 +282,8 @@ func sniffResetCode(err error) message.ResetCode {
 // in c.connInfo.
 func (c *tunneledConn) readClientHello(in *sniff.Inspector) error {
 	h, err := in.ReadClientHello()
-	c.connInfo.ServerName, c.connInfo.UnreadableHello = h.ServerName,
-		h.DetectionResult == sniff.UnreadableHello
+	c.connInfo.ServerName = h.ServerName
+	c.connInfo.UnreadableHello = h.DetectionResult == sniff.UnreadableHello
 	return err
 }
 
@@ -296,7 +300,8 @@ func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn
 		}
 	}
 	checks := info.PendingChecks
-	if info.PendingChecks = nil; len(checks) == 0 {
+	info.PendingChecks = nil
+	if len(checks) == 0 {
 		return nil
 	}
 	if d := filter.RunPendingChecks(t, checks); d != nil {
@@ -325,7 +330,8 @@ func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *comp
 	if d := runNetworkFilters(t, chain, &c.connInfo); d != nil {
 		if d.Cause != failures.Unknown {
 			s.FailureLog.Diagnose(&diagnosis.Failure{
-				Record: newConnRecord(&c.connInfo, time.Now()), Cause: d.Cause,
+				Record: newConnRecord(&c.connInfo, time.Now()),
+				Cause:  d.Cause,
 				Detail: d.Reason,
 			})
 		} else {
@@ -370,8 +376,12 @@ func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_C
 		}
 	}
 	c.httpConn = exchange.DownstreamConn{
-		Conn: t, ConnInfo: &c.connInfo, ChainResolver: c, Prefix: prefix, IsHTTP2: isH2,
-		H2Options: &s.HTTP2Options,
+		Conn:          t,
+		ConnInfo:      &c.connInfo,
+		ChainResolver: c,
+		Prefix:        prefix,
+		IsHTTP2:       isH2,
+		H2Options:     &s.HTTP2Options,
 	}
 	err := s.HTTPProxy.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrSuspended) &&

@@ -121,13 +121,15 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 // See [Rule.Path] for how the rules are keyed.
 func parseFieldSupportTable(text string) (*Table, error) {
 	t := &Table{
-		Rules: map[string]*Rule{}, ExtensionTypeRules: map[string]*Rule{},
-		MessageTypes: map[string]bool{},
+		Rules:              map[string]*Rule{},
+		ExtensionTypeRules: map[string]*Rule{},
+		MessageTypes:       map[string]bool{},
 	}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
 		var err error
-		switch line = strings.TrimSpace(line); {
+		line = strings.TrimSpace(line)
+		switch {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
 			if message = strings.Trim(line, "[]"); t.MessageTypes[message] {
@@ -235,8 +237,9 @@ func (t *Table) RuleForUnknownField(message protoreflect.FullName, path string) 
 	for _, p := range t.failClosedPrefixes {
 		if strings.HasPrefix(string(message), p) {
 			return &Rule{
-				Path: path, SupportLevel: FailClosed,
-				Reason: "this field is not supported, and ignoring it could affect security",
+				Path:         path,
+				SupportLevel: FailClosed,
+				Reason:       "this field is not supported, and ignoring it could affect security",
 			}
 		}
 	}

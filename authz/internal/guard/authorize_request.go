@@ -91,8 +91,9 @@ func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	for _, r := range requests {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
 			out := Decision{
-				Allowed: true, DeniedByDryRun: true,
-				Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxClausesToExplainDenial)),
+				Allowed:        true,
+				DeniedByDryRun: true,
+				Reason:         reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxClausesToExplainDenial)),
 			}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name

@@ -68,8 +68,9 @@ func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []Recov
 			p = &RecoveredPolicy{
 				FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{},
 			}
-			p.Namespace, p.Name, p.Spec = source.Namespace, source.Name,
-				&securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
+			p.Namespace = source.Namespace
+			p.Name = source.Name
+			p.Spec = &securityv1beta1.AuthorizationPolicy{Action: policyAction(rbac.GetAction())}
 			if !ok {
 				p.FailureReason = "its name does not follow istiod's naming scheme"
 			}
@@ -176,7 +177,9 @@ func (p *RecoveredPolicy) verifyRoundTripForVersion(v istio.Version) string {
 		{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: name},
 	}
 	rules, err := istio.Compile([]istio.Policy{probe}, istio.Target{
-		Version: v, Gateway: istio.Object{Namespace: p.Namespace, Name: name}, TCP: p.FromNetworkFilter,
+		Version: v,
+		Gateway: istio.Object{Namespace: p.Namespace, Name: name},
+		TCP:     p.FromNetworkFilter,
 		Providers: []*meshconfig.MeshConfig_ExtensionProvider{{
 			Name: p.Spec.GetProvider().GetName(), Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
 				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{

@@ -308,10 +308,14 @@ func buildOperation(f map[string]condition) *securityv1beta1.Operation {
 	get := func(slot string) []string { return f[slot].candidates[slot] }
 	not := func(slot string) []string { return f["not "+slot].candidates[slot] }
 	return &securityv1beta1.Operation{
-		Hosts: get(hostsFieldKey), NotHosts: not(hostsFieldKey), Methods: get(methodsFieldKey),
+		Hosts:      get(hostsFieldKey),
+		NotHosts:   not(hostsFieldKey),
+		Methods:    get(methodsFieldKey),
 		NotMethods: not(methodsFieldKey),
-		Paths:      get(pathsFieldKey), NotPaths: not(pathsFieldKey), Ports: get(portConditionKey),
-		NotPorts: not(portConditionKey),
+		Paths:      get(pathsFieldKey),
+		NotPaths:   not(pathsFieldKey),
+		Ports:      get(portConditionKey),
+		NotPorts:   not(portConditionKey),
 	}
 }
 
@@ -319,12 +323,19 @@ func buildSource(f map[string]condition) *securityv1beta1.Source {
 	get := func(slot string) []string { return f[slot].candidates[slot] }
 	not := func(slot string) []string { return f["not "+slot].candidates[slot] }
 	return &securityv1beta1.Source{
-		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
-		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),
-		ServiceAccounts: get("source.serviceAccount"), NotServiceAccounts: not("source.serviceAccount"),
-		TrustDomains: get("source.trustDomain"), NotTrustDomains: not("source.trustDomain"),
-		Namespaces: get("source.namespace"), NotNamespaces: not("source.namespace"),
-		RemoteIpBlocks: get("remote.ip"), NotRemoteIpBlocks: not("remote.ip"),
-		IpBlocks: get("source.ip"), NotIpBlocks: not("source.ip"),
+		Principals:           get("source.principal"),
+		NotPrincipals:        not("source.principal"),
+		RequestPrincipals:    get("request.auth.principal"),
+		NotRequestPrincipals: not("request.auth.principal"),
+		ServiceAccounts:      get("source.serviceAccount"),
+		NotServiceAccounts:   not("source.serviceAccount"),
+		TrustDomains:         get("source.trustDomain"),
+		NotTrustDomains:      not("source.trustDomain"),
+		Namespaces:           get("source.namespace"),
+		NotNamespaces:        not("source.namespace"),
+		RemoteIpBlocks:       get("remote.ip"),
+		NotRemoteIpBlocks:    not("remote.ip"),
+		IpBlocks:             get("source.ip"),
+		NotIpBlocks:          not("source.ip"),
 	}
 }

@@ -92,7 +92,10 @@ func WhenConstraints(fieldPath string, when []*securityv1beta1.Condition) []Cons
 	for i, c := range when {
 		a := AttributeForConditionKey(c.GetKey())
 		out = append(out, Constraint{
-			Name: c.GetKey(), Attribute: a, HTTPOnly: a.IsHTTPOnly(), Values: c.GetValues(),
+			Name:          c.GetKey(),
+			Attribute:     a,
+			HTTPOnly:      a.IsHTTPOnly(),
+			Values:        c.GetValues(),
 			NotValues:     c.GetNotValues(),
 			FieldPath:     fmt.Sprintf("%s.when[%d].values", fieldPath, i),
 			NotValuesPath: fmt.Sprintf("%s.when[%d].notValues", fieldPath, i),
@@ -105,10 +108,12 @@ func fieldConstraints(fieldPath string, m protoreflect.Message, pairs []fieldPai
 	var out []Constraint
 	for _, p := range pairs {
 		t := Constraint{
-			Name: p.name, Attribute: RequestAttribute{Kind: p.testedAttribute},
+			Name:          p.name,
+			Attribute:     RequestAttribute{Kind: p.testedAttribute},
 			FieldPath:     fieldPath + "." + p.name,
 			NotValuesPath: fieldPath + "." + p.negatedName,
-			Values:        stringListField(m, p.name), NotValues: stringListField(m, p.negatedName),
+			Values:        stringListField(m, p.name),
+			NotValues:     stringListField(m, p.negatedName),
 		}
 		t.HTTPOnly = t.Attribute.IsHTTPOnly()
 		if len(t.Values)+len(t.NotValues) > 0 {
@@ -160,7 +165,8 @@ func AttributeForConditionKey(key string) RequestAttribute {
 	case name == "request.auth.claims":
 		return RequestAttribute{Claim, sub}
 	case name == "request.headers":
-		switch sub = strings.ToLower(sub); sub {
+		sub = strings.ToLower(sub)
+		switch sub {
 		case ":method":
 			return RequestAttribute{Kind: Method}
 		case ":path":

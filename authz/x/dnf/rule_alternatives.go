@@ -71,8 +71,12 @@ func ExpandRules(policies []istio.Policy) []ExpandedRule {
 			for _, from := range allIndexesOrMinusOne(len(rule.GetFrom())) {
 				for _, to := range allIndexesOrMinusOne(len(rule.GetTo())) {
 					r := ExpandedRule{
-						PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i],
-						ruleProto: &securityv1beta1.Rule{When: rule.GetWhen()},
+						PolicyIndex: i,
+						RuleIndex:   j,
+						FromIndex:   from,
+						ToIndex:     to,
+						policy:      &policies[i],
+						ruleProto:   &securityv1beta1.Rule{When: rule.GetWhen()},
 					}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {

@@ -231,8 +231,9 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSett
 	for _, a := range set.AuthenticationsFor(target) {
 		for j, r := range a.Spec.GetJwtRules() {
 			out = append(out, JWTRuleSettings{
-				DisplayName: fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
-				Issuer:      r.GetIssuer(), Audiences: r.GetAudiences(),
+				DisplayName:          fmt.Sprintf("RequestAuthentication %s/%s jwtRules[%d]", a.Namespace, a.Name, j),
+				Issuer:               r.GetIssuer(),
+				Audiences:            r.GetAudiences(),
 				SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
 				ForwardsToken:        r.GetForwardOriginalToken(),
 				claimHeaders:         r.GetOutputClaimToHeaders(),

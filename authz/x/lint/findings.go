@@ -149,9 +149,12 @@ func (l *linter) reportUnreadableFiles() {
 			continue
 		}
 		f := Finding{
-			RuleID: SkippedInputRuleID, Severity: Info, Object: "File " + skipped.File, Location: skipped.Location(),
-			Message: "the file " + skipped.Reason,
-			Hint:    "to skip the file, pass it to --exclude",
+			RuleID:   SkippedInputRuleID,
+			Severity: Info,
+			Object:   "File " + skipped.File,
+			Location: skipped.Location(),
+			Message:  "the file " + skipped.Reason,
+			Hint:     "to skip the file, pass it to --exclude",
 		}
 		if skipped.Impact == manifest.ImpactPolicy {
 			f.Severity = Error

@@ -108,7 +108,9 @@ func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 	whole, same := false, true
 	for i, s := range segments {
 		if segmentRegexpPattern().MatchString(s) {
-			segments[i], whole, same = "{*}", true, same && strings.HasPrefix(s, "[^/]")
+			segments[i] = "{*}"
+			whole = true
+			same = same && strings.HasPrefix(s, "[^/]")
 		} else if strings.ContainsAny(s, `[]()|+*?\{}^$`) {
 			return nil, false
 		}

@@ -79,8 +79,10 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 // it added a finding.
 func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
 	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
-		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(),
-		Rules: []*securityv1beta1.Rule{{}},
+		Selector:   ra.Spec.GetSelector(),
+		TargetRefs: ra.Spec.GetTargetRefs(),
+		TargetRef:  ra.Spec.GetTargetRef(),
+		Rules:      []*securityv1beta1.Rule{{}},
 	}}
 	if l.manifests.HasUnnamespaced("RequestAuthentication", ra.Name) {
 		return false // it may be applied to any namespace
@@ -155,8 +157,9 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 		if !slices.ContainsFunc(l.constraints(p), constraintTestsJWT) {
 			continue
 		}
-		if tokenPolicies = append(tokenPolicies,
-			p); l.mayApplyToOtherNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
+		tokenPolicies = append(tokenPolicies,
+			p)
+		if l.mayApplyToOtherNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
 			anywhere = append(anywhere, p)
 		} else {
 			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)

@@ -61,10 +61,13 @@ type lintedPolicy struct {
 
 func newLinter(set *manifest.Set, o Options) *linter {
 	l := &linter{
-		manifests: set, dirsAreDeployedSeparately: o.DirsAreDeployedSeparately, severityByRule: map[string]Severity{},
-		pathNormalization: pathnorm.Base,
-		reportedPairs:     map[string]bool{}, requestCache: map[string]*ruleRedundancyTester{},
-		policyGroups: map[policyGroupingKey]*sameScopePolicyGroup{},
+		manifests:                 set,
+		dirsAreDeployedSeparately: o.DirsAreDeployedSeparately,
+		severityByRule:            map[string]Severity{},
+		pathNormalization:         pathnorm.Base,
+		reportedPairs:             map[string]bool{},
+		requestCache:              map[string]*ruleRedundancyTester{},
+		policyGroups:              map[policyGroupingKey]*sameScopePolicyGroup{},
 	}
 	for _, r := range AllRuleDefinitions() {
 		if !slices.Contains(o.DisabledRules, r.ID) {
@@ -80,8 +83,10 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	}
 	for i := range set.Policies {
 		p := &lintedPolicy{
-			Policy: &set.Policies[i], positionInInput: i, targetRefs: manifest.TargetRefs(&set.Policies[i].Policy),
-			expandedRules: byPolicy[i],
+			Policy:          &set.Policies[i],
+			positionInInput: i,
+			targetRefs:      manifest.TargetRefs(&set.Policies[i].Policy),
+			expandedRules:   byPolicy[i],
 		}
 		// checkIstiodAcceptsPolicies reports invalid values.
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun])
@@ -120,8 +125,12 @@ func (l *linter) reportWithSeverity(severity Severity, p *lintedPolicy, rule, fi
 	p.hasErrorFinding = p.hasErrorFinding || severity == Error
 	l.reportedPairs[rule+" "+p.name()] = true
 	l.addFinding(p, Finding{
-		RuleID: rule, Severity: severity, Object: "AuthorizationPolicy " + p.name(), FieldPath: field,
-		Message: text, Hint: hint,
+		RuleID:    rule,
+		Severity:  severity,
+		Object:    "AuthorizationPolicy " + p.name(),
+		FieldPath: field,
+		Message:   text,
+		Hint:      hint,
 	})
 	return true
 }
@@ -141,8 +150,12 @@ func (l *linter) addFinding(of fieldSourceLocator, f Finding) {
 func (l *linter) reportAuthn(ra *manifest.RequestAuthentication, rule, field, text, hint string) {
 	if severity, on := l.severityByRule[rule]; on {
 		l.addFinding(ra, Finding{
-			RuleID: rule, Severity: severity, Object: "RequestAuthentication " + ra.Namespace + "/" + ra.Name,
-			FieldPath: field, Message: text, Hint: hint,
+			RuleID:    rule,
+			Severity:  severity,
+			Object:    "RequestAuthentication " + ra.Namespace + "/" + ra.Name,
+			FieldPath: field,
+			Message:   text,
+			Hint:      hint,
 		})
 	}
 }

@@ -75,7 +75,10 @@ func (p *lintedPolicy) ruleAlternatives(rule int) []*dnf.ExpandedRule {
 // covered by a single other rule.
 func (l *linter) checkShadowedRule(pr ruleComparer, index, rule int, ownAlternatives []*dnf.ExpandedRule) bool {
 	p := l.policies[index]
-	by, apart, others, opened := "", false, false, false
+	by := ""
+	apart := false
+	others := false
+	opened := false
 	for _, r := range ownAlternatives {
 		found := ""
 		for _, b := range l.shadowCandidates(p, p.groupKey, r) {
@@ -85,7 +88,8 @@ func (l *linter) checkShadowedRule(pr ruleComparer, index, rule int, ownAlternat
 				later && o.targetsWithin(p) && pr.ruleSubsumes(r, b.ExpandedRule) {
 				continue
 			}
-			if found = fmt.Sprintf("rules[%d]", b.RuleIndex); o != p {
+			found = fmt.Sprintf("rules[%d]", b.RuleIndex)
+			if o != p {
 				found = o.name() + " " + found
 			}
 			opened = opened || o != p && l.findMeshAllowAll(o) >= 0
@@ -149,8 +153,8 @@ func (l *linter) checkShadowedAllow(
 		found := ""
 		for _, b := range l.shadowCandidates(p, enforcedDenyKey, r) {
 			if pr.ruleSubsumes(b.ExpandedRule, r) {
-				found, apart = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex),
-					apart || l.policiesAreDeployedSeparately(p, b.containingPolicy)
+				found = fmt.Sprintf("%s rules[%d]", b.containingPolicy.name(), b.RuleIndex)
+				apart = apart || l.policiesAreDeployedSeparately(p, b.containingPolicy)
 				break
 			}
 		}
@@ -355,7 +359,8 @@ func (l *linter) siblingPolicies(p *lintedPolicy) []*lintedPolicy {
 			if !p.targetsWithin(o) || slices.Contains(out, o) {
 				continue
 			}
-			if alternatives += len(o.expandedRules); alternatives > maxComparedRuleAlternatives {
+			alternatives += len(o.expandedRules)
+			if alternatives > maxComparedRuleAlternatives {
 				// Return early, because this is called for each of possibly
 				// thousands of policies.
 				return nil
@@ -390,7 +395,8 @@ func (l *linter) generateRequests(members []*lintedPolicy, limit int) *ruleRedun
 	if len(l.requestCache) > maxCachedRequestSamples {
 		clear(l.requestCache)
 	}
-	if l.sampleCount++; l.sampleCount > maxGeneratedRequestSamples {
+	l.sampleCount++
+	if l.sampleCount > maxGeneratedRequestSamples {
 		return nil
 	}
 	// The entry stays nil if the policies do not compile, which is reported
@@ -398,7 +404,8 @@ func (l *linter) generateRequests(members []*lintedPolicy, limit int) *ruleRedun
 	l.requestCache[key] = nil
 	found, err := witness.Generate(same,
 		witness.Options{
-			Settings: l.dummyProxy(), PathOptions: l.pathNormalization,
+			Settings:    l.dummyProxy(),
+			PathOptions: l.pathNormalization,
 			MaxRequests: limit,
 		})
 	if err != nil {

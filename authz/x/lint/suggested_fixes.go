@@ -107,7 +107,9 @@ func (l *linter) attachFixes() {
 				l.isSafeFix(o, before, after)
 		}
 		if ok {
-			f.Fix, f.Hint, f.Edit = o.String(), "", &o.PolicyEdit
+			f.Fix = o.String()
+			f.Hint = ""
+			f.Edit = &o.PolicyEdit
 		}
 	}
 }
@@ -138,7 +140,9 @@ func (l *linter) countFindingsForPolicySpec(
 	as.expandedRules = dnf.ExpandRules([]istio.Policy{object.Policy})
 	one := *l
 	one.verifyingFix, one.findingSources = true, nil
-	one.policies, one.findings, one.reportedPairs = []*lintedPolicy{&as}, nil, map[string]bool{}
+	one.policies = []*lintedPolicy{&as}
+	one.findings = nil
+	one.reportedPairs = map[string]bool{}
 	one.checkValues()
 	one.checkLayout()
 	one.checkTargetedServicePorts(&as)
@@ -179,8 +183,9 @@ func (l *linter) isSafeFix(o *unverifiedPolicyFix, before, after *securityv1beta
 		// istiod rejects the original policy, so no proxy was enforcing it.
 		if err != nil && i == 0 {
 			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{
-				Action: s.GetAction(), ActionDetail: s.GetActionDetail(),
-				Rules: []*securityv1beta1.Rule{neverMatchingRule},
+				Action:       s.GetAction(),
+				ActionDetail: s.GetActionDetail(),
+				Rules:        []*securityv1beta1.Rule{neverMatchingRule},
 			}, object.Name)
 			chain, err = compileChain(p, target)
 		}
@@ -259,7 +264,8 @@ func (l *linter) compileFix(o *unverifiedPolicyFix) (old, corrected dnf.Matcher,
 		}
 		var err error
 		with := o.ReplacementValues
-		if t.Values, t.NotValues = values[at:at+1], nil; o.FieldPath == list {
+		t.Values, t.NotValues = values[at:at+1], nil
+		if o.FieldPath == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
 		if old, err = dnf.CompileConstraints([]dnf.Constraint{t}, o.policy.Namespace,
@@ -301,8 +307,12 @@ func parseRuleIndex(field string) (int, bool) {
 // i.
 func copyPolicyWithSingleRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
-		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(),
-		ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
+		Selector:     s.GetSelector(),
+		TargetRefs:   s.GetTargetRefs(),
+		TargetRef:    s.GetTargetRef(),
+		Action:       s.GetAction(),
+		ActionDetail: s.GetActionDetail(),
+		Rules:        s.GetRules()[i : i+1],
 	}
 }
 

@@ -19,11 +19,18 @@ import (
 // Mesh lists, but only before calling any method on the copy.
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
-		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
-		Mesh: s.Mesh, MeshConfig: s.MeshConfig, unnamespaced: s.unnamespaced,
-		resources: s.resources, Unknowns: s.Unknowns, NetworkPolicies: s.NetworkPolicies,
+		Policies:              slices.Clone(s.Policies),
+		Authentications:       slices.Clone(s.Authentications),
+		Mesh:                  s.Mesh,
+		MeshConfig:            s.MeshConfig,
+		unnamespaced:          s.unnamespaced,
+		resources:             s.resources,
+		Unknowns:              s.Unknowns,
+		NetworkPolicies:       s.NetworkPolicies,
 		HasAllAuthentications: s.HasAllAuthentications,
-		routing:               s.routing, peerAuthentications: s.peerAuthentications, podTemplates: s.podTemplates,
+		routing:               s.routing,
+		peerAuthentications:   s.peerAuthentications,
+		podTemplates:          s.podTemplates,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)

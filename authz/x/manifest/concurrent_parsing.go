@@ -99,7 +99,8 @@ func parseSource(s SourceFile) parsedFile {
 			return out
 		}
 	}
-	if out.documents = parseStreamFast(s.Name, data); out.documents == nil {
+	out.documents = parseStreamFast(s.Name, data)
+	if out.documents == nil {
 		out.documents, out.errors = parseEachDocument(s.Name, data)
 	}
 	return out

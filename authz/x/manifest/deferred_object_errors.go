@@ -52,8 +52,10 @@ func (r *manifestReader) deferErrorsForObject(firstErrorIndex int, n *documentNo
 	}
 	r.errors = r.errors[:firstErrorIndex]
 	o := istio.Object{
-		Group: r.readers[kind].apiGroup, Kind: kind, Namespace: r.namespaceOf(n),
-		Name: n.memberValue("metadata").stringField("name"),
+		Group:     r.readers[kind].apiGroup,
+		Kind:      kind,
+		Namespace: r.namespaceOf(n),
+		Name:      n.memberValue("metadata").stringField("name"),
 	}
 	r.invalidObjects = append(r.invalidObjects, invalidObject{
 		o, n.memberValue("spec").stringField("gatewayClassName") == istio.WaypointClass, wrong, n.toJSON(),
@@ -107,9 +109,12 @@ func (r *manifestReader) reportRelevantDeferredErrors() {
 			(h.apiGroup == "" || h.apiGroup == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.InvalidObjects = append(r.set.InvalidObjects, firstErr)
 			r.set.resources.objectErrors[s.Object] = firstErr
-			skipped := Skipped{File: firstErr.File, Line: firstErr.Line,
+			skipped := Skipped{
+				File: firstErr.File,
+				Line: firstErr.Line,
 				Reason: "has an invalid " + firstErr.Object + ": " +
-					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem}
+					strings.TrimPrefix(firstErr.FieldPath+": ", ": ") + firstErr.Problem,
+			}
 			if enforcingProxySettingsPattern().Match(s.objectText) {
 				skipped.Impact = ImpactEnforcingProxies
 			}

@@ -260,7 +260,9 @@ func (w *inputFileWalker) followArgoApplications(root, file, dir string, text []
 			}
 			if modifiesPlacement(options) {
 				skipped := Skipped{
-					File: file, Line: options.line, Impact: ImpactUnknown,
+					File:            file,
+					Line:            options.line,
+					Impact:          ImpactUnknown,
 					skippedPolicies: []templatedPolicySummary{{namespace: cmp.Or(at.override, at.fallback)}},
 					Reason:          "has kustomize options that were not applied; pass the output of `argocd app manifests` instead",
 				}

@@ -179,7 +179,8 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 			continue
 		}
 		w.Waypoint = r.set.resources.resolveWaypoint(w.Namespace, w.Labels)
-		if w.Mode = r.set.resources.dataplaneMode(w); w.Labels[GatewayNameLabel] == "" &&
+		w.Mode = r.set.resources.dataplaneMode(w)
+		if w.Labels[GatewayNameLabel] == "" &&
 			r.set.resources.isIstioGatewayPod(w.Labels) {
 			w.Gateway, w.Mode = true, istio.HasSidecar
 		}

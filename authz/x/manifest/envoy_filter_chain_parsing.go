@@ -219,7 +219,8 @@ func (r *manifestReader) readEnvoyConfig(at SourceLocation, n *documentNode) {
 		e.readChain("", 0, n)
 	case isFilterConfig(n):
 		e.readChain("", 0, &documentNode{
-			line: n.line, kind: kindObject,
+			line: n.line,
+			kind: kindObject,
 			objectMembers: []yamlMappingEntry{
 				{"filters", n.line, &documentNode{line: n.line, kind: kindList, listItems: []*documentNode{n}}},
 			},
@@ -279,8 +280,9 @@ func (e *envoyConfigReader) readListener(l *documentNode) {
 
 func (e *envoyConfigReader) readChain(listener string, i int, c *documentNode) {
 	chain := FilterChain{
-		ListenerName: listener, Name: cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)),
-		Location: e.locationOfNode(c),
+		ListenerName: listener,
+		Name:         cmp.Or(c.protoString("name"), fmt.Sprintf("#%d", i)),
+		Location:     e.locationOfNode(c),
 	}
 	e.readFilters(&chain, c.protoList("filters"))
 	e.chains = append(e.chains, chain)
@@ -308,7 +310,8 @@ const (
 func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentNode) {
 	for _, n := range filters {
 		f := EnvoyFilterConfig{
-			Name: n.protoString("name"), Location: e.locationOfNode(n),
+			Name:      n.protoString("name"),
+			Location:  e.locationOfNode(n),
 			rawConfig: n.memberByProtoName("typed_config"),
 		}
 		if n.stringField("@type") != "" { // n is only the typed configuration
@@ -327,9 +330,9 @@ func (e *envoyConfigReader) readFilters(chain *FilterChain, filters []*documentN
 			f.NetworkRBAC = &networkv3.RBAC{}
 			e.decodeFilterConfig(at, f.rawConfig, f.NetworkRBAC)
 		case typeHTTPConnectionManager:
-			chain.IsHTTP, chain.PathOptions, chain.HasPerRouteRBAC = true,
-				pathNormalizationFromHCM(f.rawConfig),
-				f.rawConfig.containsType(typeRBACPerRoute)
+			chain.IsHTTP = true
+			chain.PathOptions = pathNormalizationFromHCM(f.rawConfig)
+			chain.HasPerRouteRBAC = f.rawConfig.containsType(typeRBACPerRoute)
 			chain.Filters = append(chain.Filters, f)
 			e.readFilters(chain, f.rawConfig.protoList("http_filters"))
 			continue
@@ -364,7 +367,8 @@ func pathNormalizationFromHCM(hcm *documentNode) pathnorm.Options {
 	}
 	escaped := hcm.protoString("path_with_escaped_slashes_action")
 	return pathnorm.Options{
-		Normalize: is("normalize_path"), MergeSlashes: is("merge_slashes"),
+		Normalize:       is("normalize_path"),
+		MergeSlashes:    is("merge_slashes"),
 		UnescapeSlashes: strings.HasPrefix(escaped, "UNESCAPE") || strings.HasPrefix(escaped, "REJECT"),
 	}
 }

@@ -100,7 +100,8 @@ func (w *inputFileWalker) followFluxKustomizations(root, file, dir string, text 
 		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
 			skipped := Skipped{
-				File: file, Line: d.location.Line,
+				File:            file,
+				Line:            d.location.Line,
 				skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") +
 					" is not in this repository",
@@ -198,7 +199,9 @@ func (w *inputFileWalker) recordSkippedPatches(
 	for _, field := range append([]string{"replacements", "transformers"}, kustomizationPatchFields...) {
 		for _, patch := range k.memberValue(field).elements() {
 			skip := Skipped{
-				File: file, Line: patch.line, Impact: ImpactPolicy,
+				File:            file,
+				Line:            patch.line,
+				Impact:          ImpactPolicy,
 				skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 				Reason:          "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
@@ -207,7 +210,9 @@ func (w *inputFileWalker) recordSkippedPatches(
 				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
 					buildDir + "` instead"
 				if data := readFileWithinLimit(path); data != nil {
-					skip.File, skip.Line, text = path, 0, append(text, data...)
+					skip.File = path
+					skip.Line = 0
+					text = append(text, data...)
 				}
 			}
 			if (securityKindPattern().Match(text) || enforcingProxySettingsPattern().Match(text)) &&
@@ -242,7 +247,8 @@ func (w *inputFileWalker) recordUnavailableResources(
 			continue
 		}
 		skip := Skipped{
-			File: file, Line: e.line,
+			File:            file,
+			Line:            e.line,
 			skippedPolicies: []templatedPolicySummary{{namespace: untemplated(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				buildDir + "` instead",

@@ -176,7 +176,9 @@ func (r *manifestReader) skipHelmValues(o *kubeObject) {
 	if text := o.Spec.toJSON(); embeddedPolicyPattern().Match(text) {
 		at := r.objectOriginOf(o).FieldLocation("")
 		r.addSkipped(Skipped{
-			File: at.File, Line: at.Line, Impact: ImpactPolicy,
+			File:   at.File,
+			Line:   at.Line,
+			Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
 		}, text)
 	}

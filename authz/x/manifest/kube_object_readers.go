@@ -227,8 +227,8 @@ func isPolicyKind(kind string) bool {
 func isSecurityKind(kind string) bool { return isPolicyKind(kind) || kind == "PeerAuthentication" }
 
 func (o *kubeObject) readMetadata(n *documentNode) string {
-	o.Metadata.Name, o.Metadata.Namespace = n.memberValue("metadata").stringField("name"),
-		n.memberValue("metadata").stringField("namespace")
+	o.Metadata.Name = n.memberValue("metadata").stringField("name")
+	o.Metadata.Namespace = n.memberValue("metadata").stringField("namespace")
 	return o.String()
 }
 

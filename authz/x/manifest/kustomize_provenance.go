@@ -24,7 +24,8 @@ type kustomizeSources struct {
 
 func loadKustomizeSources(dir string) *kustomizeSources {
 	s := &kustomizeSources{
-		objects: map[string][]*parsedDocument{}, patches: map[string][]*parsedDocument{},
+		objects:     map[string][]*parsedDocument{},
+		patches:     map[string][]*parsedDocument{},
 		visitedDirs: map[string]bool{},
 	}
 	s.addDir(dir)
@@ -95,7 +96,8 @@ func readKustomizationPolicyPatches(dir string) (merged []*parsedDocument, other
 			if path != "" && patch.kind != kindString {
 				at = SourceLocation{File: filepath.Join(dir, path), DocumentNumber: 1, Line: 1}
 			}
-			if merged = append(merged, found...); found == nil &&
+			merged = append(merged, found...)
+			if found == nil &&
 				(isPolicyKind(patch.memberValue("target").stringField("kind")) ||
 					policyKindPattern().MatchString(patch.stringField("patch")+patch.scalarText)) {
 				others = append(others, at)

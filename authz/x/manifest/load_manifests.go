@@ -69,10 +69,12 @@ type SourceFile struct {
 // problems.
 func Load(paths []string, o Options) (*Set, error) {
 	w := inputFileWalker{
-		parallelFileParser: parallelFileParser{resultReceiver: newManifestReader(o)},
-		visitedRealDirs:    map[string]bool{},
-		patchFiles:         map[string]bool{},
-		excludePatterns:    o.Exclude, matchedExcludePatterns: map[string]bool{}, runKustomize: o.BuildKustomization,
+		parallelFileParser:     parallelFileParser{resultReceiver: newManifestReader(o)},
+		visitedRealDirs:        map[string]bool{},
+		patchFiles:             map[string]bool{},
+		excludePatterns:        o.Exclude,
+		matchedExcludePatterns: map[string]bool{},
+		runKustomize:           o.BuildKustomization,
 	}
 	w.walkedDirs, w.seenFiles = map[string]bool{}, map[string]bool{}
 	w.included = map[string]map[string]bool{}
@@ -206,7 +208,8 @@ func (w *inputFileWalker) walkPath(path string, stdin io.Reader) {
 // addFoundFile adds a file to the list that readFoundFiles reads, unless the
 // file is already known.
 func (w *inputFileWalker) addFoundFile(name string, size int64) {
-	if w.fileCount++; !w.seenFiles[w.absPath(name)] {
+	w.fileCount++
+	if !w.seenFiles[w.absPath(name)] {
 		w.seenFiles[w.absPath(name)] = true
 		w.foundFiles = append(w.foundFiles, pendingManifestFile{name, size})
 	}
@@ -379,7 +382,8 @@ const defaultNamespace = "default"
 func newManifestReader(o Options) *manifestReader {
 	o.Namespace = cmp.Or(o.Namespace, defaultNamespace)
 	r := &manifestReader{
-		options: o, readers: newKindHandlers(),
+		options:          o,
+		readers:          newKindHandlers(),
 		definitions:      map[string]firstDefinitionLocation{},
 		fieldLineFinder:  &fieldLineFinder{},
 		structFieldCache: structFieldCache{},
@@ -390,13 +394,18 @@ func newManifestReader(o Options) *manifestReader {
 	r.variables = map[string][]string{}
 	r.set.unnamespaced = map[string]bool{}
 	r.set.resources = resources{
-		namespaceLabels: map[string]labels{}, conflicts: map[string]bool{},
-		targetPortMappings: map[portResolutionKey]string{},
-		ingressLabels:      map[istio.Object]labels{}, serviceAddresses: map[istio.Object]netip.Addr{},
-		serviceEntryHosts: map[istio.Object][]string{}, sniffedPorts: map[portResolutionKey]bool{},
-		unlabeledNamespaces: map[string]bool{}, allowedRoutes: map[istio.Object]mesh.AllowedRoutes{},
-		rejectingWaypoints: map[istio.Object]*istio.Object{},
-		podLabelsByGateway: map[istio.Object]labels{}, objectErrors: map[istio.Object]*Error{},
+		namespaceLabels:     map[string]labels{},
+		conflicts:           map[string]bool{},
+		targetPortMappings:  map[portResolutionKey]string{},
+		ingressLabels:       map[istio.Object]labels{},
+		serviceAddresses:    map[istio.Object]netip.Addr{},
+		serviceEntryHosts:   map[istio.Object][]string{},
+		sniffedPorts:        map[portResolutionKey]bool{},
+		unlabeledNamespaces: map[string]bool{},
+		allowedRoutes:       map[istio.Object]mesh.AllowedRoutes{},
+		rejectingWaypoints:  map[istio.Object]*istio.Object{},
+		podLabelsByGateway:  map[istio.Object]labels{},
+		objectErrors:        map[istio.Object]*Error{},
 	}
 	return r
 }
@@ -420,7 +429,8 @@ func (r *manifestReader) addNonManifest(at SourceLocation, subject, reason strin
 func (r *manifestReader) finishManifestSet() (*Set, error) {
 	r.readDeferredEnvoyConfigs()
 	r.reportCompetingDeployments()
-	if r.reportRelevantDeferredErrors(); len(r.errors) == 0 {
+	r.reportRelevantDeferredErrors()
+	if len(r.errors) == 0 {
 		r.resolveWaypoints()
 	}
 	if len(r.errors) > 0 {
@@ -479,7 +489,8 @@ func (r *manifestReader) handleUnparsableFile(file string, data []byte) bool {
 	case r.maySkipInvalidFile() && bytes.Contains(data, []byte(fluxAPIGroupPrefix)):
 		r.addNonManifest(SourceLocation{File: file}, "file", skipReasonInvalidYAML)
 		r.addSkipped(Skipped{
-			File: file, Impact: ImpactUnknown,
+			File:   file,
+			Impact: ImpactUnknown,
 			Reason: "has a Flux Kustomization but " + skipReasonInvalidYAML,
 		}, data)
 	default:
@@ -597,8 +608,10 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 		place.Line = one.line
 		if one.kind != kindObject {
 			r.errors = append(r.errors, &Error{
-				SourceLocation: place, Object: kind, FieldPath: fmt.Sprintf("items[%d]", i),
-				Problem: "expected an object, got " + one.describe(),
+				SourceLocation: place,
+				Object:         kind,
+				FieldPath:      fmt.Sprintf("items[%d]", i),
+				Problem:        "expected an object, got " + one.describe(),
 			})
 			continue
 		}
@@ -611,7 +624,9 @@ func (r *manifestReader) readList(at SourceLocation, n *documentNode, kind strin
 // object name.
 func (r *manifestReader) collectErrors(at SourceLocation, object string, d *objectDecoder) {
 	for _, e := range d.errs {
-		e.File, e.DocumentNumber, e.Object = at.File, at.DocumentNumber, object
+		e.File = at.File
+		e.DocumentNumber = at.DocumentNumber
+		e.Object = object
 		e.Line = cmp.Or(e.Line, at.Line)
 		r.errors = append(r.errors, e)
 	}

@@ -66,7 +66,8 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		if variantDir == "" || dir != "" && len(out) > 0 {
 			return out, nil
 		}
-		if variantDir = filepath.Clean(variantDir); dir != "" {
+		variantDir = filepath.Clean(variantDir)
+		if dir != "" {
 			if i := slices.IndexFunc(l.conflictingDirs, o.variant.matches); i >= 0 {
 				variantDir = l.conflictingDirs[i]
 			} else if o.variant.deployment != "" {
@@ -160,8 +161,8 @@ func (l *multiEnvironmentLoader) recordOverlap(err error) bool {
 // cutPathsAfterFirstDifference returns the paths a and b up to and including
 // the first element in which they differ.
 func cutPathsAfterFirstDifference(a, b string) (string, string) {
-	x, y := strings.Split(filepath.Clean(a), string(filepath.Separator)),
-		strings.Split(filepath.Clean(b), string(filepath.Separator))
+	x := strings.Split(filepath.Clean(a), string(filepath.Separator))
+	y := strings.Split(filepath.Clean(b), string(filepath.Separator))
 	n := 0
 	for n < len(x)-1 && n < len(y)-1 && x[n] == y[n] {
 		n++

@@ -192,7 +192,10 @@ func (s *Set) LocateErrors(err error) error {
 			if !strings.HasPrefix(field, "annotation") && field != "" {
 				field = "spec." + field
 			}
-			e.SourceLocation, e.Object, e.FieldPath, e.Problem = at(field), m[1]+" "+m[2]+"/"+m[3], field, m[5]
+			e.SourceLocation = at(field)
+			e.Object = m[1] + " " + m[2] + "/" + m[3]
+			e.FieldPath = field
+			e.Problem = m[5]
 		}
 		out = append(out, e)
 	}

@@ -94,7 +94,8 @@ func (r *manifestReader) readService(o *kubeObject) {
 	}
 	s := istio.Service{
 		Object:   istio.Object{Kind: "Service", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
-		Selector: spec.Selector, Headless: spec.ClusterIP == "None",
+		Selector: spec.Selector,
+		Headless: spec.ClusterIP == "None",
 	}
 	r.readUnknownSettings(o)
 	to := map[string]string{}
@@ -117,7 +118,8 @@ func (r *manifestReader) readService(o *kubeObject) {
 func (r *manifestReader) readServiceEntry(o *kubeObject) {
 	spec := &networkingv1.ServiceEntry{}
 	before := len(o.errs)
-	if o.decodeProto("spec", o.Spec, spec, false); len(o.errs) > before {
+	o.decodeProto("spec", o.Spec, spec, false)
+	if len(o.errs) > before {
 		return
 	}
 	s := istio.Service{
@@ -169,7 +171,9 @@ func (r *manifestReader) readGateway(o *kubeObject) {
 		return
 	}
 	g := istio.Gateway{
-		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, Class: spec.GatewayClassName,
+		Namespace:      o.Metadata.Namespace,
+		Name:           o.Metadata.Name,
+		Class:          spec.GatewayClassName,
 		For:            o.Metadata.Labels[mesh.LabelWaypointFor],
 		ServiceAccount: o.Metadata.Annotations["gateway.istio.io/service-account"],
 	}
@@ -204,15 +208,18 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 			return
 		}
 		t := spec.JobTemplate.Spec.Template
-		meta.Labels, meta.Annotations, pod = t.Metadata.Labels, t.Metadata.Annotations, t.Spec
+		meta.Labels = t.Metadata.Labels
+		meta.Annotations = t.Metadata.Annotations
+		pod = t.Spec
 	default:
 		var spec workloadSpec
 		if !o.decodeSpec(&spec) {
 			return
 		}
 		meta.Name = ownerName(&meta)
-		meta.Labels, meta.Annotations, pod = spec.Template.Metadata.Labels, spec.Template.Metadata.Annotations,
-			spec.Template.Spec
+		meta.Labels = spec.Template.Metadata.Labels
+		meta.Annotations = spec.Template.Metadata.Annotations
+		pod = spec.Template.Spec
 	}
 	if strings.Contains(meta.Annotations[annotationInjectTemplates], "gateway") && len(meta.Labels) > 0 {
 		r.set.resources.gatewaySelectors = append(
@@ -224,8 +231,8 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 		template.HasProxy = template.HasProxy || c.Name == "istio-proxy"
 		for _, p := range c.Ports.elements() {
 			if name := p.stringField("name"); name != "" && p.memberValue("containerPort") != nil {
-				at, to := portResolutionKey{workloadObject(meta.Namespace, meta.Name), name},
-					p.memberValue("containerPort").scalarText
+				at := portResolutionKey{workloadObject(meta.Namespace, meta.Name), name}
+				to := p.memberValue("containerPort").scalarText
 				if other, again := r.set.resources.targetPortMappings[at]; again && other != to {
 					to = "" // ambiguous
 				}
@@ -235,7 +242,9 @@ func (r *manifestReader) readWorkload(o *kubeObject) {
 	}
 	r.set.resources.workloads = append(r.set.resources.workloads, parsedWorkload{
 		istio.Workload{
-			Namespace: meta.Namespace, Name: meta.Name, Labels: meta.Labels,
+			Namespace:      meta.Namespace,
+			Name:           meta.Name,
+			Labels:         meta.Labels,
 			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		}, o.location, template, len(o.Metadata.OwnerReferences) > 0,
 	})

@@ -17,8 +17,10 @@ func (s *Set) Targets() []istio.Object {
 	}
 	for i := range s.Mesh.Gateways {
 		out = append(out, istio.Object{
-			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Mesh.Gateways[i].Namespace,
-			Name: s.Mesh.Gateways[i].Name,
+			Group:     gatewayGroup,
+			Kind:      "Gateway",
+			Namespace: s.Mesh.Gateways[i].Namespace,
+			Name:      s.Mesh.Gateways[i].Name,
 		})
 	}
 	return append(out, s.targetedObjects()...)

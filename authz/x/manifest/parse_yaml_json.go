@@ -43,7 +43,8 @@ func SplitDocuments(data []byte) (documents [][]byte, before []int) {
 			line, _, _ := bytes.Cut(text, []byte("\n"))
 			// Text after the marker belongs to the document and must keep its
 			// column.
-			if text = text[3:]; len(bytes.TrimSpace(line)) > 3 {
+			text = text[3:]
+			if len(bytes.TrimSpace(line)) > 3 {
 				text = append([]byte("   "), text...)
 			}
 		}
@@ -152,7 +153,8 @@ func splitYAMLError(err error) (line int, problem string) {
 // scalar types.
 func (p *documentParser) convertYAMLNode(y *yaml.Node) *documentNode {
 	if len(p.expanding) > 0 {
-		if p.aliasExpansionCount++; p.aliasExpansionCount == maxAliasExpansions {
+		p.aliasExpansionCount++
+		if p.aliasExpansionCount == maxAliasExpansions {
 			p.reportError(p.lineOffset+y.Line, "YAML aliases expand to more than %d values", maxAliasExpansions)
 		}
 		if p.aliasExpansionCount >= maxAliasExpansions {
@@ -265,14 +267,16 @@ func (p *documentParser) convertScalar(n *documentNode, y *yaml.Node) {
 		}
 	}()
 	if isYAML11Bool(y) {
-		n.kind, n.scalarText = kindBool,
-			strconv.FormatBool(strings.ContainsAny(y.Value[:1], "yY") || strings.EqualFold(y.Value, "on"))
+		n.kind = kindBool
+		n.scalarText = strconv.FormatBool(strings.ContainsAny(y.Value[:1], "yY") || strings.EqualFold(y.Value, "on"))
 		return
 	}
 	var v any
 	switch tag := y.ShortTag(); tag {
 	case "!!str", "!!timestamp":
-		n.kind, n.scalarText, n.isBlockScalar = kindString, y.Value, y.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0
+		n.kind = kindString
+		n.scalarText = y.Value
+		n.isBlockScalar = y.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0
 		return
 	case "!!null":
 		return

@@ -47,8 +47,11 @@ func appendRoute(to map[string][]*mesh.Route, key string, r *mesh.Route) {
 // readRoute reads a VirtualService or HTTPRoute.
 func (r *manifestReader) readRoute(o *meshObject) {
 	route := &mesh.Route{
-		Kind: o.Kind, Namespace: o.Namespace, Name: o.Object.Name, Location: o.SourceLocation.String(),
-		Created: o.root.memberValue("metadata").stringField("creationTimestamp"),
+		Kind:      o.Kind,
+		Namespace: o.Namespace,
+		Name:      o.Object.Name,
+		Location:  o.SourceLocation.String(),
+		Created:   o.root.memberValue("metadata").stringField("creationTimestamp"),
 	}
 	if err := route.ParseSpec(o.text); err != nil {
 		o.Reason = cmp.Or(o.Reason, err.Error())
@@ -205,7 +208,9 @@ func (s *Set) HasConsumerRoutes(namespace string) bool { return s.routing.consum
 func UnknownRoute(r *mesh.Route, reason string) *Unknown {
 	u := &Unknown{
 		Object:         istio.Object{Kind: r.Kind, Namespace: r.Namespace, Name: r.Name},
-		SourceLocation: SourceLocation{File: r.Location}, Reason: reason, Scope: AtRouter,
+		SourceLocation: SourceLocation{File: r.Location},
+		Reason:         reason,
+		Scope:          AtRouter,
 	}
 	for _, rule := range r.Rules {
 		u.text = fmt.Append(u.text, rule.Key(), rule.Backends)

@@ -53,9 +53,9 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 	x := &s.lookupIndex
 	x.once.Do(func() {
 		x.serviceIndex, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
-		x.policiesByScope, x.selectorPolicies, x.workloads = map[AttachmentScope][]int{},
-			map[string][]int{},
-			map[string][]int{}
+		x.policiesByScope = map[AttachmentScope][]int{}
+		x.selectorPolicies = map[string][]int{}
+		x.workloads = map[string][]int{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
 			x.serviceIndex[s.Mesh.Services[i].Object] = i
 		}
@@ -94,8 +94,9 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
 			x.gatewayIndexByName[s.Mesh.Gateways[i].Namespace+"/"+s.Mesh.Gateways[i].Name] = i
 		}
-		x.workloadsByLabel, x.servicesBySelector, x.getCachedWaypoints = map[labelKey][]int{}, map[labelKey][]int{},
-			sync.OnceValue(s.findWaypoints)
+		x.workloadsByLabel = map[labelKey][]int{}
+		x.servicesBySelector = map[labelKey][]int{}
+		x.getCachedWaypoints = sync.OnceValue(s.findWaypoints)
 		enter := func(indexesByLabel map[labelKey][]int, namespace string, labels map[string]string, i int) {
 			for name, value := range labels {
 				key := labelKey{namespace, name, value}

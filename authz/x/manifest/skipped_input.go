@@ -234,7 +234,8 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	case enforcingProxySettingsPattern().Match(text):
 		skipped.Impact, skipped.mayDefine = ImpactEnforcingProxies, guessObjects(text)
 	case reason == skipReasonInvalidYAML:
-		if skipped.mayDefine = guessObjects(text); skipped.mayDefine == nil {
+		skipped.mayDefine = guessObjects(text)
+		if skipped.mayDefine == nil {
 			return
 		}
 	default:
@@ -267,7 +268,9 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.addNonManifest(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
 	r.addSkipped(Skipped{
-		File: at.File, Line: at.Line, Impact: ImpactPolicy,
+		File:            at.File,
+		Line:            at.Line,
+		Impact:          ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
 		Reason:          fmt.Sprintf("has %s, in which %s", o, problem),
 	}, o.rootNode.toJSON())

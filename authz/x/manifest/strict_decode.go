@@ -21,8 +21,9 @@ type objectDecoder struct {
 // addErrorAt records an error at the line of the field with the given path.
 func (d *objectDecoder) addErrorAt(path, format string, args ...any) {
 	d.errs = append(d.errs, &Error{
-		SourceLocation: SourceLocation{Line: d.root.lineOfPath(path)}, FieldPath: path,
-		Problem: fmt.Sprintf(format, args...),
+		SourceLocation: SourceLocation{Line: d.root.lineOfPath(path)},
+		FieldPath:      path,
+		Problem:        fmt.Sprintf(format, args...),
 	})
 }
 

@@ -43,8 +43,12 @@ func ReadResources(source SourceFile) ([]*UndecodedResource, error) {
 		}
 		metadata := n.memberValue("metadata")
 		r := &UndecodedResource{
-			SourceLocation: at, APIVersion: version, Kind: kind, root: n,
-			Namespace: cmp.Or(metadata.stringField("namespace"), defaultNamespace), Name: metadata.stringField("name"),
+			SourceLocation: at,
+			APIVersion:     version,
+			Kind:           kind,
+			root:           n,
+			Namespace:      cmp.Or(metadata.stringField("namespace"), defaultNamespace),
+			Name:           metadata.stringField("name"),
 		}
 		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.memberValue("spec") != nil; {
 		case looksLikeObject && (kind == "" || version == ""):
@@ -96,7 +100,9 @@ func (r *UndecodedResource) collectDecodeErrors(decode func(*objectDecoder)) err
 		return nil
 	}
 	for _, e := range d.errs {
-		e.File, e.DocumentNumber, e.Object = r.File, r.DocumentNumber, r.String()
+		e.File = r.File
+		e.DocumentNumber = r.DocumentNumber
+		e.Object = r.String()
 	}
 	return Errors(d.errs)
 }
@@ -111,7 +117,8 @@ func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 		})
 		var h rawObject
 		d.decode("", &rest, &h)
-		if r.Labels = h.Metadata.Labels; r.Name == "" && len(d.errs) == 0 {
+		r.Labels = h.Metadata.Labels
+		if r.Name == "" && len(d.errs) == 0 {
 			d.addErrorAt("metadata", "name is missing")
 		}
 	})
@@ -208,7 +215,9 @@ type ContainerPortInfo struct {
 // [UndecodedResource.DecodeMetadata] must be called first.
 func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 	var spec workloadSpec
-	info, pod, path := &PodInfo{Replicas: 1, Labels: r.Labels}, &spec.Template.Spec, "spec"
+	info := &PodInfo{Replicas: 1, Labels: r.Labels}
+	pod := &spec.Template.Spec
+	path := "spec"
 	var err error
 	if r.Kind == "Pod" {
 		err = r.DecodeSpec(pod)
@@ -219,8 +228,8 @@ func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
-		pod.HostNetwork
+	info.ServiceAccount = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default")
+	info.HostNetwork = pod.HostNetwork
 	return info, r.collectDecodeErrors(func(d *objectDecoder) {
 		for field, into := range map[string]any{
 			"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels,

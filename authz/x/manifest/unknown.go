@@ -107,8 +107,11 @@ type meshObject struct {
 func (r *manifestReader) newMeshObject(at SourceLocation, n *documentNode, kind string) *meshObject {
 	o := &meshObject{root: n, spec: n.memberValue("spec")}
 	o.SourceLocation = at
-	o.Object = istio.Object{Kind: kind, Namespace: r.namespaceOf(n),
-		Name: n.memberValue("metadata").stringField("name")}
+	o.Object = istio.Object{
+		Kind:      kind,
+		Namespace: r.namespaceOf(n),
+		Name:      n.memberValue("metadata").stringField("name"),
+	}
 	var spec any
 	if o.spec != nil && json.Unmarshal(o.spec.toJSON(), &spec) == nil {
 		o.text, _ = json.Marshal(spec) // sorts the keys; decoded JSON always encodes
@@ -184,8 +187,9 @@ func (r *manifestReader) readServiceExtension(o *meshObject) {
 	for _, ref := range slices.Concat(o.spec.memberValue("parentRefs").elements(),
 		o.spec.memberValue("targetRefs").elements()) {
 		to := istio.Object{
-			Kind: ref.stringField("kind"), Namespace: cmp.Or(ref.stringField("namespace"), o.Namespace),
-			Name: ref.stringField("name"),
+			Kind:      ref.stringField("kind"),
+			Namespace: cmp.Or(ref.stringField("namespace"), o.Namespace),
+			Name:      ref.stringField("name"),
 		}
 		if to.Kind == "Service" || to.Kind == "ServiceEntry" {
 			o.hosts = append(o.hosts, r.set.hostsOf(to)[0])
@@ -335,9 +339,13 @@ func (r *manifestReader) readUnknownSettings(o *kubeObject) {
 		strings.Join(stringList(o.Spec.memberValue("exportTo")), ","), "*")
 	const canary = "istio.io/use-waypoint-canary"
 	u := &Unknown{
-		Object: istio.Object{Kind: o.Kind, Namespace: cmp.Or(o.Metadata.Namespace, o.Metadata.Name),
-			Name: o.Metadata.Name},
-		SourceLocation: o.location, Scope: AtService,
+		Object: istio.Object{
+			Kind:      o.Kind,
+			Namespace: cmp.Or(o.Metadata.Namespace, o.Metadata.Name),
+			Name:      o.Metadata.Name,
+		},
+		SourceLocation: o.location,
+		Scope:          AtService,
 	}
 	switch {
 	case cmp.Or(o.Metadata.Labels[canary], "none") != "none":
@@ -380,7 +388,9 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 		return
 	}
 	skipped := Skipped{
-		File: o.location.File, Line: o.location.Line, Impact: ImpactPolicy,
+		File:   o.location.File,
+		Line:   o.location.Line,
+		Impact: ImpactPolicy,
 		Reason: "has policies inside " + o.String() + "; pass the policies themselves instead",
 	}
 	var walk func(n *documentNode)
@@ -404,7 +414,8 @@ func (r *manifestReader) readWrapper(o *kubeObject) {
 			}
 		}
 	}
-	if walk(o.rootNode); skipped.skippedPolicies != nil {
+	walk(o.rootNode)
+	if skipped.skippedPolicies != nil {
 		r.addSkipped(skipped, text)
 	}
 }

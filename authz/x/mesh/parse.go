@@ -147,9 +147,13 @@ func (r *Route) parseVirtualService(text []byte) error {
 		for _, m := range in.Match {
 			one := rule
 			one.Match = Match{
-				Path: m.URI, Method: m.Method, Host: m.Authority, Port: m.Port, Gateways: r.qualifyGateways(m.Gateways),
-				Headers: append(namedMatches(m.Headers, false), namedMatches(m.WithoutHeaders, true)...),
-				Params:  namedMatches(m.QueryParams, false),
+				Path:     m.URI,
+				Method:   m.Method,
+				Host:     m.Authority,
+				Port:     m.Port,
+				Gateways: r.qualifyGateways(m.Gateways),
+				Headers:  append(namedMatches(m.Headers, false), namedMatches(m.WithoutHeaders, true)...),
+				Params:   namedMatches(m.QueryParams, false),
 			}
 			one.Path.ignoreCase = m.IgnoreURICase
 			r.Rules = append(r.Rules, &one)
@@ -275,8 +279,10 @@ func (r *Route) parseHTTPRoute(text []byte) error {
 		for _, m := range in.Matches {
 			one := rule
 			one.Match = Match{
-				Path: pathMatch(m.Path), Method: StringMatch{Exact: m.Method},
-				Headers: valueMatches(m.Headers), Params: valueMatches(m.QueryParams),
+				Path:    pathMatch(m.Path),
+				Method:  StringMatch{Exact: m.Method},
+				Headers: valueMatches(m.Headers),
+				Params:  valueMatches(m.QueryParams),
 			}
 			r.Rules = append(r.Rules, &one)
 		}

@@ -292,10 +292,12 @@ func (p *migrationPlanner) assignServicesToWaypoint(sources []sidecarPolicy) {
 		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
-		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.noWorkload = []*istio.Workload{
+		s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector)
+		if len(s.workloads) == 0 {
+			s.workloads = []*istio.Workload{
 				{Namespace: s.Namespace, Labels: maps.Clone(s.Selector), Mode: istio.HasSidecar},
-			}, true
+			}
+			s.noWorkload = true
 			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared",
 				s.Kind, s.Namespace, s.Name)
 		}

@@ -29,7 +29,10 @@ func (ev *evaluator) bypassedWaypoint(called istio.Object, w *proxypath.ProxySeq
 		return nil // a sidecar bypasses the waypoint without a route too
 	}
 	o := ev.pathOptions
-	o.TargetName, o.Port, o.Waypoint, o.Anonymous = manifest.ObjectName(w.Backend), w.BackendPort, "", false
+	o.TargetName = manifest.ObjectName(w.Backend)
+	o.Port = w.BackendPort
+	o.Waypoint = ""
+	o.Anonymous = false
 	plan, err := ev.PossibleProxyPaths(o)
 	if err != nil {
 		return nil // the backend's own comparison reports the error
@@ -95,7 +98,8 @@ func (ev *evaluator) deliveries(q *query.Query) []delivery {
 		if decider != nil && decider.Decision() == proxypath.Deny {
 			continue
 		}
-		if d.waypoint = ev.bypassedWaypoint(result.Destination, d.path); d.waypoint == nil {
+		d.waypoint = ev.bypassedWaypoint(result.Destination, d.path)
+		if d.waypoint == nil {
 			continue
 		}
 		for _, rule := range d.path.Rules {

@@ -190,10 +190,12 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		issuers = append(issuers, r.Issuer)
 	}
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Settings: is.meshSettingsForTestRequests(), PathOptions: after.PathOptions,
+		Settings:        is.meshSettingsForTestRequests(),
+		PathOptions:     after.PathOptions,
 		RequestTemplate: o.DefaultRequest,
 		JWTIssuers:      issuers,
-		Ports:           o.Ports, MaxRequests: o.MaxRequests,
+		Ports:           o.Ports,
+		MaxRequests:     o.MaxRequests,
 	})
 	if err != nil {
 		return nil, err
@@ -244,7 +246,8 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 				DecisionChange{Before: pair[0], After: pair[1], Bypass: same, ExampleRequest: *q})
 		}
 		c := &report.Changes[j]
-		if c.RequestCount++; len(c.sampleRequests) < maxSamplesPerChange {
+		c.RequestCount++
+		if len(c.sampleRequests) < maxSamplesPerChange {
 			c.sampleRequests = append(c.sampleRequests, *q)
 		}
 		// The search yields simple requests first, so a later request replaces
@@ -298,8 +301,8 @@ func (r *Report) markEffective(e *PolicyEdit, was, is *evaluator) error {
 		swapped := side[0].cloneWithPolicyReplaced(e, side[1].enforcedPolicies)
 		for _, c := range r.Changes {
 			for i := range c.sampleRequests {
-				a, b := swapped.authorizeRequest(&c.sampleRequests[i]).Decision,
-					side[0].authorizeRequest(&c.sampleRequests[i]).Decision
+				a := swapped.authorizeRequest(&c.sampleRequests[i]).Decision
+				b := side[0].authorizeRequest(&c.sampleRequests[i]).Decision
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}
@@ -341,19 +344,19 @@ func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio
 		p := &before[i]
 		switch o := is[[2]string{p.Namespace, p.Name}]; {
 		case o == nil:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "removed"}),
-				append(all, *p)
+			edits = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "removed"})
+			all = append(all, *p)
 		case !proto.Equal(o.Spec, p.Spec) || o.Annotations[istio.DryRun] != p.Annotations[istio.DryRun]:
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "changed"}),
-				append(all, *p, *o)
+			edits = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "changed"})
+			all = append(all, *p, *o)
 		default:
 			same = append(same, *p)
 		}
 	}
 	for i := range after {
 		if p := &after[i]; was[[2]string{p.Namespace, p.Name}] == nil {
-			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "added"}),
-				append(all, *p)
+			edits = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, ChangeType: "added"})
+			all = append(all, *p)
 		}
 	}
 	return edits, append(all, same...)

@@ -71,7 +71,9 @@ type Traffic struct {
 // TrafficTo returns the protocols and ports on which destination may receive
 // traffic in either set.
 func TrafficTo(destination istio.Object, before, after *manifest.Set) []Traffic {
-	http, tcp, sniffed := Traffic{}, Traffic{TCP: true}, Traffic{TCP: true, Undeclared: true}
+	http := Traffic{}
+	tcp := Traffic{TCP: true}
+	sniffed := Traffic{TCP: true, Undeclared: true}
 	add := func(list *[]uint16, port uint16) {
 		if port != 0 && !slices.Contains(*list, port) {
 			*list = append(*list, port)
@@ -139,8 +141,11 @@ func newRequestSet(policies []istio.Policy, rules []*mesh.Rule, limit int) *requ
 		}
 	}
 	return &requestSet{
-		seen: map[string]bool{}, limit: limit, constants: slices.Sorted(maps.Keys(constants)), rules: rules,
-		matches: map[string]string{},
+		seen:      map[string]bool{},
+		limit:     limit,
+		constants: slices.Sorted(maps.Keys(constants)),
+		rules:     rules,
+		matches:   map[string]string{},
 	}
 }
 

@@ -42,8 +42,10 @@ type evaluator struct {
 
 func newRevisionEvaluator(s PolicyRevision, o *Options) (*evaluator, error) {
 	ev := &evaluator{
-		Evaluator:   proxypath.Evaluator{Manifests: s.Manifests, Normalization: s.PathOptions},
-		pathOptions: s.Options, unknowns: map[string]*manifest.Unknown{}, findsBypasses: o.FindBypasses,
+		Evaluator:     proxypath.Evaluator{Manifests: s.Manifests, Normalization: s.PathOptions},
+		pathOptions:   s.Options,
+		unknowns:      map[string]*manifest.Unknown{},
+		findsBypasses: o.FindBypasses,
 	}
 	clients := []string{""}
 	for _, group := range o.Clients {
@@ -209,7 +211,8 @@ func listUnknowns(was, is *evaluator) []Unknown {
 // sends them, regardless of which proxies enforce the policies.
 func (ev *evaluator) meshSettingsForTestRequests() istio.Target {
 	t := istio.Target{
-		Version: ev.pathOptions.Version, TrustDomains: ev.pathOptions.TrustDomains,
+		Version:       ev.pathOptions.Version,
+		TrustDomains:  ev.pathOptions.TrustDomains,
 		RootNamespace: ev.Manifests.RootNamespace(),
 		TCP:           ev.plans[0].IsPlainTCP,
 	}
@@ -225,7 +228,9 @@ func (ev *evaluator) meshSettingsForTestRequests() istio.Target {
 // policy, the copy evaluates requests without it.
 func (ev *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy) *evaluator {
 	out := *ev
-	out.Evaluator = proxypath.Evaluator{Manifests: ev.Manifests, Normalization: ev.Normalization,
+	out.Evaluator = proxypath.Evaluator{
+		Manifests:     ev.Manifests,
+		Normalization: ev.Normalization,
 		TransformPolicies: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 			isEdited := func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name }
 			policies = slices.DeleteFunc(slices.Clone(policies), isEdited)
@@ -233,7 +238,8 @@ func (ev *evaluator) cloneWithPolicyReplaced(e *PolicyEdit, other []istio.Policy
 				policies = append(policies, other[i])
 			}
 			return policies
-		}}
+		},
+	}
 	return &out
 }
 
@@ -267,8 +273,9 @@ func outcomeOf(decision proxypath.AuthzDecision, decider *proxypath.ProxyResult)
 	}
 	switch v := decider.Verdict; {
 	case decision == proxypath.DelegateToProvider:
-		out.DecidedBy, out.DecidingRule = fmt.Sprintf("%s, delegated to provider %s",
-			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
+		out.DecidedBy = fmt.Sprintf("%s, delegated to provider %s",
+			ruleName(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider)
+		out.DecidingRule = v.Custom.Source
 	case v.Policy != "":
 		out.DecidedBy, out.DecidingRule = ruleName(v.Source, v.Policy), v.Source
 	case !v.Allowed:

@@ -23,9 +23,16 @@ func (r *Result) WriteJSON(w io.Writer) error {
 	cases := []jsonCase{}
 	for _, o := range r.Outcomes {
 		c := jsonCase{
-			Name: o.Case.Name, File: o.Case.File, Line: o.Case.Line, Target: o.Case.TargetName,
-			Request: o.Case.Query.String(), Passed: o.Passed, Expected: o.Case.Expect.Decision,
-			Decision: o.ActualDecision, DecidedBy: o.DecidedBy, Reasons: o.FailureReasons,
+			Name:      o.Case.Name,
+			File:      o.Case.File,
+			Line:      o.Case.Line,
+			Target:    o.Case.TargetName,
+			Request:   o.Case.Query.String(),
+			Passed:    o.Passed,
+			Expected:  o.Case.Expect.Decision,
+			Decision:  o.ActualDecision,
+			DecidedBy: o.DecidedBy,
+			Reasons:   o.FailureReasons,
 		}
 		if o.Err != nil {
 			c.Error = o.Err.Error()

@@ -33,7 +33,8 @@ func (t *MeshUnderTest) Run(cases []Case) (*Result, error) {
 		return nil, t.Manifests.LocateErrors(err)
 	}
 	r := &policyTestRunner{
-		MeshUnderTest: t, evaluator: proxypath.Evaluator{Manifests: t.Manifests, Normalization: t.PathOptions},
+		MeshUnderTest:            t,
+		evaluator:                proxypath.Evaluator{Manifests: t.Manifests, Normalization: t.PathOptions},
 		coverage:                 newCoverageTracker(policies),
 		coverageRecordersByProxy: map[*proxypath.ProxyRules][]ruleCoverageRecorder{},
 	}
@@ -57,7 +58,8 @@ func istioReason(r authz.Reason) authz.Reason {
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
 	}
 	return authz.Reason{
-		Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
-		Got: reasontext.FormatActualValue(r.Attribute, r.Got),
+		Attribute: reasontext.AttributeName(r.Attribute),
+		Wanted:    reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
+		Got:       reasontext.FormatActualValue(r.Attribute, r.Got),
 	}
 }

@@ -76,10 +76,13 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *fie
 		}
 		f.appendSetter(func(c *Case) {
 			*map[string]*string{
-				"for": &c.TargetName, "source": &c.Query.ClientIdentity, "method": &c.Query.Method,
+				"for":    &c.TargetName,
+				"source": &c.Query.ClientIdentity,
+				"method": &c.Query.Method,
 				"path":   &c.Query.Path,
 				"host":   &c.Query.Host,
-				"scheme": &c.Query.Scheme, "sni": &c.Query.ServerName,
+				"scheme": &c.Query.Scheme,
+				"sni":    &c.Query.ServerName,
 			}[key] = text
 			c.Anonymous = c.Anonymous && key != "source" || anonymous
 		})
@@ -180,7 +183,8 @@ func (p *testTableParser) forEachMember(n *yaml.Node, at string, visit func(key 
 		visit(key.Value, v)
 	}
 	for _, m := range merged {
-		if p.yamlMergeKeyCount++; p.yamlMergeKeyCount > maxYAMLMergeKeys {
+		p.yamlMergeKeyCount++
+		if p.yamlMergeKeyCount > maxYAMLMergeKeys {
 			if p.yamlMergeKeyCount == maxYAMLMergeKeys+1 {
 				p.addError(n, at, "YAML merge keys are recursive or too numerous")
 			}

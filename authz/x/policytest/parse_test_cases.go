@@ -410,8 +410,13 @@ func (f *fieldSetters) displayName() string {
 	for _, h := range q.Headers {
 		add(h.Name + ": " + h.Value)
 	}
-	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port,
-		IsTCPConnection: q.IsTCPConnection}); len(rest.CheckCommandArgs()) > 0 {
+	if rest := (query.Query{
+		Claims:          q.Claims,
+		SourceIP:        q.SourceIP,
+		RemoteIP:        q.RemoteIP,
+		Port:            q.Port,
+		IsTCPConnection: q.IsTCPConnection,
+	}); len(rest.CheckCommandArgs()) > 0 {
 		add(rest.ShellArgs())
 	}
 	return strings.Join(words, " ")

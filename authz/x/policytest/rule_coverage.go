@@ -69,7 +69,8 @@ func newCoverageTracker(policies []istio.Policy) coverageTracker {
 		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
 	return coverageTracker{
-		ruleBranches: all, isRuleBranchCovered: make([]bool, len(all)),
+		ruleBranches:             all,
+		isRuleBranchCovered:      make([]bool, len(all)),
 		usedPolicies:             make([]bool, len(policies)),
 		policies:                 policies,
 		ruleAlternativesByPolicy: of,
@@ -168,8 +169,10 @@ func (c *coverageTracker) result() PolicyRuleCoverage {
 			continue
 		}
 		m := UncoveredRuleBranch{
-			PolicyName: r.Policy().Namespace + "/" + r.Policy().Name, LocationInPolicy: r.LocationInPolicy(),
-			PolicyIndex: r.PolicyIndex, FieldPath: fieldPathOfRuleBranch(r),
+			PolicyName:       r.Policy().Namespace + "/" + r.Policy().Name,
+			LocationInPolicy: r.LocationInPolicy(),
+			PolicyIndex:      r.PolicyIndex,
+			FieldPath:        fieldPathOfRuleBranch(r),
 		}
 		if !c.usedPolicies[r.PolicyIndex] {
 			m.UnreachableReason = "no case has a target that this policy applies to"

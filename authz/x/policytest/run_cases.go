@@ -72,8 +72,9 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 		o.Err = err
 		return o, nil //nolint:nilerr // fails the case, not the run
 	}
-	o.Case.TargetName, o.Case.Query.Port, o.Case.Query.IsTCPConnection = manifest.ObjectName(result.Destination),
-		result.DestinationPort, result.IsPlainTCP
+	o.Case.TargetName = manifest.ObjectName(result.Destination)
+	o.Case.Query.Port = result.DestinationPort
+	o.Case.Query.IsTCPConnection = result.IsPlainTCP
 	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}
@@ -94,8 +95,8 @@ func (r *policyTestRunner) runCase(c Case) (CaseOutcome, error) {
 		proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.DelegateToProvider: Delegated,
 	}[decision]
 	if proxyResult == nil {
-		o.DecidedBy, o.Passed = "none: no policy applies",
-			o.ActualDecision == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
+		o.DecidedBy = "none: no policy applies"
+		o.Passed = o.ActualDecision == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
 		return o, nil
 	}
 	if proxyResult.RejectReason != "" {

@@ -155,7 +155,10 @@ func (r *Result) WriteJUnit(w io.Writer) error {
 		suite := junitSuite{Name: "skipped input", Tests: len(r.SkippedInput), Errors: len(r.SkippedInput)}
 		for _, skipped := range r.SkippedInput {
 			suite.Cases = append(suite.Cases, junitCase{
-				Class: suite.Name, Name: skipped.File, File: skipped.File, Line: skipped.Line,
+				Class: suite.Name,
+				Name:  skipped.File,
+				File:  skipped.File,
+				Line:  skipped.Line,
 				Error: &junitProblem{Message: "the results depend on " + skipped.File + ", which " + skipped.Reason},
 			})
 		}

@@ -133,12 +133,15 @@ func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 	switch mode {
 	case istio.HasSidecar:
 		return client{
-			condition: "the client has a sidecar", hasSidecar: true, workload: w,
+			condition:    "the client has a sidecar",
+			hasSidecar:   true,
+			workload:     w,
 			bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity),
 		}
 	case istio.NotInMesh:
 		return client{
-			condition: "the client is not in the mesh", outsideMesh: true,
+			condition:   "the client is not in the mesh",
+			outsideMesh: true,
 			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 				"have no identity and bypass waypoints", identity),
 		}

@@ -35,9 +35,10 @@ func (f *pathFinder) findWorkloadPaths() {
 		cases = []candidatePods{
 			{
 				Workload: istio.Workload{
-					Namespace: o.Namespace, Labels: parseLabels(o.Name),
-					Mode:     f.manifests.DataplaneMode(o.Namespace),
-					Waypoint: waypoint,
+					Namespace: o.Namespace,
+					Labels:    parseLabels(o.Name),
+					Mode:      f.manifests.DataplaneMode(o.Namespace),
+					Waypoint:  waypoint,
 				}, workloadRef: o,
 			},
 		}
@@ -92,8 +93,11 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	t.TCP = f.TCP && !f.httpOnTCPPort // it detects the protocol of calls to pods
 	return []Proxy{
 		{
-			Enforcer: istio.ByWaypoint, GatewayOrWorkload: *at, Target: t, Port: f.foundPaths.DestinationPort,
-			PrecedingRules: f.rules,
+			Enforcer:          istio.ByWaypoint,
+			GatewayOrWorkload: *at,
+			Target:            t,
+			Port:              f.foundPaths.DestinationPort,
+			PrecedingRules:    f.rules,
 		},
 	}
 }
@@ -265,8 +269,8 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 					w.Unknowns = f.podUnknowns(len(precedingProxies), &p, decides)
 				}
 				if decides {
-					w.Proxies, key = append(w.Proxies, p),
-						fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
+					w.Proxies = append(w.Proxies, p)
+					key = fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
 					if f.guessWarning != "" {
 						f.addNote("%s", f.guessWarning)
 						f.guessWarning = ""
@@ -374,7 +378,9 @@ func (f *pathFinder) findInboundProxyOfPods(
 	w := c.Workload
 	w.Mode = mode
 	p = Proxy{
-		Enforcer: istio.ByZtunnel, GatewayOrWorkload: c.workloadRef, Target: f.newTarget(f.foundPaths.Destination),
+		Enforcer:          istio.ByZtunnel,
+		GatewayOrWorkload: c.workloadRef,
+		Target:            f.newTarget(f.foundPaths.Destination),
 		ReceivesPlaintext: f.client.outsideMesh,
 	}
 	p.PrecedingRules = f.rules

@@ -112,7 +112,9 @@ const (
 // It returns an error if the policies are invalid or if the destination cannot
 // be determined.
 func (e *Evaluator) Evaluate(o Options, q *query.Query) (*AuthzResultsByPath, error) {
-	o.ClientIdentity, o.Port, o.TCP = q.ClientIdentity, q.Port, o.TCP || q.IsTCPConnection
+	o.ClientIdentity = q.ClientIdentity
+	o.Port = q.Port
+	o.TCP = o.TCP || q.IsTCPConnection
 	plan, err := e.PossibleProxyPaths(o)
 	if err != nil {
 		return nil, err
@@ -153,7 +155,8 @@ func (e *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 	case !e.SkipAuthentication && !seen.IsTCPConnection:
 		out.RejectReason = jwtsim.SimulateJWTFilter(&seen, e.Manifests, out.Rules.JWTRules)
 	}
-	if out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason); out.RejectReason != "" || err != nil {
+	out.RejectReason = cmp.Or(p.RejectionReason, out.RejectReason)
+	if out.RejectReason != "" || err != nil {
 		return out, err
 	}
 	if rules := out.Rules.JWTRules; len(rules) > 0 && !e.SkipAuthentication && !seen.IsTCPConnection {
@@ -204,9 +207,11 @@ func (e *Evaluator) PossibleProxyPaths(o Options) (*Chains, error) {
 }
 
 func (e *Evaluator) findPathsWithCache(key proxyChainCacheKey, o Options) (*Chains, error) {
-	key.waypoint, key.port, key.tcp, key.skipTargetNameCheck, key.defaultPodMode = o.Waypoint, o.Port, o.TCP,
-		o.SkipNameCheck,
-		o.DefaultPodMode
+	key.waypoint = o.Waypoint
+	key.port = o.Port
+	key.tcp = o.TCP
+	key.skipTargetNameCheck = o.SkipNameCheck
+	key.defaultPodMode = o.DefaultPodMode
 	key.clientsHaveSidecars, key.anonymous = o.ClientsHaveSidecars, o.Anonymous
 	if plan := e.possiblePathsCache[key]; plan != nil {
 		return plan, nil

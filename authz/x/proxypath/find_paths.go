@@ -159,7 +159,9 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 			f.addNote("%s", note)
 		}
 	}
-	w.AppliesWhenText, w.Rules, w.Routing = g.condition, f.rules, cmp.Or(w.Routing, f.routing)
+	w.AppliesWhenText = g.condition
+	w.Rules = f.rules
+	w.Routing = cmp.Or(w.Routing, f.routing)
 	if len(f.rules) > 0 && f.reachesBackend {
 		w.Backend, w.BackendPort = f.backend, f.port
 	}
@@ -173,8 +175,10 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 func (f *pathFinder) findGatewayPaths() {
 	o := f.foundPaths.Destination
 	p := Proxy{
-		Enforcer: istio.ByWaypoint, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort,
-		Target: f.gatewayTarget(o, false),
+		Enforcer:          istio.ByWaypoint,
+		GatewayOrWorkload: o,
+		Port:              f.foundPaths.DestinationPort,
+		Target:            f.gatewayTarget(o, false),
 	}
 	if g := f.manifests.GatewayByName(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
@@ -184,8 +188,10 @@ func (f *pathFinder) findGatewayPaths() {
 		// waypoint. If there are such policies, the Gateway's unknown class
 		// matters.
 		ingress := Proxy{
-			Enforcer: istio.ByGateway, GatewayOrWorkload: o, Port: f.foundPaths.DestinationPort,
-			Target: f.gatewayTarget(o, true),
+			Enforcer:          istio.ByGateway,
+			GatewayOrWorkload: o,
+			Port:              f.foundPaths.DestinationPort,
+			Target:            f.gatewayTarget(o, true),
 		}
 		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
 			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
@@ -212,8 +218,10 @@ func (f *pathFinder) gatewayTarget(o istio.Object, selectorsApply bool) manifest
 	t.Gateway = istio.Object{Namespace: o.Namespace, Name: o.Name}
 	if selectorsApply {
 		t.Workload = &istio.Workload{
-			Namespace: o.Namespace, Name: o.Name, Labels: f.manifests.GatewayLabels(o.Namespace, o.Name),
-			Mode: istio.HasSidecar,
+			Namespace: o.Namespace,
+			Name:      o.Name,
+			Labels:    f.manifests.GatewayLabels(o.Namespace, o.Name),
+			Mode:      istio.HasSidecar,
 		}
 		for _, w := range f.manifests.Workloads(o.Namespace) {
 			if w.Labels[manifest.GatewayNameLabel] == o.Name {
@@ -369,12 +377,17 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 				"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
 	at := istio.Object{
-		Group: gatewayGroup, Kind: "Gateway", Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace),
-		Name: cmp.Or(t.Gateway.Name, "waypoint"),
+		Group:     gatewayGroup,
+		Kind:      "Gateway",
+		Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace),
+		Name:      cmp.Or(t.Gateway.Name, "waypoint"),
 	}
 	return &Proxy{
-		Enforcer: istio.ByWaypoint, GatewayOrWorkload: at, Target: t, Port: f.foundPaths.DestinationPort,
-		PrecedingRules: f.rules,
+		Enforcer:          istio.ByWaypoint,
+		GatewayOrWorkload: at,
+		Target:            t,
+		Port:              f.foundPaths.DestinationPort,
+		PrecedingRules:    f.rules,
 	}, nil
 }
 

@@ -31,8 +31,10 @@ func CoveredTargets(set *manifest.Set, namespace string, spec manifest.Attachmen
 		switch o.Kind {
 		case "GatewayClass":
 			out = append(out, f.gatewayTarget(istio.Object{
-				Group: gatewayGroup, Kind: "Gateway", Namespace: wildcardResourceName,
-				Name: wildcardResourceName,
+				Group:     gatewayGroup,
+				Kind:      "Gateway",
+				Namespace: wildcardResourceName,
+				Name:      wildcardResourceName,
 			}, false))
 		case "Gateway":
 			g := set.GatewayByName(o.Namespace, o.Name)
@@ -69,7 +71,8 @@ func (f *pathFinder) newDummyPodMatchingSelector(namespace string, spec manifest
 	}
 	t := f.newTarget(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: formatLabels(w.Labels)})
 	t.Workload = &w
-	if w.Mode = istio.Ambient; !t.IsTargetedBy(namespace, spec) {
+	w.Mode = istio.Ambient
+	if !t.IsTargetedBy(namespace, spec) {
 		w.Mode = istio.HasSidecar
 	}
 	return []manifest.Target{t}

@@ -85,8 +85,11 @@ func (q *Query) Identity() string {
 // normalizes the path with the given options. The result shares memory with q.
 func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	r := &authz.Request{
-		HTTP: !q.IsTCPConnection, SourceIP: q.SourceIP, DirectRemoteIP: q.SourceIP, RemoteIP: q.RemoteIP,
-		ServerName: strings.ToLower(q.ServerName),
+		HTTP:           !q.IsTCPConnection,
+		SourceIP:       q.SourceIP,
+		DirectRemoteIP: q.SourceIP,
+		RemoteIP:       q.RemoteIP,
+		ServerName:     strings.ToLower(q.ServerName),
 	}
 	if r.RemoteIP.IsValid() {
 		r.AlsoRemoteIP = q.SourceIP
@@ -115,7 +118,11 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 	if !ok {
 		return nil, fmt.Errorf("%q: %w", q.Path, ErrInvalidPath)
 	}
-	r.Method, r.Scheme, r.Authority, r.Path, r.PathNormalized = q.Method, q.Scheme, q.Host, path, true
+	r.Method = q.Method
+	r.Scheme = q.Scheme
+	r.Authority = q.Host
+	r.Path = path
+	r.PathNormalized = true
 	if len(q.Headers) > 0 {
 		r.Headers = requestHeaderList(q.Headers)
 	}

@@ -74,7 +74,9 @@ func (r *LogReader) cloneWithSeparateStats() *LogReader {
 
 func (p *csvParser) newRowReader(from io.Reader) *csv.Reader {
 	rows := csv.NewReader(from)
-	rows.Comma, rows.FieldsPerRecord, rows.ReuseRecord = p.separator, -1, true
+	rows.Comma = p.separator
+	rows.FieldsPerRecord = -1
+	rows.ReuseRecord = true
 	// Typed tables have spaces after separators. With tabs, trimming would drop
 	// empty columns.
 	rows.TrimLeadingSpace = p.separator != '\t'

@@ -139,7 +139,8 @@ func (r *LogReader) readNestedLists(v any, depth int, onEntry func(*LogEntry)) (
 		var missed []any
 		for _, one := range v {
 			found := r.readListElement(one, depth+1, onEntry)
-			if n += found; found == 0 {
+			n += found
+			if found == 0 {
 				missed = append(missed, one)
 			}
 		}

@@ -56,7 +56,8 @@ func KeepsRules(policies []istio.Policy, client string) bool {
 				return c.GetKey() == "source.principal" && len(c.GetNotValues()) == 0 &&
 					slices.Contains(c.GetValues(), client)
 			})
-			switch rule = limitTo(rule, []string{client}); {
+			rule = limitTo(rule, []string{client})
+			switch {
 			case rule == nil || p.Spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW:
 			case replaced[p.Namespace+"/"+p.Name]:
 				old = append(old, rule)

@@ -59,8 +59,14 @@ var (
 // logFieldsByCLIName maps the names that the --field flag accepts to log
 // fields.
 var logFieldsByCLIName = map[string]logField{
-	"method": fieldMethod, "path": fieldPath, "host": fieldHost, "identity": fieldIdentity, "address": fieldRemoteAddr,
-	"destination": fieldLocalAddr, "cluster": fieldCluster, "status": fieldStatus,
+	"method":      fieldMethod,
+	"path":        fieldPath,
+	"host":        fieldHost,
+	"identity":    fieldIdentity,
+	"address":     fieldRemoteAddr,
+	"destination": fieldLocalAddr,
+	"cluster":     fieldCluster,
+	"status":      fieldStatus,
 }
 
 type jsonKeyMapping struct {

@@ -181,7 +181,9 @@ func (e *LogEntry) setField(f logField, value string) {
 	case fieldLocalAddr:
 		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
 			e.Logged |= DestinationIP | Port
-			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
+			e.DestinationIP = a.Addr()
+			e.Port = cmp.Or(e.Port, a.Port())
+			e.dialedPort = a.Port()
 		}
 	case fieldSNI:
 		e.Logged |= SNI
@@ -201,7 +203,8 @@ func (e *LogEntry) setField(f logField, value string) {
 		e.parseClusterName(value)
 	case fieldPort:
 		port, err := strconv.ParseUint(value, 10, 16)
-		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
+		e.malformed = e.malformed || err != nil && !absent
+		if port != 0 {
 			e.Logged |= Port
 			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
 		}
@@ -237,8 +240,9 @@ func (e *LogEntry) finish() (ok bool) {
 	if e.malformed {
 		return false
 	}
-	if e.identityNotLogged = e.loggedByClientProxy && e.Logged&Identity != 0 &&
-		e.ClientIdentity == ""; e.identityNotLogged {
+	e.identityNotLogged = e.loggedByClientProxy && e.Logged&Identity != 0 &&
+		e.ClientIdentity == ""
+	if e.identityNotLogged {
 		e.Logged &^= Identity
 	}
 	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.atDestination && e.ServiceHost == "" &&

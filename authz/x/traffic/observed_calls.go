@@ -86,7 +86,9 @@ type Summary struct {
 // ToLogEntry returns s as an access log entry.
 func (s *Summary) ToLogEntry() *LogEntry {
 	e := &LogEntry{
-		Logged: Identity, ServiceHost: strings.ToLower(s.Service), WasDenied: s.Denied,
+		Logged:               Identity,
+		ServiceHost:          strings.ToLower(s.Service),
+		WasDenied:            s.Denied,
 		RequestCount:         s.Count,
 		destinationNamespace: s.Namespace,
 	}
@@ -101,7 +103,9 @@ func (s *Summary) ToLogEntry() *LogEntry {
 	}
 	e.protocolUnknown = e.atDestination && e.IsTCPConnection
 	if s.Port != 0 {
-		e.Logged, e.Port, e.dialedPort = e.Logged|Port, s.Port, s.Port
+		e.Logged = e.Logged | Port
+		e.Port = s.Port
+		e.dialedPort = s.Port
 	}
 	return e
 }

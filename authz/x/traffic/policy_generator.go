@@ -399,8 +399,9 @@ const maxRareRequests = 20
 
 func (pg *PolicyGenerator) buildPolicy(to policyTarget, all map[requestKey]int) GeneratedPolicy {
 	p := GeneratedPolicy{
-		Service: to.Object, ProtectedResourceName: manifest.ObjectName(to.Object),
-		UsesWorkloadSelector: to.usesSelector,
+		Service:               to.Object,
+		ProtectedResourceName: manifest.ObjectName(to.Object),
+		UsesWorkloadSelector:  to.usesSelector,
 	}
 	for _, n := range all {
 		p.RequestCount += n
@@ -495,7 +496,8 @@ func groupByWildcard(all map[requestKey]int) map[string][]string {
 	found := map[string]bool{}
 	var wide pathTemplateTrie
 	for k := range all {
-		if wide.add(k.path); k.method != "" && !strings.Contains(k.path, segmentWildcard) {
+		wide.add(k.path)
+		if k.method != "" && !strings.Contains(k.path, segmentWildcard) {
 			found[k.path] = true
 		}
 	}

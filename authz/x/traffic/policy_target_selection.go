@@ -127,7 +127,9 @@ func (pg *PolicyGenerator) policiesFor(
 		return out
 	}
 	p := pg.buildPolicy(atPods, all[atPods])
-	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", pg.usesZtunnel(atPods), waypoint
+	p.Name = name + "-as-seen"
+	p.EnforcedByZtunnel = pg.usesZtunnel(atPods)
+	p.WaypointIdentity = waypoint
 	if svc != nil {
 		p.Selector = svc.Selector
 	}

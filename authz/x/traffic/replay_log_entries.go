@@ -102,8 +102,9 @@ func (r *Replayer) Decide(e *LogEntry) (ReplayResult, error) {
 	}
 	o, known := e.Target(r.Manifests)
 	options := proxypath.Options{
-		TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode,
-		SkipNameCheck: r.TargetOptions.TargetName == "",
+		TargetOptions:  r.TargetOptions,
+		DefaultPodMode: r.DefaultPodMode,
+		SkipNameCheck:  r.TargetOptions.TargetName == "",
 	}
 	// A call to a pod's address does not pass the waypoint of the chosen Service.
 	bypasses := o.Kind == "Workload" && e.Workload(r.Manifests) != nil &&
@@ -215,12 +216,15 @@ func (r *Replayer) evaluatorFor(loggedFields AttributeSet) *incompleteLogEvaluat
 		return e
 	}
 	with := func(unknownMatches func(policyAction) bool) *proxypath.Evaluator {
-		return &proxypath.Evaluator{Manifests: r.Manifests, Normalization: r.PathOptions,
+		return &proxypath.Evaluator{
+			Manifests:          r.Manifests,
+			Normalization:      r.PathOptions,
 			SkipAuthentication: true,
 			TransformPolicies: func(proxy *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 				out, _ := dropUnlogged(policies, knownAttributes(proxy, loggedFields), unknownMatches)
 				return out
-			}}
+			},
+		}
 	}
 	known := map[*proxypath.Proxy]AttributeSet{}
 	j := &incompleteLogEvaluator{strict: with(matchFavorsDenyingRequest),
@@ -325,8 +329,9 @@ func messagePrefixForProxy(p *proxypath.Proxy) string {
 // before reading any log.
 func (r *Replayer) Validate() error {
 	_, err := istio.Compile(r.Manifests.IstioPolicies(), istio.Target{
-		RootNamespace: r.Manifests.RootNamespace(), TrustDomains: r.Manifests.TrustDomains(),
-		Version: r.TargetOptions.Version,
+		RootNamespace: r.Manifests.RootNamespace(),
+		TrustDomains:  r.Manifests.TrustDomains(),
+		Version:       r.TargetOptions.Version,
 	})
 	if err != nil {
 		return r.Manifests.LocateErrors(err)

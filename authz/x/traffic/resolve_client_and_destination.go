@@ -19,7 +19,9 @@ func (e *LogEntry) ResolveClient(set *manifest.Set) bool {
 	}
 	principal := set.PrincipalOfPodWithIP(e.SourceIP)
 	if principal != "" {
-		e.Logged, e.ClientIdentity, e.identityNotLogged = e.Logged|Identity, principal, false
+		e.Logged = e.Logged | Identity
+		e.ClientIdentity = principal
+		e.identityNotLogged = false
 	}
 	return principal != ""
 }

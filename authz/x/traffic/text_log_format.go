@@ -78,7 +78,9 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			literal += "%"
 			continue
 		}
-		name, argument, limit := text[m[2]:m[3]], "", 0
+		name := text[m[2]:m[3]]
+		argument := ""
+		limit := 0
 		if m[4] >= 0 {
 			argument = strings.ToLower(text[m[4]:m[5]])
 		}
@@ -105,9 +107,10 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
 			form == nonGreedyAnyTextRegexp && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
-		f.separatorLiterals, f.fields, f.fieldMaxLengths, forms = append(f.separatorLiterals, literal),
-			append(f.fields, field),
-			append(f.fieldMaxLengths, limit), append(forms, form)
+		f.separatorLiterals = append(f.separatorLiterals, literal)
+		f.fields = append(f.fields, field)
+		f.fieldMaxLengths = append(f.fieldMaxLengths, limit)
+		forms = append(forms, form)
 		literal = ""
 	}
 	f.separatorLiterals = append(f.separatorLiterals, literal+text[at:])
@@ -135,9 +138,13 @@ func fieldForOperator(name, argument string) logField {
 		}
 	case "CEL":
 		return map[string]logField{
-			"request.method": fieldMethod, "request.path": fieldPath, "request.url_path": fieldPath,
-			"request.host": fieldHost, "response.code": fieldStatus,
-			"connection.uri_san_peer_certificate": fieldIdentity, "xds.cluster_name": fieldCluster,
+			"request.method":                      fieldMethod,
+			"request.path":                        fieldPath,
+			"request.url_path":                    fieldPath,
+			"request.host":                        fieldHost,
+			"response.code":                       fieldStatus,
+			"connection.uri_san_peer_certificate": fieldIdentity,
+			"xds.cluster_name":                    fieldCluster,
 		}[argument]
 	case "DOWNSTREAM_LOCAL_PORT", "DOWNSTREAM_DIRECT_LOCAL_PORT":
 		return fieldPort

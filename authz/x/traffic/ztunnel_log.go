@@ -73,8 +73,9 @@ func (r *LogReader) readZtunnelConnection(field func(string) string, onEntry fun
 		return 0
 	}
 	e := LogEntry{
-		atDestination: true, protocolUnknown: true,
-		WasDenied: strings.Contains(field("error"), "policy rejection"),
+		atDestination:   true,
+		protocolUnknown: true,
+		WasDenied:       strings.Contains(field("error"), "policy rejection"),
 	}
 	e.setField(fieldIdentity, field("src.identity"))
 	e.setField(fieldDirectRemoteAddr, field("src.addr"))

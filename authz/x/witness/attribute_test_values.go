@@ -38,8 +38,9 @@ func dedupeCandidates(list []candidate) []candidate {
 	seen := map[string]bool{}
 	var out []candidate
 	for _, c := range list {
-		if c.dedupeKey = fmt.Sprintf("%v %q %v %q", c.attributeAbsent, c.stringValue, c.structuredValue,
-			c.jwtPrincipal); !seen[c.dedupeKey] {
+		c.dedupeKey = fmt.Sprintf("%v %q %v %q", c.attributeAbsent, c.stringValue, c.structuredValue,
+			c.jwtPrincipal)
+		if !seen[c.dedupeKey] {
 			seen[c.dedupeKey] = true
 			out = append(out, c)
 		}
@@ -89,11 +90,13 @@ func setQueryAttribute(q *query.Query, a dnf.RequestAttribute, c candidate) {
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = withValueAt(m[filter], []string{key}, c.metadataValue(),
-			c.attributeAbsent); m[filter] == nil {
+		m[filter] = withValueAt(m[filter], []string{key}, c.metadataValue(),
+			c.attributeAbsent)
+		if m[filter] == nil {
 			delete(m, filter)
 		}
-		if q.Metadata = m; len(m) == 0 {
+		q.Metadata = m
+		if len(m) == 0 {
 			q.Metadata = nil
 		}
 	}

@@ -281,7 +281,8 @@ func (g *requestGenerator) addVariations(queries []query.Query, a dnf.RequestAtt
 func (g *requestGenerator) addRulePairs() {
 	for i, r := range g.compiledRules {
 		for _, o := range g.compiledRules[:i] {
-			if g.ruleEvaluationCount += evaluationsPerPair; !g.tryCountRuleEvaluation() {
+			g.ruleEvaluationCount += evaluationsPerPair
+			if !g.tryCountRuleEvaluation() {
 				return
 			}
 			both, ok := g.matchingRequest(r, o)

@@ -60,7 +60,8 @@ type singleAttributeMatcher struct {
 
 func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGenerator, error) {
 	g := &requestGenerator{
-		options: o, seenQueries: map[string]bool{},
+		options:     o,
+		seenQueries: map[string]bool{},
 		constraints: map[dnf.RequestAttribute][]dnf.Constraint{},
 	}
 	known := map[string]bool{}
@@ -142,7 +143,8 @@ func (g *requestGenerator) setDefaults() {
 		case a.Kind == dnf.Host && q.Host == "":
 			q.Host = nonMatchingName + ".example"
 		case a.Kind == dnf.Port && q.Port == 0:
-			if q.Port = 80; len(g.options.Ports) > 0 {
+			q.Port = 80
+			if len(g.options.Ports) > 0 {
 				q.Port = g.options.Ports[0]
 			}
 		case a.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), a.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
@@ -264,7 +266,8 @@ func (r *compiledRule) matcherFor(a dnf.RequestAttribute) *singleAttributeMatche
 // addRequest adds q to the result, unless it is a duplicate or is not a valid
 // request. It returns false if the limit has been reached.
 func (g *requestGenerator) addRequest(q query.Query) bool {
-	if g.attemptedQueryCount++; len(g.result.Queries) >= g.options.MaxRequests ||
+	g.attemptedQueryCount++
+	if len(g.result.Queries) >= g.options.MaxRequests ||
 		g.attemptedQueryCount > maxAttempts*g.options.MaxRequests {
 		g.result.Coverage.SearchLimitReached = true
 		return false

@@ -203,8 +203,10 @@ func (r *Report) checkSubcommands() ([]TargetResult, error) {
 				return nil, err
 			}
 			t := PerformanceTarget{
-				Description: fmt.Sprintf("`waypoint authz %s` with %s", c.Name, formatPolicyCount(n)),
-				Benchmark:   "authz " + c.Name, Unit: "sec/op", Limit: c.TimeLimitsForSmallAndLargeInput[i].Seconds(),
+				Description:    fmt.Sprintf("`waypoint authz %s` with %s", c.Name, formatPolicyCount(n)),
+				Benchmark:      "authz " + c.Name,
+				Unit:           "sec/op",
+				Limit:          c.TimeLimitsForSmallAndLargeInput[i].Seconds(),
 				FormattedLimit: "< " + c.TimeLimitsForSmallAndLargeInput[i].String(),
 			}
 			out = append(out, TargetResult{t, got, got <= t.Limit})
@@ -215,8 +217,11 @@ func (r *Report) checkSubcommands() ([]TargetResult, error) {
 		most = max(most, float64(run.PeakResidentBytes))
 	}
 	t := PerformanceTarget{
-		Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint",
-		Unit: "heap-bytes", Limit: lintMemoryLimitBytes, FormattedLimit: "< 500 MB",
+		Description:    "Memory of `waypoint authz lint` with 20,000 policies",
+		Benchmark:      "authz lint",
+		Unit:           "heap-bytes",
+		Limit:          lintMemoryLimitBytes,
+		FormattedLimit: "< 500 MB",
 	}
 	return append(out, TargetResult{t, most, most <= t.Limit}), nil
 }

@@ -82,7 +82,8 @@ func buildListener(n int) (any, error) {
 	}
 	filters := []object{typed("principal", "envoy.extensions.filters.http.set_filter_state.v3.Config", object{
 		"on_request_headers": []object{{
-			"object_key": authz.PeerPrincipal, "factory_key": "envoy.string",
+			"object_key":    authz.PeerPrincipal,
+			"factory_key":   "envoy.string",
 			"format_string": object{"text_format_source": object{"inline_string": "%REQ(" + principalHeader + ")%"}},
 		}},
 	})}
@@ -103,7 +104,8 @@ func buildListener(n int) (any, error) {
 				"filters": []object{
 					typed("hcm", "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
 						object{
-							"stat_prefix": listenerName(n), "http_filters": filters,
+							"stat_prefix":  listenerName(n),
+							"http_filters": filters,
 							"route_config": object{
 								"virtual_hosts": []object{{"name": "all", "domains": []string{"*"}, "routes": []object{{
 									"match": object{"prefix": "/"},

@@ -54,7 +54,9 @@ func newAuthzEngine(rules []PortableAllowRule) (Decider, error) {
 }
 
 func (e *authzEngine) Decide(r Request) (bool, error) {
-	e.request.Method, e.request.Path, e.clientIdentity = r.Method, r.Path, clientIdentityState(r.Principal)
+	e.request.Method = r.Method
+	e.request.Path = r.Path
+	e.clientIdentity = clientIdentityState(r.Principal)
 	return e.policySet.Decide(&e.request).Allowed, nil
 }
 

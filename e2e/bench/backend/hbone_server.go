@@ -46,9 +46,13 @@ const DefaultBodyLength = 500
 // received the SETTINGS frame.
 func ZtunnelHTTP2Options() h2.Options {
 	return h2.Options{
-		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20,
-		MaxHeaderListSize: 64 << 10,
-		KeepaliveInterval: 10 * time.Second, AbuseLimits: h2.Limits{MaxStreamResetBurst: 1 << 30},
+		MaxConcurrentStreams: 200,
+		InitialWindow:        4 << 20,
+		ConnWindow:           16 << 20,
+		MaxFrameSize:         1 << 20,
+		MaxHeaderListSize:    64 << 10,
+		KeepaliveInterval:    10 * time.Second,
+		AbuseLimits:          h2.Limits{MaxStreamResetBurst: 1 << 30},
 	}
 }
 
@@ -78,10 +82,11 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Server{listener: l, expectedCONNECTTarget: authority, cancel: cancel, done: make(chan struct{})}
 	s.acceptor = &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: ZtunnelHTTP2Options,
-		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
-		OnOpen:  func(*hbone.Conn) { s.connCount.Add(1) },
-		Logger:  slog.Default(),
+		TLSConfig: func() (*tls.Config, error) { return config, nil },
+		H2Options: ZtunnelHTTP2Options,
+		Handler:   func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
+		OnOpen:    func(*hbone.Conn) { s.connCount.Add(1) },
+		Logger:    slog.Default(),
 	}
 	go func() {
 		defer close(s.done)

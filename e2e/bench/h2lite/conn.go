@@ -103,9 +103,12 @@ func NewServer(rw io.ReadWriter, read []byte) *Conn {
 
 func newConn(rw io.ReadWriter) *Conn {
 	c := &Conn{
-		rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow,
+		rw:               rw,
+		readBuf:          make([]byte, 2*(frameHeaderLen+maxFrameSize)),
+		sendWindow:       initialConnWindow,
 		hpackDecoder:     hpack.NewDecoder(hpackTableSize, nil),
-		peerStreamWindow: initialConnWindow, largeBodies: map[uint32]*largeBody{},
+		peerStreamWindow: initialConnWindow,
+		largeBodies:      map[uint32]*largeBody{},
 	}
 	c.hpackDecoder.SetEmitFunc(func(f hpack.HeaderField) { c.decodedHeaders = append(c.decodedHeaders, f) })
 	return c

@@ -109,7 +109,9 @@ func (r *loadRun) runWarmupAndMeasurement(ctx context.Context, w MeasurementWind
 		w.OnEnd()
 	}
 	return &Result{
-			RequestCount: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency,
+			RequestCount:  r.latency.Count(),
+			Elapsed:       elapsed,
+			Latency:       &r.latency,
 			ScheduleDelay: &r.delayPastScheduledSend,
 		},
 		errors.Join(err, r.waitForWorkers())

@@ -93,8 +93,8 @@ const chunkSize = 64 << 10
 // real link of that length would hold.
 func (l *DelayedLink) relay(to, from net.Conn) {
 	chunksInFlight := int(l.BytesPerSecond*l.OneWayDelay.Seconds())/chunkSize*2 + 16
-	inFlight, free := make(chan delayedChunk, chunksInFlight*8),
-		sync.Pool{New: func() any { return new([chunkSize]byte) }}
+	inFlight := make(chan delayedChunk, chunksInFlight*8)
+	free := sync.Pool{New: func() any { return new([chunkSize]byte) }}
 	l.goroutines.Go(func() {
 		for p := range inFlight {
 			time.Sleep(time.Until(p.deliveryTime))

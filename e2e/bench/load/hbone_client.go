@@ -44,8 +44,12 @@ type Target struct {
 // to use.
 func h2Options() h2.Options {
 	return h2.Options{
-		InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 16 << 10,
-		KeepaliveInterval: 10 * time.Second, Logger: slog.Default(),
+		InitialWindow:     4 << 20,
+		ConnWindow:        16 << 20,
+		MaxFrameSize:      1 << 20,
+		MaxHeaderListSize: 16 << 10,
+		KeepaliveInterval: 10 * time.Second,
+		Logger:            slog.Default(),
 	}
 }
 
@@ -184,7 +188,8 @@ func (t Target) NewUploadRequest(size int64) *Request {
 	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: "+
 		"*/*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
 	return &Request{
-		WireBytes: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200,
+		WireBytes:      append([]byte(head), bytes.Repeat([]byte("u"), int(size))...),
+		WantStatus:     200,
 		WantBodyLength: backend.DefaultBodyLength,
 	}
 }
@@ -202,7 +207,9 @@ func (t Target) newRequest(method, path string, status int, length int64, body [
 	return &Request{
 		WireBytes: fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method,
 			path, t.Host, contentLength),
-		WantStatus: status, WantBodyLength: length, WantBody: body,
+		WantStatus:     status,
+		WantBodyLength: length,
+		WantBody:       body,
 	}
 }
 

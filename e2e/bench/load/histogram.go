@@ -49,7 +49,8 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 			continue
 		}
 		last = i
-		if sum += n; sum > want {
+		sum += n
+		if sum > want {
 			break
 		}
 	}

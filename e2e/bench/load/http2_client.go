@@ -36,7 +36,9 @@ func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 // to an RBAC denial.
 func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 	return &HTTP2Request{
-		Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403",
+		Name:           method + " " + path,
+		Headers:        t.encodeHeaders(method, path),
+		WantStatus:     "403",
 		WantBodyLength: len(deniedBody),
 	}
 }
@@ -46,8 +48,12 @@ func (t Target) NewDeniedHTTP2Request(method, path string) *HTTP2Request {
 // response message, excluding the gRPC prefix.
 func (t Target) NewUnaryGRPCRequest(method string, requestBytes, responseBytes int) *HTTP2Request {
 	return &HTTP2Request{
-		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(requestBytes),
-		WantStatus: "200", WantBodyLength: backend.GRPCPrefixLength + responseBytes, WantGRPCStatus: "0",
+		Name:           method,
+		Headers:        t.encodeHeaders("POST", method, grpcHeaders...),
+		Body:           backend.GRPCMessage(requestBytes),
+		WantStatus:     "200",
+		WantBodyLength: backend.GRPCPrefixLength + responseBytes,
+		WantGRPCStatus: "0",
 	}
 }
 

@@ -119,7 +119,8 @@ func (wrk Wrk) parseOutput(out string) (*Result, error) {
 	}
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{
-		RequestCount: uint64(requests), Elapsed: micro(micros),
+		RequestCount: uint64(requests),
+		Elapsed:      micro(micros),
 		// Never negative.
 		Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)},
 	}, nil

@@ -23,7 +23,8 @@ func (g Generator) RandomIstioPolicySet(network bool) (*pair.ChainPolicies, erro
 	var err error
 	for range 50 {
 		target := istio.Target{
-			Gateway: istio.Object{Namespace: "shop", Name: "waypoint"}, TCP: network,
+			Gateway: istio.Object{Namespace: "shop", Name: "waypoint"},
+			TCP:     network,
 			Providers: []*meshv1alpha1.MeshConfig_ExtensionProvider{
 				{Name: "asker", Provider: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
 					EnvoyExtAuthzGrpc: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
@@ -147,10 +148,12 @@ func (g Generator) randomSource() *securityv1beta1.Source {
 		NotRequestPrincipals: g.randomValuesOrNil(g.randomRequestPrincipalPattern),
 		Namespaces:           g.randomValuesOrNil(g.randomNamespacePattern),
 		NotNamespaces:        g.randomValuesOrNil(g.randomNamespacePattern),
-		IpBlocks:             g.randomValuesOrNil(g.randomIPBlock), NotIpBlocks: g.randomValuesOrNil(g.randomIPBlock),
-		RemoteIpBlocks: g.randomValuesOrNil(g.randomIPBlock), NotRemoteIpBlocks: g.randomValuesOrNil(g.randomIPBlock),
-		TrustDomains:    g.randomValuesOrNil(g.randomTrustDomainPattern),
-		NotTrustDomains: g.randomValuesOrNil(g.randomTrustDomainPattern),
+		IpBlocks:             g.randomValuesOrNil(g.randomIPBlock),
+		NotIpBlocks:          g.randomValuesOrNil(g.randomIPBlock),
+		RemoteIpBlocks:       g.randomValuesOrNil(g.randomIPBlock),
+		NotRemoteIpBlocks:    g.randomValuesOrNil(g.randomIPBlock),
+		TrustDomains:         g.randomValuesOrNil(g.randomTrustDomainPattern),
+		NotTrustDomains:      g.randomValuesOrNil(g.randomTrustDomainPattern),
 	}
 	if g.chanceOneIn(4) { // excludes principals and namespaces
 		return &securityv1beta1.Source{
@@ -163,12 +166,14 @@ func (g Generator) randomSource() *securityv1beta1.Source {
 
 func (g Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts:    g.randomValuesOrNil(g.valueFunc(kindHost)),
-		NotHosts: g.randomValuesOrNil(g.valueFunc(kindHost)),
-		Ports:    g.randomValuesOrNil(g.randomPortString), NotPorts: g.randomValuesOrNil(g.randomPortString),
+		Hosts:      g.randomValuesOrNil(g.valueFunc(kindHost)),
+		NotHosts:   g.randomValuesOrNil(g.valueFunc(kindHost)),
+		Ports:      g.randomValuesOrNil(g.randomPortString),
+		NotPorts:   g.randomValuesOrNil(g.randomPortString),
 		Methods:    g.randomValuesOrNil(g.valueFunc(kindMethod)),
 		NotMethods: g.randomValuesOrNil(g.valueFunc(kindMethod)),
-		Paths:      g.randomValuesOrNil(g.randomPathPattern), NotPaths: g.randomValuesOrNil(g.randomPathPattern),
+		Paths:      g.randomValuesOrNil(g.randomPathPattern),
+		NotPaths:   g.randomValuesOrNil(g.randomPathPattern),
 	}
 }
 

@@ -25,7 +25,8 @@ var ClientCertIdentities = []authz.Peer{
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][0]}},
 	{URISANs: []string{sampleValuesByKind[kindPrincipal][1], sampleValuesByKind[kindPrincipal][3]}},
 	{
-		URISANs: []string{sampleValuesByKind[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"},
+		URISANs: []string{sampleValuesByKind[kindPrincipal][6]},
+		DNSSANs: []string{"web.example.com"},
 		Subject: "CN=web,O=shop",
 	},
 	{DNSSANs: []string{"web.example.com", "api.example.com"}},

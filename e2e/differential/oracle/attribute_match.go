@@ -89,7 +89,8 @@ var nonASCIIToCaselessReplacer = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`
 func decodeLatin1(s string, runeOffset rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {
-		if all[i] = rune(s[i]); s[i] >= 0x80 {
+		all[i] = rune(s[i])
+		if s[i] >= 0x80 {
 			all[i] += runeOffset
 		}
 	}

@@ -85,8 +85,8 @@ func Decide(p *pair.ChainPolicies, r *authz.Request, deviations EnvoyDeviation) 
 			if policy == "" {
 				policy = "none"
 			}
-			a.Allowed, a.ResponseCodeDetails = false,
-				"rbac_access_denied_matched_policy["+strings.Map(whitespaceToUnderscore, policy)+"]"
+			a.Allowed = false
+			a.ResponseCodeDetails = "rbac_access_denied_matched_policy[" + strings.Map(whitespaceToUnderscore, policy) + "]"
 			break
 		}
 		out.MatchedPolicy, out.Result = policy, result

@@ -38,7 +38,9 @@ const (
 // has.
 func RouteMetadata() map[string]*structpb.Struct {
 	return map[string]*structpb.Struct{RouteMetadataNamespace: {Fields: map[string]*structpb.Value{
-		"tier": structpb.NewStringValue("gold"), "level": structpb.NewNumberValue(3), "on": structpb.NewBoolValue(true),
+		"tier":  structpb.NewStringValue("gold"),
+		"level": structpb.NewNumberValue(3),
+		"on":    structpb.NewBoolValue(true),
 		"tags": structpb.NewListValue(&structpb.ListValue{
 			Values: []*structpb.Value{structpb.NewStringValue("a"), structpb.NewNumberValue(1)},
 		}),
@@ -109,15 +111,23 @@ func encodeMetadataValue(v *structpb.Value) string {
 // before any filter runs.
 func (r *Request) ToAuthzRequest(c *ConnSettings, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
-		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(),
-		Destination: c.destination(listenPort),
-		FilterState: (*requestFilterState)(r), ServerName: strings.ToLower(c.ServerName),
+		SourceIP:       c.peerAddr(),
+		DirectRemoteIP: c.Source,
+		RemoteIP:       c.peerAddr(),
+		Destination:    c.destination(listenPort),
+		FilterState:    (*requestFilterState)(r),
+		ServerName:     strings.ToLower(c.ServerName),
 	}
 	if !r.IsHTTP {
 		return v, true
 	}
 	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.RequestTarget), c.Listener.PathNormalization)
-	v.HTTP, v.Method, v.Scheme, v.Authority, v.Path, v.PathNormalized = true, r.Method, "http", r.Host, path, true
+	v.HTTP = true
+	v.Method = r.Method
+	v.Scheme = "http"
+	v.Authority = r.Host
+	v.Path = path
+	v.PathNormalized = true
 	v.Headers, v.Metadata = (*requestHeaders)(r), (*requestMetadata)(r)
 	if c.Listener.UnixSocket {
 		v.Destination = netip.AddrPort{} // the port is unknown too
@@ -125,7 +135,8 @@ func (r *Request) ToAuthzRequest(c *ConnSettings, listenPort uint16) (view *auth
 	if c.Listener.TLS {
 		v.Scheme, v.Peer = "https", c.ClientCert
 	}
-	if v.RemoteIP = remoteIP(c, r.headerValues("x-forwarded-for")); v.RemoteIP != c.peerAddr() {
+	v.RemoteIP = remoteIP(c, r.headerValues("x-forwarded-for"))
+	if v.RemoteIP != c.peerAddr() {
 		v.AlsoRemoteIP = c.peerAddr()
 	}
 	return v, ok

@@ -42,7 +42,9 @@ func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 func (p *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := p.Filters[i]
 	return &httpv3.RBAC{
-		Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i),
+		Rules:                 f.Rules,
+		ShadowRules:           f.ShadowRules,
+		RulesStatPrefix:       StatPrefix(i),
 		ShadowRulesStatPrefix: StatPrefix(i),
 	}
 }

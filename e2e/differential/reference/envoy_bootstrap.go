@@ -199,7 +199,8 @@ func headerToMetadataRule(header, namespace, key string) jsonObject {
 // state, as istiod configures for the HBONE listener.
 func clientAddressRule() jsonObject {
 	return jsonObject{
-		"object_key": authz.PeerDirectRemoteIP, "factory_key": "envoy.network.ip",
+		"object_key":  authz.PeerDirectRemoteIP,
+		"factory_key": "envoy.network.ip",
 		"format_string": jsonObject{
 			"text_format_source": jsonObject{"inline_string": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT%"},
 		},
@@ -208,7 +209,9 @@ func clientAddressRule() jsonObject {
 
 func filterStateConfig(header, key, factory string) jsonObject {
 	return jsonObject{
-		"object_key": key, "factory_key": factory, "skip_if_empty": true,
+		"object_key":    key,
+		"factory_key":   factory,
+		"skip_if_empty": true,
 		"format_string": jsonObject{
 			"omit_empty_values": true, "text_format_source": jsonObject{"inline_string": "%REQ(" + header + ")%"},
 		},

@@ -58,7 +58,8 @@ func marshalRoutes(sets []*pair.ChainPolicies, generation int) ([]byte, error) {
 		return nil, err
 	}
 	config, err := anypb.New(&routev3.RouteConfiguration{Name: "routes", VirtualHosts: []*routev3.VirtualHost{{
-		Name: "all", Domains: []string{"*"},
+		Name:    "all",
+		Domains: []string{"*"},
 		Matcher: &xdsmatcherv3.Matcher{
 			MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
 				Input: &xdscorev3.TypedExtensionConfig{Name: "set", TypedConfig: input},

@@ -132,7 +132,9 @@ func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 		filters := jsonList{
 			typedExtension("state", "envoy.extensions.filters.network.set_filter_state.v3.Config",
 				jsonObject{"on_new_connection": jsonList{jsonObject{
-					"object_key": authz.PeerPrincipal, "factory_key": "envoy.string", "skip_if_empty": true,
+					"object_key":    authz.PeerPrincipal,
+					"factory_key":   "envoy.string",
+					"skip_if_empty": true,
 					"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
 						"inline_string": "%DYNAMIC_METADATA(" + tlvMetadataNamespace + ":" + authz.PeerPrincipal + ")%",
 					}},
@@ -152,7 +154,8 @@ func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 		}
 		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
 		chains = append(chains, jsonObject{
-			"name": strconv.Itoa(i), "filters": filters,
+			"name":               strconv.Itoa(i),
+			"filters":            filters,
 			"filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}},
 		})
 	}
@@ -167,7 +170,9 @@ func tcpBootstrap(sets []*pair.ChainPolicies, log string) ([]byte, error) {
 			"re2.max_program_size.error_level": 32768,
 		}}}},
 		"static_resources": jsonObject{"listeners": jsonList{jsonObject{
-			"name": "tcp", "address": wildcardAddress(), "filter_chains": chains,
+			"name":          "tcp",
+			"address":       wildcardAddress(),
+			"filter_chains": chains,
 			"listener_filters": jsonList{
 				proxyProtocolFilter(jsonList{
 					field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionMetadataKey),

@@ -79,7 +79,8 @@ func IstioEchoServer(ctx context.Context) (runner.Image, error) {
 func GatewayAPIEchoServer(env ...string) (runner.Image, error) {
 	return addSharedLibrariesToImage(runner.Image{
 		Entrypoint: []string{"/echo-basic"},
-		HostFiles:  map[string]string{"/echo-basic": echoBasicProgram.Path()}, Env: env,
+		HostFiles:  map[string]string{"/echo-basic": echoBasicProgram.Path()},
+		Env:        env,
 	})
 }
 

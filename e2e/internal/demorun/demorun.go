@@ -52,8 +52,14 @@ func Start(t testing.TB, mesh string, backends map[string]string) *Demo {
 	ended := make(chan error, 1)
 	go func() {
 		ended <- demo.Run(ctx, demo.Options{
-			ManifestPaths: []string{"-"}, Stdin: []byte(mesh), Backends: backends, ListenAddr: d.addr,
-			UseFreePorts: true, Out: io.Discard, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
+			ManifestPaths: []string{"-"},
+			Stdin:         []byte(mesh),
+			Backends:      backends,
+			ListenAddr:    d.addr,
+			UseFreePorts:  true,
+			Out:           io.Discard,
+			Version:       "0.1.0",
+			Log:           slog.New(slog.DiscardHandler),
 			NewAdminDataSources: func(
 				s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
 			) admin.DataSources {

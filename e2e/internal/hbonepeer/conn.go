@@ -93,7 +93,8 @@ type receiveWindow struct {
 // recordBytesRead records that n more bytes have been read. It returns the
 // increment to send in a WINDOW_UPDATE, or 0 if none is due yet.
 func (w *receiveWindow) recordBytesRead(n int64) uint32 {
-	if w.unacked += n; w.unacked == 0 || w.unacked < w.availableBytes/2 {
+	w.unacked += n
+	if w.unacked == 0 || w.unacked < w.availableBytes/2 {
 		return 0
 	}
 	n = w.unacked
@@ -127,9 +128,13 @@ func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 
 func newConn(nc net.Conn) *Conn {
 	c := &Conn{
-		netConn: nc, streams: map[uint32]*Stream{}, done: make(chan struct{}),
-		recvWindow: receiveWindow{availableBytes: ConnWindowBytes},
-		sendWindow: defaultWindowBytes, initialSendWindow: defaultWindowBytes, peerMaxFrameSize: 16 << 10,
+		netConn:           nc,
+		streams:           map[uint32]*Stream{},
+		done:              make(chan struct{}),
+		recvWindow:        receiveWindow{availableBytes: ConnWindowBytes},
+		sendWindow:        defaultWindowBytes,
+		initialSendWindow: defaultWindowBytes,
+		peerMaxFrameSize:  16 << 10,
 	}
 	c.sendStateChanged.L = &c.mu
 	c.hpackEncoder = hpack.NewEncoder(&c.headerBlock)
@@ -378,13 +383,15 @@ func (c *Conn) handleHeaders(f *http2.MetaHeadersFrame, s *Stream) error {
 
 func (c *Conn) handleData(f *http2.DataFrame, s *Stream) error {
 	n, data := int64(f.Length), f.Data()
-	if c.recvWindow.availableBytes -= n; c.recvWindow.availableBytes < 0 {
+	c.recvWindow.availableBytes -= n
+	if c.recvWindow.availableBytes < 0 {
 		return fmt.Errorf("%w: the connection's", ErrFlowControl)
 	}
 	if s == nil {
 		return c.sendWindowUpdates(nil, n)
 	}
-	if s.recvWindow.availableBytes -= n; s.recvWindow.availableBytes < 0 {
+	s.recvWindow.availableBytes -= n
+	if s.recvWindow.availableBytes < 0 {
 		return fmt.Errorf("%w: a stream's", ErrFlowControl)
 	}
 	s.recvBuf.Write(data)

@@ -89,8 +89,11 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
 	}
 	from := len(c.outBuf)
-	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.headerBlock.Bytes(),
-		EndHeaders: true}); err != nil {
+	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{
+		StreamID:      s.id,
+		BlockFragment: c.headerBlock.Bytes(),
+		EndHeaders:    true,
+	}); err != nil {
 		return nil, err
 	}
 	if c.HeadersFrameDelay > 0 {

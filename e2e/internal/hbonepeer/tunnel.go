@@ -84,8 +84,9 @@ func NewHTTPClient(connect func(context.Context) (net.Conn, error), h2 bool) *ht
 	protocols.SetUnencryptedHTTP2(h2)
 	return &http.Client{
 		Transport: &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx) },
-			Protocols:   protocols, DisableCompression: true,
+			DialContext:        func(ctx context.Context, _, _ string) (net.Conn, error) { return connect(ctx) },
+			Protocols:          protocols,
+			DisableCompression: true,
 		},
 		Timeout:       30 * time.Second, // generous, even for a busy machine
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },

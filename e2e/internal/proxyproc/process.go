@@ -51,7 +51,9 @@ func (p *process) start(ctx context.Context, s ProxySetup, cmd *exec.Cmd, ready 
 	}
 	defer func() { _ = log.Close() }() // the child has its own descriptor
 	p.cmd = cmd
-	cmd.Dir, cmd.Stdout, cmd.Stderr = p.tempDir, log, log
+	cmd.Dir = p.tempDir
+	cmd.Stdout = log
+	cmd.Stderr = log
 	// Die with the parent process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.startCommand(cmd); err != nil {

@@ -132,7 +132,10 @@ func (k ProxyKind) UnsupportedReason(setup ProxySetup) string {
 // Envoy returns the [ProxyKind] for an Envoy without Istio's extensions. If
 // binary is empty, the result of envoy.Binary is used.
 func Envoy(binary string) ProxyKind {
-	return ProxyKind{Name: "envoy", SupportsXDS: true, IsEnvoy: true,
+	return ProxyKind{
+		Name:        "envoy",
+		SupportsXDS: true,
+		IsEnvoy:     true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
 			bootstrap, err := envoyBootstrap(s)
 			if err == nil && s.IstioStats {
@@ -142,10 +145,15 @@ func Envoy(binary string) ProxyKind {
 				return nil, err
 			}
 			return envoy.Start(ctx, envoy.Config{
-				Bootstrap: bootstrap, Binary: binary, Concurrency: s.workerCount(), LogLevel: s.LogLevel,
-				StartCommand: s.startCommand, ReadyTimeout: startupTimeout,
+				Bootstrap:    bootstrap,
+				Binary:       binary,
+				Concurrency:  s.workerCount(),
+				LogLevel:     s.LogLevel,
+				StartCommand: s.startCommand,
+				ReadyTimeout: startupTimeout,
 			})
-		}}
+		},
+	}
 }
 
 // startupTimeout is how long a proxy may take to become ready. With 10,000

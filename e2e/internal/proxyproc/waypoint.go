@@ -24,7 +24,9 @@ import (
 // receives its configuration over delta ADS and reads its certificates from the
 // files that a SPIFFE provider would mount.
 func Waypoint(binary string) ProxyKind {
-	return ProxyKind{Name: "waypoint", SupportsXDS: true,
+	return ProxyKind{
+		Name:        "waypoint",
+		SupportsXDS: true,
 		Start: func(ctx context.Context, s ProxySetup) (Proxy, error) {
 			if s.ControlPlane != nil {
 				return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
@@ -35,8 +37,10 @@ func Waypoint(binary string) ProxyKind {
 			}
 			workloads := []testmesh.Workload{
 				{
-					Name: "helloworld-1", Address: s.Config.PodIP, ServiceAccount: "helloworld",
-					CanonicalName: "helloworld",
+					Name:           "helloworld-1",
+					Address:        s.Config.PodIP,
+					ServiceAccount: "helloworld",
+					CanonicalName:  "helloworld",
 				},
 			}
 			if s.ClientAddr.IsValid() {
@@ -54,7 +58,8 @@ func Waypoint(binary string) ProxyKind {
 				return nil, err
 			}
 			return p, nil
-		}}
+		},
+	}
 }
 
 // startWaypoint starts binary and waits until it is ready. If onStop is
@@ -81,8 +86,9 @@ func startWaypoint(
 	}
 	if s.Identity != nil {
 		const certs = "var/run/secrets/workload-spiffe-credentials/"
-		files[certs+"cert-chain.pem"], files[certs+"key.pem"], files[certs+"root-cert.pem"] = s.Identity.CertPEM,
-			s.Identity.KeyPEM, s.RootPEM
+		files[certs+"cert-chain.pem"] = s.Identity.CertPEM
+		files[certs+"key.pem"] = s.Identity.KeyPEM
+		files[certs+"root-cert.pem"] = s.RootPEM
 	}
 	p, err := newProcess("waypoint", files)
 	if err != nil {

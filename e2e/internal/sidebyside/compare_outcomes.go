@@ -58,7 +58,9 @@ func StaticCluster(name, address string, http2 bool) map[string]any {
 		protocol = "http2_protocol_options"
 	}
 	return jsonObject{
-		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+		"name":  name,
+		"type":  "STATIC",
 		"typed_extension_protocol_options": jsonObject{
 			options: jsonObject{
 				"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{protocol: jsonObject{}},
@@ -106,8 +108,8 @@ func (l *Lab) CompareOutcomes(
 			t.Logf("%s, %s: %.1000v", envoyResult.CaseName, envoyResult.Request, envoyResult.ObservedValues)
 		}
 		for _, key := range slices.Sorted(maps.Keys(envoyResult.ObservedValues)) {
-			a, b := l.Envoy.NormalizeLoopbackIPsInText(envoyResult.ObservedValues[key]),
-				l.Waypoint.NormalizeLoopbackIPsInText(waypointResult.ObservedValues[key])
+			a := l.Envoy.NormalizeLoopbackIPsInText(envoyResult.ObservedValues[key])
+			b := l.Waypoint.NormalizeLoopbackIPsInText(waypointResult.ObservedValues[key])
 			if a != b && !known.MarkSeenIfExpected(envoyResult.CaseName, key, a, b) {
 				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
 					envoyResult.Request, key, a, b)

@@ -47,7 +47,9 @@ func ServeEcho(_ *ProxyUnderTest, c *Conn) {
 // The request has the form "header=value ... METHOD /path body", where "+" in a
 // header value represents a space.
 func SendRequest(client *http.Client, host, request string) map[string]string {
-	method, path, body := http.MethodGet, "", ""
+	method := http.MethodGet
+	path := ""
+	body := ""
 	header := http.Header{}
 	for _, w := range strings.Fields(request) {
 		name, value, ok := strings.Cut(w, "=")

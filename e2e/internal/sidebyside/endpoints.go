@@ -21,7 +21,9 @@ func (ut *ProxyUnderTest) EDSCluster(r *testmesh.XDSResources, name string, loca
 		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
 	}
 	return jsonObject{
-		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "EDS",
+		"@type":              "type.googleapis.com/envoy.config.cluster.v3.Cluster",
+		"name":               name,
+		"type":               "EDS",
 		"eds_cluster_config": jsonObject{"service_name": name, "eds_config": source},
 	}
 }
@@ -43,7 +45,8 @@ func (ut *ProxyUnderTest) SetEndpoints(name string, localities []any) {
 func loadAssignment(name string, localities []any) jsonObject {
 	return jsonObject{
 		"@type":        "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
-		"cluster_name": name, "endpoints": localities,
+		"cluster_name": name,
+		"endpoints":    localities,
 	}
 }
 

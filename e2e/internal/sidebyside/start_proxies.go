@@ -89,7 +89,9 @@ func Start(t testing.TB, o Options) *Lab {
 		testutil.NoError(t, err)
 		return i
 	}
-	client, pod, waypoint := id("client"), id("helloworld"), id("waypoint")
+	client := id("client")
+	pod := id("helloworld")
+	waypoint := id("waypoint")
 	lab := &Lab{CA: ca}
 	var errs [2]error
 	var wg sync.WaitGroup
@@ -100,12 +102,17 @@ func Start(t testing.TB, o Options) *Lab {
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
 		ut := &ProxyUnderTest{
-			Name: name, LoopbackNetworkPrefix: portalloc.ClaimLoopbackNetwork(t), TempDir: t.TempDir(), t: t,
-			clientIdentity: client,
-			podTLSConfig:   pod.TLSConfig(waypoint.SPIFFE),
+			Name:                  name,
+			LoopbackNetworkPrefix: portalloc.ClaimLoopbackNetwork(t),
+			TempDir:               t.TempDir(),
+			t:                     t,
+			clientIdentity:        client,
+			podTLSConfig:          pod.TLSConfig(waypoint.SPIFFE),
 		}
 		ut.config = testmesh.Config{
-			ListenIP: ut.loopbackAddr(3), VIP: netip.MustParseAddr("10.96.0.1"), PodIP: ut.loopbackAddr(2),
+			ListenIP:     ut.loopbackAddr(3),
+			VIP:          netip.MustParseAddr("10.96.0.1"),
+			PodIP:        ut.loopbackAddr(2),
 			PortProtocol: o.PortProtocol,
 			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: o.AllowedMethod},
 		}
@@ -243,8 +250,9 @@ func WaypointBinary(t testing.TB) string {
 	waypointBinary.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		if waypointBinary.dir, waypointBinary.err = os.MkdirTemp("",
-			"waypoint-binary-"); waypointBinary.err != nil {
+		waypointBinary.dir, waypointBinary.err = os.MkdirTemp("",
+			"waypoint-binary-")
+		if waypointBinary.err != nil {
 			return
 		}
 		waypointBinary.path, waypointBinary.err = proxyproc.WaypointBinary(ctx, waypointBinary.dir)

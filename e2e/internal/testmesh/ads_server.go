@@ -138,8 +138,9 @@ func (r *XDSResources) ToXDS() (all []*discoveryv3.Resource, err error) {
 // startControlPlane starts a control plane that serves the given xDS resources.
 func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
 	p := &ControlPlane{
-		resourcesByType: map[string]*orderedXDSResources{}, streams: map[*adsStream]bool{},
-		NACKs: make(chan string, 16),
+		resourcesByType: map[string]*orderedXDSResources{},
+		streams:         map[*adsStream]bool{},
+		NACKs:           make(chan string, 16),
 	}
 	for _, r := range all {
 		p.storeResource(r)

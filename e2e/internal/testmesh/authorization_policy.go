@@ -69,8 +69,8 @@ func (p AllowPolicyOptions) encodeRBACRules(permissions func(i int, last bool) [
 		name, client := "allow-get", ClientSPIFFE
 		last := i == n-1
 		if !last {
-			name, client = fmt.Sprintf("allow-%05d", i),
-				fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
+			name = fmt.Sprintf("allow-%05d", i)
+			client = fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
 		}
 		from := jsonObject{"any": true}
 		if p.MatchPrincipal {

@@ -274,10 +274,13 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 		"bootstrap_extensions": internalListenerExtension(),
 		"dynamic_resources": jsonObject{
 			"ads_config": jsonObject{
-				"api_type": "DELTA_GRPC", "transport_api_version": "V3", "set_node_on_first_message_only": true,
-				"grpc_services": []any{jsonObject{"envoy_grpc": jsonObject{"cluster_name": "control"}}},
+				"api_type":                       "DELTA_GRPC",
+				"transport_api_version":          "V3",
+				"set_node_on_first_message_only": true,
+				"grpc_services":                  []any{jsonObject{"envoy_grpc": jsonObject{"cluster_name": "control"}}},
 			},
-			"cds_config": ads, "lds_config": ads,
+			"cds_config": ads,
+			"lds_config": ads,
 		},
 		"static_resources": jsonObject{
 			"secrets":  staticSecrets(id),
@@ -290,7 +293,9 @@ func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 // the given address.
 func grpcCluster(name string, at netip.AddrPort) jsonObject {
 	return jsonObject{
-		"name": name, "type": "STATIC", "connect_timeout": "5s",
+		"name":            name,
+		"type":            "STATIC",
+		"connect_timeout": "5s",
 		"load_assignment": jsonObject{"cluster_name": name,
 			"endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
 				"address": jsonObject{

@@ -123,8 +123,9 @@ func (s Service) apply(r *XDSResources) {
 	})
 	const rbac = "envoy.filters.http.rbac"
 	r.InsertHTTPFilter(rbac, jsonObject{"name": rbac, "typed_config": jsonObject{
-		"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
-		"rules": rbacRules("DENY", s.Deny), "shadow_rules_stat_prefix": "istio_dry_run_deny_",
+		"@type":                    "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+		"rules":                    rbacRules("DENY", s.Deny),
+		"shadow_rules_stat_prefix": "istio_dry_run_deny_",
 	}})
 }
 
@@ -134,7 +135,10 @@ func (r Route) toJSON(template jsonObject) jsonObject {
 		match = jsonObject{"safe_regex": jsonObject{"regex": r.Regex}}
 	}
 	return jsonObject{
-		"name": r.Name, "match": match, "route": template["route"], "decorator": template["decorator"],
+		"name":      r.Name,
+		"match":     match,
+		"route":     template["route"],
+		"decorator": template["decorator"],
 		"request_headers_to_add": []any{jsonObject{
 			"header": jsonObject{"key": RouteHeader, "value": r.Name}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD",
 		}},

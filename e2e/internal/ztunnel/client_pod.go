@@ -90,10 +90,17 @@ func NewClient(
 	}
 	c.servingGoroutines.Go(func() { c.relay(out, waypoint) })
 	c.ztunnel, err = Start(ctx, c.Namespace, Config{
-		Binary: binary, Namespace: "default", Pod: "client-1", ServiceAccount: "client", Node: "lab",
-		IP:         clientIP.Addr(),
-		IstiodAddr: istiod, RootPEM: ca.RootPEM, ServiceAccountToken: "nobody looks at it", Dir: c.tempDir,
-		LogFile: filepath.Join(c.tempDir, "log"),
+		Binary:              binary,
+		Namespace:           "default",
+		Pod:                 "client-1",
+		ServiceAccount:      "client",
+		Node:                "lab",
+		IP:                  clientIP.Addr(),
+		IstiodAddr:          istiod,
+		RootPEM:             ca.RootPEM,
+		ServiceAccountToken: "nobody looks at it",
+		Dir:                 c.tempDir,
+		LogFile:             filepath.Join(c.tempDir, "log"),
 		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(),
 			service.Port(), waypointPort)),
 	})

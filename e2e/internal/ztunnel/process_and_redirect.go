@@ -68,8 +68,9 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	root, token, local := filepath.Join(c.Dir, "root.pem"), filepath.Join(c.Dir, "token"),
-		filepath.Join(c.Dir, "local.yaml")
+	root := filepath.Join(c.Dir, "root.pem")
+	token := filepath.Join(c.Dir, "token")
+	local := filepath.Join(c.Dir, "local.yaml")
 	log, err := os.Create(c.LogFile)
 	if err != nil {
 		return nil, err
@@ -82,10 +83,14 @@ func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process,
 	}
 	istiod := "https://" + c.IstiodAddr.String()
 	p := &Process{
-		namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile,
-		done: make(chan struct{}),
+		namespace: namespace,
+		cmd:       exec.Command(c.Binary, "proxy", "ztunnel"),
+		logFile:   c.LogFile,
+		done:      make(chan struct{}),
 	}
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
+	p.cmd.Dir = c.Dir
+	p.cmd.Stdout = log
+	p.cmd.Stderr = log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
 		fmt.Sprint("PACKET_MARK=", ztunnelPacketMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
@@ -238,12 +243,18 @@ func redirectTraffic(controlPlane netip.Addr) error {
 		return err
 	}
 	rule, mask := netlink.NewRule(), uint32(packetMarkMask)
-	rule.Priority, rule.Mark, rule.Mask, rule.Table = 32764, inboundConnMark, &mask, inboundRoutingTable
+	rule.Priority = 32764
+	rule.Mark = inboundConnMark
+	rule.Mask = &mask
+	rule.Table = inboundRoutingTable
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	return netlink.RouteReplace(&netlink.Route{
-		LinkIndex: lo.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
-		Table: inboundRoutingTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+		LinkIndex: lo.Attrs().Index,
+		Dst:       &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
+		Table:     inboundRoutingTable,
+		Type:      unix.RTN_LOCAL,
+		Scope:     netlink.SCOPE_HOST,
 	})
 }

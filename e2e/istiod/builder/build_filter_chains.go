@@ -166,8 +166,11 @@ func buildChain(
 		"gateway.istio.io/managed":               "istio.io-mesh-controller",
 	}
 	proxy := &model.Proxy{
-		ID: c.Gateway.Name, Type: model.Waypoint, ConfigNamespace: c.Gateway.Namespace, Labels: labels,
-		Metadata: &model.NodeMetadata{Namespace: c.Gateway.Namespace, Labels: labels},
+		ID:              c.Gateway.Name,
+		Type:            model.Waypoint,
+		ConfigNamespace: c.Gateway.Namespace,
+		Labels:          labels,
+		Metadata:        &model.NodeMetadata{Namespace: c.Gateway.Namespace, Labels: labels},
 	}
 	var service *model.Service
 	if c.Service != nil {

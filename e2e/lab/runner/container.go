@@ -112,7 +112,9 @@ func (c *container) pullImage(ctx context.Context) bool {
 func (c *container) runUntilExit(ctx context.Context) (code int, err error) {
 	p, err := c.start()
 	c.pod.mu.Lock()
-	c.process, c.lastStateChangeTime, c.processStartErrorMessage = p, time.Now(), ""
+	c.process = p
+	c.lastStateChangeTime = time.Now()
+	c.processStartErrorMessage = ""
 	if err != nil {
 		c.processStartErrorMessage = err.Error()
 	}
@@ -172,10 +174,15 @@ func (c *container) recordExit(exit ContainerExit) {
 		reason = "Error"
 	}
 	c.lastTermination = &corev1.ContainerStateTerminated{
-		ExitCode: int32(exit.Code), Reason: reason,
-		StartedAt: metav1.NewTime(c.lastStateChangeTime), FinishedAt: metav1.NewTime(now),
+		ExitCode:   int32(exit.Code),
+		Reason:     reason,
+		StartedAt:  metav1.NewTime(c.lastStateChangeTime),
+		FinishedAt: metav1.NewTime(now),
 	}
-	c.process, c.lastStateChangeTime, c.startupProbePassed, c.ready = nil, now, false, false
+	c.process = nil
+	c.lastStateChangeTime = now
+	c.startupProbePassed = false
+	c.ready = false
 	c.pod.mu.Unlock()
 	c.pod.notifyStatusChanged()
 }

@@ -43,7 +43,11 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 		return nil, err
 	}
 	cmd := &exec.Cmd{
-		Path: path, Args: s.argv, Env: s.env, Dir: s.workingDir, Stdin: stdin,
+		Path:  path,
+		Args:  s.argv,
+		Env:   s.env,
+		Dir:   s.workingDir,
+		Stdin: stdin,
 		SysProcAttr: &syscall.SysProcAttr{
 			Chroot:     s.rootDir,
 			Credential: &syscall.Credential{Uid: s.uid, Gid: s.gid},

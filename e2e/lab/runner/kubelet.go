@@ -48,8 +48,10 @@ func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	server := &http.Server{
-		Handler: mux, Protocols: protocols, ReadHeaderTimeout: streamCreationTimeout,
-		TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}},
+		Handler:           mux,
+		Protocols:         protocols,
+		ReadHeaderTimeout: streamCreationTimeout,
+		TLSConfig:         &tls.Config{Certificates: []tls.Certificate{certificate}},
 	}
 	r.wg.Go(func() {
 		if err := server.ServeTLS(listener, "", ""); !errors.Is(err, http.ErrServerClosed) {

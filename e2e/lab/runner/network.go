@@ -79,8 +79,9 @@ func (s *Sandbox) attachToBridge(addr netip.Prefix, node netip.Addr) error {
 		return err
 	}
 	if err := netlink.LinkAdd(&netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: s.vethName, MasterIndex: master.Attrs().Index},
-		PeerName:  "eth0", PeerNamespace: netlink.NsFd(s.Fd()),
+		LinkAttrs:     netlink.LinkAttrs{Name: s.vethName, MasterIndex: master.Attrs().Index},
+		PeerName:      "eth0",
+		PeerNamespace: netlink.NsFd(s.Fd()),
 	}); err != nil {
 		return err
 	}

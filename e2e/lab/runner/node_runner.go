@@ -159,10 +159,14 @@ func (r *Runner) registerNode(ctx context.Context, kubeletPort int) error {
 		return err
 	}
 	node.Status = corev1.NodeStatus{
-		Capacity: nodeAllocatable, Allocatable: nodeAllocatable,
+		Capacity:    nodeAllocatable,
+		Allocatable: nodeAllocatable,
 		Conditions: []corev1.NodeCondition{{
-			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
-			LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
+			Type:               corev1.NodeReady,
+			Status:             corev1.ConditionTrue,
+			Reason:             "KubeletReady",
+			LastHeartbeatTime:  metav1.Now(),
+			LastTransitionTime: metav1.Now(),
 		}},
 		Addresses: []corev1.NodeAddress{
 			{Type: corev1.NodeInternalIP, Address: r.Network.NodeIP().String()},

@@ -42,7 +42,11 @@ type pod struct {
 func newPod(r *Runner, object *corev1.Pod) *pod {
 	_, isMirror := object.Annotations[mirrorPodAnnotation]
 	p := &pod{
-		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirrorPod: isMirror,
+		runner:        r,
+		namespace:     object.Namespace,
+		name:          object.Name,
+		uid:           object.UID,
+		isMirrorPod:   isMirror,
 		apiObject:     object,
 		dir:           filepath.Join(r.StateDir, "pods", string(object.UID)),
 		statusChanged: make(chan struct{}, 1),

@@ -84,7 +84,10 @@ func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 		s.PodIP, s.PodIPs = addr, []corev1.PodIP{{IP: addr}}
 	}
 
-	ready, running, done, failed := true, 0, 0, 0
+	ready := true
+	running := 0
+	done := 0
+	failed := 0
 	for _, c := range p.containers {
 		status := c.status(p.apiObject)
 		s.ContainerStatuses = append(s.ContainerStatuses, status)
@@ -144,9 +147,13 @@ func newPodCondition(
 // status returns the container's current status. The caller must hold c.pod.mu.
 func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 	s := corev1.ContainerStatus{
-		Name: c.spec.Name, Image: c.spec.Image, ImageID: c.spec.Image,
-		RestartCount: c.restartCount, Ready: c.ready, Started: &c.startupProbePassed,
-		ContainerID: "process://" + string(object.UID) + "/" + c.spec.Name,
+		Name:         c.spec.Name,
+		Image:        c.spec.Image,
+		ImageID:      c.spec.Image,
+		RestartCount: c.restartCount,
+		Ready:        c.ready,
+		Started:      &c.startupProbePassed,
+		ContainerID:  "process://" + string(object.UID) + "/" + c.spec.Name,
 	}
 	started := c.startupProbePassed
 	s.Started = &started

@@ -39,12 +39,14 @@ func watchProbe(
 	for {
 		if err := runProbe(ctx, p, ip, c); err == nil {
 			failures = 0
-			if successes++; successes == max(p.SuccessThreshold, 1) {
+			successes++
+			if successes == max(p.SuccessThreshold, 1) {
 				onChange(true, nil)
 			}
 		} else if ctx.Err() == nil {
 			successes = 0
-			if failures++; failures == max(p.FailureThreshold, 1) {
+			failures++
+			if failures == max(p.FailureThreshold, 1) {
 				onChange(false, err)
 			}
 		}

@@ -148,7 +148,9 @@ func (o *Outbound) connect(ctx context.Context, hop OutboundRoute) (net.Conn, er
 	pool := o.poolByNextHop[by]
 	if pool == nil {
 		pool = &Pool{
-			Identity: o.Identity, PeerIdentity: hop.PeerIdentity, Dial: o.Dial,
+			Identity:       o.Identity,
+			PeerIdentity:   hop.PeerIdentity,
+			Dial:           o.Dial,
 			ResolveNextHop: func(context.Context) (string, error) { return hop.Address, nil },
 		}
 		if o.poolByNextHop == nil {

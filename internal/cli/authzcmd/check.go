@@ -83,7 +83,8 @@ func (ch *checker) checkEachOverlay(cmd *cobra.Command, versions []manifest.Over
 		variantRun := *ch
 		variantRun.manifests = v.Set
 		r, all, err := variantRun.evaluate(cmd)
-		if errs[i] = err; err != nil {
+		errs[i] = err
+		if err != nil {
 			outcomes[err.Error()] = true
 			continue
 		}

@@ -240,7 +240,10 @@ func (ac *proxyAuthzConfig) newPolicyRef(name string, source authz.Source, actio
 		return &policyRef{Action: action, Name: name}
 	}
 	p := &policyRef{
-		Action: action, Namespace: source.Namespace, Name: source.Name, Rule: fmt.Sprintf("rules[%d]", source.Rule),
+		Action:            action,
+		Namespace:         source.Namespace,
+		Name:              source.Name,
+		Rule:              fmt.Sprintf("rules[%d]", source.Rule),
 		ExtensionProvider: source.Provider,
 	}
 	if object := ac.manifests.Policy(source.Namespace, source.Name); object != nil {

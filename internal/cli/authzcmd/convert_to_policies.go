@@ -103,12 +103,14 @@ func rbacFilters(c *manifest.FilterChain) []decompile.RBACFilterRules {
 		switch {
 		case f.HTTPRBAC != nil:
 			out = append(out, decompile.RBACFilterRules{
-				Rules: f.HTTPRBAC.GetRules(), ShadowRules: f.HTTPRBAC.GetShadowRules(),
+				Rules:          f.HTTPRBAC.GetRules(),
+				ShadowRules:    f.HTTPRBAC.GetShadowRules(),
 				IsCustomAction: f.HTTPRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
 			})
 		case f.NetworkRBAC != nil:
 			out = append(out, decompile.RBACFilterRules{
-				Rules: f.NetworkRBAC.GetRules(), ShadowRules: f.NetworkRBAC.GetShadowRules(),
+				Rules:           f.NetworkRBAC.GetRules(),
+				ShadowRules:     f.NetworkRBAC.GetShadowRules(),
 				IsCustomAction:  f.NetworkRBAC.GetShadowRulesStatPrefix() == customActionStatPrefix,
 				IsNetworkFilter: true,
 			})
@@ -220,8 +222,10 @@ func (r *recoveredPolicy) toManifest() (map[string]any, error) {
 		metadata["annotations"] = r.Annotations
 	}
 	return map[string]any{
-		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": metadata,
-		"spec": json.RawMessage(raw),
+		"apiVersion": "security.istio.io/v1",
+		"kind":       "AuthorizationPolicy",
+		"metadata":   metadata,
+		"spec":       json.RawMessage(raw),
 	}, nil
 }
 

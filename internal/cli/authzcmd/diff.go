@@ -210,7 +210,8 @@ func (di *differ) compareOverlays(cmd *cobra.Command, pairs []overlayPair) error
 	var all []*overlayDiffReport
 	for _, pair := range pairs {
 		variantRun := *di
-		if variantRun.sets = pair.sets; len(pairs) > 1 {
+		variantRun.sets = pair.sets
+		if len(pairs) > 1 {
 			variantRun.overlayName = pair.dir
 		}
 		one, err := variantRun.buildReport()
@@ -341,8 +342,8 @@ func (di *differ) relevantSkippedFiles(found []*serviceChanges) skippedFiles {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.Changed, k.MayAffectResult = true,
-					k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies
+				k.Changed = true
+				k.MayAffectResult = k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies
 			case i == 1 &&
 				slices.ContainsFunc(edited, func(o istio.Object) bool {
 					return set.MayAffectTarget(&k.Skipped, o)
@@ -407,7 +408,9 @@ func (di *differ) targetNames() ([]string, error) {
 // the named target.
 func (di *differ) proxyPathOptions(name string, tcp bool) proxypath.Options {
 	o := proxypath.Options{TargetOptions: di.TargetOptions, DefaultPodMode: di.podDataplaneMode}
-	o.TargetName, o.Namespace, o.TCP = name, di.namespace, tcp
+	o.TargetName = name
+	o.Namespace = di.namespace
+	o.TCP = tcp
 	return o
 }
 
@@ -496,11 +499,14 @@ func (di *differ) preparePair(old, target string) (out []comparison) {
 	names := [2]string{old, target}
 	for _, t := range all {
 		c := comparison{Traffic: t, target: target, secondary: t.Undeclared}
-		c.MaxRequests, c.Clients, c.FindBypasses = di.maxRequests, di.clients, true
+		c.MaxRequests = di.maxRequests
+		c.Clients = di.clients
+		c.FindBypasses = true
 		for i, set := range di.sets {
 			c.sides[i] = policydiff.PolicyRevision{
-				Manifests: set, PathOptions: di.normalization[i],
-				Options: di.proxyPathOptions(names[i], t.TCP),
+				Manifests:   set,
+				PathOptions: di.normalization[i],
+				Options:     di.proxyPathOptions(names[i], t.TCP),
 			}
 			c.sides[i].Options.SkipNameCheck = true
 		}

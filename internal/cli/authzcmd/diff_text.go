@@ -13,7 +13,9 @@ import (
 )
 
 func (di *differ) writeText(w io.Writer, found []*serviceChanges) {
-	changes, requests, truncated := 0, 0, false
+	changes := 0
+	requests := 0
+	truncated := false
 	for _, d := range found {
 		if len(d.Changes) > 0 {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
@@ -24,8 +26,9 @@ func (di *differ) writeText(w io.Writer, found []*serviceChanges) {
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.CheckCommandLines[i]))
 		}
-		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.RequestCount,
-			truncated || d.Coverage.SearchLimitReached
+		changes = changes + len(d.Changes)
+		requests = requests + d.Coverage.RequestCount
+		truncated = truncated || d.Coverage.SearchLimitReached
 	}
 	for _, description := range di.describeEdits(found, lint.EscapeControlChars) {
 		fmt.Fprintln(w, description)

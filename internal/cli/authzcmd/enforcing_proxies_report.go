@@ -57,7 +57,10 @@ func (ac *proxyAuthzConfig) findEnforcers() []policyEnforcementReport {
 		p := &ac.manifests.Policies[i]
 		place := p.FieldLocation("")
 		one := policyEnforcementReport{
-			Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line,
+			Namespace:        p.Namespace,
+			Name:             p.Name,
+			File:             place.File,
+			Line:             place.Line,
 			EnforcingProxies: []enforcingProxy{},
 		}
 		e := enforcementOf(&p.Policy)
@@ -125,7 +128,8 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.add(e) {
 			continue
 		} else if other {
-			if withPitfalls++; withPitfalls > 4*maxListedItems {
+			withPitfalls++
+			if withPitfalls > 4*maxListedItems {
 				continue
 			}
 		}

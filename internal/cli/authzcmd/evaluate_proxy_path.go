@@ -51,8 +51,11 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		return nil, nil, err
 	}
 	options := proxypath.Options{
-		TargetOptions: ch.proxy.TargetOptions, Port: ch.request.Port, ClientIdentity: ch.request.ClientIdentity, DefaultPodMode: pods,
-		Anonymous: !ch.fromGateway,
+		TargetOptions:  ch.proxy.TargetOptions,
+		Port:           ch.request.Port,
+		ClientIdentity: ch.request.ClientIdentity,
+		DefaultPodMode: pods,
+		Anonymous:      !ch.fromGateway,
 	}
 	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
 	judge := proxypath.Evaluator{Manifests: ch.manifests}
@@ -93,7 +96,8 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		for j := range evaluated {
 			d := proxies[evaluated[j].Proxy]
 			d.populateFromProxyResult(c, &evaluated[j])
-			if r.proxyDecisions = append(r.proxyDecisions, d); &evaluated[j] == decider {
+			r.proxyDecisions = append(r.proxyDecisions, d)
+			if &evaluated[j] == decider {
 				r.final = j
 			}
 		}
@@ -167,7 +171,9 @@ func (ch *checker) describeURLRewritesAtGateways(c *cobra.Command, destination i
 func (ch *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
 	d := &proxyDecision{request: *ch, proxy: p}
 	ac := &proxyAuthzConfig{
-		manifests: ch.manifests, target: &p.Target, isTCP: p.Target.TCP || p.Enforcer == istio.ByZtunnel,
+		manifests:       ch.manifests,
+		target:          &p.Target,
+		isTCP:           p.Target.TCP || p.Enforcer == istio.ByZtunnel,
 		destinationPort: p.Port,
 	}
 	policies := ch.manifests.PoliciesFor(&p.Target.Target)
@@ -198,7 +204,8 @@ func (d *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 	d.request.request.Query = *queryAtProxy
 	d.request.request.Claims = nil
 	rejected, err := d.request.simulateJWTFilter(d.checkResult)
-	if queryAtProxy.Claims = d.request.request.Claims; rejected {
+	queryAtProxy.Claims = d.request.request.Claims
+	if rejected {
 		return d.Reason, err
 	}
 	return "", err
@@ -236,7 +243,8 @@ func (d *proxyDecision) populateFromProxyResult(c *cobra.Command, evaluated *pro
 			d.describeZtunnelDenial(p)
 		}
 		d.DecidingProxy = &proxySummary{
-			Kind: p.Enforcer.String(), Name: p.GatewayOrWorkload.String(),
+			Kind:           p.Enforcer.String(),
+			Name:           p.GatewayOrWorkload.String(),
 			ClientIdentity: d.request.request.ClientIdentity,
 		}
 	}
@@ -268,9 +276,12 @@ func (ch *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision
 		},
 	}
 	ac := &proxyAuthzConfig{
-		manifests: ch.manifests, target: &t, destinationPort: plan.DestinationPort,
-		servicePort: plan.DestinationPort, isTCP: ch.request.IsTCPConnection,
-		notes: plan.AssumptionNotes,
+		manifests:       ch.manifests,
+		target:          &t,
+		destinationPort: plan.DestinationPort,
+		servicePort:     plan.DestinationPort,
+		isTCP:           ch.request.IsTCPConnection,
+		notes:           plan.AssumptionNotes,
 	}
 	if err := ch.proxy.compilePolicies(ac, ch.manifests.IstioPolicies()); err != nil {
 		return nil, err
@@ -326,9 +337,12 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 		if len(all) > 1 {
 			d := r.finalDecision()
 			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
-				AppliesWhen: r.appliesWhenText, Decision: d.Decision, Reason: d.Reason,
-				DecidingPolicy: d.DecidingPolicy,
-				NearestAllow:   d.ClosestAllowRule, ProxyThatDecided: d.DecidingProxy,
+				AppliesWhen:      r.appliesWhenText,
+				Decision:         d.Decision,
+				Reason:           d.Reason,
+				DecidingPolicy:   d.DecidingPolicy,
+				NearestAllow:     d.ClosestAllowRule,
+				ProxyThatDecided: d.DecidingProxy,
 			})
 		}
 	}

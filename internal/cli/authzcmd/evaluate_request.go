@@ -128,8 +128,9 @@ func (ch *checker) evaluateConfigDumpChains(c *cobra.Command) ([]proxyChainResul
 	same := true
 	for _, ac := range subjects {
 		d := &proxyDecision{request: *ch}
-		d.request.authzContext, d.request.request.Port, d.request.request.IsTCPConnection = ac,
-			ac.destinationPort, ac.isTCP
+		d.request.authzContext = ac
+		d.request.request.Port = ac.destinationPort
+		d.request.request.IsTCPConnection = ac.isTCP
 		if d.checkResult, err = d.request.evaluateChain(c); err != nil {
 			return nil, err
 		}
@@ -212,7 +213,9 @@ func (out *checkResult) deniedByDryRun() bool {
 }
 
 func (out *checkResult) setRejected(status int, because string) {
-	out.Decision, out.HTTPStatus, out.Reason = "DENY", status, because
+	out.Decision = "DENY"
+	out.HTTPStatus = status
+	out.Reason = because
 }
 
 // simulateJWTFilter simulates the JWT filter and sets the request's claims. It
@@ -312,7 +315,11 @@ func (ch *checker) describeRequest(r *authz.Request) requestInfo {
 	if !r.HTTP {
 		return i
 	}
-	i.Method, i.Host, i.Path, i.Scheme, i.Claims = r.Method, r.Authority, r.Path, r.Scheme, ch.request.Claims
+	i.Method = r.Method
+	i.Host = r.Authority
+	i.Path = r.Path
+	i.Scheme = r.Scheme
+	i.Claims = ch.request.Claims
 	if ch.request.Path != r.Path {
 		i.RawPath = ch.request.Path
 	}
@@ -406,8 +413,9 @@ func (ac *proxyAuthzConfig) closestAllowRule(x *authz.Explanation) *ruleResult {
 
 func (ac *proxyAuthzConfig) ruleResultFromExplanation(p *authz.PolicyExplanation) ruleResult {
 	return ruleResult{
-		policyRef: *ac.newPolicyRef(p.Policy, p.Source, actionName(p.Action)), Matched: p.Matched,
-		Reasons: ac.convertMatchReasons(p.Source, p.Reasons),
+		policyRef: *ac.newPolicyRef(p.Policy, p.Source, actionName(p.Action)),
+		Matched:   p.Matched,
+		Reasons:   ac.convertMatchReasons(p.Source, p.Reasons),
 	}
 }
 

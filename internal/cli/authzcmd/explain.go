@@ -123,7 +123,8 @@ func (r *proxyChainResult) toJSONProxyResults() []proxyResult {
 		}
 		if d.proxy != nil {
 			p.Proxy = proxySummary{
-				Kind: d.proxy.Enforcer.String(), Name: d.proxy.GatewayOrWorkload.String(),
+				Kind:           d.proxy.Enforcer.String(),
+				Name:           d.proxy.GatewayOrWorkload.String(),
 				ClientIdentity: d.request.request.ClientIdentity,
 			}
 		}
@@ -145,8 +146,10 @@ func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, 
 			return
 		}
 		r := policyActionResult{
-			Action: actionName(set.Action()), ExtensionProvider: in.Provider, IsDryRun: dry,
-			ReachedByRequest: in.Reached,
+			Action:            actionName(set.Action()),
+			ExtensionProvider: in.Provider,
+			IsDryRun:          dry,
+			ReachedByRequest:  in.Reached,
 		}
 		if dry && in.Provider != "" {
 			r.Action, r.IsDryRun = "CUSTOM", false
@@ -265,7 +268,8 @@ func writeUnappliedPolicies(w io.Writer, r *checkResult) {
 			others++
 			continue
 		}
-		if count[n.Reason]++; count[n.Reason] > 4*maxListedItems {
+		count[n.Reason]++
+		if count[n.Reason] > 4*maxListedItems {
 			continue
 		}
 		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name,

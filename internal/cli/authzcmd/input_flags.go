@@ -115,7 +115,10 @@ func (in *inputFlags) loadOverlays(cmd *cobra.Command) ([]manifest.OverlayManife
 	}
 	builds := map[string]func() ([]byte, error){}
 	all, err := manifest.LoadPerOverlay(in.files, manifest.Options{
-		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.manifestCache,
+		Stdin:          cmd.InOrStdin(),
+		Namespace:      in.namespace,
+		Exclude:        in.excludePatterns,
+		Cache:          in.manifestCache,
 		SkipUnreadable: true,
 		BuildKustomization: func(dir string) ([]byte, error) {
 			// Each variant reads the input again.

@@ -194,8 +194,10 @@ func writeGitLabReport(cmd *cobra.Command, findings []lint.Finding) error {
 	for i := range findings {
 		f := &findings[i]
 		issue := gitLabIssue{
-			Description: f.Object + ": " + f.Message + ". " + suggestedFixSentence(f), CheckName: f.RuleID,
-			Fingerprint: findingFingerprint(f), Severity: severityNames[f.Severity].gitlab,
+			Description: f.Object + ": " + f.Message + ". " + suggestedFixSentence(f),
+			CheckName:   f.RuleID,
+			Fingerprint: findingFingerprint(f),
+			Severity:    severityNames[f.Severity].gitlab,
 		}
 		issue.Location.Path, issue.Location.Lines.Begin = repoRelativePath(f.Location.File), max(f.Location.Line, 1)
 		out = append(out, issue)

@@ -69,9 +69,11 @@ func (p *prometheusFlags) readCallHistory(
 	}
 	lastPercent := 0
 	return observe.ReadCallHistory(cmd.Context(), server, observe.HistoryOptions{
-		Namespaces: namespaces, Now: time.Now(), LookbackPeriod: time.Duration(since),
-		QueryStep: time.Duration(p.queryStep),
-		Selector:  selector,
+		Namespaces:     namespaces,
+		Now:            time.Now(),
+		LookbackPeriod: time.Duration(since),
+		QueryStep:      time.Duration(p.queryStep),
+		Selector:       selector,
 		OnProgress: func(percent int) {
 			if percent < 100 && percent >= lastPercent+20 {
 				lastPercent = percent
@@ -104,7 +106,8 @@ func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--bearer-token-file: %w", err)
 		}
-		if server.Token = strings.TrimSpace(string(text)); server.Token == "" ||
+		server.Token = strings.TrimSpace(string(text))
+		if server.Token == "" ||
 			strings.ContainsAny(server.Token, " \r\n") {
 			return nil, fmt.Errorf("--bearer-token-file: %s must contain only the token", p.tokenFile)
 		}

@@ -156,8 +156,10 @@ func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, err
 }
 
 func (f *proxyFlags) loadConfigDumpChain(ac *proxyAuthzConfig, c *manifest.FilterChain) (err error) {
-	ac.dumpChain, ac.isTCP, ac.normalization, ac.pathNormalization = c, !c.IsHTTP, c.PathOptions,
-		normalizationModeName(c.PathOptions)
+	ac.dumpChain = c
+	ac.isTCP = !c.IsHTTP
+	ac.normalization = c.PathOptions
+	ac.pathNormalization = normalizationModeName(c.PathOptions)
 	if f.TCP && c.IsHTTP {
 		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
 	}

@@ -118,8 +118,10 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	var enforced *traffic.Replayer
 	if set := after.Manifests.WithDryRunEnforced(); set != nil {
 		enforced = &traffic.Replayer{
-			Manifests: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode,
-			PathOptions: after.PathOptions,
+			Manifests:      set,
+			TargetOptions:  after.TargetOptions,
+			DefaultPodMode: after.DefaultPodMode,
+			PathOptions:    after.PathOptions,
 		}
 		out.DryRunReport = &traffic.ReplayReport{Groups: []*traffic.SimilarRequestGroup{}}
 	}
@@ -179,8 +181,9 @@ func (r *replayCmdState) run(cmd *cobra.Command, files []string) error {
 	if before != nil {
 		out.SkippedInput = append(out.SkippedInput, listSkippedManifestFiles(before.Manifests, targets...)...)
 	}
-	out.LogLineCount, out.UnparsedLineCount, out.Notes = stats.LineCount, stats.UnparsedLines,
-		after.AssumptionNotes
+	out.LogLineCount = stats.LineCount
+	out.UnparsedLineCount = stats.UnparsedLines
+	out.Notes = after.AssumptionNotes
 	if others > 0 {
 		out.Notes = append(out.Notes,
 			fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.TargetName, others))

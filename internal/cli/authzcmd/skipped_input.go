@@ -165,11 +165,18 @@ func (r *checkResult) markUncertain(condition, reason string) {
 		return
 	}
 	r.PossibleDecisions = []conditionalDecision{{
-		AppliesWhen: condition, Decision: r.Decision, Reason: r.Reason,
-		DecidingPolicy: r.DecidingPolicy, NearestAllow: r.ClosestAllowRule,
+		AppliesWhen:      condition,
+		Decision:         r.Decision,
+		Reason:           r.Reason,
+		DecidingPolicy:   r.DecidingPolicy,
+		NearestAllow:     r.ClosestAllowRule,
 		ProxyThatDecided: r.DecidingProxy,
 	}}
 	r.Decision, r.Reason = undeterminedDecisionLabel, reason
-	r.HTTPStatus, r.ResponseCodeDetails, r.DecidingPolicy, r.ClosestAllowRule, r.CustomPolicy, r.DecidingProxy = 0, "",
-		nil, nil, nil, nil
+	r.HTTPStatus = 0
+	r.ResponseCodeDetails = ""
+	r.DecidingPolicy = nil
+	r.ClosestAllowRule = nil
+	r.CustomPolicy = nil
+	r.DecidingProxy = nil
 }

@@ -98,8 +98,10 @@ damaged or partial, or on an error.`,
 			skipped := listUnevaluatedManifestFiles(pg.Mesh)
 			if output == "json" {
 				out := map[string]any{
-					"policies": policies, "leftOut": pg.SkippedByReason, "leftOutByCode": pg.SkippedByCode(),
-					"unread": stats.UnparsedLines,
+					"policies":      policies,
+					"leftOut":       pg.SkippedByReason,
+					"leftOutByCode": pg.SkippedByCode(),
+					"unread":        stats.UnparsedLines,
 				}
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped

@@ -158,7 +158,8 @@ func (r *policyTestCommandRunner) findDestinationsOfTestCases(cases []policytest
 	seen := map[string]bool{}
 	for i := range cases {
 		choice := r.TargetOptions
-		if choice.TargetName = cmp.Or(cases[i].TargetName, r.TargetName); seen[choice.TargetName] {
+		choice.TargetName = cmp.Or(cases[i].TargetName, r.TargetName)
+		if seen[choice.TargetName] {
 			continue
 		}
 		seen[choice.TargetName] = true

@@ -85,7 +85,8 @@ func unappliedPolicyNotes(all []proxyChainResult) []string {
 			others++
 			continue
 		}
-		if count[k.Why]++; count[k.Why] <= maxListedItems {
+		count[k.Why]++
+		if count[k.Why] <= maxListedItems {
 			out = append(out, ac.describePolicy(k.Namespace, k.Name)+": "+k.Why)
 		}
 	}

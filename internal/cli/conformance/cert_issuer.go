@@ -62,9 +62,12 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial, URIs: []*url.URL{u}, NotBefore: time.Now().Add(-time.Minute),
-		NotAfter: time.Now().Add(certLifetime),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		SerialNumber: serial,
+		URIs:         []*url.URL{u},
+		NotBefore:    time.Now().Add(-time.Minute),
+		NotAfter:     time.Now().Add(certLifetime),
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, f.ca.Leaf, &key.PublicKey, f.ca.PrivateKey)
 	if err != nil {
 		return tls.Certificate{}, err

@@ -43,8 +43,10 @@ func matrixRules() []singleFieldTestRule {
 	}
 	for field, values := range map[string]map[string]string{
 		"principals": {
-			"exact": "cluster.local/ns/web/sa/front", "prefix": "cluster.local/ns/web/*",
-			"suffix": "*/sa/front", "any": "*",
+			"exact":  "cluster.local/ns/web/sa/front",
+			"prefix": "cluster.local/ns/web/*",
+			"suffix": "*/sa/front",
+			"any":    "*",
 		},
 		"namespaces": {"exact": "web", "prefix": "we*", "suffix": "*eb"},
 	} {
@@ -56,7 +58,11 @@ func matrixRules() []singleFieldTestRule {
 		"ports":   {"exact": "80"},
 		"methods": {"exact": "GET", "prefix": "PA*", "suffix": "*T", "any": "*"},
 		"paths": {
-			"exact": "/a/b", "prefix": "/a/*", "suffix": "*/b", "any": "*", "template": "/a/{*}/b",
+			"exact":     "/a/b",
+			"prefix":    "/a/*",
+			"suffix":    "*/b",
+			"any":       "*",
+			"template":  "/a/{*}/b",
 			"templates": "/a/{**}",
 		},
 	} {

@@ -161,7 +161,8 @@ type (
 // WriteJUnit writes the results as JUnit XML, with one test case per request.
 func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 	s := junitSuite{
-		Name: "waypoint " + p.WaypointGatewayName, Tests: len(results),
+		Name:     "waypoint " + p.WaypointGatewayName,
+		Tests:    len(results),
 		Failures: Count(results, OutcomeMismatch),
 		Errors:   Count(results, OutcomeFailed),
 		Skipped:  Count(results, OutcomeNotTried),

@@ -136,7 +136,8 @@ func NewPlan(set *manifest.Set, o Options) (*TestRequestPlan, error) {
 	}
 	if o.OnlyRequestID != "" {
 		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.OnlyRequestID })
-		if p.OmittedRequests = nil; len(p.Requests) == 0 {
+		p.OmittedRequests = nil
+		if len(p.Requests) == 0 {
 			return nil, fmt.Errorf("no request has the ID %s; IDs change when the policies or the --path, --probe or "+
 				"--send-all flags change", o.OnlyRequestID)
 		}
@@ -208,8 +209,13 @@ func (p *TestRequestPlan) addService(set *manifest.Set, target *manifest.Target,
 		return nil // a waypoint's own Service
 	}
 	rp := &serviceRequestPlanner{
-		manifests: set, opts: o, service: target.Object, serviceName: name, vip: set.ServiceAddress(target.Object),
-		trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
+		manifests:    set,
+		opts:         o,
+		service:      target.Object,
+		serviceName:  name,
+		vip:          set.ServiceAddress(target.Object),
+		trustDomains: target.TrustDomains,
+		policies:     set.PoliciesFor(&target.Target),
 	}
 	if !rp.vip.IsValid() {
 		p.addOmittedRequests(name,
@@ -272,13 +278,19 @@ func (p *TestRequestPlan) generateRequests(
 		return nil, err
 	}
 	found, err := witness.Generate(rp.policies, witness.Options{
-		Settings: policyTarget, PathOptions: rp.normalization, Ports: ports,
+		Settings:    policyTarget,
+		PathOptions: rp.normalization,
+		Ports:       ports,
 		MaxRequests: maxGeneratedRequests,
 		RequestTemplate: query.Query{
-			ClientIdentity: rp.trustDomains[0] + "/ns/" + rp.service.Namespace + "/sa/default", Method: "GET",
-			Path: rp.defaultPath(),
-			Host: rp.service.Name + "." + rp.service.Namespace, Port: ports[0], SourceIP: rp.opts.SourceIP,
-			RemoteIP: rp.opts.SourceIP, DestinationIP: rp.vip,
+			ClientIdentity: rp.trustDomains[0] + "/ns/" + rp.service.Namespace + "/sa/default",
+			Method:         "GET",
+			Path:           rp.defaultPath(),
+			Host:           rp.service.Name + "." + rp.service.Namespace,
+			Port:           ports[0],
+			SourceIP:       rp.opts.SourceIP,
+			RemoteIP:       rp.opts.SourceIP,
+			DestinationIP:  rp.vip,
 		},
 	})
 	if err != nil {
@@ -381,7 +393,10 @@ func (rp *serviceRequestPlanner) computeExpectedDecision(q query.Query) (d candi
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: rp.serviceName, ServiceAddr: netip.AddrPortFrom(rp.vip, q.Port), Query: q, Description: describeQuery(q),
+		Service:       rp.serviceName,
+		ServiceAddr:   netip.AddrPortFrom(rp.vip, q.Port),
+		Query:         q,
+		Description:   describeQuery(q),
 		ExpectAllowed: x.Verdict.Allowed,
 	}
 	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))

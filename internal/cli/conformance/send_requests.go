@@ -99,8 +99,8 @@ func (r *Result) recordResponse(a *waypointResponse) {
 	r.HTTPStatus = a.status
 	switch {
 	case a.isRejectedBeforePolicy():
-		r.Outcome, r.Explanation = OutcomeNotTried,
-			fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
+		r.Outcome = OutcomeNotTried
+		r.Explanation = fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
 	case a.isPolicyDenial() == !r.ExpectAllowed:
 		r.Outcome = OutcomeAsExpected
 	case r.ExpectAllowed:

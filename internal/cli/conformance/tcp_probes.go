@@ -110,7 +110,8 @@ func (r *Result) recordConnOutcome(f connOutcome) {
 // outcome is [OutcomeAsExpected] if the test expected a denial, and
 // [OutcomeMismatch] otherwise.
 func (r *Result) recordDenial() {
-	if r.Outcome, r.Explanation = OutcomeAsExpected, ""; r.ExpectAllowed {
+	r.Outcome, r.Explanation = OutcomeAsExpected, ""
+	if r.ExpectAllowed {
 		r.Outcome, r.Explanation = OutcomeMismatch, "the connection was denied"
 	}
 }
@@ -150,9 +151,9 @@ func (c *Client) classifyConnectionResets(ctx context.Context, all []Result) {
 		case hasEndpoint[r.ServiceAddr]:
 			r.recordDenial()
 		default:
-			r.Outcome, r.Explanation = OutcomeNotTried,
-				"the waypoint resets every connection to this port, which also happens when "+
-					"the Service has no endpoints"
+			r.Outcome = OutcomeNotTried
+			r.Explanation = "the waypoint resets every connection to this port, which also happens when " +
+				"the Service has no endpoints"
 		}
 	}
 }

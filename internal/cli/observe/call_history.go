@@ -110,14 +110,17 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
 	}
 	h := &CallHistory{
-		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)), stepDuration: o.QueryStep,
-		calls:    map[traffic.ClientDestinationPair]*call{},
-		measured: map[measuredKey]*measuredCall{},
-		proxies:  map[string]*scrapedProxy{},
-		clusters: map[model.LabelName]map[string]bool{},
+		firstStepEnd: endOfStep(o.Now.Add(-o.LookbackPeriod)),
+		stepDuration: o.QueryStep,
+		calls:        map[traffic.ClientDestinationPair]*call{},
+		measured:     map[measuredKey]*measuredCall{},
+		proxies:      map[string]*scrapedProxy{},
+		clusters:     map[model.LabelName]map[string]bool{},
 	}
 	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.QueryStep) + 1
-	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
+	h.Start = h.stepEnd(-1)
+	h.End = o.Now.UTC().Truncate(time.Second)
+	h.Namespaces = o.Namespaces
 	queries := h.queries(o.Selector)
 	for from, size := 0, stepsPerRangeQuery; from < h.stepCount; {
 		to := min(from+size, h.stepCount)
@@ -129,7 +132,8 @@ func ReadCallHistory(ctx context.Context, p *Prometheus, o HistoryOptions) (*Cal
 		if err != nil {
 			return nil, err
 		}
-		if from = to; o.OnProgress != nil {
+		from = to
+		if o.OnProgress != nil {
 			o.OnProgress(100 * to / h.stepCount)
 		}
 	}

@@ -104,7 +104,9 @@ func (c *checker) addUnsupported(report *config.Report, fields []config.Unsuppor
 			p := partID{f.TypeURL, f.Name, f.FilterChainName}
 			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
 			c.add(cmp.Or(f.FilterChainName, f.Name), IncompatibleSetting{
-				FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, ImpactDescription: f.Reason,
+				FailsClosed:       f.Class == xdsfields.FailClosed,
+				Setting:           f.Path,
+				ImpactDescription: f.Reason,
 				SourceKubeObjects: kubeObjectsConfiguringField(f.Path, sources[p]),
 			})
 		}

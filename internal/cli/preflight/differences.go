@@ -129,7 +129,8 @@ func inspect(part object, sources []string) (in inspection) {
 		for _, d := range differences {
 			if strings.HasPrefix(name, d.message) && (d.applies == nil || d.applies(fields, part)) {
 				in.differences = append(in.differences, IncompatibleSetting{
-					Setting: d.setting, ImpactDescription: d.effect,
+					Setting:           d.setting,
+					ImpactDescription: d.effect,
 					SourceKubeObjects: kubeObjectsConfiguringField(name, sources),
 				})
 			}

@@ -62,7 +62,8 @@ func (v *versionChange) findings() (out []IncompatibleSetting) {
 		}
 		out = append(out, IncompatibleSetting{
 			// A patch that is already in force does not prevent an upgrade.
-			Blocking: !v.switched || !c.Matches(v.to), Setting: "proxyVersion " + c.Expression,
+			Blocking:          !v.switched || !c.Matches(v.to),
+			Setting:           "proxyVersion " + c.Expression,
 			ImpactDescription: fmt.Sprintf(effect, cmp.Or(v.from, "(unknown)"), v.to),
 			SourceKubeObjects: []string{"EnvoyFilter " + c.Filter},
 			Action:            "change the expression, or keep the reported version: " + v.pinCommand(),

@@ -45,7 +45,8 @@ func newFailureKey(f *diagnosis.FailureCount) failureKey {
 
 func newCounterTotals() *totalsAcrossReplicas {
 	return &totalsAcrossReplicas{
-		startTime: time.Now(), totalsByRoute: map[metrics.RouteKey]*routeTotals{},
+		startTime:                 time.Now(),
+		totalsByRoute:             map[metrics.RouteKey]*routeTotals{},
 		decisionCountByPolicy:     map[admin.DecisionCount]uint64{},
 		failedRequestCounts:       map[failureKey]diagnosis.FailureCount{},
 		descriptionByFailureCause: map[failures.Cause]string{},
@@ -159,7 +160,8 @@ func (t *totalsAcrossReplicas) addRoutes(before, now *admin.TopResponse) {
 // snapshot returns a copy of the totals in a stable order.
 func (t *totalsAcrossReplicas) snapshot() *admin.TopResponse {
 	out := &admin.TopResponse{
-		CountingSince: t.startTime, RouteCounts: []metrics.RouteCounts{},
+		CountingSince:            t.startTime,
+		RouteCounts:              []metrics.RouteCounts{},
 		Decisions:                []admin.DecisionCount{},
 		FailureCounts:            slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failedRequestCounts)),
 		FailureCauseDescriptions: maps.Clone(t.descriptionByFailureCause),

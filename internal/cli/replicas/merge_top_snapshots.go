@@ -25,7 +25,9 @@ func (tracker *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopRespons
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	t := tracker.counterTotals.snapshot()
-	t.NodeID, t.TakenAt, t.QueriedReplicas = tracker.WaypointName(), at, tracker.summarize(results)
+	t.NodeID = tracker.WaypointName()
+	t.TakenAt = at
+	t.QueriedReplicas = tracker.summarize(results)
 	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
 	for _, r := range tracker.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {

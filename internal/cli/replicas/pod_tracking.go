@@ -55,7 +55,8 @@ func (tracker *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 	var pending []byte
 	return tracker.kubectl.Stream(limited, func(line string) {
 		// An event is one line, or indented JSON whose last line is "}".
-		if pending = append(pending, line...); strings.HasPrefix(line, " ") || !strings.HasSuffix(line, "}") {
+		pending = append(pending, line...)
+		if strings.HasPrefix(line, " ") || !strings.HasSuffix(line, "}") {
 			return
 		}
 		var event struct {
@@ -63,7 +64,8 @@ func (tracker *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 			Object Pod    `json:"object"`
 		}
 		err := json.Unmarshal(pending, &event)
-		if pending = nil; err != nil || event.Object.Name() == "" {
+		pending = nil
+		if err != nil || event.Object.Name() == "" {
 			cancel() // Fall back to a list.
 			return
 		}

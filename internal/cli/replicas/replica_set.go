@@ -71,8 +71,13 @@ func ConnectAndWatchGatewayPods(
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	tracker := &Tracker{
-		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
-		replicas: map[string]*replica{}, counterTotals: newCounterTotals(), replicaChanged: make(chan struct{}),
+		kubectl:        k,
+		namespace:      namespace,
+		gateway:        gateway,
+		cancel:         cancel,
+		replicas:       map[string]*replica{},
+		counterTotals:  newCounterTotals(),
+		replicaChanged: make(chan struct{}),
 	}
 	tracker.updateReplicas(ctx, pods)
 	tracker.workers.Go(func() { tracker.trackPods(ctx, pods) })
@@ -128,7 +133,9 @@ func ChooseDefaultWaypointName(waypoints []string) string {
 func (tracker *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
 		tracker.mu.Lock()
-		pending, connected, changed := false, false, tracker.replicaChanged
+		pending := false
+		connected := false
+		changed := tracker.replicaChanged
 		var errs []error
 		for _, r := range tracker.sortedReplicas() {
 			pending = pending || r.portForward == nil && r.disconnectErr == nil

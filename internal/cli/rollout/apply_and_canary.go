@@ -264,8 +264,9 @@ func (sn *Snapshot) applyGatewayStep(
 	manifest := jsonObject{"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta, "spec": spec}
 	b, err := yaml.Marshal(manifest)
 	return KubectlStep{
-		Args: []string{"apply", "-f", "-"}, StdinManifest: string(b),
-		patch: &kubeObjectMergePatch{"Gateway", sn.namespaceName(), o.WaypointName, manifest},
+		Args:          []string{"apply", "-f", "-"},
+		StdinManifest: string(b),
+		patch:         &kubeObjectMergePatch{"Gateway", sn.namespaceName(), o.WaypointName, manifest},
 	}, err
 }
 
@@ -343,7 +344,8 @@ func PlanCanaryTrafficShift(
 			pods = sn.podsToMove(newWaypoint, o.ServiceAccount)
 		}
 		if !g.takes("service") {
-			if services = nil; len(pods) == 0 {
+			services = nil
+			if len(pods) == 0 {
 				return nil, nil, fmt.Errorf("waypoint %s does not handle Services: see its label %s", newWaypoint.name,
 					waypointForLabel)
 			}
@@ -355,9 +357,9 @@ func PlanCanaryTrafficShift(
 		if !g.isManualGateway() && strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
 			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
-		notes, steps = append(notes, more...),
-			append(steps, sn.waitImageStep(newWaypoint, image),
-				waitProgrammedStep(newWaypoint))
+		notes = append(notes, more...)
+		steps = append(steps, sn.waitImageStep(newWaypoint, image),
+			waitProgrammedStep(newWaypoint))
 	}
 	sent, err := sn.trafficShiftSteps(services, newWaypoint, o.TrafficPercent)
 	if err != nil {

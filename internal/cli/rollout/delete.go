@@ -47,7 +47,9 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 		if err != nil {
 			return nil, nil, err
 		}
-		steps, waits, notes = append(steps, detached...), append(waits, awaited...), append(notes, more...)
+		steps = append(steps, detached...)
+		waits = append(waits, awaited...)
+		notes = append(notes, more...)
 	}
 	steps = slices.Concat(checks, h.listStepsInOrder(), steps, waits)
 	g := sn.findGateway(waypoint)

@@ -54,8 +54,12 @@ type comparison struct {
 // steps wait, and at their end. The steps act on the named waypoint.
 func (sn *Snapshot) Effects(k kubectl.Command, waypoint string, steps []KubectlStep) Effects {
 	c := &comparison{
-		cluster: sn, kubectl: k, waypoint: waypointRef{sn.namespaceName(), waypoint},
-		models: map[string]*manifest.Set{}, done: map[[2]*manifest.Set]bool{}, reports: map[string]*policydiff.Report{},
+		cluster:  sn,
+		kubectl:  k,
+		waypoint: waypointRef{sn.namespaceName(), waypoint},
+		models:   map[string]*manifest.Set{},
+		done:     map[[2]*manifest.Set]bool{},
+		reports:  map[string]*policydiff.Report{},
 	}
 	before, after := sn.objects(), sn.objects()
 	for i := range steps {

@@ -100,7 +100,8 @@ func (sn *Snapshot) view(s objectSet, w waypointRef, prefer bool) []byte {
 		o := s[key]
 		labels := jsonObject{canaryLabel: nil, canaryNamespaceLabel: nil}
 		annotations := jsonObject{
-			canaryWeightAnnotation: nil, previousWaypointAnnotation: nil,
+			canaryWeightAnnotation:                             nil,
+			previousWaypointAnnotation:                         nil,
 			"kubectl.kubernetes.io/last-applied-configuration": nil,
 		}
 		if canary, percent := sn.canaryOf(s, key); percent == 100 || percent > 0 && prefer == (canary == w) {
@@ -173,8 +174,10 @@ func (sn *Snapshot) meshConfigMap(s objectSet) jsonObject {
 	}
 	text, _ := json.Marshal(config) // decoded JSON encodes
 	return jsonObject{
-		"apiVersion": "v1", "kind": "ConfigMap", "metadata": jsonObject{"name": "istio", "namespace": sn.namespaceName()},
-		"data": jsonObject{"mesh": string(text)},
+		"apiVersion": "v1",
+		"kind":       "ConfigMap",
+		"metadata":   jsonObject{"name": "istio", "namespace": sn.namespaceName()},
+		"data":       jsonObject{"mesh": string(text)},
 	}
 }
 

@@ -85,10 +85,17 @@ func (sn *Snapshot) gateway(w waypointRef) (g *kubeObject, missing bool) {
 // objects of its kind, such as Pods or Services.
 func (sn *Snapshot) addObjects(objects []kubeObject) {
 	lists := map[string]*[]kubeObject{
-		"Pod": &sn.Pods, "Service": &sn.Services, "Gateway": &sn.gateways, "ServiceEntry": &sn.entries,
-		"WorkloadEntry":       &sn.entries,
-		"AuthorizationPolicy": &sn.policies, "RequestAuthentication": &sn.policies, "NetworkPolicy": &sn.networkPolicies,
-		"HTTPRoute": &sn.routing, "VirtualService": &sn.routing, "PeerAuthentication": &sn.routing,
+		"Pod":                   &sn.Pods,
+		"Service":               &sn.Services,
+		"Gateway":               &sn.gateways,
+		"ServiceEntry":          &sn.entries,
+		"WorkloadEntry":         &sn.entries,
+		"AuthorizationPolicy":   &sn.policies,
+		"RequestAuthentication": &sn.policies,
+		"NetworkPolicy":         &sn.networkPolicies,
+		"HTTPRoute":             &sn.routing,
+		"VirtualService":        &sn.routing,
+		"PeerAuthentication":    &sn.routing,
 	}
 	for _, o := range objects {
 		list := lists[o.Kind]

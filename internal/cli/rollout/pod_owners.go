@@ -38,7 +38,8 @@ func (sn *Snapshot) podLabelSteps(
 		}
 		switch {
 		case waypoint == "":
-			if labels[useWaypointLabel] = waypointLabelBeforeRollout(p); kept {
+			labels[useWaypointLabel] = waypointLabelBeforeRollout(p)
+			if kept {
 				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
 			}
 		case named && own != waypoint && !kept:
@@ -98,7 +99,9 @@ func (sn *Snapshot) detachPods(
 				"get", "pods", "-n", sn.namespaceName(), "-l", selector, "--field-selector", fields, "-o", "name",
 			},
 			RepeatUntil: &ExpectedKubectlOutput{
-				Substring: "pod/", MustNotContain: true, Timeout: cmp.Or(timeout, DefaultTimeout),
+				Substring:      "pod/",
+				MustNotContain: true,
+				Timeout:        cmp.Or(timeout, DefaultTimeout),
 				Awaited: "the pods that use waypoint " + w.String() + " to be replaced; it keeps serving them, so " +
 					"run the command again when they are gone",
 			},

@@ -195,8 +195,10 @@ func (s objectSet) addPolicy(w waypointRef, spec jsonObject) {
 	name := "gowaypoint-status." + w.name
 	spec["targetRefs"] = []targetRef{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: w.name}}
 	s[objectKey("AuthorizationPolicy", w.namespace, name)] = jsonObject{
-		"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy",
-		"metadata": jsonObject{"name": name, "namespace": w.namespace}, "spec": spec,
+		"apiVersion": "security.istio.io/v1",
+		"kind":       "AuthorizationPolicy",
+		"metadata":   jsonObject{"name": name, "namespace": w.namespace},
+		"spec":       spec,
 	}
 }
 

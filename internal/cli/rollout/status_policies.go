@@ -116,8 +116,15 @@ func (r *StatusReport) checkPolicies(sn *Snapshot, proxies []*proxyStatus) {
 		return
 	}
 	c := &policyChecker{
-		report: r, cluster: sn, scope: scope, objects: objects, set: set, otherSet: otherSet,
-		enforcement: sn.enforcements(set), otherEnforcement: sn.enforcements(otherSet), proxies: r.withPolicies(proxies),
+		report:           r,
+		cluster:          sn,
+		scope:            scope,
+		objects:          objects,
+		set:              set,
+		otherSet:         otherSet,
+		enforcement:      sn.enforcements(set),
+		otherEnforcement: sn.enforcements(otherSet),
+		proxies:          r.withPolicies(proxies),
 	}
 	c.findTraffic()
 	c.hasPolicies = slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {

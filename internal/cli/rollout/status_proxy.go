@@ -56,8 +56,10 @@ func readProxyStatuses(ctx context.Context, k kubectl.Command, namespace string,
 			continue
 		}
 		p := &proxyStatus{
-			pod: pods[i].Name(), ready: pods[i].Ready(),
-			labels: pods[i].Metadata.Labels, gracePeriod: pods[i].Spec.GracePeriodSeconds,
+			pod:         pods[i].Name(),
+			ready:       pods[i].Ready(),
+			labels:      pods[i].Metadata.Labels,
+			gracePeriod: pods[i].Spec.GracePeriodSeconds,
 		}
 		proxies = append(proxies, p)
 	}
@@ -274,7 +276,9 @@ func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
 		r.addPassedCheck("configuration", "pod "+p.pod+" has rejected no configuration")
 	}
 	for _, problem := range p.topSnapshot.Problems {
-		name, result, text := "proxy", Failed, problem.Reason
+		name := "proxy"
+		result := Failed
+		text := problem.Reason
 		switch problem.Kind {
 		case problems.IstiodUnreachable:
 			continue // The istiod check covers it.

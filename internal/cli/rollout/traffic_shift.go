@@ -49,7 +49,8 @@ func (sn *Snapshot) shiftSteps(
 		// Set the weight before the label, so that no other percentage is ever
 		// in effect.
 		steps = append(steps, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)}))
-		if labels[canaryLabel] = newWaypoint.name; s.Metadata.Labels[canaryLabel] == newWaypoint.name {
+		labels[canaryLabel] = newWaypoint.name
+		if s.Metadata.Labels[canaryLabel] == newWaypoint.name {
 			delete(labels, canaryLabel)
 		}
 		if _, exists := s.Metadata.Labels[canaryNamespaceLabel]; exists {

@@ -216,8 +216,9 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 		}
 		obstacle := p.NotReadyReason()
 		state = waypointReadinessStatus{
-			failing: obstacle.IndicatesPodFailure, message: "pod " + p.Name() + ": " + obstacle.String(),
-			hint: p.TroubleshootingHint(r.waypoint.namespace),
+			failing: obstacle.IndicatesPodFailure,
+			message: "pod " + p.Name() + ": " + obstacle.String(),
+			hint:    p.TroubleshootingHint(r.waypoint.namespace),
 		}
 	}
 	return state
@@ -229,7 +230,9 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 func (r *waypointReadinessCheck) pollUntilMet(
 	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {
-	start, healthyAt, last := time.Now(), time.Now(), ""
+	start := time.Now()
+	healthyAt := time.Now()
+	last := ""
 	for {
 		w, err := readWorkload(ctx)
 		// It may be in another team's namespace.
@@ -247,7 +250,8 @@ func (r *waypointReadinessCheck) pollUntilMet(
 		if state.message != last {
 			fmt.Fprintf(log, "waiting for waypoint %s: %s\n", r.waypoint, state.message)
 		}
-		if last = state.message; !state.failing {
+		last = state.message
+		if !state.failing {
 			healthyAt = time.Now()
 		}
 		// A cluster autoscaler may need minutes to provide a node.

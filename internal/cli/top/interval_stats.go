@@ -86,9 +86,11 @@ type FailureStats struct {
 // counted from zero.
 func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 	s := IntervalStats{
-		NodeID: to.NodeID, EndTime: to.TakenAt, DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
-		Routes:   []RouteStats{},
-		Policies: []PolicyStats{},
+		NodeID:          to.NodeID,
+		EndTime:         to.TakenAt,
+		DurationSeconds: to.TakenAt.Sub(from.TakenAt).Seconds(),
+		Routes:          []RouteStats{},
+		Policies:        []PolicyStats{},
 	}
 	s.Replicas = to.QueriedReplicas
 	s.Denials = to.Denials
@@ -106,8 +108,11 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 			earlier = &metrics.RouteCounts{}
 		}
 		r := RouteStats{
-			RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors,
-			DeniedRequests: now.Denied - earlier.Denied, Retries: now.Retries - earlier.Retries,
+			RouteKey:       now.RouteKey,
+			Requests:       now.Requests - earlier.Requests,
+			Errors:         now.Errors - earlier.Errors,
+			DeniedRequests: now.Denied - earlier.Denied,
+			Retries:        now.Retries - earlier.Retries,
 		}
 		if r.Requests == 0 {
 			continue
@@ -118,8 +123,8 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 			r.AttemptErrorRatio = float64(r.Errors+r.Retries) / float64(passed+r.Retries)
 		}
 		durations := subtractHistograms(now.Durations, earlier.Durations)
-		r.P50LatencyMillis, r.P99LatencyMillis = latencyQuantileMillis(durations, 0.5),
-			latencyQuantileMillis(durations, 0.99)
+		r.P50LatencyMillis = latencyQuantileMillis(durations, 0.5)
+		r.P99LatencyMillis = latencyQuantileMillis(durations, 0.99)
 		s.Routes = append(s.Routes, r)
 	}
 	slices.SortStableFunc(s.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
@@ -215,7 +220,8 @@ func latencyQuantileMillis(counts []metrics.DurationCount, fraction float64) flo
 		return -1
 	}
 	for _, c := range counts {
-		if cumulative += c.Count; float64(cumulative) >= fraction*float64(all) {
+		cumulative += c.Count
+		if float64(cumulative) >= fraction*float64(all) {
 			return float64(c.Micros) / 1000
 		}
 	}

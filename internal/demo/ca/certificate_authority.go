@@ -60,9 +60,13 @@ func New() (*CA, error) {
 		return nil, err
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: randomSerial(), Subject: pkix.Name{Organization: []string{"gowaypoint demo"}},
-		NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().Add(rootLifetime),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		SerialNumber:          randomSerial(),
+		Subject:               pkix.Name{Organization: []string{"gowaypoint demo"}},
+		NotBefore:             time.Now().Add(-clockSkew),
+		NotAfter:              time.Now().Add(rootLifetime),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
 	if err != nil {
@@ -73,7 +77,10 @@ func New() (*CA, error) {
 		return nil, err
 	}
 	c := &CA{
-		cert: cert, key: key, rootPEM: certPEM(der), rootCertPool: x509.NewCertPool(),
+		cert:            cert,
+		key:             key,
+		rootPEM:         certPEM(der),
+		rootCertPool:    x509.NewCertPool(),
 		identityByToken: map[string]string{},
 	}
 	c.rootCertPool.AddCert(cert)

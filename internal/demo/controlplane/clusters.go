@@ -84,7 +84,8 @@ func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 func (b *xdsBuilder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
 	unlimited := wrapperspb.UInt32(1<<32 - 1)
 	c := &clusterv3.Cluster{
-		Name: name, AltStatName: name + ";",
+		Name:        name,
+		AltStatName: name + ";",
 		CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{
 			{MaxConnections: unlimited, MaxPendingRequests: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
 		}},
@@ -143,7 +144,8 @@ func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, 
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: c.GetName(), EdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
-		InitialFetchTimeout:   durationpb.New(0), ResourceApiVersion: corev3.ApiVersion_V3,
+		InitialFetchTimeout:   durationpb.New(0),
+		ResourceApiVersion:    corev3.ApiVersion_V3,
 	}}
 	c.ConnectTimeout = durationpb.New(connectTimeout)
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST

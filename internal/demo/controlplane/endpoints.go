@@ -46,9 +46,10 @@ func (b *xdsBuilder) loadAssignment(
 			metadata[originalDstFilterName] = map[string]any{"local": at}
 		}
 		group.LbEndpoints = append(group.LbEndpoints, &endpointv3.LbEndpoint{
-			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}},
-			HealthStatus:   corev3.HealthStatus_HEALTHY, LoadBalancingWeight: wrapperspb.UInt32(1),
-			Metadata: b.filterMetadata(metadata),
+			HostIdentifier:      &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}},
+			HealthStatus:        corev3.HealthStatus_HEALTHY,
+			LoadBalancingWeight: wrapperspb.UInt32(1),
+			Metadata:            b.filterMetadata(metadata),
 		})
 	}
 	if n := len(group.GetLbEndpoints()); n > 0 {

@@ -81,8 +81,9 @@ func (b *xdsBuilder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv
 	out = append(out, rules.NetworkFilters()...)
 	return append(out, b.networkFilter("istio.stats", istioStatsConfig()),
 		b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
-			StatPrefix: cluster, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster},
-			AccessLog: b.accessLog(),
+			StatPrefix:       cluster,
+			ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster},
+			AccessLog:        b.accessLog(),
 		}))
 }
 
@@ -121,11 +122,15 @@ func (b *xdsBuilder) httpConnectionManager(
 		b.routerFilter(),
 	)
 	return &hcmv3.HttpConnectionManager{
-		StatPrefix: statPrefix(port), RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes},
-		HttpFilters: filters,
-		Tracing:     b.tracingConfig(), ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0),
-		UseRemoteAddress:  wrapperspb.Bool(false),
-		Proxy_100Continue: true, NormalizePath: wrapperspb.Bool(true),
+		StatPrefix:                   statPrefix(port),
+		RouteSpecifier:               &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes},
+		HttpFilters:                  filters,
+		Tracing:                      b.tracingConfig(),
+		ServerName:                   "istio-envoy",
+		StreamIdleTimeout:            durationpb.New(0),
+		UseRemoteAddress:             wrapperspb.Bool(false),
+		Proxy_100Continue:            true,
+		NormalizePath:                wrapperspb.Bool(true),
 		UpgradeConfigs:               []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}},
 		PathWithEscapedSlashesAction: hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 		RequestIdExtension: &hcmv3.RequestIDExtension{TypedConfig: b.marshalAny(&requestidv3.UuidRequestIdConfig{

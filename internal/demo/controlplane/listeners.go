@@ -76,10 +76,13 @@ func (b *xdsBuilder) connectTerminateListener() *listenerv3.Listener {
 		},
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{
 			// ztunnel opens another connection when it reaches this limit.
-			MaxConcurrentStreams: wrapperspb.UInt32(100), AllowConnect: true,
-			ConnectionKeepalive: &corev3.KeepaliveSettings{Interval: secondsProto(10), Timeout: secondsProto(20)},
+			MaxConcurrentStreams: wrapperspb.UInt32(100),
+			AllowConnect:         true,
+			ConnectionKeepalive:  &corev3.KeepaliveSettings{Interval: secondsProto(10), Timeout: secondsProto(20)},
 		},
-		ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
+		ServerName:               "istio-envoy",
+		StreamIdleTimeout:        durationpb.New(0),
+		UseRemoteAddress:         wrapperspb.Bool(false),
 		ForwardClientCertDetails: hcmv3.HttpConnectionManager_APPEND_FORWARD,
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{
 			Subject: wrapperspb.Bool(true), Dns: true, Uri: true,
@@ -87,7 +90,8 @@ func (b *xdsBuilder) connectTerminateListener() *listenerv3.Listener {
 		UpgradeConfigs: []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "CONNECT"}},
 	}
 	return &listenerv3.Listener{
-		Name: "connect_terminate", Address: socketAddress("0.0.0.0", hbonePort),
+		Name:    "connect_terminate",
+		Address: socketAddress("0.0.0.0", hbonePort),
 		FilterChains: []*listenerv3.FilterChain{
 			{Name: "default", TransportSocket: b.downstreamTLS(), Filters: []*listenerv3.Filter{b.hcmFilter(hcm)}},
 		},
@@ -115,14 +119,16 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 // port, and by the detected protocol if the port declares none.
 func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 	l := &listenerv3.Listener{
-		Name: "main_internal", TrafficDirection: corev3.TrafficDirection_INBOUND,
+		Name:             "main_internal",
+		TrafficDirection: corev3.TrafficDirection_INBOUND,
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{
 			InternalListener: &listenerv3.Listener_InternalListenerConfig{},
 		},
 		ListenerFilters: []*listenerv3.ListenerFilter{
 			b.originalDstFilter(),
 			{
-				Name: "envoy.filters.listener.http_inspector", FilterDisabled: portsWithoutHTTPInspector(b.mesh),
+				Name:           "envoy.filters.listener.http_inspector",
+				FilterDisabled: portsWithoutHTTPInspector(b.mesh),
 				ConfigType: &listenerv3.ListenerFilter_TypedConfig{
 					TypedConfig: b.marshalAny(&inspectorv3.HttpInspector{}),
 				},
@@ -289,14 +295,16 @@ func (b *xdsBuilder) originateListener(name, hostname string, header *corev3.Hea
 		}
 	}
 	return &listenerv3.Listener{
-		Name: name, UseOriginalDst: wrapperspb.Bool(false),
+		Name:           name,
+		UseOriginalDst: wrapperspb.Bool(false),
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{
 			InternalListener: &listenerv3.Listener_InternalListenerConfig{},
 		},
 		FilterChains: []*listenerv3.FilterChain{
 			{Filters: []*listenerv3.Filter{b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
-				StatPrefix: name, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: name},
-				TunnelingConfig: tunnel,
+				StatPrefix:       name,
+				ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: name},
+				TunnelingConfig:  tunnel,
 			})}},
 		},
 	}

@@ -46,10 +46,13 @@ func (b *xdsBuilder) serviceRoutes(name string, s *manifests.Service, p *manifes
 func (b *xdsBuilder) routeConfig(
 	name string, port uint16, routes []*routev3.Route, byDefault bool,
 ) *routev3.RouteConfiguration {
-	rc := &routev3.RouteConfiguration{Name: name, ValidateClusters: wrapperspb.Bool(false),
+	rc := &routev3.RouteConfiguration{
+		Name:             name,
+		ValidateClusters: wrapperspb.Bool(false),
 		VirtualHosts: []*routev3.VirtualHost{{
 			Name: fmt.Sprintf("inbound|http|%d", port), Domains: []string{"*"}, Routes: routes,
-		}}}
+		}},
+	}
 	if byDefault {
 		rc.MaxDirectResponseBodySizeBytes = wrapperspb.UInt32(maxDirectResponseBytes)
 	}
@@ -62,12 +65,14 @@ func operationDecorator(host string, port uint16) *routev3.Decorator {
 
 func (b *xdsBuilder) defaultRoute(cluster, host string, port uint16) *routev3.Route {
 	return &routev3.Route{
-		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
+		Name:      "default",
+		Match:     &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}},
 		Decorator: operationDecorator(host, port),
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0),
-			RetryPolicy:    b.defaultRetryPolicy(),
-			MaxGrpcTimeout: durationpb.New(0), //nolint:staticcheck // deprecated, but istiod sends it
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster},
+			Timeout:          durationpb.New(0),
+			RetryPolicy:      b.defaultRetryPolicy(),
+			MaxGrpcTimeout:   durationpb.New(0), //nolint:staticcheck // deprecated, but istiod sends it
 		}},
 	}
 }
@@ -93,7 +98,8 @@ func (b *xdsBuilder) defaultRetryPolicy() *routev3.RetryPolicy {
 func (b *xdsBuilder) route(g *manifests.RouteGroup, rule *manifests.RouteRule, port uint16) *routev3.Route {
 	in, headers := rule.Action, rule.Action.GetHeaders()
 	out := &routev3.Route{
-		Name: in.GetName(), Match: routeMatch(rule.Match, g.GatewayAPI),
+		Name:  in.GetName(),
+		Match: routeMatch(rule.Match, g.GatewayAPI),
 		Metadata: b.istioMetadata(map[string]any{
 			"config": "/apis/networking.istio.io/v1/namespaces/" + g.Namespace + "/virtual-service/" + g.Name,
 		}),
@@ -127,7 +133,9 @@ func (b *xdsBuilder) route(g *manifests.RouteGroup, rule *manifests.RouteRule, p
 func (b *xdsBuilder) routeAction(in *networkingv1.HTTPRoute, port uint16) *routev3.RouteAction {
 	timeout := cmp.Or(in.GetTimeout(), durationpb.New(0))
 	a := &routev3.RouteAction{
-		Timeout: timeout, RetryPolicy: b.retryPolicy(in.GetRetries()), PrefixRewrite: in.GetRewrite().GetUri(),
+		Timeout:        timeout,
+		RetryPolicy:    b.retryPolicy(in.GetRetries()),
+		PrefixRewrite:  in.GetRewrite().GetUri(),
 		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, but istiod sends it
 	}
 	if w := in.GetRewrite().GetUriRegexRewrite(); w != nil {

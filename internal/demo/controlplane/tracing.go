@@ -26,7 +26,8 @@ func (b *xdsBuilder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 		sampling = 100
 	}
 	t := &hcmv3.HttpConnectionManager_Tracing{
-		ClientSampling: &typev3.Percent{Value: 100}, RandomSampling: &typev3.Percent{Value: sampling},
+		ClientSampling:  &typev3.Percent{Value: 100},
+		RandomSampling:  &typev3.Percent{Value: sampling},
 		OverallSampling: &typev3.Percent{Value: 100},
 	}
 	tag := func(name string) *tracingtypev3.CustomTag {

@@ -31,8 +31,10 @@ func (b *xdsBuilder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.T
 	b.applyConnectionPool(c, policy.ConnectionPool)
 	if o := policy.OutlierDetection; o != nil {
 		c.OutlierDetection = &clusterv3.OutlierDetection{
-			Interval: o.GetInterval(), BaseEjectionTime: o.GetBaseEjectionTime(),
-			MaxEjectionPercent: uint32IfPositive(o.GetMaxEjectionPercent()), EnforcingSuccessRate: wrapperspb.UInt32(0),
+			Interval:             o.GetInterval(),
+			BaseEjectionTime:     o.GetBaseEjectionTime(),
+			MaxEjectionPercent:   uint32IfPositive(o.GetMaxEjectionPercent()),
+			EnforcingSuccessRate: wrapperspb.UInt32(0),
 		}
 		out := c.OutlierDetection
 		out.Consecutive_5Xx, out.EnforcingConsecutive_5Xx = outlierErrorThreshold(o.GetConsecutive_5XxErrors())
@@ -43,7 +45,9 @@ func (b *xdsBuilder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.T
 }
 
 func (b *xdsBuilder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.ConnectionPoolSettings) {
-	tcp, http, limits := pool.GetTcp(), pool.GetHttp(), c.CircuitBreakers.Thresholds[0]
+	tcp := pool.GetTcp()
+	http := pool.GetHttp()
+	limits := c.CircuitBreakers.Thresholds[0]
 	c.ConnectTimeout = cmp.Or(tcp.GetConnectTimeout(), c.ConnectTimeout)
 	limits.MaxConnections = cmp.Or(uint32IfPositive(tcp.GetMaxConnections()), limits.MaxConnections)
 	limits.MaxPendingRequests = cmp.Or(uint32IfPositive(http.GetHttp1MaxPendingRequests()), limits.MaxPendingRequests)

@@ -110,7 +110,9 @@ var redirectCodes = map[uint32]routev3.RedirectAction_RedirectResponseCode{
 // redirectAction translates the redirect of requests to the given Service port.
 func redirectAction(in *networkingv1.HTTPRedirect, port uint16) *routev3.RedirectAction {
 	out := &routev3.RedirectAction{
-		HostRedirect: in.GetAuthority(), PortRedirect: in.GetPort(), ResponseCode: redirectCodes[in.GetRedirectCode()],
+		HostRedirect:         in.GetAuthority(),
+		PortRedirect:         in.GetPort(),
+		ResponseCode:         redirectCodes[in.GetRedirectCode()],
 		PathRewriteSpecifier: &routev3.RedirectAction_PathRedirect{PathRedirect: in.GetUri()},
 	}
 	if in.GetPrefixRewrite() != "" {

@@ -44,7 +44,9 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 		name := p.Namespace + "." + p.Name
 		out = append(out,
 			b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
-				Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.ConfigJSON)),
+				Name:          name,
+				FailurePolicy: policy,
+				Configuration: b.marshalAny(wrapperspb.String(p.ConfigJSON)),
 				Vm: &wasmv3.PluginConfig_VmConfig{
 					VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: wasmModuleSource(p.URL)},
 				},

@@ -87,8 +87,9 @@ type manifestIndex struct {
 // waypoint keeps its name.
 func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []File, generated []string) {
 	mi := &manifestIndex{
-		definedObjects: map[string]bool{}, externalHosts: map[string]bool{},
-		subsets: map[string][]map[string]string{},
+		definedObjects: map[string]bool{},
+		externalHosts:  map[string]bool{},
+		subsets:        map[string][]map[string]string{},
 	}
 	resources := readValidResources(userFiles)
 	for _, r := range resources {

@@ -97,8 +97,10 @@ func convertMatch(m *mesh.Match) *networkingv1.HTTPMatchRequest {
 		return out
 	}
 	return &networkingv1.HTTPMatchRequest{
-		Uri: convertStringMatch(&m.Path), Method: convertStringMatch(&m.Method),
-		Headers: byName(m.Headers), QueryParams: byName(m.Params),
+		Uri:         convertStringMatch(&m.Path),
+		Method:      convertStringMatch(&m.Method),
+		Headers:     byName(m.Headers),
+		QueryParams: byName(m.Params),
 	}
 }
 

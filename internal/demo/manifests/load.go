@@ -161,9 +161,11 @@ func Load(files []File) (*Mesh, error) {
 // first waypoint in the manifests is used.
 func newReader(w Waypoint) *meshReader {
 	return &meshReader{
-		mesh: Mesh{Waypoint: w}, labelsByNamespace: map[string]map[string]string{},
-		builtInNamespaces: map[string]bool{},
-		servesServices:    map[Waypoint]bool{}, waypointNamespaces: map[string]bool{},
+		mesh:                 Mesh{Waypoint: w},
+		labelsByNamespace:    map[string]map[string]string{},
+		builtInNamespaces:    map[string]bool{},
+		servesServices:       map[Waypoint]bool{},
+		waypointNamespaces:   map[string]bool{},
 		policyTargetServices: map[string]bool{},
 	}
 }

@@ -34,10 +34,15 @@ func (r *meshReader) readPods(d *manifestDocument) error {
 	}
 	for i := range min(info.Replicas, maxReplicas) {
 		p := &Pod{
-			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, WorkloadName: d.Name,
-			OwnedByDeployment: d.Kind != "Pod", source: d,
-			NamedPorts: map[string]uint16{}, ServiceAccount: ServiceAccount{d.Namespace, info.ServiceAccount},
-			UsesHBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
+			Namespace:         d.Namespace,
+			Name:              d.Name,
+			Labels:            info.Labels,
+			WorkloadName:      d.Name,
+			OwnedByDeployment: d.Kind != "Pod",
+			source:            d,
+			NamedPorts:        map[string]uint16{},
+			ServiceAccount:    ServiceAccount{d.Namespace, info.ServiceAccount},
+			UsesHBONE:         !info.HostNetwork, // Istio does not enroll pods on the host network
 		}
 		// Policies can match the address. One on the host's loopback would not
 		// lead to the simulated pod.
@@ -129,8 +134,12 @@ func NewClient(a ServiceAccount) *Pod {
 
 func newClientPod(a ServiceAccount, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
 	return &Pod{
-		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken),
-		ServiceAccount: a, WorkloadName: a.Name,
-		Labels: map[string]string{"app": a.Name}, UsesHBONE: true,
+		Namespace:      a.Namespace,
+		Name:           a.Name + "-client",
+		IP:             allocateIP(addresses, a.String()+"-client", taken),
+		ServiceAccount: a,
+		WorkloadName:   a.Name,
+		Labels:         map[string]string{"app": a.Name},
+		UsesHBONE:      true,
 	}
 }

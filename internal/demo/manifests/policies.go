@@ -26,8 +26,9 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 	if err != nil {
 		return err
 	}
-	r.policyManifests, r.mesh.Policies, r.mesh.RequestAuthentications = set, set.IstioPolicies(),
-		set.IstioAuthentications()
+	r.policyManifests = set
+	r.mesh.Policies = set.IstioPolicies()
+	r.mesh.RequestAuthentications = set.IstioAuthentications()
 
 	config := set.MeshConfig
 	var setting string
@@ -119,8 +120,11 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 // that ztunnel enforces for pod.
 func ztunnelPolicyTargetForPod(pod *Pod) istio.Target {
 	return istio.Target{TCP: true, Workload: &istio.Workload{
-		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.ServiceAccount.Name,
-		Mode: istio.Ambient,
+		Namespace:      pod.Namespace,
+		Name:           pod.Name,
+		Labels:         pod.Labels,
+		ServiceAccount: pod.ServiceAccount.Name,
+		Mode:           istio.Ambient,
 	}}
 }
 
@@ -163,8 +167,12 @@ func (r *meshReader) compileZtunnelPolicies() error {
 // pod from a peer with the given SPIFFE ID and address.
 func (p *Pod) AllowsConnection(principal string, source netip.Addr, port uint16) bool {
 	q := query.Query{
-		IsTCPConnection: true, ClientIdentity: principal, SourceIP: source, RemoteIP: source,
-		DestinationIP: p.IP, Port: port,
+		IsTCPConnection: true,
+		ClientIdentity:  principal,
+		SourceIP:        source,
+		RemoteIP:        source,
+		DestinationIP:   p.IP,
+		Port:            port,
 	}
 	request, err := q.ToAuthzRequest(pathnorm.Base)
 	return err == nil && !slices.ContainsFunc(p.ztunnelAuthzChain, func(s authz.Stage) bool {

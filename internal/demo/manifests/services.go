@@ -60,9 +60,13 @@ func (r *meshReader) readService(d *manifestDocument) error {
 			return strings.HasPrefix(strings.ToLower(cmp.Or(p.AppProtocol, p.Name))+"-", protocol+"-")
 		}
 		s.Ports = append(s.Ports, Port{
-			Name: p.Name, Number: p.Port, Protocol: mesh.PortProtocol(p.Port, p.Name, p.AppProtocol),
-			TLS: declared("https") || declared("tls"), GRPCWeb: declared("grpc-web"),
-			targetPortNumber: p.TargetPort, targetPortName: p.TargetPortName,
+			Name:             p.Name,
+			Number:           p.Port,
+			Protocol:         mesh.PortProtocol(p.Port, p.Name, p.AppProtocol),
+			TLS:              declared("https") || declared("tls"),
+			GRPCWeb:          declared("grpc-web"),
+			targetPortNumber: p.TargetPort,
+			targetPortName:   p.TargetPortName,
 		})
 	}
 	r.services = append(r.services, serviceWithSourceManifest{s, d})

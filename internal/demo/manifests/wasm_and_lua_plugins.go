@@ -137,9 +137,13 @@ func (r *meshReader) addPlugin(
 		return nil
 	}
 	p := Plugin{
-		Namespace: d.Namespace, Name: d.Name, LuaSource: lua, Phase: a.Phase, source: d,
-		Priority: math.MinInt32, // istiod runs a plugin without a priority last
-		targets:  &securityv1.AuthorizationPolicy{},
+		Namespace: d.Namespace,
+		Name:      d.Name,
+		LuaSource: lua,
+		Phase:     a.Phase,
+		source:    d,
+		Priority:  math.MinInt32, // istiod runs a plugin without a priority last
+		targets:   &securityv1.AuthorizationPolicy{},
 	}
 	if a.Priority != nil {
 		p.Priority = *a.Priority

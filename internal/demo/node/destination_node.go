@@ -157,14 +157,17 @@ func (d *DestinationZtunnel) startPod(p *manifests.Pod, backend string) (*runnin
 		return nil, err
 	}
 	conf := &tls.Config{
-		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert,
-		ClientCAs:  d.ca.RootCertPool(),
-		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
+		Certificates: []tls.Certificate{cert},
+		ClientAuth:   tls.RequireAndVerifyClientCert,
+		ClientCAs:    d.ca.RootCertPool(),
+		NextProtos:   []string{"h2"},
+		MinVersion:   tls.VersionTLS13,
 	}
 	r.hboneAcceptor = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return conf, nil },
-		H2Options: func() h2.Options { return h2.Options{} }, Logger: d.log,
-		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
+		H2Options: func() h2.Options { return h2.Options{} },
+		Logger:    d.log,
+		Handler:   func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel

@@ -38,7 +38,9 @@ func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp
 		return nil, err
 	}
 	a := &podApp{
-		instance: p.Name, tlsConfig: tlsConfig, listener: l,
+		instance:         p.Name,
+		tlsConfig:        tlsConfig,
+		listener:         l,
 		httpConnListener: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()},
 	}
 	_, a.version = p.CanonicalService()

@@ -28,8 +28,9 @@ type Network struct {
 // NewNetwork returns a Network that has no routes.
 func NewNetwork() *Network {
 	return &Network{
-		socketByVirtualAddr: map[netip.AddrPort]string{}, dialerPods: map[string]netip.Addr{},
-		sourceIPAdded: make(chan struct{}),
+		socketByVirtualAddr: map[netip.AddrPort]string{},
+		dialerPods:          map[string]netip.Addr{},
+		sourceIPAdded:       make(chan struct{}),
 	}
 }
 

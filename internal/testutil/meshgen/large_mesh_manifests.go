@@ -45,7 +45,9 @@ func WriteManifests(dir string, o Options) error {
 	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
 	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
 		g := namespaceManifestGenerator{
-			name: fmt.Sprintf("team-%04d", i), teamIndex: i, modifyFirstPolicyRule: o.ModifyOnePolicyRule && i == 0,
+			name:                  fmt.Sprintf("team-%04d", i),
+			teamIndex:             i,
+			modifyFirstPolicyRule: o.ModifyOnePolicyRule && i == 0,
 			generateRealisticMesh: o.GenerateRealisticMesh,
 		}
 		files[g.name+"/namespace.yaml"] = g.namespaceYAML()
@@ -180,7 +182,9 @@ func (g *namespaceManifestGenerator) authorizationPoliciesYAML() string {
 
 // writePolicy writes the team's i-th policy to b.
 func (g *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
-	name, head, rule := serviceName(i%g.numServicesToGenerate()), "", ""
+	name := serviceName(i % g.numServicesToGenerate())
+	head := ""
+	rule := ""
 	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", g.teamIndex/7*7+i%7,
 		serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
@@ -193,21 +197,21 @@ func (g *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 	}
 	switch {
 	case i < servicesPerNamespace:
-		head, rule = target,
-			fmt.Sprintf("  - from:\n    - source: {principals: [%s]}\n    to:\n    - operation: {methods: %s, "+
-				"paths: [/%s, \"/%s/*\"]}\n", caller, methods, name, name)
+		head = target
+		rule = fmt.Sprintf("  - from:\n    - source: {principals: [%s]}\n    to:\n    - operation: {methods: %s, "+
+			"paths: [/%s, \"/%s/*\"]}\n", caller, methods, name, name)
 	case i < 2*servicesPerNamespace:
-		head, rule = target,
-			fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
-				"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", g.teamIndex+i%3+1, name, i)
+		head = target
+		rule = fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
+			"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", g.teamIndex+i%3+1, name, i)
 	case i == 2*servicesPerNamespace:
 		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
 	case i == 2*servicesPerNamespace+1:
-		head, rule = "  selector:\n    matchLabels: {tier: back}\n",
-			fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", g.name)
+		head = "  selector:\n    matchLabels: {tier: back}\n"
+		rule = fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", g.name)
 	case i == 2*servicesPerNamespace+2 && g.usesWaypoint():
-		head, rule = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n",
-			"  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
+		head = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n"
+		rule = "  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
 	default:
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}

@@ -30,9 +30,10 @@ type Certificate struct {
 // name.
 func CATemplate(name string) x509.Certificate {
 	return x509.Certificate{
-		Subject: pkix.Name{CommonName: name},
-		IsCA:    true, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		Subject:               pkix.Name{CommonName: name},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 }
 
@@ -117,7 +118,8 @@ func (c *Certificate) ServerConfig() *tls.Config {
 	template.DNSNames, template.IPAddresses = []string{"localhost"}, []net.IP{{127, 0, 0, 1}}
 	return &tls.Config{
 		Certificates: []tls.Certificate{c.Issue(template).TLS()},
-		ClientCAs:    c.Pool(), ClientAuth: tls.VerifyClientCertIfGiven,
+		ClientCAs:    c.Pool(),
+		ClientAuth:   tls.VerifyClientCertIfGiven,
 	}
 }
 

@@ -23,8 +23,9 @@ const Principal = "spiffe://cluster.local/ns/shop/sa/web"
 // 10.96.0.10:80. Each header has the form "name: value".
 func New(method, path string, headers ...string) *filter.Exchange {
 	c := &filter.Conn{
-		ID:        7,
-		LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
+		ID:         7,
+		LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
 	}
 	c.FilterState.Set(filter.PeerPrincipalKey, Principal, filter.NotShared)
 	c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotShared)
@@ -45,7 +46,8 @@ func NewExchangeOnConn(c *filter.Conn, method, path string, headers ...string) *
 		h.Fields.Append(name, value)
 	}
 	x := &filter.Exchange{
-		Conn: c, Request: h,
+		Conn:    c,
+		Request: h,
 		Record: &telemetry.Record{
 			Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.RemoteAddr, DownstreamLocal: c.LocalAddr,
 		},

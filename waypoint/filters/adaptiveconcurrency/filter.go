@@ -53,7 +53,8 @@ func compile(
 	base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Named: name, disabled: !callout.FeatureEnabled(c.GetEnabled()),
+		Named:           name,
+		disabled:        !callout.FeatureEnabled(c.GetEnabled()),
 		rejectionStatus: http.StatusServiceUnavailable,
 		blockedRequests: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
@@ -63,7 +64,8 @@ func compile(
 	g := c.GetGradientControllerConfig()
 	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := gradientConfig{
-		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(),
+		minRTTInterval:           minRTTParams.GetInterval().AsDuration(),
+		fixedMinRTT:              minRTTParams.GetFixedValue().AsDuration(),
 		minRTTIntervalJitter:     xdsvalue.ValueOr(minRTTParams.GetJitter(), 15) / 100,
 		toleratedLatencyIncrease: xdsvalue.ValueOr(minRTTParams.GetBuffer(), 25) / 100,
 		minRTTSamples:            int(xdsvalue.ValueOr(minRTTParams.GetRequestCount(), 50)),
@@ -87,9 +89,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	if !f.controller.tryAcquire(time.Now()) {
 		f.blockedRequests.Inc()
-		return x.SendLocalReply(filter.Reply{Status: f.rejectionStatus, Body: "reached concurrency limit",
-			Details: "reached_concurrency_limit", Cause: failures.RateLimited,
-			Reason: "the service reached the concurrency limit of filter " + f.Name()})
+		return x.SendLocalReply(filter.Reply{
+			Status:  f.rejectionStatus,
+			Body:    "reached concurrency limit",
+			Details: "reached_concurrency_limit",
+			Cause:   failures.RateLimited,
+			Reason:  "the service reached the concurrency limit of filter " + f.Name(),
+		})
 	}
 	x.SetPrivateData(f, time.Now())
 	return filter.Continue

@@ -51,7 +51,9 @@ type gradientController struct {
 
 func newGradientController(p gradientConfig, now time.Time) *gradientController {
 	g := &gradientController{
-		gradientConfig: p, concurrencyLimit: p.minConcurrencyLimit, nextLimitUpdateAt: now.Add(p.updateInterval),
+		gradientConfig:    p,
+		concurrencyLimit:  p.minConcurrencyLimit,
+		nextLimitUpdateAt: now.Add(p.updateInterval),
 		samplingStartTime: now,
 		minRTT:            p.fixedMinRTT,
 	}
@@ -65,10 +67,11 @@ func newGradientController(p gradientConfig, now time.Time) *gradientController 
 // (minRTT). It saves the current concurrency limit and lowers it to
 // samplingLimit for the duration of the measurement.
 func (g *gradientController) measureMinRTT(now time.Time) {
-	g.measuringMinRTT, g.limitBeforeMinRTTMeasurement, g.concurrencyLimit, g.latencies, g.samplingStartTime = true,
-		g.concurrencyLimit,
-		g.samplingLimit,
-		g.latencies[:0], now
+	g.measuringMinRTT = true
+	g.limitBeforeMinRTTMeasurement = g.concurrencyLimit
+	g.concurrencyLimit = g.samplingLimit
+	g.latencies = g.latencies[:0]
+	g.samplingStartTime = now
 }
 
 // tryAcquire takes a concurrency slot for a request. It returns false if the
@@ -101,8 +104,9 @@ func (g *gradientController) release(start, now time.Time, responded bool) {
 	}
 	if g.measuringMinRTT && len(g.latencies) >= g.minRTTSamples {
 		g.minRTT = g.takeQuantile()
-		g.measuringMinRTT, g.concurrencyLimit, g.nextLimitUpdateAt = false, g.limitBeforeMinRTTMeasurement,
-			now.Add(g.updateInterval)
+		g.measuringMinRTT = false
+		g.concurrencyLimit = g.limitBeforeMinRTTMeasurement
+		g.nextLimitUpdateAt = now.Add(g.updateInterval)
 		g.nextMinRTTMeasurement = now.Add(g.minRTTInterval +
 			time.Duration(rand.Float64()*g.minRTTIntervalJitter*float64(g.minRTTInterval)))
 	}

@@ -82,11 +82,14 @@ func compile(
 ) (filter.HTTPFilter, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		Named: name, disabled: !callout.FeatureEnabled(c.GetEnabled()),
-		httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
-		grpcSuccessCodes:  c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
-		aggression:        max(c.GetAggression().GetDefaultValue(), 1), successThreshold: defaultSuccessThreshold,
-		maxRejectionProbability: defaultMaxRejectionProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
+		Named:                   name,
+		disabled:                !callout.FeatureEnabled(c.GetEnabled()),
+		httpSuccessRanges:       c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
+		grpcSuccessCodes:        c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
+		aggression:              max(c.GetAggression().GetDefaultValue(), 1),
+		successThreshold:        defaultSuccessThreshold,
+		maxRejectionProbability: defaultMaxRejectionProbability,
+		rpsThreshold:            c.GetRpsThreshold().GetDefaultValue(),
 		recentOutcomes: slidingWindow{
 			duration: max(xdsvalue.DurationOr(c.GetSamplingWindow(), defaultSamplingWindow).Round(time.Second),
 				time.Second),
@@ -100,7 +103,8 @@ func compile(
 	}
 	if p := c.GetSrThreshold(); p != nil {
 		// As in Envoy.
-		if f.successThreshold = p.GetDefaultValue().GetValue() / 100; f.successThreshold < 0.01 {
+		f.successThreshold = p.GetDefaultValue().GetValue() / 100
+		if f.successThreshold < 0.01 {
 			return nil, fmt.Errorf("sr_threshold: must be at least 1%%")
 		}
 	}

@@ -97,7 +97,8 @@ type httpFilter struct {
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
 	if routeSettings, ok := x.PerRouteFilterConfig(f.Name()).(*authSettings); ok {
-		if s.allowedClients = routeSettings.allowedClients; routeSettings.clientsByKeyHash != nil {
+		s.allowedClients = routeSettings.allowedClients
+		if routeSettings.clientsByKeyHash != nil {
 			s.clientsByKeyHash = routeSettings.clientsByKeyHash
 		}
 		if routeSettings.keySources != nil {
@@ -122,8 +123,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
 		f.forbiddenRequests.Inc()
 		return x.SendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed",
-			Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
+			Status:  http.StatusForbidden,
+			Body:    "Client is forbidden.",
+			Details: "client_not_allowed",
+			Cause:   failures.BadRequest,
+			Reason:  fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
 	f.allowedRequests.Inc()
@@ -141,8 +145,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
 	f.unauthorizedRequests.Inc()
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details,
-		Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
+		Status:  http.StatusUnauthorized,
+		Body:    "Client authentication failed.",
+		Details: details,
+		Cause:   failures.BadRequest,
+		Reason:  strings.ReplaceAll(details, "_", " "),
 	})
 }
 

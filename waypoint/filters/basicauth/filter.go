@@ -47,11 +47,14 @@ func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilt
 		}
 		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()),
+			Named:                   name,
+			usernameHeader:          strings.ToLower(c.GetForwardUsernameHeader()),
 			authHeader:              cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
-			allowMissingCredentials: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
-			allowedRequests: stats.Counter("http.basic_auth.allowed"),
-			deniedRequests:  stats.Counter("http.basic_auth.denied"),
+			allowMissingCredentials: c.GetAllowMissing(),
+			emitMetadata:            c.GetEmitDynamicMetadata(),
+			users:                   list,
+			allowedRequests:         stats.Counter("http.basic_auth.allowed"),
+			deniedRequests:          stats.Counter("http.basic_auth.denied"),
 		}, err
 	})
 	return filter.WithPerRouteConfig(out, func(c *basicv3.BasicAuthPerRoute) (any, error) {
@@ -161,8 +164,11 @@ func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details st
 	// A quote would end the realm.
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`)
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
-		Cause: failures.BadRequest, Reason: reason,
+		Status:  http.StatusUnauthorized,
+		Body:    "User authentication failed. " + reason,
+		Details: details,
+		Cause:   failures.BadRequest,
+		Reason:  reason,
 		Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
 	})
 }

@@ -64,7 +64,8 @@ type limitedBody struct {
 
 // Data implements [filter.BodyFilter].
 func (b *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if b.receivedBytes += uint64(len(p)); b.receivedBytes > b.parentFilter.maxBytes {
+	b.receivedBytes += uint64(len(p))
+	if b.receivedBytes > b.parentFilter.maxBytes {
 		return nil, new(b.parentFilter.tooLargeReply("request too long"))
 	}
 	return p, nil

@@ -107,7 +107,10 @@ type Dependencies struct {
 
 func (d *Dependencies) wasmOptions() wasm.Options {
 	o := d.WasmOptions
-	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.FormatOptions.CEL, d.Log
+	o.Stats = d.Stats
+	o.Clusters = d.Clusters
+	o.CEL = d.FormatOptions.CEL
+	o.Log = d.Log
 	o.Budget = d.MemoryBudget
 	return o
 }
@@ -116,15 +119,20 @@ func (d *Dependencies) wasmOptions() wasm.Options {
 // configuration type.
 func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	policy := rbac.Options{
-		Stats: d.Stats, AuditWriter: d.AuditLogWriter, DecisionMetrics: d.AuthzDecisionMetrics,
-		DenialLogger: d.DenialLogger,
+		Stats:           d.Stats,
+		AuditWriter:     d.AuditLogWriter,
+		DecisionMetrics: d.AuthzDecisionMetrics,
+		DenialLogger:    d.DenialLogger,
 	}
 	deps := deps.Deps{
-		Stats: d.Stats, RouteOptions: route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName},
+		Stats:                d.Stats,
+		RouteOptions:         route.Options{Format: d.FormatOptions, NodeCluster: d.NodeClusterName},
 		Clusters:             d.Clusters,
 		Outages:              d.OutageTracker,
-		AuthzDecisionMetrics: d.AuthzDecisionMetrics, DenialLogger: d.DenialLogger,
-		MemoryBudget: d.MemoryBudget, Log: d.Log,
+		AuthzDecisionMetrics: d.AuthzDecisionMetrics,
+		DenialLogger:         d.DenialLogger,
+		MemoryBudget:         d.MemoryBudget,
+		Log:                  d.Log,
 	}
 	peers := peermetadata.Options{LookupPeer: d.LookupPeer, LocalNetworkName: d.Network, LocalBaggageHeader: d.Baggage}
 	decompression := decompressor.Options{

@@ -142,7 +142,8 @@ func parseRate(text string) (count float64, period time.Duration, err error) {
 	}
 	number, unit, _ := strings.Cut(strings.ToLower(text), "/")
 	count, err = strconv.ParseFloat(strings.TrimSpace(number), 64)
-	switch unit = strings.TrimSpace(unit); unit {
+	unit = strings.TrimSpace(unit)
+	switch unit {
 	case "s", "sec", "second":
 		period = time.Second
 	case "m", "min", "minute":

@@ -195,9 +195,11 @@ func (l *rateLimitEnforcer) onRequest(r *extend.Request) *extend.Reply {
 	}
 	seconds := (longest.retryAfter + time.Second - 1) / time.Second
 	return &extend.Reply{
-		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
-		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
-		Why:    l.formatLimitExceededMessage(longest.limitConfig, r),
+		Status:      http.StatusTooManyRequests,
+		Body:        "rate limit exceeded",
+		RateLimited: true,
+		Header:      http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
+		Why:         l.formatLimitExceededMessage(longest.limitConfig, r),
 	}
 }
 

@@ -81,19 +81,31 @@ func (m RequestMatch) compile(namespace string) (authz.Chain, error) {
 func (m RequestMatch) policyRule() *securityv1beta1.Rule {
 	rule := &securityv1beta1.Rule{}
 	source := &securityv1beta1.Source{
-		Principals: m.Principals, NotPrincipals: m.NotPrincipals,
-		RequestPrincipals: m.RequestPrincipals, NotRequestPrincipals: m.NotRequestPrincipals,
-		Namespaces: m.Namespaces, NotNamespaces: m.NotNamespaces,
-		ServiceAccounts: m.ServiceAccounts, NotServiceAccounts: m.NotServiceAccounts,
-		IpBlocks: m.IPBlocks, NotIpBlocks: m.NotIPBlocks,
-		RemoteIpBlocks: m.RemoteIPBlocks, NotRemoteIpBlocks: m.NotRemoteIPBlocks,
+		Principals:           m.Principals,
+		NotPrincipals:        m.NotPrincipals,
+		RequestPrincipals:    m.RequestPrincipals,
+		NotRequestPrincipals: m.NotRequestPrincipals,
+		Namespaces:           m.Namespaces,
+		NotNamespaces:        m.NotNamespaces,
+		ServiceAccounts:      m.ServiceAccounts,
+		NotServiceAccounts:   m.NotServiceAccounts,
+		IpBlocks:             m.IPBlocks,
+		NotIpBlocks:          m.NotIPBlocks,
+		RemoteIpBlocks:       m.RemoteIPBlocks,
+		NotRemoteIpBlocks:    m.NotRemoteIPBlocks,
 	}
 	if proto.Size(source) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: source}}
 	}
 	operation := &securityv1beta1.Operation{
-		Hosts: m.Hosts, NotHosts: m.NotHosts, Ports: m.Ports, NotPorts: m.NotPorts,
-		Methods: m.Methods, NotMethods: m.NotMethods, Paths: m.Paths, NotPaths: m.NotPaths,
+		Hosts:      m.Hosts,
+		NotHosts:   m.NotHosts,
+		Ports:      m.Ports,
+		NotPorts:   m.NotPorts,
+		Methods:    m.Methods,
+		NotMethods: m.NotMethods,
+		Paths:      m.Paths,
+		NotPaths:   m.NotPaths,
 	}
 	if proto.Size(operation) > 0 {
 		rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}

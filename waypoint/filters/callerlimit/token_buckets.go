@@ -87,7 +87,8 @@ func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 			continue
 		}
 		delete(t.buckets, id)
-		if t.ownerCounts[b.ownerHash]--; t.ownerCounts[b.ownerHash] == 0 {
+		t.ownerCounts[b.ownerHash]--
+		if t.ownerCounts[b.ownerHash] == 0 {
 			delete(t.ownerCounts, b.ownerHash)
 		}
 	}

@@ -23,9 +23,11 @@ func NewMutationRules(c *rulesv3.HeaderMutationRules) (*MutationRules, error) {
 		return nil, nil
 	}
 	r := &MutationRules{
-		disallowAll: c.GetDisallowAll().GetValue(), disallowSystemHeaders: c.GetDisallowSystem().GetValue(),
-		allowRoutingHeaders: c.GetAllowAllRouting().GetValue(),
-		allowEnvoyHeaders:   c.GetAllowEnvoy().GetValue(), disallowIsError: c.GetDisallowIsError().GetValue(),
+		disallowAll:           c.GetDisallowAll().GetValue(),
+		disallowSystemHeaders: c.GetDisallowSystem().GetValue(),
+		allowRoutingHeaders:   c.GetAllowAllRouting().GetValue(),
+		allowEnvoyHeaders:     c.GetAllowEnvoy().GetValue(),
+		disallowIsError:       c.GetDisallowIsError().GetValue(),
 	}
 	for _, e := range []struct {
 		name, text string

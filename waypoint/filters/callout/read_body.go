@@ -51,9 +51,11 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 		return r
 	}
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: "Internal Server Error",
+		Status:  http.StatusInternalServerError,
+		Body:    "Internal Server Error",
 		Details: "response_payload_too_large",
-		Cause:   failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
+		Cause:   failures.FilterFailed,
+		Reason:  fmt.Sprintf(format, reader, "response", limit),
 	}
 }
 
@@ -61,7 +63,11 @@ func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 // memory budget. reason is written to the failure log.
 func NoMemoryReply(reason string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
-		ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Reason: reason,
+		Status:       http.StatusServiceUnavailable,
+		Body:         "overload",
+		Details:      "overload",
+		ResponseFlag: telemetry.FlagOverloadManagerTerminated,
+		Cause:        failures.Overload,
+		Reason:       reason,
 	}
 }

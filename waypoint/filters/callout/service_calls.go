@@ -91,9 +91,11 @@ func SelectMetadata(namespaces []string, find func(namespace string) *structpb.S
 // reason is written to the failure log.
 func TooLargeReply(reason string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusRequestEntityTooLarge, Body: "Payload Too Large",
+		Status:  http.StatusRequestEntityTooLarge,
+		Body:    "Payload Too Large",
 		Details: "request_payload_too_large",
-		Cause:   failures.BadRequest, Reason: reason,
+		Cause:   failures.BadRequest,
+		Reason:  reason,
 	}
 }
 

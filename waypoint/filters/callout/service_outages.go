@@ -52,7 +52,9 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	if !known || now.Sub(o.lastFailure) > outageExpiry {
 		o.startedAt = now
 	}
-	o.lastFailure, o.failsClosed, o.err = now, denied, err
+	o.lastFailure = now
+	o.failsClosed = denied
+	o.err = err
 	if t.outages == nil {
 		t.outages = map[externalServiceKey]externalServiceOutage{}
 	}
@@ -71,15 +73,19 @@ func (t *OutageTracker) Problems() (list []problems.Problem) {
 			continue
 		}
 		p := problems.Problem{
-			Kind: problems.ServiceDown, Reason: key.description +
-				" is unavailable; requests are allowed without calling it", Error: o.err.Error(),
+			Kind: problems.ServiceDown,
+			Reason: key.description +
+				" is unavailable; requests are allowed without calling it",
+			Error:         o.err.Error(),
 			AffectedScope: "cluster " + key.cluster,
-			TrafficImpact: problems.ServesAll, Since: o.startedAt, Expires: o.lastFailure.Add(outageExpiry),
-			Hint: "Check that the service is running and that the configured port is correct.",
+			TrafficImpact: problems.ServesAll,
+			Since:         o.startedAt,
+			Expires:       o.lastFailure.Add(outageExpiry),
+			Hint:          "Check that the service is running and that the configured port is correct.",
 		}
 		if o.failsClosed {
-			p.Reason, p.TrafficImpact = key.description+" is unavailable; requests that depend on it are denied",
-				problems.ServesNone
+			p.Reason = key.description + " is unavailable; requests that depend on it are denied"
+			p.TrafficImpact = problems.ServesNone
 		}
 		list = append(list, p)
 	}

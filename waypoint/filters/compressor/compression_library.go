@@ -91,7 +91,9 @@ func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*pooledCompresso
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	k := &pooledCompressor{
-		encoding: l.Encoding, statName: l.StatName, encoderMemoryBytes: s.WriterMemoryBytes,
+		encoding:               l.Encoding,
+		statName:               l.StatName,
+		encoderMemoryBytes:     s.WriterMemoryBytes,
 		ignoredSettingWarnings: s.Warnings,
 	}
 	k.encoderPool.New = func() any {

@@ -98,18 +98,22 @@ var defaultContentTypes = []string{
 func compile(base string, name filter.Named, c *compressorv3.Compressor, o Options) (filter.HTTPFilter, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		Named: name, preferredOnEqualQValue: c.GetChooseFirst(),
-		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(),
-		removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
-		statusHeaderEnabled:  r.GetStatusHeaderEnabled(), uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
+		Named:                     name,
+		preferredOnEqualQValue:    c.GetChooseFirst(),
+		disableOnEtag:             r.GetDisableOnEtagHeader(),
+		weakenEtag:                r.GetWeakenEtagOnCompress(),
+		removeAcceptEncoding:      r.GetRemoveAcceptEncodingHeader(),
+		statusHeaderEnabled:       r.GetStatusHeaderEnabled(),
+		uncompressibleStatusCodes: r.GetUncompressibleResponseCodes(),
 	}
 	common := r.GetCommonConfig()
 	if r == nil { // use the deprecated top-level fields
-		f.disableOnEtag, f.removeAcceptEncoding = c.GetDisableOnEtagHeader(),
-			c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated but still in use
+		f.disableOnEtag = c.GetDisableOnEtagHeader()
+		f.removeAcceptEncoding = c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated but still in use
 		common = &compressorv3.Compressor_CommonDirectionConfig{
-			Enabled: c.GetRuntimeEnabled(), MinContentLength: c.GetContentLength(),
-			ContentType: c.GetContentType(), //nolint:staticcheck // deprecated but still in use
+			Enabled:          c.GetRuntimeEnabled(),
+			MinContentLength: c.GetContentLength(),
+			ContentType:      c.GetContentType(), //nolint:staticcheck // deprecated but still in use
 		}
 	}
 	var err error
@@ -145,8 +149,9 @@ func newDirectionConfig(
 	stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig,
 ) (d directionConfig, err error) {
 	d = directionConfig{
-		enabled:          xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
-		minContentLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
+		enabled:            xdsvalue.ValueOr(c.GetEnabled().GetDefaultValue(), true),
+		minContentLength:   uint64(c.GetMinContentLength().GetValue()),
+		contentTypes:       defaultContentTypes,
 		compressedCount:    stats.EnvoyCounter(base + "compressed"),
 		notCompressedCount: stats.EnvoyCounter(base + "not_compressed"),
 		tooSmallCount:      stats.EnvoyCounter(base + "content_length_too_small"),

@@ -66,7 +66,10 @@ type gzipWriter struct {
 
 func (g *gzipWriter) Reset(w io.Writer) {
 	g.releaseDeflater()
-	g.out, g.headerWritten, g.checksum, g.uncompressedSize = w, false, 0, 0
+	g.out = w
+	g.headerWritten = false
+	g.checksum = 0
+	g.uncompressedSize = 0
 }
 
 func (g *gzipWriter) acquireDeflater() error {

@@ -35,11 +35,12 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 	return filter.NewCompiler(
 		func(name filter.Named, c *limitv3.ConnectionLimit) (filter.NetworkFilter, error) {
 			return &networkFilter{
-				Named: name, maxConnections: c.GetMaxConnections().GetValue(),
-				closeDelay:   c.GetDelay().AsDuration(),
-				disabled:     !callout.FeatureEnabled(c.GetRuntimeEnabled()),
-				limitedConns: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
-				openConns:    map[uint64]bool{},
+				Named:          name,
+				maxConnections: c.GetMaxConnections().GetValue(),
+				closeDelay:     c.GetDelay().AsDuration(),
+				disabled:       !callout.FeatureEnabled(c.GetRuntimeEnabled()),
+				limitedConns:   stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"),
+				openConns:      map[uint64]bool{},
 			}, nil
 		})
 }
@@ -71,9 +72,12 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	f.limitedConns.Inc()
-	return &filter.Denial{TerminationDetails: "over_connection_limit", CloseDelay: f.closeDelay,
-		Cause:  failures.RateLimited,
-		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
+	return &filter.Denial{
+		TerminationDetails: "over_connection_limit",
+		CloseDelay:         f.closeDelay,
+		Cause:              failures.RateLimited,
+		Reason:             fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name()),
+	}
 }
 
 // ReportTCPSession is called with telemetry for a TCP connection. When the

@@ -46,9 +46,12 @@ func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilt
 
 func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.ConfigCompiler[filter.HTTPFilter] {
 	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTPFilter, error) {
-		return &httpFilter{Named: name, randN: randN,
+		return &httpFilter{
+			Named:              name,
+			randN:              randN,
 			validOriginCount:   stats.Counter("http.cors.origin_valid"),
-			invalidOriginCount: stats.Counter("http.cors.origin_invalid")}, nil
+			invalidOriginCount: stats.Counter("http.cors.origin_invalid"),
+		}, nil
 	})
 	return filter.WithPerRouteConfig(out, compile)
 }
@@ -69,7 +72,9 @@ type policy struct {
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	p := &policy{
-		allowMethods: c.GetAllowMethods(), allowHeaders: c.GetAllowHeaders(), exposeHeaders: c.GetExposeHeaders(),
+		allowMethods:        c.GetAllowMethods(),
+		allowHeaders:        c.GetAllowHeaders(),
+		exposeHeaders:       c.GetExposeHeaders(),
 		maxAge:              c.GetMaxAge(),
 		allowCredentials:    c.GetAllowCredentials().GetValue(),
 		allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
@@ -150,7 +155,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusOK, Details: "cors_response",
+		Status:  http.StatusOK,
+		Details: "cors_response",
 		Headers: p.preflightHeaders(x, o, ok, requestedMethod),
 	})
 }

@@ -96,8 +96,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.SendLocalReply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch",
-		Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
+		Status:  http.StatusForbidden,
+		Body:    "Invalid origin",
+		Details: "csrf_origin_mismatch",
+		Cause:   failures.BadRequest,
+		Reason:  fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }
 

@@ -47,13 +47,17 @@ func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 	switch c := m.(type) {
 	case *gzipv3.Gzip:
 		return decoderLibrary{
-			encoding: "gzip", statName: "gzip", openDecoder: openGzip,
+			encoding:        "gzip",
+			statName:        "gzip",
+			openDecoder:     openGzip,
 			maxInflateRatio: uint64(xdsvalue.ValueOr(c.GetMaxInflateRatio(), defaultMaxInflateRatio)),
 			chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *zstdv3.Zstd:
 		return decoderLibrary{
-			encoding: "zstd", statName: "zstd", openDecoder: openZstd,
+			encoding:        "zstd",
+			statName:        "zstd",
+			openDecoder:     openZstd,
 			maxInflateRatio: defaultMaxInflateRatio,
 			chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
@@ -61,7 +65,9 @@ func (o Options) compileLibrary(config *anypb.Any) (decoderLibrary, error) {
 		for _, l := range o.Libraries {
 			if l.Encoding == "br" && l.OpenDecoder != nil {
 				return decoderLibrary{
-					encoding: l.Encoding, statName: l.StatName, openDecoder: l.OpenDecoder,
+					encoding:        l.Encoding,
+					statName:        l.StatName,
+					openDecoder:     l.OpenDecoder,
 					maxInflateRatio: defaultMaxInflateRatio,
 					chunkSize:       uint64(xdsvalue.ValueOr(c.GetChunkSize(), defaultChunkSize)),
 				}, c.Validate()

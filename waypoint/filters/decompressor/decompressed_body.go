@@ -65,9 +65,10 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		n, b.err = 0, b.compressedInput.err
 	case b.outputBytes > lib.maxInflateRatio*b.compressedInput.bytesRead+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded",
-			Cause:  failures.FilterFailed,
-			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxInflateRatio),
+			Status:  http.StatusRequestEntityTooLarge,
+			Details: "decompressor_ratio_exceeded",
+			Cause:   failures.FilterFailed,
+			Reason:  fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxInflateRatio),
 		}
 	case err == nil:
 		return n, nil
@@ -76,14 +77,18 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 		b.addTrailers()
 	case errors.Is(err, errNoMemory):
 		b.err = &filter.Reply{
-			Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
-			ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
+			Status:       http.StatusServiceUnavailable,
+			Body:         "overload",
+			Details:      "overload",
+			ResponseFlag: telemetry.FlagOverloadManagerTerminated,
+			Cause:        failures.Overload,
 		}
 	default:
 		n, b.err = 0, &filter.Reply{
-			Status: http.StatusBadRequest, Details: "decompressor_invalid_body",
-			Cause:  failures.FilterFailed,
-			Reason: fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
+			Status:  http.StatusBadRequest,
+			Details: "decompressor_invalid_body",
+			Cause:   failures.FilterFailed,
+			Reason:  fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
 		}
 	}
 	b.decoder = nil

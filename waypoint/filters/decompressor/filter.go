@@ -66,7 +66,8 @@ func (o Options) compile(
 	libraryName := c.GetDecompressorLibrary().GetName()
 	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
-		Named: name, library: lib,
+		Named:         name,
+		library:       lib,
 		requestConfig: o.newDirectionConfig(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
 		responseConfig: o.newDirectionConfig(stats+"response.",
 			c.GetResponseDirectionConfig().GetCommonConfig()),

@@ -150,7 +150,9 @@ func (f *httpFilter) applyResult(
 		status := validStatusOr(r.status, http.StatusForbidden)
 		f.recordDecision(x, false, deniedReason(status))
 		return x.SendLocalReply(filter.Reply{
-			Status: status, Body: body, Details: responseCodeDetailsDenied,
+			Status:       status,
+			Body:         body,
+			Details:      responseCodeDetailsDenied,
 			ResponseFlag: telemetry.FlagUnauthorizedExternalService,
 			Headers:      r.replyHeaders(),
 		})
@@ -169,10 +171,15 @@ func (f *httpFilter) applyResult(
 		return f.rejectInvalid(x, routeCluster, err.Error())
 	}
 	f.recordDecision(x, false, serviceFailureReasonPrefix+r.errorReason)
-	return x.SendLocalReply(filter.Reply{Status: validStatusOr(r.status, f.errorStatus), Body: r.body,
+	return x.SendLocalReply(filter.Reply{
+		Status:       validStatusOr(r.status, f.errorStatus),
+		Body:         r.body,
 		Details:      responseCodeDetailsError,
-		ResponseFlag: telemetry.FlagUnauthorizedExternalService, Headers: r.replyHeaders(),
-		Cause: failures.AuthorizationService, Reason: r.errorReason})
+		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
+		Headers:      r.replyHeaders(),
+		Cause:        failures.AuthorizationService,
+		Reason:       r.errorReason,
+	})
 }
 
 // rejectInvalid ends the request with a 500 because the service's response
@@ -187,9 +194,13 @@ func (f *httpFilter) rejectInvalid(x *filter.Exchange, routeCluster, reason stri
 // decision, even in shadow_mode.
 func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
 	f.recordAuthzDecision(x, false, false, reason)
-	return x.SendLocalReply(filter.Reply{Status: status, Details: details,
+	return x.SendLocalReply(filter.Reply{
+		Status:       status,
+		Details:      details,
 		ResponseFlag: telemetry.FlagUnauthorizedExternalService,
-		Cause:        failures.AuthorizationService, Reason: reason})
+		Cause:        failures.AuthorizationService,
+		Reason:       reason,
+	})
 }
 
 // storeMetadata stores the dynamic metadata that the service has returned. If

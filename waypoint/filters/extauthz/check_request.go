@@ -56,7 +56,10 @@ func (p *authzCallParams) readBody(x *filter.Exchange, s bodySettings) (tooLong 
 	if !s.allowPartial && len(body) > s.maxBytes {
 		return true, nil
 	}
-	p.hasBody, p.body, p.bodyIsPartial, p.packBodyAsBytes = len(body) > 0, body, !complete, s.packAsBytes
+	p.hasBody = len(body) > 0
+	p.body = body
+	p.bodyIsPartial = !complete
+	p.packBodyAsBytes = s.packAsBytes
 	return false, nil
 }
 
@@ -73,7 +76,8 @@ type checkRequestConfig struct {
 
 func newCheckRequestConfig(c *authzv3.ExtAuthz) (a checkRequestConfig, err error) {
 	a = checkRequestConfig{
-		encodeRawHeaders: c.GetEncodeRawHeaders(), routeMetadataNamespaces: c.GetRouteMetadataContextNamespaces(),
+		encodeRawHeaders:             c.GetEncodeRawHeaders(),
+		routeMetadataNamespaces:      c.GetRouteMetadataContextNamespaces(),
 		typedRouteMetadataNamespaces: c.GetRouteTypedMetadataContextNamespaces(),
 	}
 	list, older := c.GetAllowedHeaders(), c.GetHttpService().GetAuthorizationRequest().GetAllowedHeaders()
@@ -100,16 +104,21 @@ func (c *checkRequestConfig) shouldSendHeader(name string, ignoreAllowList bool)
 // buildCheckRequest returns the CheckRequest that describes the request x to a
 // gRPC service.
 func (f *httpFilter) buildCheckRequest(x *filter.Exchange, p *authzCallParams) *servicev3.CheckRequest {
-	c, h, r := &f.authzRequestOptions, x.Request, x.Record
+	c := &f.authzRequestOptions
+	h := x.Request
+	r := x.Record
 	out := f.buildCheckRequestAttributes(x.Conn, x.FilterState, &x.Metadata)
 	if s, ok := h.Get("x-envoy-downstream-service-cluster"); ok {
 		out.Source.Service = callout.SanitizeUTF8(s)
 	}
 	http := &servicev3.AttributeContext_HttpRequest{
-		Id: callout.SanitizeUTF8(r.RequestID), Method: callout.SanitizeUTF8(h.Method),
-		Path: callout.SanitizeUTF8(h.Path), Host: callout.SanitizeUTF8(h.Authority),
-		Scheme: callout.SanitizeUTF8(h.Scheme),
-		Size:   int64(r.BytesReceived), Protocol: string(r.Protocol), // the count cannot overflow
+		Id:       callout.SanitizeUTF8(r.RequestID),
+		Method:   callout.SanitizeUTF8(h.Method),
+		Path:     callout.SanitizeUTF8(h.Path),
+		Host:     callout.SanitizeUTF8(h.Authority),
+		Scheme:   callout.SanitizeUTF8(h.Scheme),
+		Size:     int64(r.BytesReceived),
+		Protocol: string(r.Protocol), // the count cannot overflow
 	}
 	if n, ok := header.ParseContentLength(h.Fields.Value(header.ContentLength)); p.bodyIsPartial && ok {
 		http.Size = n
@@ -120,8 +129,8 @@ func (f *httpFilter) buildCheckRequest(x *filter.Exchange, p *authzCallParams) *
 	} else {
 		http.Body = callout.SanitizeUTF8(string(p.body))
 	}
-	out.ContextExtensions, out.Request = p.contextExtensions,
-		&servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
+	out.ContextExtensions = p.contextExtensions
+	out.Request = &servicev3.AttributeContext_Request{Time: timestamppb.New(r.Start), Http: http}
 	out.RouteMetadataContext = callout.SelectMetadata(c.routeMetadataNamespaces, func(name string) *structpb.Struct {
 		return p.routeMetadata.GetFilterMetadata()[name]
 	})

@@ -53,9 +53,12 @@ func newBaseFilter(name filter.Named, c commonExtAuthzConfig, o *deps.Deps) (f *
 			"bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
 	f = &baseFilter{
-		Deps: o, Named: name, failOpen: c.GetFailureModeAllow(),
+		Deps:               o,
+		Named:              name,
+		failOpen:           c.GetFailureModeAllow(),
 		shadowMode:         c.GetShadowMode(),
-		includeCertificate: c.GetIncludePeerCertificate(), includeTLSSession: c.GetIncludeTlsSession(),
+		includeCertificate: c.GetIncludePeerCertificate(),
+		includeTLSSession:  c.GetIncludeTlsSession(),
 		metadataNamespaces: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {

@@ -117,12 +117,13 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
-		requestBodySettings: newBodySettings(c.GetWithRequestBody()),
-		enabledFraction:     callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
-		denyWhenDisabled:    c.GetDenyAtDisable().GetDefaultValue().GetValue(),
-		errorStatus:         validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
-		addFailOpenHeader:   c.GetFailureModeAllowHeaderAdd(),
-		validateMutations:   c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(),
+		requestBodySettings:   newBodySettings(c.GetWithRequestBody()),
+		enabledFraction:       callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
+		denyWhenDisabled:      c.GetDenyAtDisable().GetDefaultValue().GetValue(),
+		errorStatus:           validStatusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
+		addFailOpenHeader:     c.GetFailureModeAllowHeaderAdd(),
+		validateMutations:     c.GetValidateMutations(),
+		clearRouteCache:       c.GetClearRouteCache(),
 		rerouteHeaders:        lowercaseSet(c.GetClearRouteCacheHeaders()),
 		ignoreServiceMetadata: !xdsvalue.ValueOr(c.GetEnableDynamicMetadataIngestion(), true),
 		maxDeniedBodyBytes:    int(c.GetMaxDeniedResponseBodyBytes()),
@@ -158,8 +159,9 @@ type routeSettings struct {
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	s := c.GetCheckSettings()
 	r := &routeSettings{
-		disabled: c.GetDisabled(), contextExtensions: s.GetContextExtensions(),
-		disableBody: s.GetDisableRequestBodyBuffering(),
+		disabled:          c.GetDisabled(),
+		contextExtensions: s.GetContextExtensions(),
+		disableBody:       s.GetDisableRequestBodyBuffering(),
 	}
 	if b := s.GetWithRequestBody(); b != nil {
 		if r.disableBody {

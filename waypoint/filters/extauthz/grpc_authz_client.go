@@ -54,19 +54,21 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 		a.requestHeaders = parseRequestHeaderMutations(ok.GetHeaders())
 		a.responseHeaders, known = parseResponseHeaderMutations(ok.GetResponseHeadersToAdd())
 		a.hasUnknownAppendAction = !known
-		a.removeHeaders, a.queryParamsToSet, a.queryParamsToRemove = ok.GetHeadersToRemove(),
-			ok.GetQueryParametersToSet(),
-			ok.GetQueryParametersToRemove()
+		a.removeHeaders = ok.GetHeadersToRemove()
+		a.queryParamsToSet = ok.GetQueryParametersToSet()
+		a.queryParamsToRemove = ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
 		a.outcome, a.errorReason = outcomeError, "it returned an error response"
-		a.status, a.body, a.localReplyHeaders = int(e.GetStatus().GetCode()), e.GetBody(),
-			parseReplyHeaders(e.GetHeaders())
+		a.status = int(e.GetStatus().GetCode())
+		a.body = e.GetBody()
+		a.localReplyHeaders = parseReplyHeaders(e.GetHeaders())
 	default:
 		d := r.GetDeniedResponse()
 		a.outcome = outcomeDenied
-		a.status, a.body, a.localReplyHeaders = int(d.GetStatus().GetCode()), d.GetBody(),
-			parseReplyHeaders(d.GetHeaders())
+		a.status = int(d.GetStatus().GetCode())
+		a.body = d.GetBody()
+		a.localReplyHeaders = parseReplyHeaders(d.GetHeaders())
 	}
 	return a
 }

@@ -48,8 +48,10 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 		return nil, nil, errors.New("http_service.server_uri.cluster is empty")
 	}
 	s := &httpService{
-		cluster: uri.GetCluster(), timeout: xdsvalue.DurationOr(uri.GetTimeout(), defaultTimeout),
-		pathPrefix: c.GetPathPrefix(), pathOverride: c.GetPathOverride(),
+		cluster:      uri.GetCluster(),
+		timeout:      xdsvalue.DurationOr(uri.GetTimeout(), defaultTimeout),
+		pathPrefix:   c.GetPathPrefix(),
+		pathOverride: c.GetPathOverride(),
 	}
 	for _, p := range []string{s.pathPrefix, s.pathOverride} {
 		if p != "" && (p[0] != '/' || !isQuerySafe(strings.ReplaceAll(p, "&", ""))) {

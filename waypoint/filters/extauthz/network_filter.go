@@ -74,7 +74,9 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	q := &servicev3.CheckRequest{Attributes: f.buildCheckRequestAttributes(c, c.FilterState.Get, &c.Metadata)}
 	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.ServerName)
 	logConn := &filter.Conn{
-		LocalAddr: c.LocalAddr, RemoteAddr: c.RemoteAddr, ServerName: c.ServerName,
+		LocalAddr:   c.LocalAddr,
+		RemoteAddr:  c.RemoteAddr,
+		ServerName:  c.ServerName,
 		FilterState: c.FilterState.Clone(),
 	} // a copy for the log
 	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
@@ -101,7 +103,10 @@ func (f *networkFilter) authorize(
 		outage = errors.New("it returned an error response")
 	}
 	f.recordCallResult(f.service.Cluster, outage)
-	details, reason, errText, cause := "", "", "", failures.Unknown
+	details := ""
+	reason := ""
+	errText := ""
+	cause := failures.Unknown
 	switch {
 	case err == nil && a.GetStatus().GetCode() == 0:
 		f.incCounter("ok")
@@ -114,8 +119,9 @@ func (f *networkFilter) authorize(
 			f.incCounter("failure_mode_allowed")
 			break
 		}
-		details, reason, cause = responseCodeDetailsError, "the authorization service failed",
-			failures.AuthorizationService
+		details = responseCodeDetailsError
+		reason = "the authorization service failed"
+		cause = failures.AuthorizationService
 		if err != nil {
 			errText = err.Error()
 			reason += ": " + errText
@@ -132,8 +138,10 @@ func (f *networkFilter) authorize(
 	}
 	f.incCounter("cx_closed")
 	return &filter.Denial{
-		ResponseCodeDetails: details, ResponseFlag: telemetry.FlagUnauthorizedExternalService,
-		AuthzDecision: logConn.Authz, Cause: cause,
-		Reason: errText,
+		ResponseCodeDetails: details,
+		ResponseFlag:        telemetry.FlagUnauthorizedExternalService,
+		AuthzDecision:       logConn.Authz,
+		Cause:               cause,
+		Reason:              errText,
 	}
 }

@@ -69,7 +69,8 @@ func New(
 	case in.Middleware != nil:
 		m := &middleware{baseFilter: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
 		runtime.AddCleanup(m, coroutinePool.stopAll, m.coroutinePool)
-		if m.handler = in.Middleware(http.HandlerFunc(m.serveNextHandler)); m.handler == nil {
+		m.handler = in.Middleware(http.HandlerFunc(m.serveNextHandler))
+		if m.handler == nil {
 			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", displayName)
 		}
 		return m, nil
@@ -127,8 +128,10 @@ func (f *baseFilter) logPanic(m *recoveredPanic) {
 // has panicked.
 func (f *baseFilter) panicReply() filter.Reply {
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed,
-		Reason: "extension " + f.logName + " panicked",
+		Status:  http.StatusInternalServerError,
+		Details: "extension_panicked",
+		Cause:   failures.FilterFailed,
+		Reason:  "extension " + f.logName + " panicked",
 	}
 }
 
@@ -169,8 +172,11 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.Action) {
 		return x.SendLocalReply(callout.NoMemoryReply(r.Why))
 	}
 	out := filter.Reply{
-		Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why,
-		Cause: failures.ConfiguredAnswer,
+		Status:  r.Status,
+		Body:    r.Body,
+		Details: strings.ReplaceAll(r.Why, " ", "_"),
+		Reason:  r.Why,
+		Cause:   failures.ConfiguredAnswer,
 	}
 	if out.Status < http.StatusOK || out.Status > 599 {
 		out.Status = http.StatusForbidden
@@ -179,8 +185,9 @@ func (h *headerCallbackFilter) Request(x *filter.Exchange) (a filter.Action) {
 		out.Details, out.Reason = h.logName, "extension "+h.logName+" sent the response"
 	}
 	if r.RateLimited {
-		out.Details, out.Cause, out.ResponseFlag = "rate_limited", failures.RateLimited,
-			telemetry.FlagRateLimited
+		out.Details = "rate_limited"
+		out.Cause = failures.RateLimited
+		out.ResponseFlag = telemetry.FlagRateLimited
 		out.GRPCStatus = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
 	out.Headers = flattenHeaders(r.Header)
@@ -266,7 +273,11 @@ func (a *requestAccessor) Client() extend.Workload {
 		Identity: a.exchange.Record.PeerPrincipal, Address: a.exchange.Record.DownstreamRemote.Addr().String(),
 	}
 	if p := a.exchange.Conn.ClientWorkload; p != nil {
-		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version
+		w.Namespace = p.Namespace
+		w.Name = p.Workload
+		w.Pod = p.Name
+		w.App = p.App
+		w.Version = p.Version
 	}
 	return w
 }

@@ -93,14 +93,17 @@ type call struct {
 // Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	c := &call{
-		middleware: m, exchange: x,
+		middleware:      m,
+		exchange:        x,
 		requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &m.baseFilter},
 	}
 	c.extensionAPIRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.SendLocalReply(filter.Reply{
-			Status: http.StatusBadRequest, Details: "bad_path", Cause: failures.BadRequest,
-			Reason: err.Error(),
+			Status:  http.StatusBadRequest,
+			Details: "bad_path",
+			Cause:   failures.BadRequest,
+			Reason:  err.Error(),
 		})
 	}
 	x.SetPrivateData(m, c)
@@ -246,7 +249,9 @@ func (c *call) forwardAndWait(r *http.Request, direct bool) (got *upstreamRespon
 	if c.middlewareReturned {
 		return nil, false
 	}
-	c.nextRequest, c.passThrough, c.isLocalReply = r, direct, c.status != 0
+	c.nextRequest = r
+	c.passThrough = direct
+	c.isLocalReply = c.status != 0
 	c.pause(nil)
 	if c.isLocalReply || c.middlewareReturned {
 		return nil, c.isLocalReply

@@ -24,9 +24,16 @@ func (c *call) buildRequest() error {
 		return err
 	}
 	q := (&http.Request{
-		Method: h.Method, URL: &c.parsedURL, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody,
-		RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.exchange.Conn.RemoteAddrString,
-		Header: make(http.Header, h.Fields.Len()),
+		Method:     h.Method,
+		URL:        &c.parsedURL,
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		Body:       http.NoBody,
+		RequestURI: h.Path,
+		Host:       h.Authority,
+		RemoteAddr: c.exchange.Conn.RemoteAddrString,
+		Header:     make(http.Header, h.Fields.Len()),
 	}).WithContext(withSpan(&c.ctx, c.exchange.Record))
 	if q.RemoteAddr == "" {
 		q.RemoteAddr = c.exchange.Record.DownstreamRemote.String()
@@ -146,8 +153,9 @@ func (c *call) setBody(r io.Reader) *filter.Reply {
 	switch {
 	case err != nil:
 		return &filter.Reply{
-			Status: http.StatusInternalServerError, Details: "extension_aborted",
-			Cause: failures.FilterFailed,
+			Status:  http.StatusInternalServerError,
+			Details: "extension_aborted",
+			Cause:   failures.FilterFailed,
 			Reason: "failed to read the request body from extension " + c.middleware.logName +
 				": " + err.Error(),
 		}

@@ -155,15 +155,18 @@ func (c *call) localReply() filter.Reply {
 		}
 	case c.bodyTooLarge:
 		return filter.Reply{
-			Status: http.StatusInternalServerError, Details: "extension_answer_too_long",
-			Cause:  failures.FilterFailed,
-			Reason: c.middleware.logName + ": " + errBodyTooLarge.Error(),
+			Status:  http.StatusInternalServerError,
+			Details: "extension_answer_too_long",
+			Cause:   failures.FilterFailed,
+			Reason:  c.middleware.logName + ": " + errBodyTooLarge.Error(),
 		}
 	}
 	r := filter.Reply{
-		Status: c.status, Body: string(c.localReplyBody), Details: c.middleware.logName,
-		Cause:  failures.ConfiguredAnswer,
-		Reason: "extension " + c.middleware.logName + " sent the response",
+		Status:  c.status,
+		Body:    string(c.localReplyBody),
+		Details: c.middleware.logName,
+		Cause:   failures.ConfiguredAnswer,
+		Reason:  "extension " + c.middleware.logName + " sent the response",
 	}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
@@ -269,12 +272,14 @@ func (w *responseWriter) Write(p []byte) (int, error) {
 	c := (*call)(w)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch c.beginResponse(http.StatusOK); {
+	c.beginResponse(http.StatusOK)
+	switch {
 	case c.passThrough && c.headersSent: // the upstream response passed through
 	case c.requestEnded || c.middlewareReturned:
 		return 0, errRequestEnded
 	case !c.headersSent:
-		if c.bodyTooLarge = c.bodyTooLarge || len(c.localReplyBody)+len(p) > c.maxReplyBytes; c.bodyTooLarge {
+		c.bodyTooLarge = c.bodyTooLarge || len(c.localReplyBody)+len(p) > c.maxReplyBytes
+		if c.bodyTooLarge {
 			return 0, errBodyTooLarge
 		}
 		if !c.reserveMemory(2 * len(p)) { // The reply has a copy.
@@ -311,7 +316,8 @@ type middlewareResponseBody struct {
 
 func (b *middlewareResponseBody) Read(p []byte) (int, error) {
 	for len(b.unreadBytes) == 0 {
-		if b.done = b.done || !b.call.resume(); b.done {
+		b.done = b.done || !b.call.resume()
+		if b.done {
 			return 0, b.finish()
 		}
 		b.unreadBytes = b.call.pendingChunk

@@ -118,7 +118,9 @@ type httpFilter struct {
 
 func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, maxMessageTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		Deps:                     o,
+		Named:                    name,
+		maxMessageTimeout:        c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus:              http.StatusInternalServerError,
 		eagerBody:                c.GetSendBodyWithoutWaitingForHeaderResponse(),
 		observabilityMode:        c.GetObservabilityMode(),

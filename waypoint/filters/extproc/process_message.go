@@ -117,7 +117,8 @@ func (se *session) saveMetadataForProcessor(s httpDirection) {
 // sent data for s.
 func (se *session) newRequest(s httpDirection) *procRequest {
 	q := &procRequest{
-		MetadataContext: se.metadataContext[s], Attributes: se.unsentAttributes[s],
+		MetadataContext:   se.metadataContext[s],
+		Attributes:        se.unsentAttributes[s],
 		ObservabilityMode: se.parentFilter.observabilityMode,
 	}
 	se.unsentAttributes[s] = nil
@@ -128,8 +129,8 @@ func (se *session) newRequest(s httpDirection) *procRequest {
 }
 
 func (se *session) headersRequest(s httpDirection, h *message.Head, end bool) *procRequest {
-	q, part := se.newRequest(s),
-		&servicev3.HttpHeaders{Headers: se.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
+	q := se.newRequest(s)
+	part := &servicev3.HttpHeaders{Headers: se.parentFilter.headerMap(callout.NewHeaderView(h)), EndOfStream: end}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
 	} else {
@@ -149,8 +150,8 @@ func (se *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest
 }
 
 func (se *session) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
-	q, part := se.newRequest(s),
-		&servicev3.HttpTrailers{Trailers: se.parentFilter.headerMap(callout.HeaderView{Fields: t})}
+	q := se.newRequest(s)
+	part := &servicev3.HttpTrailers{Trailers: se.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {
 		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: part}
 	} else {
@@ -252,8 +253,11 @@ func (se *session) applyHeadersResponse(
 		se.overrideMode(a.GetModeOverride())
 	}
 	length := se.mode[s].bodyMode == extprocv3.ProcessingMode_BUFFERED || se.parentFilter.allowContentLengthHeader
-	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
-		AllowLengthChange: length},
+	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{
+		Head:              h,
+		Fields:            &h.Fields,
+		AllowLengthChange: length,
+	},
 		m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
@@ -367,8 +371,11 @@ func (se *session) applyBodyResponse(
 	}
 	se.storeReturnedDynamicMetadata(a)
 	m := r.GetResponse()
-	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{Head: h, Fields: &h.Fields,
-		AllowLengthChange: !partial},
+	if err := se.parentFilter.applyHeaderMutation(callout.HeaderView{
+		Head:              h,
+		Fields:            &h.Fields,
+		AllowLengthChange: !partial,
+	},
 		m.GetHeaderMutation(), false); err != nil {
 		return err
 	}

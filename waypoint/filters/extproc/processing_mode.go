@@ -47,7 +47,8 @@ func (m processingMode) isProcessingDisabled() bool {
 
 func (m processingMode) sendsOnlyHeaders() bool {
 	for _, p := range m {
-		if p.sendHeaders = false; !p.sendsNothing() {
+		p.sendHeaders = false
+		if !p.sendsNothing() {
 			return false
 		}
 	}
@@ -111,7 +112,8 @@ func (f *httpFilter) allowsMode(m processingMode) bool {
 	}
 	m[dirRequest].sendHeaders = false
 	for _, a := range f.allowedModes {
-		if a[dirRequest].sendHeaders = false; a == m {
+		a[dirRequest].sendHeaders = false
+		if a == m {
 			return true
 		}
 	}

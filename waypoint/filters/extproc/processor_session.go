@@ -116,14 +116,19 @@ const maxQueuedResponseBytes = 1 << 20
 const defaultMaxMessageBytes = 4 << 20
 
 func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.Exchange) *session {
-	se := &session{parentFilter: f, routeOverridableSettings: s, exchange: x, mode: s.processingMode,
+	se := &session{
+		parentFilter:             f,
+		routeOverridableSettings: s,
+		exchange:                 x,
+		mode:                     s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
 			RequestBodyMode:                         s.processingMode[dirRequest].bodyMode,
 			ResponseBodyMode:                        s.processingMode[dirResponse].bodyMode,
 			SendBodyWithoutWaitingForHeaderResponse: f.eagerBody,
-		}}
-	se.responseMemory, se.maxMessageBytes = x.NewReservation(),
-		max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedResponseBytes)
+		},
+	}
+	se.responseMemory = x.NewReservation()
+	se.maxMessageBytes = max(defaultMaxMessageBytes, x.BodyLimit()+maxQueuedResponseBytes)
 	se.stateChanged.L = &se.mu
 	se.ctx, se.cancel = context.WithCancelCause(context.Background())
 	h := message.Head{}
@@ -271,7 +276,8 @@ func (se *session) receiveLoop(s *rpc.Stream) {
 		}
 		// The timer would keep the session in memory, and with it one second's
 		// worth of requests.
-		if se.sendClosed = true; se.closeTimer != nil {
+		se.sendClosed = true
+		if se.closeTimer != nil {
 			se.closeTimer.Stop()
 			se.cancel(errRequestEnded)
 		}
@@ -393,7 +399,8 @@ func (se *session) sendWithTimeout(s httpDirection, q *procRequest) (*processorR
 	err := se.send(q)
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	if w.sendInProgress = false; err == nil || w.timedOut || se.immediateResponse != nil {
+	w.sendInProgress = false
+	if err == nil || w.timedOut || se.immediateResponse != nil {
 		return w, nil
 	}
 	se.endResponseWait(s, w)
@@ -412,7 +419,8 @@ func (se *session) startResponseWait(s httpDirection, limit time.Duration, sendi
 		w.timer = time.AfterFunc(limit, func() {
 			se.mu.Lock()
 			defer se.mu.Unlock()
-			if w.timedOut = true; w.sendInProgress {
+			w.timedOut = true
+			if w.sendInProgress {
 				se.cancel(errMessageTimeout)
 			}
 			se.stateChanged.Broadcast()
@@ -529,7 +537,8 @@ func (se *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	}
 	se.parentFilter.incCounter("immediate_responses_sent")
 	r := &filter.Reply{
-		Status: se.parentFilter.errorStatus, Cause: failures.FilterFailed,
+		Status: se.parentFilter.errorStatus,
+		Cause:  failures.FilterFailed,
 		Reason: "the external processor " + se.clusterName() + " failed: " + err.Error(),
 	}
 	var statusErr *rpc.StatusError
@@ -567,7 +576,8 @@ func (se *session) clusterName() string {
 // immediateReply converts the processor's immediate response to a local reply.
 func (se *session) immediateReply(r *servicev3.ImmediateResponse) *filter.Reply {
 	out := &filter.Reply{
-		Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()),
+		Status:  int(r.GetStatus().GetCode()),
+		Body:    string(r.GetBody()),
 		Details: sanitizeResponseCodeDetails(r.GetDetails()),
 		Reason:  "the external processor sent an immediate response",
 	}

@@ -71,8 +71,11 @@ const memoryCopiesPerBodyChunk = 3
 // one, and starts streaming it to the processor.
 func (se *session) newStreamedBody(s httpDirection) *streamedBody {
 	sb := &streamedBody{
-		session: se, direction: s, httpMessageSendModes: se.mode[s], source: se.exchange.TakeBody(),
-		memoryReservation: se.exchange.NewReservation(),
+		session:              se,
+		direction:            s,
+		httpMessageSendModes: se.mode[s],
+		source:               se.exchange.TakeBody(),
+		memoryReservation:    se.exchange.NewReservation(),
 	}
 	se.exchange.OnEnd(sb.Close) // a local reply may replace the message
 	// The data of an upgraded connection cannot be read before the upstream has
@@ -177,8 +180,9 @@ func (sb *streamedBody) sendChunk(b []byte, err error) (more bool) {
 	if sb.memoryReservation.Resize(sb.queuedBytes + len(b) + copies) {
 		sb.bytesReservedForChunkCopies = copies
 	} else {
-		b, tail, err = nil, nil,
-			new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
+		b = nil
+		tail = nil
+		err = new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
 	}
 	processing := !se.processingStopped && !sb.processorBypassed && sb.bodyMode != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil

@@ -60,7 +60,9 @@ func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Confi
 			return nil, err
 		}
 		return &httpFilter{
-			Named: name, faultSettings: s, randN: randN,
+			Named:              name,
+			faultSettings:      s,
+			randN:              randN,
 			injectedDelayCount: stats.Counter("http.fault.delays_injected"),
 			injectedAbortCount: stats.Counter("http.fault.aborts_injected"),
 			faultOverflows:     stats.Counter("http.fault.faults_overflow"),
@@ -109,8 +111,9 @@ func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 	}
 	if d := c.GetDelay(); d != nil {
 		s.delay = &delayFault{
-			fixedDelay: d.GetFixedDelay().AsDuration(), headerControlled: d.GetHeaderDelay() != nil,
-			fraction: callout.RequestFractionFromProto(d.GetPercentage()),
+			fixedDelay:       d.GetFixedDelay().AsDuration(),
+			headerControlled: d.GetHeaderDelay() != nil,
+			fraction:         callout.RequestFractionFromProto(d.GetPercentage()),
 		}
 	}
 	if a := c.GetAbort(); a != nil {
@@ -137,8 +140,10 @@ func compile(c *faultv3.HTTPFault) (*faultSettings, error) {
 // exactly one error type.
 func newAbortFault(c *faultv3.FaultAbort) *abortFault {
 	a := &abortFault{
-		status: int(c.GetHttpStatus()), headerControlled: c.GetHeaderAbort() != nil,
-		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.RequestFractionFromProto(c.GetPercentage()),
+		status:           int(c.GetHttpStatus()),
+		headerControlled: c.GetHeaderAbort() != nil,
+		body:             cmp.Or(c.GetResponseBody(), "fault filter abort"),
+		fraction:         callout.RequestFractionFromProto(c.GetPercentage()),
 	}
 	// 0 is a valid gRPC status.
 	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok {
@@ -197,9 +202,12 @@ func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r 
 		return r, false
 	}
 	r = filter.Reply{
-		Status: a.status, GRPCStatus: a.grpcStatus, Body: a.body,
-		Details: "fault_filter_abort", ResponseFlag: telemetry.FlagFaultInjected,
-		Cause: failures.FaultInjected,
+		Status:       a.status,
+		GRPCStatus:   a.grpcStatus,
+		Body:         a.body,
+		Details:      "fault_filter_abort",
+		ResponseFlag: telemetry.FlagFaultInjected,
+		Cause:        failures.FaultInjected,
 	}
 	percentage := ""
 	if a.headerControlled {

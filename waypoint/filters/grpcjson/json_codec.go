@@ -47,11 +47,14 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 			DiscardUnknown: true, Resolver: types, RecursionLimit: maxMessageDepth,
 		},
 		marshalOptions: protojson.MarshalOptions{
-			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(),
-			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
+			UseProtoNames:     p.GetPreserveProtoFieldNames(),
+			UseEnumNumbers:    p.GetAlwaysPrintEnumsAsInts(),
+			EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(),
+			Resolver:          types,
 		},
-		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(),
-		largeMessageBytes: defaultLargeMessageBytes,
+		addWhitespace:        p.GetAddWhitespace(),
+		caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(),
+		largeMessageBytes:    defaultLargeMessageBytes,
 	}
 }
 

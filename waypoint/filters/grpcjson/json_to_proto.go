@@ -45,7 +45,8 @@ var errNestingTooDeep = errors.New("message is nested too deeply")
 func (c *transcodedCall) encodeLargeBody(
 	body []byte, m proto.Message, bind bool, memory *filter.MemoryReservation,
 ) ([]byte, error) {
-	switch body = bytes.TrimSpace(body); {
+	body = bytes.TrimSpace(body)
+	switch {
 	case len(body) == 0:
 		return nil, nil
 	case !utf8.Valid(body):
@@ -163,7 +164,8 @@ func isSingleString(value []byte) bool {
 // fill.
 func (jd *jsonDecoder) encodeDelimited(number protowire.Number, fill func() error) error {
 	// A JSON object in a Struct takes three levels.
-	if jd.nestingDepth++; jd.nestingDepth > 3*maxMessageDepth {
+	jd.nestingDepth++
+	if jd.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
 	}
 	jd.protoOutput = protowire.AppendTag(jd.protoOutput, number, protowire.BytesType)

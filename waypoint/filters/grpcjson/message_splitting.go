@@ -81,7 +81,8 @@ func wireFields(wire []byte) iter.Seq[wireField] {
 				_, _, tag := protowire.ConsumeTag(rest)
 				f.payload, _ = protowire.ConsumeBytes(rest[tag:])
 			}
-			if rest = rest[n:]; !yield(f) {
+			rest = rest[n:]
+			if !yield(f) {
 				return
 			}
 		}

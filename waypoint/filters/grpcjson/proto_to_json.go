@@ -143,7 +143,8 @@ func (e *jsonEncoder) jsonName(f protoreflect.FieldDescriptor) string {
 
 // writeMessage writes wire, an encoded protobuf message of type d, as JSON.
 func (e *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
-	if e.nestingDepth++; e.nestingDepth > 3*maxMessageDepth {
+	e.nestingDepth++
+	if e.nestingDepth > 3*maxMessageDepth {
 		return errNestingTooDeep
 	}
 	defer func() { e.nestingDepth-- }()
@@ -259,7 +260,8 @@ func (e *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []
 			return nil
 		}
 		value, err := e.convertField(f, batch)
-		if batch = batch[:0]; err != nil || len(value) <= len(brackets) {
+		batch = batch[:0]
+		if err != nil || len(value) <= len(brackets) {
 			return err
 		}
 		e.writeSeparator()

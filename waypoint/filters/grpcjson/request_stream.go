@@ -81,7 +81,8 @@ func (t *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, er
 		case c == '{' || c == '[':
 			t.bracketDepth++
 		case c == '}' || c == ']':
-			if t.bracketDepth--; t.bracketDepth == 1 { // send without waiting for the comma
+			t.bracketDepth--
+			if t.bracketDepth == 1 { // send without waiting for the comma
 				t.partialArrayElement = append(t.partialArrayElement, c)
 				if out, err = t.flushArrayElement(out); err != nil {
 					return nil, err
@@ -101,7 +102,8 @@ func (t *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, er
 // out, if there is such an element.
 func (t *streamingRequestTranscoder) flushArrayElement(out []byte) ([]byte, error) {
 	text := bytes.TrimSpace(t.partialArrayElement)
-	if t.partialArrayElement = nil; len(text) == 0 {
+	t.partialArrayElement = nil
+	if len(text) == 0 {
 		return out, nil
 	}
 	return t.appendFrame(out, text)

@@ -109,7 +109,8 @@ func setResponseBody(x *filter.Exchange, b []byte) {
 func responseTooLargeReply() filter.Reply {
 	const text = "Response not transcoded because the transcoder's internal buffer size exceeds the configured limit."
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: text,
+		Status:  http.StatusInternalServerError,
+		Body:    text,
 		Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}",
 		Cause:   failures.FilterFailed,
 		Reason:  "the gRPC-JSON transcoder: " + text,
@@ -120,10 +121,13 @@ func decodeErrorReply(err error) filter.Reply {
 	if errors.Is(err, filter.ErrNoMemory) {
 		return *noMemoryReply()
 	}
-	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message",
+	return filter.Reply{
+		Status:  http.StatusBadGateway,
+		Body:    "failed to decode the upstream gRPC message",
 		Details: "grpc_json_transcode_failure{INTERNAL}",
 		Cause:   failures.FilterFailed,
-		Reason:  "failed to convert the upstream gRPC message to JSON: " + err.Error()}
+		Reason:  "failed to convert the upstream gRPC message to JSON: " + err.Error(),
+	}
 }
 
 var (

@@ -73,8 +73,8 @@ type callState struct {
 
 var callStatePool = sync.Pool{New: func() any {
 	c := &callState{}
-	c.requestFrames.grpcMessageCount, c.responseFrames.grpcMessageCount = &c.messageCounts.Requests,
-		&c.messageCounts.Responses
+	c.requestFrames.grpcMessageCount = &c.messageCounts.Requests
+	c.responseFrames.grpcMessageCount = &c.messageCounts.Responses
 	return c
 }}
 
@@ -105,8 +105,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	x.Record.RequestMessages, x.Record.ResponseMessages = c.messageCounts.Requests.Load(),
-		c.messageCounts.Responses.Load()
+	x.Record.RequestMessages = c.messageCounts.Requests.Load()
+	x.Record.ResponseMessages = c.messageCounts.Responses.Load()
 	x.SetPrivateData(f, nil)
 	x.GRPCMessages = nil
 	c.messageCounts.ReuseGeneration.Add(1)

@@ -123,9 +123,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // invalidBase64Reply returns the local reply for a request whose body is not
 // valid base64.
 func invalidBase64Reply(details string) error {
-	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.",
+	return &filter.Reply{
+		Status:  http.StatusBadRequest,
+		Body:    "Bad gRPC-web request, invalid base64 data.",
 		Details: details,
-		Cause:   failures.BadRequest, Reason: "the request body is not valid base64"}
+		Cause:   failures.BadRequest,
+		Reason:  "the request body is not valid base64",
+	}
 }
 
 // discardBody is a [filter.BodyFilter] that discards a message's body and

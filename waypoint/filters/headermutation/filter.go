@@ -58,7 +58,8 @@ func NewHTTPCompiler(o format.Options) filter.ConfigCompiler[filter.HTTPFilter] 
 		func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTPFilter, error) {
 			compiled, err := compileMutations(c.GetMutations(), o)
 			return &httpFilter{
-				Named: name, mutations: compiled,
+				Named:                    name,
+				mutations:                compiled,
 				mostSpecificMutationsWin: c.GetMostSpecificHeaderMutationsWins(),
 			}, err
 		})

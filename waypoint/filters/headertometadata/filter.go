@@ -113,8 +113,10 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 		return nil, nil //nolint:nilnil // the rule writes nothing in this case
 	}
 	e := &metadataEntry{
-		key: c.GetKey(), fixedValue: c.GetValue(), valueType: c.GetType(),
-		isBase64: c.GetEncode() == configv3.Config_BASE64,
+		key:        c.GetKey(),
+		fixedValue: c.GetValue(),
+		valueType:  c.GetType(),
+		isBase64:   c.GetEncode() == configv3.Config_BASE64,
 	}
 	e.namespace = cmp.Or(c.GetMetadataNamespace(), defaultNamespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {

@@ -35,13 +35,16 @@ func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilt
 			}
 			base += "ip_tagging."
 			f := &httpFilter{
-				Named: name, requestType: c.GetRequestType(), tagHeaderName: "x-envoy-ip-tags", appendTags: true,
+				Named:            name,
+				requestType:      c.GetRequestType(),
+				tagHeaderName:    "x-envoy-ip-tags",
+				appendTags:       true,
 				untaggedRequests: stats.EnvoyCounter(base + "no_hit"),
 				totalRequests:    stats.EnvoyCounter(base + "total"),
 			}
 			if h := c.GetIpTagHeader(); h != nil {
-				f.tagHeaderName, f.appendTags = strings.ToLower(h.GetHeader()),
-					h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
+				f.tagHeaderName = strings.ToLower(h.GetHeader())
+				f.appendTags = h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
 				if !callout.CanSendHeader(f.tagHeaderName, "") {
 					return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.tagHeaderName)
 				}

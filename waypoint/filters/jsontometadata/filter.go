@@ -89,7 +89,8 @@ func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, b
 		return nil, nil //nolint:nilnil // a nil ruleSet has no rules
 	}
 	s := &ruleSet{
-		contentTypes: c.GetAllowContentTypes(), allowEmptyContentType: c.GetAllowEmptyContentType(),
+		contentTypes:          c.GetAllowContentTypes(),
+		allowEmptyContentType: c.GetAllowEmptyContentType(),
 		successCount:          stats.EnvoyCounter(base + "success"),
 		contentTypeMismatches: stats.EnvoyCounter(base + "mismatched_content_type"),
 		noBodyCount:           stats.EnvoyCounter(base + "no_body"),

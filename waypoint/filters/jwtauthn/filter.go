@@ -113,13 +113,16 @@ func compileFilter(
 	m *sharedJWTCaches,
 ) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Named: name, caches: m,
-		counters:           newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
-		providers:          map[string]*provider{},
-		requirementsByName: map[string]*jwtRequirement{}, filterStateRules: map[string]*jwtRequirement{},
+		Named:                     name,
+		caches:                    m,
+		counters:                  newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()),
+		providers:                 map[string]*provider{},
+		requirementsByName:        map[string]*jwtRequirement{},
+		filterStateRules:          map[string]*jwtRequirement{},
 		filterStateKey:            c.GetFilterStateRules().GetName(),
 		requirementNamesForErrors: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassCORSPreflight:       c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
+		bypassCORSPreflight:       c.GetBypassCorsPreflight(),
+		stripFailureResponse:      c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
@@ -223,9 +226,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	r, err := f.findRequirement(x)
 	if err != nil {
 		f.counters.denied.Inc()
-		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(),
+		reply := filter.Reply{
+			Status:  http.StatusForbidden,
+			Body:    "Failed JWT authentication: " + err.Error(),
 			Details: responseCodeDetails(err.Error()),
-			Cause:   failures.RefusedConfig, Reason: err.Error()}
+			Cause:   failures.RefusedConfig,
+			Reason:  err.Error(),
+		}
 		if f.stripFailureResponse {
 			reply.Body = ""
 		}
@@ -333,10 +340,12 @@ func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus
 // be copied to header, for example because it contains a line break.
 func invalidClaimHeaderReply(header string) filter.Reply {
 	return filter.Reply{
-		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header,
+		Status:       http.StatusServiceUnavailable,
+		Body:         "invalid header value for: " + header,
 		ResponseFlag: telemetry.FlagDownstreamProtocolError,
 		Details:      "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
-		Cause:        failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
+		Cause:        failures.TokenRefused,
+		Reason:       "a JWT claim is not a valid value for header " + header,
 	}
 }
 
@@ -369,9 +378,13 @@ type filterCounters struct {
 func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	counter := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
 	return &filterCounters{
-		allowed: counter("allowed"), denied: counter("denied"), preflightBypassed: counter("cors_preflight_bypassed"),
-		fetchSuccesses: counter("jwks_fetch_success"), fetchFailures: counter("jwks_fetch_failed"),
-		cacheHits: counter("jwt_cache_hit"), cacheMisses: counter("jwt_cache_miss"),
+		allowed:           counter("allowed"),
+		denied:            counter("denied"),
+		preflightBypassed: counter("cors_preflight_bypassed"),
+		fetchSuccesses:    counter("jwks_fetch_success"),
+		fetchFailures:     counter("jwks_fetch_failed"),
+		cacheHits:         counter("jwt_cache_hit"),
+		cacheMisses:       counter("jwt_cache_miss"),
 	}
 }
 

@@ -60,10 +60,14 @@ func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 		return s, fmt.Errorf("http_uri.uri: %q is not a valid server URL", c.GetHttpUri().GetUri())
 	}
 	s = jwksSource{
-		cluster: c.GetHttpUri().GetCluster(), scheme: at.Scheme, authority: at.Host, path: at.RequestURI(),
+		cluster:       c.GetHttpUri().GetCluster(),
+		scheme:        at.Scheme,
+		authority:     at.Host,
+		path:          at.RequestURI(),
 		timeout:       c.GetHttpUri().GetTimeout().AsDuration(),
 		cacheDuration: xdsvalue.DurationOr(c.GetCacheDuration(), defaultCacheDuration),
-		asyncFetch:    c.GetAsyncFetch() != nil, refetchDelay: max(
+		asyncFetch:    c.GetAsyncFetch() != nil,
+		refetchDelay: max(
 			xdsvalue.DurationOr(c.GetAsyncFetch().GetFailedRefetchDuration(), defaultRefetchDelay), time.Millisecond),
 	}
 	if s.timeout <= 0 {
@@ -231,7 +235,10 @@ func (f *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
 	now := time.Now()
 	early := min(max(jwksRenewalLeadTime, f.cacheDuration/10), f.cacheDuration/2)
 	return &fetchedJWKS{
-		keys: set, bodyHash: sha256.Sum256(body), fetchedAt: now, renewAt: now.Add(f.cacheDuration - early),
+		keys:      set,
+		bodyHash:  sha256.Sum256(body),
+		fetchedAt: now,
+		renewAt:   now.Add(f.cacheDuration - early),
 		expiresAt: now.Add(f.cacheDuration),
 	}, nil
 }

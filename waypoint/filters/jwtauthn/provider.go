@@ -44,12 +44,17 @@ type provider struct {
 
 func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes []string, err error) {
 	p = &provider{
-		id: m.providerIDCounter.Add(1), issuer: c.GetIssuer(), audiences: c.GetAudiences(),
-		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), jwtrule.DefaultClockSkew),
-		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
-		maxTokenLifetime:  c.GetMaxLifetime().AsDuration(),
-		tokenLocations:    newTokenLocations(c), forwardToken: c.GetForward(), clearRouteCache: c.GetClearRouteCache(),
-		payloadMetadataKey: c.GetPayloadInMetadata(), headerMetadataKey: c.GetHeaderInMetadata(),
+		id:                      m.providerIDCounter.Add(1),
+		issuer:                  c.GetIssuer(),
+		audiences:               c.GetAudiences(),
+		clockSkewSeconds:        cmp.Or(uint64(c.GetClockSkewSeconds()), jwtrule.DefaultClockSkew),
+		requireExpiration:       c.GetRequireExpiration() || c.GetMaxLifetime() != nil,
+		maxTokenLifetime:        c.GetMaxLifetime().AsDuration(),
+		tokenLocations:          newTokenLocations(c),
+		forwardToken:            c.GetForward(),
+		clearRouteCache:         c.GetClearRouteCache(),
+		payloadMetadataKey:      c.GetPayloadInMetadata(),
+		headerMetadataKey:       c.GetHeaderInMetadata(),
 		failedStatusMetadataKey: c.GetFailedStatusInMetadata(),
 	}
 	if s := c.GetSubjects(); s != nil {

@@ -188,7 +188,8 @@ func (r *jwtRequirement) verifyPresentTokens(v *verification) verifyStatus {
 				continue
 			}
 		}
-		if v.recordFailure(p, s); first == statusValid {
+		v.recordFailure(p, s)
+		if first == statusValid {
 			first = s
 		}
 		if v.didClientDisconnect {

@@ -115,8 +115,9 @@ func (c *tokenCache) put(provider uint64, a *verifiedToken) {
 		return
 	}
 	if c.currentGeneration == nil || c.currentBytes+a.sizeBytes > maxTokenCacheBytes/2 {
-		c.previousGeneration, c.currentGeneration, c.currentBytes = c.currentGeneration,
-			map[tokenCacheKey]*verifiedToken{}, 0
+		c.previousGeneration = c.currentGeneration
+		c.currentGeneration = map[tokenCacheKey]*verifiedToken{}
+		c.currentBytes = 0
 	}
 	c.currentGeneration[k] = a
 	c.currentBytes += a.sizeBytes

@@ -51,7 +51,8 @@ func parseToken(text string) (*parsedToken, verifyStatus) {
 	if t.header, ok = parseJSONObject(header); !ok {
 		return nil, statusBadHeaderJSON
 	}
-	switch t.alg, ok = stringField(t.header, "alg"); {
+	t.alg, ok = stringField(t.header, "alg")
+	switch {
 	case !ok || t.header.Fields["alg"] == nil:
 		return nil, statusBadAlg
 	case algorithms[t.alg].keyType == "":

@@ -133,11 +133,14 @@ func (f *filterFactory) compileSettings(location string, c *localv3.LocalRateLim
 		enabledFraction:  callout.RuntimeFraction(c.GetFilterEnabled(), callout.RequestFraction{}),
 		enforcedFraction: callout.RuntimeFraction(c.GetFilterEnforced(), callout.RequestFraction{}),
 		perConnection:    c.GetLocalRateLimitPerDownstreamConnection(),
-		rateLimitStage:   c.GetStage(), rejectionStatus: http.StatusTooManyRequests,
+		rateLimitStage:   c.GetStage(),
+		rejectionStatus:  http.StatusTooManyRequests,
 		sendXRateLimitHeaders: c.GetEnableXRatelimitHeaders() ==
 			ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
-		sendRetryAfter: c.GetEnableRetryAfterHeader(),
-		enabledCount:   counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"),
+		sendRetryAfter:     c.GetEnableRetryAfterHeader(),
+		enabledCount:       counter("enabled"),
+		okCount:            counter("ok"),
+		limitedCount:       counter("rate_limited"),
 		enforcedCount:      counter("enforced"),
 		shadowLimitedCount: counter("shadow_mode"),
 	}
@@ -213,7 +216,8 @@ func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
 // other fields can change without resetting the buckets.
 func (f *filterFactory) limitersFor(location string, c *localv3.LocalRateLimit) (*limitersByFilterChain, error) {
 	bucketFields := &localv3.LocalRateLimit{
-		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(),
+		TokenBucket:                     c.GetTokenBucket(),
+		Descriptors:                     c.GetDescriptors(),
 		MaxDynamicDescriptors:           c.GetMaxDynamicDescriptors(),
 		AlwaysConsumeDefaultTokenBucket: c.GetAlwaysConsumeDefaultTokenBucket(),
 	}
@@ -264,10 +268,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	s.enforcedCount.Inc()
 	return x.SendLocalReply(filter.Reply{
-		Status: s.rejectionStatus, GRPCStatus: s.grpcStatus, Body: "local_rate_limited",
+		Status:       s.rejectionStatus,
+		GRPCStatus:   s.grpcStatus,
+		Body:         "local_rate_limited",
 		Details:      "local_rate_limited",
 		ResponseFlag: telemetry.FlagRateLimited,
-		Headers:      s.rejectionHeaders(x, v.reported, now), Cause: failures.RateLimited,
+		Headers:      s.rejectionHeaders(x, v.reported, now),
+		Cause:        failures.RateLimited,
 	})
 }
 

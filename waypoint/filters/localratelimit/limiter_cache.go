@@ -74,7 +74,8 @@ func (c *limitersByFilterChain) limiterFor(w rateLimiterScope, config *limitConf
 	if len(c.limitersByKey) >= max(c.cleanupAt, minIdleSweepThreshold) || c.exceedsMemoryLimit() {
 		c.removeIdleLimiters(now, w)
 	}
-	if l = c.limitersByKey[w]; l != nil {
+	l = c.limitersByKey[w]
+	if l != nil {
 		return l
 	}
 	var total *atomic.Int64

@@ -30,7 +30,8 @@ func NewNetworkFilterCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter
 				return nil, err
 			}
 			return &networkFilter{
-				Named: name, bucket: sharedBucket(shared, c.GetShareKey(), s),
+				Named:        name,
+				bucket:       sharedBucket(shared, c.GetShareKey(), s),
 				disabled:     !callout.FeatureEnabled(c.GetRuntimeEnabled()),
 				limitedConns: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 			}, nil
@@ -67,7 +68,8 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	}
 	f.limitedConns.Inc()
 	return &filter.Denial{
-		TerminationDetails: "local_ratelimit_close_over_limit", Cause: failures.RateLimited,
-		Reason: "the connection rate exceeds the limit of filter " + f.Name(),
+		TerminationDetails: "local_ratelimit_close_over_limit",
+		Cause:              failures.RateLimited,
+		Reason:             "the connection rate exceeds the limit of filter " + f.Name(),
 	}
 }

@@ -40,12 +40,22 @@ const (
 // one.
 func (t envoyAPIObjectType) methods() vm.NativeFuncsByName {
 	return [objectClassCount]func() vm.NativeFuncsByName{
-		streamHandleClass: streamHandleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
-		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
-		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
-		metadataClass: metadataMethods, routeClass: routeMethods, publicKeyClass: publicKeyMethods,
-		statsClass:   statsMethods,
-		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
+		streamHandleClass:    streamHandleMethods,
+		headersClass:         headerMethods,
+		bufferClass:          bufferMethods,
+		streamInfoClass:      streamInfoMethods,
+		filterStateClass:     filterStateMethods,
+		connectionClass:      connectionMethods,
+		connectionInfoClass:  connectionInfoMethods,
+		sslClass:             sslMethods,
+		dynamicMetadataClass: dynamicMetadataMethods,
+		metadataClass:        metadataMethods,
+		routeClass:           routeMethods,
+		publicKeyClass:       publicKeyMethods,
+		statsClass:           statsMethods,
+		counterClass:         counterMethods,
+		gaugeClass:           gaugeMethods,
+		histogramClass:       histogramMethods,
 	}[t]()
 }
 
@@ -63,8 +73,12 @@ func (s *scriptState) metatable(c envoyAPIObjectType) *vm.Table {
 	}
 	methods := c.methods()
 	for name, level := range map[string]slog.Level{
-		"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo,
-		"logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
+		"logTrace":    levelTrace,
+		"logDebug":    slog.LevelDebug,
+		"logInfo":     slog.LevelInfo,
+		"logWarn":     slog.LevelWarn,
+		"logErr":      slog.LevelError,
+		"logCritical": levelCritical,
 	} {
 		methods[name] = func(t *vm.Thread) int {
 			s.log(t, level, t.CheckString(2))
@@ -154,7 +168,8 @@ func streamHandleMethods() vm.NativeFuncsByName {
 			if c.headersObject.Metatable == nil {
 				c.headersVisibleToScript.call = c
 				c.headersObject = vm.Userdata{
-					Data: &c.headersVisibleToScript, Metatable: c.luaState.metatable(headersClass),
+					Data:      &c.headersVisibleToScript,
+					Metatable: c.luaState.metatable(headersClass),
 					DataBytes: scriptInvocationSizeBytes,
 				}
 			}
@@ -164,8 +179,11 @@ func streamHandleMethods() vm.NativeFuncsByName {
 			c := selfInvocation(t)
 			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
-		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
-		"respond": respondWithLocalReply, "httpCall": httpCall,
+		"body":       readWholeBody,
+		"bodyChunks": bodyChunks,
+		"trailers":   awaitTrailers,
+		"respond":    respondWithLocalReply,
+		"httpCall":   httpCall,
 
 		"metadata":    configured(metadataClass, (*invocation).routeMetadata),
 		"route":       configured(routeClass, (*invocation).routeMetadata),
@@ -188,8 +206,11 @@ func streamHandleMethods() vm.NativeFuncsByName {
 			return t.Return(t.String(strconv.FormatInt(currentTimestamp(t), 10)))
 		},
 
-		"base64Escape": base64Escape, "base64Decode": base64Decode,
-		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noopMethod,
+		"base64Escape":            base64Escape,
+		"base64Decode":            base64Decode,
+		"importPublicKey":         importPublicKey,
+		"verifySignature":         verifySignature,
+		"setUpstreamOverrideHost": noopMethod,
 	}
 }
 

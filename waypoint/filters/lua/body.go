@@ -36,7 +36,8 @@ func readWholeBody(t *vm.Thread) int {
 
 func selfBuffer(t *vm.Thread) *bodyBuffer {
 	b := selfUserdata[*bodyBuffer](t)
-	if b.call.checkScope(t); b.alreadyForwarded {
+	b.call.checkScope(t)
+	if b.alreadyForwarded {
 		t.Errorf("object used outside of proper scope")
 	}
 	return b
@@ -46,7 +47,9 @@ func bufferMethods() vm.NativeFuncsByName {
 	return vm.NativeFuncsByName{
 		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(selfBuffer(t).bytes))) },
 		"getBytes": func(t *vm.Thread) int {
-			b, from, n := selfBuffer(t), t.CheckInt(2), t.CheckInt(3)
+			b := selfBuffer(t)
+			from := t.CheckInt(2)
+			n := t.CheckInt(3)
 			if from < 0 || n < 0 || from+n > len(b.bytes) {
 				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
 			}

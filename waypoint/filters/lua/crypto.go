@@ -14,8 +14,11 @@ import (
 )
 
 var hashesByName = map[string]crypto.Hash{
-	"sha1": crypto.SHA1, "sha224": crypto.SHA224, "sha256": crypto.SHA256,
-	"sha384": crypto.SHA384, "sha512": crypto.SHA512,
+	"sha1":   crypto.SHA1,
+	"sha224": crypto.SHA224,
+	"sha256": crypto.SHA256,
+	"sha384": crypto.SHA384,
+	"sha512": crypto.SHA512,
 }
 
 // maxKeyBytes is enough for an RSA key of 16,384 bits, the largest that Envoy's

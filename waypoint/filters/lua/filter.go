@@ -51,9 +51,14 @@ func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	stats := newScriptStats(o.Stats)
 	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTPFilter, error) {
 		f := &httpFilter{
-			Named: name, deps: o, stats: stats, namedScripts: map[string]*loadedScript{},
-			filterContext: c.GetFilterContext(), clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
-			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
+			Named:           name,
+			deps:            o,
+			stats:           stats,
+			namedScripts:    map[string]*loadedScript{},
+			filterContext:   c.GetFilterContext(),
+			clearRouteCache: xdsvalue.ValueOr(c.GetClearRouteCache(), true),
+			executions:      o.Stats.Counter("http.lua.executions"),
+			errors:          o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compileScripts(c, scripts)
 	})

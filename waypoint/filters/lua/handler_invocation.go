@@ -208,8 +208,11 @@ func (f *httpFilter) failureReply(err error) filter.Reply {
 		return callout.NoMemoryReply(reason)
 	}
 	return filter.Reply{
-		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
-		Cause: failures.FilterFailed, Reason: reason,
+		Status:  http.StatusInternalServerError,
+		Body:    "Internal Server Error",
+		Details: "lua_aborted",
+		Cause:   failures.FilterFailed,
+		Reason:  reason,
 	}
 }
 
@@ -239,8 +242,10 @@ func respondWithLocalReply(t *vm.Thread) int {
 		t.Errorf("respond not currently supported in the response path")
 	}
 	r := filter.Reply{
-		Details: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
-		Body: t.OptString(3, ""),
+		Details: "lua_response",
+		Cause:   failures.ConfiguredAnswer,
+		Reason:  "a Lua script sent the response",
+		Body:    t.OptString(3, ""),
 	}
 	size := 2*len(r.Body) + forEachTableHeader(t, t.CheckTable(2), func(name, value string) {
 		if name == ":status" {

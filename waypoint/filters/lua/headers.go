@@ -77,7 +77,8 @@ func headerMethods() vm.NativeFuncsByName {
 			h.Del(name)
 			return 0
 		},
-		"setHttp1ReasonPhrase": noopMethod, "__pairs": iterateHeaders,
+		"setHttp1ReasonPhrase": noopMethod,
+		"__pairs":              iterateHeaders,
 	}
 }
 

@@ -159,8 +159,10 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, in *invocation) int {
 		// The cause may be a timeout. The client must not get a response that
 		// the script has not finished processing.
 		in.abortWith(in.exchange.SendLocalReply(filter.Reply{
-			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
-			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
+			Status:  http.StatusGatewayTimeout,
+			Details: "lua_aborted",
+			Cause:   failures.NoAnswer,
+			Reason:  "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
 	case errors.Is(err, callout.ErrAborted):
 		in.abortWith(filter.Abandon)

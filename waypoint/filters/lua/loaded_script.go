@@ -81,9 +81,12 @@ func loadScript(source string, o *deps.Deps) (*loadedScript, error) {
 	}
 	states := min(runtime.GOMAXPROCS(0), maxLuaStates)
 	ls := &loadedScript{
-		source: source, filterDeps: o, timeLimit: callTimeLimit,
-		memoryBudget: &memoryBudget{budget: o.MemoryBudget}, seedForPickingLuaState: maphash.MakeSeed(),
-		luaStates: make([]lazyLuaState, states+spareStates),
+		source:                 source,
+		filterDeps:             o,
+		timeLimit:              callTimeLimit,
+		memoryBudget:           &memoryBudget{budget: o.MemoryBudget},
+		seedForPickingLuaState: maphash.MakeSeed(),
+		luaStates:              make([]lazyLuaState, states+spareStates),
 	}
 	ls.slowCalls.cpus = make(chan struct{}, max(states-1, 1))
 	// Whether a script is valid must not depend on the current load.

@@ -40,7 +40,9 @@ func dynamicMetadataMethods() vm.NativeFuncsByName {
 				selfInvocation(t).exchange.Metadata.NamespaceAsStruct(t.CheckString(2))))
 		},
 		"set": func(t *vm.Thread) int {
-			in, namespace, key := selfInvocation(t), t.CheckString(2), t.CheckString(3)
+			in := selfInvocation(t)
+			namespace := t.CheckString(2)
+			key := t.CheckString(3)
 			converter := metadataConverter{thread: t}
 			v := converter.convert(t.Arg(4), 0)
 			in.setEntry(t, requestStateKey{namespace: namespace, key: key},
@@ -102,7 +104,10 @@ func filterStateMethods() vm.NativeFuncsByName {
 			return returnOptionalString(t, v, ok)
 		},
 		"set": func(t *vm.Thread) int {
-			c, key, factory, value := selfInvocation(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			c := selfInvocation(t)
+			key := t.CheckString(2)
+			factory := t.CheckString(3)
+			value := t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
 				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
@@ -155,14 +160,26 @@ func sslMethods() vm.NativeFuncsByName {
 		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
 		"parsedSubjectPeerCertificate": func(t *vm.Thread) int { return t.Return(vm.Value{}) },
 
-		"peerCertificatePresented": authenticated, "peerCertificateValidated": authenticated,
-		"tlsVersion": text("TLSv1.3"), "ciphersuiteId": text("0xffff"), "ciphersuiteString": empty, "sessionId": empty,
-		"validFromPeerCertificate": zero, "expirationPeerCertificate": zero,
-		"dnsSansPeerCertificate": emptyList, "dnsSansLocalCertificate": emptyList,
-		"oidsPeerCertificate": emptyList, "oidsLocalCertificate": emptyList,
-		"subjectPeerCertificate": empty, "subjectLocalCertificate": empty, "issuerPeerCertificate": empty,
-		"serialNumberPeerCertificate": empty, "serialNumberPeerCertificateIssuer": empty,
-		"sha256PeerCertificateDigest": empty, "sha256PeerCertificateIssuerDigest": empty,
-		"urlEncodedPemEncodedPeerCertificate": empty, "urlEncodedPemEncodedPeerCertificateChain": empty,
+		"peerCertificatePresented":                 authenticated,
+		"peerCertificateValidated":                 authenticated,
+		"tlsVersion":                               text("TLSv1.3"),
+		"ciphersuiteId":                            text("0xffff"),
+		"ciphersuiteString":                        empty,
+		"sessionId":                                empty,
+		"validFromPeerCertificate":                 zero,
+		"expirationPeerCertificate":                zero,
+		"dnsSansPeerCertificate":                   emptyList,
+		"dnsSansLocalCertificate":                  emptyList,
+		"oidsPeerCertificate":                      emptyList,
+		"oidsLocalCertificate":                     emptyList,
+		"subjectPeerCertificate":                   empty,
+		"subjectLocalCertificate":                  empty,
+		"issuerPeerCertificate":                    empty,
+		"serialNumberPeerCertificate":              empty,
+		"serialNumberPeerCertificateIssuer":        empty,
+		"sha256PeerCertificateDigest":              empty,
+		"sha256PeerCertificateIssuerDigest":        empty,
+		"urlEncodedPemEncodedPeerCertificate":      empty,
+		"urlEncodedPemEncodedPeerCertificateChain": empty,
 	}
 }

@@ -36,7 +36,9 @@ func (c *bodyStreamCallbacks) InjectTrace(request *message.Head) {
 // headers with copies, so that the script can keep running outside the
 // request's goroutine.
 func (in *invocation) detachFromRequest() {
-	x, d, traced := in.exchange, &bodyStreamCallbacks{}, &message.Head{}
+	x := in.exchange
+	d := &bodyStreamCallbacks{}
+	traced := &message.Head{}
 	d.matchedRoute, d.cluster = x.Route()
 	x.InjectTrace(traced)
 	d.traceHeaders = traced.Fields

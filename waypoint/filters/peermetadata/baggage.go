@@ -139,7 +139,8 @@ func (c *baggageCache) lookup(baggage string) *telemetry.Peer {
 	if existing, ok := c.peers[baggage]; ok {
 		return existing
 	}
-	if c.totalKeyBytes += len(baggage); c.peers == nil || c.totalKeyBytes > maxCacheBytes {
+	c.totalKeyBytes += len(baggage)
+	if c.peers == nil || c.totalKeyBytes > maxCacheBytes {
 		c.peers, c.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
 	}
 	c.peers[baggage] = peer

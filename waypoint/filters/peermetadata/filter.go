@@ -91,8 +91,10 @@ func NewMetadataExchangeCompiler(o Options) filter.ConfigCompiler[filter.Network
 		r.takeField("protocol")
 		enabled := r.takeField("enable_discovery").GetBoolValue()
 		return &networkFilter{
-			Named: name, options: o, isWorkloadDiscoveryEnabled: enabled,
-			ConfigWarningList: r.collectWarnings(),
+			Named:                      name,
+			options:                    o,
+			isWorkloadDiscoveryEnabled: enabled,
+			ConfigWarningList:          r.collectWarnings(),
 		}, nil
 	})
 }

@@ -68,7 +68,10 @@ const defaultTimeout = 20 * time.Millisecond
 
 func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTPFilter, error) {
 	f := &httpFilter{
-		Deps: o, Named: name, domain: c.GetDomain(), rateLimitStage: c.GetStage(),
+		Deps:            o,
+		Named:           name,
+		domain:          c.GetDomain(),
+		rateLimitStage:  c.GetStage(),
 		requestType:     c.GetRequestType(),
 		timeout:         xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout),
 		enabledFraction: callout.RuntimeFraction(c.GetFilterEnabled(), callout.HundredPercent),
@@ -185,9 +188,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if err != nil {
 		f.incCounter("error", r.upstreamCluster)
 		if f.failureModeDeny.ShouldSampleRequest() {
-			return x.SendLocalReply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error",
+			return x.SendLocalReply(filter.Reply{
+				Status:       f.errorStatus,
+				Details:      "rate_limiter_error",
 				ResponseFlag: telemetry.FlagRateLimitServiceError,
-				Cause:        failures.RateLimitService, Reason: err.Error()})
+				Cause:        failures.RateLimitService,
+				Reason:       err.Error(),
+			})
 		}
 		f.incCounter("failure_mode_allowed", r.upstreamCluster)
 		x.RecordFailOpen(failures.RateLimitService, "the rate limit service failed: "+err.Error())
@@ -234,9 +241,13 @@ func (f *httpFilter) replyOverLimit(
 		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
 	return x.SendLocalReply(filter.Reply{
-		Status: f.overLimitStatus, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()),
+		Status:       f.overLimitStatus,
+		GRPCStatus:   f.grpcStatus,
+		Body:         string(a.GetRawBody()),
 		Details:      "request_rate_limited",
-		ResponseFlag: telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
+		ResponseFlag: telemetry.FlagRateLimited,
+		Headers:      headers,
+		Cause:        failures.RateLimited,
 	})
 }
 

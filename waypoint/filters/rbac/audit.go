@@ -33,9 +33,14 @@ type auditLine struct {
 func writeAuditLine(w io.Writer, name string, a *requestAttributes, d *authz.Decision, shadow bool) {
 	r := &a.authzRequest
 	line := auditLine{
-		Timestamp: time.Now().UTC(), FilterName: name, MatchedRule: d.Policy, Authorized: d.Allowed,
+		Timestamp:        time.Now().UTC(),
+		FilterName:       name,
+		MatchedRule:      d.Policy,
+		Authorized:       d.Allowed,
 		IsShadowDecision: shadow,
-		Method:           r.Method, Authority: r.Authority, Path: pathWithoutQuery(r.Path),
+		Method:           r.Method,
+		Authority:        r.Authority,
+		Path:             pathWithoutQuery(r.Path),
 	}
 	line.Principal, _ = a.FilterState(authz.PeerPrincipal)
 	if line.Principal == "" && r.Peer != nil && len(r.Peer.URISANs) > 0 {

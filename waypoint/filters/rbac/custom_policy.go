@@ -38,7 +38,8 @@ func NewExtAuthzDecision(base telemetry.Verdict, dryRun bool, decisions *metrics
 // request's telemetry record. A dry-run outcome is not stored there, because
 // that record describes only enforced decisions.
 func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, reason string) {
-	if t.record(&x.Record.Authz, reason); !t.Allowed {
+	t.record(&x.Record.Authz, reason)
+	if !t.Allowed {
 		a := newHTTPRequestAttributes(x)
 		defer a.release()
 		d.logDenial(a, t, reason, nil)
@@ -47,7 +48,8 @@ func (d *DenialLogger) RecordRequest(x *filter.Exchange, t *DecisionTelemetry, r
 
 // RecordConn is like [DenialLogger.RecordRequest], but for a connection.
 func (d *DenialLogger) RecordConn(c *filter.Conn, t *DecisionTelemetry, reason string) {
-	if t.record(&c.Authz, reason); !t.Allowed {
+	t.record(&c.Authz, reason)
+	if !t.Allowed {
 		a := newConnQuery(c)
 		defer a.release()
 		d.logDenial(a, t, reason, nil)

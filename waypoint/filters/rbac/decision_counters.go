@@ -32,8 +32,8 @@ func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *dec
 		prefix += "."
 	}
 	c := &decisionCounters{stats: stats, statPrefix: base + prefix, shadowPrefix: shadow}
-	c.allowed, c.denied = stats.EnvoyCounter(c.statPrefix+shadow+"allowed"),
-		stats.EnvoyCounter(c.statPrefix+shadow+"denied")
+	c.allowed = stats.EnvoyCounter(c.statPrefix + shadow + "allowed")
+	c.denied = stats.EnvoyCounter(c.statPrefix + shadow + "denied")
 	c.counters = [2]map[string]*metrics.Counter{{}, {}}
 	return c
 }

@@ -145,7 +145,10 @@ func (d *DenialLogger) logDenial(a *requestAttributes, t *DecisionTelemetry, rea
 		reason = d.explainDecision(set, a, a.startTime())
 	}
 	e := &denialEvent{
-		message: message, policy: t.Policy, rule: t.Rule, reason: cmp.Or(reason, t.Reason()),
+		message:     message,
+		policy:      t.Policy,
+		rule:        t.Rule,
+		reason:      cmp.Or(reason, t.Reason()),
 		destination: a.authzRequest.Destination,
 	}
 	if ok {
@@ -154,8 +157,8 @@ func (d *DenialLogger) logDenial(a *requestAttributes, t *DecisionTelemetry, rea
 		e.source = a.authzRequest.SourceIP.String()
 	}
 	if a.exchange != nil {
-		e.requestSummary, e.host = truncateAndClone(a.authzRequest.Method+" "+pathWithoutQuery(a.authzRequest.Path)),
-			truncateAndClone(a.authzRequest.Authority)
+		e.requestSummary = truncateAndClone(a.authzRequest.Method + " " + pathWithoutQuery(a.authzRequest.Path))
+		e.host = truncateAndClone(a.authzRequest.Authority)
 		id, _ := a.exchange.Request.Get("x-request-id")
 		e.requestID = truncateAndClone(id)
 	}

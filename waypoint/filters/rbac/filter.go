@@ -228,9 +228,11 @@ func newRBACFilterCore(base string, name filter.Named, c ruleConfig, f *rules.Fi
 	base += "rbac."
 	digest, decides := dryrun.Sum(c.GetRules(), c.GetShadowRules())
 	return commonRBACFilter{
-		digest:  digest,
-		decides: decides && f.ShadowRulesStatPrefix != extAuthzStatPrefix,
-		Named:   name, policySets: newPolicySets(f, o.DecisionMetrics), auditWriter: o.AuditWriter,
+		digest:           digest,
+		decides:          decides && f.ShadowRulesStatPrefix != extAuthzStatPrefix,
+		Named:            name,
+		policySets:       newPolicySets(f, o.DecisionMetrics),
+		auditWriter:      o.AuditWriter,
 		denialLogger:     o.DenialLogger,
 		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
@@ -324,7 +326,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) evaluatePolicies(x *filter.Exchange) filter.Action {
-	p, keys, shadowKeys := &f.policySets, f.EnforcedKeys, f.ShadowKeys
+	p := &f.policySets
+	keys := f.EnforcedKeys
+	shadowKeys := f.ShadowKeys
 	if r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		p = &r.policySets
 		if p.RulesStatPrefix != "" {

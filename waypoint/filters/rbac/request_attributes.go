@@ -36,7 +36,10 @@ func newHTTPRequestAttributes(x *filter.Exchange) *requestAttributes {
 	a.exchange = x
 	h, r := x.Request, &a.authzRequest
 	r.HTTP = true
-	r.Method, r.Scheme, r.Authority, r.Path = h.Method, h.Scheme, h.Authority, h.Path
+	r.Method = h.Method
+	r.Scheme = h.Scheme
+	r.Authority = h.Authority
+	r.Path = h.Path
 	// The listener has normalized the path.
 	r.PathNormalized, r.IgnorePathParameters = true, x.IgnorePathParameters
 	// The client address is from a header.
@@ -56,10 +59,12 @@ func newConnQuery(c *filter.Conn) *requestAttributes {
 	a.conn = c
 	remote := c.RemoteAddr.Addr().Unmap()
 	a.authzRequest = authz.Request{
-		FilterState: a,
-		SourceIP:    remote, DirectRemoteIP: remote, RemoteIP: remote,
-		Destination: netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
-		ServerName:  c.ServerName,
+		FilterState:    a,
+		SourceIP:       remote,
+		DirectRemoteIP: remote,
+		RemoteIP:       remote,
+		Destination:    netip.AddrPortFrom(c.LocalAddr.Addr().Unmap(), c.LocalAddr.Port()),
+		ServerName:     c.ServerName,
 	}
 	if !c.LocalAddr.IsValid() {
 		a.authzRequest.Destination = netip.AddrPort{}

@@ -203,7 +203,8 @@ func (e *filterStateEntry) computeValue(
 	if err != nil || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
 		return "", actionKeepExistingValue // a CONNECT authority may be a host name
 	}
-	if *buf = a.AppendTo((*buf)[:0]); string(*buf) == text {
+	*buf = a.AppendTo((*buf)[:0])
+	if string(*buf) == text {
 		return text, actionSet
 	}
 	return string(*buf), actionSet

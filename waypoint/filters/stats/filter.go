@@ -28,7 +28,9 @@ func NewHTTPCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.HTTPFilter
 		func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTPFilter, error) {
 			chain, notes := mesh.Chain(c)
 			return &httpFilter{
-				Named: name, chainMetrics: chain, ConfigWarningList: notes,
+				Named:             name,
+				chainMetrics:      chain,
+				ConfigWarningList: notes,
 				grpcStreamTracker: streamTracker{filterChainMetrics: chain},
 			}, nil
 		})
@@ -42,8 +44,10 @@ func NewNetworkFilterCompiler(mesh *metrics.Mesh) filter.ConfigCompiler[filter.N
 		func(name filter.Named, c *statsv1.PluginConfig) (filter.NetworkFilter, error) {
 			chain, notes := mesh.Chain(c)
 			return &networkFilter{
-				Named: name, chainMetrics: chain, ConfigWarningList: notes,
-				sessions: map[tcpSessionKey]*tcpSessionMetrics{},
+				Named:             name,
+				chainMetrics:      chain,
+				ConfigWarningList: notes,
+				sessions:          map[tcpSessionKey]*tcpSessionMetrics{},
 			}, nil
 		})
 }

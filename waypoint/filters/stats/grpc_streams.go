@@ -66,12 +66,13 @@ var (
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
 	s.tracker, s.exchange = t, x
-	s.messageCounts, s.messageCountsGeneration, s.labelsEvaluated = x.GRPCMessages,
-		x.GRPCMessages.ReuseGeneration.Load(),
-		!t.filterChainMetrics.Dynamic()
+	s.messageCounts = x.GRPCMessages
+	s.messageCountsGeneration = x.GRPCMessages.ReuseGeneration.Load()
+	s.labelsEvaluated = !t.filterChainMetrics.Dynamic()
 	sh := &t.shards[s.shardIndex]
 	sh.mu.Lock()
-	if s.next = sh.listHead; s.next != nil {
+	s.next = sh.listHead
+	if s.next != nil {
 		s.next.prev = s
 	}
 	sh.listHead = s
@@ -101,9 +102,14 @@ func (o *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	w := &o.labeledRecord
-	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
+	w.Start = r.Start
+	w.Source = r.Source
+	w.Destination = r.Destination
+	w.Service = r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
-	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, o.exchange.Request.Authority
+	w.UpstreamCluster = r.UpstreamCluster
+	w.RouteName = r.RouteName
+	w.Authority = o.exchange.Request.Authority
 	o.sentUpstream.Store(true)
 	return p, nil
 }
@@ -147,9 +153,13 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		t.filterChainMetrics.ObserveMessages(r, s.labelValues, requests-s.reportedRequests,
 			responses-s.reportedResponses)
 	}
-	s.tracker, s.exchange, s.prev, s.next, s.messageCounts, s.reportedRequests, s.reportedResponses = nil,
-		nil,
-		nil, nil, nil, 0, 0
+	s.tracker = nil
+	s.exchange = nil
+	s.prev = nil
+	s.next = nil
+	s.messageCounts = nil
+	s.reportedRequests = 0
+	s.reportedResponses = 0
 	if s.sentUpstream.Load() {
 		s.sentUpstream.Store(false)
 		s.labeledRecord = telemetry.Record{}

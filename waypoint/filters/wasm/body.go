@@ -41,9 +41,12 @@ var _ filter.BodySource = (*pluginBody)(nil)
 
 func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
 	return &pluginBody{
-		stream: s, httpDirection: direction, source: from, maxBufferedBytes: s.exchange.BodyLimit(),
-		reservation: s.exchange.NewReservation(),
-		closed:      make(chan struct{}),
+		stream:           s,
+		httpDirection:    direction,
+		source:           from,
+		maxBufferedBytes: s.exchange.BodyLimit(),
+		reservation:      s.exchange.NewReservation(),
+		closed:           make(chan struct{}),
 	}
 }
 
@@ -56,7 +59,8 @@ func (b *pluginBody) Read(p []byte) (int, error) {
 		b.processNextChunk(len(p))
 	}
 	n := copy(p, b.ready)
-	if b.ready = b.ready[n:]; len(b.ready) == 0 {
+	b.ready = b.ready[n:]
+	if len(b.ready) == 0 {
 		b.ready = nil
 		b.reservation.Resize(cap(b.pausedBytes))
 	}
@@ -96,7 +100,8 @@ func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
 			return a, true
 		case <-b.resumeSignal:
 			held := b.areHeadersPaused
-			if b.applyPluginActions(); len(b.ready) > 0 || b.err != nil || held != b.areHeadersPaused {
+			b.applyPluginActions()
+			if len(b.ready) > 0 || b.err != nil || held != b.areHeadersPaused {
 				return a, false
 			}
 		}
@@ -144,7 +149,8 @@ func (b *pluginBody) processNextChunk(size int) {
 		return
 	}
 	if err == io.EOF {
-		if b.trailers = b.source.Trailer(); b.trailers == nil {
+		b.trailers = b.source.Trailer()
+		if b.trailers == nil {
 			b.trailers = &header.Fields{}
 		}
 	}
@@ -190,14 +196,19 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		b.releasePaused()
 		d.resumedByPlugin = false
 	}
-	if b.pausedBytes = append(b.pausedBytes,
-		chunk...); !b.reservation.Resize(cap(b.pausedBytes) + len(b.ready)) {
+	b.pausedBytes = append(b.pausedBytes,
+		chunk...)
+	if !b.reservation.Resize(cap(b.pausedBytes) + len(b.ready)) {
 		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " +
 			s.filter.plugin.name))
 	}
 	s.visibleBody += len(chunk)
 	d.body, d.bodyMemoryReservation = &b.pausedBytes, b.reservation
-	defer func() { d.body, d.trailers, d.resumedByPlugin = nil, nil, false }()
+	defer func() {
+		d.body = nil
+		d.trailers = nil
+		d.resumedByPlugin = false
+	}()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add trailers

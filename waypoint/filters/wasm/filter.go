@@ -117,8 +117,11 @@ func (pm *pluginManager) compilePluginFilter(name string, c *wasmv3.PluginConfig
 				return nil, err
 			}
 			f := &httpFilter{
-				Named: filter.Named(name), plugin: p, failOpen: isPluginFailOpen(c),
-				pluginStartup: s, cachedModuleRef: l,
+				Named:           filter.Named(name),
+				plugin:          p,
+				failOpen:        isPluginFailOpen(c),
+				pluginStartup:   s,
+				cachedModuleRef: l,
 			}
 			runtime.AddCleanup(f, (*configuredPlugin).shutDown, p)
 			return f, nil

@@ -148,8 +148,12 @@ func (in *moduleInstance) Value(key any) any {
 // instance.
 func newInstance(p *configuredPlugin) (*moduleInstance, error) {
 	in := &moduleInstance{
-		Context: context.Background(), plugin: p, mu: newAlreadyAcquiredLock(), lastContextID: rootContextID,
-		streamContextsByID: map[uint32]*streamContext{}, grpcCalls: map[uint64]*grpcCallState{},
+		Context:            context.Background(),
+		plugin:             p,
+		mu:                 newAlreadyAcquiredLock(),
+		lastContextID:      rootContextID,
+		streamContextsByID: map[uint32]*streamContext{},
+		grpcCalls:          map[uint64]*grpcCallState{},
 	}
 	err := in.instantiateModule()
 	if err != nil {

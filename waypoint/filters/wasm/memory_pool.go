@@ -158,7 +158,8 @@ type linearMemory struct {
 // given size needs, and returns its linear memory.
 func newLinearMemory(pool *memoryBudget, size meter.ModuleSize) (*linearMemory, error) {
 	m := &linearMemory{
-		pool: pool, initialBytes: size.InitialMemoryBytes,
+		pool:          pool,
+		initialBytes:  size.InitialMemoryBytes,
 		reservedBytes: size.InitialMemoryBytes + size.MaxTableBytes + instanceOverheadBytes,
 	}
 	if err := pool.reserve("an instance of the plugin", m.reservedBytes, 0); err != nil {

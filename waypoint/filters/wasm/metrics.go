@@ -45,14 +45,17 @@ func (r *metricRegistry) findByID(i uint64) (m pluginMetric, ok bool) {
 // wasmcustom.NAME.
 func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	text := in.readBytes(a[1], a[2])
-	name, stats, r := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
+	name := "wasmcustom." + string(text)
+	stats := in.plugin.host.Stats
+	r := &in.plugin.host.customMetrics
 	m := pluginMetric{name: name}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if id := r.idsByName[name]; id != 0 {
 		return in.writeUint32(a[3], id)
 	}
-	if r.totalNameBytes += len(name) + entryOverheadBytes; r.totalNameBytes > maxMetricNameBytes {
+	r.totalNameBytes += len(name) + entryOverheadBytes
+	if r.totalNameBytes > maxMetricNameBytes {
 		r.totalNameBytes -= len(name) + entryOverheadBytes
 		in.plugin.reportError(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure

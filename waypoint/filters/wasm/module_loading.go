@@ -162,14 +162,16 @@ func (pm *pluginManager) moduleSource(c *wasmv3.VmConfig) (s fetch.ModuleSource,
 	}
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	s = fetch.ModuleSource{
-		URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(),
+		URL:     remote.GetHttpUri().GetUri(),
+		SHA256:  remote.GetSha256(),
 		Timeout: remote.GetHttpUri().GetTimeout().AsDuration(),
 	}
 	if s.SHA256 == noChecksum {
 		s.SHA256 = ""
 	}
 	if ref, ok := env[pullSecretEnv]; ok {
-		if s.PullSecret = pm.PullSecrets.pullSecretByName(ref); s.PullSecret == "" {
+		s.PullSecret = pm.PullSecrets.pullSecretByName(ref)
+		if s.PullSecret == "" {
 			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
@@ -275,7 +277,8 @@ func (pm *pluginManager) fetchWithRetry(
 		}
 		got := &loadResult{err: addSizeLimitHint(err)}
 		if err == nil {
-			if got.module, got.err = pm.compileOnce(bytes); isOutOfMemory(got.err) {
+			got.module, got.err = pm.compileOnce(bytes)
+			if isOutOfMemory(got.err) {
 				garbageCollectUnusedPlugins()
 			}
 		}

@@ -50,8 +50,13 @@ type configuredPlugin struct {
 // if the plugin fails to start or rejects its configuration.
 func newPlugin(pm *pluginManager, m *module, name string, c *wasmv3.PluginConfig) (*configuredPlugin, error) {
 	p := &configuredPlugin{
-		host: pm, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(),
-		closed: make(chan struct{}), log: pm.Log.With("plugin", name),
+		host:   pm,
+		module: m,
+		name:   name,
+		rootID: c.GetRootId(),
+		vmID:   c.GetVmConfig().GetVmId(),
+		closed: make(chan struct{}),
+		log:    pm.Log.With("plugin", name),
 	}
 	p.allowStopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
 	var err error
@@ -196,7 +201,8 @@ func (p *configuredPlugin) addInstanceLocked() (*moduleInstance, error) {
 		return nil, p.startErr
 	}
 	in, err := newInstance(p)
-	if p.startErr, p.startFailedAt = err, time.Now(); err != nil {
+	p.startErr, p.startFailedAt = err, time.Now()
+	if err != nil {
 		return nil, err
 	}
 	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()),

@@ -90,7 +90,8 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 		return statusNotFound
 	}
 	name := strings.TrimSuffix(string(path), "\x00")
-	if s.storedPropertyBytes += len(name) + len(value) + entryOverheadBytes; s.storedPropertyBytes > maxPropertyBytes {
+	s.storedPropertyBytes += len(name) + len(value) + entryOverheadBytes
+	if s.storedPropertyBytes > maxPropertyBytes {
 		s.storedPropertyBytes -= len(name) + len(value) + entryOverheadBytes
 		return in.failOverLimit("properties")
 	}

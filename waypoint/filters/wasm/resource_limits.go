@@ -69,7 +69,8 @@ func (in *moduleInstance) setCallLimits(slices, work int) {
 // the plugin. If the total exceeds the current callback's limit, it panics,
 // which wazero turns into a trap.
 func (in *moduleInstance) chargeHostCopyBytes(bytes int) {
-	if in.copyQuota -= bytes; in.copyQuota < 0 {
+	in.copyQuota -= bytes
+	if in.copyQuota < 0 {
 		panic(errTooManyHostCalls)
 	}
 }
@@ -104,7 +105,8 @@ func (in *moduleInstance) reserveHeaders(n int) bool {
 	}
 	// Most plugins add a few headers, which is not worth a reservation.
 	const small = 8 << 10
-	if s.bytesAddedByPlugin += n + entryOverheadBytes; s.bytesAddedByPlugin <= small {
+	s.bytesAddedByPlugin += n + entryOverheadBytes
+	if s.bytesAddedByPlugin <= small {
 		return true
 	}
 	if s.headerReservation == nil && s.synchronous {

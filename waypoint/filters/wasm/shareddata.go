@@ -137,8 +137,9 @@ func getSharedData(in *moduleInstance, a []uint64) abiStatus {
 func setSharedData(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
 	value := in.readBytes(a[2], a[3])
-	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)},
-		uint32(a[4]) // a 32-bit argument
+	all := &in.plugin.host.sharedData
+	key := [2]string{in.plugin.vmID, string(name)}
+	cas := uint32(a[4]) // a 32-bit argument
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.makeRoom(in.plugin.host, len(name)+len(value)+entryOverheadBytes)
@@ -218,7 +219,8 @@ func enqueueSharedQueue(in *moduleInstance, a []uint64) abiStatus {
 		return in.failOverLimit("shared data")
 	}
 	q.messages = append(q.messages, slices.Clone(value))
-	if q.unnotified++; q.unnotified == 1 {
+	q.unnotified++
+	if q.unnotified == 1 {
 		go all.notifyConsumer(q, a[0])
 	}
 	return statusOK

@@ -215,8 +215,10 @@ func (s *streamContext) feedBody(direction int) error {
 	} else if b.areHeadersPaused && direction == directionResponse {
 		// The plugin has not approved the headers, so they must not be sent.
 		s.pendingLocalReply = &filter.Reply{
-			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff,
-			Reason: b.err.Error(),
+			Status:  http.StatusBadGateway,
+			Details: "wasm_response_aborted",
+			Cause:   failures.CutOff,
+			Reason:  b.err.Error(),
 		}
 	} else if b.areHeadersPaused {
 		return callout.ErrAborted
@@ -295,7 +297,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // the plugin. finishHeaders then unlocks the Wasm instance, and returns whether
 // the filter chain should continue or stop.
 func (s *streamContext) finishHeaders(direction int, err error) filter.Action {
-	reply, has, e := s.takeLocalReply(), &s.filter.plugin.module.hasCallback, httpCallbacks[direction]
+	reply := s.takeLocalReply()
+	has := &s.filter.plugin.module.hasCallback
+	e := httpCallbacks[direction]
 	if err == nil && reply == nil && s.exchange.HasBody() &&
 		(has[e.body] || has[e.trailers] || s.stateByDirection[direction].pluginBody != nil) {
 		s.snapshotTelemetry()
@@ -346,7 +350,9 @@ func (s *streamContext) snapshotTelemetry() {
 		return out
 	}
 	seen := *s.telemetryRecord()
-	seen.RequestHeaders, seen.Metadata, seen.FilterState = copyOf(s.exchange.Request), nil, nil
+	seen.RequestHeaders = copyOf(s.exchange.Request)
+	seen.Metadata = nil
+	seen.FilterState = nil
 	if s.exchange.Response != nil {
 		seen.ResponseHeaders = copyOf(s.exchange.Response)
 	}
@@ -357,7 +363,8 @@ func (s *streamContext) snapshotTelemetry() {
 // It returns a 503 if the plugin has closed the stream without a reply, and nil
 // if the request continues.
 func (s *streamContext) takeLocalReply() (r *filter.Reply) {
-	if r, s.pendingLocalReply = s.pendingLocalReply, nil; r == nil && s.closeRequested {
+	r, s.pendingLocalReply = s.pendingLocalReply, nil
+	if r == nil && s.closeRequested {
 		r = newLocalReply(s.filter.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
 	}
 	return r
@@ -435,9 +442,11 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 		return nil
 	}
 	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPCStatus: telemetry.GRPC(14),
-		Cause:  failures.FilterFailed,
-		Reason: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
+		Status:     http.StatusServiceUnavailable,
+		Details:    "wasm_fail_stream",
+		GRPCStatus: telemetry.GRPC(14),
+		Cause:      failures.FilterFailed,
+		Reason:     "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
 	}
 }
 
@@ -445,8 +454,12 @@ func (s *streamContext) failureReply(err error) *filter.Reply {
 // upstream response. grpc is used as the gRPC status if it is a valid code.
 func newLocalReply(p *configuredPlugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
-		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers,
-		Cause: failures.ConfiguredAnswer, Reason: "Wasm plugin " + p.name + " sent the response",
+		Status:  status,
+		Body:    body,
+		Details: strings.Join(strings.Fields(details), "_"),
+		Headers: headers,
+		Cause:   failures.ConfiguredAnswer,
+		Reason:  "Wasm plugin " + p.name + " sent the response",
 	}
 	if r.Details == "" {
 		r.Details = "wasm_local_response"

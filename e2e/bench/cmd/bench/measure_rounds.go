@@ -108,7 +108,8 @@ func newRunner(o commandFlags, report *bench.Report) (*runner, error) {
 	lab.LongDuration = time.Duration(o.longSeconds * float64(time.Second))
 	lab.LongWarmup = time.Duration(o.longWarmupSeconds * float64(time.Second))
 	report.LongSeconds, report.LongWarmupSeconds = o.longSeconds, o.longWarmupSeconds
-	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
+	lab.ProfileDir = o.profileDir
+	if lab.ProfileDir != "" {
 		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil {
 			return nil, err
 		}
@@ -122,7 +123,9 @@ func newRunner(o commandFlags, report *bench.Report) (*runner, error) {
 		return nil, fmt.Errorf("-load-cpus: %w", err)
 	}
 	lab.ProxyCPUs = machine.ProxyCPUs
-	report.Machine, report.MeasureSeconds, report.WarmupSeconds = machine, o.measureSeconds, o.warmupSeconds
+	report.Machine = machine
+	report.MeasureSeconds = o.measureSeconds
+	report.WarmupSeconds = o.warmupSeconds
 	if o.scenarioSet == bench.ScenarioSetFull {
 		report.Command = "make bench-full"
 	} else if report.Command == "" {

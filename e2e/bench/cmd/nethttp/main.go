@@ -64,8 +64,10 @@ func run(o commandFlags) error {
 			return
 		}
 		s := &http.Server{
-			Handler: enforcePolicy(o, newReverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0,
-			Protocols: httpProtocols(o, true),
+			Handler:           enforcePolicy(o, newReverseProxy(o, dial)),
+			ConnContext:       withPrincipal,
+			ReadHeaderTimeout: 0,
+			Protocols:         httpProtocols(o, true),
 		}
 		log.Fatal(s.Serve(inner))
 	}()
@@ -100,8 +102,11 @@ func loadTLS(dir string) (*tls.Config, error) {
 		return nil, errors.New("root-cert.pem contains no certificate")
 	}
 	return &tls.Config{
-		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13, NextProtos: []string{"h2"},
-		ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: pool,
+		Certificates:       []tls.Certificate{cert},
+		MinVersion:         tls.VersionTLS13,
+		NextProtos:         []string{"h2"},
+		ClientAuth:         tls.RequireAndVerifyClientCert,
+		ClientCAs:          pool,
 		InsecureSkipVerify: true, // skips only the host name check
 		VerifyConnection: func(s tls.ConnectionState) error {
 			_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
@@ -149,8 +154,10 @@ func newReverseProxy(o commandFlags, dial dialFunc) http.Handler {
 		},
 		FlushInterval: -1,
 		Transport: &http.Transport{
-			MaxIdleConnsPerHost: 10_000, DisableCompression: true, Protocols: httpProtocols(o, false),
-			DialContext: func(context.Context, string, string) (net.Conn, error) { return dial() },
+			MaxIdleConnsPerHost: 10_000,
+			DisableCompression:  true,
+			Protocols:           httpProtocols(o, false),
+			DialContext:         func(context.Context, string, string) (net.Conn, error) { return dial() },
 		},
 	}
 }

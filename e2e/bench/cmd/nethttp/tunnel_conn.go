@@ -20,7 +20,9 @@ func (l *tunnelListener) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.WriteHeader(http.StatusOK)
 	c := &downstreamConn{
-		responseWriter: w, flush: w.(http.Flusher).Flush, receivedChunks: make(chan []byte),
+		responseWriter:        w,
+		flush:                 w.(http.Flusher).Flush,
+		receivedChunks:        make(chan []byte),
 		readDeadlineExpiredCh: make(chan struct{}),
 		closed:                make(chan struct{}),
 	}

@@ -179,8 +179,14 @@ func (t *Thread) enterCall(slot, args int, results returnTarget) {
 	}
 	t.frames = t.frames[:len(t.frames)+1]
 	f := &t.frames[len(t.frames)-1]
-	f.fn, f.functionStackSlot, f.registerBase, f.pc, f.varargCount = fn, int32(slot), int32(base), 0, int32(varargs)
-	f.concatSlot, f.resultTarget, f.pcallProtection = 0, results, notProtectedByPcall
+	f.fn = fn
+	f.functionStackSlot = int32(slot)
+	f.registerBase = int32(base)
+	f.pc = 0
+	f.varargCount = int32(varargs)
+	f.concatSlot = 0
+	f.resultTarget = results
+	f.pcallProtection = notProtectedByPcall
 	if p != nil {
 		return
 	}
@@ -252,7 +258,9 @@ func (t *Thread) returnFromCall(first, n int) {
 // continues after that pcall. Any other error is returned, and the call stack
 // is not unwound.
 func (t *Thread) runFrames(minFrames int, start func()) *Error {
-	nested, depth, scratch := t.nativeDepth, t.goStackDepth, t.scratchBytes
+	nested := t.nativeDepth
+	depth := t.goStackDepth
+	scratch := t.scratchBytes
 	err := t.runProtected(minFrames, start)
 	for err != nil && err.AbortReason == nil {
 		catcher := len(t.frames) - 1
@@ -262,7 +270,9 @@ func (t *Thread) runFrames(minFrames int, start func()) *Error {
 		if catcher < minFrames {
 			break
 		}
-		t.nativeDepth, t.goStackDepth, t.scratchBytes = nested, depth, scratch
+		t.nativeDepth = nested
+		t.goStackDepth = depth
+		t.scratchBytes = scratch
 		value := err.value
 		err = t.runProtected(minFrames, func() { t.catchError(catcher, value) })
 	}
@@ -297,13 +307,17 @@ func (t *Thread) catchError(i int, value Value) {
 			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
 		}
 		t.stackTop = t.usedStackSlots()
-		nested, depth, scratch := t.nativeDepth, t.goStackDepth, t.scratchBytes
+		nested := t.nativeDepth
+		depth := t.goStackDepth
+		scratch := t.scratchBytes
 		var err *Error
 		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.AbortReason != nil {
 				panic(err)
 			}
-			t.nativeDepth, t.goStackDepth, t.scratchBytes = nested, depth, scratch
+			t.nativeDepth = nested
+			t.goStackDepth = depth
+			t.scratchBytes = scratch
 			value = t.String("error in error handling")
 		}
 	}
@@ -316,7 +330,8 @@ func (t *Thread) catchError(i int, value Value) {
 // incGoStackDepth accounts for one more level of recursion on the Go stack. It
 // aborts the task if the depth exceeds maxGoStackDepth.
 func (t *Thread) incGoStackDepth() {
-	if t.goStackDepth++; t.goStackDepth > maxGoStackDepth {
+	t.goStackDepth++
+	if t.goStackDepth > maxGoStackDepth {
 		AbortScript(ErrNestingLimit)
 	}
 	t.CheckTime()
@@ -365,7 +380,9 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 	}
 	t.nativeDepth--
 	t.decGoStackDepth()
-	t.argBase, t.argCount, t.stackTop = base, args, slot
+	t.argBase = base
+	t.argCount = args
+	t.stackTop = slot
 	return t.stack[slot], nil
 }
 

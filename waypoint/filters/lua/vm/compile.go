@@ -79,12 +79,16 @@ const (
 
 func (c *compiler) compileFunction(node *functionNode) *funcProto {
 	p := &funcProto{
-		chunkName: c.chunkName, definitionLine: node.line, paramCount: len(node.params), variadic: node.variadic,
-		operandNames: []string{""},
+		chunkName:      c.chunkName,
+		definitionLine: node.line,
+		paramCount:     len(node.params),
+		variadic:       node.variadic,
+		operandNames:   []string{""},
 	}
 	c.functionNode, c.proto = node, p
-	c.constantIndexes, c.upvalueIndexes, c.operandNameIndexes = map[Value]int32{}, map[*variable]int32{},
-		map[string]int32{"": 0}
+	c.constantIndexes = map[Value]int32{}
+	c.upvalueIndexes = map[*variable]int32{}
+	c.operandNameIndexes = map[string]int32{"": 0}
 	c.openBlock(false)
 	c.reserveRegisters(len(node.params), node.line)
 	c.assignRegisters(node.params, 0, node.line)
@@ -153,7 +157,8 @@ func (c *compiler) ensureRegisterCount(end, line int) {
 // moved into an upvalue cell, which the closure can share.
 func (c *compiler) assignRegisters(variables []*variable, first, line int) {
 	for i, v := range variables {
-		if v.register = first + i; v.capturedByClosure {
+		v.register = first + i
+		if v.capturedByClosure {
 			c.emit(opNewUpvalueCell, v.register, 0, 0, line)
 		}
 	}

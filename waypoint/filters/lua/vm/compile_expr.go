@@ -141,7 +141,8 @@ func (c *compiler) compileCall(e *expr, op opcode, want int32) {
 // describeExpr returns a description of e for error messages, such as "global
 // 'x'". It returns "" if e has no name.
 func describeExpr(e *expr, in *functionNode) string {
-	switch e = withoutParens(e); {
+	e = withoutParens(e)
+	switch {
 	case e.kind == exprGlobal:
 		return "global '" + e.literalOrName + "'"
 	case e.kind == exprLocal && e.variable.declaringFunction == in:
@@ -155,7 +156,8 @@ func describeExpr(e *expr, in *functionNode) string {
 }
 
 func (c *compiler) incExprDepth(e *expr) {
-	if c.exprDepth++; c.exprDepth > maxExprDepth {
+	c.exprDepth++
+	if c.exprDepth > maxExprDepth {
 		c.errorAt(e.line, "function or expression too complex")
 	}
 }
@@ -171,7 +173,8 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister
 	c.ensureRegisterCount(first+1, e.line)
-	switch e = withoutParens(e); e.kind {
+	e = withoutParens(e)
+	switch e.kind {
 	case exprConstant, exprString:
 		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
 	case exprLocal:
@@ -243,7 +246,8 @@ func (c *compiler) compileConcat(e *expr) {
 	first, line := c.firstFreeRegister, e.line
 	var parts []*expr
 	for ; e.kind == exprBinary && e.operator == ".."; e = withoutParens(e.right) {
-		if parts = append(parts, e.left); withoutParens(e.right).operator != ".." {
+		parts = append(parts, e.left)
+		if withoutParens(e.right).operator != ".." {
 			parts = append(parts, e.right)
 		}
 	}
@@ -292,7 +296,8 @@ func conditionalJumpOp(truthy bool) opcode {
 func (c *compiler) emitConditionalJump(e *expr, want bool, jumps []int) []int {
 	c.incExprDepth(e)
 	first := c.firstFreeRegister
-	switch e = withoutParens(e); e.operator {
+	e = withoutParens(e)
+	switch e.operator {
 	case "not":
 		jumps = c.emitConditionalJump(e.left, !want, jumps)
 	case "and", "or":

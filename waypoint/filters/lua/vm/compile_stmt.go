@@ -191,7 +191,8 @@ func (c *compiler) compileAssignment(s *stmt) {
 	}
 	targets := make([]assignmentLeftSide, len(s.assignTargets))
 	for i, e := range s.assignTargets {
-		if targets[i] = c.evalAssignTarget(e); e.kind == exprIndex {
+		targets[i] = c.evalAssignTarget(e)
+		if e.kind == exprIndex {
 			targets[i].table, targets[i].key = preserve(e.left, targets[i].table), preserve(e.right, targets[i].key)
 		}
 	}

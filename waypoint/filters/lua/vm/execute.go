@@ -15,8 +15,12 @@ func (t *Thread) execute(minFrames int) {
 // stack. It handles only the fast path of each operator; the slow paths are in
 // operators.go.
 func (t *Thread) executeFrame(f *frame) {
-	s, fn, base := t.State, f.fn, int(f.registerBase)
-	code, constants, r := fn.proto.code, fn.proto.constants, t.stack[base:]
+	s := t.State
+	fn := f.fn
+	base := int(f.registerBase)
+	code := fn.proto.code
+	constants := fn.proto.constants
+	r := t.stack[base:]
 	rk := func(x int32) Value {
 		if x >= 0 {
 			return r[x]
@@ -153,12 +157,15 @@ func (t *Thread) executeFrame(f *frame) {
 			return
 		case opForPrepare:
 			t.checkForLoopValues(r[a : a+3])
-			if r[a+3] = r[a]; !shouldContinueForLoop(r[a].float(), r[a+1].float(), r[a+2]) {
+			r[a+3] = r[a]
+			if !shouldContinueForLoop(r[a].float(), r[a+1].float(), r[a+2]) {
 				f.pc = in.c
 			}
 		case opForLoop:
 			if i := r[a].float() + r[a+2].float(); shouldContinueForLoop(i, r[a+1].float(), r[a+2]) {
-				r[a], r[a+3], f.pc = NumberValue(i), NumberValue(i), in.c
+				r[a] = NumberValue(i)
+				r[a+3] = NumberValue(i)
+				f.pc = in.c
 			}
 		case opGenericForCall:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]

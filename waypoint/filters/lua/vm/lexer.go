@@ -126,7 +126,8 @@ func (l *lexer) readName() {
 	for isIdentifierByte(l.peek(0)) {
 		l.pos++
 	}
-	switch l.tokenText = l.source[l.tokenStart:l.pos]; l.tokenText {
+	l.tokenText = l.source[l.tokenStart:l.pos]
+	switch l.tokenText {
 	case "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
 		"not", "or", "repeat", "return", "then", "true", "until", "while":
 		l.token = token(l.tokenText)

@@ -8,13 +8,24 @@ import (
 
 func (s *State) openBaseLibrary() {
 	s.registerLibrary(s.globals, NativeFuncsByName{
-		"assert": builtinAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": luaBuiltinSelect,
-		"unpack":   unpack,
-		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
-		"load": baseLoad, "loadstring": baseLoad, "getfenv": baseGetfenv, "setfenv": baseSetfenv,
-		"collectgarbage": collectGarbage, "newproxy": baseNewproxy, "print": printValues,
-		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
-		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckArgPresent(1))) },
+		"assert":         builtinAssert,
+		"error":          baseError,
+		"pcall":          pcall,
+		"xpcall":         xpcall,
+		"select":         luaBuiltinSelect,
+		"unpack":         unpack,
+		"tonumber":       baseToNumber,
+		"getmetatable":   getMetatable,
+		"setmetatable":   setMetatable,
+		"load":           baseLoad,
+		"loadstring":     baseLoad,
+		"getfenv":        baseGetfenv,
+		"setfenv":        baseSetfenv,
+		"collectgarbage": collectGarbage,
+		"newproxy":       baseNewproxy,
+		"print":          printValues,
+		"gcinfo":         func(t *Thread) int { return t.Return(Int(t.usedBytes >> 10)) },
+		"tostring":       func(t *Thread) int { return t.Return(t.toString(t.CheckArgPresent(1))) },
 		"rawequal": func(t *Thread) int {
 			return t.Return(Bool(rawEqual(t.CheckArgPresent(1), t.CheckArgPresent(2))))
 		},
@@ -133,7 +144,8 @@ func (t *Thread) protectedCall(how errorCatchMode, slot int) int {
 	t.incGoStackDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).pcallProtection = how
 	t.enterCall(slot, t.stackTop-slot-1, returnTarget{
-		firstStackSlot: int32(slot), wantResults: multiResults,
+		firstStackSlot:    int32(slot),
+		wantResults:       multiResults,
 		actionAfterReturn: afterReturnFinishPcall,
 	})
 	t.decGoStackDepth()
@@ -279,7 +291,10 @@ func baseLoad(t *Thread) int {
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a separate call turns a syntax error into a result.
-	frames, top, nested, depth := len(t.frames), t.stackTop, t.nativeDepth, t.goStackDepth
+	frames := len(t.frames)
+	top := t.stackTop
+	nested := t.nativeDepth
+	depth := t.goStackDepth
 	fn, err := t.tryCall(t.NewFunction(func(t *Thread) int {
 		if !isText {
 			source = readSourceFromLuaCallback(t, reader)
@@ -290,7 +305,10 @@ func baseLoad(t *Thread) int {
 	case err != nil && err.AbortReason != nil:
 		panic(err)
 	case err != nil:
-		t.frames, t.stackTop, t.nativeDepth, t.goStackDepth = t.frames[:frames], top, nested, depth
+		t.frames = t.frames[:frames]
+		t.stackTop = top
+		t.nativeDepth = nested
+		t.goStackDepth = depth
 		return t.Return(Value{}, err.value)
 	case env != nil:
 		fn.function().env = env

@@ -29,7 +29,8 @@ func parseFormatSpec(text string) (s formatSpec, length int) {
 		}
 		return n
 	}
-	if s.width = number(); strings.HasPrefix(text[length:], ".") {
+	s.width = number()
+	if strings.HasPrefix(text[length:], ".") {
 		length++
 		s.precision = number()
 	}
@@ -44,12 +45,14 @@ func stringFormat(t *Thread) int {
 	out, arg := stringBuilder{thread: t}, 1
 	for rest := t.CheckString(1); ; {
 		plain, after, found := strings.Cut(rest, "%")
-		if out.write(plain); !found {
+		out.write(plain)
+		if !found {
 			return t.Return(out.finish())
 		}
 		s, length := parseFormatSpec(after)
 		t.CheckTime()
-		switch rest = after[length:]; {
+		rest = after[length:]
+		switch {
 		case s.verb == '%' && length == 1:
 			out.write("%")
 		case strings.IndexByte("diuoxXeEfFgGaAcsq", s.verb) < 0:
@@ -132,7 +135,8 @@ func (s formatSpec) writeInteger(out *stringBuilder, n float64) {
 	case 'o':
 		base = 8
 	case 'x', 'X':
-		if base = 16; s.hasFlag("#") && bits != 0 {
+		base = 16
+		if s.hasFlag("#") && bits != 0 {
 			prefix = "0" + string(s.verb)
 		}
 	}
@@ -152,7 +156,8 @@ func (s formatSpec) writeInteger(out *stringBuilder, n float64) {
 func (s formatSpec) writeFloat(out *stringBuilder, n float64) {
 	prefix, finite := s.signPrefix(math.Signbit(n)), !math.IsInf(n, 0) && !math.IsNaN(n)
 	var text string
-	switch n = math.Abs(n); {
+	n = math.Abs(n)
+	switch {
 	case math.IsNaN(n):
 		prefix, text = "", "nan"
 		if s.hasFlag(" ") {

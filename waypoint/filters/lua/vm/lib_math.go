@@ -54,7 +54,9 @@ func (s *State) newMathLibrary() *Table {
 		library[name] = func(t *Thread) int { return t.Return(NumberValue(f(t.CheckNumber(1)))) }
 	}
 	for name, f := range map[string]func(x, y float64) float64{
-		"pow": math.Pow, "fmod": math.Mod, "atan2": math.Atan2,
+		"pow":   math.Pow,
+		"fmod":  math.Mod,
+		"atan2": math.Atan2,
 		"ldexp": func(x, y float64) float64 { return math.Ldexp(x, toInt(y)) },
 	} {
 		library[name] = func(t *Thread) int {
@@ -133,7 +135,9 @@ func bitLibrary() NativeFuncsByName {
 		"rol":     shift(bits.RotateLeft32),
 		"ror":     shift(func(x uint32, n int) uint32 { return bits.RotateLeft32(x, -n) }),
 		"tohex": func(t *Thread) int {
-			x, format, digits := checkUint32Arg(t, 1), "%0*x", t.OptInt(2, 8)
+			x := checkUint32Arg(t, 1)
+			format := "%0*x"
+			digits := t.OptInt(2, 8)
 			if digits < 0 {
 				format, digits = "%0*X", -digits
 			}

@@ -13,7 +13,8 @@ import (
 func osLibrary() NativeFuncsByName {
 	created := time.Now()
 	return NativeFuncsByName{
-		"date": osDate, "time": osTime,
+		"date": osDate,
+		"time": osTime,
 		// Scripts use the clock to measure intervals, so elapsed time is
 		// sufficient.
 		"clock": func(t *Thread) int { return t.Return(NumberValue(time.Since(created).Seconds())) },
@@ -55,8 +56,12 @@ func osTime(t *Thread) int {
 		}
 		return fallback
 	}
-	second, minute, hour := field("sec", 0), field("min", 0), field("hour", 12)
-	day, month, year := field("day", -1), field("month", -1), field("year", -1)
+	second := field("sec", 0)
+	minute := field("min", 0)
+	hour := field("hour", 12)
+	day := field("day", -1)
+	month := field("month", -1)
+	year := field("year", -1)
 	when := time.Date(year, time.Month(month), day, hour, minute, second, 0, time.Local)
 	return t.Return(NumberValue(float64(when.Unix())))
 }

@@ -24,12 +24,19 @@ func stringLibrary() NativeFuncsByName {
 		})
 	}
 	return NativeFuncsByName{
-		"sub": stringSub, "byte": stringByte, "char": stringChar, "rep": stringRep, "format": stringFormat,
-		"gmatch": stringGmatch, "gsub": stringGsub,
-		"lower": each(toLowerASCII), "upper": each(toUpperASCII), "reverse": transform(slices.Reverse[[]byte]),
-		"len":   func(t *Thread) int { return t.Return(Int(len(t.CheckString(1)))) },
-		"find":  func(t *Thread) int { return stringFind(t, true) },
-		"match": func(t *Thread) int { return stringFind(t, false) },
+		"sub":     stringSub,
+		"byte":    stringByte,
+		"char":    stringChar,
+		"rep":     stringRep,
+		"format":  stringFormat,
+		"gmatch":  stringGmatch,
+		"gsub":    stringGsub,
+		"lower":   each(toLowerASCII),
+		"upper":   each(toUpperASCII),
+		"reverse": transform(slices.Reverse[[]byte]),
+		"len":     func(t *Thread) int { return t.Return(Int(len(t.CheckString(1)))) },
+		"find":    func(t *Thread) int { return stringFind(t, true) },
+		"match":   func(t *Thread) int { return stringFind(t, false) },
 	}
 }
 
@@ -42,7 +49,8 @@ func substring(text string, first, last int) string {
 	if last < 0 {
 		last += len(text) + 1
 	}
-	if first, last = max(first, 1), min(last, len(text)); first > last {
+	first, last = max(first, 1), min(last, len(text))
+	if first > last {
 		return ""
 	}
 	return text[first-1 : last]
@@ -77,7 +85,9 @@ func stringChar(t *Thread) int {
 }
 
 func stringRep(t *Thread) int {
-	text, n, separator := t.CheckString(1), t.CheckInt(2), t.OptString(3, "")
+	text := t.CheckString(1)
+	n := t.CheckInt(2)
+	separator := t.OptString(3, "")
 	if n <= 0 {
 		return t.Return(t.String(""))
 	}
@@ -93,7 +103,9 @@ func stringRep(t *Thread) int {
 // stringFind implements string.find if positions is true, and string.match
 // otherwise.
 func stringFind(t *Thread, positions bool) int {
-	text, pattern, from := t.CheckString(1), t.CheckString(2), t.OptInt(3, 1)
+	text := t.CheckString(1)
+	pattern := t.CheckString(2)
+	from := t.OptInt(3, 1)
 	if from < 0 {
 		from += len(text) + 1
 	}
@@ -120,7 +132,9 @@ func stringFind(t *Thread, positions bool) int {
 }
 
 func stringGmatch(t *Thread) int {
-	text, pattern, next := t.CheckString(1), t.CheckString(2), 0
+	text := t.CheckString(1)
+	pattern := t.CheckString(2)
+	next := 0
 	return t.Return(t.NewFunction(func(t *Thread) int {
 		p := patternMatcher{thread: t, text: text, pattern: pattern}
 		from, end := p.search(next, false)

@@ -4,7 +4,11 @@ package vm
 // metamethods.
 func tableLibrary() NativeFuncsByName {
 	return NativeFuncsByName{
-		"insert": tableInsert, "remove": tableRemove, "concat": tableConcat, "sort": tableSort, "move": tableMove,
+		"insert": tableInsert,
+		"remove": tableRemove,
+		"concat": tableConcat,
+		"sort":   tableSort,
+		"move":   tableMove,
 		"unpack": unpack,
 		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
 		"pack": func(t *Thread) int {
@@ -50,7 +54,10 @@ func tableNew(t *Thread) int {
 
 func tableClear(t *Thread) int {
 	table := t.CheckTable(1)
-	table.array, table.hashEntries, table.hashIndex, table.numericKeyCount = nil, nil, nil, 0
+	table.array = nil
+	table.hashEntries = nil
+	table.hashIndex = nil
+	table.numericKeyCount = 0
 	return 0
 }
 
@@ -101,7 +108,8 @@ func tableConcat(t *Thread) int {
 		if !ok {
 			t.Errorf("invalid value (%s) at index %d in table for 'concat'", v.Kind(), i)
 		}
-		if b.write(text); i < last {
+		b.write(text)
+		if i < last {
 			b.write(separator)
 		}
 	}
@@ -109,7 +117,10 @@ func tableConcat(t *Thread) int {
 }
 
 func tableMove(t *Thread) int {
-	from, first, last, at := t.CheckTable(1), t.CheckInt(2), t.CheckInt(3), t.CheckInt(4)
+	from := t.CheckTable(1)
+	first := t.CheckInt(2)
+	last := t.CheckInt(3)
+	at := t.CheckInt(4)
 	to := from
 	if !t.Arg(5).IsNil() {
 		to = t.CheckTable(5)

@@ -60,7 +60,8 @@ type memoryUsageTracker struct {
 // little memory.
 func (s *State) chargeAllocation(n int) {
 	s.totalAllocatedBytes += n
-	if s.usedBytes += n; s.usedBytes > s.reservedBytes+maxBytesBeyondReservation && s.runningThread != nil {
+	s.usedBytes += n
+	if s.usedBytes > s.reservedBytes+maxBytesBeyondReservation && s.runningThread != nil {
 		s.measureAndReserve(n)
 	}
 }
@@ -108,7 +109,8 @@ func (s *State) GlobalsExceedBytes(limit int) bool {
 func (s *State) measureReachable() {
 	s.gcMarkEpoch++
 	w := heapWalker{
-		markEpoch: s.gcMarkEpoch, reachableBytes: int(unsafe.Sizeof(*s)),
+		markEpoch:         s.gcMarkEpoch,
+		reachableBytes:    int(unsafe.Sizeof(*s)),
 		modeMetafieldName: s.metamethodNames[eventMode],
 		grayObjects:       s.walkStack,
 	}
@@ -133,7 +135,9 @@ func (s *State) measureReachable() {
 	} else {
 		s.walkStack = nil
 	}
-	s.reachableBytes, s.usedBytes, s.closedThreadBytes = w.reachableBytes, w.reachableBytes, 0
+	s.reachableBytes = w.reachableBytes
+	s.usedBytes = w.reachableBytes
+	s.closedThreadBytes = 0
 }
 
 // A heapWalker marks the reachable Lua objects and adds up their sizes.

@@ -116,7 +116,8 @@ func (t *Thread) ArgError(i int, problem string) {
 		name = "'?'"
 	}
 	if kind == "method" {
-		if i--; i == 0 {
+		i--
+		if i == 0 {
 			t.Errorf("calling %s on bad self", name)
 		}
 	}

@@ -104,7 +104,8 @@ func (t *Thread) lookup(object, key Value) (v, handler Value) {
 			}
 		}
 		t.CheckTime()
-		switch handler = t.metamethod(object, eventIndex); {
+		handler = t.metamethod(object, eventIndex)
+		switch {
 		case handler.function() != nil:
 			return object, handler
 		case !handler.IsNil():

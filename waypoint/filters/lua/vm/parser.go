@@ -86,7 +86,8 @@ func (p *parser) lookahead() token {
 }
 
 func (p *parser) incNestingDepth() {
-	if p.nestingDepth++; p.nestingDepth > maxSyntaxDepth {
+	p.nestingDepth++
+	if p.nestingDepth > maxSyntaxDepth {
 		p.raiseSyntaxError("chunk has too many syntax levels")
 	}
 }
@@ -107,7 +108,8 @@ func (p *parser) parseVariables() []*variable {
 }
 
 func (p *parser) declareLocals(list ...*variable) {
-	if p.visibleVariables = append(p.visibleVariables, list...); len(p.visibleVariables)-p.firstLocalIndex > maxLocals {
+	p.visibleVariables = append(p.visibleVariables, list...)
+	if len(p.visibleVariables)-p.firstLocalIndex > maxLocals {
 		p.errorAt(p.line, "function at line %d has more than %d local variables", p.fn.line, maxLocals)
 	}
 }
@@ -150,7 +152,8 @@ func (p *parser) parseStatements() []*stmt {
 		p.chargeNode()
 		s := &stmt{line: p.line}
 		p.parseStatement(s)
-		if list = append(list, s); s.kind == stmtReturn {
+		list = append(list, s)
+		if s.kind == stmtReturn {
 			p.accept(";")
 			break
 		}
@@ -202,7 +205,8 @@ func (p *parser) parseStatement(s *stmt) {
 	case p.accept("local"):
 		p.parseLocalStatement(s)
 	case p.accept("return"):
-		if s.kind = stmtReturn; !p.atBlockEnd() && p.token != ";" {
+		s.kind = stmtReturn
+		if !p.atBlockEnd() && p.token != ";" {
 			s.values = p.parseExprList()
 		}
 	case p.accept("break"):
@@ -225,11 +229,13 @@ func (p *parser) parseLoopBody(s *stmt, opening token) {
 }
 
 func (p *parser) parseForHeader(s *stmt) {
-	switch s.variables = p.parseVariables(); {
+	s.variables = p.parseVariables()
+	switch {
 	case len(s.variables) == 1 && p.accept("="):
 		s.kind, s.values = stmtNumericFor, []*expr{p.parseExpr()}
 		p.expect(",")
-		if s.values = append(s.values, p.parseExpr()); p.accept(",") {
+		s.values = append(s.values, p.parseExpr())
+		if p.accept(",") {
 			s.values = append(s.values, p.parseExpr())
 		} else {
 			s.values = append(s.values, p.newExpr(expr{constantValue: Int(1)}))
@@ -250,7 +256,9 @@ func (p *parser) parseFunctionStatement(s *stmt) {
 	if method {
 		target = p.parseField(target)
 	}
-	s.kind, s.assignTargets, s.values = stmtAssign, []*expr{target}, []*expr{p.parseFunctionBody(s.line, method)}
+	s.kind = stmtAssign
+	s.assignTargets = []*expr{target}
+	s.values = []*expr{p.parseFunctionBody(s.line, method)}
 }
 
 func (p *parser) parseLocalStatement(s *stmt) {
@@ -260,7 +268,8 @@ func (p *parser) parseLocalStatement(s *stmt) {
 		s.values = []*expr{p.parseFunctionBody(s.line, false)}
 		return
 	}
-	if s.kind, s.variables = stmtLocal, p.parseVariables(); p.accept("=") {
+	s.kind, s.variables = stmtLocal, p.parseVariables()
+	if p.accept("=") {
 		s.values = p.parseExprList()
 	}
 	p.declareLocals(s.variables...)
@@ -276,7 +285,8 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 		if e.kind != exprLocal && e.kind != exprGlobal && e.kind != exprIndex {
 			p.raiseSyntaxError("syntax error")
 		}
-		if s.assignTargets = append(s.assignTargets, e); len(s.assignTargets) > maxSyntaxDepth {
+		s.assignTargets = append(s.assignTargets, e)
+		if len(s.assignTargets) > maxSyntaxDepth {
 			p.raiseSyntaxError("too many variables in an assignment")
 		}
 		if !p.accept(",") {
@@ -290,14 +300,17 @@ func (p *parser) parseCallOrAssignment(s *stmt) {
 
 func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.chargeNode()
-	f, outer, first := &functionNode{line: line}, p.fn, p.firstLocalIndex
+	f := &functionNode{line: line}
+	outer := p.fn
+	first := p.firstLocalIndex
 	p.fn, p.firstLocalIndex = f, len(p.visibleVariables)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
 	p.expect("(")
 	for more := p.token != ")"; more; more = !f.variadic && p.accept(",") {
-		if f.variadic = p.accept("..."); !f.variadic {
+		f.variadic = p.accept("...")
+		if !f.variadic {
 			f.params = append(f.params, p.newVariable(p.parseName()))
 		}
 	}
@@ -305,7 +318,9 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.declareLocals(f.params...)
 	f.body, f.endLine = p.parseStatements(), p.line
 	p.expectClosing("end", "function", line)
-	p.fn, p.visibleVariables, p.firstLocalIndex = outer, p.visibleVariables[:p.firstLocalIndex], first
+	p.fn = outer
+	p.visibleVariables = p.visibleVariables[:p.firstLocalIndex]
+	p.firstLocalIndex = first
 	return p.newExpr(expr{kind: exprFunction, function: f})
 }
 
@@ -382,7 +397,8 @@ func (p *parser) parseOperand() *expr {
 	case tokenString:
 		e.kind, e.literalOrName = exprString, p.tokenText
 	case "...":
-		if e.kind = exprVarargs; !p.fn.variadic {
+		e.kind = exprVarargs
+		if !p.fn.variadic {
 			p.raiseSyntaxError("cannot use '...' outside a vararg function")
 		}
 	case "{":
@@ -449,7 +465,8 @@ func (p *parser) parseCall(callee, method *expr) *expr {
 		if p.line != p.previousTokenLine {
 			p.raiseSyntaxError("ambiguous syntax (function call x new statement)")
 		}
-		if p.next(); p.token != ")" {
+		p.next()
+		if p.token != ")" {
 			e.subexprs = p.parseExprList()
 		}
 		p.expectClosing(")", "(", e.line)
@@ -478,7 +495,8 @@ func (p *parser) parseTable() *expr {
 			key = p.parseNameKey()
 			p.next()
 		}
-		if e.subexprs = append(e.subexprs, key, p.parseExpr()); !p.accept(",") && !p.accept(";") {
+		e.subexprs = append(e.subexprs, key, p.parseExpr())
+		if !p.accept(",") && !p.accept(";") {
 			break
 		}
 	}

@@ -44,7 +44,8 @@ func (p *patternMatcher) matchAt(s int) int {
 // match matches p.pattern[i:] against p.text[s:]. It returns the end of the
 // match, or noMatch.
 func (p *patternMatcher) match(s, i int) int {
-	if p.recursionDepth++; p.recursionDepth > maxMatchDepth {
+	p.recursionDepth++
+	if p.recursionDepth > maxMatchDepth {
 		p.thread.Errorf("pattern too complex")
 	}
 	s = p.matchItems(s, i)
@@ -205,7 +206,8 @@ func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 	for depth, end := 1, s+1; end < len(p.text); end++ {
 		switch p.text[end] {
 		case closes:
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				return end + 1
 			}
 		case opens:
@@ -226,7 +228,8 @@ func (p *patternMatcher) charClassEndIndex(i int) int {
 		}
 		return i + 2
 	case '[':
-		if i++; i < len(p.pattern) && p.pattern[i] == '^' {
+		i++
+		if i < len(p.pattern) && p.pattern[i] == '^' {
 			i++
 		}
 		for first := i; i < len(p.pattern); i++ {

@@ -116,11 +116,14 @@ func (s *State) Close() { s.setReserved(0) }
 // must close the thread with [State.CloseRootThread].
 func (s *State) NewRootThread(host any) *Thread {
 	t := s.reusableRootThread
-	if s.reusableRootThread = nil; t == nil {
+	s.reusableRootThread = nil
+	if t == nil {
 		t = &Thread{State: s}
 		t.rootThread = t
 	}
-	t.hostData, t.status, t.nextRootThread = host, statusSuspended, s.openTopLevelThreads
+	t.hostData = host
+	t.status = statusSuspended
+	t.nextRootThread = s.openTopLevelThreads
 	if s.openTopLevelThreads != nil {
 		s.openTopLevelThreads.previousRootThread = t
 	}
@@ -173,7 +176,9 @@ func (t *Thread) RunWithStateUnlocked(f func()) {
 	s.Unlock()
 	defer func() {
 		s.Lock()
-		s.runningThread, s.remainingTime, s.goStackDepth = t, remaining, depth
+		s.runningThread = t
+		s.remainingTime = remaining
+		s.goStackDepth = depth
 		t.rootThread.allocatedBytes -= s.totalAllocatedBytes
 	}()
 	f()
@@ -191,7 +196,9 @@ func (s *State) CloseRootThread(t *Thread) {
 		s.openTopLevelThreads = t.nextRootThread
 	}
 	s.closedThreadBytes += t.allocatedBytes
-	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.visibleToScript
+	stack := t.stack
+	frames := t.frames[:cap(t.frames)]
+	reusable := !t.visibleToScript
 	*t = Thread{State: s, rootThread: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
 		clear(stack)

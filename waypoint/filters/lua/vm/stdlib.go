@@ -242,7 +242,8 @@ func debugLibrary() NativeFuncsByName {
 			}
 			return 0
 		},
-		"getinfo": debugGetInfo, "traceback": debugTraceback,
+		"getinfo":   debugGetInfo,
+		"traceback": debugTraceback,
 	}
 }
 
@@ -253,13 +254,17 @@ func debugGetInfo(t *Thread) int {
 		if f == nil {
 			return t.Return(Value{})
 		}
-		if fn = f.fn; f.currentPos() != nil {
+		fn = f.fn
+		if f.currentPos() != nil {
 			line = int(f.currentPos().line)
 		}
 	}
-	what, source, defined := "C", "[C]", -1
+	what := "C"
+	source := "[C]"
+	defined := -1
 	if p := fn.proto; p != nil {
-		if what, source, defined = "Lua", p.chunkName, p.definitionLine; defined == 0 {
+		what, source, defined = "Lua", p.chunkName, p.definitionLine
+		if defined == 0 {
 			what = "main"
 		}
 	}
@@ -276,9 +281,13 @@ func debugGetInfo(t *Thread) int {
 
 func debugTraceback(t *Thread) int {
 	const head, tail = 12, 10 // The levels between these are omitted.
-	of, arg, level := t, 1, 1
+	of := t
+	arg := 1
+	level := 1
 	if other := t.Arg(1).thread(); other != nil {
-		of, arg, level = other, 2, 0
+		of = other
+		arg = 2
+		level = 0
 	}
 	b := stringBuilder{thread: t}
 	if message, ok := t.Arg(arg).CoerceToString(); ok {

@@ -294,7 +294,9 @@ func (s *State) growHashPart(t *Table, n int) {
 
 func (t *Table) rehash(capacity int) {
 	old := t.hashEntries
-	t.hashEntries, t.hashIndex, t.numericKeyCount = make([]tableEntry, 0, capacity), nil, 0
+	t.hashEntries = make([]tableEntry, 0, capacity)
+	t.hashIndex = nil
+	t.numericKeyCount = 0
 	if n := hashIndexLen(capacity); n > 0 {
 		t.hashIndex = make([]int32, n)
 	}

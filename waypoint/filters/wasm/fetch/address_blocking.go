@@ -52,8 +52,10 @@ const dialTimeout = 10 * time.Second
 func (f *Fetcher) newTransport(host string) *http.Transport {
 	d := &net.Dialer{Timeout: dialTimeout, Control: f.checkAddress}
 	return &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: 10 * time.Second,
-		ForceAttemptHTTP2: true,
+		Proxy:               http.ProxyFromEnvironment,
+		DialContext:         d.DialContext,
+		TLSHandshakeTimeout: 10 * time.Second,
+		ForceAttemptHTTP2:   true,
 		TLSClientConfig: &tls.Config{
 			InsecureSkipVerify: f.isInsecure(host),
 		}, // only for hosts that the operator has listed

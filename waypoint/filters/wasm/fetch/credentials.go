@@ -49,7 +49,9 @@ func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) 
 		if rank > best {
 			a := s.dockerConfig.AuthConfigs[key]
 			best, auth = rank, authn.FromConfig(authn.AuthConfig{
-				Username: a.Username, Password: a.Password, IdentityToken: a.IdentityToken,
+				Username:      a.Username,
+				Password:      a.Password,
+				IdentityToken: a.IdentityToken,
 				RegistryToken: a.RegistryToken,
 			})
 		}

@@ -15,8 +15,8 @@ func (m *moduleInfo) rewriteCode(r *binaryReader) ([]byte, error) {
 	if r.err == nil && uint64(n) != uint64(len(m.typeIndexByFunc)) {
 		return nil, errors.New("function count does not match the number of function bodies")
 	}
-	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.cpuGlobal())),
-		binary.AppendUvarint(nil, uint64(m.cpuGlobal())+1)
+	fuel := binary.AppendUvarint(nil, uint64(m.cpuGlobal()))
+	slicesLeft := binary.AppendUvarint(nil, uint64(m.cpuGlobal())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
 	set := slices.Concat([]byte{opGlobalSet}, fuel)
 	check := slices.Concat(

@@ -72,7 +72,8 @@ const libraryBenchmarkPattern = "^(BenchmarkDecide|BenchmarkPrincipalRegex|Bench
 
 func run(ctx context.Context, o *commandFlags) error {
 	r := &authzbench.Report{
-		Machine: bench.DescribeCurrentMachine(), Command: "make bench-authz",
+		Machine:                    bench.DescribeCurrentMachine(),
+		Command:                    "make bench-authz",
 		EnvoyCPUCostsByPolicyCount: map[int][]authzbench.CPUCost{},
 	}
 	r.Machine.EnvoyVersion = envoy.Version
