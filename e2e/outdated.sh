@@ -49,7 +49,7 @@ if command -v mvn >/dev/null; then
 	folder=$(mktemp -d)
 	trap 'rm -rf "$folder"' EXIT
 	mvn -B -q -Dstyle.color=never dependency:copy -Dartifact=io.zipkin:zipkin-server:RELEASE:pom -DoutputDirectory="$folder" -Dmaven.repo.local="$folder/repository" >/dev/null
-	row "Zipkin" "$(pinned e2e/internal/zipkin/download_server_jar.go '^const Version = "(.*)"')" "$(basename "$folder"/zipkin-server-*.pom .pom | sed 's/zipkin-server-//')"
+	row "Zipkin" "$(pinned e2e/internal/zipkin/download.go '^const Version = "(.*)"')" "$(basename "$folder"/zipkin-server-*.pom .pom | sed 's/zipkin-server-//')"
 else
 	echo "Zipkin: skipped because Maven is not installed"
 fi

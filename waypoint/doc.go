@@ -16,7 +16,7 @@
 // # Configuration updates
 //
 // Package push validates the resources that istiod sends and compiles them with
-// package config, using the options in compiler_options.go. The result is a
+// package config, using the options in compiler.go. The result is a
 // [compiled.Config]. The active configuration is stored in an atomic pointer. A
 // tunnel loads the pointer when it opens and whenever the configuration may
 // have changed: for each request (HTTP), or when a new configuration becomes
@@ -25,13 +25,13 @@
 //
 // # Supporting files
 //
-//	peer_workload_resolver.go  peer metadata from istiod's workload discovery
-//	telemetry_outputs.go  metrics, access logs, spans and the failure log
-//	proxy_metrics.go    the proxy's own waypoint_* metrics
+//	peers.go  peer metadata from istiod's workload discovery
+//	telemetry.go  metrics, access logs, spans and the failure log
+//	metrics.go    the proxy's own waypoint_* metrics
 //	readiness.go      the readiness check
 //	drain.go      graceful shutdown, from SIGTERM to exit
-//	admin_accessors.go  accessors for the admin server
-//	compile_dry_run.go     compiling a configuration without serving traffic
+//	accessors.go  accessors for the admin server
+//	dryrun.go     compiling a configuration without serving traffic
 //
 // Package identity manages certificates, and package problems tracks the
 // problems of the waypoint itself. Packages memory and descriptors shed load

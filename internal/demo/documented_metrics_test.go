@@ -69,7 +69,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 // lists every metric defined in the source, including those that are exported
 // only after a failure.
 func TestMetricsReferenceListsEveryMetric(t *testing.T) {
-	source, err := os.ReadFile(repoRoot + "waypoint/proxy_metrics.go")
+	source, err := os.ReadFile(repoRoot + "waypoint/metrics.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,7 @@ func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 // variable appears in the documentation.
 func TestSettingsAreDocumented(t *testing.T) {
 	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
-	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypoint_env_vars.go")
+	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/envvars.go")
 	if err != nil {
 		t.Fatal(err)
 	}

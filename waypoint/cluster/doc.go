@@ -16,23 +16,23 @@
 // client named in a PROXY header. Its [PoolKey] records this, and only requests
 // with an equal SNIAndClientPoolKey may use the connection.
 //
-// Endpoints may be DNS names. dns_resolver.go performs the lookups, dns.go
+// Endpoints may be DNS names. resolver.go performs the lookups, dns.go
 // refreshes configured names, dynamic_dns.go caches names chosen by clients,
 // and dialpolicy.go restricts the addresses that those names may resolve to.
-// google_grpc_clusters.go handles servers that a filter specifies by address.
+// googlegrpc.go handles servers that a filter specifies by address.
 //
 // An ambient pod is reached over three hops: dial ip:15008, TLS, and CONNECT
 // ip:port. The HTTP/2 connections formed by the first two hops are shared by
 // all traffic to that pod, regardless of the service.
 //
 // The package also reacts to the results of requests. [Host.ReportOutcome]
-// feeds outlier detection (outlier_detection.go), and circuit_breakers.go
+// feeds outlier detection (outlier.go), and breakers.go
 // enforces the circuit breakers. [Host.RecordLoadReport] reads the load that an
 // endpoint reports (orca.go) for weighted round robin (lb_wrr.go).
 //
 // Endpoints that stop responding are avoided even without outlier detection.
-// host_liveness_state.go defines the states, liveness_check.go detects such
-// endpoints, recovery_probe.go detects their recovery, and http2_pool.go closes
+// host_liveness.go defines the states, liveness.go detects such
+// endpoints, probe.go detects their recovery, and http2_pool.go closes
 // stalled connections.
 //
 // Locks are acquired in this order: Manager.mu, googleGRPCClusterSet.mu,

@@ -21,24 +21,24 @@
 //
 // The code follows the structure of the configuration:
 //   - compiler.go compiles listeners and then clusters.
-//   - compile_listener.go compiles a socket listener or an internal listener,
-//     with listenerfilter.go, compile_filter_chain_matcher.go and ipmatcher.go.
-//   - filter_chain.go compiles a filter chain and its network filters. HTTP
-//     chains continue in hcm_settings_cache.go, hcm.go and httpfilter.go.
+//   - listener.go compiles a socket listener or an internal listener,
+//     with listenerfilter.go, matcher.go and ipmatcher.go.
+//   - chain.go compiles a filter chain and its network filters. HTTP
+//     chains continue in hcm_cache.go, hcm.go and httpfilter.go.
 //     Package route compiles the routes.
-//   - compile_cluster.go compiles a cluster, with breakers_and_outliers.go,
-//     lbpolicy.go, upstream_http_options.go and transport_socket.go.
-//   - compile_endpoints.go compiles a cluster's endpoints and their hops.
+//   - cluster.go compiles a cluster, with breakers.go,
+//     lbpolicy.go, http_options.go and transport_socket.go.
+//   - endpoints.go compiles a cluster's endpoints and their hops.
 //   - tunnel_forwarder.go compiles a tunnel forwarder, with
-//     internal_listener_tunneling.go and connect_header_substitution.go.
+//     tunnel.go and connect_headers.go.
 //
 // Other files apply to all of these stages:
-//   - compile_cache.go records the inputs of each compiled part, so that the
-//     cost of a push is proportional to the change. previous_version_index.go
+//   - cache.go records the inputs of each compiled part, so that the
+//     cost of a push is proportional to the change. previous.go
 //     finds the previous parts of a listener.
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
-//   - xds_field_usage.go counts the fields that are set, and support_report.go
+//   - fields.go counts the fields that are set, and report.go
 //     builds the [Report].
 //
 // # Guarantees

@@ -2,22 +2,22 @@
 // record. Each step is a function that either ends the request or passes it to
 // the next step:
 //
-//	run                request_lifecycle.go  runs all steps
-//	prepareRequest     request_sanitizing.go   normalizes the path, sanitizes headers, and sets
+//	run                exchange.go  runs all steps
+//	prepareRequest     sanitize.go   normalizes the path, sanitizes headers, and sets
 //	                                the client address, request ID and trace span
-//	runRequestFilters  request_lifecycle.go  runs the chain's filters in the configured order
-//	forward            forward_request.go   selects the route and cluster, and retries
-//	attempt            upstream_attempt.go   picks an endpoint, connects, sends the request
+//	runRequestFilters  exchange.go  runs the chain's filters in the configured order
+//	forward            forward.go   selects the route and cluster, and retries
+//	attempt            attempt.go   picks an endpoint, connects, sends the request
 //	                                and waits for the response headers
-//	forwardResponse    forward_response.go  runs the filters in reverse order, and copies
+//	forwardResponse    response.go  runs the filters in reverse order, and copies
 //	                                the response body and trailers
-//	finish             telemetry_record.go    sends the record to metrics, logs and the span
+//	finish             telemetry.go    sends the record to metrics, logs and the span
 //
-// request_end_reasons.go decides how a request without an upstream response
-// ends and whether it is retried, and local_reply.go sends the local reply.
-// deadlines.go handles timeouts and client disconnects. request_body.go
-// forwards the request body, body_filter_chain.go passes bodies through
-// filters, and filter_callbacks.go implements the operations that filters call.
+// reasons.go decides how a request without an upstream response
+// ends and whether it is retried, and reply.go sends the local reply.
+// deadlines.go handles timeouts and client disconnects. body.go
+// forwards the request body, body_filters.go passes bodies through
+// filters, and callbacks.go implements the operations that filters call.
 //
 // HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
 // This package checks the version mainly for telemetry and to select the

@@ -5,7 +5,7 @@
 //     [Options.ActivateConfig].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
-//   - empty_config_delay.go delays a push that removes every listener or every
+//   - empty.go delays a push that removes every listener or every
 //     cluster.
 //
 // Only the first Config waits until it is complete, because the pod is not

@@ -13,9 +13,9 @@
 //	processor_session.go        the stream to the processor, and timeouts
 //	process_message.go        processing of one message, from headers to trailers
 //	streamed_body.go  streamed bodies
-//	mutations_and_attributes.go       header and body mutations, and attributes
+//	mutations.go       header and body mutations, and attributes
 //	observability_mode.go        observability_mode
-//	http_processor_client.go           processors that are called over HTTP
+//	http.go           processors that are called over HTTP
 //
 // The filter is configured by
 // envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and by

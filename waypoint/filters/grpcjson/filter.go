@@ -12,9 +12,9 @@
 //	transcode_request.go          request conversion
 //	field_binding.go             fields that the path and the query set
 //	json_codec.go             conversion between JSON and messages
-//	json_to_proto.go           large JSON values, converted in parts
-//	json_to_proto_fastpath.go      a fast path for the items of large lists
-//	proto_to_json.go           large messages, converted in parts
+//	decode.go           large JSON values, converted in parts
+//	decode_fast.go      a fast path for the items of large lists
+//	encode.go           large messages, converted in parts
 //	message_splitting.go            iterators over JSON and protobuf fields
 //	request_stream.go   client streaming
 //	transcode_response.go         response conversion

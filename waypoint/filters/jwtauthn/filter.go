@@ -17,7 +17,7 @@
 // cluster (see jwks_fetcher.go).
 //
 // Verified tokens are kept in a size-limited, process-wide cache (see
-// token_and_jwks_cache.go), regardless of jwt_cache_config. The time claims of
+// cache.go), regardless of jwt_cache_config. The time claims of
 // a cached token are checked on every use, and the token is verified again when
 // its provider's keys change.
 //

@@ -86,7 +86,7 @@ var (
 		"a timeout set by an extension", reasonIsTimeout|reasonIsStreamTimeout, 0)
 
 	// endReasonConfigChanged means that a push ended the request. See
-	// inflight_recheck.go.
+	// recheck.go.
 	endReasonConfigChanged = newEndReason(503, "", "configuration_changed", "", failures.DurationLimit,
 		recheck.DrainSettingName, 0, 0)
 
