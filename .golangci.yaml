@@ -119,14 +119,14 @@ linters:
               desc: extensions must not import the proxy's internals
         datapath:
           files:
-            - "${base-path}/waypoint/{h1,h2,exchange,hbone,tcpproxy,cluster,header,message}/**"
+            - "${base-path}/waypoint/{wire,exchange,tcpproxy,cluster}/**"
             - "!$test"
           list-mode: lax
           deny:
             - pkg: golang.org/x/net/http2$
-              desc: the data path uses its own HTTP/2 implementation (waypoint/h2)
+              desc: the data path uses its own HTTP/2 implementation (waypoint/wire/h2)
         messages:
-          files: ["${base-path}/waypoint/{header,message}/**"]
+          files: ["${base-path}/waypoint/wire/{header,message}/**"]
           list-mode: lax
           deny:
             - pkg: net/http
@@ -152,10 +152,10 @@ linters:
       - linters: [staticcheck]
         path: '(_test\.go$|^e2e/)'
         text: 'SA1019: .*golang\.org/x/net/http2\.'
-        # waypoint/h2 is tested against this implementation. net/http cannot send CONNECT on a
+        # waypoint/wire/h2 is tested against this implementation. net/http cannot send CONNECT on a
         # caller's connection.
       - linters: [usestdlibvars]
-        path: '^(authz|waypoint/(h1|h2|hbone)|internal/(cli/authzcmd|demo/node))/'
+        path: '^(authz|waypoint/wire/(h1|h2|hbone)|internal/(cli/authzcmd|demo/node))/'
         text: 'http\.Method'
         # Code that uses message.Head or authz.Request does not import net/http, so it spells out
         # methods.

@@ -114,10 +114,10 @@ PAIRS ?= 1000000
 SEED ?= 1
 
 differential: ## Compare authz with Envoy on a million generated cases; options: SEED, PAIRS
-	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./differential -pairs $(PAIRS) -seed $(SEED)
+	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./policy/differential -pairs $(PAIRS) -seed $(SEED)
 
 meshes: ## Compare the policy tools with istiod on generated meshes; options: SEED, MESHES
-	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy,prometheus -count=1 -v -timeout 4h ./generated
+	cd e2e && SEED=$(SEED) MESHES=$(or $(MESHES),1000) go test -tags $(TAG),envoy,prometheus -count=1 -v -timeout 4h ./policy/generated
 
 PROGRAMS ?= 1000
 
@@ -162,7 +162,7 @@ istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab 
 
 # Envoy's failures are published too, so only a missing report is an error.
 record: ## Refresh the stored results of Envoy and older Istio releases (requires root and pip)
-	cd e2e && go test -count=1 -timeout 1h ./istiod -run TestParity -args -record
+	cd e2e && go test -count=1 -timeout 1h ./policy/istiod -run TestParity -args -record
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -timeout 1h -run TestStoreXDS ./fake
 	rm -f $(REPORTS)/envoy*.yaml $(REPORTS)/istio-envoy.yaml
 	$(SUITE) envoy || test -s reports/envoy.yaml

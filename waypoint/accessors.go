@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"

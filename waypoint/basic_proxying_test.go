@@ -16,8 +16,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"

@@ -5,7 +5,7 @@ import (
 	"maps"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/history"
 )
 
 // TrafficHistory returns the recorder that holds the recent traffic of each

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // TestConnectRouteMatchesClientCertificate verifies that a CONNECT request,

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // defaultDrainGracePeriod is the default of

@@ -1,6 +1,6 @@
 package waypoint
 
-import "github.com/gowaypoint/gowaypoint/waypoint/h2"
+import "github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 
 // BufferBudget returns the object that tracks and limits the memory that the
 // server uses for buffered data. It is exported only for tests.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // An hboneClient imitates the ztunnel of a client pod. It has one HBONE

@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/promfunc"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // proxyMetrics returns the definitions of the proxy's own metrics, which are

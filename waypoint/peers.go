@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/peermetadata"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )

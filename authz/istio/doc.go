@@ -20,7 +20,7 @@
 //
 //   - The output is identical to that of istiod's own builder, byte for byte
 //     once map keys are sorted. [Version] selects the istiod release. The tests
-//     in e2e/istiod compare the output with the builders of 1.24.0, 1.27.0 and
+//     in e2e/policy/istiod compare the output with the builders of 1.24.0, 1.27.0 and
 //     the main branch of November 2026, which became 1.32. For the releases in
 //     between, the first release with each change was determined from Istio's
 //     sources.

@@ -27,7 +27,7 @@ func buildRelease(t *testing.T, release string) string {
 	t.Helper()
 	// go build does not link again if the program is up to date.
 	program := filepath.Join(testutil.Must(os.UserCacheDir()), "gowaypoint", "xdsserver-"+release)
-	build := exec.CommandContext(t.Context(), "../istiod/build.sh", release, "./istiod/xdsserver/cmd", program)
+	build := exec.CommandContext(t.Context(), "../policy/istiod/build.sh", release, "./policy/istiod/xdsserver/cmd", program)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("building Istio %s: %v\n%s", release, err, out)
 	}

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
-	"github.com/gowaypoint/gowaypoint/e2e/istiod/xdsserver"
+	"github.com/gowaypoint/gowaypoint/e2e/policy/istiod/xdsserver"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"

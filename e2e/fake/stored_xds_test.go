@@ -10,10 +10,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
-// releases lists the Istio releases that have a file in e2e/istiod.
+// releases lists the Istio releases that have a file in e2e/policy/istiod.
 var releases = []string{"1.24", "1.27", "1.31"}
 
 // A storedXDS holds serialized resources by type URL and name. Unlike JSON, the

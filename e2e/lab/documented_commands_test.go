@@ -26,7 +26,7 @@ var skippedDocCommands = map[string]string{
 	"make image": "a program takes the image's place; make release opens the " +
 		"image itself",
 	"kind load":                      "the lab has no kind",
-	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/metrics runs Prometheus",
+	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/telemetry/metrics runs Prometheus",
 	"istioctl dashboard":             "it opens a browser, and does not end",
 	"helm install":                   "Helm is not here; the step about the chart has its engine",
 	"helm upgrade":                   "see helm install",

@@ -38,7 +38,7 @@ var packageGroups = map[string][]string{
 		"waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
 		"waypoint/identity"},
 	"path": {
-		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/h1", "waypoint/h2", "waypoint/hbone",
+		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/wire/h1", "waypoint/wire/h2", "waypoint/wire/hbone",
 		"waypoint/tcpproxy",
 	},
 }

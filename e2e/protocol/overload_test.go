@@ -19,9 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // overloadMaxMemoryBytes is the maximum anonymous memory, in bytes, that the

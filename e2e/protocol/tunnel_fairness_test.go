@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // largeTransferCount is the number of concurrent large downloads or uploads in

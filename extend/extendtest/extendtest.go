@@ -27,9 +27,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"

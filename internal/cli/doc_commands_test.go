@@ -30,7 +30,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"waypoint dashboard ", "the same"},
 	{"waypoint canary ", "the same"},
 	{"waypoint delete ", "the same"},
-	{"go mod ", "authz/internal/outside and e2e/extensions"},
+	{"go mod ", "authz/internal/outside and e2e/api/extensions"},
 	{"go run ", "the same"},
 	{"go test -v ./table ", "the same"},
 	{"curl localhost:8080/", "the same"},

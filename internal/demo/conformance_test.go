@@ -176,7 +176,7 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 }
 
 // TestConformanceFindsFaults verifies that the conformance check detects a
-// misconfigured waypoint and passes a correct one. e2e/conformancecmd covers
+// misconfigured waypoint and passes a correct one. e2e/policy/conformancecmd covers
 // more faults and also runs against Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
 	d := startConformanceDemo(t)

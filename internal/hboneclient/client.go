@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"net"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Connect establishes an HBONE connection over raw, a TCP connection to a

@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/promfunc"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/promfunc"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/promfunc"
 )
 
 // Options configures a [Server]. Addresses have the format of net.Listen. An

@@ -12,9 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"

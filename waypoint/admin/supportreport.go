@@ -8,8 +8,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // serveUnsupportedConfigReport serves /census, the report of unsupported

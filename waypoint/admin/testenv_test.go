@@ -40,13 +40,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 	// Registers the filter types, as in the binary.
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
-	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A TopResponse is the response of /top. It holds cumulative totals, and

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/history"
 )
 
 // maxHistoryHosts is the maximum number of Service host names in one request to

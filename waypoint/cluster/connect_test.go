@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestConnectFailureAtEachProtocolLayer makes each layer of an upstream

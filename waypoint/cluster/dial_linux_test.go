@@ -10,7 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // keepaliveOptions returns SO_KEEPALIVE and the time, interval and probe count

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/netguard"
 )
 
 // A DialPolicy restricts the addresses that the proxy dials for DNS names

@@ -10,7 +10,7 @@ import (
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // orcaHostWeight holds the weight derived from a host's ORCA load reports.

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Options holds the dependencies and settings of a [Manager].

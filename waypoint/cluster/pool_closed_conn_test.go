@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A closedConn is a connection that the peer has already closed, as a peer does

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // TestIncrementalCompileMatchesFreshCompile verifies that after any sequence of

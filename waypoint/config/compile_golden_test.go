@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // TestFixtures runs the fixtures in testdata. A fixture starts with a

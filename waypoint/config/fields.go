@@ -17,7 +17,7 @@ import (
 
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // fieldCounts counts xDS fields by how the proxy treats them (see

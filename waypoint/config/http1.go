@@ -2,9 +2,9 @@ package config
 
 import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"

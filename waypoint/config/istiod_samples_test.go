@@ -3,7 +3,7 @@ package config
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 func TestIstiodSamplesAreFullySupported(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
 	// fields.txt lists its configuration.
 	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"

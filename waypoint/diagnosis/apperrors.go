@@ -8,7 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 )
 
 // IsApplicationError reports whether the application responded to r with a

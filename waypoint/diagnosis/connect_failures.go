@@ -7,8 +7,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be

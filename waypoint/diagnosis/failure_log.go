@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A Log counts failures and writes rate-limited log lines about them, such as:

@@ -7,8 +7,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A retriedEvent is the log event for a request that succeeded after a failed

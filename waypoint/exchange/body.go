@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // maxSmallBodyBytes is the size limit for a small request body. If such a

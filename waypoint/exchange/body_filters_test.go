@@ -8,7 +8,7 @@ import (
 	"testing/iotest"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // TestReadBodyStopsAtLimit verifies that ReadBody returns at most limit bytes,

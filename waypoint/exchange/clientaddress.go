@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // detectClientAddress determines the client's IP address with the connection

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // TestResolveClientAddress verifies that the client address of a peer at

@@ -22,12 +22,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/memory"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestScriptedRequestEventOrder verifies the order and timing of events during

@@ -9,7 +9,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // TestReleaseClearsRequestData verifies that a pooled exchange does not leak

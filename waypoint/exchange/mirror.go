@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // mirrorTimeout limits how long a mirrored request may take to connect, and how

@@ -3,7 +3,7 @@ package exchange
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // TestSlowMirrorIsCanceled verifies that a mirrored request is canceled when

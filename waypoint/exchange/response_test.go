@@ -8,8 +8,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestDisconnectAfterFullResponseIsNotFailure verifies that a response counts

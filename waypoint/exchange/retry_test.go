@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // istiodDefaultRetryOn is the retry_on value of istiod's default retry policy,

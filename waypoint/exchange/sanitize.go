@@ -11,10 +11,10 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/waypoint/h1"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // prepareRequest validates, normalizes and sanitizes the request headers before

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 )
 
 // Log implements [filter.AccessLogger]. It adds the telemetry record r to the

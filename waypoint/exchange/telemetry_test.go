@@ -3,7 +3,7 @@ package exchange
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestReceivedHeaderSize verifies the sizes recorded for "GET / HTTP/1.1",

@@ -61,8 +61,8 @@ package filter
 import (
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // HTTPFilter is an HTTP filter instance at one position in a filter chain.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 func TestMemoryReservationStaysWithinBudget(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // fakePolicyDenyingPath denies one path. fakePolicyDenyingUser denies one value

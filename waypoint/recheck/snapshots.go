@@ -8,7 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // Snapshots records how a request's headers, metadata and filter state looked

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 func TestSnapshotCacheSharesOnlyEqualSnapshots(t *testing.T) {

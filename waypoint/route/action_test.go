@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	"github.com/cespare/xxhash/v2"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	"github.com/cespare/xxhash/v2"
 )

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )

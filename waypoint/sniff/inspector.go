@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // ErrTimeout means that the inspection timeout expired before the client sent

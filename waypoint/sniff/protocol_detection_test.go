@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A chunkedConn returns fixed input in reads of at most readSize bytes, and

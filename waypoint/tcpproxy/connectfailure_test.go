@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // refusingDialer fails every dial with "connection refused".

@@ -13,8 +13,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/memory"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // newFixedDecisionPolicy returns a policy that makes the same decision for

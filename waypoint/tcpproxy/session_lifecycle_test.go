@@ -23,11 +23,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestCloseAndResetPropagate verifies that a proxied TCP connection passes

@@ -17,8 +17,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // A pipeConn is one end of an in-memory connection. Unlike a net.Pipe, it

@@ -21,11 +21,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A testMesh simulates a client and pods that are connected by tunnels, in

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // A listeningSocket is one address on which the server listens. It looks up the

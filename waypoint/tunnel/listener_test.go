@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
-	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 )
 
 // An idleListener is a listener that never gets a connection.

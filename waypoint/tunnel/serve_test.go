@@ -13,9 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {

@@ -2,7 +2,7 @@
 // which pods a selector matches, which proxy a pod gets, which waypoint a
 // Service uses, which protocol a port has, and which route a request takes.
 // Every tool that predicts a mesh's behavior uses these functions, and
-// e2e/generated compares the predictions with istiod.
+// e2e/policy/generated compares the predictions with istiod.
 //
 // All functions are safe for concurrent use. The API of this package may change
 // in any release.

@@ -31,9 +31,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // DefaultBodyLength is the length of the default response body, in bytes.

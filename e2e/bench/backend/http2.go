@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/h2lite"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // UnaryMethod is the path of the gRPC service's only method. GRPCMessageSize is

@@ -13,7 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/h2lite"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // These headers control and identify the responses of a server on which

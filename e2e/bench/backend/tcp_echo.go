@@ -4,7 +4,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // EchoMessageLength is the length of a TCP echo message, in bytes. The first

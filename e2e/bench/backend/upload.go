@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 var contentLengthPrefix = []byte("\r\ncontent-length:")

@@ -18,8 +18,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // RequestTimeout is the maximum time that one request may take. It is far

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A tunnelStream is the HTTP/2 stream that carries a tunnel.

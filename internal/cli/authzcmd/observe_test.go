@@ -34,7 +34,7 @@ func expectAuthzOutput(t *testing.T, code int, want string, args ...string) stri
 
 // TestPrometheusCredentialsAndWarnings verifies the handling of CA files,
 // bearer tokens and server warnings. The queries themselves are tested against
-// a real Prometheus in e2e/leastprivilege.
+// a real Prometheus in e2e/policy/leastprivilege.
 func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Authorization") != "Bearer secret" || r.URL.Path != "/prom/api/v1/query_range" {

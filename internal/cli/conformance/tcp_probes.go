@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A denied TCP connection gets no 403 response. The client only sees that its

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 // Check compiles the configuration in d as a gowaypoint binary with the given

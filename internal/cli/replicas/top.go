@@ -9,7 +9,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // MergedTopSnapshot fetches the /top admin endpoint from every replica of the

@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A proxyStatus holds the state that one replica reports on its admin port.

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // IntervalStats holds a waypoint's traffic statistics for the interval between

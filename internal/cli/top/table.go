@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // Table formats s as text: the waypoint's own problems, followed by tables of

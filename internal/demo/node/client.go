@@ -10,9 +10,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/internal/hboneclient"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // A Client is the demo's client node. Like ztunnel, it opens tunnels through

@@ -13,9 +13,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 const hbonePort = 15008

@@ -35,7 +35,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 )
 
 // NewHTTPCompiler returns the filter's compiler. The filter registers its
@@ -70,7 +70,7 @@ type userList struct {
 
 // parseUserList parses a user list in the format that htpasswd -s writes.
 func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
-	list, err := callout.ReadInlineDataSource(source)
+	list, err := xdsvalue.InlineData(source)
 	if err != nil {
 		return nil, fmt.Errorf("users: %w", err)
 	}

@@ -22,7 +22,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // A bodyLimit is the maximum size of a request body, in bytes.

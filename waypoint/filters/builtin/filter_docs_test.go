@@ -10,7 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
 const (

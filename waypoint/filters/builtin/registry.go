@@ -58,8 +58,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/setmetadata"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/stats"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Dependencies holds the parts of the proxy that the built-in filters use.

@@ -21,10 +21,10 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 )
 
 // Name is the name of the extension in a WasmPlugin's URL.

@@ -17,10 +17,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 )
 
 func compile(r *RateLimiterStore, config string) (filter.HTTPFilter, error) {

@@ -3,8 +3,8 @@ package callout
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestHeaderViewSet verifies which headers can be set on a request, a response

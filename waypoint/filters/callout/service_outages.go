@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // An OutageTracker records which of the external services that filters call are

@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 
 	decompressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/decompressor/v3"
 )

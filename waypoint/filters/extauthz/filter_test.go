@@ -21,11 +21,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
 
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // BenchmarkExtensions measures an extension that reads one request header and

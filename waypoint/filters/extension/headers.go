@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // syncHeaders copies a middleware's header changes from the net/http headers h

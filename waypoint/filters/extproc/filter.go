@@ -46,12 +46,12 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // sendOverHTTP sends q to a processor that is configured with http_service, and

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"

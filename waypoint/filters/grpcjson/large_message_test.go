@@ -18,7 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )

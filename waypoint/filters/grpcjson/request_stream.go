@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // A streamingRequestTranscoder is a body filter that converts the body of a

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestPooledCallStateIsReset verifies that a recycled callState starts from

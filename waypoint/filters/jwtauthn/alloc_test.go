@@ -7,7 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestCachedTokensDoNotAllocate verifies that the filter does not allocate for

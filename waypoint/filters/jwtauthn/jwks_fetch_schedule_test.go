@@ -24,7 +24,7 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
-	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
 // A jwksFetchSimulation is a test environment with an in-memory JWKS endpoint,

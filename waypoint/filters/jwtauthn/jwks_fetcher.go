@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )

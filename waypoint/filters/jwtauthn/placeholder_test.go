@@ -8,7 +8,7 @@ import (
 
 // TestOldIstiodPlaceholderKeyIsRecognized verifies the detection of the
 // placeholder key of older istiod releases, which contains the JWKS URL. The
-// suite in e2e/diagnostics tests against a real istiod.
+// suite in e2e/telemetry/diagnostics tests against a real istiod.
 func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	for modulus, want := range map[string]string{
 		istiodPlaceholderModulusPrefix +

@@ -11,8 +11,9 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -73,7 +74,7 @@ func newProvider(c *jwtv3.JwtProvider, m *sharedJWTCaches) (p *provider, notes [
 		}
 		p.jwksFetcher = m.fetcherFor(s)
 	case *jwtv3.JwtProvider_LocalJwks:
-		text, err := callout.ReadInlineDataSource(keys.LocalJwks)
+		text, err := xdsvalue.InlineData(keys.LocalJwks)
 		if err != nil {
 			return nil, nil, fmt.Errorf("local_jwks: %w", err)
 		}

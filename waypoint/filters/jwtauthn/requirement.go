@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 

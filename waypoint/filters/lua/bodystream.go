@@ -4,7 +4,7 @@ import (
 	"sync"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // A bodyStream passes a streaming body to a Lua script that has called

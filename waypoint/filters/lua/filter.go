@@ -36,9 +36,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
@@ -106,7 +105,7 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 	if d == nil {
 		return nil, nil
 	}
-	text, err := callout.ReadInlineDataSource(d)
+	text, err := xdsvalue.InlineData(d)
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // A headerView is a script's view of headers or trailers.

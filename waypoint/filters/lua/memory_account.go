@@ -3,7 +3,7 @@ package lua
 import (
 	"sync/atomic"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // A memoryBudget reserves the memory of one script from the proxy's budget. It

@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A DenialLogger explains authorization decisions and writes denials to the

@@ -43,7 +43,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"

@@ -5,7 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
 // These are the header map types of the Proxy-Wasm ABI.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // lockSoleInstance locks and returns the only instance of a plugin.

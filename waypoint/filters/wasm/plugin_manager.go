@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/fetch"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Options holds the parts of the proxy that plugins depend on.

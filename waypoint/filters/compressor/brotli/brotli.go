@@ -14,7 +14,7 @@ import (
 	"github.com/andybalholm/brotli"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
-	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
 	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
 )

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/netguard"
 )
 
 // A forbiddenAddressError reports that modules must not be fetched from an

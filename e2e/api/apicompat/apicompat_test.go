@@ -1,0 +1,150 @@
+package apicompat
+
+import (
+	"bytes"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/exp/apidiff"
+)
+
+const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
+
+// TestStableAPIIsBackwardCompatible verifies that the exported API of the
+// stable packages is compatible with every earlier release.
+//
+// Each release is represented by a file testdata/COMMIT.txt, named after the
+// release's commit. The file lists known incompatible changes since that
+// release that can no longer be reverted. Any other incompatible change fails
+// the test.
+func TestStableAPIIsBackwardCompatible(t *testing.T) {
+	releases, err := filepath.Glob("testdata/*.txt")
+	if err != nil || len(releases) == 0 {
+		t.Fatalf("no releases in testdata: %v", err)
+	}
+	current := loadStablePackages(t, "../../..")
+	for _, file := range releases {
+		commit := strings.TrimSuffix(filepath.Base(file), ".txt")
+		t.Run(commit, func(t *testing.T) {
+			found := incompatibleChanges(loadStablePackages(t, checkOutCommit(t, commit)), current)
+			known := readKnownIncompatibilities(t, file)
+			for _, change := range found {
+				if !slices.Contains(known, change) {
+					t.Errorf("incompatible change: %s", change)
+				}
+			}
+			for _, change := range known {
+				if !slices.Contains(found, change) {
+					t.Errorf("%s lists a change that no longer exists: %s", file, change)
+				}
+			}
+		})
+	}
+}
+
+// incompatibleChanges returns one line for each change from released to current
+// that can break a program.
+func incompatibleChanges(released, current map[string]*types.Package) []string {
+	var changes []string
+	for dir, old := range released {
+		if current[dir] == nil {
+			changes = append(changes, dir+": package removed")
+			continue
+		}
+		for _, change := range apidiff.Changes(old, current[dir]).Changes {
+			if !change.Compatible {
+				changes = append(changes, dir+": "+change.Message)
+			}
+		}
+	}
+	slices.Sort(changes)
+	return changes
+}
+
+// isStablePackage reports whether the package in dir has a compatibility
+// guarantee.
+func isStablePackage(dir string) bool {
+	parts := strings.Split(dir, "/")
+	return slices.Contains([]string{"authz", "extend", "telemetry", "xdsclient"}, parts[0]) &&
+		!slices.Contains(parts, "internal") && !strings.HasPrefix(dir, "authz/x/")
+}
+
+// loadStablePackages compiles the stable packages of the checkout in root and
+// returns their types by directory.
+func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
+	t.Helper()
+	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}"}
+	for path := range strings.FieldsSeq(string(runCommand(t, root, nil, "go", "list", "./..."))) {
+		if isStablePackage(strings.TrimPrefix(path, modulePathPrefix)) {
+			args = append(args, path)
+		}
+	}
+	exports := map[string]string{}
+	for line := range strings.Lines(string(runCommand(t, root, nil, "go", args...))) {
+		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
+		exports[path] = file
+	}
+	reader := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
+		return os.Open(exports[path])
+	})
+	packages := map[string]*types.Package{}
+	for path := range exports {
+		dir, ok := strings.CutPrefix(path, modulePathPrefix)
+		if !ok || !isStablePackage(dir) {
+			continue
+		}
+		p, err := reader.Import(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		packages[dir] = p
+	}
+	if packages["authz"] == nil {
+		t.Fatalf("package authz not found in %s", root)
+	}
+	return packages
+}
+
+// checkOutCommit copies the files of commit to a temporary directory and
+// returns it.
+func checkOutCommit(t *testing.T, commit string) string {
+	t.Helper()
+	dir := t.TempDir()
+	runCommand(t, dir, runCommand(t, "../../..", nil, "git", "archive", commit), "tar", "-x")
+	return dir
+}
+
+func readKnownIncompatibilities(t *testing.T, file string) []string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var changes []string
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			changes = append(changes, line)
+		}
+	}
+	return changes
+}
+
+func runCommand(t *testing.T, dir string, stdin []byte, name string, args ...string) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), name, args...)
+	cmd.Dir, cmd.Stdin, cmd.Stderr = dir, bytes.NewReader(stdin), &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s %s failed: %v\n%s", name, args[0], err, stderr.Bytes())
+	}
+	return out
+}

@@ -1,0 +1,65 @@
+package istiod
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/e2e/policy/istiod/builder"
+)
+
+// A Release is an Istio release branch whose istiod is compared with
+// authz/istio.
+type Release struct {
+	Name string
+	// Version selects the release's behavior in authz/istio.
+	Version istio.Version
+	// modfile is the file with the release's module requirements. It is empty
+	// for the release that is linked into this binary.
+	modfile string
+}
+
+// Releases lists the Istio releases that are compared.
+var Releases = []Release{
+	// As of November 2026, the main branch reports version 1.32.
+	{Name: "master", Version: istio.V132},
+	{Name: "1.27", Version: istio.V127, modfile: "istio-1.27.mod"},
+	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod"},
+}
+
+// RunIstiod evaluates requests in one batch with the release's istiod code. For
+// an older release, it must first build a binary, which takes minutes, so tests
+// normally use [Release.LoadRecording] instead.
+func (release Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
+	if release.modfile == "" {
+		return builder.BuildAll(requests)
+	}
+	dir, err := os.MkdirTemp("", "istiod-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	program := filepath.Join(dir, "istiod")
+	build := exec.CommandContext(ctx, "./build.sh", release.Name, "./policy/istiod/builder/cmd", program)
+	if out, err := build.CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("istiod %s: %w\n%s", release.Name, err, out)
+	}
+	in, err := json.Marshal(requests)
+	if err != nil {
+		return nil, err
+	}
+	run := exec.CommandContext(ctx, program)
+	run.Stdin = bytes.NewReader(in)
+	var out, log bytes.Buffer
+	run.Stdout, run.Stderr = &out, &log
+	if err := run.Run(); err != nil {
+		return nil, fmt.Errorf("istiod %s: %w\n%s", release.Name, err, log.Bytes())
+	}
+	var responses []*builder.Response
+	return responses, json.Unmarshal(out.Bytes(), &responses)
+}

@@ -1,0 +1,188 @@
+package push
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// maxNACKNames limits how many parts of the configuration a NACK lists by name
+// if they were rejected for the same reason.
+const maxNACKNames = 5
+
+// Behind implements [xdsclient.PartialHandler]. It returns the errors for a
+// NACK of the resource type typeURL. A filter chain, cluster or other part of
+// the configuration is listed in any of these cases:
+//
+//   - The proxy is serving its last valid version instead of the latest one.
+//   - Envoy would also reject it.
+//   - It worked before, and a push made it fail closed.
+//
+// A feature that only this proxy lacks is not reported to istiod if the Service
+// that uses it has never worked.
+func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
+	u.mu.Lock()
+	latest := u.latestConfig
+	u.mu.Unlock()
+	if latest != nil &&
+		u.emptyConfigDelayer.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
+		u.updateNotifier.Notify()
+	}
+	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
+		return nil // other types are reported through these two
+	}
+	type reason struct{ name, details string }
+	parts := map[reason]int{}    // number of parts per reason
+	outIndex := map[reason]int{} // index in out per reason
+	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), u.listUnappliedResources()...) {
+		if x.TypeURL != typeURL || !x.ServesLastGood && !x.ShouldReportToIstiod {
+			continue
+		}
+		details := x.Reason + " (it fails closed)"
+		if x.ServesLastGood {
+			details = x.Reason + " (the last valid version stays active)"
+		}
+		key := reason{x.Name, x.Reason}
+		parts[key]++
+		switch {
+		case parts[key] == 1:
+			outIndex[key] = len(out)
+			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
+		case parts[key] <= maxNACKNames:
+			out[outIndex[key]].Field += "; " + x.Resource
+		}
+	}
+	for key, n := range parts {
+		if n > maxNACKNames {
+			out[outIndex[key]].Field += fmt.Sprintf(" and %d more", n-maxNACKNames)
+		}
+	}
+	return out
+}
+
+// listUnappliedResources returns the parts of the most recently compiled
+// configuration that could not be applied.
+func (u *Updater) listUnappliedResources() []config.UnappliedResource {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.compiler.ReportConfigProblems().Unapplied
+}
+
+// Problems implements [problems.CheckFunc]. It returns the configuration that
+// is not applied or is applied only approximately, and any failure to bind a
+// port.
+func (u *Updater) Problems() (all []problems.Problem) {
+	if err := u.BindError(); err != nil {
+		all = append(all, problems.Problem{
+			Kind: problems.PortClosed, Reason: err.Error(), TrafficImpact: problems.ServesNone,
+		})
+	}
+	for _, b := range u.allUnappliedXDSResources() {
+		p := problems.Problem{
+			Kind:          problems.ConfigFailsClosed,
+			Reason:        b.Reason,
+			Hint:          troubleshootingHint(&b),
+			AffectedScope: b.Resource,
+			TrafficImpact: problems.ServesNone,
+		}
+		if b.ServesLastGood {
+			p.Kind, p.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
+		}
+		all = append(all, p)
+	}
+	report := u.activeConfigReport()
+	inexact := func(reason, part string) {
+		all = append(all, problems.Problem{
+			Kind:          problems.ConfigPartlySupported,
+			Reason:        reason,
+			AffectedScope: part,
+			TrafficImpact: problems.ServesAll,
+		})
+	}
+	noted := map[string]bool{} // one note can apply to every Service
+	for _, n := range report.Notes {
+		switch reason, skipped := n.SkippedPlugin(); {
+		case noted[reason]:
+		case skipped:
+			noted[reason] = true
+			all = append(all, problems.Problem{
+				Kind:          problems.ExtensionSkipped,
+				Reason:        reason,
+				Hint:          "Fix the plugin. Until then, its checks and limits do not apply.",
+				AffectedScope: n.Resource,
+				TrafficImpact: problems.ServesAll,
+			})
+		default:
+			noted[reason] = true
+			inexact(n.Text, n.Resource)
+		}
+	}
+	for _, e := range report.UnsupportedFields {
+		// Fields that fail closed are already reported through their part.
+		if e.Class == xdsfields.IgnoredAndReported {
+			inexact(fmt.Sprintf("field %s: %s", e.Path, e.Reason), e.Resource)
+		}
+	}
+	return all
+}
+
+// troubleshootingHint returns advice on which Istio resources may have produced
+// b, a filter chain or cluster that the proxy could not apply. An example is
+// "Check the DestinationRule for HOST ...".
+//
+// istiod does not report which Istio resource set a field. The hint therefore
+// names the Service's host, which is the last part of the filter chain or
+// cluster name. If the name has no host, the result is "".
+func troubleshootingHint(b *config.UnappliedResource) string {
+	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
+	switch {
+	case !ok:
+		return ""
+	case b.TypeURL == xdsclient.TypeCluster:
+		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."
+	}
+	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or " +
+		"HTTPRoute for " + host + "."
+}
+
+// activeConfigReport returns the report of unsupported settings in the
+// configuration that is serving traffic.
+//
+// The compiler can report only on the configuration that it compiled last. If
+// that configuration is not active yet, this method returns its previous
+// result. The problem tracker is woken after each configuration update and then
+// calls this method, so that result normally describes the active
+// configuration.
+func (u *Updater) activeConfigReport() *config.Report {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.latestConfig == u.ActiveConfig.Load() {
+		u.unsupportedConfigReport = u.compiler.ReportConfigProblems()
+	}
+	return u.unsupportedConfigReport
+}
+
+// allUnappliedXDSResources returns all configuration from istiod that is not
+// active: a delayed empty configuration, parts that fail closed or use their
+// last good version, and resources that were rejected entirely.
+func (u *Updater) allUnappliedXDSResources() []config.UnappliedResource {
+	out := append(u.emptyConfigDelayer.describeDelayedConfig(), u.activeConfigReport().Unapplied...)
+	for _, url := range u.XDS.Types() {
+		// This runs after every push, so avoid scanning many resources.
+		if u.XDS.Stats(url).Rejected == 0 {
+			continue
+		}
+		for _, e := range u.XDS.Failures(url) {
+			out = append(out, config.UnappliedResource{
+				Resource:       url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name,
+				Reason:         e.Failure.Details,
+				ServesLastGood: e.Accepted != nil,
+			})
+		}
+	}
+	return out
+}

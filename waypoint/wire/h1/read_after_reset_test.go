@@ -1,0 +1,34 @@
+package h1
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+)
+
+// TestNothingIsReadAfterAReset verifies that Read fails after a local reset,
+// even if body bytes are already buffered.
+func TestNothingIsReadAfterAReset(t *testing.T) {
+	conn, _ := newTCPPair(t)
+	sc := newServerConn(conn, Options{
+		Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
+	})
+	s, err := sc.WaitForNextRequest()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var h message.Head
+	if _, err := s.ReadHead(&h); err != nil {
+		t.Fatal(err)
+	}
+	b := make([]byte, 2)
+	if n, err := s.Read(b); n != 2 || err != nil {
+		t.Fatalf("Read() = %v, %v, want 2, nil", n, err)
+	}
+	s.Reset(message.Cancel)
+	var reset *message.ResetError
+	if n, err := s.Read(b); n != 0 || !errors.As(err, &reset) || reset.ResetByPeer {
+		t.Errorf("Read() after the reset = %d, %v, want 0 and a local reset", n, err)
+	}
+}

@@ -1,0 +1,276 @@
+package h2
+
+import (
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+)
+
+// markHalfClosed records that the sending or receiving side of s has ended, as
+// given by direction. It returns true if this call closed the second side. In
+// that case it also removes the stream from the connection, and the caller must
+// call Conn.finishStream after releasing all locks.
+func (s *Stream) markHalfClosed(direction uint32) (both bool) {
+	old := s.closedStateBits.Or(direction)
+	if old&closedBoth == closedBoth || (old|direction)&closedBoth != closedBoth {
+		return false
+	}
+	s.conn.completedStreams.Add(1)
+	s.conn.removeStream(s, causeCompleted)
+	return true
+}
+
+// earlyRSTStreamDelay is how long a client delays RST_STREAM for a request that
+// has no response yet, so that the server has time to see the request first.
+// Many servers penalize resets of streams that they have not yet seen, because
+// that is the pattern of a rapid reset attack (CVE-2023-44487). Rust's h2,
+// which ztunnel uses, closes the connection, and all tunnels on it, at the 21st
+// such reset.
+const earlyRSTStreamDelay = 10 * time.Millisecond
+
+// Reset implements [message.Stream]. It also discards any data that was
+// received but not read.
+func (s *Stream) Reset(code message.ResetCode) {
+	if s.isAwaitingResponse() {
+		s.resetAfterDelay(code)
+	} else {
+		s.resetNow(code)
+	}
+}
+
+// resetAfterDelay fails the stream's operations immediately, but sends
+// RST_STREAM only after [earlyRSTStreamDelay].
+func (s *Stream) resetAfterDelay(code message.ResetCode) {
+	switch old := s.closedStateBits.Or(closedReset); {
+	case old&closedBoth == closedBoth:
+		// The whole response arrived after the check in Reset. Discard it,
+		// because it will not be read.
+		s.resetNow(code)
+	case old&closedReset == 0:
+		s.recv.mu.Lock()
+		s.recv.onReset = nil // suppress callbacks during the delay
+		s.recv.mu.Unlock()
+		s.failReadsAndWrites(&message.ResetError{Code: code}, false, keepNothing)
+		time.AfterFunc(earlyRSTStreamDelay, func() { s.resetNow(code) })
+	}
+}
+
+// isAwaitingResponse reports whether s is a client stream that has sent its
+// request headers and has not received any response headers.
+func (s *Stream) isAwaitingResponse() bool {
+	if !s.conn.isClient {
+		return false
+	}
+	s.recv.mu.Lock()
+	responded := s.recv.responseStarted
+	s.recv.mu.Unlock()
+	if responded {
+		return false
+	}
+	s.conn.writer.mu.Lock()
+	defer s.conn.writer.mu.Unlock()
+	return s.send.headersSent
+}
+
+func (s *Stream) resetNow(code message.ResetCode) {
+	e := &message.ResetError{Code: code}
+	live := s.closedStateBits.Or(closedBoth|closedReset)&closedBoth != closedBoth
+	if live {
+		s.conn.resetsSent.Add(1)
+		s.conn.removeStream(s, causeLocalReset)
+	}
+	s.failReadsAndWrites(e, live, keepNothing)
+	if live {
+		s.conn.finishStream(s)
+	}
+}
+
+// abort resets s, usually because the peer violated the protocol on it, and
+// reports e to the OnReset callback.
+func (s *Stream) abort(e *message.ResetError) {
+	if s.closedStateBits.Or(closedBoth|closedReset)&closedBoth == closedBoth {
+		return
+	}
+	s.conn.resetsSent.Add(1)
+	s.conn.removeStream(s, causeLocalReset)
+	s.failReadsAndWrites(e, true, keepNothing)
+	s.conn.finishStream(s)
+	s.reportReset(e)
+}
+
+// fail ends s with the error e because the peer reset it or the connection was
+// lost. It does not send RST_STREAM.
+func (s *Stream) fail(e *message.ResetError) {
+	old := s.closedStateBits.Or(closedBoth | closedReset)
+	if old&closedBoth == closedBoth {
+		return
+	}
+	// If the peer's message is complete, it stays readable. A server that then
+	// resets the stream because it does not need the rest of the request (RFC
+	// 9113, 8.1) has not failed the request.
+	recvComplete := old&closedRecv != 0
+	keep := keepNothing
+	switch {
+	case recvComplete:
+		keep = keepWholeMessage
+	case s.conn.isClient && s.isConnect:
+		// An endpoint that responds early and closes with unread data causes a
+		// reset right after its response. The tunnel represents a TCP
+		// connection, on which Linux would also let the response be read.
+		keep = keepBufferedDataAfterReset
+	}
+	s.conn.removeStream(s, causePeerReset)
+	s.failReadsAndWrites(e, false, keep)
+	s.conn.finishStream(s)
+	if !recvComplete || !s.conn.isClient || e.Code != message.NoError || !e.ResetByPeer {
+		s.reportReset(e)
+	}
+}
+
+// A resetPolicy specifies which received data remains readable after a stream
+// is reset.
+type resetPolicy uint8
+
+const (
+	keepNothing                resetPolicy = iota
+	keepBufferedDataAfterReset             // buffered data, then the error
+	keepWholeMessage                       // the complete message, with no error
+)
+
+// failReadsAndWrites makes further reads and writes on the reset stream s
+// return the error e. keep specifies whether data that has already been
+// received can still be read first. If rst is true, an RST_STREAM frame is also
+// queued for the peer.
+func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetPolicy) {
+	r := &s.recv
+	r.mu.Lock()
+	if keep != keepWholeMessage && r.err == nil {
+		r.err = e
+	}
+	if keep == keepNothing {
+		r.nextUnreadHeaders, r.queuedHeads = nil, nil
+	}
+	r.mu.Unlock()
+	s.wakeReader()
+	if keep == keepNothing {
+		s.discardUnread()
+	}
+
+	fw, w := &s.conn.writer, &s.send
+	fw.mu.Lock()
+	flooded := false
+	if rst && s.id != 0 && fw.err == nil && !fw.closing {
+		b := fw.ensureBuffer()
+		b.b = appendRSTStream(b.b, s.id, e.Code)
+		fw.queuedControlFrames++
+		flooded = fw.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
+		fw.wakeWriter()
+	}
+	if w.err == nil {
+		w.err = e
+	}
+	w.sendWindowCond.Broadcast()
+	if w.waitingForBuffer {
+		fw.dataWritableCond.Broadcast()
+		fw.headersWritableCond.Broadcast()
+	}
+	fw.mu.Unlock()
+	if flooded {
+		s.conn.terminate(errControlFlood)
+	}
+}
+
+// discardUnread frees the data that was received but not read, and releases its
+// budget.
+func (s *Stream) discardUnread() {
+	s.recv.mu.Lock()
+	n := s.recv.bodyQueue.discardAll()
+	s.recv.mu.Unlock()
+	s.conn.opts.Budget.addUnread(-int64(n))
+}
+
+func (s *Stream) reportReset(e *message.ResetError) {
+	s.recv.mu.Lock()
+	f := s.recv.onReset
+	var callbackDone chan struct{}
+	if f == nil {
+		s.recv.undeliveredResetErr = e
+	} else {
+		callbackDone = make(chan struct{})
+		s.recv.resetCallbackReturned = callbackDone
+	}
+	s.recv.onReset = nil
+	s.recv.mu.Unlock()
+	if f != nil {
+		defer close(callbackDone)
+		f(e)
+	}
+}
+
+// A closeCause records how a stream was closed, which determines how late
+// frames on it are handled (RFC 9113, 5.1, "closed").
+type closeCause uint8
+
+const (
+	causeUnknown   closeCause = iota // too old to be remembered
+	causeCompleted                   // END_STREAM in both directions
+	causePeerReset                   // RST_STREAM was received
+	// causeLocalReset means that RST_STREAM was sent. Frames that the peer sent
+	// before it saw the reset are ignored.
+	causeLocalReset
+)
+
+// closedStreamHistory remembers how the most recent streams were closed.
+// Locally reset streams have a separate ring, so that streams that complete
+// normally do not evict them. Late frames on a locally reset stream must not be
+// treated as errors.
+type closedStreamHistory struct {
+	locallyResetStreamIDs, otherIDs streamIDRing
+}
+
+// A streamIDRing is a ring buffer of the IDs of recently closed streams. It has
+// space for twice as many streams as a connection can have open, which is the
+// number that may still have frames in transit.
+type streamIDRing struct {
+	ids            []uint32
+	nextWriteIndex int
+}
+
+const streamIDRingCapacity = 256
+
+// add appends the stream ID to the ring buffer, overwriting the oldest entry if
+// the buffer is full. The ID may carry a flag in its lowest bit. Real IDs of
+// client streams are always odd, and [closedStreamHistory] clears that bit to
+// mark a stream that the peer reset.
+func (r *streamIDRing) add(id uint32) {
+	if len(r.ids) < streamIDRingCapacity {
+		r.ids = append(r.ids, id)
+		return
+	}
+	r.ids[r.nextWriteIndex] = id
+	r.nextWriteIndex = (r.nextWriteIndex + 1) % streamIDRingCapacity
+}
+
+func (c *closedStreamHistory) add(id uint32, cause closeCause) {
+	switch cause {
+	case causeLocalReset:
+		c.locallyResetStreamIDs.add(id)
+	case causePeerReset:
+		c.otherIDs.add(id &^ 1)
+	default:
+		c.otherIDs.add(id)
+	}
+}
+
+func (c *closedStreamHistory) causeOf(id uint32) closeCause {
+	switch {
+	case slices.Contains(c.locallyResetStreamIDs.ids, id):
+		return causeLocalReset
+	case slices.Contains(c.otherIDs.ids, id&^1):
+		return causePeerReset
+	case slices.Contains(c.otherIDs.ids, id):
+		return causeCompleted
+	}
+	return causeUnknown
+}

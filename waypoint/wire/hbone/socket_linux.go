@@ -1,0 +1,165 @@
+package hbone
+
+import (
+	"io"
+	"math"
+	"os"
+	"syscall"
+	"time"
+	"unsafe"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+
+	"golang.org/x/sys/unix"
+)
+
+// A socketSyscallState holds the arguments and results of the current read or
+// write on a socket, so that a call does not allocate a closure.
+type socketSyscallState struct {
+	raw        syscall.RawConn // nil if the connection is closed
+	blockingOp func(fd uintptr) bool
+	// Like blockingOp, but never waits for the poller.
+	nonblockingOp func(fd uintptr) bool
+	buf           []byte
+	n             int
+	err           error
+}
+
+func (s *socket) init() {
+	raw, err := s.SyscallConn()
+	if err != nil {
+		return // already closed; net.TCPConn reports that
+	}
+	s.readState.raw, s.readState.blockingOp = raw, s.readState.read
+	s.readState.nonblockingOp = func(fd uintptr) bool { s.readState.read(fd); return true }
+	s.writeState.raw, s.writeState.blockingOp = raw, s.writeState.write
+	s.writeState.nonblockingOp = func(fd uintptr) bool { s.writeState.write(fd); return true }
+}
+
+// Read implements net.Conn.
+func (s *socket) Read(p []byte) (int, error) {
+	if s.readState.raw == nil || len(p) == 0 {
+		return s.TCPConn.Read(p)
+	}
+	return s.read(p, s.readState.blockingOp)
+}
+
+// readNonBlocking is like Read, but returns [h2.ErrWouldBlock] instead of
+// blocking.
+func (s *socket) readNonBlocking(p []byte) (int, error) {
+	if s.readState.raw == nil || len(p) == 0 {
+		return s.TCPConn.Read(p)
+	}
+	n, err := s.read(p, s.readState.nonblockingOp)
+	if n == 0 && err == nil {
+		err = h2.ErrWouldBlock
+	}
+	return n, err
+}
+
+func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
+	t := &s.readState
+	t.buf = p
+	t.n = 0
+	t.err = nil
+	err := t.raw.Read(step)
+	t.buf = nil
+	switch {
+	case err != nil:
+		return 0, s.opError("read", err)
+	case t.err == io.EOF: //nolint:errorlint // set below
+		return 0, io.EOF
+	case t.err != nil:
+		return 0, s.opError("read", t.err)
+	}
+	return t.n, nil
+}
+
+// Write implements net.Conn.
+func (s *socket) Write(p []byte) (int, error) { return s.write(p, s.writeState.blockingOp) }
+
+// writeReady writes as much of p as the kernel accepts without blocking. A
+// short write is not an error.
+func (s *socket) writeReady(p []byte) (int, error) {
+	return s.write(p, s.writeState.nonblockingOp)
+}
+
+func (s *socket) write(p []byte, step func(uintptr) bool) (int, error) {
+	t := &s.writeState
+	if t.raw == nil || len(p) == 0 {
+		return s.TCPConn.Write(p)
+	}
+	t.buf = p
+	t.n = 0
+	t.err = nil
+	err := t.raw.Write(step)
+	t.buf = nil
+	if err == nil {
+		err = t.err
+	}
+	if err != nil {
+		return t.n, s.opError("write", err)
+	}
+	return t.n, nil
+}
+
+// read reads the available data from fd. It returns false if there is none,
+// which makes the poller wait.
+func (s *socketSyscallState) read(fd uintptr) bool {
+	for {
+		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&s.buf[0])), uintptr(len(s.buf)))
+		switch {
+		case e == syscall.EINTR:
+			continue
+		case e == syscall.EAGAIN:
+			return false
+		case e != 0:
+			s.err = os.NewSyscallError("read", e)
+		case n == 0:
+			s.err = io.EOF
+		default:
+			s.n = int(n)
+		}
+		return true
+	}
+}
+
+// write writes as much of s.buf to the socket fd as the kernel accepts. It is
+// the callback for [syscall.RawConn.Write]. It returns false if the socket's
+// send buffer is full, and Go then calls it again once the socket is writable.
+func (s *socketSyscallState) write(fd uintptr) bool {
+	for s.n < len(s.buf) {
+		rest := s.buf[s.n:]
+		n, _, e := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))
+		switch {
+		case e == syscall.EINTR:
+			continue
+		case e == syscall.EAGAIN:
+			return false
+		case e != 0:
+			s.err = os.NewSyscallError("write", e)
+			return true
+		}
+		s.n += int(n)
+	}
+	return true
+}
+
+// minRTT returns the shortest round-trip time that the kernel has measured in
+// the last five minutes (net.ipv4.tcp_min_rtt_wlen), or 0 if there is none. An
+// average would react sooner to a longer network path, but is not used because
+// load and delayed ACKs also inflate it.
+func (s *socket) minRTT() time.Duration {
+	if s.readState.raw == nil {
+		return 0
+	}
+	var info *unix.TCPInfo
+	var sockErr error
+	err := s.readState.raw.Control(func(fd uintptr) {
+		info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+	})
+	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // no measurement yet
+		return 0
+	}
+	return time.Duration(info.Min_rtt) * time.Microsecond
+}
