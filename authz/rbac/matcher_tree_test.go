@@ -109,6 +109,6 @@ func TestMatcherTreeExactValues(t *testing.T) {
 	// a port.
 	if got := destinationPortInput().exactClause("8080"); !reflect.DeepEqual(got,
 		&authz.DestinationPort{From: 8080, To: 8081}) {
-		t.Errorf(`buildExactMatchClause("8080") = %#v, want the port range [8080, 8081)`, got)
+		t.Errorf(`exactClause("8080") = %#v, want the port range [8080, 8081)`, got)
 	}
 }

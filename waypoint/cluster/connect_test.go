@@ -147,7 +147,7 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 		}
 	}
 	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.TCPPoolKey(client, client) != nil {
-		t.Error("ConnPoolKeyForTCP() without per-client options returned a key, want nil")
+		t.Error("TCPPoolKey() without per-client options returned a key, want nil")
 	}
 }
 

@@ -301,7 +301,7 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 		}
 	}
 	if !(SettingsVersion{}).HasCurrentTLS() {
-		t.Error("SatisfiesCurrentTLSConfig() of the zero version = false, want true")
+		t.Error("HasCurrentTLS() of the zero version = false, want true")
 	}
 }
 

@@ -52,7 +52,7 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 	if _, plain := newSingleCluster(t,
 		&compiled.Cluster{}); plain.RequestPoolKey(&message.Head{Authority: "a"},
 		netip.AddrPort{}, netip.AddrPort{}) != nil {
-		t.Error("ConnPoolKeyForRequest() without per-request options returned a key, want nil")
+		t.Error("RequestPoolKey() without per-request options returned a key, want nil")
 	}
 }
 

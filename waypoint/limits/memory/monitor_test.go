@@ -90,11 +90,11 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
 	sessions.Store(5)
 	if !b.Admit(5, testClientAddr) {
-		t.Error("AdmitIfMemoryAvailable() without a limit = false, want true")
+		t.Error("Admit() without a limit = false, want true")
 	}
 	for range 20 {
 		if !a.Admit(requests.Add(1), testClientAddr) {
-			t.Fatal("AdmitIfMemoryAvailable() without a limit = false, want true")
+			t.Fatal("Admit() without a limit = false, want true")
 		}
 	}
 	// The monitor's timer calls OnLoadChange again with this lock held.

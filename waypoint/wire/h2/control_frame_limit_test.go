@@ -14,7 +14,7 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 		}
 	}
 	if c.limitControlFrames(1, "WINDOW_UPDATE") == nil {
-		t.Error("rateLimitControlFrames() over the burst = nil, want an error")
+		t.Error("limitControlFrames() over the burst = nil, want an error")
 	}
 	c.writer.dataFramesSent.Add(1 << 40)
 	for range maxBonusTokens {
@@ -23,6 +23,6 @@ func TestSendingDataRaisesControlFrameRateLimit(t *testing.T) {
 		}
 	}
 	if c.limitControlFrames(1, "WINDOW_UPDATE") == nil {
-		t.Error("rateLimitControlFrames() over the maximum credit = nil, want an error")
+		t.Error("limitControlFrames() over the maximum credit = nil, want an error")
 	}
 }
