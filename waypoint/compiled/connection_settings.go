@@ -32,8 +32,8 @@ func (s *HTTP2Settings) ApplyTo(o *h2.Options) {
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
 	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
-	o.MaxHeaderListSize = uint32(h.MaxRequestHeaderBytes)
-	o.AbuseLimits.MaxHeaderFields = h.MaxRequestHeaders // at most 8 MiB
+	o.MaxHeaderListSize = uint32(h.MaxRequestHeaderBytes) // at most 8 MiB
+	o.AbuseLimits.MaxHeaderFields = h.MaxRequestHeaders
 	o.IdleTimeout = h.IdleTimeout
 	o.MaxConnectionAge, o.MaxLifetimeStreams = h.Lifetime.OrDefault(fallback).JitteredLimits()
 	return o

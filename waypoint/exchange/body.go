@@ -319,7 +319,7 @@ func (b *requestBody) stopBackgroundCopy() {
 	// The filter that took the body may be blocked on the client or on a
 	// service.
 	if b.detached != nil {
-		b.closeFilterOwnedBodies()
+		b.closeDetached()
 		<-b.pumpDone
 		return
 	}
@@ -342,10 +342,10 @@ func (b *requestBody) stopBackgroundCopy() {
 	<-b.pumpDone
 }
 
-// closeFilterOwnedBodies closes the request body readers that filters obtained
-// from TakeBody. Afterward, goroutines started by those filters can no longer
-// access the client's stream or the request's telemetry record.
-func (b *requestBody) closeFilterOwnedBodies() {
+// closeDetached closes the request body readers that filters obtained from
+// TakeBody. Afterward, goroutines started by those filters can no longer access
+// the client's stream or the request's telemetry record.
+func (b *requestBody) closeDetached() {
 	b.e.fwd.rec.BytesReceived += b.detached.closeAllReaders()
 }
 

@@ -43,8 +43,8 @@ type bodyReader interface {
 }
 
 // runFilters passes chunk through the body filters, starting with the filter at
-// the given index, and returns their output. The argument trailers is nil
-// except for the last chunk.
+// the given index, and returns their output. trailers is nil except for the
+// last chunk.
 func (c *bodyFilterChain) runFilters(from int, chunk []byte, trailers *header.Fields) (_ []byte, err error) {
 	received := len(chunk)
 	for _, b := range c.filters[from:] {

@@ -189,8 +189,8 @@ func (c *bodyFilterChain) hasReplacementBody() bool {
 }
 
 // currentBody returns the reader for the body to forward. If a filter has
-// replaced the body, the result is the replacement. Otherwise it is the
-// argument peer, the client's or upstream's stream with the original body.
+// replaced the body, the result is the replacement. Otherwise it is peer, the
+// client's or upstream's stream with the original body.
 func (c *bodyFilterChain) currentBody(peer message.Stream) bodyReader {
 	if c.hasReplacementBody() {
 		return c.detached.replacementBody

@@ -2,22 +2,22 @@
 // record. Each step is a function that either ends the request or passes it to
 // the next step:
 //
-//	run                exchange.go  runs all steps
+//	run                exchange.go   runs all steps
 //	prepareRequest     sanitize.go   normalizes the path, sanitizes headers, and sets
-//	                                the client address, request ID and trace span
-//	runRequestFilters  exchange.go  runs the chain's filters in the configured order
-//	forward            forward.go   selects the route and cluster, and retries
-//	attempt            attempt.go   picks an endpoint, connects, sends the request
-//	                                and waits for the response headers
-//	forwardResponse    response.go  runs the filters in reverse order, and copies
-//	                                the response body and trailers
-//	finish             telemetry.go    sends the record to metrics, logs and the span
+//	                                 the client address, request ID and trace span
+//	runRequestFilters  exchange.go   runs the chain's filters in the configured order
+//	forwardRequest     forward.go    selects the route and cluster, and retries
+//	runAttempt         forward.go    makes the forwarder (attempt.go) pick an endpoint,
+//	                                 send the request and wait for the response headers
+//	forwardResponse    response.go   runs the filters in reverse order, and copies
+//	                                 the response body and trailers
+//	emitTelemetry      telemetry.go  sends the record to metrics, logs and the span
 //
-// reasons.go decides how a request without an upstream response
-// ends and whether it is retried, and reply.go sends the local reply.
-// deadlines.go handles timeouts and client disconnects. body.go
-// forwards the request body, body_filters.go passes bodies through
-// filters, and callbacks.go implements the operations that filters call.
+// reasons.go decides how a request without an upstream response ends and
+// whether it is retried, and reply.go sends the local reply. deadlines.go
+// handles timeouts and client disconnects. body.go forwards the request body,
+// body_filters.go passes bodies through filters, and callbacks.go implements
+// the operations that filters call.
 //
 // HTTP/1.1 and HTTP/2 differ only in their implementation of [message.Stream].
 // This package checks the version mainly for telemetry and to select the

@@ -62,10 +62,10 @@ type Proxy struct {
 	// Tap streams finished requests to live watchers. It may be nil.
 	Tap *tap.Tap
 
-	date                 dateHeaderCache
-	pool                 exchangePool
-	usage                clientUsage
-	savedCONNECTRequests recheck.ConnectCache
+	date     dateHeaderCache
+	pool     exchangePool
+	usage    clientUsage
+	connects recheck.ConnectCache
 }
 
 // A TunnelHandler serves the traffic inside a CONNECT tunnel.

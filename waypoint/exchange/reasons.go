@@ -172,8 +172,8 @@ var allEndReasons []*endReason
 
 // newEndReason defines one way in which a request can fail, such as a route
 // timeout, and registers it in allEndReasons. The arguments status and text
-// make up the local reply. The argument flag is an Envoy response flag such as
-// "UT", and details is the response code details.
+// make up the local reply. flag is an Envoy response flag such as "UT", and
+// details is the response code details.
 func newEndReason(
 	status int, flag, details, text string, cause failures.Cause, explanation string, kind failureCategorySet,
 	retry route.RetryOn,
@@ -325,7 +325,7 @@ func (e *exchange) waitForRetry(f *failure) bool {
 	case f.endReason == endReasonRetriableResponse: // decided when the response arrived
 	case e.fwd.deadlines.clientAborted() || e.phase != phaseAwaitingResponse || !e.fwd.body.holdForRetry():
 		return false
-	case (f.requestNotSent || f.staleConn && isIdempotent(e.fwd.req.Method) && !s.requestNotRetriable) &&
+	case (f.requestNotSent || f.staleConn && isIdempotent(e.fwd.req.Method) && !s.notRetriable) &&
 		!s.noTransparentRetry:
 		s.noTransparentRetry = true
 		e.fwd.proxy.Stats.Retries.Add(1)
@@ -513,7 +513,7 @@ func (e *exchange) recordDownstreamReset() {
 }
 
 // recordReason adds the response flag to the telemetry record, and sets the
-// response code details unless the argument details is empty.
+// response code details unless details is empty.
 func (e *exchange) recordReason(flag telemetry.Flag, details string) {
 	e.fwd.rec.Flags.Set(flag)
 	if details != "" {

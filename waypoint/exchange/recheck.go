@@ -88,9 +88,9 @@ func (e *exchange) wasSentUpstream() bool { return e.fwd.rec.UpstreamWireBytesSe
 // The request then continues, is drained or is reset.
 //
 // The method does nothing if generation shows that e has been reused for
-// another request. The argument tunnel is the result of the same check for the
-// HBONE tunnel that carries the request. The argument sent is true if the
-// upstream may already have received the request.
+// another request. tunnel is the result of the same check for the HBONE tunnel
+// that carries the request. sent is true if the upstream may already have
+// received the request.
 func (e *exchange) recheckAgainst(generation uint64, chain *compiled.Chain, tunnel recheck.Decision, sent bool) {
 	d := &e.fwd.deadlines
 	d.mu.Lock()
@@ -177,9 +177,8 @@ func (e *exchange) endAfterRecheck() {
 // uses it to decide whether the tunnel may stay open. It is not safe for
 // concurrent use.
 type TunnelAuthzState struct {
-	// ChainResolverForCONNECT finds the chain that would serve the CONNECT
-	// request now.
-	ChainResolverForCONNECT ChainResolver
+	// Chains finds the chain that would serve the CONNECT request now.
+	Chains ChainResolver
 	// HBONEConn is the HBONE connection. Other tunnels may share it.
 	HBONEConn *filter.Conn
 	// NetworkFilters describes the network filters that Conn has passed.
@@ -195,11 +194,11 @@ type TunnelAuthzState struct {
 // reused.
 func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
-		ChainResolverForCONNECT: e.recheck.chains,
-		HBONEConn:               e.x.Conn,
-		NetworkFilters:          e.chain.NetworkPlan,
-		httpFiltersAtAdmission:  e.hcm.RecheckPlan,
-		savedCONNECTAttributes:  e.fwd.proxy.savedCONNECTRequests.Intern(e.x.Conn.ID, &e.recheck.snapshots),
+		Chains:                 e.recheck.chains,
+		HBONEConn:              e.x.Conn,
+		NetworkFilters:         e.chain.NetworkPlan,
+		httpFiltersAtAdmission: e.hcm.RecheckPlan,
+		savedCONNECTAttributes: e.fwd.proxy.connects.Intern(e.x.Conn.ID, &e.recheck.snapshots),
 	}
 	if a.HBONEConn == &e.connCopy {
 		a.HBONEConn = e.recheck.sharedConn
@@ -208,9 +207,9 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 }
 
 // Recheck decides whether an open tunnel is kept, drained or reset after a
-// configuration push. The argument h is the new HTTP connection manager. The
-// method compares the filters of h with the filters that originally allowed the
-// tunnel's CONNECT request.
+// configuration push. h is the new HTTP connection manager. The method compares
+// the filters of h with the filters that originally allowed the tunnel's
+// CONNECT request.
 func (a *TunnelAuthzState) Recheck(h *compiled.HTTPManager) recheck.Decision {
 	return recheck.CheckRequest(a.httpFiltersAtAdmission, h.RecheckPlan, a.savedCONNECTAttributes,
 		recheck.FixedAttributes{DownstreamConn: a.HBONEConn})

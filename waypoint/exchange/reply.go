@@ -52,7 +52,7 @@ func (e *exchange) recordLocalReply(r *filter.Reply) {
 	e.recordReplyFailure(r)
 }
 
-// buildLocalReply builds the headers of the local reply r in e.resp, and
+// buildLocalReply builds the headers of the local reply r in e.fwd.resp, and
 // returns them with the body.
 func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body string) {
 	h = &e.fwd.resp

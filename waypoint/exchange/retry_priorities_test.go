@@ -11,15 +11,15 @@ func TestRetryPriorityHonorsUpdateFrequency(t *testing.T) {
 		skip     uint16 // priorities that the attempt excludes
 		priority uint32 // priority that the attempt uses
 	}{{0, 0}, {0, 0}, {1 << 0, 1}, {1 << 0, 2}, {1<<0 | 1<<1 | 1<<2, 0}} {
-		if got := p.nextExcludedPriorities(); got != step.skip {
+		if got := p.nextExcluded(); got != step.skip {
 			t.Errorf("attempt %d leaves out %b, want %b", i, got, step.skip)
 		}
 		p.recordAttempt(step.priority)
 	}
 	off := retryPriorityTracker{}
 	off.recordAttempt(0)
-	if off.nextExcludedPriorities() != 0 {
-		t.Error("nextExcludedPriorities() without a retry priority is nonzero, want 0")
+	if off.nextExcluded() != 0 {
+		t.Error("nextExcluded() without a retry priority is nonzero, want 0")
 	}
 }
 
@@ -32,9 +32,9 @@ func TestRetryExcludesAllPreviouslyTriedPriorities(t *testing.T) {
 		priority uint32
 		skip     uint16 // excluded by the next attempt
 	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
-		if p.recordAttempt(step.priority); p.nextExcludedPriorities() != step.skip {
-			t.Errorf("nextExcludedPriorities() after priority %d = %b, want %b",
-				step.priority, p.nextExcludedPriorities(), step.skip)
+		if p.recordAttempt(step.priority); p.nextExcluded() != step.skip {
+			t.Errorf("nextExcluded() after priority %d = %b, want %b",
+				step.priority, p.nextExcluded(), step.skip)
 		}
 	}
 }

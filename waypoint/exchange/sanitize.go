@@ -20,9 +20,13 @@ import (
 // prepareRequest validates, normalizes and sanitizes the request headers before
 // filters and routes see them. It returns false if it has rejected the request.
 func (e *exchange) prepareRequest() bool {
-	if !e.checkTarget() ||
-		(e.hcm.RejectUnderscores || e.hcm.DropUnderscores) && !e.checkUnderscores() ||
-		!e.normalizePath() {
+	if !e.checkTarget() {
+		return false
+	}
+	if (e.hcm.RejectUnderscores || e.hcm.DropUnderscores) && !e.checkUnderscores() {
+		return false
+	}
+	if !e.normalizePath() {
 		return false
 	}
 	e.sanitizeHeaders()
@@ -141,18 +145,18 @@ func (e *exchange) normalizePath() bool {
 	if h.Path == "" {
 		return true
 	}
+	slashes := e.hcm.EscapedSlashes
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
 		Normalize:    e.hcm.NormalizePath,
 		MergeSlashes: e.hcm.MergeSlashes,
-		UnescapeSlashes: e.hcm.EscapedSlashes !=
-			hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
-			e.hcm.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
+		UnescapeSlashes: slashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT &&
+			slashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
-	case !ok, unescaped && e.hcm.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
+	case !ok, unescaped && slashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
 		e.sendLocalReply(endReasonBadPath.localReply())
 		return false
-	case unescaped && e.hcm.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
+	case unescaped && slashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
 		r := endReasonEscapedSlashRedirect.localReply()
 		r.Headers = []string{"location", path}
 		e.sendLocalReply(r)

@@ -207,8 +207,8 @@ func (p *scriptedPeer) runCommand(line string) {
 	}
 }
 
-// sendHeaders sends request or response headers. The argument first is the
-// method or the status.
+// sendHeaders sends request or response headers. first is the method or the
+// status.
 func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
 	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {

@@ -26,7 +26,7 @@ func (e *exchange) initRecord() {
 	r.Start = e.fwd.deadlines.start
 	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.isGRPC
-	r.RequestHeaders = (*telemetryHeaderView)(&e.fwd.req)
+	r.RequestHeaders = (*headerView)(&e.fwd.req)
 	conn.FillRecord(r)
 	r.FilterChain = e.chain.Name
 	r.Wanted = e.hcm.LogDetails
@@ -41,7 +41,7 @@ func (e *exchange) initRecord() {
 
 // recordResponseHeaders stores the size of the upstream response headers h and
 // their arrival time in the telemetry record. arrivalTime is measured from the
-// start of the request. The argument end is true if the response has no body.
+// start of the request. end is true if the response has no body.
 func (e *exchange) recordResponseHeaders(h *message.Head, arrivalTime time.Duration, end bool) {
 	r := &e.fwd.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(arrivalTime)
@@ -95,7 +95,7 @@ func (e *exchange) recordGRPCStatus(f *header.Fields) {
 func (e *exchange) emitTelemetry() {
 	r := &e.fwd.rec
 	if e.fwd.body.detached != nil {
-		e.fwd.body.closeFilterOwnedBodies()
+		e.fwd.body.closeDetached()
 	}
 	if e.fwd.deadlines.clientAborted() && e.phase != phaseComplete {
 		e.recordDownstreamReset()
@@ -276,16 +276,16 @@ func (m *accessLogMetadata) Namespaces(yield func(string, *structpb.Struct) bool
 	m.x.Metadata.Namespaces(yield)
 }
 
-// telemetryHeaderView exposes headers to telemetry. It joins the values of a
-// repeated header, as Envoy does in expressions and access log filters.
-type telemetryHeaderView message.Head
+// headerView exposes headers to telemetry. It joins the values of a repeated
+// header, as Envoy does in expressions and access log filters.
+type headerView message.Head
 
-func (v *telemetryHeaderView) Get(name string) (string, bool) {
+func (v *headerView) Get(name string) (string, bool) {
 	return (*message.Head)(v).JoinedHeaderValues(name)
 }
 
 // First implements [telemetry.FirstLine].
-func (v *telemetryHeaderView) First(name string) (string, bool) {
+func (v *headerView) First(name string) (string, bool) {
 	return (*message.Head)(v).NthHeaderValue(name, 0)
 }
 
@@ -302,7 +302,7 @@ func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 		return nil
 	}
 	return func(h telemetry.Headers) (string, bool) {
-		if v, ok := h.(*telemetryHeaderView); ok {
+		if v, ok := h.(*headerView); ok {
 			return v.Fields.LookupFirst(id)
 		}
 		return telemetry.First(h, name)
@@ -310,7 +310,7 @@ func HeaderGetter(name string) func(telemetry.Headers) (string, bool) {
 }
 
 // Lines implements [telemetry.HeaderLines]. It yields the pseudo-headers first.
-func (v *telemetryHeaderView) Lines(yield func(name, value string) bool) {
+func (v *headerView) Lines(yield func(name, value string) bool) {
 	pseudo := [...][2]string{
 		{":authority", v.Authority}, {":path", v.Path}, {":method", v.Method}, {":scheme", v.Scheme}, {":status", ""},
 	}
@@ -369,7 +369,7 @@ type traceCarrier message.Head
 // tracestate it joins all values, because they form one list.
 func (c *traceCarrier) Get(name string) (string, bool) {
 	if name == "tracestate" {
-		return (*telemetryHeaderView)(c).Get(name)
+		return (*headerView)(c).Get(name)
 	}
 	return (*message.Head)(c).Get(name)
 }

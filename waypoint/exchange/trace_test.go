@@ -152,7 +152,7 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 	h := &message.Head{Authority: "a", Fields: parseHeaderFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }
-	j, c := (*telemetryHeaderView)(h), (*traceCarrier)(h)
+	j, c := (*headerView)(h), (*traceCarrier)(h)
 	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(HeaderGetter("b3")(j)),
 		value(HeaderGetter("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
 		t.Errorf("header values = %v, want [1,2 1 1 1 1 3,4]", got)

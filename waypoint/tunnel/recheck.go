@@ -35,7 +35,7 @@ type view struct {
 	config *compiled.Config
 	// connectChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the configuration has none.
-	connectChain, destinationChain *compiled.Chain
+	connectChain, chain *compiled.Chain
 	// activeDecision applies to everything that is in flight in the tunnel.
 	activeDecision recheck.Decision
 
@@ -54,27 +54,25 @@ type view struct {
 // RecheckChain implements [exchange.ChainResolver] and
 // [tcpproxy.ChainResolver].
 func (c *tunneledConn) RecheckChain() (*compiled.Chain, recheck.Decision) {
-	v := c.resolveActiveConfig()
-	return v.destinationChain, v.activeDecision
+	v := c.currentView()
+	return v.chain, v.activeDecision
 }
 
 // ChainForNewRequest implements [exchange.ChainResolver].
 func (c *tunneledConn) ChainForNewRequest() *compiled.Chain {
-	v := c.resolveActiveConfig()
+	v := c.currentView()
 	if v.filtersChanged {
 		v = c.rerunNetworkFilters()
 	}
 	if v.rejectsNew || v.rejectAfter != nil && !time.Now().Before(*v.rejectAfter) {
 		return nil
 	}
-	return v.destinationChain
+	return v.chain
 }
 
-// resolveActiveConfig returns how the active configuration applies to this open
-// tunnel: which filter chains serve it, and whether it must be drained or
-// closed. The result is cached until the next configuration push. The method
-// never blocks on an external service.
-func (c *tunneledConn) resolveActiveConfig() *view {
+// currentView returns the tunnel's view of the active configuration, which is
+// cached until the next push. It never blocks on an external service.
+func (c *tunneledConn) currentView() *view {
 	if v := c.current.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
@@ -88,13 +86,13 @@ func (c *tunneledConn) resolveActiveConfig() *view {
 	if last != nil {
 		v = new(view)
 	}
-	v.connectChain = c.connectAuthz.ChainResolverForCONNECT.ChainForNewRequest()
+	v.connectChain = c.connectAuthz.Chains.ChainForNewRequest()
 	if l := config.InternalListeners[c.listenerName]; l != nil && l.ConfigErr == nil {
 		if leaf := l.Lookup(c.authority, c.connInfo.LocalAddr); leaf != nil {
-			v.destinationChain = config.ServingChain(leaf.ForProtocol(c.protocol))
+			v.chain = config.ServingChain(leaf.ForProtocol(c.protocol))
 		}
 	}
-	if last != nil && last.connectChain == v.connectChain && last.destinationChain == v.destinationChain {
+	if last != nil && last.connectChain == v.connectChain && last.chain == v.chain {
 		*v = *last
 	} else {
 		c.decideLocked(v)
@@ -117,7 +115,7 @@ func (c *tunneledConn) decideLocked(v *view) {
 		c.connectAuthz.HBONEConn)
 	if c.needsRecheck(v) {
 		network = network.Stricter(recheck.CheckConnection(c.admittedFilters,
-			v.destinationChain.NetworkPlan, &c.connInfo))
+			v.chain.NetworkPlan, &c.connInfo))
 	}
 	request := c.connectAuthz.Recheck(v.connectChain.HTTP)
 	v.activeDecision = network.Stricter(request)
@@ -125,7 +123,7 @@ func (c *tunneledConn) decideLocked(v *view) {
 	v.filtersChanged = !v.rejectsNew && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
 		v.rejectAfter = new(
-			c.connectAuthz.ChainResolverForCONNECT.(*listeningSocket).drainDeadline(v.connectChain))
+			c.connectAuthz.Chains.(*listeningSocket).drainDeadline(v.connectChain))
 	}
 }
 
@@ -134,8 +132,7 @@ func (c *tunneledConn) decideLocked(v *view) {
 // tunnel that carries HTTP to a valid HTTP filter chain in v. A tunnel that
 // carries plain TCP leaves that check to its [tcpproxy.Session].
 func (c *tunneledConn) needsRecheck(v *view) bool {
-	return c.carriesHTTP && v.destinationChain != nil && v.destinationChain.HTTP != nil &&
-		v.destinationChain.ConfigErr == nil
+	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.ConfigErr == nil
 }
 
 // rerunNetworkFilters runs network filters again for an open tunnel, if a push
@@ -150,7 +147,7 @@ func (c *tunneledConn) rerunNetworkFilters() *view {
 	c.networkFiltersMu.Lock()
 	defer c.networkFiltersMu.Unlock()
 	for {
-		v := c.resolveActiveConfig()
+		v := c.currentView()
 		if !v.filtersChanged {
 			return v
 		}
@@ -158,17 +155,17 @@ func (c *tunneledConn) rerunNetworkFilters() *view {
 			c.connectAuthz.NetworkFilters, v.connectChain)
 		inside := &c.connInfo
 		if allowed && c.needsRecheck(v) {
-			inside, allowed = recheckNetwork(&c.connInfo, c.admittedFilters, v.destinationChain)
+			inside, allowed = recheckNetwork(&c.connInfo, c.admittedFilters, v.chain)
 		}
 		next := &view{
-			config: v.config, connectChain: v.connectChain, destinationChain: v.destinationChain,
+			config: v.config, connectChain: v.connectChain, chain: v.chain,
 		}
 		c.mu.Lock()
 		if allowed {
 			c.connectAuthz.HBONEConn, c.connectAuthz.NetworkFilters = outer, v.connectChain.NetworkPlan
 			if c.needsRecheck(v) {
 				c.connInfo.PassedChecks = inside.PassedChecks
-				c.admittedFilters = v.destinationChain.NetworkPlan
+				c.admittedFilters = v.chain.NetworkPlan
 			}
 			c.decideLocked(next)
 			if !inside.FilterState.Equal(&c.connInfo.FilterState) {

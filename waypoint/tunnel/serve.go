@@ -188,14 +188,13 @@ type tunneledConn struct {
 	// networkFiltersMu is held while changed network filters see the tunnel,
 	// which may involve calling a service. It is taken before mu.
 	networkFiltersMu sync.Mutex
-	// mu is held while a view is computed. It guards admission and
-	// admittedFilters.
+	// mu is held while a view is computed. It guards admittedFilters.
 	mu sync.Mutex
-	// The network filters that an HTTP tunnel has passed.
+	// admittedFilters are the network filters that an HTTP tunnel has passed.
 	admittedFilters *recheck.Plan
-	// nil until it is first needed.
+	// current is nil until a view is needed.
 	current atomic.Pointer[view]
-	// Saves an allocation while no push arrives.
+	// firstView saves an allocation while no push arrives.
 	firstView view
 }
 
@@ -343,8 +342,10 @@ func (s *Server) serveHTTP(t message.TransportConn, c *tunneledConn, chain *comp
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.connInfo.Admitted, c.httpConn.Conn = true, t
-	c.carriesHTTP, c.admittedFilters = true, chain.NetworkPlan
+	c.connInfo.Admitted = true
+	c.httpConn.Conn = t
+	c.carriesHTTP = true
+	c.admittedFilters = chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
 		s.serverFirstDetector.watchSilentClient(s, c, chain)
 		if c.awaitData() {

@@ -98,7 +98,7 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			c := &tunneledConn{
 				server: s.Server, listenerName: "main", carriesHTTP: true,
 				connectAuthz: &exchange.TunnelAuthzState{
-					ChainResolverForCONNECT: s.boundPorts()[0], HBONEConn: &filter.Conn{},
+					Chains: s.boundPorts()[0], HBONEConn: &filter.Conn{},
 				},
 			}
 			if c.ChainForNewRequest() != open {

@@ -225,8 +225,10 @@ func (c *policyChecker) check(o *kubeObject, inScope bool) {
 	isPolicy := o.Kind == "AuthorizationPolicy"
 	if p := c.set.Policy(o.namespace(), o.Metadata.Name); isPolicy && p != nil {
 		policy, name = &p.Policy, "policy "+name
-	} else if name = o.Kind + " " + name; len(o.targetRefs()) == 0 {
+	} else if len(o.targetRefs()) == 0 {
 		return
+	} else {
+		name = o.Kind + " " + name
 	}
 	e := c.enforcement(policy)
 	if inScope {

@@ -97,7 +97,9 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 		exchange:        x,
 		requestAccessor: requestAccessor{headerView: headerView{x.Request}, exchange: x, owningFilter: &m.baseFilter},
 	}
-	c.extensionAPIRequest.Exchange, c.ctx.middlewareCall, c.stateChanged.L = &c.requestAccessor, c, &c.mu
+	c.extensionAPIRequest.Exchange = &c.requestAccessor
+	c.ctx.middlewareCall = c
+	c.stateChanged.L = &c.mu
 	if err := c.buildRequest(); err != nil {
 		return x.SendLocalReply(filter.Reply{
 			Status:  http.StatusBadRequest,

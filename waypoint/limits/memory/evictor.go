@@ -123,9 +123,8 @@ func (e *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 
 // isBelowFairShareLocked reports whether the connection from requesterAddr has
 // few enough tunnels that another connection should lose a tunnel to free
-// memory for it. The argument busiest is the client with the most non-idle
-// tunnels, and victim is that client's connection from which a tunnel would be
-// reset.
+// memory for it. busiest is the client with the most non-idle tunnels, and
+// victim is that client's connection from which a tunnel would be reset.
 //
 // The result is true if the requesting client has fewer than half as many
 // non-idle tunnels as busiest. If the requester is itself the client busiest,

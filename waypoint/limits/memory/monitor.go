@@ -142,9 +142,9 @@ func (m *Monitor) SetLimit(limit int64) {
 }
 
 // NewAdmissionLimiter registers a kind of work, such as HTTP requests or TCP
-// sessions, that the Monitor rejects when memory is low. The first argument is
-// the maximum memory use of one request or session, in bytes. The second is the
-// number currently in flight, which the caller maintains.
+// sessions, that the Monitor rejects when memory is low. cost is the maximum
+// memory use of one request or session, in bytes. inFlight is the number
+// currently in flight, which the caller maintains.
 func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *AdmissionLimiter {
 	l := &AdmissionLimiter{
 		monitor:     m,
@@ -256,8 +256,8 @@ func (m *Monitor) updateGCLimit(live int64) {
 }
 
 // shedLoadLocked starts resetting tunnels because live memory exceeds the
-// maximum by excessBytes. The second argument is the total number of requests
-// and sessions in flight. The caller must hold m.mu.
+// maximum by excessBytes. work is the total number of requests and sessions in
+// flight. The caller must hold m.mu.
 func (m *Monitor) shedLoadLocked(excessBytes, work int64) {
 	if work == 0 { // m.limiters may still be empty
 		return

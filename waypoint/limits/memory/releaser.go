@@ -65,8 +65,8 @@ func (r *Releaser) TunnelsReleased(n int) {
 }
 
 // OnXDSConfigApplied notes that a new xDS configuration is active, so that the
-// garbage from compiling it can be freed. The argument bytes is the size of the
-// received resources.
+// garbage from compiling it can be freed. bytes is the size of the received
+// resources.
 //
 // After the first configuration, it schedules a return of free memory to the
 // operating system. After a later one, it schedules a garbage collection only

@@ -27,7 +27,7 @@ type Acceptor struct {
 	// connection.
 	Handler func(s *h2.Stream, conn *Conn)
 	// OnOpen, if non-nil, is called after a connection's handshake, and may set
-	// conn.Data.
+	// conn.UserData.
 	OnOpen func(conn *Conn)
 	// ShouldRejectStream reports whether to reject a new stream on conn while
 	// too much unread data is in memory (see [h2.Options.ShouldRefuseStream]).

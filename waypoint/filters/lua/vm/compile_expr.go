@@ -209,8 +209,11 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 			x, y := c.compileOperands(e)
 			c.emit(opAdd+opcode(i), to, x, y, e.line, describeExpr(e.left, c.functionNode),
 				describeExpr(e.right, c.functionNode))
-		} else if c.evalIntoFreeRegister(e); to != first {
-			c.emit(opMove, to, int32(first), 0, e.line)
+		} else {
+			c.evalIntoFreeRegister(e)
+			if to != first {
+				c.emit(opMove, to, int32(first), 0, e.line)
+			}
 		}
 	}
 	c.firstFreeRegister = first
