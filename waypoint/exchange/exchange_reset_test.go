@@ -10,10 +10,10 @@ import (
 // non-zero while it is in the pool.
 var fieldsKeptInPooledExchange = []string{
 	// These are the same for all requests.
-	".onReset", ".x.Callbacks", ".attempt.body.e", ".x.Request", ".x.Record", ".attempt.deadlines.generation",
+	".onReset", ".x.Callbacks", ".fwd.body.e", ".x.Request", ".x.Record", ".fwd.deadlines.generation",
 	// Each request sets these before it reads them.
-	".readBuffer", ".attempt.deadlines.start", ".attempt.deadlines.moved",
-	".responseFilters.none", ".attempt.body.bodyFilterChain.none",
+	".readBuffer", ".fwd.deadlines.start", ".fwd.deadlines.moved",
+	".responseFilters.none", ".fwd.body.bodyFilterChain.none",
 }
 
 // checkExchangeCleared fails the test if e still holds data of its last
@@ -30,7 +30,7 @@ func checkExchangeCleared(t *testing.T, e *exchange) {
 				visit(path+"."+v.Type().Field(i).Name, v.Field(i))
 			}
 		case v.Kind() == reflect.Slice && v.Len() == 0: // spare capacity is allowed
-		case (path == ".recheckState" || path == ".responseFilters") && !v.IsNil():
+		case (path == ".recheck" || path == ".responseFilters") && !v.IsNil():
 			visit(path, v.Elem())
 		case !v.IsZero():
 			t.Errorf("exchange%s is set after the request ended, want it cleared", path)
