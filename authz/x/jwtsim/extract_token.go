@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
@@ -50,53 +49,6 @@ func ExtractToken(q *query.Query, rules []JWTRuleSettings) (token string, reader
 		return "", nil, err
 	}
 	return token, readers, nil
-}
-
-// Forward changes q as a JWT filter with the given rules does after it has
-// verified a token with claims, which are nil for a request without a token. The
-// filter replaces the headers that it copies claims to, and removes the token
-// unless the rule forwards it.
-func Forward(q *query.Query, rules []JWTRuleSettings, claims map[string]any) {
-	for i := range rules {
-		for _, out := range rules[i].claimHeaders {
-			q.DelHeader(out.GetHeader())
-		}
-	}
-	if _, readers, _ := ExtractToken(q, rules); readers != nil {
-		rules = readers
-	}
-	rule, ok := RuleFor(rules, claims)
-	if claims == nil || !ok {
-		return
-	}
-	for _, out := range rule.claimHeaders {
-		var value any = claims
-		for name := range strings.SplitSeq(out.GetClaim(), ".") {
-			object, _ := value.(map[string]any)
-			value = object[name]
-		}
-		switch value.(type) {
-		case string, bool:
-			q.SetHeader(out.GetHeader(), fmt.Sprint(value))
-		case float64:
-			q.SetHeader(out.GetHeader(), FormatClaim(value))
-		}
-	}
-	if rule.ForwardsToken {
-		return
-	}
-	for _, l := range rule.tokenLocations {
-		if _, found := tokenAt(l, q); found && l.Kind == jwtrule.Header {
-			q.DelHeader(l.Name)
-		} else if found && l.Kind == jwtrule.Param {
-			path, params, _ := strings.Cut(q.Path, "?")
-			pairs := slices.DeleteFunc(strings.Split(params, "&"), func(p string) bool {
-				return strings.HasPrefix(p, l.Name+"=")
-			})
-			q.Path = strings.TrimSuffix(path+"?"+strings.Join(pairs, "&"), "?")
-		}
-	}
-	q.Claims = nil
 }
 
 // FindTokenHeader returns the name of the first header of q that appears to

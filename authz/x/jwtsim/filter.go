@@ -146,7 +146,7 @@ func Authenticate(t *Token, rules []JWTRuleSettings, now time.Time) (claims map[
 				r.describeToken(), FormatClaim(claims["iss"]))
 		}
 	}
-	return splitSpaceDelimitedClaims(claims, rules), 0, ""
+	return SplitClaims(claims, rules), 0, ""
 }
 
 // MissingTokenReason returns the reason why q, a request without a token, is
@@ -195,6 +195,7 @@ type JWTRuleSettings struct {
 	TokenRequired        bool
 	tokenLocations       []jwtrule.Location
 	claimHeaders         []*securityv1beta1.ClaimToHeader
+	payloadHeader        string
 	missesToken          bool // the token is not in tokenLocations
 }
 
@@ -237,6 +238,7 @@ func JWTRulesForTarget(set *manifest.Set, target *manifest.Target) []JWTRuleSett
 				SpaceDelimitedClaims: r.GetSpaceDelimitedClaims(),
 				ForwardsToken:        r.GetForwardOriginalToken(),
 				claimHeaders:         r.GetOutputClaimToHeaders(),
+				payloadHeader:        r.GetOutputPayloadToHeader(),
 				TokenRequired:        r.GetPresence() == securityv1beta1.JWTRule_REQUIRED,
 				tokenLocations:       tokenLocationsOf(r),
 			})
@@ -271,7 +273,7 @@ func RuleFor(rules []JWTRuleSettings, claims map[string]any) (JWTRuleSettings, b
 // Key returns a string that is equal for rules that treat all tokens alike,
 // apart from their signatures.
 func (r *JWTRuleSettings) Key() string {
-	key := fmt.Sprintf("%q", []any{r.Issuer, r.Audiences, r.SpaceDelimitedClaims, r.tokenLocations}) +
+	key := fmt.Sprintf("%q", []any{r.Issuer, r.Audiences, r.SpaceDelimitedClaims, r.tokenLocations, r.payloadHeader}) +
 		fmt.Sprint(r.TokenRequired, r.ForwardsToken)
 	for _, out := range r.claimHeaders {
 		key += " " + out.GetHeader() + "=" + out.GetClaim()
@@ -302,10 +304,10 @@ func (r *JWTRuleSettings) acceptsAudience(aud any) bool {
 	return jwtrule.Audiences(r.Audiences).Accept(audiences)
 }
 
-// splitSpaceDelimitedClaims returns a copy of claims in which the
-// space-delimited claims are split into lists. istiod configures Envoy to split
+// SplitClaims returns a copy of claims as policies see them, with the
+// space-delimited claims split into lists. istiod configures Envoy to split
 // scope, permission, and the claims that the issuer's rule lists.
-func splitSpaceDelimitedClaims(claims map[string]any, rules []JWTRuleSettings) map[string]any {
+func SplitClaims(claims map[string]any, rules []JWTRuleSettings) map[string]any {
 	names := []string{"scope", "permission"}
 	if rule, ok := RuleFor(rules, claims); ok {
 		names = append(names, rule.SpaceDelimitedClaims...)
@@ -329,8 +331,8 @@ func splitSpaceDelimitedClaims(claims map[string]any, rules []JWTRuleSettings) m
 // is no token.
 //
 // If the filter rejects the request, SimulateJWTFilter returns the reason.
-// Otherwise it returns "" and replaces q.Claims with the claims that
-// authorization policies will see.
+// Otherwise it returns "", and sets q.Claims to nil if the filter does not
+// verify the token.
 func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []JWTRuleSettings) string {
 	switch {
 	case q.Claims == nil:
@@ -339,9 +341,6 @@ func SimulateJWTFilter(q *query.Query, set *manifest.Set, rules []JWTRuleSetting
 		q.Claims = nil
 		return ""
 	}
-	claims, status, reason := Authenticate(&Token{Claims: q.Claims}, rules, time.Now())
-	if status == 0 {
-		q.Claims = claims
-	}
+	_, _, reason := Authenticate(&Token{Claims: q.Claims}, rules, time.Now())
 	return reason
 }

@@ -254,7 +254,9 @@ func (s *requestSet) varyPorts(o *Options) {
 	}
 }
 
-// varyTokens adds a token for each rule, and one from an unknown issuer.
+// varyTokens adds a token for each rule, and one from an unknown issuer. A client
+// cannot send a header that a rule writes, so a request with such a header also
+// gets a token whose claim has the header's value.
 func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 	if len(rules) == 0 {
 		return
@@ -266,15 +268,18 @@ func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 		own := q.Claims
 		for _, r := range append(slices.Clip(rules), jwtsim.JWTRuleSettings{}) {
 			issuer := cmp.Or(r.Issuer, "https://other.example")
-			if own != nil && own["iss"] != issuer {
-				continue
-			}
-			q.Claims = map[string]any{"iss": issuer, "sub": "somebody"}
+			q.Claims = map[string]any{"sub": "somebody"}
 			if len(r.Audiences) > 0 {
 				q.Claims["aud"] = r.Audiences[0]
 			}
 			maps.Copy(q.Claims, own)
-			s.add(q)
+			q.Claims["iss"] = issuer
+			if own == nil || own["iss"] == issuer {
+				s.add(q)
+			}
+			if q.Claims = r.ClaimsFor(&q, q.Claims); q.Claims != nil {
+				s.add(q)
+			}
 		}
 	}
 }

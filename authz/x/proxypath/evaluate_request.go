@@ -28,8 +28,8 @@ type Evaluator struct {
 	// RequestAuthentications.
 	SkipAuthentication bool
 	// Authenticate, if non-nil, replaces the built-in token handling. It is
-	// called once for each proxy, in order, and may set the claims of the
-	// request as that proxy sees it. It returns a non-empty reason if the
+	// called once for each proxy, in order, and sets the claims of seen to those
+	// in the token that the proxy verifies. It returns a non-empty reason if the
 	// request is rejected before policies are evaluated.
 	Authenticate func(p *Proxy, seen *query.Query) (rejection string, err error)
 
@@ -159,11 +159,13 @@ func (e *Evaluator) evaluateAtProxy(p *Proxy, q *query.Query) (ProxyResult, erro
 	if out.RejectReason != "" || err != nil {
 		return out, err
 	}
-	if rules := out.Rules.JWTRules; len(rules) > 0 && !e.SkipAuthentication && !seen.IsTCPConnection {
+	if rules := out.Rules.JWTRules; !e.SkipAuthentication && !seen.IsTCPConnection {
 		claims := seen.Claims
 		jwtsim.Forward(q, rules, claims)
 		jwtsim.Forward(&seen, rules, claims)
-		seen.Claims = claims
+		if claims != nil {
+			seen.Claims = jwtsim.SplitClaims(claims, rules)
+		}
 	}
 	request, err := seen.ToAuthzRequest(e.Normalization)
 	if err != nil {

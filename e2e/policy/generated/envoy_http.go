@@ -62,6 +62,13 @@ func (e *envoy) runFilters(manager *hcmv3.HttpConnectionManager, f *flow) int {
 	for _, filter := range manager.GetHttpFilters() {
 		switch config := e.config(filter.GetTypedConfig()).(type) {
 		case *jwtv3.JwtAuthentication:
+			// The fixture jwt-claims checks on Envoy that this includes the
+			// providers that are never tried.
+			for _, p := range config.GetProviders() {
+				for _, out := range p.GetClaimToHeaders() {
+					f.Header.Del(out.GetHeaderName())
+				}
+			}
 			v := verifier{config: config, flow: f}
 			if v.check(config.GetRules()[0].GetRequires()) != valid {
 				return http.StatusUnauthorized
@@ -127,9 +134,6 @@ func (v *verifier) check(r *jwtv3.JwtRequirement) tokenStatus {
 
 func (v *verifier) checkProvider(p *jwtv3.JwtProvider) tokenStatus {
 	header := v.flow.Header
-	for _, out := range p.GetClaimToHeaders() {
-		header.Del(out.GetHeaderName())
-	}
 	name := "authorization"
 	for _, h := range p.GetFromHeaders() {
 		name = h.GetName()

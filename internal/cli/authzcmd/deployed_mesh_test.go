@@ -175,6 +175,26 @@ func TestRoutesTokensAndPodAddresses(t *testing.T) {
 	})
 }
 
+// TestClaimHeaders verifies that only a token sets the headers that JWT rules
+// write.
+func TestClaimHeaders(t *testing.T) {
+	mesh := func(base, attachment string) string {
+		return base + objectYAML("security.istio.io/v1", "RequestAuthentication", "jwt", "", attachment+
+			", jwtRules: [{issuer: a}, {issuer: b, outputClaimToHeaders: [{header: x-role, claim: scope}]}]") +
+			policyYAML("p", attachment+", rules: [{when: [{key: 'request.headers[x-role]', values: [admin]}]}]")
+	}
+	files := filesFromManifests(mesh(waypointMesh(), cartTargetRef))
+	files["a.jwt"] = `{"iss": "a", "scope": "admin"}`
+	files["b.jwt"] = `{"iss": "b", "scope": "admin"}`
+	runCommandCases(t, []commandCase{
+		{"without a token", files, "check . --header x-role:admin", exitDenied, "DENY"},
+		{"token of another rule", files, "check . --header x-role:admin --jwt a.jwt", exitDenied, "DENY"},
+		{"space-delimited claim", files, "check . --jwt b.jwt", exitOK, "ALLOW"},
+		{"migration", filesFromManifests(mesh(sidecarMesh(), cartSelector)), "migrate m.yaml -n shop", exitDenied,
+			"ALLOWED -> DENIED"},
+	})
+}
+
 // TestMigrateReportsLosses verifies that migrate names what the steps lose or
 // open, and leaves alone what needs no change.
 func TestMigrateReportsLosses(t *testing.T) {

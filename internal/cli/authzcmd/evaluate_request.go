@@ -34,6 +34,9 @@ type checker struct {
 	authzContext *proxyAuthzConfig
 	// fromGateway is true if the client is a gateway whose identity is unknown.
 	fromGateway bool
+	// verifiedClaims holds the claims of the accepted token, before
+	// space-delimited claims are split.
+	verifiedClaims map[string]any
 }
 
 func (ch *checker) register(c *cobra.Command) {
@@ -282,6 +285,7 @@ func (ch *checker) simulateJWTFilter(out *checkResult) (rejected bool, err error
 		return true, nil
 	}
 	ch.request.Claims = claims
+	ch.verifiedClaims = t.Claims
 	return false, nil
 }
 

@@ -203,8 +203,9 @@ func (d *proxyDecision) authenticateRequest(queryAtProxy *query.Query) (rejectio
 	}
 	d.request.request.Query = *queryAtProxy
 	d.request.request.Claims = nil
+	d.request.verifiedClaims = nil
 	rejected, err := d.request.simulateJWTFilter(d.checkResult)
-	queryAtProxy.Claims = d.request.request.Claims
+	queryAtProxy.Claims = d.request.verifiedClaims
 	if rejected {
 		return d.Reason, err
 	}
