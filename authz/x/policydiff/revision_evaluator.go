@@ -141,7 +141,8 @@ func (ev *evaluator) addPlan(key io.Writer, plan *proxypath.Chains, policies map
 			fmt.Fprint(key, names)
 			for _, r := range jwtsim.JWTRulesForTarget(ev.Manifests, &p.Target) {
 				fmt.Fprint(key, r.Key())
-				if !slices.ContainsFunc(ev.jwtRules, func(o jwtsim.JWTRuleSettings) bool { return o.Key() == r.Key() }) {
+				same := func(o jwtsim.JWTRuleSettings) bool { return o.Key() == r.Key() }
+				if !slices.ContainsFunc(ev.jwtRules, same) {
 					ev.jwtRules = append(ev.jwtRules, r)
 				}
 			}

@@ -26,8 +26,8 @@ func (di *differ) writeText(w io.Writer, found []*serviceChanges) {
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
 			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.CheckCommandLines[i]))
 		}
-		changes = changes + len(d.Changes)
-		requests = requests + d.Coverage.RequestCount
+		changes += len(d.Changes)
+		requests += d.Coverage.RequestCount
 		truncated = truncated || d.Coverage.SearchLimitReached
 	}
 	for _, description := range di.describeEdits(found, lint.EscapeControlChars) {

@@ -64,7 +64,8 @@ const (
 func (ch *checker) maxRulesShownPerAction() int {
 	maxRules := 0
 	for i := range ch.authzContext.authzChain {
-		maxRules = max(maxRules, ch.authzContext.authzChain[i].Shadow.Len(), ch.authzContext.authzChain[i].Enforced.Len())
+		stage := &ch.authzContext.authzChain[i]
+		maxRules = max(maxRules, stage.Shadow.Len(), stage.Enforced.Len())
 	}
 	if ch.maxExplainedRules == 0 || maxRules <= maxRulesShownInFull && !ch.nearestSet {
 		return math.MaxInt

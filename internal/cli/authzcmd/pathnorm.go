@@ -37,7 +37,8 @@ func (ch *checker) addPathBypassWarning(out *checkResult) {
 	}
 	other := *ch
 	other.request.Path = decodePathLeniently(out.Request.Path)
-	if r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
+	r, err := other.request.ToAuthzRequest(pathnorm.DecodeAndMergeSlashes)
+	if err == nil && r.Path != out.Request.Path {
 		ch.warnNormalization(out, r,
 			"no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
