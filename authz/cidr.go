@@ -8,7 +8,7 @@ import (
 
 // A cidrTable stores CIDR ranges and finds all ranges that contain a given IP
 // address. The ranges are sorted, and each one links to its smallest enclosing
-// range. For example, 10.1.0.0/16 links to 10.0.0.0/8. A affixTable does the
+// range. For example, 10.1.0.0/16 links to 10.0.0.0/8. An affixTable does the
 // same for string prefixes.
 type cidrTable struct {
 	prefixes            []netip.Prefix

@@ -183,7 +183,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 }
 
 // TestIndexLimitsAttributeCount verifies that the policy index stops accepting
-// new request attributes well before the 16-bit attribute number in an
+// new request attributes well before the 16-bit attribute number in a
 // policyLookupKey can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()

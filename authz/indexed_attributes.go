@@ -75,7 +75,7 @@ const (
 	ambiguousValue
 )
 
-// A attributeCache holds the attribute values of one request, so that each
+// An attributeCache holds the attribute values of one request, so that each
 // attribute is fetched, and each identity parsed, only once. Caches are pooled.
 type attributeCache struct {
 	attributes        []indexedAttribute

@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A affixTable stores a set of strings (keys) and finds all keys that are
+// An affixTable stores a set of strings (keys) and finds all keys that are
 // prefixes of a given value. For example, /api/v2 matches the keys / and /api.
 // If isSuffixTable is set, the table finds suffixes instead.
 //

@@ -25,10 +25,10 @@
 //
 // # Supporting files
 //
-//	peers.go  peer metadata from istiod's workload discovery
+//	peers.go      peer metadata from istiod's workload discovery
 //	telemetry.go  metrics, access logs, spans and the failure log
 //	metrics.go    the proxy's own waypoint_* metrics
-//	readiness.go      the readiness check
+//	readiness.go  the readiness check
 //	drain.go      graceful shutdown, from SIGTERM to exit
 //	accessors.go  accessors for the admin server
 //	dryrun.go     compiling a configuration without serving traffic

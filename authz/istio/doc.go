@@ -20,10 +20,10 @@
 //
 //   - The output is identical to that of istiod's own builder, byte for byte
 //     once map keys are sorted. [Version] selects the istiod release. The tests
-//     in e2e/policy/istiod compare the output with the builders of 1.24.0, 1.27.0 and
-//     the main branch of November 2026, which became 1.32. For the releases in
-//     between, the first release with each change was determined from Istio's
-//     sources.
+//     in e2e/policy/istiod compare the output with the builders of 1.24.0,
+//     1.27.0 and the main branch of November 2026, which became 1.32. For the
+//     releases in between, the first release with each change was determined
+//     from Istio's sources.
 //   - A policy that the API server would reject causes an error that names the
 //     policy and the field, unless Target.Unvalidated is set. So does a path
 //     template that the API server accepts but Envoy rejects. Harmless

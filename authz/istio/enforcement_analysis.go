@@ -64,7 +64,7 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 	return an.analysisResult
 }
 
-// A analyzer holds the state for determining which proxies enforce one policy.
+// An analyzer holds the state for determining which proxies enforce one policy.
 type analyzer struct {
 	mesh                   *meshIndex
 	policy                 *Policy

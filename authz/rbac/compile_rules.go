@@ -39,7 +39,7 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	return t.compile()
 }
 
-// A rbacFilterKind distinguishes the HTTP RBAC filter from the network RBAC
+// An rbacFilterKind distinguishes the HTTP RBAC filter from the network RBAC
 // filter. Envoy rejects header rules in the network filter, which has no access
 // to headers.
 type rbacFilterKind uint8

@@ -229,7 +229,7 @@ func (g matcherTreeGenerator) randomPredicate(depth int) *xdsmatcherv3.Matcher_M
 	return &predicate{MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: single}}
 }
 
-// A unambiguousTestRequest is a request in which every attribute has a single
+// An unambiguousTestRequest is a request in which every attribute has a single
 // value. A nil field is absent.
 type unambiguousTestRequest struct {
 	headerX, headerY, sourceIP, sni, uriSANs *string

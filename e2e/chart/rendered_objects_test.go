@@ -289,8 +289,8 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 }
 
 // TestAlertsRenderAsPrometheusRule verifies that the alerts, if enabled, are
-// rendered as a PrometheusRule with the groups from alerts.yaml. e2e/telemetry/metrics
-// loads that file into Prometheus.
+// rendered as a PrometheusRule with the groups from alerts.yaml.
+// e2e/telemetry/metrics loads that file into Prometheus.
 func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
 		t.Errorf("PrometheusRules with default values = %v, want none", o.PrometheusRules)

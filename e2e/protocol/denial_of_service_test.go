@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// A http2FloodTestCase is an HTTP/2 denial-of-service test that repeats one
+// An http2FloodTestCase is an HTTP/2 denial-of-service test that repeats one
 // step, such as opening and resetting a stream, until the proxy closes the
 // connection.
 type http2FloodTestCase struct {

@@ -176,8 +176,8 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 }
 
 // TestConformanceFindsFaults verifies that the conformance check detects a
-// misconfigured waypoint and passes a correct one. e2e/policy/conformancecmd covers
-// more faults and also runs against Envoy.
+// misconfigured waypoint and passes a correct one. e2e/policy/conformancecmd
+// covers more faults and also runs against Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
 	d := startConformanceDemo(t)
 	plan := planConformanceRequests(t, conformance.Options{Services: []string{"Service/default/cart"}})

@@ -46,7 +46,7 @@ type frontend struct {
 	transports map[httpTransportKey]*http.Transport
 }
 
-// A httpTransportKey identifies the transport for one client pod and HTTP
+// An httpTransportKey identifies the transport for one client pod and HTTP
 // version.
 type httpTransportKey struct {
 	clientPodIP    netip.Addr

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// An timeAppender appends one part of a formatted time to a byte slice.
+// A timeAppender appends one part of a formatted time to a byte slice.
 type timeAppender func([]byte, time.Time) []byte
 
 // goLayoutFormatter returns a function that appends a time formatted with the

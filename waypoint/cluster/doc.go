@@ -26,14 +26,14 @@
 // all traffic to that pod, regardless of the service.
 //
 // The package also reacts to the results of requests. [Host.ReportOutcome]
-// feeds outlier detection (outlier.go), and breakers.go
-// enforces the circuit breakers. [Host.RecordLoadReport] reads the load that an
-// endpoint reports (orca.go) for weighted round robin (lb_wrr.go).
+// feeds outlier detection (outlier.go), and breakers.go enforces the circuit
+// breakers. [Host.RecordLoadReport] reads the load that an endpoint reports
+// (orca.go) for weighted round robin (lb_wrr.go).
 //
 // Endpoints that stop responding are avoided even without outlier detection.
-// host_liveness.go defines the states, liveness.go detects such
-// endpoints, probe.go detects their recovery, and http2_pool.go closes
-// stalled connections.
+// host_liveness.go defines the states, liveness.go detects such endpoints,
+// probe.go detects their recovery, and http2_pool.go closes stalled
+// connections.
 //
 // Locks are acquired in this order: Manager.mu, googleGRPCClusterSet.mu,
 // Cluster.mu, dnsCache.mu, and then Host.mu or HTTP2Pool.mu. No dial, read or

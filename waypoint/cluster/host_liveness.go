@@ -15,8 +15,8 @@ import (
 // has not noticed yet. The load balancer avoids an endpoint that is down, if
 // the configuration allows this and another endpoint is available.
 //
-// A single slow request never marks an endpoint as down. See liveness.go
-// for the rules that do, and probe.go for how recovery is detected.
+// A single slow request never marks an endpoint as down. See liveness.go for
+// the rules that do, and probe.go for how recovery is detected.
 type HostLiveness int32
 
 // The liveness states of an endpoint.

@@ -63,7 +63,7 @@ type pooledHTTP2Conn struct {
 // Envoy and this proxy do so at 500.
 const maxNetStreamResetsPerConn = 200
 
-// A rstStreamLimiter estimates how close an upstream HTTP/2 connection is to
+// An rstStreamLimiter estimates how close an upstream HTTP/2 connection is to
 // being closed by the server for too many stream resets. The count goes up by
 // one for each stream that the proxy resets, and down by one for each completed
 // stream. The server in package h2 counts the same way.
@@ -117,7 +117,7 @@ func (c *pooledHTTP2Conn) openStream() (*h2.Stream, error) {
 	return s, err
 }
 
-// poolConfig holds the settings for new connections in a [HTTP2Pool].
+// poolConfig holds the settings for new connections in an [HTTP2Pool].
 type poolConfig struct {
 	http2         compiled.HTTP2Settings
 	headerOptions compiled.UpstreamHeaderOptions

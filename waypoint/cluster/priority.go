@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-// A lbPriorityLevel holds the hosts of a cluster that have the same load
+// An lbPriorityLevel holds the hosts of a cluster that have the same load
 // balancing priority, together with their health totals.
 type lbPriorityLevel struct {
 	balancer              // usable hosts; all hosts in panic mode

@@ -39,7 +39,7 @@ type decodedAny struct {
 	Message proto.Message
 }
 
-// A anyDecoder decodes protobuf Any messages and caches the results. One
+// An anyDecoder decodes protobuf Any messages and caches the results. One
 // decoder is used for the compilation of one filter chain, listener or cluster.
 // The cache ensures that the later search for unsupported fields examines the
 // same messages that the compiler used.

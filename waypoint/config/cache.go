@@ -76,7 +76,7 @@ type resourceDependencies struct {
 	awaited         []*filter.AwaitedResource
 }
 
-// A xdsResourceDependency records the result of looking up a resource, which
+// An xdsResourceDependency records the result of looking up a resource, which
 // may not have existed.
 type xdsResourceDependency struct {
 	typeURL, name      string

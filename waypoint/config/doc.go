@@ -21,25 +21,25 @@
 //
 // The code follows the structure of the configuration:
 //   - compiler.go compiles listeners and then clusters.
-//   - listener.go compiles a socket listener or an internal listener,
-//     with listenerfilter.go, matcher.go and ipmatcher.go.
-//   - chain.go compiles a filter chain and its network filters. HTTP
-//     chains continue in hcm_cache.go, hcm.go and httpfilter.go.
-//     Package route compiles the routes.
-//   - cluster.go compiles a cluster, with breakers.go,
-//     lbpolicy.go, http_options.go and transport_socket.go.
+//   - listener.go compiles a socket listener or an internal listener, with
+//     listenerfilter.go, matcher.go and ipmatcher.go.
+//   - chain.go compiles a filter chain and its network filters. HTTP chains
+//     continue in hcm_cache.go, hcm.go and httpfilter.go. Package route
+//     compiles the routes.
+//   - cluster.go compiles a cluster, with breakers.go, lbpolicy.go,
+//     http_options.go and transport_socket.go.
 //   - endpoints.go compiles a cluster's endpoints and their hops.
-//   - tunnel_forwarder.go compiles a tunnel forwarder, with
-//     tunnel.go and connect_headers.go.
+//   - tunnel_forwarder.go compiles a tunnel forwarder, with tunnel.go and
+//     connect_headers.go.
 //
 // Other files apply to all of these stages:
-//   - cache.go records the inputs of each compiled part, so that the
-//     cost of a push is proportional to the change. previous.go
-//     finds the previous parts of a listener.
+//   - cache.go records the inputs of each compiled part, so that the cost of a
+//     push is proportional to the change. previous.go finds the previous parts
+//     of a listener.
 //   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
 //     updates.
-//   - fields.go counts the fields that are set, and report.go
-//     builds the [Report].
+//   - fields.go counts the fields that are set, and report.go builds the
+//     [Report].
 //
 // # Guarantees
 //

@@ -48,7 +48,7 @@ func newFieldCounter() *xdsFieldCounter {
 	}
 }
 
-// An fieldStats summarizes which xDS fields are set in one listener, filter
+// A fieldStats summarizes which xDS fields are set in one listener, filter
 // chain, cluster or endpoint, and lists the unsupported ones. It is immutable.
 type fieldStats struct {
 	fieldCounts fieldCounts

@@ -94,7 +94,7 @@ type RequestEndObserver interface {
 	Finish(x *Exchange)
 }
 
-// A Action is the result of an HTTP filter's Request method. It determines
+// An Action is the result of an HTTP filter's Request method. It determines
 // whether the request continues.
 type Action uint8
 

@@ -16,7 +16,7 @@ func (e *PerRouteEnabler) Name() string { return "" }
 
 // WrapFilter returns a wrapper for the filter f that runs f only if the
 // request's route enables it. Routes without a configuration for f default to
-// the value of on. A route can override the default with an
+// the value of on. A route can override the default with a
 // [PerRouteEnabledFlag] value. Any other per-route configuration for f enables
 // the filter.
 func (e *PerRouteEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {

@@ -53,7 +53,7 @@ func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Authentic
 var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
 // uriSANTag is the ASN.1 identifier octet of a uniformResourceIdentifier [6] in
-// a oidSubjectAltName.
+// a subjectAltName extension.
 const uriSANTag = 0x86
 
 // uriSANs returns the URI SANs of c exactly as they are encoded. net/url

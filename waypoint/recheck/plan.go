@@ -79,7 +79,7 @@ func CheckConnection(old, current *Plan, c *filter.Conn) Decision {
 	})
 }
 
-// A rbacEvaluatorFunc evaluates the RBAC filter p for a request that is already
+// An rbacEvaluatorFunc evaluates the RBAC filter p for a request that is already
 // in flight.
 //
 // The proxy keeps a copy of the request's attributes from before the first

@@ -56,7 +56,7 @@ type pooledConn struct {
 
 // Connect opens a tunnel to authority, an IP:port. If ctx is done before the
 // response arrives, the tunnel stays open and the next hop is not notified. If
-// the next hop rejects the CONNECT, the error is a [hbonepeer.StatusError].
+// the next hop rejects the CONNECT, the error is an [hbonepeer.StatusError].
 func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	s, err := p.openStream(ctx, authority)
 	if err == nil {

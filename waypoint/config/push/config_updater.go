@@ -5,8 +5,7 @@
 //     [Options.ActivateConfig].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
-//   - empty.go delays a push that removes every listener or every
-//     cluster.
+//   - empty.go delays a push that removes every listener or every cluster.
 //
 // Only the first Config waits until it is complete, because the pod is not
 // ready before then. Later Configs take effect immediately. A filter chain that
@@ -52,7 +51,7 @@ type Options struct {
 	Log             *slog.Logger
 }
 
-// A Updater turns xDS updates from istiod into the active Config.
+// An Updater turns xDS updates from istiod into the active Config.
 //
 // The xDS client calls [Updater.Apply], which validates, stores and compiles
 // each update, so that the response to istiod can report unsupported

@@ -8,14 +8,14 @@
 // also respond to the client itself. If the processor fails, the request fails
 // unless failure_mode_allow is set.
 //
-//	filter.go         configuration and filter entry points
-//	processing_mode.go           processing modes
-//	processor_session.go        the stream to the processor, and timeouts
-//	process_message.go        processing of one message, from headers to trailers
-//	streamed_body.go  streamed bodies
-//	mutations.go       header and body mutations, and attributes
-//	observability_mode.go        observability_mode
-//	http.go           processors that are called over HTTP
+//	filter.go              configuration and filter entry points
+//	processing_mode.go     processing modes
+//	processor_session.go   the stream to the processor, and timeouts
+//	process_message.go     processing of one message, from headers to trailers
+//	streamed_body.go       streamed bodies
+//	mutations.go           header and body mutations, and attributes
+//	observability_mode.go  observability_mode
+//	http.go                processors that are called over HTTP
 //
 // The filter is configured by
 // envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and by

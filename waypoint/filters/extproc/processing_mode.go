@@ -6,7 +6,7 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 )
 
-// A httpDirection selects the request or the response.
+// An httpDirection selects the request or the response.
 type httpDirection uint8
 
 const (
@@ -18,7 +18,7 @@ const (
 // are sent to the processor. It is indexed by direction.
 type processingMode [2]httpMessageSendModes
 
-// A httpMessageSendModes specifies whether and how the headers, body and
+// An httpMessageSendModes specifies whether and how the headers, body and
 // trailers are sent to the external processor, for either the HTTP request or
 // the HTTP response.
 type httpMessageSendModes struct {

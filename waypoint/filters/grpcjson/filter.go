@@ -6,19 +6,19 @@
 // response to JSON. gRPC requests, requests that match no method, and responses
 // that are not gRPC pass unchanged.
 //
-//	filter.go           configuration and filter entry points
-//	http_rules.go            HTTP rules and request matching
-//	path_template.go         path templates
-//	transcode_request.go          request conversion
-//	field_binding.go             fields that the path and the query set
-//	json_codec.go             conversion between JSON and messages
-//	decode.go           large JSON values, converted in parts
-//	decode_fast.go      a fast path for the items of large lists
-//	encode.go           large messages, converted in parts
-//	message_splitting.go            iterators over JSON and protobuf fields
-//	request_stream.go   client streaming
-//	transcode_response.go         response conversion
-//	response_stream.go  server streaming
+//	filter.go              configuration and filter entry points
+//	http_rules.go          HTTP rules and request matching
+//	path_template.go       path templates
+//	transcode_request.go   request conversion
+//	field_binding.go       fields that the path and the query set
+//	json_codec.go          conversion between JSON and messages
+//	decode.go              large JSON values, converted in parts
+//	decode_fast.go         a fast path for the items of large lists
+//	encode.go              large messages, converted in parts
+//	message_splitting.go   iterators over JSON and protobuf fields
+//	request_stream.go      client streaming
+//	transcode_response.go  response conversion
+//	response_stream.go     server streaming
 //
 // The filter is configured by
 // envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder,

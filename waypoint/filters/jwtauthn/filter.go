@@ -17,9 +17,9 @@
 // cluster (see jwks_fetcher.go).
 //
 // Verified tokens are kept in a size-limited, process-wide cache (see
-// cache.go), regardless of jwt_cache_config. The time claims of
-// a cached token are checked on every use, and the token is verified again when
-// its provider's keys change.
+// cache.go), regardless of jwt_cache_config. The time claims of a cached token
+// are checked on every use, and the token is verified again when its provider's
+// keys change.
 //
 // The filter fails closed if the configuration uses
 // extract_only_without_validation, keys in files, or path_match_policy in

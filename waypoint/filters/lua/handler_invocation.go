@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-// A invocation is one invocation of envoy_on_request or envoy_on_response.
+// An invocation is one invocation of envoy_on_request or envoy_on_response.
 type invocation struct {
 	luaFilter     *httpFilter
 	exchange      *filter.Exchange

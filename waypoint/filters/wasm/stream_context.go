@@ -57,7 +57,7 @@ type streamContext struct {
 	finishCalled bool
 }
 
-// A httpMessageState is the state of the request or of the response in a stream
+// An httpMessageState is the state of the request or of the response in a stream
 // context.
 type httpMessageState struct {
 	head                  *message.Head             // nil unless the plugin is processing it

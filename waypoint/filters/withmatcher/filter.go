@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
-// A Action specifies the filters that run for a request that an
+// An Action specifies the filters that run for a request that an
 // [ExtensionWithMatcher] has matched.
 type Action struct {
 	// Filters run in place of the default ones. The list is empty for

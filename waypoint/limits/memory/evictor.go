@@ -55,7 +55,7 @@ type clientTunnelCounts struct {
 	conns           []*tunnelCountsForConn
 }
 
-// NewEvictor returns a Evictor that calls connections to list the currently
+// NewEvictor returns an Evictor that calls connections to list the currently
 // open connections.
 func NewEvictor(connections func() []Conn) *Evictor {
 	return &Evictor{listConnections: connections}

@@ -36,7 +36,7 @@ const (
 	eventKeyTTL = time.Hour
 )
 
-// An Key identifies a kind of event: events with equal keys are counted
+// A Key identifies a kind of event: events with equal keys are counted
 // together. ReasonHash is the only field that may depend on text that a client
 // chooses.
 type Key struct {
@@ -74,7 +74,7 @@ type Log struct {
 	lastCleanupTime          time.Time
 }
 
-// An Counter counts the events of one [Key].
+// A Counter counts the events of one [Key].
 type Counter struct {
 	log               *Log
 	key               Key

@@ -33,7 +33,7 @@ type Fields struct {
 	presentIDs IDSet
 }
 
-// A IDSet is a set of well-known header names.
+// An IDSet is a set of well-known header names.
 type IDSet uint64
 
 const _ = uint(64 - idCount) // fails to compile if IDs outnumber bits

@@ -6,9 +6,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// InlineData returns the inline_string or inline_bytes of d. It
-// returns an error for files and environment variables, because they refer to
-// Envoy's container.
+// InlineData returns the inline_string or inline_bytes of d. It returns an
+// error for files and environment variables, because they refer to Envoy's
+// container.
 func InlineData(d *corev3.DataSource) ([]byte, error) {
 	switch d := d.GetSpecifier().(type) {
 	case *corev3.DataSource_InlineString:

@@ -27,7 +27,7 @@ func randomSlice[T any](g Generator, lo, hi int, element func() T) []T {
 	return all
 }
 
-// A attributeKind identifies the request attribute that a string represents.
+// An attributeKind identifies the request attribute that a string represents.
 type attributeKind uint8
 
 const (

@@ -105,7 +105,7 @@ type FilterOutcome struct {
 	ShadowPolicy, ShadowResult string
 }
 
-// ClearUnobservable clears the fields of a that cannot be observed in a real
+// ClearUnobservable clears the fields of r that cannot be observed in a real
 // Envoy, so that a can be compared with Envoy's outcome. lastFilterIndex is the
 // index of the last RBAC filter that ran.
 //

@@ -90,7 +90,7 @@ func (r *Reply) Outcome() (pair.ChainResult, error) {
 	return a, err
 }
 
-// fillOutcomeFromMetadata sets the per-filter results in a from the dynamic
+// fillOutcomeFromMetadata sets the per-filter results in r from the dynamic
 // metadata of the RBAC filters.
 func fillOutcomeFromMetadata(r *pair.ChainResult, fields map[string]string) error {
 	for key, value := range fields {
