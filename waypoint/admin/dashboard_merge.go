@@ -122,9 +122,9 @@ func (s *serviceStatus) merge(other *serviceStatus) {
 			continue
 		}
 		sum := &s.EndpointDetails[i]
-		sum.ActiveRequests = sum.ActiveRequests + e.ActiveRequests
-		sum.TotalRequests = sum.TotalRequests + e.TotalRequests
-		sum.FailedRequests = sum.FailedRequests + e.FailedRequests
+		sum.ActiveRequests += e.ActiveRequests
+		sum.TotalRequests += e.TotalRequests
+		sum.FailedRequests += e.FailedRequests
 		if e.Health != healthyHostFlagText {
 			sum.Health = e.Health
 		}

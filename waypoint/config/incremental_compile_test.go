@@ -195,7 +195,8 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 		nil || len(ep.Hops) > 0 {
 		t.Error("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 	}
-	if config, _ = c.Compile(Resources{}); len(config.Clusters)+len(config.Listeners) != 0 || len(c.SecretNames()) != 0 {
+	config, _ = c.Compile(Resources{})
+	if len(config.Clusters)+len(config.Listeners) != 0 || len(c.SecretNames()) != 0 {
 		t.Error("Compile() of no resources kept clusters, listeners or secrets, want none")
 	}
 }

@@ -106,8 +106,10 @@ func TestClassifyStreamError(t *testing.T) {
 		{err: io.EOF, clientAborted: true, expired: endReasonRouteTimeout, want: endReasonRouteTimeout},
 	} {
 		fo := &forwarder{}
-		if fo.lease.Stream, fo.lease.IsNewConn, fo.deadlines.expired = (resetRecordingStream{version: message.HTTP2}), c.fresh,
-			c.expired; c.clientAborted {
+		fo.lease.Stream = resetRecordingStream{version: message.HTTP2}
+		fo.lease.IsNewConn = c.fresh
+		fo.deadlines.expired = c.expired
+		if c.clientAborted {
 			fo.deadlines.onDownstreamReset(&message.ResetError{})
 		}
 		if f := fo.classifyStreamError(c.err); f.endReason != c.want || f.staleConn != c.stale {

@@ -229,7 +229,8 @@ func (e *exchange) TakeBody() filter.BodySource {
 			e.send100Continue()
 		}
 		down := e.downstream
-		return e.fwd.body.takeBody(streamBodySource{down, func() { stopReading(down) }}, e.fwd.deadlines.storeActivityTime)
+		return e.fwd.body.takeBody(streamBodySource{down, func() { stopReading(down) }},
+			e.fwd.deadlines.storeActivityTime)
 	}
 	c := e.ensureResponseFilters()
 	if c.complete {

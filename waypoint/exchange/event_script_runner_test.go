@@ -268,7 +268,8 @@ func (sr *testScriptRunner) newTunnelHandler(
 	}
 	sr.mu.Lock()
 	defer sr.mu.Unlock()
-	if sr.lastTunnelAuthzState = a; x.Conn == &sr.connInfo || x.Conn.ID != sr.connInfo.ID || a.HBONEConn != &sr.connInfo {
+	sr.lastTunnelAuthzState = a
+	if x.Conn == &sr.connInfo || x.Conn.ID != sr.connInfo.ID || a.HBONEConn != &sr.connInfo {
 		sr.t.Error("want a copy of the connection for the CONNECT, and the original in its authorization state")
 	}
 	return echoHandler{}

@@ -366,7 +366,8 @@ func (e *exchange) acquireRetrySlot() bool {
 // against the cluster's circuit breaker.
 func (e *exchange) shouldRetryResponse(h *message.Head) bool {
 	s := &e.fwd.retry
-	return s.retryOn != 0 && s.isRetriableResponse(h) && (e.fwd.attemptIndex >= s.maxRetries || e.fwd.body.holdForRetry()) &&
+	return s.retryOn != 0 && s.isRetriableResponse(h) &&
+		(e.fwd.attemptIndex >= s.maxRetries || e.fwd.body.holdForRetry()) &&
 		e.acquireRetrySlot()
 }
 
@@ -505,8 +506,8 @@ func (e *exchange) recordBodyFilterError(err error) {
 func (e *exchange) recordDownstreamReset() {
 	e.fwd.proxy.Stats.DownstreamReset.Add(1)
 	er := endReasonClientDisconnected
-	if reason := e.fwd.deadlines.downstreamReset.Load(); e.downstream.Version() == message.HTTP2 && reason.ResetByPeer &&
-		!reason.ConnLost {
+	reset := e.fwd.deadlines.downstreamReset.Load()
+	if e.downstream.Version() == message.HTTP2 && reset.ResetByPeer && !reset.ConnLost {
 		er = endReasonClientReset
 	}
 	e.recordReason(er.responseFlag, er.responseCodeDetails)

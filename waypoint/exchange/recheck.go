@@ -99,7 +99,8 @@ func (e *exchange) recheckAgainst(generation uint64, chain *compiled.Chain, tunn
 		return
 	}
 	result := tunnel.Stricter(e.recheckLocked(chain))
-	resetNow := result.Action == recheck.Deny && (!sent || e.recheck.snapshots.IsUpgrade() || e.recheck.responseStarted.Load())
+	resetNow := result.Action == recheck.Deny &&
+		(!sent || e.recheck.snapshots.IsUpgrade() || e.recheck.responseStarted.Load())
 	if !e.fwd.lease.SettingsVersion().HasCurrentTLS() {
 		// The upstream now requires stricter TLS than this connection has.
 		result = result.Stricter(recheck.Decision{Action: recheck.Drain})

@@ -246,7 +246,8 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e.fwd.req.Fields.Append("x-envoy-retry-on", "5xx")
 	e.fwd.req.Fields.Append("x-envoy-max-retries", "4")
 	s := &e.fwd.retry
-	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 || e.fwd.req.Fields.Len() != 0 {
+	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 ||
+		e.fwd.req.Fields.Len() != 0 {
 		t.Errorf("retry state = %+v with headers %v, want 4 retries on 5xx and the headers removed",
 			s, e.fwd.req.Fields.All())
 	}

@@ -226,7 +226,8 @@ func (l *linter) checkPrincipal(x lintedPolicyValue) {
 		x.suggest(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
 		x.suggest(l, "principal-form", never, "cluster.local"+v)
-	case len(parts) == 2 && kubernetesNamePattern().MatchString(parts[0]) && kubernetesNamePattern().MatchString(parts[1]):
+	case len(parts) == 2 && kubernetesNamePattern().MatchString(parts[0]) &&
+		kubernetesNamePattern().MatchString(parts[1]):
 		x.reportFinding(l, "principal-form", never,
 			fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
 	case len(parts) == 1 && kubernetesNamePattern().MatchString(v):

@@ -74,9 +74,10 @@ func (skipped *Skipped) Location() SourceLocation {
 // is known to contain only DENY and CUSTOM policies. Such a manifest could
 // cause more requests to be denied, but could not cause any to be allowed.
 func (skipped *Skipped) OnlyRestricts() bool {
-	return len(skipped.skippedPolicies) > 0 && !slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool {
-		return s.action != "DENY" && s.action != "CUSTOM"
-	})
+	return len(skipped.skippedPolicies) > 0 &&
+		!slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool {
+			return s.action != "DENY" && s.action != "CUSTOM"
+		})
 }
 
 // CannotPatchLoadedPolicies reports whether skipped, a manifest that could not

@@ -103,7 +103,7 @@ func (s *Summary) ToLogEntry() *LogEntry {
 	}
 	e.protocolUnknown = e.atDestination && e.IsTCPConnection
 	if s.Port != 0 {
-		e.Logged = e.Logged | Port
+		e.Logged |= Port
 		e.Port = s.Port
 		e.dialedPort = s.Port
 	}

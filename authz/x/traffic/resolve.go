@@ -19,7 +19,7 @@ func (e *LogEntry) ResolveClient(set *manifest.Set) bool {
 	}
 	principal := set.PrincipalOfPodWithIP(e.SourceIP)
 	if principal != "" {
-		e.Logged = e.Logged | Identity
+		e.Logged |= Identity
 		e.ClientIdentity = principal
 		e.identityNotLogged = false
 	}

@@ -124,8 +124,8 @@ func (jd *jsonDecoder) convertMessage(d protoreflect.MessageDescriptor, text []b
 		if err := jd.parseJSON(text, m, nil); err != nil {
 			return err
 		}
-		jd.protoOutput, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(jd.protoOutput,
-			m)
+		opts := proto.MarshalOptions{Deterministic: true, AllowPartial: true}
+		jd.protoOutput, err = opts.MarshalAppend(jd.protoOutput, m)
 		return cmp.Or(err, jd.reserveOutputMemory())
 	})
 }

@@ -33,7 +33,8 @@ func TestRecorderAggregatesRequestsPerInterval(t *testing.T) {
 		denied.Authz.Verdict = &telemetry.Verdict{}
 		re.Observe(&handle, denied)
 		// TCP.
-		re.Observe(&handle, &telemetry.Record{FilterChain: cartFilterChainName, Duration: telemetry.MillisOf(time.Hour)})
+		re.Observe(&handle,
+			&telemetry.Record{FilterChain: cartFilterChainName, Duration: telemetry.MillisOf(time.Hour)})
 		time.Sleep(SampleInterval + time.Second)
 		re.RecordConfigChange("inbound-vip|80|http/v2|cart")
 		re.RecordConfigChange(cartFilterChainName)

@@ -171,7 +171,7 @@ func (h *HandshakeMonitor) RecordFailure(remote net.Addr, err error) {
 	}
 	f.lastAt = now
 	f.lastErr = err
-	f.count = f.count + 1
+	f.count++
 	f.lastClient, _, _ = net.SplitHostPort(remote.String())
 	h.ProblemNotifier.Notify()
 }

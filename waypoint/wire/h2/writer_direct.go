@@ -75,8 +75,8 @@ func (fw *frameWriter) canWriteDirectly() bool {
 	// The writer goroutine sleeps with frames queued only during a direct
 	// write, so these conditions imply that the buffer holds just the caller's
 	// frame.
-	return s.inlineWritesAllowed > 0 && s.transport != nil && fw.writerSleeping && !s.isWriteInProgress && !fw.closing &&
-		len(fw.buf.b) <= maxDirectWriteSize
+	return s.inlineWritesAllowed > 0 && s.transport != nil && fw.writerSleeping && !s.isWriteInProgress &&
+		!fw.closing && len(fw.buf.b) <= maxDirectWriteSize
 }
 
 // writeDirectly sends the output buffer from the calling goroutine, and adds
