@@ -142,25 +142,25 @@ func FlagsOf(list ...Flag) Flags {
 
 // Set adds f to the set. It does nothing if f is already present or the set is
 // full.
-func (flags *Flags) Set(f Flag) {
+func (fs *Flags) Set(f Flag) {
 	if f == FlagNone || f >= numFlags {
 		return
 	}
 	for i := range maxFlagsPerSet {
-		switch flags.nthResponseFlag(i) {
+		switch fs.nthResponseFlag(i) {
 		case f:
 			return
 		case FlagNone:
-			*flags |= Flags(f) << (8 * i)
+			*fs |= Flags(f) << (8 * i)
 			return
 		}
 	}
 }
 
 // Has reports whether f is in the set.
-func (flags Flags) Has(f Flag) bool {
+func (fs Flags) Has(f Flag) bool {
 	for i := range maxFlagsPerSet {
-		switch flags.nthResponseFlag(i) {
+		switch fs.nthResponseFlag(i) {
 		case FlagNone:
 			return false
 		case f:
@@ -173,64 +173,64 @@ func (flags Flags) Has(f Flag) bool {
 // Bits returns the set as Envoy's bit vector, which is the value of the CEL
 // attribute response.flags. The bits follow Envoy's numbering of the flags,
 // with LH as the lowest bit.
-func (flags Flags) Bits() uint64 {
+func (fs Flags) Bits() uint64 {
 	var bits uint64
 	for i := range maxFlagsPerSet {
-		if f := flags.nthResponseFlag(i); f != FlagNone {
+		if f := fs.nthResponseFlag(i); f != FlagNone {
 			bits |= 1 << (f - 1)
 		}
 	}
 	return bits
 }
 
-func (flags Flags) nthResponseFlag(i int) Flag { return Flag(flags >> (8 * i)) }
+func (fs Flags) nthResponseFlag(i int) Flag { return Flag(fs >> (8 * i)) }
 
 // Append appends the comma-separated short names of the flags to dst, or "-" if
 // the set is empty.
-func (flags Flags) Append(dst []byte) []byte {
-	return flags.appendCommaSeparatedNames(dst, Flag.String)
+func (fs Flags) Append(dst []byte) []byte {
+	return fs.appendCommaSeparatedNames(dst, Flag.String)
 }
 
 // AppendLong is like [Flags.Append] but appends the long names.
-func (flags Flags) AppendLong(dst []byte) []byte {
-	return flags.appendCommaSeparatedNames(dst, Flag.Long)
+func (fs Flags) AppendLong(dst []byte) []byte {
+	return fs.appendCommaSeparatedNames(dst, Flag.Long)
 }
 
-func (flags Flags) appendCommaSeparatedNames(dst []byte, name func(Flag) string) []byte {
-	if flags == 0 {
+func (fs Flags) appendCommaSeparatedNames(dst []byte, name func(Flag) string) []byte {
+	if fs == 0 {
 		return append(dst, '-')
 	}
-	for i := 0; i < maxFlagsPerSet && flags.nthResponseFlag(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && fs.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, name(flags.nthResponseFlag(i))...)
+		dst = append(dst, name(fs.nthResponseFlag(i))...)
 	}
 	return dst
 }
 
 // Words returns a comma-separated, human-readable list of the flags, for
 // example "no healthy upstream (UH)". It returns "" if the set is empty.
-func (flags Flags) Words() string {
+func (fs Flags) Words() string {
 	var dst []byte
-	for i := 0; i < maxFlagsPerSet && flags.nthResponseFlag(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && fs.nthResponseFlag(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = append(flags.nthResponseFlag(i).appendReadableName(dst), " ("+flags.nthResponseFlag(i).String()+")"...)
+		dst = append(fs.nthResponseFlag(i).appendReadableName(dst), " ("+fs.nthResponseFlag(i).String()+")"...)
 	}
 	return string(dst)
 }
 
 // String returns the comma-separated short names of the flags, or "-" if the
 // set is empty.
-func (flags Flags) String() string {
+func (fs Flags) String() string {
 	switch {
-	case flags == 0:
+	case fs == 0:
 		return "-"
-	case flags>>8 == 0:
+	case fs>>8 == 0:
 		// A single flag is the common case and needs no allocation.
-		return flags.nthResponseFlag(0).String()
+		return fs.nthResponseFlag(0).String()
 	}
-	return string(flags.Append(nil))
+	return string(fs.Append(nil))
 }

@@ -303,7 +303,8 @@ func (mt *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	}
 	defer other.Close()
 	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet); r.status != http.StatusOK {
+	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true),
+		http.MethodGet); r.status != http.StatusOK {
 		t.Errorf("response to the allowed principal = %s, want 200", r)
 	}
 	mt.deleteManifests(ctx, t, policy)

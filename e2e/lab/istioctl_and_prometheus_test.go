@@ -117,7 +117,8 @@ func (mt *meshTest) testProxyConfigCommands(ctx context.Context, t *testing.T) {
 // policy from the proxy's configuration dump.
 func (mt *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
-	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost,
+		http.StatusForbidden)
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := mt.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
 	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {

@@ -91,7 +91,8 @@ func (mt *meshTest) testMultiNetworkService(ctx context.Context, t *testing.T) {
 	}
 	defer other.Close()
 	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet); r.status != http.StatusOK ||
+	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true),
+		http.MethodGet); r.status != http.StatusOK ||
 		r.backendVersion != "v2" {
 		t.Errorf("response to the allowed principal = %s, want 200 from v2", r)
 	}

@@ -38,13 +38,13 @@ type callerCounters struct {
 	lastAuthzDecision                        atomic.Pointer[telemetry.Verdict]
 }
 
-func (routes *Routes) countCallerRequest(r *telemetry.Record, service string) {
+func (rs *Routes) countCallerRequest(r *telemetry.Record, service string) {
 	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
-	routes.mu.RLock()
-	c := routes.clients[key]
-	routes.mu.RUnlock()
+	rs.mu.RLock()
+	c := rs.clients[key]
+	rs.mu.RUnlock()
 	if c == nil {
-		if c = routes.getOrCreateCallerCounters(key); c == nil {
+		if c = rs.getOrCreateCallerCounters(key); c == nil {
 			return
 		}
 	}
@@ -62,32 +62,32 @@ func (routes *Routes) countCallerRequest(r *telemetry.Record, service string) {
 // getOrCreateCallerCounters returns the request counters for the client and
 // Service in key, and creates them if necessary. It returns nil if counting has
 // stopped.
-func (routes *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
-	routes.mu.Lock()
-	defer routes.mu.Unlock()
-	if routes.clients == nil {
+func (rs *Routes) getOrCreateCallerCounters(key CallerKey) *callerCounters {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.clients == nil {
 		return nil
 	}
-	if len(routes.clients) >= maxCallerServicePairs && routes.clients[key] == nil {
+	if len(rs.clients) >= maxCallerServicePairs && rs.clients[key] == nil {
 		key = CallerKey{"other", "other"}
 	}
-	if routes.clients[key] == nil {
-		routes.clients[key] = &callerCounters{}
+	if rs.clients[key] == nil {
+		rs.clients[key] = &callerCounters{}
 	}
-	return routes.clients[key]
+	return rs.clients[key]
 }
 
 // Callers returns the request counts for each pair of client identity and
 // Service, sorted by Service and then by client. They cover the same period as
 // the counts of [Routes.Snapshot]. Unlike Snapshot, Callers does not turn
 // counting on or keep it on.
-func (routes *Routes) Callers() []CallerCounts {
-	if routes == nil {
+func (rs *Routes) Callers() []CallerCounts {
+	if rs == nil {
 		return nil
 	}
-	routes.mu.RLock()
-	all := make([]CallerCounts, 0, len(routes.clients))
-	for key, c := range routes.clients {
+	rs.mu.RLock()
+	all := make([]CallerCounts, 0, len(rs.clients))
+	for key, c := range rs.clients {
 		counts := CallerCounts{CallerKey: key, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load()}
 		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
 		if v := c.lastAuthzDecision.Load(); v != nil {
@@ -95,7 +95,7 @@ func (routes *Routes) Callers() []CallerCounts {
 		}
 		all = append(all, counts)
 	}
-	routes.mu.RUnlock()
+	rs.mu.RUnlock()
 	slices.SortFunc(all, func(a, b CallerCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
 	})

@@ -86,18 +86,18 @@ const (
 
 // On reports whether per-route request counting is active, which it is for 30
 // seconds after each call to [Routes.Snapshot].
-func (routes *Routes) On() bool { return routes != nil && routes.countingEnabled.Load() }
+func (rs *Routes) On() bool { return rs != nil && rs.countingEnabled.Load() }
 
 // Observe counts one completed request or TCP session. Call it only if
 // [Routes.On] returns true.
-func (routes *Routes) Observe(r *telemetry.Record) {
+func (rs *Routes) Observe(r *telemetry.Record) {
 	k := routeKeyFor(r)
-	routes.countCallerRequest(r, k.Service)
-	routes.mu.RLock()
-	c := routes.countersByRoute[k]
-	routes.mu.RUnlock()
+	rs.countCallerRequest(r, k.Service)
+	rs.mu.RLock()
+	c := rs.countersByRoute[k]
+	rs.mu.RUnlock()
 	if c == nil {
-		if c = routes.getOrCreateCounters(k); c == nil {
+		if c = rs.getOrCreateCounters(k); c == nil {
 			return
 		}
 	}
@@ -116,19 +116,19 @@ func (routes *Routes) Observe(r *telemetry.Record) {
 	c.latencyBuckets[durationBucketIndex(uint64(d.Microseconds()))].Add(1)
 }
 
-func (routes *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
-	routes.mu.Lock()
-	defer routes.mu.Unlock()
-	if routes.countersByRoute == nil {
+func (rs *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if rs.countersByRoute == nil {
 		return nil // counting has just stopped
 	}
-	if len(routes.countersByRoute) >= maxCountedRoutes && routes.countersByRoute[k] == nil {
+	if len(rs.countersByRoute) >= maxCountedRoutes && rs.countersByRoute[k] == nil {
 		k = RouteKey{Route: "other"}
 	}
-	if routes.countersByRoute[k] == nil {
-		routes.countersByRoute[k] = &routeCounters{}
+	if rs.countersByRoute[k] == nil {
+		rs.countersByRoute[k] = &routeCounters{}
 	}
-	return routes.countersByRoute[k]
+	return rs.countersByRoute[k]
 }
 
 func routeKeyFor(r *telemetry.Record) RouteKey {
@@ -169,22 +169,22 @@ func bucketUpperBound(i int) uint64 {
 // Snapshot returns the counts for all routes, busiest first, and the time at
 // which counting started. It also starts counting if necessary, and keeps
 // counting enabled for the next 30 seconds.
-func (routes *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
-	if routes == nil {
+func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
+	if rs == nil {
 		return nil, time.Time{}
 	}
-	routes.mu.Lock()
-	if routes.countersByRoute == nil {
-		routes.countersByRoute, routes.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
-		routes.clients = map[CallerKey]*callerCounters{}
-		routes.idleTimer = time.AfterFunc(routeCountingIdleTimeout, routes.stopCounting)
-		routes.countingEnabled.Store(true)
+	rs.mu.Lock()
+	if rs.countersByRoute == nil {
+		rs.countersByRoute, rs.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
+		rs.clients = map[CallerKey]*callerCounters{}
+		rs.idleTimer = time.AfterFunc(routeCountingIdleTimeout, rs.stopCounting)
+		rs.countingEnabled.Store(true)
 	} else {
-		routes.idleTimer.Reset(routeCountingIdleTimeout)
+		rs.idleTimer.Reset(routeCountingIdleTimeout)
 	}
-	all := maps.Clone(routes.countersByRoute)
-	since = routes.countingStartedAt
-	routes.mu.Unlock()
+	all := maps.Clone(rs.countersByRoute)
+	since = rs.countingStartedAt
+	rs.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{
 			RouteKey: k, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load(), Durations: []DurationCount{},
@@ -208,9 +208,9 @@ func (routes *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 }
 
 // stopCounting disables counting and discards all counts.
-func (routes *Routes) stopCounting() {
-	routes.mu.Lock()
-	defer routes.mu.Unlock()
-	routes.countingEnabled.Store(false)
-	routes.countersByRoute, routes.clients = nil, nil
+func (rs *Routes) stopCounting() {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	rs.countingEnabled.Store(false)
+	rs.countersByRoute, rs.clients = nil, nil
 }

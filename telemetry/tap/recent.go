@@ -48,27 +48,27 @@ type entry struct {
 
 // Add keeps a summary of the completed request or TCP session r. The caller
 // decides which requests are worth keeping. Add does not retain r.
-func (recent *Recent) Add(r *telemetry.Record) {
+func (rc *Recent) Add(r *telemetry.Record) {
 	e := &entry{failure: redactFailure(r.Failure, r), tolerated: redactFailure(r.Tolerated, r)}
 	e.request.fill(r, redactPath)
 	e.request.Reason = redactHeaderValues(e.request.Reason)
 	keys := e.keys()
 
-	recent.mu.Lock()
-	defer recent.mu.Unlock()
-	recent.added++
-	e.sequence = recent.added
-	recent.root.add(e, keys[:])
-	if recent.root.size > MaxRecent {
-		recent.root.dropOne()
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	rc.added++
+	e.sequence = rc.added
+	rc.root.add(e, keys[:])
+	if rc.root.size > MaxRecent {
+		rc.root.dropOne()
 	}
 }
 
 // List returns the kept requests that match f, newest first.
-func (recent *Recent) List(f Filter) []*Request {
-	recent.mu.Lock()
-	entries := recent.root.appendEntries(nil)
-	recent.mu.Unlock()
+func (rc *Recent) List(f Filter) []*Request {
+	rc.mu.Lock()
+	entries := rc.root.appendEntries(nil)
+	rc.mu.Unlock()
 
 	slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(b.sequence, a.sequence) })
 	list := []*Request{}

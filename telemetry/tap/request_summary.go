@@ -71,8 +71,8 @@ type Request struct {
 }
 
 // End returns the time at which the request completed.
-func (request *Request) End() time.Time {
-	return request.At.Add(time.Duration(request.Millis * float64(time.Millisecond)))
+func (req *Request) End() time.Time {
+	return req.At.Add(time.Duration(req.Millis * float64(time.Millisecond)))
 }
 
 func newRequestSummary(r *telemetry.Record) *Request {
@@ -84,9 +84,9 @@ func newRequestSummary(r *telemetry.Record) *Request {
 
 // fill copies the fields of r to request, except for its failures. It passes
 // the paths through cleanPath.
-func (request *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
+func (req *Request) fill(r *telemetry.Record, cleanPath func(string) string) {
 	took, _ := r.Duration.Get()
-	*request = Request{
+	*req = Request{
 		At:       r.Start,
 		Method:   truncatedCopy(r.Method),
 		Path:     truncatedCopy(cleanPath(r.OriginalPath())),
@@ -106,37 +106,37 @@ func (request *Request) fill(r *telemetry.Record, cleanPath func(string) string)
 		Trace:    truncatedCopy(r.TraceID),
 	}
 	if r.Path != r.OriginalPath() {
-		request.RewrittenPath = truncatedCopy(cleanPath(r.Path))
+		req.RewrittenPath = truncatedCopy(cleanPath(r.Path))
 	}
 	if r.ResponseCode != 0 {
-		request.RespondedBy = "waypoint"
+		req.RespondedBy = "waypoint"
 		if r.FromApplication() {
-			request.RespondedBy = "application"
+			req.RespondedBy = "application"
 		}
 	}
 	if r.DownstreamRemote.IsValid() {
-		request.ClientIP = r.DownstreamRemote.Addr().String()
+		req.ClientIP = r.DownstreamRemote.Addr().String()
 	}
-	request.Client = cmp.Or(request.Client, request.ClientIP)
-	if p := r.Destination; p != nil && p.Name != "" && request.Endpoint != "" {
-		request.EndpointPod = truncatedCopy(p.Name + "." + p.Namespace)
+	req.Client = cmp.Or(req.Client, req.ClientIP)
+	if p := r.Destination; p != nil && p.Name != "" && req.Endpoint != "" {
+		req.EndpointPod = truncatedCopy(p.Name + "." + p.Namespace)
 	}
 	if r.Attempts > 1 {
-		request.Attempts = r.Attempts
+		req.Attempts = r.Attempts
 	}
 	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		request.GRPCStatus = &code
+		req.GRPCStatus = &code
 	}
 	if r.Flags != 0 {
-		request.Flags = r.Flags.String()
+		req.Flags = r.Flags.String()
 	}
 	if v := r.Authz.Verdict; v != nil {
-		request.Verdict, request.Policy = v.Result(), truncatedCopy(v.Policy)
-		request.Action, request.Rule = v.Action, v.Rule
+		req.Verdict, req.Policy = v.Result(), truncatedCopy(v.Policy)
+		req.Action, req.Rule = v.Action, v.Rule
 		if !v.Allowed {
-			request.Reason = truncatedCopy(r.Authz.Reason())
+			req.Reason = truncatedCopy(r.Authz.Reason())
 			if r.Protocol == "" && (v.Action == "ALLOW" || v.Action == "DENY") {
-				request.Reason += telemetry.TCPDenialHint
+				req.Reason += telemetry.TCPDenialHint
 			}
 		}
 	}
@@ -144,16 +144,16 @@ func (request *Request) fill(r *telemetry.Record, cleanPath func(string) string)
 
 // describeFailures adds the failure that ended the request and the one that it
 // tolerated. Either may be nil.
-func (request *Request) describeFailures(failure, tolerated *failures.Failure) {
+func (req *Request) describeFailures(failure, tolerated *failures.Failure) {
 	switch {
 	case tolerated == nil:
 	case tolerated.FailedOpen:
-		request.FailedOpen, request.LookAt = tolerated.Reason(), tolerated.Hint()
+		req.FailedOpen, req.LookAt = tolerated.Reason(), tolerated.Hint()
 	case failure == nil:
-		request.Retried, request.LookAt = tolerated.Reason(), tolerated.Hint()
+		req.Retried, req.LookAt = tolerated.Reason(), tolerated.Hint()
 	}
 	if failure != nil {
-		request.Cause = failure.Cause.String()
-		request.Reason, request.LookAt = failure.Reason(), failure.Hint()
+		req.Cause = failure.Cause.String()
+		req.Reason, req.LookAt = failure.Reason(), failure.Hint()
 	}
 }

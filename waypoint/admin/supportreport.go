@@ -36,7 +36,7 @@ type unsupportedConfigReport struct {
 	// Parts that use their last good version.
 	StaleResources      []config.FailClosedResource `json:"behind"`
 	FailClosedResources []config.FailClosedResource `json:"refusals"`
-	Notes               []config.Warning            `json:"notes"`
+	Notes               []config.Note               `json:"notes"`
 	StartupSettings     []bootstrap.SettingReport   `json:"settings"`
 }
 
@@ -47,7 +47,7 @@ func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 		UnsupportedFields:   append([]config.UnsupportedField{}, rep.UnsupportedFields...),
 		StaleResources:      []config.FailClosedResource{},
 		FailClosedResources: []config.FailClosedResource{},
-		Notes:               append([]config.Warning{}, rep.Notes...),
+		Notes:               append([]config.Note{}, rep.Notes...),
 		StartupSettings: slices.Concat([]bootstrap.SettingReport{},
 			s.dataSources.IgnoredSettings,
 			s.statsMatcher.warningsForUnmatchedPatterns(s.dataSources.MetricsRegistry().Stats,

@@ -162,9 +162,9 @@ func markDownHostsAsExcluded(hosts []*Host, ejected int, o *compiled.OutlierDete
 // A dialTracker tracks the connection attempts to a host that are in progress.
 // No other lock is acquired while its lock is held.
 type dialTracker struct {
-	mu       sync.Mutex
-	attempts []*dialAttempt
-	timedOut bool // a dial got no response since last tick
+	mu           sync.Mutex
+	attempts     []*dialAttempt
+	dialTimedOut bool // a dial got no response since last tick
 }
 
 // A dialAttempt is one connection attempt in a dialTracker.
@@ -191,12 +191,12 @@ func (t *dialTracker) beginAttempt(cancel func(), redialed bool) *dialAttempt {
 
 // endAttempt stops tracking the finished connection attempt c. It returns the
 // reason why c was canceled, or nil if c was not canceled. The caller sets
-// timedOut if the attempt failed without any response from the host.
+// dialTimedOut if the attempt failed without any response from the host.
 func (t *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.attempts = slices.DeleteFunc(t.attempts, func(e *dialAttempt) bool { return e == c })
-	t.timedOut = t.timedOut || timedOut && c.cancelCause == nil
+	t.dialTimedOut = t.dialTimedOut || timedOut && c.cancelCause == nil
 	return c.cancelCause
 }
 
@@ -207,7 +207,7 @@ func (t *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 func (t *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	unreachable, t.timedOut = t.timedOut, false
+	unreachable, t.dialTimedOut = t.dialTimedOut, false
 	for _, c := range t.attempts {
 		c.ageInTimerTicks++
 		unreachable = unreachable || c.ageInTimerTicks > graceTicks

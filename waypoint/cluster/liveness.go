@@ -116,8 +116,8 @@ func (c *Cluster) isBusy() bool {
 // that received a response.
 type trafficCounts struct{ startedRequests, respondedRequests uint64 }
 
-func (c trafficCounts) sub(g trafficCounts) trafficCounts {
-	return trafficCounts{c.startedRequests - g.startedRequests, c.respondedRequests - g.respondedRequests}
+func (c trafficCounts) sub(prev trafficCounts) trafficCounts {
+	return trafficCounts{c.startedRequests - prev.startedRequests, c.respondedRequests - prev.respondedRequests}
 }
 
 // A hostLivenessHistory holds a host's request counters and PING state from

@@ -104,11 +104,11 @@ func (k *PoolKey) clone() *PoolKey {
 	return &own
 }
 
-// equalConnPoolKeys reports whether a and k have the same TLS server name
-// settings and client addresses. If so, requests with these constraints may
-// share an upstream connection.
-func equalConnPoolKeys(a, k *PoolKey) bool {
-	return a == k || a != nil && k != nil && *a == *k
+// equalPoolKeys reports whether a and k have the same TLS server name settings
+// and client addresses. If so, requests with these constraints may share an
+// upstream connection.
+func equalPoolKeys(a, b *PoolKey) bool {
+	return a == b || a != nil && b != nil && *a == *b
 }
 
 // poolKey encodes the server name settings and client addresses in k as a

@@ -272,7 +272,7 @@ func TestHTTP1AndHTTP2PoolsAgreeOnKeyEquality(t *testing.T) {
 		{ServerName: "a", ClientAddr: one, LocalAddr: other}}
 	for i, a := range all {
 		for j, k := range all {
-			if equalConnPoolKeys(a, k.clone()) != (i == j) || (a.poolKey() == k.poolKey()) != (i == j) {
+			if equalPoolKeys(a, k.clone()) != (i == j) || (a.poolKey() == k.poolKey()) != (i == j) {
 				t.Errorf("keys %+v and %+v: equality differs from the expected %v", a, k, i == j)
 			}
 		}

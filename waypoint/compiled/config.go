@@ -41,8 +41,8 @@ type Config struct {
 // traffic now. That is normally c itself. While c is still waiting for a
 // resource such as a Wasm module, the result is the previous version of c. c
 // may be nil.
-func (config *Config) ServingChain(c *Chain) *Chain {
-	if previous := config.WarmingChains[c]; previous != nil {
+func (cfg *Config) ServingChain(c *Chain) *Chain {
+	if previous := cfg.WarmingChains[c]; previous != nil {
 		return previous
 	}
 	return c
@@ -50,9 +50,9 @@ func (config *Config) ServingChain(c *Chain) *Chain {
 
 // EachFilter calls f with each network and HTTP filter of the chains that serve
 // traffic inside tunnels.
-func (config *Config) EachFilter(f func(any)) {
-	config.EachChain(func(c *Chain) {
-		c = config.ServingChain(c)
+func (cfg *Config) EachFilter(f func(any)) {
+	cfg.EachChain(func(c *Chain) {
+		c = cfg.ServingChain(c)
 		for _, n := range c.NetworkFilters {
 			f(n)
 		}
@@ -272,7 +272,7 @@ type AddressDetector struct {
 // the filter does not implement them.
 type Filter struct {
 	filter.HTTPFilter
-	Responder filter.Responder
+	Responder filter.ResponseFilter
 	Finisher  filter.RequestEndObserver
 	// IsRecheckStage is true if the filter is a guard or transformer of
 	// [HTTPManager.RecheckPlan]. The request's attributes are saved after it
@@ -281,12 +281,12 @@ type Filter struct {
 }
 
 // NewFilter wraps the HTTP filter f in a [Filter]. It checks once for two
-// optional interfaces of f: [filter.Responder], which processes response
+// optional interfaces of f: [filter.ResponseFilter], which processes response
 // headers, and [filter.RequestEndObserver], which is called when a request
 // ends.
 func NewFilter(f filter.HTTPFilter) Filter {
 	out := Filter{HTTPFilter: f}
-	out.Responder, _ = f.(filter.Responder)
+	out.Responder, _ = f.(filter.ResponseFilter)
 	out.Finisher, _ = f.(filter.RequestEndObserver)
 	return out
 }

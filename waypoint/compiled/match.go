@@ -171,7 +171,7 @@ func (l *InternalListener) InspectsTLS(port uint16) bool {
 
 // EachChain calls f once for each filter chain that an internal listener can
 // select.
-func (config *Config) EachChain(f func(*Chain)) {
+func (cfg *Config) EachChain(f func(*Chain)) {
 	seen := map[*Chain]bool{nil: true}
 	leaf := func(m *ProtocolMatch) {
 		if m == nil {
@@ -193,7 +193,7 @@ func (config *Config) EachChain(f func(*Chain)) {
 			leaf(next)
 		}
 	}
-	for _, l := range config.InternalListeners {
+	for _, l := range cfg.InternalListeners {
 		ports(l.DefaultMatch)
 		for _, m := range l.Authorities {
 			ports(m)

@@ -40,13 +40,13 @@ type pendingClusterUpdate struct {
 	awaitedSecrets []SecretRef
 	// deadline is when the newest version becomes active even without its
 	// secrets. Zero means never.
-	deadline time.Time
+	secretDeadline time.Time
 }
 
 // timedOut reports whether the cluster has waited too long for its TLS secrets.
 // Its newest version then becomes active without them.
 func (u *pendingClusterUpdate) timedOut() bool {
-	return !u.deadline.IsZero() && !time.Now().Before(u.deadline)
+	return !u.secretDeadline.IsZero() && !time.Now().Before(u.secretDeadline)
 }
 
 // newestOrLastGoodCluster decides which version of a cluster to activate. It
@@ -72,11 +72,11 @@ func (co *compilation) newestOrLastGoodCluster(previous, cs *clusterSettings) *c
 			return cs
 		}
 		if previous.securitySettingsKey() != cs.securitySettingsKey() {
-			u.deadline = time.Now().Add(secretWaitTimeout)
+			u.secretDeadline = time.Now().Add(secretWaitTimeout)
 			// A further update does not extend the wait, because the old
 			// security settings are still active.
-			if previous.fallback != nil && !previous.fallback.deadline.IsZero() {
-				u.deadline = previous.fallback.deadline
+			if previous.fallback != nil && !previous.fallback.secretDeadline.IsZero() {
+				u.secretDeadline = previous.fallback.secretDeadline
 			}
 			if u.timedOut() {
 				return cs
@@ -185,7 +185,7 @@ func (c *Compiler) NextWarmingDeadline() time.Time {
 	next := c.nextWarmingDeadline
 	for name := range c.awaitingSecrets {
 		fallback := c.clusters[name].settings.fallback
-		if until := fallback.deadline; !until.IsZero() && (next.IsZero() || until.Before(next)) {
+		if until := fallback.secretDeadline; !until.IsZero() && (next.IsZero() || until.Before(next)) {
 			next = until
 		}
 	}

@@ -13,32 +13,32 @@ import (
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be
 // established, and stores the more specific cause in f.
-func (failure *Failure) diagnoseConnectFailure(f *failures.Failure) {
-	connectErr, ok := errors.AsType[*cluster.ConnectError](failure.Err)
+func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
+	connectErr, ok := errors.AsType[*cluster.ConnectError](fl.Err)
 	if !ok {
 		return
 	}
 	f.Said = failures.Clean(connectErr.Err.Error())
 	if connectErr.TimedOut {
 		f.Said = ""
-		if failure.Host != nil {
-			f.Limit = failure.Host.ConnectTimeout()
+		if fl.Host != nil {
+			f.Limit = fl.Host.ConnectTimeout()
 		}
 	}
-	throughTunnel, withTLS := failure.endpointUsesTunnelAndTLS()
-	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](failure.Err); {
+	throughTunnel, withTLS := fl.endpointUsesTunnelAndTLS()
+	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](fl.Err); {
 	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
-			failure.diagnoseClosedPort(f)
+			fl.diagnoseClosedPort(f)
 		case http.StatusUnauthorized, http.StatusForbidden:
 			f.Cause = failures.EndpointDenied
 		}
-	case errors.Is(failure.Err, syscall.ECONNREFUSED) && !throughTunnel:
-		failure.diagnoseClosedPort(f)
+	case errors.Is(fl.Err, syscall.ECONNREFUSED) && !throughTunnel:
+		fl.diagnoseClosedPort(f)
 	case connectErr.Step == "TLS" && withTLS:
-		f.Cause = classifyTLSError(failure.Err)
-		if verifyErr, ok := errors.AsType[*identity.VerifyError](failure.Err); ok {
+		f.Cause = classifyTLSError(fl.Err)
+		if verifyErr, ok := errors.AsType[*identity.VerifyError](fl.Err); ok {
 			f.Said = failures.Clean(verifyErr.Err.Error())
 		}
 	}
@@ -47,11 +47,11 @@ func (failure *Failure) diagnoseConnectFailure(f *failures.Failure) {
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
-func (failure *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
-	if failure.Host == nil {
+func (fl *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
+	if fl.Host == nil {
 		return false, false
 	}
-	for _, h := range failure.Host.Endpoint().Hops {
+	for _, h := range fl.Host.Endpoint().Hops {
 		throughTunnel = throughTunnel || h.Connect != nil
 		withTLS = h.TLS != nil // only the last hop counts
 	}
@@ -77,17 +77,17 @@ const maxEndpointsPerDiagnosis = 100
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
 // is probably wrong. Otherwise, the application is down.
-func (failure *Failure) diagnoseClosedPort(f *failures.Failure) {
+func (fl *Failure) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
-	if failure.Host == nil || failure.Cluster == nil {
+	if fl.Host == nil || fl.Cluster == nil {
 		return
 	}
-	f.Seen = failure.Host.LastConnected()
+	f.Seen = fl.Host.LastConnected()
 	if !f.Seen.IsZero() {
 		f.Cause = failures.EndpointDown
 		return
 	}
-	for i, h := range failure.Cluster.Hosts() {
+	for i, h := range fl.Cluster.Hosts() {
 		if i == maxEndpointsPerDiagnosis {
 			return
 		}

@@ -66,43 +66,43 @@ type Failure struct {
 
 // DiagnoseFailure determines why the request or TCP session failed and returns
 // a description. It uses the configuration and the state of the endpoints, and
-// may return a more specific cause than failure.Cause.
-func (failure *Failure) DiagnoseFailure() *failures.Failure {
-	r := failure.Record
+// may return a more specific cause than fl.Cause.
+func (fl *Failure) DiagnoseFailure() *failures.Failure {
+	r := fl.Record
 	f := &failures.Failure{
-		Cause:   failure.Cause,
+		Cause:   fl.Cause,
 		Session: r.Protocol == "",
-		Limit:   failure.ExpiredTimeout,
-		Setting: failure.LimitSettingName,
-		Status:  failure.LocalReplyStatus,
-		Said:    failures.Clean(failure.Detail),
+		Limit:   fl.ExpiredTimeout,
+		Setting: fl.LimitSettingName,
+		Status:  fl.LocalReplyStatus,
+		Said:    failures.Clean(fl.Detail),
 	}
-	if m, ok := errors.AsType[*message.MalformedError](failure.Err); ok {
+	if m, ok := errors.AsType[*message.MalformedError](fl.Err); ok {
 		// The surrounding sentence already calls the message invalid.
 		f.Said = failures.Clean(m.Reason)
-	} else if failure.Err != nil {
-		f.Said = failures.Clean(failure.Err.Error())
+	} else if fl.Err != nil {
+		f.Said = failures.Clean(fl.Err.Error())
 	}
 	if took, ok := r.Duration.Get(); ok {
 		f.After = took
 	}
-	if failure.Route != nil {
-		f.Rule = RouteSource(failure.Route)
-		f.Setting = userFacingNameOfTimeout(f.Rule, failure.LimitSettingName)
+	if fl.Route != nil {
+		f.Rule = RouteSource(fl.Route)
+		f.Setting = userFacingNameOfTimeout(f.Rule, fl.LimitSettingName)
 	}
 	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0
-	if failure.Cluster != nil {
-		f.Pool, _ = kubeObjectFromMetadata(failure.Cluster.Config().Metadata)
+	if fl.Cluster != nil {
+		f.Pool, _ = kubeObjectFromMetadata(fl.Cluster.Config().Metadata)
 	}
-	failure.setAffectedService(f)
-	failure.setFailureEndpoint(f)
-	switch failure.Cause {
+	fl.setAffectedService(f)
+	fl.setFailureEndpoint(f)
+	switch fl.Cause {
 	case failures.Unknown:
 		f.Said = failures.Clean(r.ResponseCodeDetails)
 	case failures.NoService:
-		failure.diagnoseNoService(f)
+		fl.diagnoseNoService(f)
 	case failures.NoRoute:
-		failure.diagnoseNoRoute(f)
+		fl.diagnoseNoRoute(f)
 	case failures.NoDestination:
 		// istiod uses placeholder clusters for destinations that do not exist
 		// (UnknownService) and for backends with zero weight.
@@ -114,20 +114,20 @@ func (failure *Failure) DiagnoseFailure() *failures.Failure {
 			f.Subset = ""
 		}
 	case failures.CircuitBreaker:
-		f.Most = failure.circuitBreakerLimit()
+		f.Most = fl.circuitBreakerLimit()
 	case failures.NoEndpoints:
-		failure.diagnoseNoEndpoints(f)
+		fl.diagnoseNoEndpoints(f)
 	case failures.EndpointUnreachable:
-		failure.diagnoseConnectFailure(f)
+		fl.diagnoseConnectFailure(f)
 	case failures.EndpointReset, failures.BadAnswer, failures.WrongProtocol:
-		failure.diagnoseProtocolMismatch(f)
-		f.ReusedConnection = f.Cause == failures.EndpointReset && failure.isKeepAliveRace(f)
+		fl.diagnoseProtocolMismatch(f)
+		f.ReusedConnection = f.Cause == failures.EndpointReset && fl.isKeepAliveRace(f)
 	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
-		if failure.LimitSettingName != recheck.DrainSettingName {
-			failure.identifyCauseOfDelay(f)
+		if fl.LimitSettingName != recheck.DrainSettingName {
+			fl.identifyCauseOfDelay(f)
 		}
 	case failures.ConfiguredAnswer:
-		f.RedirectLoop = failure.IsRedirectLoop
+		f.RedirectLoop = fl.IsRedirectLoop
 	case failures.EndpointError:
 		f.Status = r.ResponseCode
 		if path, _, _ := strings.Cut(r.Path, "?"); r.Path != r.OriginalPath() {
@@ -142,16 +142,16 @@ func (failure *Failure) DiagnoseFailure() *failures.Failure {
 
 // diagnoseNoService looks for a service at the tunnel's destination address,
 // and lists its ports in f, since the client may have used the wrong port.
-func (failure *Failure) diagnoseNoService(f *failures.Failure) {
-	f.Service = failures.Service{Port: failure.TunnelDst.Port()}
-	f.Said = failure.TunnelDst.String()
-	if !failure.TunnelDst.IsValid() {
+func (fl *Failure) diagnoseNoService(f *failures.Failure) {
+	f.Service = failures.Service{Port: fl.TunnelDst.Port()}
+	f.Said = fl.TunnelDst.String()
+	if !fl.TunnelDst.IsValid() {
 		f.Said = ""
 	}
-	if failure.Listener == nil || failure.Listener.Addresses == nil || !failure.TunnelDst.IsValid() {
+	if fl.Listener == nil || fl.Listener.Addresses == nil || !fl.TunnelDst.IsValid() {
 		return
 	}
-	at := failure.Listener.Addresses.Lookup(failure.TunnelDst.Addr().Unmap())
+	at := fl.Listener.Addresses.Lookup(fl.TunnelDst.Addr().Unmap())
 	if at == nil {
 		return
 	}
@@ -168,16 +168,16 @@ func (failure *Failure) diagnoseNoService(f *failures.Failure) {
 // request is reported. That is normally the Service that the route selected. If
 // the client or a filter caused the failure, it is the Service that the client
 // addressed.
-func (failure *Failure) setAffectedService(f *failures.Failure) {
-	name, requested := parseClusterName(failure.Record.UpstreamCluster), parseClusterName(failure.Record.FilterChain)
-	useRequested := failure.Cause.OfAskedService() && requested.host != ""
+func (fl *Failure) setAffectedService(f *failures.Failure) {
+	name, requested := parseClusterName(fl.Record.UpstreamCluster), parseClusterName(fl.Record.FilterChain)
+	useRequested := fl.Cause.OfAskedService() && requested.host != ""
 	if name.host == "" || useRequested {
 		name = requested
 	}
 	f.Subset = name.subset
 	f.Service.Host = name.host
-	f.Service.Port = cmp.Or(name.port, failure.Record.DownstreamLocal.Port())
-	if s := failure.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
+	f.Service.Port = cmp.Or(name.port, fl.Record.DownstreamLocal.Port())
+	if s := fl.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host = s.Host
 		f.Service.Name = s.Name
 		f.Service.Namespace = s.Namespace
@@ -223,8 +223,8 @@ func parseClusterName(name string) (n parsedClusterName) {
 
 // setFailureEndpoint sets the endpoint in f to the pod or address of the last
 // attempt.
-func (failure *Failure) setFailureEndpoint(f *failures.Failure) {
-	r := failure.Record
+func (fl *Failure) setFailureEndpoint(f *failures.Failure) {
+	r := fl.Record
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
 	}
@@ -248,13 +248,13 @@ const (
 )
 
 // circuitBreakerLimit returns the cluster's value for the circuit breaker named
-// by failure.LimitSettingName, or 0 if it is unknown.
-func (failure *Failure) circuitBreakerLimit() uint32 {
-	if failure.Cluster == nil {
+// by fl.LimitSettingName, or 0 if it is unknown.
+func (fl *Failure) circuitBreakerLimit() uint32 {
+	if fl.Cluster == nil {
 		return 0
 	}
-	limits := &failure.Cluster.Config().CircuitBreakers
-	switch failure.LimitSettingName {
+	limits := &fl.Cluster.Config().CircuitBreakers
+	switch fl.LimitSettingName {
 	case MaxRequestsSetting:
 		return limits.MaxRequests
 	case MaxPendingSetting:
@@ -268,20 +268,20 @@ func (failure *Failure) circuitBreakerLimit() uint32 {
 // diagnoseNoEndpoints refines the cause in f when the cluster has no usable
 // endpoint. All endpoints may be ejected, the subset may be empty, or a DNS
 // name may not resolve.
-func (failure *Failure) diagnoseNoEndpoints(f *failures.Failure) {
-	if failure.Cluster == nil {
+func (fl *Failure) diagnoseNoEndpoints(f *failures.Failure) {
+	if fl.Cluster == nil {
 		return
 	}
-	hosts := failure.Cluster.Hosts()
+	hosts := fl.Cluster.Hosts()
 	f.Endpoints = len(hosts)
 	switch {
 	case len(hosts) > 0:
 		f.Cause = failures.EndpointsEjected
 	case f.Subset != "":
 		f.Cause = failures.EmptySubset
-	case failure.Cluster.Config().DNS != nil:
+	case fl.Cluster.Config().DNS != nil:
 		f.Cause = failures.NameNotFound
-		for _, n := range failure.Cluster.Config().DNS.Names[:1] {
+		for _, n := range fl.Cluster.Config().DNS.Names[:1] {
 			f.Said = failures.Clean(n.Host)
 		}
 	}

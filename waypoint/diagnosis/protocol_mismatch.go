@@ -16,20 +16,20 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (failure *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
-	if failure.Cause == failures.EndpointReset {
+func (fl *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
+	if fl.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.
 		f.Said = ""
 	}
 	expected := "HTTP/1.1"
-	if failure.Record.UpstreamProtocol == "HTTP/2" {
+	if fl.Record.UpstreamProtocol == "HTTP/2" {
 		expected = "HTTP/2"
 	}
-	m := message.AsMalformed(failure.Err)
+	m := message.AsMalformed(fl.Err)
 	switch {
-	case failure.Cause == failures.WrongProtocol:
-		f.Protocol, f.Speaks = expected, failure.Detail
+	case fl.Cause == failures.WrongProtocol:
+		f.Protocol, f.Speaks = expected, fl.Detail
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause = failures.WrongProtocol
 		f.Protocol = expected
@@ -38,11 +38,11 @@ func (failure *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
 		f.Setting = "max_headers_count"
 	case m != nil && strings.HasSuffix(m.Details, ".headers_too_large"):
 		f.Setting = "max_response_headers_kb"
-	case errors.Is(failure.Err, h2.ErrNotHTTP2):
+	case errors.Is(fl.Err, h2.ErrNotHTTP2):
 		f.Cause = failures.WrongProtocol
 		f.Protocol = expected
 		f.Said = ""
-	case failure.Host != nil && !HasClusterResponded(failure.Host.Cluster()):
+	case fl.Host != nil && !HasClusterResponded(fl.Host.Cluster()):
 		f.Protocol = expected
 	}
 }

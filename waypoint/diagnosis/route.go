@@ -62,15 +62,15 @@ const maxRouteRulesInDiagnosis = 6
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule
 // matches the request's path but not its other conditions, it names that rule.
 // Otherwise it lists the rules that exist for the request's host.
-func (failure *Failure) diagnoseNoRoute(f *failures.Failure) {
-	if failure.Routes == nil || failure.Request == nil {
+func (fl *Failure) diagnoseNoRoute(f *failures.Failure) {
+	if fl.Routes == nil || fl.Request == nil {
 		return
 	}
-	host := failure.Routes.FindVirtualHost(failure.Request)
+	host := fl.Routes.FindVirtualHost(fl.Request)
 	if host == nil {
 		return
 	}
-	if r := host.FindRouteByPath(failure.Request); r != nil {
+	if r := host.FindRouteByPath(fl.Request); r != nil {
 		f.Cause, f.Rule = failures.NoMatch, RouteSource(r)
 		return
 	}

@@ -22,13 +22,13 @@ const (
 // delay and a slow upload by the client. If so, it stores the source of the
 // delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
-func (failure *Failure) identifyCauseOfDelay(f *failures.Failure) {
-	r := failure.Record
+func (fl *Failure) identifyCauseOfDelay(f *failures.Failure) {
+	r := fl.Record
 	if f.Session || f.Begun {
 		return
 	}
-	firstAttempt := cmp.Or(failure.FirstAttemptStart, r.Timing.PoolWait)
-	firstSent := cmp.Or(failure.FirstAttemptStart, r.Timing.UpstreamFirstTx)
+	firstAttempt := cmp.Or(fl.FirstAttemptStart, r.Timing.PoolWait)
+	firstSent := cmp.Or(fl.FirstAttemptStart, r.Timing.UpstreamFirstTx)
 	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
 	cause := f.Cause
 	switch {
@@ -38,7 +38,7 @@ func (failure *Failure) identifyCauseOfDelay(f *failures.Failure) {
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
-	case failure.AwaitingRequestBody,
+	case fl.AwaitingRequestBody,
 		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
 		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
 	}
@@ -49,6 +49,6 @@ func (failure *Failure) identifyCauseOfDelay(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (failure *Failure) isKeepAliveRace(f *failures.Failure) bool {
-	return failure.ReusedConnection && f.After-failure.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+func (fl *Failure) isKeepAliveRace(f *failures.Failure) bool {
+	return fl.ReusedConnection && f.After-fl.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

@@ -21,7 +21,7 @@ import (
 // the response flag and details for access logs, the cause for the failure log,
 // and whether the request is retried first.
 
-// A endReason describes one way in which a request or an attempt can end
+// An endReason describes one way in which a request or an attempt can end
 // without a complete upstream response. Filters supply their own replies when
 // they deny a request. A nil *endReason means that nothing has failed.
 type endReason struct {
@@ -289,7 +289,7 @@ func (e *exchange) timeoutReply(er *endReason) filter.Reply {
 	return r
 }
 
-// An failure describes an attempt that produced no response for the client.
+// A failure describes an attempt that produced no response for the client.
 type failure struct {
 	*endReason
 	transportReason string // the connection's error, for logs

@@ -45,8 +45,8 @@ type recheckState struct {
 // allows. It covers only requests that have an upstream stream. Other requests
 // run the same check before their next upstream attempt. The method does not
 // block on the network.
-func (proxy *Proxy) Recheck() {
-	for _, e := range proxy.pool.live() {
+func (px *Proxy) Recheck() {
+	for _, e := range px.pool.live() {
 		if generation, chains := e.beginRecheck(); chains != nil {
 			chain, tunnel := chains.RecheckChain()
 			e.recheckAgainst(generation, chain, tunnel, true)

@@ -10,7 +10,7 @@
 // service, without delaying other requests.
 //
 //	Request   request headers, before routing      [HTTPFilter] (required)
-//	Response  response headers                     [Responder] (optional)
+//	Response  response headers                     [ResponseFilter] (optional)
 //	Finish    request done, Record complete        [RequestEndObserver] (optional)
 //
 // In Request and Response, a filter may change the headers and access the body
@@ -74,13 +74,13 @@ type HTTPFilter interface {
 	Request(x *Exchange) Action
 }
 
-// A Responder is an HTTP filter that also processes response headers, both of
+// A ResponseFilter is an HTTP filter that also processes response headers, both of
 // upstream responses and of local replies.
-type Responder interface {
+type ResponseFilter interface {
 	Response(x *Exchange)
 }
 
-// A LocalReplyObserver is a [Responder] that must see every local reply, even
+// A LocalReplyObserver is a [ResponseFilter] that must see every local reply, even
 // if the request ended before it reached this filter. An example is a script
 // that adds response headers, which must also be added when an earlier filter
 // denies the request. In Envoy, every filter behaves this way.

@@ -21,7 +21,7 @@ func (e *PerRouteEnabler) Name() string { return "" }
 // the filter.
 func (e *PerRouteEnabler) WrapFilter(f HTTPFilter, on bool) HTTPFilter {
 	s := &perRouteEnabledFilter{HTTPFilter: f, enabledByDefault: on}
-	s.responder, _ = f.(Responder)
+	s.responder, _ = f.(ResponseFilter)
 	s.requestEndHook, _ = f.(RequestEndObserver)
 	e.filters = append(e.filters, s)
 	return s
@@ -37,7 +37,7 @@ func (e *PerRouteEnabler) Request(x *Exchange) Action {
 
 type perRouteEnabledFilter struct {
 	HTTPFilter
-	responder        Responder
+	responder        ResponseFilter
 	requestEndHook   RequestEndObserver
 	enabledByDefault bool
 }

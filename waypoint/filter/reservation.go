@@ -11,12 +11,12 @@ type MemoryBudget interface {
 	Release(n int64)
 }
 
-// freeBufferBytes is how many bytes each filter buffer may hold before it
+// exemptBufferBytes is how many bytes each filter buffer may hold before it
 // counts against the memory limit that all requests share. The amount covers
 // one read of a streamed body. Streaming filters therefore keep working when
 // other filters have used up the limit. The total stays bounded because load
 // shedding limits the number of requests.
-const freeBufferBytes = 32 << 10
+const exemptBufferBytes = 32 << 10
 
 // A MemoryReservation tracks the size of one buffer that a filter uses during a
 // request. The size counts against the [MemoryBudget], which is the memory
@@ -50,7 +50,7 @@ func (r *MemoryReservation) Grow(n int) bool {
 }
 
 func (r *MemoryReservation) trySetReservedBytes(n int) bool {
-	switch more := int64(max(n, freeBufferBytes) - max(r.sizeBytes, freeBufferBytes)); {
+	switch more := int64(max(n, exemptBufferBytes) - max(r.sizeBytes, exemptBufferBytes)); {
 	case more < 0:
 		r.budget.Release(-more)
 	case more > 0 && (r.closed || !r.budget.TryReserve(more)):

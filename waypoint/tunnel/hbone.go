@@ -32,7 +32,7 @@ func (s *listeningSocket) newAcceptor() *hbone.Acceptor {
 		Handler:            s.serveConnect,
 		ShouldRejectStream: s.shouldRejectTunnel,
 		OnHandshakeError:   s.server.OnHandshakeError,
-		OnTunnelsReleased:  s.server.Releaser.TunnelsReleased,
+		OnTunnelsReleased:  s.server.Releaser.NoteReleased,
 		ConnLimit:          &s.server.ConnLimit,
 		PendingConns:       &s.server.PendingConns,
 		Logger:             s.server.Log,

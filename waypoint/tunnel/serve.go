@@ -2,13 +2,13 @@
 // opens an HBONE connection, and sends one CONNECT request on it for each
 // connection that the client makes.
 //
-//	listener.go        binds one socket for each address of a listener
-//	hbone.go       handles TLS and the client's identity, and serves each
+//	listener.go     binds one socket for each address of a listener
+//	hbone.go        handles TLS and the client's identity, and serves each
 //	                CONNECT as an ordinary HTTP exchange
-//	serve.go       selects the service, protocol and filter chain of a tunnel,
+//	serve.go        selects the service, protocol and filter chain of a tunnel,
 //	                and passes it to package exchange or package tcpproxy
 //	recheck.go      applies a configuration push to open tunnels and connections
-//	suspend.go       suspends a tunnel whose client has not sent data yet
+//	suspend.go      suspends a tunnel whose client has not sent data yet
 //	serverfirst.go  detects that such a client is waiting for the server
 package tunnel
 

@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
-// A RBACFilterRules holds the enforced and shadow rule sets of an RBAC filter.
+// An RBACFilterRules holds the enforced and shadow rule sets of an RBAC filter.
 type RBACFilterRules struct {
 	Rules, ShadowRules *rbacv3.RBAC
 	// IsCustomAction is true for the filter that precedes an ext_authz filter.

@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// A attributeValues lists the AuthorizationPolicy values from which istiod
+// An attributeValues lists the AuthorizationPolicy values from which istiod
 // could have generated one RBAC matcher. It maps an attribute name, such as
 // source.principal, to the value as written in a policy. There are several
 // entries if istiod generates the same matcher for different attributes.

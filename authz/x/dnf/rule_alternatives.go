@@ -1,7 +1,7 @@
 // Package dnf expands the rules of AuthorizationPolicies into disjunctive
 // normal form. A rule matches a request if any of its from entries, any of its
 // to entries and all of its conditions match. Each pair of a from and a to
-// entry therefore forms a [ExpandedRule], which matches if all of its
+// entry therefore forms an [ExpandedRule], which matches if all of its
 // [Constraint] values are satisfied.
 //
 //	for _, a := range dnf.ExpandRules(policies) {
@@ -44,7 +44,7 @@ type ExpandedRule struct {
 	ruleProto *securityv1beta1.Rule // reduced to this alternative
 }
 
-// An Constraint restricts one attribute of a request. The attribute must match
+// A Constraint restricts one attribute of a request. The attribute must match
 // one of Values, unless Values is empty, and must match none of NotValues.
 type Constraint struct {
 	// Name is the name used in the AuthorizationPolicy API: either the positive

@@ -50,7 +50,7 @@ func (e *PolicyEdit) removesRule() bool {
 	return len(e.ReplacementValues) == 0 && strings.Count(e.FieldPath, ".") == 1
 }
 
-// A unverifiedPolicyFix is an edit that becomes the fix of a finding if it
+// An unverifiedPolicyFix is an edit that becomes the fix of a finding if it
 // passes verification.
 type unverifiedPolicyFix struct {
 	findingIndex int // index into linter.findings

@@ -257,7 +257,7 @@ func (s *Set) PolicyIndexesFor(t *istio.Target) []int {
 	return slices.Compact(indexes)
 }
 
-// A AttachmentScope is a key for looking up policies by the resource or pods
+// An AttachmentScope is a key for looking up policies by the resource or pods
 // that they apply to. It has two forms:
 //   - For a policy with targetRefs, Object is the referenced resource, such as
 //     a Service.

@@ -306,7 +306,7 @@ func (s *Set) IsTargeted(o istio.Object) bool {
 	return s.lazyLookupTables().policiesByScope[AttachmentScope{Object: o}] != nil
 }
 
-// A AttachmentSpec is the spec of an AuthorizationPolicy or
+// An AttachmentSpec is the spec of an AuthorizationPolicy or
 // RequestAuthentication, reduced to the fields that select its targets.
 type AttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector

@@ -66,16 +66,16 @@ type templatedPolicySummary struct {
 }
 
 // Location returns the location of the skipped input.
-func (skipped *Skipped) Location() SourceLocation {
-	return SourceLocation{File: skipped.File, Line: skipped.Line}
+func (sk *Skipped) Location() SourceLocation {
+	return SourceLocation{File: sk.File, Line: sk.Line}
 }
 
 // OnlyRestricts reports whether skipped, a manifest that could not be loaded,
 // is known to contain only DENY and CUSTOM policies. Such a manifest could
 // cause more requests to be denied, but could not cause any to be allowed.
-func (skipped *Skipped) OnlyRestricts() bool {
-	return len(skipped.skippedPolicies) > 0 &&
-		!slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool {
+func (sk *Skipped) OnlyRestricts() bool {
+	return len(sk.skippedPolicies) > 0 &&
+		!slices.ContainsFunc(sk.skippedPolicies, func(s templatedPolicySummary) bool {
 			return s.action != "DENY" && s.action != "CUSTOM"
 		})
 }
@@ -84,9 +84,9 @@ func (skipped *Skipped) OnlyRestricts() bool {
 // be loaded, is known to contain only complete policies. It returns false if
 // skipped may contain patches, which could change the policies that were
 // loaded.
-func (skipped *Skipped) CannotPatchLoadedPolicies() bool {
-	return len(skipped.skippedPolicies) > 0 &&
-		!slices.ContainsFunc(skipped.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
+func (sk *Skipped) CannotPatchLoadedPolicies() bool {
+	return len(sk.skippedPolicies) > 0 &&
+		!slices.ContainsFunc(sk.skippedPolicies, func(s templatedPolicySummary) bool { return s.action == "" })
 }
 
 // MayAffectTarget reports whether skipped, a manifest that could not be

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A UndecodedResource is a Kubernetes object whose spec is not decoded yet. The
+// An UndecodedResource is a Kubernetes object whose spec is not decoded yet. The
 // "waypoint demo" command needs more kinds than a [Set] holds, and reads them
 // as Resources in order to share this package's parser, types and error
 // messages.

@@ -17,7 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A evaluator evaluates requests against one of the two policy sets that are
+// An evaluator evaluates requests against one of the two policy sets that are
 // being compared: the one before the change or the one after it.
 type evaluator struct {
 	proxypath.Evaluator

@@ -32,7 +32,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// A AttributeSet is a bit set of request attributes that policies can match on.
+// An AttributeSet is a bit set of request attributes that policies can match on.
 type AttributeSet uint16
 
 // The request attributes that a log may contain.

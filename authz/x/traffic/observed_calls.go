@@ -67,7 +67,7 @@ type ClientDestinationPair struct {
 	Port uint16 `json:"port,omitempty"`
 }
 
-// An Summary summarizes the traffic from one client to one destination,
+// A Summary summarizes the traffic from one client to one destination,
 // according to Istio's Prometheus metrics.
 type Summary struct {
 	ClientDestinationPair

@@ -54,7 +54,7 @@ type policyTarget struct {
 	usesSelector bool
 }
 
-// An requestKey groups logged requests that have the same destination, client,
+// A requestKey groups logged requests that have the same destination, client,
 // method and path, so that they can be counted together.
 type requestKey struct {
 	destination policyTarget

@@ -28,31 +28,31 @@ type ResponseRecording struct {
 // errStaleRecording is wrapped by every error that requires a new recording.
 var errStaleRecording = errors.New("run `make record` to update it")
 
-func (release Release) recordingPath() string {
-	return filepath.Join("testdata", "answers", release.Name+".json.gz")
+func (rel Release) recordingPath() string {
+	return filepath.Join("testdata", "answers", rel.Name+".json.gz")
 }
 
 // istioRequireRegexp matches the required version of istio.io/istio in a go.mod
 // file.
 var istioRequireRegexp = regexp.MustCompile(`(?m)^\s*istio\.io/istio (\S+)$`)
 
-func (release Release) pinnedVersion() (string, error) {
-	text, err := os.ReadFile(release.modfile)
+func (rel Release) pinnedVersion() (string, error) {
+	text, err := os.ReadFile(rel.modfile)
 	if err != nil {
 		return "", err
 	}
 	found := istioRequireRegexp.FindSubmatch(text)
 	if found == nil {
-		return "", fmt.Errorf("%s does not name istio.io/istio", release.modfile)
+		return "", fmt.Errorf("%s does not name istio.io/istio", rel.modfile)
 	}
 	return string(found[1]), nil
 }
 
 // LoadRecording reads the recorded responses of the release. It returns an
 // error if the recording is missing or is from a different Istio version than
-// the release's modfile requires.
-func (release Release) LoadRecording() (*ResponseRecording, error) {
-	file, err := os.Open(release.recordingPath())
+// the rel's modfile requires.
+func (rel Release) LoadRecording() (*ResponseRecording, error) {
+	file, err := os.Open(rel.recordingPath())
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errStaleRecording, err)
 	}
@@ -65,18 +65,18 @@ func (release Release) LoadRecording() (*ResponseRecording, error) {
 	if err := json.NewDecoder(plain).Decode(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	want, err := release.pinnedVersion()
+	want, err := rel.pinnedVersion()
 	if err == nil && r.Istio != want {
-		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, release.modfile, want,
+		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, rel.modfile, want,
 			errStaleRecording)
 	}
 	return r, err
 }
 
-// SaveRecording writes requests and their responses to the release's recording
+// SaveRecording writes requests and their responses to the rel's recording
 // file.
-func (release Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
-	version, err := release.pinnedVersion()
+func (rel Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
+	version, err := rel.pinnedVersion()
 	if err != nil {
 		return err
 	}
@@ -86,10 +86,10 @@ func (release Release) SaveRecording(requests []*builder.Request, responses []*b
 		return err
 	}
 	err = json.NewEncoder(packed).Encode(ResponseRecording{Istio: version, Requests: requests, Responses: responses})
-	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(release.recordingPath()), 0o750)); err != nil {
+	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(rel.recordingPath()), 0o750)); err != nil {
 		return err
 	}
-	return os.WriteFile(release.recordingPath(), out.Bytes(), 0o600)
+	return os.WriteFile(rel.recordingPath(), out.Bytes(), 0o600)
 }
 
 // ResponseFor returns the recorded response to request, or an error if that

@@ -32,11 +32,11 @@ var Releases = []Release{
 	{Name: "1.24", Version: istio.V124, modfile: "istio-1.24.mod"},
 }
 
-// RunIstiod evaluates requests in one batch with the release's istiod code. For
-// an older release, it must first build a binary, which takes minutes, so tests
+// RunIstiod evaluates requests in one batch with the rel's istiod code. For an
+// older release, it must first build a binary, which takes minutes, so tests
 // normally use [Release.LoadRecording] instead.
-func (release Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
-	if release.modfile == "" {
+func (rel Release) RunIstiod(ctx context.Context, requests ...*builder.Request) ([]*builder.Response, error) {
+	if rel.modfile == "" {
 		return builder.BuildAll(requests)
 	}
 	dir, err := os.MkdirTemp("", "istiod-")
@@ -45,9 +45,9 @@ func (release Release) RunIstiod(ctx context.Context, requests ...*builder.Reque
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	program := filepath.Join(dir, "istiod")
-	build := exec.CommandContext(ctx, "./build.sh", release.Name, "./policy/istiod/builder/cmd", program)
+	build := exec.CommandContext(ctx, "./build.sh", rel.Name, "./policy/istiod/builder/cmd", program)
 	if out, err := build.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("istiod %s: %w\n%s", release.Name, err, out)
+		return nil, fmt.Errorf("istiod %s: %w\n%s", rel.Name, err, out)
 	}
 	in, err := json.Marshal(requests)
 	if err != nil {
@@ -58,7 +58,7 @@ func (release Release) RunIstiod(ctx context.Context, requests ...*builder.Reque
 	var out, log bytes.Buffer
 	run.Stdout, run.Stderr = &out, &log
 	if err := run.Run(); err != nil {
-		return nil, fmt.Errorf("istiod %s: %w\n%s", release.Name, err, log.Bytes())
+		return nil, fmt.Errorf("istiod %s: %w\n%s", rel.Name, err, log.Bytes())
 	}
 	var responses []*builder.Response
 	return responses, json.Unmarshal(out.Bytes(), &responses)

@@ -150,7 +150,7 @@ func (di *differ) run(cmd *cobra.Command, args []string) error {
 	return di.compareOverlays(cmd, di.matchOldAndNewOverlays(cmd, sides))
 }
 
-// A overlayPair holds the old and the new Kubernetes resources of one kustomize
+// An overlayPair holds the old and the new Kubernetes resources of one kustomize
 // overlay or environment.
 type overlayPair struct {
 	dir  string

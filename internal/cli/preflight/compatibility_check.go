@@ -127,7 +127,7 @@ const chainSeparator = ", filter chain "
 
 // addNotes records the compiler's notes as differences, and returns them
 // grouped by text.
-func (c *checker) addNotes(notes []config.Warning) (remarks []Remark) {
+func (c *checker) addNotes(notes []config.Note) (remarks []Remark) {
 	index := map[string]int{}
 	for _, n := range notes {
 		if _, seen := index[n.Text]; !seen {

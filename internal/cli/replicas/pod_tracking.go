@@ -21,21 +21,21 @@ const (
 
 // trackPods keeps the set in sync with the cluster until ctx is canceled,
 // starting from the given pods.
-func (tracker *Tracker) trackPods(ctx context.Context, pods []Pod) {
+func (tr *Tracker) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
 		next := time.Now().Add(podRelistInterval)
 		if mayWatch {
-			mayWatch = !kubectl.IsForbidden(tracker.watchPods(ctx, pods))
+			mayWatch = !kubectl.IsForbidden(tr.watchPods(ctx, pods))
 		}
 		if !sleep(ctx, time.Until(next)) {
 			return
 		}
 		var err error
 		for {
-			pods, err = ListPods(ctx, tracker.kubectl, tracker.namespace, tracker.gateway)
-			tracker.mu.Lock()
-			tracker.podListErr = err
-			tracker.mu.Unlock()
+			pods, err = ListPods(ctx, tr.kubectl, tr.namespace, tr.gateway)
+			tr.mu.Lock()
+			tr.podListErr = err
+			tr.mu.Unlock()
 			if err == nil {
 				break
 			}
@@ -43,17 +43,17 @@ func (tracker *Tracker) trackPods(ctx context.Context, pods []Pod) {
 				return
 			}
 		}
-		tracker.updateReplicas(ctx, pods)
+		tr.updateReplicas(ctx, pods)
 	}
 }
 
 // watchPods applies pod events to the set as they arrive. Polling would be too
 // slow, because a new pod receives traffic about a second after it starts.
-func (tracker *Tracker) watchPods(ctx context.Context, pods []Pod) error {
+func (tr *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 	limited, cancel := context.WithTimeout(ctx, podWatchDuration)
 	defer cancel()
 	var pending []byte
-	return tracker.kubectl.Stream(limited, func(line string) {
+	return tr.kubectl.Stream(limited, func(line string) {
 		// An event is one line, or indented JSON whose last line is "}".
 		pending = append(pending, line...)
 		if strings.HasPrefix(line, " ") || !strings.HasSuffix(line, "}") {
@@ -73,7 +73,7 @@ func (tracker *Tracker) watchPods(ctx context.Context, pods []Pod) error {
 		if event.Type != "DELETED" && !event.Object.Finished() {
 			pods = append(pods, event.Object)
 		}
-		tracker.updateReplicas(ctx, pods)
-	}, "get", "pods", "-n", tracker.namespace, "-l", GatewayLabel+"="+tracker.gateway, "--watch", "--output-watch-events",
+		tr.updateReplicas(ctx, pods)
+	}, "get", "pods", "-n", tr.namespace, "-l", GatewayLabel+"="+tr.gateway, "--watch", "--output-watch-events",
 		"-o", "json")
 }

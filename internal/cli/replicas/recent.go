@@ -33,10 +33,10 @@ func FetchRecent(ctx context.Context, base string, query url.Values) (*admin.Rec
 // Recent merges the recent requests of all replicas that match query, newest
 // first. If last is positive, it returns at most that many. It fails only if no
 // replica responds.
-func (tracker *Tracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
+func (tr *Tracker) Recent(ctx context.Context, query url.Values, last int) (*admin.RecentResponse, error) {
 	var mu sync.Mutex
 	merged := &admin.RecentResponse{Requests: []*admin.TapStreamMessage{}}
-	results := tracker.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+	results := tr.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
 		one, err := FetchRecent(ctx, "http://"+tunnel.Address, query)
 		if err != nil {
 			return err
@@ -49,9 +49,9 @@ func (tracker *Tracker) Recent(ctx context.Context, query url.Values, last int) 
 		}
 		return nil
 	})
-	tracker.mu.Lock()
-	merged.Replicas = tracker.summarize(results)
-	tracker.mu.Unlock()
+	tr.mu.Lock()
+	merged.Replicas = tr.summarize(results)
+	tr.mu.Unlock()
 	if merged.Replicas.IncludedPodCount == 0 {
 		return nil, errors.New("cannot read the recent requests of any replica: " + merged.Replicas.String())
 	}

@@ -130,22 +130,22 @@ func ChooseDefaultWaypointName(waypoints []string) string {
 }
 
 // awaitFirstConnectAttempts waits until each replica has connected or failed.
-func (tracker *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
+func (tr *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 	for {
-		tracker.mu.Lock()
+		tr.mu.Lock()
 		pending := false
 		connected := false
-		changed := tracker.replicaChanged
+		changed := tr.replicaChanged
 		var errs []error
-		for _, r := range tracker.sortedReplicas() {
+		for _, r := range tr.sortedReplicas() {
 			pending = pending || r.portForward == nil && r.disconnectErr == nil
 			connected = connected || r.portForward != nil
 			errs = append(errs, fmt.Errorf("pod %s: %w", r.podName, r.disconnectErr))
 		}
 		if !pending {
-			tracker.counterTotals.hasBaselineSample = true
+			tr.counterTotals.hasBaselineSample = true
 		}
-		tracker.mu.Unlock()
+		tr.mu.Unlock()
 		if !pending && connected {
 			return nil
 		}
@@ -153,7 +153,7 @@ func (tracker *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
 				return errors.Unwrap(errs[i]) // the same error for every pod
 			}
-			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", tracker.WaypointName(), errors.Join(errs...))
+			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", tr.WaypointName(), errors.Join(errs...))
 		}
 		select {
 		case <-ctx.Done():
@@ -164,61 +164,61 @@ func (tracker *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 }
 
 // WaypointName returns the waypoint's name as GATEWAY.NAMESPACE.
-func (tracker *Tracker) WaypointName() string { return tracker.gateway + "." + tracker.namespace }
+func (tr *Tracker) WaypointName() string { return tr.gateway + "." + tr.namespace }
 
 // Close stops all kubectl processes and waits for them to exit.
-func (tracker *Tracker) Close() {
-	tracker.cancel()
-	tracker.workers.Wait()
+func (tr *Tracker) Close() {
+	tr.cancel()
+	tr.workers.Wait()
 }
 
 // updateReplicas makes the set match pods: it connects to new pods and
 // disconnects from pods that no longer exist.
-func (tracker *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
-	tracker.mu.Lock()
-	defer tracker.mu.Unlock()
+func (tr *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
 	current := map[string]*replica{}
 	for i := range pods {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
-		r := cmp.Or(tracker.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
+		r := cmp.Or(tr.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
 		case p.Running():
 			running, stop := context.WithCancel(ctx)
 			r.stop, r.disconnectErr = stop, nil
-			tracker.workers.Go(func() { tracker.keepConnected(running, r) })
+			tr.workers.Go(func() { tr.keepConnected(running, r) })
 		default:
 			r.disconnectErr = errors.New(p.NotReadyReason().String())
 		}
 	}
-	for id, r := range tracker.replicas {
+	for id, r := range tr.replicas {
 		if current[id] == nil && r.stop != nil {
 			r.removed = true
 			r.stop()
 		}
 	}
-	tracker.replicas = current
-	tracker.notifyReplicaChange()
+	tr.replicas = current
+	tr.notifyReplicaChange()
 }
 
 // keepConnected connects to a replica, and reconnects with backoff until ctx is
 // canceled.
-func (tracker *Tracker) keepConnected(ctx context.Context, r *replica) {
+func (tr *Tracker) keepConnected(ctx context.Context, r *replica) {
 	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
-		err := tracker.forwardAdminPort(ctx, r)
-		tracker.mu.Lock()
+		err := tr.forwardAdminPort(ctx, r)
+		tr.mu.Lock()
 		// Discard the baseline, or all requests during the outage would be
 		// counted in one interval. A pod that is only just starting keeps its
 		// zero baseline.
-		if r.portForward != nil || !tracker.counterTotals.hasBaselineSample || delay == maxRetryDelay {
+		if r.portForward != nil || !tr.counterTotals.hasBaselineSample || delay == maxRetryDelay {
 			r.lastTopSnapshot = nil
 		}
 		r.portForward, r.disconnectErr = nil, err
-		tracker.notifyReplicaChange()
-		tracker.mu.Unlock()
+		tr.notifyReplicaChange()
+		tr.mu.Unlock()
 		if time.Since(began) > maxRetryDelay {
 			delay = minRetryDelay
 		}
@@ -230,50 +230,50 @@ func (tracker *Tracker) keepConnected(ctx context.Context, r *replica) {
 
 // forwardAdminPort runs kubectl port-forward to the admin port of replica r,
 // and returns when the port forward fails.
-func (tracker *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
-	tunnel, err := tracker.kubectl.ForwardPort(ctx, tracker.namespace, "pod/"+r.podName, AdminPort)
+func (tr *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
+	tunnel, err := tr.kubectl.ForwardPort(ctx, tr.namespace, "pod/"+r.podName, AdminPort)
 	if err != nil {
 		return err
 	}
 	defer tunnel.Close()
 	// The first sample also makes the proxy start counting requests by route.
-	if err := tracker.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
+	if err := tr.sampleReplica(ctx, r, tunnel); IsNotFound(err) {
 		return errors.New("it does not run gowaypoint")
 	} else if err != nil {
 		return err
 	}
-	tracker.mu.Lock()
+	tr.mu.Lock()
 	r.portForward, r.disconnectErr = tunnel, nil
-	tracker.notifyReplicaChange()
-	tracker.mu.Unlock()
+	tr.notifyReplicaChange()
+	tr.mu.Unlock()
 	for {
 		select {
 		case <-tunnel.Done():
 			return errors.New("the connection was lost")
 		case <-time.After(drainSampleInterval):
 		}
-		tracker.mu.Lock()
+		tr.mu.Lock()
 		terminating := r.terminating
-		tracker.mu.Unlock()
+		tr.mu.Unlock()
 		if terminating {
-			if err := tracker.sampleReplica(ctx, r, tunnel); err != nil {
+			if err := tr.sampleReplica(ctx, r, tunnel); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// notifyReplicaChange wakes the goroutines that wait on tracker.replicaChanged.
-// The caller must hold tracker.mu.
-func (tracker *Tracker) notifyReplicaChange() {
-	close(tracker.replicaChanged)
-	tracker.replicaChanged = make(chan struct{})
+// notifyReplicaChange wakes the goroutines that wait on tr.replicaChanged. The
+// caller must hold tr.mu.
+func (tr *Tracker) notifyReplicaChange() {
+	close(tr.replicaChanged)
+	tr.replicaChanged = make(chan struct{})
 }
 
 // sortedReplicas returns the replicas sorted by name. The caller must hold
-// tracker.mu.
-func (tracker *Tracker) sortedReplicas() []*replica {
-	return slices.SortedFunc(maps.Values(tracker.replicas), func(a, b *replica) int {
+// tr.mu.
+func (tr *Tracker) sortedReplicas() []*replica {
+	return slices.SortedFunc(maps.Values(tr.replicas), func(a, b *replica) int {
 		return cmp.Compare(a.podName, b.podName)
 	})
 }
@@ -281,10 +281,10 @@ func (tracker *Tracker) sortedReplicas() []*replica {
 // summarize summarizes which of the waypoint's pods responded to an admin
 // request that was sent to all of them, and which did not. The map results
 // holds each replica's error, which is nil on success. The caller must hold
-// tracker.mu.
-func (tracker *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
+// tr.mu.
+func (tr *Tracker) summarize(results map[*replica]error) *admin.ReplicaSummary {
 	c := &admin.ReplicaSummary{}
-	for _, r := range tracker.sortedReplicas() {
+	for _, r := range tr.sortedReplicas() {
 		err, tried := results[r]
 		switch {
 		case tried && err == nil:
@@ -299,29 +299,29 @@ func (tracker *Tracker) summarize(results map[*replica]error) *admin.ReplicaSumm
 		}
 		c.TotalPodCount++
 	}
-	if tracker.podListErr != nil {
-		c.PodListError = "cannot check for new pods: " + tracker.podListErr.Error()
+	if tr.podListErr != nil {
+		c.PodListError = "cannot check for new pods: " + tr.podListErr.Error()
 	}
 	return c
 }
 
 // forEachReplica calls f concurrently for every connected replica and returns
 // the error of each call.
-func (tracker *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
+func (tr *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
-	tracker.mu.Lock()
-	for _, r := range tracker.replicas {
+	tr.mu.Lock()
+	for _, r := range tr.replicas {
 		if tunnel := r.portForward; tunnel != nil {
 			calls.Go(func() {
 				err := f(r, tunnel)
-				tracker.mu.Lock()
-				defer tracker.mu.Unlock()
+				tr.mu.Lock()
+				defer tr.mu.Unlock()
 				results[r] = err
 			})
 		}
 	}
-	tracker.mu.Unlock()
+	tr.mu.Unlock()
 	calls.Wait()
 	return results
 }
@@ -329,10 +329,10 @@ func (tracker *Tracker) forEachReplica(f func(*replica, *kubectl.PortForward) er
 // GetFromAllPods requests an admin endpoint from every replica and returns the
 // response bodies by pod name. It fails only if no replica responds
 // successfully.
-func (tracker *Tracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
+func (tr *Tracker) GetFromAllPods(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
-	results := tracker.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+	results := tr.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
 		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
 		if err == nil {
 			mu.Lock()

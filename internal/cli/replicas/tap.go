@@ -23,7 +23,7 @@ type tapEvent struct {
 // report whenever the number of replicas that are streaming changes. Both are
 // called from the calling goroutine. Tap returns nil when ctx is canceled, and
 // an error if emit fails or no replica accepts the stream.
-func (tracker *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
+func (tr *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapStreamMessage) error,
 	report func(*admin.ReplicaSummary),
 ) error {
 	var streams sync.WaitGroup
@@ -37,16 +37,16 @@ func (tracker *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*a
 	var reported *admin.ReplicaSummary
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
-			tracker.mu.Lock()
-			for _, r := range tracker.replicas {
+			tr.mu.Lock()
+			for _, r := range tr.replicas {
 				if r.portForward != nil && !active[r] {
 					active[r] = true
-					streams.Go(func() { tracker.streamTap(ctx, r, filter, events) })
+					streams.Go(func() { tr.streamTap(ctx, r, filter, events) })
 				}
 			}
-			coverage := tracker.summarize(results)
-			changed = tracker.replicaChanged
-			tracker.mu.Unlock()
+			coverage := tr.summarize(results)
+			changed = tr.replicaChanged
+			tr.mu.Unlock()
 			switch {
 			case reported == nil && len(results) < len(active): // Some streams are still opening.
 			case reported == nil && coverage.IncludedPodCount == 0:
@@ -76,7 +76,7 @@ func (tracker *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*a
 
 // streamTap sends a replica's requests to events. It reopens a broken stream
 // until the replica is gone or ctx is canceled.
-func (tracker *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
+func (tr *Tracker) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
 	send := func(e tapEvent) error {
 		select {
 		case events <- e:
@@ -86,9 +86,9 @@ func (tracker *Tracker) streamTap(ctx context.Context, r *replica, filter url.Va
 		}
 	}
 	for {
-		tracker.mu.Lock()
+		tr.mu.Lock()
 		tunnel, removed := r.portForward, r.removed
-		tracker.mu.Unlock()
+		tr.mu.Unlock()
 		err := errors.New("the connection was lost")
 		if tunnel != nil {
 			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapStreamMessage) error {

@@ -16,20 +16,20 @@ import (
 // waypoint and merges the request statistics into one snapshot. The merged
 // counters never decrease between calls, because they still include the
 // requests of replicas that have exited.
-func (tracker *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
+func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	// An unresponsive replica must not shift the interval.
 	at := time.Now()
-	results := tracker.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
-		return tracker.sampleReplica(ctx, r, tunnel)
+	results := tr.forEachReplica(func(r *replica, tunnel *kubectl.PortForward) error {
+		return tr.sampleReplica(ctx, r, tunnel)
 	})
-	tracker.mu.Lock()
-	defer tracker.mu.Unlock()
-	t := tracker.counterTotals.snapshot()
-	t.NodeID = tracker.WaypointName()
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	t := tr.counterTotals.snapshot()
+	t.NodeID = tr.WaypointName()
 	t.TakenAt = at
-	t.QueriedReplicas = tracker.summarize(results)
+	t.QueriedReplicas = tr.summarize(results)
 	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
-	for _, r := range tracker.sortedReplicas() {
+	for _, r := range tr.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
 			t.Denials = append(t.Denials, r.lastTopSnapshot.Denials...)
@@ -65,7 +65,7 @@ func mergeHealth(t *admin.TopResponse, pod string, one *admin.TopResponse) {
 }
 
 // sampleReplica reads a replica's /top and adds the increase to the totals.
-func (tracker *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
+func (tr *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *kubectl.PortForward) error {
 	r.sampleMu.Lock()
 	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
@@ -73,8 +73,8 @@ func (tracker *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *k
 	if err == nil {
 		err = json.Unmarshal(body, now)
 	}
-	tracker.mu.Lock()
-	defer tracker.mu.Unlock()
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
 	if err != nil {
 		if r.portForward != nil && ctx.Err() == nil {
 			r.lastTopSnapshot = nil // discard the baseline; see keepConnected
@@ -82,7 +82,7 @@ func (tracker *Tracker) sampleReplica(ctx context.Context, r *replica, tunnel *k
 		return err
 	}
 	if r.lastTopSnapshot != nil {
-		tracker.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
+		tr.counterTotals.addIncreaseBetweenSamples(r.lastTopSnapshot, now)
 	}
 	r.lastTopSnapshot = now
 	return nil

@@ -98,39 +98,39 @@ func (c Config) compile(namespace string) ([]*compiledLimit, error) {
 
 // compile validates and compiles one limit of a WasmPlugin in the given
 // namespace. Its errors begin with the name of the invalid field.
-func (limit Limit) compile(namespace string) (*compiledLimit, error) {
-	count, period, err := parseRate(limit.MaxRequestRate)
+func (lim Limit) compile(namespace string) (*compiledLimit, error) {
+	count, period, err := parseRate(lim.MaxRequestRate)
 	if err != nil {
 		return nil, fmt.Errorf("rate: %w", err)
 	}
 	interval, burst := float64(period)/count, math.Ceil(count)
-	if limit.Burst != nil {
-		burst = *limit.Burst
+	if lim.Burst != nil {
+		burst = *lim.Burst
 	}
 	switch {
 	case interval < float64(minTokenInterval):
-		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", limit.MaxRequestRate)
+		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", lim.MaxRequestRate)
 	case burst < 1 || burst != math.Trunc(burst):
 		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
 	case interval > float64(maxBucketRefillTime):
-		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", limit.MaxRequestRate)
+		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", lim.MaxRequestRate)
 	case burst*interval > float64(maxBucketRefillTime):
 		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst,
-			limit.MaxRequestRate)
+			lim.MaxRequestRate)
 	}
 	l := &compiledLimit{
-		rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(limit.MaxRequestRate),
+		rate: bucketRate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(lim.MaxRequestRate),
 	}
-	if l.groupBy, err = parseGrouping(limit.GroupRequestsBy); err != nil {
+	if l.groupBy, err = parseGrouping(lim.GroupRequestsBy); err != nil {
 		return nil, fmt.Errorf("per: %w", err)
 	}
 	if l.groupBy.groupBy != "" {
 		l.summary += " per " + l.groupBy.String()
 	}
-	if l.matchConditions, err = limit.RequestMatch.compile(namespace); err != nil {
+	if l.matchConditions, err = lim.RequestMatch.compile(namespace); err != nil {
 		return nil, err
 	}
-	conditions, err := json.Marshal(limit.RequestMatch)
+	conditions, err := json.Marshal(lim.RequestMatch)
 	l.reuseKey = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }

@@ -57,7 +57,7 @@ func roundTrip(
 	}
 	GetFakeCallbacks(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
-		if r, ok := chain[i].(filter.Responder); ok {
+		if r, ok := chain[i].(filter.ResponseFilter); ok {
 			r.Response(x)
 		}
 	}
@@ -230,7 +230,7 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	SetPerRouteConfig(x, off)
 	f.Request(x)
 	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
-	if f.(filter.Responder).Response(x); x.Response.Fields.Len() > 0 {
+	if f.(filter.ResponseFilter).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("response headers with the filter disabled on the route = %v, want none", x.Response.Fields.All())
 	}
 

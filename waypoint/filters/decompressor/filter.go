@@ -109,7 +109,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseFilter].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.decompress(x, &x.Response.Fields, &f.responseConfig)
 }

@@ -247,7 +247,7 @@ func (f *httpFilter) recordAuthzDecision(x *filter.Exchange, allowed, dryRun boo
 	}
 }
 
-// Response implements [filter.Responder]. It applies the response header
+// Response implements [filter.ResponseFilter]. It applies the response header
 // mutations that the service returned when it allowed the request.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if list, ok := x.PrivateData(f).([]headerMutation); ok {

@@ -142,7 +142,7 @@ func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
 		x := New("GET", "/first")
 		cookie := func() string {
 			x.Response = &message.Head{Status: 200}
-			f.(filter.Responder).Response(x)
+			f.(filter.ResponseFilter).Response(x)
 			x.ClearFilterPrivateData()
 			v, _ := x.Response.Get("set-cookie")
 			return v
@@ -173,7 +173,7 @@ func TestUnknownAppendActionIsSkippedOrRejected(t *testing.T) {
 		t.Fatalf("Request() replied %+v, want Continue", x.TakeReply())
 	}
 	x.Response = &message.Head{Status: 200}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	if _, a := x.Response.Get("x-a"); a {
 		t.Error("x-a was set by an unknown append action, want it skipped")
 	}

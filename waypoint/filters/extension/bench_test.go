@@ -46,7 +46,7 @@ func BenchmarkExtensions(b *testing.B) {
 				if f.Request(x) != filter.Continue {
 					b.Fatal("Request() stopped, want Continue")
 				}
-				if r, ok := f.(filter.Responder); ok {
+				if r, ok := f.(filter.ResponseFilter); ok {
 					x.Response = &message.Head{Status: 200}
 					r.Response(x)
 					x.Response = nil

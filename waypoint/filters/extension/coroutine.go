@@ -32,10 +32,10 @@ type coroutinePool chan *coroutine
 // maxIdleCoroutines is the capacity of a middleware's coroutinePool.
 const maxIdleCoroutines = 32
 
-func (pool coroutinePool) acquire(c *call) *coroutine {
+func (p coroutinePool) acquire(c *call) *coroutine {
 	var r *coroutine
 	select {
-	case r = <-pool:
+	case r = <-p:
 	default:
 		r = newCoroutine()
 	}
@@ -43,10 +43,10 @@ func (pool coroutinePool) acquire(c *call) *coroutine {
 	return r
 }
 
-func (pool coroutinePool) release(r *coroutine) {
+func (p coroutinePool) release(r *coroutine) {
 	r.currentCall = nil
 	select {
-	case pool <- r:
+	case p <- r:
 	default:
 		r.stop()
 	}
@@ -54,10 +54,10 @@ func (pool coroutinePool) release(r *coroutine) {
 
 // stopAll stops the idle coroutines. It is called when the middleware is no
 // longer used.
-func (pool coroutinePool) stopAll() {
+func (p coroutinePool) stopAll() {
 	for {
 		select {
-		case r := <-pool:
+		case r := <-p:
 			r.stop()
 		default:
 			return

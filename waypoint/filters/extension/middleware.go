@@ -270,7 +270,7 @@ func (c *call) stopWaitingForUpstream() {
 	}
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseFilter].
 func (m *middleware) Response(x *filter.Exchange) {
 	c, ok := x.PrivateData(m).(*call)
 	if !ok || c.responseHandled {

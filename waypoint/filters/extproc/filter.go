@@ -330,7 +330,7 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 	}
 }
 
-// Response implements [filter.Responder]. It sends the response to the
+// Response implements [filter.ResponseFilter]. It sends the response to the
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if se, ok := x.PrivateData(f).(*session); ok && !se.isStopped() {

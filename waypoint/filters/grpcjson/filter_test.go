@@ -108,7 +108,7 @@ func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fiel
 	for i := 0; i < len(fields); i += 2 {
 		into.Append(fields[i], fields[i+1])
 	}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	if x.HasReply() {
 		return fmt.Sprint(x.TakeReply().Status)
 	}

@@ -68,7 +68,7 @@ func addedBodyFilters(f filter.HTTPFilter, x *filter.Exchange) (request, respons
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, "application/grpc")
 	}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	response, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	return request, response
 }

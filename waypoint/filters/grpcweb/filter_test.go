@@ -33,7 +33,7 @@ func startCall(t *testing.T, contentType string) (filter.HTTPFilter, *filter.Exc
 func runResponseFilter(f filter.HTTPFilter, x *filter.Exchange, status int, contentType string) *header.Fields {
 	x.Response = &message.Head{Status: status}
 	x.Response.Fields.Append("content-type", contentType)
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	return &x.Response.Fields
 }
 

@@ -82,7 +82,7 @@ func TestAppendActionAddsOrOverwritesHeader(t *testing.T) {
 				x.Response.Fields.Append("x-a", v)
 			}
 		}
-		f.(filter.Responder).Response(x)
+		f.(filter.ResponseFilter).Response(x)
 		var values []string
 		for i := 0; ; i++ {
 			v, ok := x.Response.Fields.NthValue("x-a", i)
@@ -110,7 +110,7 @@ func TestMutationsRunInOrder(t *testing.T) {
 		t.Errorf(`request headers = %q, want only "b: !"`, got)
 	}
 	x.Response = &message.Head{}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	if got := headerLines(&x.Response.Fields); got != nil {
 		t.Errorf("response headers = %q, want none", got)
 	}

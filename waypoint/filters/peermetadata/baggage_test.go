@@ -94,12 +94,12 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 	}
 	x.Response = &message.Head{Status: 200}
 	MustCompile(t, peermetadata.NewHTTPCompiler(o), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseFilter).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("response baggage = %q, want %q", v, want)
 	}
 	if _, ok := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseFilter); ok {
 		t.Error("a filter without local metadata handles responses, want no empty baggage header")
 	}
 }

@@ -198,7 +198,7 @@ func runFilter(f filter.HTTPFilter, x *filter.Exchange) (*filter.Reply, string) 
 		return r, strings.Join(r.Headers, " ")
 	}
 	x.Response = &message.Head{}
-	f.(filter.Responder).Response(x)
+	f.(filter.ResponseFilter).Response(x)
 	var list []string
 	for name, value := range x.Response.Fields.Lines {
 		list = append(list, name, value)

@@ -370,7 +370,7 @@ func (s *streamContext) takeLocalReply() (r *filter.Reply) {
 	return r
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseFilter].
 func (f *httpFilter) Response(x *filter.Exchange) {
 	s, _ := x.PrivateData(f).(*streamContext)
 	if s == nil || s.pluginFailedOpen.Load() != nil {

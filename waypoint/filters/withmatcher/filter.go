@@ -71,7 +71,7 @@ func (m *ExtensionWithMatcher) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 
-// Response implements [filter.Responder].
+// Response implements [filter.ResponseFilter].
 func (m *ExtensionWithMatcher) Response(x *filter.Exchange) {
 	if s, ok := x.PrivateData(m).(*matchedFilters); ok {
 		s.runResponseFilters(x)
@@ -86,7 +86,7 @@ func (m *ExtensionWithMatcher) OnLocalReply(x *filter.Exchange) {
 // runResponseFilters passes the response through the filters in reverse order.
 func (f *matchedFilters) runResponseFilters(x *filter.Exchange) {
 	for i, inner := range slices.Backward(f.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < f.executedFilterCount {
+		if r, ok := inner.(filter.ResponseFilter); ok && i < f.executedFilterCount {
 			r.Response(x)
 		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= f.executedFilterCount {
 			b.OnLocalReply(x)

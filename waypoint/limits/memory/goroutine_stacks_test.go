@@ -21,7 +21,7 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	// Keep the test's GC limit unchanged.
 	m.gcMemoryLimitBytes.Store(int64(gcLimitFraction * float64(m.opts.LimitBytes)))
 	l := m.NewAdmissionLimiter(cost, &inFlight)
-	before := l.limit.Load()
+	before := l.maxRequests.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
@@ -35,7 +35,7 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 			t.Fatalf("request %d was rejected, want %d admitted", inFlight.Load(), before)
 		}
 	}
-	if now := l.limit.Load(); now > before-tunnels/4 {
+	if now := l.maxRequests.Load(); now > before-tunnels/4 {
 		t.Errorf("request limit with tunnels = %d, want well below the initial %d", now, before)
 	}
 }

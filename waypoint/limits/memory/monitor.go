@@ -103,7 +103,7 @@ type AdmissionLimiter struct {
 	// newerSample.
 	olderSample, newerSample int64
 	inFlightCountSampledAt   time.Time
-	limit                    atomic.Int64 // the most that fits in memory
+	maxRequests              atomic.Int64 // the most that fits in memory
 	// remeasureAt is the in-flight count, halfway to limit, at which memory is
 	// measured again. It is guarded by the Monitor's lock.
 	remeasureAt int64
@@ -152,7 +152,7 @@ func (m *Monitor) NewAdmissionLimiter(cost int64, inFlight *atomic.Int64) *Admis
 		costBytes:   cost,
 		remeasureAt: math.MaxInt64,
 	}
-	l.limit.Store(math.MaxInt64)
+	l.maxRequests.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.limiters = append(m.limiters, l)
@@ -197,7 +197,7 @@ func (m *Monitor) measureLocked() {
 		}
 		for _, k := range m.limiters {
 			inFlight, more := k.inFlight.Load(), max(m.maxBytesInUse-live-rampingUp, 0)/k.costBytes
-			k.limit.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
+			k.maxRequests.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
 			k.remeasureAt = math.MaxInt64
 			if more >= minRemeasureHeadroom {
 				k.remeasureAt = inFlight + more/2
@@ -295,7 +295,7 @@ func (m *Monitor) publishLoadLocked() {
 	}
 	upTo, usual := m.opts.OnLoadChange(work)
 	for _, k := range m.limiters {
-		k.fastLimit.Store(min(k.limit.Load(), k.remeasureAt, k.inFlight.Load()+upTo-work))
+		k.fastLimit.Store(min(k.maxRequests.Load(), k.remeasureAt, k.inFlight.Load()+upTo-work))
 	}
 	if !usual && !m.callbackScheduled {
 		m.callbackScheduled = true
@@ -346,7 +346,7 @@ func (l *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
 // withinLimit reports whether the number of in-flight requests or sessions that
 // l counts is at most the limit computed from the last memory measurement.
 func (l *AdmissionLimiter) withinLimit() bool {
-	return l.inFlight.Load() <= l.limit.Load()
+	return l.inFlight.Load() <= l.maxRequests.Load()
 }
 
 // tryForceGC runs a garbage collection, measures memory again, and returns

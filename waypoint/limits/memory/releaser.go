@@ -51,11 +51,11 @@ const (
 	postUpdateGCDelay = 200 * time.Millisecond
 )
 
-// TunnelsReleased notes that n more tunnels have freed most of their memory,
+// NoteReleased notes that n more tunnels have freed most of their memory,
 // because they closed or became idle. When the total reaches
 // releaseAfterTunnels, it schedules a return of free memory to the operating
 // system.
-func (r *Releaser) TunnelsReleased(n int) {
+func (r *Releaser) NoteReleased(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.freedTunnels += n

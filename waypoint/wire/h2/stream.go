@@ -75,11 +75,11 @@ type streamReceiveState struct {
 	handlerSuspension  idleHandlerState
 	isHandlerSuspended atomic.Bool // resumeHandler is set
 
-	headersOnly     bool
-	responseStarted bool // client only; headers have arrived
-	endStream       bool // received; data may still be queued
-	readClosed      bool // the local side has stopped reading
-	readShutdown    bool // readClosed, but Close was not called
+	headersEndStream bool
+	responseStarted  bool // client only; headers have arrived
+	endStream        bool // received; data may still be queued
+	readClosed       bool // the local side has stopped reading
+	readShutdown     bool // readClosed, but Close was not called
 
 	// Only the connection's reader goroutine uses the remaining fields.
 	handlerNotStarted  bool // server only; handler not started yet
@@ -175,10 +175,10 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		}
 		r.readCond.Wait()
 	}
-	head, end := r.nextUnreadHeaders, r.headersOnly
-	r.nextUnreadHeaders, r.headersOnly = nil, false
+	head, end := r.nextUnreadHeaders, r.headersEndStream
+	r.nextUnreadHeaders, r.headersEndStream = nil, false
 	if len(r.queuedHeads) > 0 {
-		r.nextUnreadHeaders, r.headersOnly = r.queuedHeads[0].headers, r.queuedHeads[0].endStream
+		r.nextUnreadHeaders, r.headersEndStream = r.queuedHeads[0].headers, r.queuedHeads[0].endStream
 		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h

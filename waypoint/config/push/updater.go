@@ -1,7 +1,7 @@
 // Package push validates, compiles and activates the configuration that istiod
 // sends.
 //
-//   - config_updater.go compiles each update and passes the result to
+//   - updater.go compiles each update and passes the result to
 //     [Options.ActivateConfig].
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
