@@ -120,8 +120,11 @@ func (c *comparison) compare(d *DecisionDifference, was, is policydiff.PolicyRev
 		}
 	}
 	for _, u := range report.Unknowns {
-		// Most are already listed with their consequence.
-		if !slices.ContainsFunc(c.Limitations, func(text string) bool { return strings.HasPrefix(text, u.String()) }) {
+		// Most are already listed with their consequence. A route that the input
+		// does not mark as unknown may be listed, but for another reason.
+		listed := slices.ContainsFunc(c.Limitations, func(s string) bool { return strings.HasPrefix(s, u.String()) })
+		marked := slices.ContainsFunc(c.before.Unknowns, func(o *manifest.Unknown) bool { return o.Object == u.Object })
+		if !listed || !marked {
 			c.addLimitation("%s was not compared: %s", u, u.Reason)
 		}
 	}

@@ -88,6 +88,9 @@ func (m *migration) reports(r Request, from, to Decision) bool {
 		}
 	}
 	return slices.ContainsFunc(m.Limitations, func(text string) bool {
+		if strings.Contains(text, "was not compared: it competes with") {
+			return !r.TCP && !strings.HasPrefix(r.Target, "Deployment/") // routes apply to the others
+		}
 		kind, _, _ := strings.Cut(text, " ")
 		return slices.Contains([]string{"TrafficExtension", "Sidecar", "DestinationRule"}, kind)
 	})

@@ -218,6 +218,9 @@ func TestMigrateReportsLosses(t *testing.T) {
 		{"rewrite past a DENY", mesh(policyYAML("p", cartSelector+denyAdminSpec),
 			rewriteRouteYAML(parent, "/manage", "/admin")),
 			migrate, exitDenied, "DENIED -> ALLOWED"},
+		{"competing routes that are listed for a rewrite", mesh(l7, rewriteRouteYAML(parent, "/a", "/b"),
+			istioYAML("VirtualService", "v", "hosts: [cart], http: [{rewrite: {uri: /}, "+
+				"route: [{destination: {host: cart}}]}]")), migrate, exitDenied, "was not compared: it competes with"},
 		{"NetworkPolicy", mesh(l4, objectYAML("networking.k8s.io/v1", "NetworkPolicy", "n", "",
 			"podSelector: {}, ingress: [{ports: [{port: 8080}]}]")), migrate, exitDenied, "15008"},
 		{"outage between steps", mesh(policyYAML("p", cartSelector+", action: DENY, rules: [{from: [{source: "+
