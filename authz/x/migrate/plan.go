@@ -50,6 +50,9 @@ type Plan struct {
 	// Limitations describes the parts of the policies that could not be
 	// converted exactly.
 	Limitations []string
+	// AssumesSidecars is true if the input does not show whether the namespace
+	// has sidecars, so that the comparison had to assume it.
+	AssumesSidecars bool
 
 	originalMesh *manifest.Set
 }
@@ -127,6 +130,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 	if p.originalMesh, err = assumeSidecarsInNamespace(set, namespace); err != nil {
 		return nil, err
 	}
+	p.AssumesSidecars = p.originalMesh != set
 	sources := p.resourcesToConvert()
 	if len(sources) == 0 {
 		return nil, fmt.Errorf(

@@ -56,7 +56,7 @@ func TestMigrate(t *testing.T) {
 						continue
 					}
 					changes.Add(1)
-					if r := requests[i]; !plan.reports(r, from, to) && isStable(t, r, before, after) {
+					if r := requests[i]; !plan.reports(before, r, from, to) && isStable(t, r, before, after) {
 						requests = requests[i : i+1]
 						return fmt.Sprintf("migrate does not report that %v changes from %v to %v after step %d %q", r,
 							was[i], is, n+1, step.Commands)
@@ -74,7 +74,7 @@ func TestMigrate(t *testing.T) {
 
 // reports reports whether the migration lists a change like that of r, or an
 // object that it could not compare.
-func (m *migration) reports(r Request, from, to Decision) bool {
+func (m *migration) reports(mesh Mesh, r Request, from, to Decision) bool {
 	is := func(verdict string, d Decision) bool {
 		return verdict == "DEPENDS" || (verdict == "DENIED") == (d == Deny)
 	}
@@ -89,11 +89,23 @@ func (m *migration) reports(r Request, from, to Decision) bool {
 	}
 	return slices.ContainsFunc(m.Limitations, func(text string) bool {
 		if strings.Contains(text, "was not compared: it competes with") {
-			return !r.TCP && !strings.HasPrefix(r.Target, "Deployment/") // routes apply to the others
+			return !r.TCP && routesTo(mesh, text, r.Target)
 		}
 		kind, _, _ := strings.Cut(text, " ")
 		return slices.Contains([]string{"TrafficExtension", "Sidecar", "DestinationRule"}, kind)
 	})
+}
+
+// routesTo reports whether the route at the start of text, such as "HTTPRoute
+// shop/a", names target as a parent or host.
+func routesTo(m Mesh, text, target string) bool {
+	words := strings.Fields(text)
+	route, to := m.Find(words[0]+"/"+words[1]), m.Find(target)
+	if route == nil || to == nil || to.Kind() == "Deployment" {
+		return false
+	}
+	names := fmt.Sprint(route.Get("spec.parentRefs"), route.Get("spec.hosts"))
+	return strings.Contains(names, to.Name()) || strings.Contains(names, "*")
 }
 
 // kubectl returns m after a command of a migration.

@@ -208,6 +208,9 @@ func TestMigrateReportsLosses(t *testing.T) {
 		{"L4 policy", mesh(policyYAML("p", cartSelector+
 			", action: DENY, rules: [{to: [{operation: {ports: ['81']}}]}]")),
 			migrate, exitOK, "!use-waypoint"},
+		{"injection label", mesh(l7), migrate, exitDenied, "!Assuming"},
+		{"no injection label", filesFromManifests(serviceYAML("cart", ""), cartDeploymentYAML(""), l7), migrate,
+			exitDenied, "Assuming that namespace shop has sidecars"},
 		{"only HTTP rules need the waypoint", mesh(admin, l7), migrate, exitDenied,
 			"service cart istio.io/use-waypoint=waypoint istio.io/ingress-use-waypoint=true"},
 		{"EnvoyFilter", mesh(l4, istioYAML("EnvoyFilter", "login", "configPatches: [{applyTo: HTTP_FILTER}]")), migrate,

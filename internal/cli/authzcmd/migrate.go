@@ -61,8 +61,10 @@ error.`,
 			steps := migrationSteps(plan, directory)
 			if output == "json" {
 				err = writeJSON(cmd, map[string]any{
-					"differences": append([]migrate.DecisionDifference{}, differences...),
-					"limitations": append([]string{}, plan.Limitations...), "steps": steps,
+					"differences":     append([]migrate.DecisionDifference{}, differences...),
+					"limitations":     append([]string{}, plan.Limitations...),
+					"steps":           steps,
+					"assumesSidecars": plan.AssumesSidecars,
 				})
 			} else {
 				writeMigration(cmd.OutOrStdout(), plan, differences, steps)
@@ -280,6 +282,10 @@ func optOutCommand(o istio.Object) string {
 func writeMigration(
 	w io.Writer, plan *migrate.Plan, differences []migrate.DecisionDifference, steps []migrationStep,
 ) {
+	if plan.AssumesSidecars {
+		fmt.Fprintf(w, "Assuming that namespace %s has sidecars; the input has no injection label for it.\n\n",
+			plan.Namespace)
+	}
 	switch {
 	case len(differences) > 0:
 		fmt.Fprintln(w, "Decisions that change:")
