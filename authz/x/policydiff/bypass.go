@@ -86,6 +86,9 @@ type delivery struct {
 }
 
 func (ev *evaluator) deliveries(q *query.Query) []delivery {
+	if !ev.findsBypasses {
+		return nil
+	}
 	result, err := ev.Evaluate(ev.pathOptions, q)
 	if err != nil {
 		ev.err = err

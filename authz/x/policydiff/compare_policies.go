@@ -41,6 +41,9 @@ type PolicyRevision struct {
 	Manifests   *manifest.Set
 	PathOptions pathnorm.Options // the mesh's path normalization
 	Options     proxypath.Options
+	// Absent is true if the destination does not exist in this revision, and
+	// Manifests come from [StandIns]. No route delivers its requests.
+	Absent bool
 }
 
 // Options configures [Compare].
@@ -176,7 +179,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	report.Unknowns = listUnknowns(was, is)
 	report.MissesPlaintext = !slices.Equal(was.strictPorts, is.strictPorts) && was.hasWaypoint() && is.hasWaypoint()
 	var bypassed []istio.Policy
-	if o.FindBypasses {
+	if is.findsBypasses {
 		bypassed = is.bypassedPolicies()
 	}
 	for i := range bypassed {

@@ -31,10 +31,32 @@ func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
 	return out
 }
 
+// StandIns maps each destination that other defines and set does not to the
+// manifests that stand for set when it is compared: those of other, with the
+// policies of set. Such a destination has no decisions of its own in set, so only
+// an edited policy makes a difference.
+//
+// A set that has policies but no destinations does not show which ones exist, so
+// the result is empty.
+func StandIns(set, other *manifest.Set) map[istio.Object]*manifest.Set {
+	absent := destinationsOnlyIn(other, set)
+	if len(absent) == 0 || len(set.Policies) > 0 && len(Destinations(set)) == 0 {
+		return nil
+	}
+	standIn := other.WithPolicies(set.Policies)
+	standIn.AbsentGateways = other.AbsentGateways
+	out := map[istio.Object]*manifest.Set{}
+	for _, d := range absent {
+		out[d.Object] = standIn
+	}
+	return out
+}
+
 // Aliases maps each Service that only after defines to the Services of both sets
 // that already select its pods on one of its ports. It is a new way to those pods,
 // on which the policies of the other Services do not apply. A headless Service is
-// not, because it offers only the pods' addresses.
+// not, because it offers only the pods' addresses. For a Service with a waypoint,
+// it is enough that both lead to the same port of one workload.
 func Aliases(before, after *manifest.Set) map[istio.Object][]istio.Object {
 	out := map[istio.Object][]istio.Object{}
 	for i := range after.Mesh.Services {
@@ -44,16 +66,40 @@ func Aliases(before, after *manifest.Set) map[istio.Object][]istio.Object {
 		}
 		for j := range before.Mesh.Services {
 			old := &before.Mesh.Services[j]
-			if !old.Headless && isSubset(after, added.Object, old.Object) &&
+			if old.Headless {
+				continue
+			}
+			samePort := isSubset(after, added.Object, old.Object) &&
 				slices.ContainsFunc(added.Ports, func(p istio.Port) bool {
 					_, shared := before.FindServicePort(old.Object, p.Number)
 					return shared
-				}) {
+				})
+			if samePort || old.Waypoint != nil && sharesPodPort(after, added, old.Object) {
 				out[added.Object] = append(out[added.Object], old.Object)
 			}
 		}
 	}
 	return out
+}
+
+// sharesPodPort reports whether s and the Service other lead to the same port of
+// some workload, whatever their own ports and selectors are.
+func sharesPodPort(set *manifest.Set, s *istio.Service, other istio.Object) bool {
+	o := set.Service(other)
+	if o == nil || o.Namespace != s.Namespace || len(s.Selector) == 0 || len(o.Selector) == 0 {
+		return false
+	}
+	for _, w := range set.WorkloadsWithLabels(s.Namespace, s.Selector) {
+		if mesh.Selects(o.Selector, w.Labels) && slices.ContainsFunc(s.Ports, func(a istio.Port) bool {
+			port := set.PodPort(s.Object, a.Number, w)
+			return port != 0 && slices.ContainsFunc(o.Ports, func(b istio.Port) bool {
+				return set.PodPort(other, b.Number, w) == port
+			})
+		}) {
+			return true
+		}
+	}
+	return false
 }
 
 // A destination is a Service, ServiceEntry or workload.

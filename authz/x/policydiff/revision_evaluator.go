@@ -45,7 +45,7 @@ func newRevisionEvaluator(s PolicyRevision, o *Options) (*evaluator, error) {
 		Evaluator:     proxypath.Evaluator{Manifests: s.Manifests, Normalization: s.PathOptions},
 		pathOptions:   s.Options,
 		unknowns:      map[string]*manifest.Unknown{},
-		findsBypasses: o.FindBypasses,
+		findsBypasses: o.FindBypasses && !s.Absent,
 	}
 	clients := []string{""}
 	for _, group := range o.Clients {

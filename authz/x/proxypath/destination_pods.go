@@ -139,6 +139,10 @@ func formatLabels(labels map[string]string) string {
 func (f *pathFinder) servicePods() []candidatePods {
 	o := f.backend
 	svc := f.manifests.Service(o)
+	if svc == nil && o.Kind == "ServiceEntry" {
+		f.addNote("assuming that %s is for external hosts, because it is not in the input", manifest.ObjectName(o))
+		return nil
+	}
 	if svc == nil {
 		return f.guessPodsByName()
 	}

@@ -106,6 +106,60 @@ func TestDiffFollowsRenames(t *testing.T) {
 	})
 }
 
+// TestDiffOfNewAndDeletedTargets verifies that a target has no decisions in the
+// input that lacks it, and that this hides no change of access.
+func TestDiffOfNewAndDeletedTargets(t *testing.T) {
+	const add, remove = "diff a.yaml b.yaml", "diff b.yaml a.yaml"
+	strict := objectYAML("security.istio.io/v1", "PeerAuthentication", "default", "", "mtls: {mode: STRICT}")
+	selected := policyYAML("deny", cartSelector+denyAdminSpec)
+	targeted := policyYAML("deny", cartTargetRef+denyAdminSpec)
+	sidecars, ambient := sidecarMesh()+selected+strict, waypointMesh()+targeted+strict
+	external := istioYAML("ServiceEntry", "ext",
+		"hosts: [api.example.com], ports: [{number: 443, name: tls, protocol: TLS}], resolution: DNS")
+	workload := func(kind, name, app string) string {
+		return objectYAML(map[string]string{"Deployment": "apps/v1", "Job": "batch/v1"}[kind], kind, name, "",
+			"selector: {}, template: {metadata: {labels: {app: "+app+"}}, spec: {containers: [{name: a}]}}")
+	}
+	second := func(labels, port string) string {
+		return objectYAML("v1", "Service", "basket", labels,
+			"selector: {app: cart}, ports: [{name: http, port: "+port+", targetPort: 8080}]")
+	}
+	blog, version := serviceYAML("blog", "")+workload("Deployment", "blog", "blog"), workload("Deployment", "v3", "cart")
+	var cases []commandCase
+	for name, files := range map[string]map[string]string{
+		"ServiceEntry with sidecars":   diffInputFiles(sidecars, external),
+		"ServiceEntry in ambient mode": diffInputFiles(ambient, external),
+		"Service with sidecars":        diffInputFiles(sidecars, blog),
+		"Service in ambient mode":      diffInputFiles(ambient, blog),
+		"first Service":                diffInputFiles(shopNamespaceYAML(sidecarInjectionLabel)+strict, blog),
+		"Job":                          diffInputFiles(sidecars, workload("Job", "once", "once")),
+		"version":                      diffInputFiles(sidecars, version),
+		"version without STRICT":       diffInputFiles(sidecarMesh()+selected, version),
+		"second Service with sidecars": diffInputFiles(sidecars, second("", "80")),
+	} {
+		cases = append(cases, commandCase{"add " + name, files, add, exitOK, "!->"},
+			commandCase{"remove " + name, files, remove, exitOK, "!->"})
+	}
+	blogPolicy := policyYAML("blog", "selector: {matchLabels: {app: blog}}"+denyAdminSpec)
+	route := httpRouteYAML("r", "kind: Service, name: blog", "{backendRefs: [{name: cart, port: 80}]}")
+	const noWaypoint = "istio.io/use-waypoint: none"
+	runCommandCases(t, append(cases, []commandCase{
+		{"--for", diffInputFiles(sidecars, version), add + " --for Deployment/shop/v3", exitOK, "!->"},
+		{"check of a missing ServiceEntry", filesFromManifests(sidecars),
+			"check m.yaml --for ServiceEntry/shop/ext --tcp --port 443", exitOK, "ALLOW: no policy applies"},
+		{"added with a policy", diffInputFiles(sidecars, blog+blogPolicy), add, exitDenied, "shop/blog was added"},
+		{"removed with a policy", diffInputFiles(sidecars, blog+blogPolicy), remove, exitDenied, "blog was removed"},
+		{"added with STRICT", diffInputFiles(sidecarMesh(), blog+strict), add, exitDenied, "Service/shop/cart"},
+		{"added with a route past a policy", diffInputFiles(ambient, blog+route), add, exitDenied,
+			"sends it to Service/shop/cart"},
+		{"removed with a route past a policy", diffInputFiles(ambient, blog+route), remove, exitOK, "!->"},
+		{"other port past a waypoint", diffInputFiles(waypointMesh()+policyYAML("d", waypointTargetRef+denyAdminSpec),
+			second(noWaypoint, "81")), add, exitDenied, "called through Service/shop/cart"},
+		{"only policies before", diffInputFiles(targeted, objectYAML("v1", "Service", "cart", noWaypoint,
+			"selector: {app: cart}, ports: [{name: http, port: 80}]")), add, exitDenied, "DENIED -> ALLOWED"},
+	}...))
+}
+
 // TestOverlaysWithNamePrefix verifies that an overlay whose objects have other
 // names does not become part of its siblings.
 func TestOverlaysWithNamePrefix(t *testing.T) {

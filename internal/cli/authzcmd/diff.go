@@ -59,6 +59,9 @@ type differ struct {
 	clients [][]string // see policydiff.Options
 	// oldNames maps the name of each renamed target to its name in the old input.
 	oldNames map[string]string
+	// standIns holds the manifests for the targets that an input lacks. See
+	// [policydiff.StandIns].
+	standIns [2]map[istio.Object]*manifest.Set
 	// unknownMessages describes the unknown objects on the changed paths.
 	unknownMessages []string
 }
@@ -426,6 +429,9 @@ func (di *differ) compareTargets() ([]*serviceChanges, error) {
 	}
 	di.clients = policydiff.GroupClients(di.sets[0], di.sets[1], di.podDataplaneMode)
 	di.findRenames()
+	for i, set := range di.sets {
+		di.standIns[i] = policydiff.StandIns(set, di.sets[1-i])
+	}
 	targets = di.withNewNames(targets)
 	all := slices.Concat(parallelMap(targets, di.prepareComparisons)...)
 	if di.TargetName == "" {
@@ -509,6 +515,11 @@ func (di *differ) preparePair(old, target string) (out []comparison) {
 				Options:     di.proxyPathOptions(names[i], t.TCP),
 			}
 			c.sides[i].Options.SkipNameCheck = true
+			if standIn := di.standIns[i][di.parseTarget(names[i])]; standIn != nil {
+				c.sides[i].Manifests = standIn
+				c.sides[i].PathOptions = di.normalization[1-i]
+				c.sides[i].Absent = true
+			}
 		}
 		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
 			func(policy string) bool { return di.changedPolicies[policy] })
