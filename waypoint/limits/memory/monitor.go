@@ -87,9 +87,8 @@ const (
 	maxLiveMemoryFraction = 0.72
 	// bytesPerGuaranteedRequest determines the minimum concurrency. Up to Limit
 	// / bytesPerGuaranteedRequest units of work are never rejected or shed,
-	// regardless of other memory use. The most expensive requests then take a
-	// third of the limit.
-	bytesPerGuaranteedRequest = 144 << 10
+	// regardless of other memory use.
+	bytesPerGuaranteedRequest = 96 << 10
 )
 
 // An AdmissionLimiter controls the admission of one kind of work, such as HTTP
