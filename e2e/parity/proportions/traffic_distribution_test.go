@@ -260,10 +260,13 @@ func TestTCPConnectionsFollowWeights(t *testing.T) {
 		// The client closes each tunnel by resetting it, all on one HBONE
 		// connection. That must not be mistaken for a rapid reset attack.
 		client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
-		for range requestsPerCase {
+		for i := range requestsPerCase {
+			// Envoy's codec closes a connection after about 1,000 resets.
+			if s.Name == "Envoy" && i == requestsPerCase/2 {
+				client = s.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
+			}
 			//nolint:bodyclose // sendAndDrain closes the body
-			counts[respondingBackendName(sendAndDrain(t, client,
-				""))]++
+			counts[respondingBackendName(sendAndDrain(t, client, ""))]++
 			client.CloseIdleConnections()
 		}
 		checkOutcomeFractions(t, s.Name, counts, expectedOutcomeFractions{"a": 0.6, "b": 0.2, "c": 0.2})
