@@ -82,8 +82,8 @@ const (
 	gcLimitFraction = 0.84
 	// maxLiveMemoryFraction is the fraction of the memory limit that may be
 	// live. With less room for garbage, the collector would run continuously.
-	// If more memory is live anyway, the collector's limit is raised to the
-	// full memory limit.
+	// If more memory is live anyway, the collector's limit rises by the
+	// excess, up to the full memory limit.
 	maxLiveMemoryFraction = 0.72
 	// bytesPerGuaranteedRequest determines the minimum concurrency. Up to Limit
 	// / bytesPerGuaranteedRequest units of work are never rejected or shed,
@@ -238,13 +238,22 @@ func (l *AdmissionLimiter) recentCount(inFlight int64) int64 {
 	return max(inFlight-l.olderSample, 0)
 }
 
+// gcLimit returns the garbage collector's memory limit for the given number of
+// live bytes.
+func (m *Monitor) gcLimit(live int64) int64 {
+	limit := int64(gcLimitFraction * float64(m.opts.LimitBytes))
+	if excess := live - m.maxBytesInUse; excess > 0 {
+		// Round up to a MiB, so that the limit does not change with every
+		// measurement.
+		limit += excess | (1<<20 - 1)
+	}
+	return min(limit, m.opts.LimitBytes)
+}
+
 // updateGCLimit sets the garbage collector's memory limit based on the given
 // number of live bytes.
 func (m *Monitor) updateGCLimit(live int64) {
-	limit := int64(gcLimitFraction * float64(m.opts.LimitBytes))
-	if live > m.maxBytesInUse {
-		limit = m.opts.LimitBytes
-	}
+	limit := m.gcLimit(live)
 	if m.gcMemoryLimitBytes.Swap(limit) != limit {
 		go func() { // SetMemoryLimit waits for a running GC
 			m.gcLimitMu.Lock()

@@ -108,3 +108,15 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 		t.Error("a limiter without a limit rejected a request, want it admitted")
 	}
 }
+
+// TestGCLimitRisesWithLiveMemory verifies that a small excess does not let
+// garbage fill the whole memory limit.
+func TestGCLimitRisesWithLiveMemory(t *testing.T) {
+	const mib = 1 << 20
+	for _, tc := range []struct{ live, want int64 }{{10, 84}, {72, 84}, {75, 87}, {95, 100}} {
+		m := NewMonitor(Options{LimitBytes: 100 * mib})
+		if got := m.gcLimit(tc.live*mib) / mib; got != tc.want {
+			t.Errorf("gcLimit(%d MiB) = %d MiB, want %d MiB", tc.live, got, tc.want)
+		}
+	}
+}

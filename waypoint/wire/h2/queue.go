@@ -37,10 +37,10 @@ const (
 )
 
 // chunkSizes lists the size classes of chunks. They fit a small response, the
-// smallest window, a page and a full frame. Chunks of one size are
+// windows that shrink under load, and a full frame. Chunks of one size are
 // interchangeable and hold no state, so all connections share the pools.
 var (
-	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, largeChunkSize}
+	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, 8 << 10, largeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool
 )
 
