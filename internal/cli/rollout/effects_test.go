@@ -145,15 +145,13 @@ func TestSampleBlamesOnlyTheWaypoint(t *testing.T) {
 		{"endpoint_unreachable", 0, 50, true}, {"endpoint_unreachable", 40, 42, false}, {"no_endpoints", 0, 99, false},
 	} {
 		count, requests := c.before, 0
-		s, err := takeSample(t.Context(), func(path string) ([]byte, error) {
-			if path != "top" {
-				count, requests = c.after, 100
-				return nil, nil
-			}
-			return fmt.Appendf(nil, `{"routes":[{"service":"a","requests":%d}],`+
-				`"failures":[{"id":"1","service":"a","cause":%q,"count":%d}]}`, requests, c.cause, count), nil
+		s, err := sampleReplica(t.Context(), func(string) ([]byte, error) {
+			top := fmt.Appendf(nil, `{"routes":[{"service":"a","requests":%d}],`+
+				`"failures":[{"id":"1","service":"a","cause":%q,"count":%d}]}`, requests, c.cause, count)
+			count, requests = c.after, 100
+			return top, nil
 		}, 0)
-		if err != nil || (len(s.failed()) > 0) != c.want {
+		if err != nil || (len(s.faults()) > 0) != c.want {
 			t.Errorf("%+v: got %+v and error %v", c, s, err)
 		}
 	}

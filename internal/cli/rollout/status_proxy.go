@@ -77,15 +77,11 @@ func (p *proxyStatus) read(ctx context.Context, get func(path string) ([]byte, e
 	}
 	p.policies, p.policiesErr = readLoadedPolicies(get)
 	p.clusters, p.clustersErr = get("config_dump?resource=dynamic_active_clusters&mask=cluster.name")
-	if !slices.ContainsFunc(p.recentFailures(), func(f diagnosis.FailureCount) bool {
-		return slices.Contains(waypointCauses, f.Cause)
-	}) {
+	if p.topSnapshot == nil || !mayBeFailing(p.topSnapshot) {
 		return nil
 	}
-	s, err := takeSample(ctx, get, failureWatchTime)
-	if err == nil {
-		p.failing = s.failed()
-	}
+	s, err := sampleReplica(ctx, get, failureWatchTime)
+	p.failing = s.faults()
 	return err
 }
 

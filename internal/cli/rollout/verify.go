@@ -1,9 +1,7 @@
 package rollout
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,9 +10,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
-	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
@@ -26,93 +22,9 @@ const DefaultVerifyTime = 3 * time.Second
 // are configured during a move, its first requests can fail harmlessly.
 const settleTime = time.Second
 
-// recentTime is how long a failure counts as current.
-const recentTime = time.Minute
-
-// waypointCauses are the failure causes that can depend on which waypoint
-// handles a request: on its identity, its network access or its configuration.
-// The others come from the client, the routes or the application.
-var waypointCauses = []failures.Cause{
-	failures.EndpointDenied, failures.EndpointUnreachable, failures.NameNotFound, failures.TLSName,
-	failures.TLSCertificate, failures.TLSHandshake, failures.NoService, failures.RefusedConfig, failures.NoDestination,
-	failures.TokenKeysMissing, failures.AuthorizationService, failures.RateLimitService, failures.FilterFailed,
-}
-
-// A sample is the traffic of one replica between two of its snapshots.
-type sample struct {
-	first, last admin.TopResponse
-	// requests includes TCP connections, which the snapshots lack.
-	requests float64
-}
-
-func takeSample(ctx context.Context, get func(string) ([]byte, error), d time.Duration) (*sample, error) {
-	s := &sample{}
-	for i, top := range []*admin.TopResponse{&s.first, &s.last} {
-		if err := sleep(ctx, time.Duration(i)*d); err != nil {
-			return nil, err
-		}
-		body, err := get("top")
-		if err != nil {
-			return nil, err
-		}
-		if json.Unmarshal(body, top) != nil {
-			return nil, errors.New("it does not run gowaypoint")
-		}
-		count, err := countRequests(get)
-		if err != nil {
-			return nil, err
-		}
-		s.requests = count - s.requests
-	}
-	return s, nil
-}
-
-// failed returns the failures during s that have one of waypointCauses. It
-// omits a cause that affects less than a tenth of a Service's requests, as when
-// one of its pods stops, unless the pods deny the waypoint.
-func (s *sample) failed() (out []diagnosis.FailureCount) {
-	requests := map[string]uint64{}
-	for _, r := range s.last.RouteCounts {
-		requests[r.Service] += r.Requests
-	}
-	for _, r := range s.first.RouteCounts {
-		requests[r.Service] -= min(r.Requests, requests[r.Service])
-	}
-	earlier := map[string]uint64{}
-	for _, f := range s.first.FailureCounts {
-		earlier[f.FailureGroupID] = f.Count
-	}
-	for _, f := range s.last.FailureCounts {
-		f.Count -= min(earlier[f.FailureGroupID], f.Count)
-		if f.Count > 0 && slices.Contains(waypointCauses, f.Cause) &&
-			(f.Cause == failures.EndpointDenied || 10*f.Count >= requests[f.Service]) {
-			out = append(out, f)
-		}
-	}
-	return out
-}
-
-// sampleWaypoint watches all ready replicas of w for the duration d. It returns
-// the samples that it could take, and an error if that is not all of them.
-func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration) ([]*sample, error) {
-	workload, err := readWaypointWorkload(ctx, k, w)
-	if err != nil {
-		return nil, err
-	}
-	pods := slices.DeleteFunc(workload.pods, func(p replicas.Pod) bool { return !p.Ready() })
-	if len(pods) == 0 {
-		return nil, errors.New("no pod is ready")
-	}
-	samples, errs := make([]*sample, len(pods)), make([]error, len(pods))
-	forEach(len(pods), func(i int) {
-		errs[i] = replicas.ReadAdmin(ctx, k, w.namespace, pods[i].Name(), adminTimeout,
-			func(get func(string) ([]byte, error)) (err error) {
-				samples[i], err = takeSample(ctx, get, d)
-				return err
-			})
-	})
-	return slices.DeleteFunc(samples, func(s *sample) bool { return s == nil }), cmp.Or(errs...)
-}
+// shareMargin is how much the failing share of a Service's requests may grow
+// before the move is blamed. The samples are short, so their shares vary.
+const shareMargin = 0.25
 
 // Run executes steps, which act on the named waypoint. If they send it traffic,
 // Run then watches that traffic for the duration watch and returns what it saw.
@@ -122,9 +34,12 @@ func (sn *Snapshot) Run(
 	ctx context.Context, k kubectl.Command, waypoint string, steps []KubectlStep, watch time.Duration,
 	out, log io.Writer,
 ) (verdict string, err error) {
-	err = RunKubectlSteps(ctx, k, steps, out, log)
 	w := waypointRef{sn.namespaceName(), waypoint}
 	m := sn.findMove(w, steps)
+	if watch > 0 {
+		m.takeBaseline(ctx, k, watch, log)
+	}
+	err = RunKubectlSteps(ctx, k, steps, out, log)
 	if err == nil && len(m.undo) > 0 {
 		verdict, err = m.verify(ctx, k, w, watch, log)
 	}
@@ -140,6 +55,8 @@ type move struct {
 	pods     bool
 	from     []waypointRef
 	undo     []KubectlStep
+	// baseline is the traffic of the previous waypoints just before the move.
+	baseline sample
 }
 
 // findMove returns the traffic that steps add to the waypoint w.
@@ -182,6 +99,20 @@ func (m *move) includes(host string) bool {
 	return host == "" || slices.ContainsFunc(m.services, func(s string) bool { return strings.HasPrefix(host, s) })
 }
 
+// takeBaseline watches the previous waypoints that may be failing already. It
+// ignores errors, because without evidence the move is blamed for a failure.
+func (m *move) takeBaseline(ctx context.Context, k kubectl.Command, watch time.Duration, log io.Writer) {
+	for _, old := range m.from {
+		s, _ := sampleWaypoint(ctx, k, old, 0)
+		if !slices.ContainsFunc(s, func(in interval) bool { return mayBeFailing(&in.last) }) {
+			continue
+		}
+		fmt.Fprintf(log, "watching waypoint %s for %v, because it has recent failures\n", old, watch)
+		s, _ = sampleWaypoint(ctx, k, old, watch)
+		m.baseline = append(m.baseline, s...)
+	}
+}
+
 func (m *move) verify(
 	ctx context.Context, k kubectl.Command, w waypointRef, watch time.Duration, log io.Writer,
 ) (string, error) {
@@ -192,50 +123,55 @@ func (m *move) verify(
 	if err := sleep(ctx, settleTime); err != nil {
 		return "", err
 	}
-	samples, readErr := sampleWaypoint(ctx, k, w, watch)
-	var failed []diagnosis.FailureCount
-	requests := 0.0
-	for _, s := range samples {
-		requests += s.requests
-		failed = append(failed, s.failed()...)
-	}
-	failed = slices.DeleteFunc(failed, func(f diagnosis.FailureCount) bool { return !m.includes(f.Service) })
-	if failed = m.dropKnownFailures(ctx, k, failed); len(failed) > 0 {
-		return "", m.restore(ctx, k, w, &failed[0], log)
-	}
-	verdict := fmt.Sprintf("verified: waypoint %s handled %.0f requests and connections in %v, and none failed "+
-		"because of the move", w, requests, watch)
+	s, err := sampleWaypoint(ctx, k, w, watch)
+	verdict, caused := m.judge(s, w, watch)
 	switch {
-	case readErr != nil:
-		return fmt.Sprintf("not verified: cannot read the counters of waypoint %s: %s", w, oneLine(readErr)), nil
-	case requests <= 0:
-		return fmt.Sprintf("nothing was verified: waypoint %s got no traffic in %v", w, watch), nil
+	case caused != nil:
+		return "", m.restore(ctx, k, w, caused, log)
+	case err != nil:
+		return fmt.Sprintf("not verified: cannot read the counters of waypoint %s: %s", w, oneLine(err)), nil
 	case m.pods:
 		verdict += "; traffic to pod IPs moves as the pods restart, and was not verified"
 	}
 	return verdict, nil
 }
 
-// dropKnownFailures removes the failures that the previous waypoints had too.
-func (m *move) dropKnownFailures(
-	ctx context.Context, k kubectl.Command, failed []diagnosis.FailureCount,
-) []diagnosis.FailureCount {
-	for _, old := range m.from {
-		if len(failed) == 0 {
-			break
+// judge returns either a verdict on the traffic s of the new waypoint w, or a
+// failure that the move has caused.
+func (m *move) judge(s sample, w waypointRef, watch time.Duration) (verdict string, caused *diagnosis.FailureCount) {
+	for _, f := range s.faults() {
+		if !m.includes(f.Service) {
+			continue
 		}
-		samples, _ := sampleWaypoint(ctx, k, old, 0) // without evidence, the move gets the blame
-		for _, s := range samples {
-			for _, known := range s.last.FailureCounts {
-				failed = slices.DeleteFunc(failed, func(f diagnosis.FailureCount) bool {
-					// The old waypoint reports no_service for a Service that has left.
-					return f.Cause == known.Cause && f.Service == known.Service && f.Cause != failures.NoService &&
-						s.last.TakenAt.Sub(known.LastFailureAt) < recentTime
-				})
-			}
+		// Two no_service failures may concern different addresses.
+		before := m.baseline.share(&f)
+		if before == 0 || s.share(&f) > before+shareMargin || f.Cause == failures.NoService {
+			return "", &f
 		}
+		verdict = fmt.Sprintf("not verified: requests fail with %s, as they did before the move: %s", f.Cause, f.Reason)
 	}
-	return failed
+	if verdict != "" {
+		return verdict, nil
+	}
+	var served uint64
+	var unseen []string
+	for _, service := range m.services {
+		n := s.served(func(host string) bool { return strings.HasPrefix(host, service) })
+		if n == 0 {
+			unseen = append(unseen, service)
+		}
+		served += n
+	}
+	if served == 0 {
+		return fmt.Sprintf("nothing was verified: waypoint %s completed no request or connection to a moved "+
+			"Service in %v", w, watch), nil
+	}
+	verdict = fmt.Sprintf("verified: waypoint %s handled %d requests and connections in %v, and none failed "+
+		"because of the move", w, served, watch)
+	if len(unseen) > 0 {
+		verdict = "partly " + verdict + "; it completed none to " + strings.Join(unseen, ", ")
+	}
+	return verdict, nil
 }
 
 // restore undoes m, and returns an error that describes the failure f.

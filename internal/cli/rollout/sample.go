@@ -1,0 +1,160 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+// recentTime is how long a failure counts as recent.
+const recentTime = time.Minute
+
+// waypointCauses are the failure causes that can depend on which waypoint
+// handles a request: on its identity, its network access or its configuration.
+// The others come from the client, the routes or the application.
+var waypointCauses = []failures.Cause{
+	failures.EndpointDenied, failures.EndpointUnreachable, failures.NameNotFound, failures.TLSName,
+	failures.TLSCertificate, failures.TLSHandshake, failures.NoService, failures.RefusedConfig, failures.NoDestination,
+	failures.TokenKeysMissing, failures.AuthorizationService, failures.RateLimitService, failures.FilterFailed,
+}
+
+// An interval is the traffic of one replica between two of its snapshots.
+type interval struct{ first, last admin.TopResponse }
+
+// A sample is the traffic of any number of replicas.
+type sample []interval
+
+// sampleReplica watches one replica for the duration d.
+func sampleReplica(ctx context.Context, get func(string) ([]byte, error), d time.Duration) (sample, error) {
+	var in interval
+	for i, top := range []*admin.TopResponse{&in.first, &in.last} {
+		if err := sleep(ctx, time.Duration(i)*d); err != nil {
+			return nil, err
+		}
+		body, err := get("top")
+		if err != nil {
+			return nil, err
+		}
+		if json.Unmarshal(body, top) != nil {
+			return nil, errors.New("it does not run gowaypoint")
+		}
+	}
+	return sample{in}, nil
+}
+
+// sampleWaypoint watches all ready replicas of w for the duration d. If it
+// cannot read some of them, it returns the traffic of the others and an error.
+func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration) (sample, error) {
+	workload, err := readWaypointWorkload(ctx, k, w)
+	if err != nil {
+		return nil, err
+	}
+	pods := slices.DeleteFunc(workload.pods, func(p replicas.Pod) bool { return !p.Ready() })
+	if len(pods) == 0 {
+		return nil, errors.New("no pod is ready")
+	}
+	samples := make([]sample, len(pods))
+	errs := make([]error, len(pods))
+	forEach(len(pods), func(i int) {
+		errs[i] = replicas.ReadAdmin(ctx, k, w.namespace, pods[i].Name(), adminTimeout,
+			func(get func(string) ([]byte, error)) (err error) {
+				samples[i], err = sampleReplica(ctx, get, d)
+				return err
+			})
+	})
+	return slices.Concat(samples...), cmp.Or(errs...)
+}
+
+// mayBeFailing reports whether top has a recent failure with one of
+// waypointCauses. Only a sample can tell whether it continues.
+func mayBeFailing(top *admin.TopResponse) bool {
+	return slices.ContainsFunc(top.FailureCounts, func(f diagnosis.FailureCount) bool {
+		return slices.Contains(waypointCauses, f.Cause) && top.TakenAt.Sub(f.LastFailureAt) <= recentTime
+	})
+}
+
+// increase returns how much the counter that count reads grew during s.
+func (s sample) increase(count func(*admin.TopResponse) uint64) (n uint64) {
+	for i := range s {
+		last := count(&s[i].last)
+		n += last - min(count(&s[i].first), last)
+	}
+	return n
+}
+
+// allowed returns how many completed requests and TCP sessions no policy
+// denied, for the Services whose hosts match.
+func (s sample) allowed(match func(host string) bool) uint64 {
+	return s.increase(func(top *admin.TopResponse) (n uint64) {
+		for _, r := range top.RouteCounts {
+			if match(r.Service) {
+				n += r.Requests - r.Denied
+			}
+		}
+		return n
+	})
+}
+
+// failed returns the number of failures that match.
+func (s sample) failed(match func(*diagnosis.FailureCount) bool) uint64 {
+	return s.increase(func(top *admin.TopResponse) (n uint64) {
+		for i := range top.FailureCounts {
+			if f := &top.FailureCounts[i]; match(f) {
+				n += f.Count
+			}
+		}
+		return n
+	})
+}
+
+// served is like allowed, but leaves out the requests that failed without a
+// response from the application.
+func (s sample) served(match func(host string) bool) uint64 {
+	allowed := s.allowed(match)
+	failed := s.failed(func(f *diagnosis.FailureCount) bool {
+		return match(f.Service) && f.Cause != failures.EndpointError
+	})
+	return allowed - min(failed, allowed)
+}
+
+// share returns the fraction of the allowed requests to f's Service that failed
+// with f's cause, on any route and for any reason.
+func (s sample) share(f *diagnosis.FailureCount) float64 {
+	allowed := s.allowed(func(host string) bool { return host == f.Service })
+	failed := s.failed(func(g *diagnosis.FailureCount) bool { return g.Service == f.Service && g.Cause == f.Cause })
+	return float64(failed) / float64(max(allowed, failed, 1))
+}
+
+// faults returns an example for each Service and each of waypointCauses that
+// occurred during s. It omits a cause that affects less than a tenth of the
+// Service's requests, as when one of its pods stops, unless the pods deny the
+// waypoint.
+func (s sample) faults() (out []diagnosis.FailureCount) {
+	type key struct {
+		service string
+		cause   failures.Cause
+	}
+	seen := map[key]bool{}
+	for i := range s {
+		for _, f := range s[i].last.FailureCounts {
+			k := key{f.Service, f.Cause}
+			if seen[k] || !slices.Contains(waypointCauses, f.Cause) {
+				continue
+			}
+			seen[k] = true
+			if share := s.share(&f); share >= 0.1 || share > 0 && f.Cause == failures.EndpointDenied {
+				out = append(out, f)
+			}
+		}
+	}
+	return out
+}

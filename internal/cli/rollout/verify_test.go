@@ -1,0 +1,131 @@
+package rollout
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+// routeTraffic is the traffic of one route during a sample. earlier is the
+// number of its failures before the sample.
+type routeTraffic struct {
+	service                     string
+	ok, denied, failed, earlier uint64
+	cause                       failures.Cause
+}
+
+func newSample(routes []routeTraffic) sample {
+	var in interval
+	for _, r := range routes {
+		host := r.service + ".shop.svc.cluster.local"
+		in.last.RouteCounts = append(in.last.RouteCounts, metrics.RouteCounts{
+			RouteKey: metrics.RouteKey{Service: host},
+			Requests: r.ok + r.denied + r.failed,
+			Errors:   r.failed,
+			Denied:   r.denied,
+		})
+		for top, n := range map[*admin.TopResponse]uint64{&in.first: r.earlier, &in.last: r.earlier + r.failed} {
+			if n > 0 {
+				// As in the proxy, different Services and routes share an ID.
+				top.FailureCounts = append(top.FailureCounts, diagnosis.FailureCount{
+					LogEntry:       diagnosis.LogEntry{Service: host, Cause: r.cause},
+					FailureGroupID: "1",
+					Count:          n,
+				})
+			}
+		}
+	}
+	return sample{in}
+}
+
+func TestJudgeMove(t *testing.T) {
+	const denied, unreachable = failures.EndpointDenied, failures.EndpointUnreachable
+	type routes = []routeTraffic
+	for name, tc := range map[string]struct {
+		alsoMoved     []string
+		before, after routes
+		want          string
+	}{
+		"healthy": {
+			after: routes{{service: "cart", ok: 7, denied: 3}, {service: "other", ok: 50}},
+			want:  "verified: waypoint shop/new handled 7 ",
+		},
+		"application errors": {
+			after: routes{{service: "cart", failed: 9, cause: failures.EndpointError}},
+			want:  "verified",
+		},
+		"one pod stops": {
+			after: routes{{service: "cart", ok: 99, failed: 1, cause: unreachable}},
+			want:  "verified",
+		},
+		"another Service fails": {
+			after: routes{{service: "cart", ok: 9}, {service: "other", failed: 9, cause: denied}},
+			want:  "verified",
+		},
+		"past failures of two Services": {
+			after: routes{{service: "cart", ok: 9, earlier: 50, cause: denied}, {service: "other", earlier: 1, cause: denied}},
+			want:  "verified",
+		},
+		"only another Service has traffic": {
+			after: routes{{service: "other", ok: 9}},
+			want:  "nothing was verified",
+		},
+		"only denied requests": {
+			after: routes{{service: "cart", denied: 9}},
+			want:  "nothing was verified",
+		},
+		"no endpoints": {
+			after: routes{{service: "cart", failed: 9, cause: failures.NoEndpoints}},
+			want:  "nothing was verified",
+		},
+		"one of two Services is idle": {
+			alsoMoved: []string{"idle.shop.svc"},
+			after:     routes{{service: "cart", ok: 9}},
+			want:      "partly verified",
+		},
+		"failing before and after": {
+			before: routes{{service: "cart", ok: 5, failed: 5, cause: unreachable}},
+			after:  routes{{service: "cart", ok: 4, failed: 6, cause: unreachable}},
+			want:   "not verified",
+		},
+		"the old waypoint had recovered": {
+			before: routes{{service: "cart", ok: 9, earlier: 50, cause: denied}},
+			after:  routes{{service: "cart", failed: 9, cause: denied}},
+			want:   "restore",
+		},
+		"a rare failure becomes an outage": {
+			before: routes{{service: "cart", ok: 8, failed: 2, cause: unreachable}},
+			after:  routes{{service: "cart", failed: 9, cause: unreachable}},
+			want:   "restore",
+		},
+		"another Service failed more in the past": {
+			after: routes{{service: "cart", failed: 9, cause: denied}, {service: "other", earlier: 50, cause: denied}},
+			want:  "restore",
+		},
+		"failures on several routes": {
+			after: routes{
+				{service: "cart", ok: 42, failed: 8, cause: unreachable},
+				{service: "cart", ok: 42, failed: 8, cause: unreachable},
+			},
+			want: "restore",
+		},
+		"mostly denied requests": {
+			after: routes{{service: "cart", denied: 99, failed: 5, cause: unreachable}},
+			want:  "restore",
+		},
+	} {
+		m := move{services: append(tc.alsoMoved, "cart.shop.svc"), baseline: newSample(tc.before)}
+		got, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
+		if caused != nil {
+			got = "restore"
+		}
+		if !strings.HasPrefix(got, tc.want) {
+			t.Errorf("%s: judge = %q, want prefix %q", name, got, tc.want)
+		}
+	}
+}
