@@ -103,9 +103,11 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 	if !e.fwd.retry.holdsSlot || e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen {
 		return
 	}
-	r := e.fwd.rec
+	// The record cannot be copied, because the pump may be counting bytes in it.
+	r := &e.fwd.rec
+	status, grpcStatus := r.ResponseCode, r.GRPCStatus
 	c := diagnosis.Failure{
-		Cause: f.cause, Record: &r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
+		Cause: f.cause, Record: r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
 	}
 	switch f.endReason {
 	case endReasonRetriableResponse:
@@ -116,7 +118,8 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 	case endReasonPerTryTimeout:
 		c.ExpiredTimeout, c.LimitSettingName = e.fwd.deadlines.perTryTimeout, f.explanationForLog
 	}
-	e.fwd.rec.Tolerated = c.DiagnoseFailure()
+	r.Tolerated = c.DiagnoseFailure()
+	r.ResponseCode, r.GRPCStatus = status, grpcStatus
 }
 
 // isAwaitingRequestBody reports whether the request ended while the proxy was
