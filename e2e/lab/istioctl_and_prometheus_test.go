@@ -309,7 +309,8 @@ metadata: {name: no-delete, namespace: default}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: waypoint}]
   action: DENY
-  rules: [{to: [{operation: {methods: [DELETE]}}]}]
+  # Without notPorts, the rule would deny every connection to the TCP port.
+  rules: [{to: [{operation: {methods: [DELETE], notPorts: ["5001"]}}]}]
 `
 
 // testRolloutToDedicatedWaypoint tests a rollout to a dedicated waypoint for
