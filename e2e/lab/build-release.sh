@@ -12,10 +12,10 @@ cd "$(dirname "$0")/.."
 base=$(lab/build.sh)
 tools=$base-$release
 # directory MODULE prints the directory of the version that the release requires.
-directory() { GOWORK=off go list -modfile="istiod/istio-$release.mod" -m -f '{{.Dir}}' "$1"; }
+directory() { GOWORK=off go list -modfile="policy/istiod/istio-$release.mod" -m -f '{{.Dir}}' "$1"; }
 
 mkdir -p "$tools/bin" "$tools/crds"
-istiod/build.sh "$release" istio.io/istio/pilot/cmd/pilot-discovery "$tools/bin/pilot-discovery"
+policy/istiod/build.sh "$release" istio.io/istio/pilot/cmd/pilot-discovery "$tools/bin/pilot-discovery"
 ln -sf "$base"/bin/{etcd,kube-apiserver,kube-controller-manager,kubectl,istioctl} "$tools/bin/"
 ln -sfn "$(directory istio.io/istio)/manifests" "$tools/manifests"
 ln -sf "$tools/manifests/charts/base/files/crd-all.gen.yaml" "$base"/crds/operator-*.yaml \
