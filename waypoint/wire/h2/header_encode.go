@@ -2,6 +2,7 @@ package h2
 
 import (
 	"cmp"
+	"hash/maphash"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -21,6 +22,7 @@ type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *frameWriter
 	cache encodedHeaderCache
+	seen  *seenValues // nil until the table has changed busyTableChanges times
 	// resizePending is set when a dynamic table size update (RFC 7541, 4.2)
 	// must precede the next header. Package hpack writes that update.
 	resizePending bool
@@ -36,17 +38,22 @@ func (e *headerEncoder) setTableSize(n uint32) {
 
 // writeField encodes one header with HPACK. Most headers are already in the
 // HPACK table, so their index of one or two bytes is copied from a cache. If
-// neverIndex is true, the header is written as a literal. All other headers are
-// encoded by package hpack, which maintains the table.
+// neverIndex is true or the value is unlikely to recur, the header is written
+// as a literal. All other headers are encoded by package hpack, which maintains
+// the table.
 func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	b := e.out.ensureBuffer()
 	if neverIndex && !e.resizePending {
-		b.b = appendNeverIndexedLiteral(b.b, name, value)
+		b.b = appendLiteral(b.b, literalNeverIndexed, name, value)
 		return
 	}
 	m := e.cache.slotFor(name, value)
 	if e.cache.slotMatchesHeader(m, name, value) {
 		b.b = append(b.b, m.encoded[:m.encodedLen]...)
+		return
+	}
+	if !e.resizePending && !e.shouldIndex(value) {
+		b.b = appendLiteral(b.b, literalNotIndexed, name, value)
 		return
 	}
 	// Copy the strings. Table entries are long-lived, and a substring could
@@ -61,6 +68,32 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 		e.resizePending = false
 		e.cache.invalidate()
 	}
+}
+
+// busyTableChanges is about the number of entries that fill the HPACK table.
+const busyTableChanges = 64
+
+// seenValues holds the hashes of recent header values.
+type seenValues struct {
+	seed   maphash.Seed
+	hashes [256]uint16
+}
+
+// shouldIndex reports whether value is worth an entry in the HPACK table. Once
+// the table is full, a value has to recur first. Otherwise an application's IDs
+// would evict the useful entries, and invalidate the cache in every message.
+func (e *headerEncoder) shouldIndex(value string) bool {
+	if e.cache.tableGeneration < busyTableChanges {
+		return true
+	}
+	if e.seen == nil {
+		e.seen = &seenValues{seed: maphash.MakeSeed()}
+	}
+	h := maphash.String(e.seen.seed, value)
+	slot := &e.seen.hashes[uint8(h>>16)]
+	seen := *slot == uint16(h)
+	*slot = uint16(h)
+	return seen
 }
 
 func (e *headerEncoder) writeRequest(h *message.Head) {
@@ -157,7 +190,7 @@ func formatStatus(status int) string {
 // Adding an entry to the HPACK table shifts the indexes of existing entries
 // (RFC 7541, 2.3.3), so it invalidates the whole cache. That is rare on an
 // established connection, because values that change with every message are
-// never added to the table (see isNeverIndexed).
+// not added to the table (see isNeverIndexed and shouldIndex).
 type encodedHeaderCache struct {
 	slots *[indexCacheSlots]hpackIndexCacheSlot // allocated on first use
 	// tableGeneration is the number of times that the HPACK table has changed,
@@ -226,14 +259,21 @@ func (c *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value 
 
 func (c *encodedHeaderCache) invalidate() { c.tableGeneration++ }
 
-// appendNeverIndexedLiteral appends a header as a never-indexed literal (RFC
-// 7541, 6.2.3). It does not use Huffman coding, which would save a dozen bytes
-// but cost both sides more than encrypting and copying those bytes.
-func appendNeverIndexedLiteral(b []byte, name, value string) []byte {
+// These bits start a literal that stays out of the HPACK table (RFC 7541, 6.2.2
+// and 6.2.3).
+const (
+	literalNotIndexed   = 0x00
+	literalNeverIndexed = 0x10
+)
+
+// appendLiteral appends a header as a literal of the given kind. It does not
+// use Huffman coding, which would save a dozen bytes but cost both sides more
+// than encrypting and copying those bytes.
+func appendLiteral(b []byte, kind byte, name, value string) []byte {
 	if i := staticNameIndex(name); i > 0 {
-		b = appendHPACKInt(b, 0x10, 4, i)
+		b = appendHPACKInt(b, kind, 4, i)
 	} else {
-		b = append(b, 0x10)
+		b = append(b, kind)
 		b = append(appendHPACKInt(b, 0, 7, uint(len(name))), name...)
 	}
 	return append(appendHPACKInt(b, 0, 7, uint(len(value))), value...)

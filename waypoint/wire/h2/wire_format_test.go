@@ -2,10 +2,13 @@ package h2
 
 import (
 	"bytes"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
 )
 
 // TestPseudoHeaderValidCharacters tests every byte as the first and as a later
@@ -91,8 +94,45 @@ func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 // table is encoded as its index (RFC 7541, 6.2.3 and appendix A).
 func TestLiteralUsesStaticNameIndex(t *testing.T) {
 	for name, want := range map[string]string{":path": "\x14\x01v", "cookie": "\x1f\x11\x01v", "x": "\x10\x01x\x01v"} {
-		if got := appendNeverIndexedLiteral(nil, name, "v"); string(got) != want {
-			t.Errorf("appendNeverIndexedLiteral(%q) = %q, want %q", name, got, want)
+		if got := appendLiteral(nil, literalNeverIndexed, name, "v"); string(got) != want {
+			t.Errorf("appendLiteral(%q) = %q, want %q", name, got, want)
 		}
+	}
+}
+
+// TestUniqueValuesStayOutOfFullTable sends a new ID in each header block, next
+// to a value that changes once.
+func TestUniqueValuesStayOutOfFullTable(t *testing.T) {
+	var fw frameWriter
+	fw.init(nil)
+	e := &fw.headerEncoder
+	decoder := hpack.NewDecoder(encoderTableSize, nil)
+	const blocks = 1000
+	indexed := 0
+	for i := range blocks {
+		if i == 700 {
+			e.setTableSize(1024)
+		}
+		want := []hpack.HeaderField{
+			{Name: "x-order", Value: strconv.Itoa(i)},
+			{Name: "x-version", Value: "v" + strconv.Itoa(i/500)},
+		}
+		fw.buf = nil
+		e.writeField(want[0].Name, want[0].Value, false)
+		n := len(fw.buf.b)
+		e.writeField(want[1].Name, want[1].Value, false)
+		if len(fw.buf.b)-n <= 2 {
+			indexed++
+		}
+		if got, err := decoder.DecodeFull(fw.buf.b); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("block %d decodes to %v, %v, want %v", i, got, err, want)
+		}
+	}
+	// The margins allow for hash collisions.
+	if want := blocks - 20; indexed < want {
+		t.Errorf("the recurring value was sent as an index %d times, want at least %d", indexed, want)
+	}
+	if got, want := e.cache.tableGeneration, uint32(busyTableChanges+20); got > want {
+		t.Errorf("the table changed %d times, want at most %d", got, want)
 	}
 }
