@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"runtime/debug"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -113,9 +114,11 @@ func (b *requestBody) bufferComplete() bool {
 	if b.none || b.complete {
 		return true
 	}
-	if n, all := b.source().Buffered(); !all || n > maxSmallBodyBytes {
+	n, all := b.source().Buffered()
+	if !all || n > maxSmallBodyBytes {
 		return false
 	}
+	b.buffered = slices.Grow(b.buffered, n+1) // the read that returns io.EOF needs room too
 	return b.readAll() == nil
 }
 

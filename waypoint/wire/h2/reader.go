@@ -49,12 +49,12 @@ type dataFrame struct {
 
 // A connection starts with a small read buffer. When a read fills it, the
 // connection switches to a large buffer, which holds a whole TLS record in
-// addition to a partial frame. It switches back after readsBeforeBufferShrink
-// reads that did not need the large buffer.
+// addition to a partial frame. It switches back after a read that leaves room,
+// because the next one may block for long. Many connections can then share a
+// few large buffers.
 const (
-	smallReadBufferSize     = 4 << 10
-	largeReadBufferSize     = 32 << 10
-	readsBeforeBufferShrink = 64
+	smallReadBufferSize = 4 << 10
+	largeReadBufferSize = 32 << 10
 )
 
 type readBuffer [largeReadBufferSize]byte
@@ -79,7 +79,7 @@ func (c *Conn) readLoop(prefix []byte) error {
 	small := make([]byte, smallReadBufferSize)
 	buf := small
 	var large *readBuffer
-	buffered, smallReads := 0, 0
+	buffered := 0
 	for {
 		n, readErr := copy(buf[buffered:], prefix), error(nil)
 		prefix = prefix[n:]
@@ -108,23 +108,16 @@ func (c *Conn) readLoop(prefix []byte) error {
 		case large == nil && len(rest) < largeReadBufferSize && (full || need > smallReadBufferSize) &&
 			!c.canZeroCopy():
 			large = readBufferPool.Get().(*readBuffer)
-			smallReads = 0
 			copy(large[:], rest)
 			buf = large[:]
+		case !full && len(rest) == 0:
+			if large != nil {
+				readBufferPool.Put(large)
+			}
+			large = nil
+			buf = small
 		default:
 			copy(buf, rest)
-			smallReads++
-			if buffered > smallReadBufferSize {
-				smallReads = 0
-			}
-			if smallReads > readsBeforeBufferShrink && len(rest) == 0 {
-				if large != nil {
-					readBufferPool.Put(large)
-				}
-				large = nil
-				buf = small
-				smallReads = 0
-			}
 		}
 		buffered = len(rest)
 	}
