@@ -192,8 +192,11 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 	for _, r := range jwtRules {
 		issuers = append(issuers, r.Issuer)
 	}
+	settings := is.meshSettingsForTestRequests()
+	// Clients keep sending HTTP to a port that only one side declares as TCP.
+	settings.TCP = settings.TCP && was.plans[0].IsPlainTCP
 	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{
-		Settings:        is.meshSettingsForTestRequests(),
+		Settings:        settings,
 		PathOptions:     after.PathOptions,
 		RequestTemplate: o.DefaultRequest,
 		JWTIssuers:      issuers,
@@ -210,7 +213,7 @@ func Compare(before, after PolicyRevision, o Options) (*Report, error) {
 		requests.add(q)
 	}
 	if was.rejectsPlaintext || is.rejectsPlaintext {
-		requests.addIdentities(witness.Stranger(is.meshSettingsForTestRequests().TrustDomains[0]))
+		requests.addIdentities(witness.Stranger(settings.TrustDomains[0]))
 	}
 	requests.varyRoutes()
 	requests.varyTokens(jwtRules)

@@ -281,7 +281,7 @@ func (ch *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision
 		target:          &t,
 		destinationPort: plan.DestinationPort,
 		servicePort:     plan.DestinationPort,
-		isTCP:           ch.request.IsTCPConnection,
+		isTCP:           plan.IsPlainTCP,
 		notes:           plan.AssumptionNotes,
 	}
 	if err := ch.proxy.compilePolicies(ac, ch.manifests.IstioPolicies()); err != nil {
