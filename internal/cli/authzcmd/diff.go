@@ -454,6 +454,11 @@ func (di *differ) compareTargets() ([]*serviceChanges, error) {
 		if c.err != nil {
 			return nil, fmt.Errorf("%s: %w", c.target, c.err)
 		}
+		if len(c.droppedHosts) > 0 && c.aliasOf == "" {
+			di.unknownMessages = appendUnique(di.unknownMessages, []string{fmt.Sprintf(
+				"the policies of %s no longer apply to %q, and requests to those hosts were not compared: "+
+					"check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts)})
+		}
 		key := fmt.Sprint(c.fingerprint, c.secondary, c.aliasOf)
 		if d := known[key]; d != nil {
 			d.Targets = append(d.Targets, c.target)
@@ -487,8 +492,9 @@ type comparison struct {
 	secondary bool
 	// aliasOf names the Service that stands for a new target on the old side,
 	// because it has the same pods.
-	aliasOf string
-	err     error
+	aliasOf      string
+	droppedHosts []string // see [policydiff.DroppedHosts]
+	err          error
 }
 
 func (di *differ) prepareComparisons(target string) []comparison {
@@ -523,6 +529,9 @@ func (di *differ) preparePair(old, target string) (out []comparison) {
 		}
 		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
 			func(policy string) bool { return di.changedPolicies[policy] })
+		if c.err == nil && di.parseTarget(old).Kind == "ServiceEntry" {
+			c.droppedHosts, c.err = policydiff.DroppedHosts(c.sides[0], c.sides[1], c.Options)
+		}
 		out = append(out, c)
 	}
 	return out
