@@ -71,15 +71,7 @@ func patternBytes(from, n int) []byte {
 //	ends            close the peer's side of the connection
 //	breaks          make writes to the peer fail
 //	... ; but 5     send all but the last 5 bytes; the next line, which may be just "rest", sends them
-//	... apart=5     run the line 5 times, so that each arrives in a separate read
 func (sc *scriptRunner) runPeerLine(words []string) {
-	if times, ok := strings.CutPrefix(words[len(words)-1], "apart="); ok {
-		for range sc.parseInt(times) {
-			sc.runPeerLine(words[:len(words)-1])
-			synctest.Wait()
-		}
-		return
-	}
 	p, late := sc.peer, 0
 	var then func(*memoryTransport)
 	for len(words) > 0 {
