@@ -84,6 +84,9 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	if !r.checkGateway(sn) {
 		return r, nil
 	}
+	if waypoint == "" {
+		r.listOtherWaypoints(sn)
+	}
 	g, _ := sn.gateway(here)
 	var proxies []*proxyStatus
 	w, err := readWaypointWorkload(ctx, k, here)
@@ -136,6 +139,23 @@ func (sn *Snapshot) chooseWaypoint(name string) waypointRef {
 		}
 	}
 	return waypointRef{sn.namespaceName(), cmp.Or(name, replicas.ChooseDefaultWaypointName(names))}
+}
+
+// listOtherWaypoints records that the namespace's other waypoints in use were
+// not checked. A user who names none may expect the report to cover them.
+func (r *StatusReport) listOtherWaypoints(sn *Snapshot) {
+	seen := map[waypointRef]bool{{}: true, r.waypoint(): true}
+	for _, o := range slices.Concat(sn.Services, sn.entries, sn.Pods) {
+		canary, _ := declaredCanary(&o, &sn.Namespace)
+		for _, w := range []waypointRef{sn.effectiveWaypoint(&o), canary} {
+			if _, missing := sn.gateway(w); seen[w] || missing {
+				continue
+			}
+			seen[w] = true
+			r.addNotChecked("gateway", "waypoint "+w.String(), errors.New(describeObject(&o)+" uses it"))
+			r.Checks[len(r.Checks)-1].Hint = fmt.Sprintf("Check it with: waypoint status -n %s %s", w.namespace, w.name)
+		}
+	}
 }
 
 // scope returns the namespaces whose labels and policies the report covers.

@@ -283,7 +283,7 @@ func (r *StatusReport) checkProxyReportedProblems(p *proxyStatus) {
 		case problems.ConfigFailsClosed:
 			name, text = "configuration", "rejected configuration fails closed: "+text
 		case problems.ConfigStale:
-			name, text = "configuration", "a configuration update was rejected: "+text
+			name, text = "configuration", "a configuration update was not applied: "+text
 		case problems.ConfigPartlySupported:
 			name, result = "configuration", Warning
 		case problems.ExtensionSkipped, problems.FailingOpen:

@@ -120,3 +120,19 @@ func TestStatusFailsIfAnyReplicaIsUnhealthy(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusListsOtherWaypoints(t *testing.T) {
+	for percent, want := range map[int]int{0: 0, 10: 1, 100: 1} {
+		sn := shopNamespaceState(t, "waypoint", "")
+		o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: percent}
+		steps, _, err := Apply(sn, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r := &StatusReport{Namespace: "shop", Gateway: "waypoint"}
+		r.listOtherWaypoints(stateAfterSteps(t, sn, steps))
+		if r.NotChecked != want {
+			t.Errorf("with %d%% at another waypoint, the checks are %+v, want %d not checked", percent, r.Checks, want)
+		}
+	}
+}

@@ -39,6 +39,7 @@ func (sn *Snapshot) Run(
 	if watch > 0 {
 		m.takeBaseline(ctx, k, watch, log)
 	}
+	m.start = time.Now()
 	err = RunKubectlSteps(ctx, k, steps, out, log)
 	if err == nil && len(m.undo) > 0 {
 		verdict, err = m.verify(ctx, k, w, watch, log)
@@ -57,6 +58,7 @@ type move struct {
 	undo     []KubectlStep
 	// baseline is the traffic of the previous waypoints just before the move.
 	baseline sample
+	start    time.Time
 }
 
 // findMove returns the traffic that steps add to the waypoint w.
@@ -163,15 +165,43 @@ func (m *move) judge(s sample, w waypointRef, watch time.Duration) (verdict stri
 		served += n
 	}
 	if served == 0 {
-		return fmt.Sprintf("nothing was verified: waypoint %s completed no request or connection to a moved "+
-			"Service in %v", w, watch), nil
+		verdict = fmt.Sprintf("nothing was verified: waypoint %s completed no request or connection to a moved "+
+			"Service in %v", w, watch)
+		if failed := m.failures(s); len(failed) > 0 {
+			verdict += fmt.Sprintf("; requests failed with %s: %s", failed[0].Cause, failed[0].Reason)
+		}
+		return verdict, nil
 	}
-	verdict = fmt.Sprintf("verified: waypoint %s handled %d requests and connections in %v, and none failed "+
-		"because of the move", w, served, watch)
+	var doubts []string
 	if len(unseen) > 0 {
-		verdict = "partly " + verdict + "; it completed none to " + strings.Join(unseen, ", ")
+		doubts = append(doubts, "it completed none to "+strings.Join(unseen, ", "))
 	}
-	return verdict, nil
+	for _, f := range m.failures(s) {
+		if slices.Contains(waypointCauses, f.Cause) {
+			doubts = append(doubts, fmt.Sprintf("some failed during the move with %s: %s", f.Cause, f.Reason))
+			break
+		}
+	}
+	verdict = fmt.Sprintf("verified: waypoint %s handled %d requests and connections in %v", w, served, watch)
+	if len(doubts) > 0 {
+		return "partly " + verdict + ", but " + strings.Join(doubts, ", and "), nil
+	}
+	return verdict + ", and none failed because of the move", nil
+}
+
+// failures returns the failures of the moved traffic since the move began,
+// including those that stopped before s. It compares ages, because a replica's
+// clock may differ from the local one.
+func (m *move) failures(s sample) (out []diagnosis.FailureCount) {
+	for i := range s {
+		top := &s[i].last
+		for _, f := range top.FailureCounts {
+			if m.includes(f.Service) && top.TakenAt.Sub(f.LastFailureAt) <= time.Since(m.start) {
+				out = append(out, f)
+			}
+		}
+	}
+	return out
 }
 
 // restore undoes m, and returns an error that describes the failure f.

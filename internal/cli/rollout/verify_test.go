@@ -12,11 +12,12 @@ import (
 )
 
 // routeTraffic is the traffic of one route during a sample. earlier is the
-// number of its failures before the sample.
+// number of its failures before the sample, and age that of the latest failure.
 type routeTraffic struct {
 	service                     string
 	ok, denied, failed, earlier uint64
 	cause                       failures.Cause
+	age                         time.Duration
 }
 
 func newSample(routes []routeTraffic) sample {
@@ -36,6 +37,7 @@ func newSample(routes []routeTraffic) sample {
 					LogEntry:       diagnosis.LogEntry{Service: host, Cause: r.cause},
 					FailureGroupID: "1",
 					Count:          n,
+					LastFailureAt:  top.TakenAt.Add(-r.age),
 				})
 			}
 		}
@@ -61,15 +63,22 @@ func TestJudgeMove(t *testing.T) {
 		},
 		"one pod stops": {
 			after: routes{{service: "cart", ok: 99, failed: 1, cause: unreachable}},
-			want:  "verified",
+			want:  "partly verified",
+		},
+		"failures during the move have stopped": {
+			after: routes{{service: "cart", ok: 9, earlier: 17, cause: failures.NoDestination, age: 5 * time.Second}},
+			want:  "partly verified",
 		},
 		"another Service fails": {
 			after: routes{{service: "cart", ok: 9}, {service: "other", failed: 9, cause: denied}},
 			want:  "verified",
 		},
 		"past failures of two Services": {
-			after: routes{{service: "cart", ok: 9, earlier: 50, cause: denied}, {service: "other", earlier: 1, cause: denied}},
-			want:  "verified",
+			after: routes{
+				{service: "cart", ok: 9, earlier: 50, cause: denied, age: time.Hour},
+				{service: "other", earlier: 1, cause: denied},
+			},
+			want: "verified",
 		},
 		"only another Service has traffic": {
 			after: routes{{service: "other", ok: 9}},
@@ -119,7 +128,11 @@ func TestJudgeMove(t *testing.T) {
 			want:  "restore",
 		},
 	} {
-		m := move{services: append(tc.alsoMoved, "cart.shop.svc"), baseline: newSample(tc.before)}
+		m := move{
+			services: append(tc.alsoMoved, "cart.shop.svc"),
+			baseline: newSample(tc.before),
+			start:    time.Now().Add(-10 * time.Second),
+		}
 		got, caused := m.judge(newSample(tc.after), waypointRef{"shop", "new"}, time.Second)
 		if caused != nil {
 			got = "restore"
