@@ -97,11 +97,13 @@ func (d *runningDemo) warnAboutPlugins() {
 }
 
 // unackedXDSResource checks whether the demo's waypoint has accepted the latest
-// clusters, endpoints and listeners. If so, it returns "". Otherwise it returns
-// a description of one resource that is still outdated or missing. It returns
-// an error if the waypoint has rejected the latest xDS update.
+// clusters, endpoints, listeners and plugins. If so, it returns "". Otherwise it
+// returns a description of one resource that is still outdated or missing. It
+// returns an error if the waypoint has rejected the latest xDS update.
 func (d *runningDemo) unackedXDSResource() (string, error) {
-	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
+	for _, t := range []string{
+		xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeExtensionConfig,
+	} {
 		snap := d.waypointServer.XDSClient().Snapshot(t)
 		if snap.LastError != "" && snap.LastErrorTime.After(d.xdsPublishTime) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)

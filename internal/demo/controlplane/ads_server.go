@@ -31,7 +31,10 @@ const ServerName = "istiod.istio-system.svc"
 
 // pushOrder is the order in which resource types are updated. It is
 // make-before-break: a resource is sent before the resources that refer to it.
-var pushOrder = []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeWorkload}
+var pushOrder = []string{
+	xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeExtensionConfig, xdsclient.TypeListener,
+	xdsclient.TypeWorkload,
+}
 
 // A Server serves ADS and the CA on one TLS port, as istiod does on port 15012.
 // An ADS stream must carry a token from the CA, and its node must be a
@@ -59,9 +62,7 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 		ClassifyDelta: func(r *cachev3.DeltaRequest) string { return r.GetTypeUrl() },
 		Caches:        map[string]cachev3.Cache{},
 	}
-	for _, t := range append([]string{
-		xdsclient.TypeRoute, xdsclient.TypeSecret, xdsclient.TypeExtensionConfig,
-	}, pushOrder...) {
+	for _, t := range append([]string{xdsclient.TypeRoute, xdsclient.TypeSecret}, pushOrder...) {
 		c := cachev3.NewLinearCache(t)
 		s.cacheByTypeURL[t], mux.Caches[t] = c, c
 	}

@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
@@ -18,9 +20,7 @@ import (
 )
 
 // pluginFilters returns the filters for the WasmPlugins that apply to s in the
-// given phases, ordered by phase and then by descending priority. istiod sends
-// each plugin's configuration as a separate resource, whereas the demo inlines
-// it.
+// given phases, ordered by phase and then by descending priority.
 func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
 	list := slices.DeleteFunc(b.mesh.PluginsFor(s), func(p manifests.Plugin) bool {
 		return !slices.Contains(phases, p.Phase)
@@ -30,7 +30,7 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 	})
 	for _, p := range list {
 		if p.URL == "" {
-			out = append(out, b.httpFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, &luav3.Lua{
+			out = append(out, b.pluginFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, &luav3.Lua{
 				DefaultSourceCode: &corev3.DataSource{
 					Specifier: &corev3.DataSource_InlineString{InlineString: p.LuaSource},
 				},
@@ -43,7 +43,7 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 		}
 		name := p.Namespace + "." + p.Name
 		out = append(out,
-			b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
+			b.pluginFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
 				Name:          name,
 				FailurePolicy: policy,
 				Configuration: b.marshalAny(wrapperspb.String(p.ConfigJSON)),
@@ -53,6 +53,21 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 			}}))
 	}
 	return out
+}
+
+// pluginFilter adds config as a separate resource (ECDS), as istiod does, and
+// returns a filter that refers to it. The proxy can then update the plugin
+// independently of its filter chain.
+func (b *xdsBuilder) pluginFilter(name string, config proto.Message) *hcmv3.HttpFilter {
+	packed := b.marshalAny(config)
+	b.out.add(xdsclient.TypeExtensionConfig, name, &corev3.TypedExtensionConfig{Name: name, TypedConfig: packed})
+	source := &corev3.ExtensionConfigSource{
+		ConfigSource: &corev3.ConfigSource{
+			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+		},
+		TypeUrls: []string{packed.GetTypeUrl()},
+	}
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: source}}
 }
 
 // wasmModuleSource returns the data source for the Wasm module at url.

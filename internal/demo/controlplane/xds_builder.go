@@ -55,14 +55,15 @@ func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Ke
 type xdsBuilder struct {
 	mesh *manifests.Mesh
 	opts Options
+	out  Resources
 	err  error
 }
 
 // Build returns the xDS resources for m. An error names the manifest object
 // that caused it.
 func Build(m *manifests.Mesh, o Options) (Resources, error) {
-	b := &xdsBuilder{mesh: m, opts: o}
 	out := Resources{}
+	b := &xdsBuilder{mesh: m, opts: o, out: out}
 	for _, l := range []*listenerv3.Listener{
 		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(),
 		b.doubleHBONEInnerListener(), b.doubleHBONEOuterListener(),
