@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -186,6 +188,11 @@ func TestNewPluginIsNotBypassed(t *testing.T) {
 	if status := m.statusOf("/hello/guarded"); status != 200 {
 		t.Errorf("a request got %d while the plugin was loading, want 200 from the previous route", status)
 	}
+	testutil.WaitFor(t, "a report of the delayed update", func() bool {
+		return slices.ContainsFunc(m.server.Problems().ListActiveProblems(), func(p problems.Problem) bool {
+			return p.Kind == problems.ConfigStale && strings.Contains(p.Reason, "are waiting for")
+		})
+	})
 }
 
 // TestFailedPluginUpdateFailsClosed verifies that the previous version stops

@@ -188,7 +188,7 @@ function proxyProblems(now) {
   for (const p of now.problems || []) {
     if (p.kind === 'config_not_exactly' || p.kind === 'failing_open') continue;
     const key = `${p.kind} ${p.reason}`, host = p.affects?.match(/\|([^|\s]+)$/)?.[1];
-    const prefix = {config_refused: 'Failing closed: ', config_behind: 'Update rejected: ', extension_skipped: 'Not running: '}[p.kind];
+    const prefix = {config_refused: 'Failing closed: ', config_behind: 'Update not applied: ', extension_skipped: 'Not running: '}[p.kind];
     /** @type {Problem} */
     const problem = problems.get(key) || {
       key, kind: 'proxy', active: true, age: 0, title: (prefix || '') + p.reason, since: p.since,

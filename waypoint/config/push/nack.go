@@ -3,6 +3,7 @@ package push
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
@@ -72,6 +73,10 @@ func (u *Updater) listUnappliedResources() []config.UnappliedResource {
 	return u.compiler.ReportConfigProblems().Unapplied
 }
 
+// heldGracePeriod is how long a new plugin may delay its chain's update before
+// that is a problem. Most modules load within this time.
+const heldGracePeriod = 5 * time.Second
+
 // Problems implements [problems.CheckFunc]. It returns the configuration that
 // is not applied or is applied only approximately, and any failure to bind a
 // port.
@@ -95,6 +100,17 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		all = append(all, p)
 	}
 	report := u.activeConfigReport()
+	for _, h := range report.Held {
+		all = append(all, problems.Problem{
+			Kind:          problems.ConfigStale,
+			Reason:        "changes to routes and policies are waiting for " + h.WaitsFor,
+			Hint:          "Check that the new plugin's module can be downloaded, or delete the plugin.",
+			AffectedScope: h.Resource,
+			TrafficImpact: problems.ServesLastGoodConfig,
+			Since:         h.Since,
+			ReportAfter:   h.Since.Add(heldGracePeriod),
+		})
+	}
 	inexact := func(reason, part string) {
 		all = append(all, problems.Problem{
 			Kind:          problems.ConfigPartlySupported,

@@ -30,7 +30,7 @@ const (
 	ServiceDown            Category = "service_down"    // a service that filters call is down
 	PortClosed             Category = "port_closed"     // a port cannot be opened
 	ConfigFailsClosed      Category = "config_refused"  // invalid or unsupported; requests fail
-	// Invalid or unsupported; last good is used.
+	// Invalid, unsupported or waiting for a plugin; last good is used.
 	ConfigStale           Category = "config_behind"
 	ConfigPartlySupported Category = "config_not_exactly" // applied, but not exactly as specified
 	ExtensionSkipped      Category = "extension_skipped"  // a FAIL_OPEN plugin does not run
@@ -50,7 +50,7 @@ var logMessagesByKind = map[Category]string{
 	ServiceDown:            "an external service that filters depend on is unavailable",
 	PortClosed:             "failed to open a listener port",
 	ConfigFailsClosed:      "invalid or unsupported configuration; the affected requests fail closed",
-	ConfigStale:            "invalid or unsupported configuration; keeping the last valid version",
+	ConfigStale:            "a configuration update was not applied; keeping the last valid version",
 	ConfigPartlySupported:  "some configuration is not fully supported",
 	ExtensionSkipped:       "an extension is not running, and requests skip it",
 	FailingOpen:            "a filter is failing open",
