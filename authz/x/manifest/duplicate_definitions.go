@@ -206,8 +206,8 @@ func (r *manifestReader) addDistinctWorkloadsToMesh() {
 	}
 }
 
-// conflictError returns an error if o has conflicting definitions.
-func (s *Set) conflictError(o istio.Object) error {
+// ConflictError returns an error if o has conflicting definitions.
+func (s *Set) ConflictError(o istio.Object) error {
 	for _, c := range s.DefinitionConflicts {
 		if c.Object == o {
 			return fmt.Errorf("%s: %s", c, duplicateDefinitionHint)

@@ -94,7 +94,7 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 		if wrong := s.resources.objectErrors[o]; wrong != nil && s.findService(o) == nil {
 			return o, wrong
 		}
-		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
+		return o, cmp.Or(s.checkServiceExists(o), s.ConflictError(o))
 	}
 	all := s.CandidateTargets()
 	switch {
@@ -103,7 +103,7 @@ func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	case len(all) > 1 && !s.haveSamePolicies(all):
 		return istio.Object{}, AmbiguousTargetError(all)
 	}
-	return all[0], s.conflictError(all[0])
+	return all[0], s.ConflictError(all[0])
 }
 
 // AmbiguousTargetError returns an error that prompts the user to choose one of

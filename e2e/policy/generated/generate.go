@@ -63,6 +63,18 @@ func Generate(seed uint64, o Options) Mesh {
 // Pass the options that m was generated with.
 func Edit(m Mesh, seed uint64, o Options) Mesh {
 	r := rand.New(rand.NewPCG(seed, 54))
+	// A replacement rarely changes the protocol and nothing else.
+	if service := m.Find("Service/shop/cart"); seed%8 == 7 && service != nil {
+		service = service.Clone()
+		ports := service.Get("spec.ports").([]any)
+		port := ports[r.IntN(len(ports))].(map[string]any)
+		if port["appProtocol"] == "tcp" || port["name"] == "tcp-db" {
+			port["appProtocol"] = "http"
+		} else {
+			port["appProtocol"] = "tcp"
+		}
+		return m.With(service)
+	}
 	for {
 		if victim := m[r.IntN(len(m))]; r.IntN(3) == 0 && victim.Kind() != "Namespace" && victim.Name() != "istio" &&
 			victim.Name() != "authz" {

@@ -310,10 +310,11 @@ func (di *differ) buildReport() (*overlayDiffReport, error) {
 	return out, err
 }
 
-// isIncomplete reports whether something changed whose effect was not compared.
+// isIncomplete reports whether a decision may have changed without being
+// compared. A label, a port or a route can change one, as well as a policy.
 func (di *differ) isIncomplete() bool {
 	return di.skipped.anyRelevant() || len(di.unknownMessages)+len(di.uncomparedPolicies()) > 0 ||
-		len(di.uncompared) > 0 && len(di.changedPolicies) > 0
+		len(di.uncompared) > 0 && len(di.sets[0].Policies)+len(di.sets[1].Policies) > 0
 }
 
 func hasDecisionChanges(found []*serviceChanges) bool {
@@ -529,12 +530,27 @@ func (di *differ) preparePair(old, target string) (out []comparison) {
 		}
 		c.fingerprint, c.unchanged, c.err = policydiff.DestinationPolicyFingerprint(c.sides[0], c.sides[1], c.Options,
 			func(policy string) bool { return di.changedPolicies[policy] })
+		c.err = cmp.Or(c.err, di.conflictError(di.parseTarget(target)))
 		if c.err == nil && di.parseTarget(old).Kind == "ServiceEntry" {
 			c.droppedHosts, c.err = policydiff.DroppedHosts(c.sides[0], c.sides[1], c.Options)
 		}
 		out = append(out, c)
 	}
 	return out
+}
+
+// conflictError returns an error if o is a Service with conflicting definitions
+// whose pods may have policies. A comparison would cover only the first one.
+func (di *differ) conflictError(o istio.Object) error {
+	for _, set := range di.sets {
+		err := set.ConflictError(o)
+		if err != nil && o.Kind != "Workload" && slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
+			return len(p.Spec.GetTargetRefs()) == 0 && (p.Namespace == o.Namespace || p.Namespace == set.RootNamespace())
+		}) {
+			return err
+		}
+	}
+	return nil
 }
 
 // parseTarget returns the object that a valid target name refers to.

@@ -16,6 +16,7 @@ func TestDiffPortProtocol(t *testing.T) {
 			runCommandCases(t, []commandCase{
 				{proxy + " to " + port, diffSides(http, tcp), diff, exitDenied, "ALLOWED -> DENIED"},
 				{proxy + " from " + port, diffSides(tcp, http), diff, exitDenied, "DENIED -> ALLOWED"},
+				{proxy + " also " + port, diffSides(http, http+tcp), diff, exitError, "conflicting definitions"},
 			})
 		}
 	}
