@@ -154,12 +154,12 @@ var gzipWriterPool = sync.Pool{New: func() any {
 // scraper accepts gzip.
 func serveScrape(w http.ResponseWriter, req *http.Request, writeMetrics func(w io.Writer, exemplars bool)) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-	body := func(w io.Writer) { writeMetrics(w, false) }
+	body := func(w io.Writer) { writeMetrics(pace(w), false) }
 	if wantsOpenMetrics(req.Header) {
 		w.Header().Set("Content-Type", openMetricsContentType)
 		body = func(w io.Writer) {
 			o := &openMetricsWriter{w: w, seenFamilies: map[string]bool{}}
-			writeMetrics(o, true)
+			writeMetrics(pace(o), true)
 			o.writeEOF()
 		}
 	}
