@@ -60,3 +60,22 @@ func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*evaluat
 	}
 	return out
 }
+
+// RedeclaredPorts returns the ports of destination that one set declares as TCP
+// and the other as HTTP. [Compare] does not predict what happens to other
+// protocols on an HTTP port: a waypoint rejects them, and a client's sidecar may
+// forward them without its identity.
+func RedeclaredPorts(destination istio.Object, before, after *manifest.Set) (out []uint16) {
+	wasHTTP := map[uint16]bool{}
+	for _, p := range before.Ports(destination) {
+		if !before.IsSniffed(destination, p.Number) {
+			wasHTTP[p.Number] = p.HTTP
+		}
+	}
+	for _, p := range after.Ports(destination) {
+		if was, ok := wasHTTP[p.Number]; ok && was != p.HTTP && !after.IsSniffed(destination, p.Number) {
+			out = append(out, p.Number)
+		}
+	}
+	return out
+}

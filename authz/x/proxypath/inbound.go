@@ -106,6 +106,15 @@ func (f *pathFinder) mayRejectClient() bool {
 	})
 }
 
+// isTCPOnHTTPPort reports whether the client sends another protocol to a Service
+// port that is declared as HTTP.
+func (f *pathFinder) isTCPOnHTTPPort() bool {
+	s := f.manifests.Service(f.backend)
+	return f.TCP && !f.httpOnTCPPort && s != nil && slices.ContainsFunc(s.Ports, func(p istio.Port) bool {
+		return p.Number == f.port && p.HTTP && !f.manifests.IsSniffed(s.Object, p.Number)
+	})
+}
+
 // clientConnectsWithoutMTLS reports whether the client connects to a pod
 // without mutual TLS.
 func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
@@ -118,6 +127,10 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 			"connection has no identity", f.foundPaths.DestinationPort)
 		return true
 	case p.Enforcer == istio.BySidecar && (f.client.hasSidecar || f.client.isGateway) && f.disablesMTLS(w.Namespace):
+		return true
+	case f.client.hasSidecar && p.Enforcer == istio.ByZtunnel && f.isTCPOnHTTPPort():
+		f.addNote("port %d is declared as HTTP, so the client's sidecar forwards other protocols without an identity",
+			f.port)
 		return true
 	case f.backend.Kind != "Workload":
 		s := f.manifests.Service(f.backend)

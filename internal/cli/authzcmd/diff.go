@@ -455,11 +455,7 @@ func (di *differ) compareTargets() ([]*serviceChanges, error) {
 		if c.err != nil {
 			return nil, fmt.Errorf("%s: %w", c.target, c.err)
 		}
-		if len(c.droppedHosts) > 0 && c.aliasOf == "" {
-			di.unknownMessages = appendUnique(di.unknownMessages, []string{fmt.Sprintf(
-				"the policies of %s no longer apply to %q, and requests to those hosts were not compared: "+
-					"check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts)})
-		}
+		di.unknownMessages = appendUnique(di.unknownMessages, di.gaps(&c))
 		key := fmt.Sprint(c.fingerprint, c.secondary, c.aliasOf)
 		if d := known[key]; d != nil {
 			d.Targets = append(d.Targets, c.target)
@@ -537,20 +533,6 @@ func (di *differ) preparePair(old, target string) (out []comparison) {
 		out = append(out, c)
 	}
 	return out
-}
-
-// conflictError returns an error if o is a Service with conflicting definitions
-// whose pods may have policies. A comparison would cover only the first one.
-func (di *differ) conflictError(o istio.Object) error {
-	for _, set := range di.sets {
-		err := set.ConflictError(o)
-		if err != nil && o.Kind != "Workload" && slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
-			return len(p.Spec.GetTargetRefs()) == 0 && (p.Namespace == o.Namespace || p.Namespace == set.RootNamespace())
-		}) {
-			return err
-		}
-	}
-	return nil
 }
 
 // parseTarget returns the object that a valid target name refers to.

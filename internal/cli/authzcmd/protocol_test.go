@@ -22,12 +22,41 @@ func TestDiffPortProtocol(t *testing.T) {
 	}
 }
 
+func TestDiffRedeclaredPort(t *testing.T) {
+	const diff = "diff a.yaml b.yaml"
+	http := waypointMesh() + policyYAML("all", cartTargetRef+", rules: [{}]")
+	named := func(name string) string { return strings.Replace(http, "name: http,", "name: "+name+",", 1) }
+	runCommandCases(t, []commandCase{
+		{"TCP to HTTP", diffSides(named("tcp"), http), diff, exitError, "changes between TCP and HTTP"},
+		{"HTTP to TCP", diffSides(http, named("tcp")), diff, exitError, "changes between TCP and HTTP"},
+		{"undeclared to HTTP", diffSides(named("web"), http), diff, 0, ""},
+		{"HTTP to gRPC", diffSides(http, named("grpc")), diff, 0, ""},
+	})
+}
+
 func TestCheckProtocolWithoutProxy(t *testing.T) {
 	files := filesFromManifests(shopNamespaceYAML("istio.io/dataplane-mode: none, istio-injection: disabled"),
 		serviceYAML("cart", ""), cartDeploymentYAML(""), policyYAML("get", cartSelector+onlyGet))
 	runCommandCases(t, []commandCase{
 		{"TCP", files, "check . --for Service/shop/cart --tcp", 0, "(TCP)"},
 		{"HTTP", files, "check . --for Service/shop/cart", 0, "(HTTP)"},
+	})
+}
+
+func TestCheckTCPFromSidecarOnHTTPPort(t *testing.T) {
+	const client = `---
+{apiVersion: v1, kind: Namespace, metadata: {name: web, labels: {istio-injection: enabled}}}
+`
+	const check = "check . --for Service/shop/cart --source web/batch --port 80 --tcp"
+	files := func(port string) map[string]string {
+		return filesFromManifests(shopNamespaceYAML("istio.io/dataplane-mode: ambient"), client, cartDeploymentYAML(""),
+			strings.Replace(serviceYAML("cart", ""), "name: http,", "name: "+port+",", 1),
+			policyYAML("web", cartSelector+", rules: [{from: [{source: {namespaces: [web]}}]}]"))
+	}
+	runCommandCases(t, []commandCase{
+		{"HTTP", files("http"), check, exitDenied, "DENY"},
+		{"TCP", files("tcp"), check, 0, "ALLOW"},
+		{"undeclared", files("db"), check, 0, "ALLOW"},
 	})
 }
 
