@@ -1,10 +1,7 @@
 package proxyproc
 
 import (
-	"bytes"
 	"context"
-	"fmt"
-	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -169,25 +166,4 @@ func envoyBootstrap(s ProxySetup) ([]byte, error) {
 		return nil, err
 	}
 	return testmesh.EnvoyBootstrap(r, s.Identity)
-}
-
-// Scrape fetches /stats/prometheus from Envoy or gowaypoint. It returns an
-// error if the response lacks the proxy's request metrics.
-func Scrape(ctx context.Context, p Proxy) (err error) {
-	var text []byte
-	var want string
-	switch p := p.(type) {
-	case *envoy.Process:
-		want = "rbac_allowed"
-		text, err = p.AdminRequest(ctx, http.MethodGet, "/stats/prometheus")
-	case *waypointProcess:
-		want = "istio_requests_total"
-		text, err = httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", p.statusPort))
-	default:
-		return fmt.Errorf("%T has no metrics", p)
-	}
-	if err == nil && !bytes.Contains(text, []byte(want)) {
-		return fmt.Errorf("/stats/prometheus lacks %s", want)
-	}
-	return err
 }
