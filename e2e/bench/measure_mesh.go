@@ -63,7 +63,6 @@ func (l *Lab) measureMesh(
 		RootPEM:      l.ca.RootPEM,
 		CPUs:         l.ProxyCPUs,
 		ControlPlane: m.control,
-		IstioStats:   true,
 	})
 	if err != nil {
 		return nil, err

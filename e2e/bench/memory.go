@@ -37,6 +37,8 @@ func (l *Lab) startProxy(
 			l.BinaryDir = ""
 		}
 	}
+	// With all statistics, Envoy would use more memory than it does in Istio.
+	setup.IstioStats = true
 	m := &memoryMeter{cgroup: setup.Cgroup}
 	proxy, err := kind.Start(ctx, setup)
 	if err != nil {

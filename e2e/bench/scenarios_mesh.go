@@ -62,7 +62,8 @@ const meshDefinition = `
 
 A sample under disturbance counts only if the proxy acknowledged every update, sends requests to the new endpoints and
 enforces the new policies. With 1,000 Services, the other 950 have the same kind of configuration and no traffic.
-Envoy keeps only the statistics that Istio enables by default, so its scrape is much smaller than gowaypoint's.
+Envoy's scrape is much smaller than gowaypoint's. Each proxy applies the updates on the core that serves the requests;
+with a second core, updates would delay fewer requests. A sample of 10 s has only five requests above its P99.9.
 `
 
 func meshScenarios() []Scenario {
