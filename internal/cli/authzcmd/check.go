@@ -23,8 +23,9 @@ request is evaluated at every proxy on its path: the waypoint, and the ztunnel,
 sidecar or gateway.
 
 If a CUSTOM policy matches, ALLOW means only that the other policies allow the
-request; the extension provider can still deny it. Attributes that you do not
-specify are treated as missing, and a note lists those that the policies use.
+request; the extension provider can still deny it. The default request is GET /.
+Other attributes that you do not specify are treated as missing. A note lists
+those that the policies use, except for headers and filter metadata.
 
 Exit codes: 0 if the request is allowed, 1 if it is denied, 2 on an error or if
 the input is not enough to decide.`,
