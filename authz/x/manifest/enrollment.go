@@ -68,6 +68,10 @@ func (r *manifestReader) findUnlabeledNamespaces() {
 	for i := range s.Authentications {
 		hasPolicies[s.Authentications[i].Namespace] = true
 	}
+	// A policy without a namespace could be meant for any of them.
+	if slices.ContainsFunc(s.Unknowns, func(u *Unknown) bool { return isSecurityKind(u.Kind) }) {
+		maps.Copy(hasPolicies, s.resources.unlabeledNamespaces)
+	}
 	for i := range s.Mesh.Workloads {
 		if w := &s.Mesh.Workloads[i]; w.Mode != istio.NotInMesh && !w.Gateway {
 			delete(hasPolicies, w.Namespace)

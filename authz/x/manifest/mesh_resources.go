@@ -284,8 +284,8 @@ func (r *manifestReader) resolveWaypoints() {
 	r.addDistinctWorkloadsToMesh()
 	r.set.HasAllAuthentications = len(m.Services) > 0 && len(m.Workloads) > 0 &&
 		len(r.set.resources.namespaceLabels) > 0
-	r.findUnlabeledNamespaces()
 	r.recordUnplacedPolicies()
+	r.findUnlabeledNamespaces()
 	r.set.resources.services, r.set.resources.workloads = nil, nil
 }
 

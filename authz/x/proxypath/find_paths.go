@@ -308,7 +308,7 @@ func (f *pathFinder) doubtfulWaypoint(s *istio.Service) (waypoint, with, without
 			return name, "the Gateway " + name + " exists", "the Gateway " + name + " does not exist"
 		}
 	case f.manifests.MayBeLabeled(s.Namespace) && f.DefaultPodMode != istio.HasSidecar:
-		if f.manifests.IsTargeted(s.Object) {
+		if f.isTargeted(s.Object) {
 			waypoint = s.Namespace + "/waypoint"
 		}
 		for i := range f.manifests.Mesh.Gateways {
@@ -330,15 +330,23 @@ func (f *pathFinder) mayBeMissing(waypoint istio.Object) bool {
 		!f.manifests.LacksGateway(waypoint)
 }
 
+// isTargeted reports whether anything that can reject a request lists o in its
+// targetRefs. That suggests a waypoint, even if the input has none.
+func (f *pathFinder) isTargeted(o istio.Object) bool {
+	t := f.newTarget(o)
+	t.Objects = []istio.Object{o}
+	return f.manifests.IsTargeted(o) || f.manifests.HasAuthentication(&t) ||
+		f.manifests.UnknownsAt(manifest.BeforePolicies, &t, istio.ByWaypoint) != nil ||
+		f.manifests.UnknownsAt(manifest.AfterPolicies, &t, istio.ByWaypoint) != nil
+}
+
 // serviceWaypoint returns the waypoint that handles the Service's traffic, or
 // nil if there is none.
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.foundPaths.Destination
 	svc := f.manifests.Service(o)
 	forAll := f.hasClassPolicy()
-	named := f.manifests.IsTargeted(o) || f.manifests.HasAuthentication(&manifest.Target{
-		Object: o, Target: istio.Target{RootNamespace: f.manifests.RootNamespace(), Objects: []istio.Object{o}},
-	})
+	named := f.isTargeted(o)
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
