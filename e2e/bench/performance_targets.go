@@ -79,7 +79,7 @@ func PerformanceTargets() []PerformanceTarget {
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn},
 			Unit:          UnitRatio,
 			Limit:         1.25,
-			computeValue:  newRatioToBaselineFunc(ScenarioTelemetryOn, ScenarioTelemetryOff, cpuMicros),
+			computeValue:  ratioToBaseline(ScenarioTelemetryOn, ScenarioTelemetryOff, printedCPU),
 		},
 		// This is the highest rate of the series that Envoy sustains on one core.
 		newLatencyTarget("P99 latency at 2,000 requests/s", "open-2000", p99Millis),
@@ -89,7 +89,8 @@ func PerformanceTargets() []PerformanceTarget {
 			Unit:               UnitRatio,
 			Limit:              2,
 			NeedsSustainedRate: true,
-			computeValue:       newRatioToBaselineFunc(ScenarioStalledDownloads, ScenarioSmallRequests, p99Millis),
+			computeValue: ratioToBaseline(ScenarioStalledDownloads, ScenarioSmallRequests,
+				newPrintableLatency(p99Millis)),
 		},
 		{
 			Description:    "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
@@ -99,12 +100,8 @@ func PerformanceTargets() []PerformanceTarget {
 			HigherIsBetter: true,
 			computeValue:   medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
 		},
-		// The limit allows for flow-control windows that must grow twice, once
-		// on each side of the proxy.
-		limitTarget("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyUpload, transferSlowdown, 1.5, UnitRatio),
-		limitTarget("Time to download 50 MB over a 20 ms round trip, relative to no waypoint",
-			ScenarioHighLatencyDownload, transferSlowdown, 1.5, UnitRatio),
+		transferTarget("upload", ScenarioHighLatencyUpload),
+		transferTarget("download", ScenarioHighLatencyDownload),
 		limitTarget("Working set when idle", ScenarioNoTraffic, memoryMB, 30, UnitMegabytes),
 		limitTarget("Working set with 9,900 idle tunnels", ScenarioIdleTunnels, memoryMB, 100, UnitMegabytes),
 		limitTarget("Peak working set with eight 150 MB downloads", "downloads", memoryMB, 100, UnitMegabytes),
@@ -138,6 +135,26 @@ func newLatencyTarget(description, scenarioName string, m metric) PerformanceTar
 	t := envoyTarget(description, scenarioName, newPrintableLatency(m), 1)
 	t.NeedsSustainedRate, t.NotEnforcedWithSlack = true, true
 	return t
+}
+
+// transferTarget returns a target that limits the time of a transfer over a
+// high-latency link, relative to the same transfer without a proxy.
+func transferTarget(direction, scenarioName string) PerformanceTarget {
+	proxied := printableMetric{valueFromSample: transferSeconds, decimalPlaces: 2}
+	direct := printableMetric{valueFromSample: transferSecondsWithoutProxy, decimalPlaces: 2}
+	return PerformanceTarget{
+		Description:   "Time to " + direction + " 50 MB over a 20 ms round trip, relative to no waypoint",
+		ScenarioNames: []string{scenarioName},
+		Unit:          UnitRatio,
+		// The limit allows for flow-control windows that must grow twice, once
+		// on each side of the proxy.
+		Limit: 1.5,
+		computeValue: func(r *Report, proxyName string) (float64, bool) {
+			v := ratio(r.printedMedian(scenarioName, proxyName, proxied),
+				r.printedMedian(scenarioName, proxyName, direct))
+			return v, v > 0
+		},
+	}
 }
 
 // highestCPURatio computes gowaypoint's highest CPU ratio to Envoy among all
@@ -180,11 +197,11 @@ func ratioToEnvoy(scenarioName string, m printableMetric) computeTargetMetricFun
 	}
 }
 
-// newRatioToBaselineFunc computes a proxy's value of m in one scenario divided
+// ratioToBaseline computes a proxy's value of m in one scenario divided
 // by its value in a baseline scenario.
-func newRatioToBaselineFunc(scenarioName, baselineName string, m metric) computeTargetMetricFunc {
+func ratioToBaseline(scenarioName, baselineName string, m printableMetric) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
-		v := ratio(r.median(scenarioName, proxyName, m), r.median(baselineName, proxyName, m))
+		v := ratio(r.printedMedian(scenarioName, proxyName, m), r.printedMedian(baselineName, proxyName, m))
 		return v, v > 0
 	}
 }
@@ -194,11 +211,9 @@ func newRatioToBaselineFunc(scenarioName, baselineName string, m metric) compute
 // negative.
 func extraCPUPerRequest(scenarioName, baselineName string) computeTargetMetricFunc {
 	return func(r *Report, proxyName string) (float64, bool) {
-		samples, baseline := r.samplesOf(scenarioName, proxyName), r.samplesOf(baselineName, proxyName)
-		extra := medianOfPairedRounds(samples, baseline, func(a, b *Sample) float64 {
-			return a.CPUMicrosPerReq - b.CPUMicrosPerReq
-		})
-		return extra, len(samples) > 0 && len(baseline) > 0
+		cpu := r.printedMedian(scenarioName, proxyName, printedCPU)
+		baseline := r.printedMedian(baselineName, proxyName, printedCPU)
+		return cpu - baseline, cpu > 0 && baseline > 0
 	}
 }
 

@@ -137,7 +137,14 @@ func (r *Report) Summarize() {
 // 0 if there are none.
 func (r *Report) median(scenarioName, proxyName string, m metric) float64 {
 	samples := r.samplesOf(scenarioName, proxyName)
-	return medianOfPairedRounds(samples, samples, func(s, _ *Sample) float64 { return m(s) })
+	if len(samples) == 0 {
+		return 0
+	}
+	values := make([]float64, len(samples))
+	for i, s := range samples {
+		values[i] = m(s)
+	}
+	return sortedMedian(values)
 }
 
 // metricRatio returns the named proxy's median of m divided by that of
@@ -155,23 +162,6 @@ func (r *Report) wasProxyOverloaded(scenarioName, proxyName string) bool {
 	}
 	m := medianSample(samples)
 	return m.IsProxyOverloaded()
-}
-
-// medianOfPairedRounds applies f to the samples of a and b from each round and
-// returns the median of the results. If b was measured only once, every round
-// of a is paired with that sample. It returns 0 if a or b is empty.
-func medianOfPairedRounds(a, b []*Sample, f func(a, b *Sample) float64) float64 {
-	if len(b) == 1 {
-		b = slices.Repeat(b, len(a))
-	}
-	var results []float64
-	for i := range min(len(a), len(b)) {
-		results = append(results, f(a[i], b[i]))
-	}
-	if len(results) == 0 {
-		return 0
-	}
-	return sortedMedian(results)
 }
 
 // ratio returns a divided by b, or 0 if b is 0.

@@ -26,12 +26,6 @@ func anonymousMemoryMB(s *Sample) float64 {
 	return float64(s.Memory.AnonymousBytes) / 1e6
 }
 
-// transferSlowdown returns the time of a transfer over a high-latency link,
-// divided by the time of the same transfer without a proxy.
-func transferSlowdown(s *Sample) float64 {
-	return ratio(s.HighLatencyTransferSeconds, s.TransferWithoutProxySeconds)
-}
-
 func requestsPerSecond(s *Sample) float64           { return s.RequestsPerSec }
 func allocationsPerRequest(s *Sample) float64       { return s.AllocsPerReq }
 func p50Millis(s *Sample) float64                   { return s.P50Micros / 1000 }
