@@ -171,6 +171,7 @@ func (r *Report) writeTargetTable(b *strings.Builder) {
 ## Targets
 
 Where a target is a fraction of Envoy's value, the floor is HAProxy's fraction of the same value.
+A result compares only the medians. If the ranges of the rounds overlap, another run can give the opposite result.
 
 | Measurement | Target | gowaypoint | HAProxy floor | Envoy | Result |
 |---|--:|--:|--:|--:|---|
