@@ -41,6 +41,7 @@ var skippedDocCommands = map[string]string{
 		"to it, with an image that is here",
 	"waypoint status cart-waypoint ":                           "see waypoint apply",
 	"waypoint status -n shop waypoint && waypoint delete old ": "it follows helm install next to another waypoint",
+
 	"waypoint canary ": "see waypoint apply",
 	"waypoint delete ": "see waypoint apply",
 	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
