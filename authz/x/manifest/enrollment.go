@@ -51,8 +51,8 @@ func EnrollmentLabels(mode istio.Mode) map[string]string {
 }
 
 // MayBeLabeled reports whether the Namespace is probably enrolled in the mesh
-// with kubectl. That is the case if it has policies, but neither its manifest
-// nor those of its pods show any enrollment.
+// with kubectl. That is the case if it has policies or proxy extensions, but
+// neither its manifest nor those of its pods show any enrollment.
 func (s *Set) MayBeLabeled(namespace string) bool {
 	return s.resources.unlabeledNamespaces[namespace]
 }
@@ -67,6 +67,11 @@ func (r *manifestReader) findUnlabeledNamespaces() {
 	}
 	for i := range s.Authentications {
 		hasPolicies[s.Authentications[i].Namespace] = true
+	}
+	for _, u := range s.Unknowns {
+		if u.Scope == BeforePolicies || u.Scope == AfterPolicies {
+			hasPolicies[u.Namespace] = true
+		}
 	}
 	// A policy without a namespace could be meant for any of them.
 	if slices.ContainsFunc(s.Unknowns, func(u *Unknown) bool { return isSecurityKind(u.Kind) }) {
