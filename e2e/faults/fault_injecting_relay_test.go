@@ -53,8 +53,8 @@ type faultRelay struct {
 	sitsBetweenClientAndWaypoint atomic.Bool
 
 	mu sync.Mutex
-	// listener is a [net.Listener], a fullBacklogListener, or nil if the relay
-	// is not listening.
+	// listener is a tcpListener, a fullBacklogListener, or nil if the relay is
+	// not listening.
 	listener io.Closer
 	fault    *activeFault
 	conns    map[*relayedConn]bool
@@ -96,7 +96,7 @@ func (r *faultRelay) startListening() error {
 		return err
 	}
 	r.mu.Lock()
-	r.listener, r.addr = l, l.Addr().String()
+	r.listener, r.addr = tcpListener{l.(*net.TCPListener)}, l.Addr().String()
 	r.mu.Unlock()
 	r.wg.Go(func() {
 		for {
@@ -140,10 +140,13 @@ func (r *faultRelay) startFault(fault string, at faultInjectionPhase) error {
 		return nil
 	}
 	deaf, err := listenWithFullBacklog(r.addr)
+	if err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.listener = deaf
-	return err
+	return nil
 }
 
 // blackholeConns makes the existing connections permanently drop the data for
@@ -302,6 +305,24 @@ func (f *activeFault) apply(c net.Conn) {
 	_ = c.Close()
 }
 
+// A tcpListener is a listener whose address is free as soon as Close returns.
+type tcpListener struct{ *net.TCPListener }
+
+func (l tcpListener) Close() error {
+	raw, err := l.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) { stopListening(int(fd)) })
+	}
+	return errors.Join(err, l.TCPListener.Close())
+}
+
+// stopListening shuts down a listening socket. Closing it is not enough: if a
+// parallel test starts a process, the child keeps a copy of the socket open
+// between fork and exec.
+func stopListening(fd int) {
+	_ = unix.Shutdown(fd, unix.SHUT_RDWR) // fails if the socket is not listening
+}
+
 // A fullBacklogListener is a listening socket whose accept queue is full. The
 // kernel ignores new connection attempts, as if the host had disappeared.
 type fullBacklogListener struct {
@@ -340,5 +361,6 @@ func (l *fullBacklogListener) Close() error {
 	for _, c := range l.backlogFillerConns {
 		_ = c.Close() // the connection was never used
 	}
+	stopListening(l.fd)
 	return unix.Close(l.fd)
 }
