@@ -1,9 +1,12 @@
 package testutil
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"runtime"
+	"syscall"
 	"testing"
 )
 
@@ -14,11 +17,26 @@ func UnusedAddress(t testing.TB) string {
 	t.Helper()
 	for range 100 {
 		address := fmt.Sprint("127.0.0.1:", 2000+rand.IntN(8000))
-		if l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", address); err == nil {
-			NoError(t, l.Close())
+		if CanListen(address) {
 			return address
 		}
 	}
 	t.Fatal("no unused port")
 	return ""
+}
+
+// CanListen reports whether a TCP server can listen on address.
+func CanListen(address string) bool {
+	// A child process that is forked during the check would keep the address in
+	// use until it calls exec. On some other systems, Listen takes this lock
+	// itself.
+	if runtime.GOOS == "linux" {
+		syscall.ForkLock.RLock()
+		defer syscall.ForkLock.RUnlock()
+	}
+	l, err := (&net.ListenConfig{}).Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return false
+	}
+	return l.Close() == nil
 }

@@ -17,6 +17,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // portReservationSockets holds the sockets that reserve ports for this process.
@@ -43,12 +45,10 @@ func ClaimPorts(n int) ([]int, error) {
 		if err != nil {
 			continue
 		}
-		l, err := net.Listen("tcp", ":"+strconv.Itoa(port))
-		if err != nil {
+		if !testutil.CanListen(":" + strconv.Itoa(port)) {
 			_ = claim.Close() // the socket has no connections
 			continue
 		}
-		_ = l.Close() // only checks that the port is unused
 		portReservationSockets.Store(port, claim)
 		ports = append(ports, port)
 	}

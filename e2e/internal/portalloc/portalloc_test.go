@@ -2,7 +2,9 @@ package portalloc
 
 import (
 	"net"
+	"os/exec"
 	"slices"
+	"sync"
 	"testing"
 )
 
@@ -20,6 +22,28 @@ func TestPortsAreDistinct(t *testing.T) {
 	slices.Sort(all)
 	if distinct := len(slices.Compact(all)); distinct != 500 {
 		t.Errorf("got %d distinct ports, want 500", distinct)
+	}
+}
+
+// TestPortsAreFreeWhileProcessesStart verifies that no child process inherits
+// the socket with which a port was checked.
+func TestPortsAreFreeWhileProcessesStart(t *testing.T) {
+	var wg sync.WaitGroup
+	t.Cleanup(wg.Wait)
+	wg.Go(func() {
+		for t.Context().Err() == nil {
+			if err := exec.Command("true").Run(); err != nil {
+				t.Error(err)
+				return
+			}
+		}
+	})
+	for range 400 {
+		l, err := net.Listen("tcp", ClaimLoopbackAddress(t))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = l.Close()
 	}
 }
 
