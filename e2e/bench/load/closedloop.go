@@ -19,6 +19,10 @@ type MeasurementWindow struct {
 	// OnStart and OnEnd, if non-nil, are called at the start and the end of the
 	// measurement period, while the load is still running.
 	OnStart, OnEnd func()
+
+	// testHookCounting, if non-nil, is called once requests are being counted,
+	// which is only after OnStart has returned.
+	testHookCounting func()
 }
 
 // A Result holds the request count and the latencies that the load generator
@@ -99,6 +103,9 @@ func (r *loadRun) runWarmupAndMeasurement(ctx context.Context, w MeasurementWind
 		w.OnStart()
 	}
 	r.phase.CompareAndSwap(phaseWarmup, phaseMeasuring)
+	if w.testHookCounting != nil {
+		w.testHookCounting()
+	}
 	began := time.Now()
 	if err == nil {
 		err = r.wait(ctx, w.Duration)

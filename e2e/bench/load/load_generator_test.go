@@ -67,7 +67,8 @@ func measureRequests(
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	beforeRun, beforeWindow := b.RequestCount(), int64(0)
-	r, err := run(ctx, load.MeasurementWindow{Duration: testutil.WaitLimit, OnStart: func() {
+	window := load.MeasurementWindow{Duration: testutil.WaitLimit}
+	window.OnCounting(func() {
 		beforeWindow = b.RequestCount()
 		go func() {
 			for b.RequestCount() < beforeWindow+n && ctx.Err() == nil {
@@ -75,7 +76,8 @@ func measureRequests(
 			}
 			cancel(errEnough)
 		}()
-	}})
+	})
+	r, err := run(ctx, window)
 	if err == nil || err.Error() != errEnough.Error() { // errors.Is would hide a joined error
 		t.Fatalf("the run returned %v before %d requests were served", err, n)
 	}
