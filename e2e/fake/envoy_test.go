@@ -55,7 +55,9 @@ func TestFixturesOnEnvoy(t *testing.T) {
 // fixture against Envoy, in a new network namespace.
 func fixtureOnEnvoyCommand(t *testing.T, name string) *exec.Cmd {
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$", "-test.v")
-	cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1")
+	// By default, Envoy uses a coarse clock, and its timers can fire a few
+	// milliseconds before the minimum duration that a fixture expects.
+	cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1", "EVENT_PRECISE_TIMER=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	if os.Geteuid() != 0 { // become root in a user namespace
 		cmd.SysProcAttr.Cloneflags |= unix.CLONE_NEWUSER

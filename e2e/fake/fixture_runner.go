@@ -271,10 +271,6 @@ func (fr *fixtureRunner) sendRequests(r *fixtureRequest) iter.Seq2[*requestOutco
 	}
 }
 
-// envoyTimerSlack is how early one of Envoy's timers may fire. By default,
-// libevent reads the kernel's coarse clock, whose tick is up to 10 ms.
-const envoyTimerSlack = 10 * time.Millisecond
-
 // attemptRequest sends the requests of r once. It returns a message for each
 // unmet expectation, and the access log checks that remain to be done.
 func (fr *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, logs []accessLogCheck) {
@@ -289,9 +285,6 @@ func (fr *fixtureRunner) attemptRequest(r *fixtureRequest) (problems []string, l
 			case "pods", "spread":
 			case "after", "within":
 				d, err := time.ParseDuration(e.wantValue)
-				if e.propertyToCheck == "after" && isTestingRealEnvoy() {
-					d -= envoyTimerSlack
-				}
 				if err != nil || (o.duration < d) == (e.propertyToCheck == "after") {
 					problems = append(problems,
 						fmt.Sprintf("took %s, want %s %s (%v)", o.duration, e.propertyToCheck, e.wantValue, err))
