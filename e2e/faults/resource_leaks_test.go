@@ -35,10 +35,8 @@ func (tm *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
 		return h, err
 	}
 	h.fileDescriptors, h.goroutinesByStack = len(fds), map[string]int{}
-	for range 2 { // pooled objects survive one collection
-		if h.memoryBytes, err = tm.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
-			return h, err
-		}
+	if h.memoryBytes, err = tm.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
+		return h, err
 	}
 	text, err := tm.proxy.(proxyproc.Profiler).Profile("goroutine?debug=1", 0)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-// These are the memory costs, in bytes, that docs/concepts/memory.md promises.
-// Each is the measured value plus one third.
+// These limits are in bytes. Each is at least a third above the measured value
+// in docs/concepts/memory.md, to allow for variation between runs.
 const (
 	maxBytesPerConnection = 48 << 10 // a downstream HBONE connection
 	maxBytesPerIdleTunnel = 3 << 10  // idle for two seconds after a request

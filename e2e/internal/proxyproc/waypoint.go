@@ -169,11 +169,15 @@ func (w *waypointProcess) Allocations() (uint64, error) {
 	return uint64(n[0]), err
 }
 
-// BytesInUse implements [MemoryReporter]. It forces a garbage collection and
+// BytesInUse implements [MemoryReporter]. It forces garbage collection and
 // then reads the Go runtime metrics.
 func (w *waypointProcess) BytesInUse() (int64, error) {
-	if _, err := w.Profile("heap?gc=1", 0); err != nil {
-		return 0, err
+	// Pooled objects survive one collection, and the previous call's scrape
+	// left more than 1 MB of them.
+	for range 2 {
+		if _, err := w.Profile("heap?gc=1", 0); err != nil {
+			return 0, err
+		}
 	}
 	n, err := w.readMemStats("heap_alloc_bytes", "stack_inuse_bytes")
 	return int64(n[0] + n[1]), err
