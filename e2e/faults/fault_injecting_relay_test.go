@@ -205,6 +205,11 @@ func (r *faultRelay) serve(accepted net.Conn) {
 		c.waypointConn, c.peerConn = dialed, accepted
 	}
 	r.mu.Lock()
+	if r.listener == nil {
+		// The relay was closed during the dial, and is waiting for this call.
+		r.mu.Unlock()
+		return
+	}
 	r.conns[c] = true
 	r.mu.Unlock()
 	defer func() {

@@ -2,9 +2,11 @@ package faults
 
 import (
 	"errors"
+	"io"
 	"net"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -30,6 +32,35 @@ func TestRelayStopsListeningDespiteCopiedSocket(t *testing.T) {
 			}
 			testutil.NoError(t, r.endFault())
 		})
+	}
+}
+
+func TestRelayCloseDuringDial(t *testing.T) {
+	dial := tcpDialer(startServer(t, serveEcho))
+	dialing := make(chan struct{})
+	resume := make(chan struct{})
+	r, err := newRelay(portalloc.ClaimLoopbackAddress(t), func() (net.Conn, error) {
+		close(dialing)
+		<-resume
+		return dial()
+	})
+	testutil.NoError(t, err)
+	c, err := net.Dial("tcp", r.addr)
+	testutil.NoError(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+
+	<-dialing
+	go r.close()
+	testutil.WaitFor(t, "the relay to stop listening", func() bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return r.listener == nil
+	})
+	close(resume)
+
+	testutil.NoError(t, c.SetReadDeadline(time.Now().Add(10*time.Second)))
+	if _, err := c.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
+		t.Errorf("Read() after the relay closed returned %v, want EOF", err)
 	}
 }
 
