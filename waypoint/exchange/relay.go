@@ -168,6 +168,11 @@ func (r *relay) keepLocked(c message.Chunk) {
 		r.chunks.Keep(c)
 		return
 	}
+	// Give up the retry before the proxy has to reset another tunnel.
+	if r.budget.env.Admission.Overloaded() {
+		r.discardLocked()
+		return
+	}
 	// Check first, because keeping c may allocate a block.
 	shared := r.budget.env.MemoryBudget
 	if shared != nil && shared.HeldBytes()+int64(max(size-r.held.bytes, 0)) > shared.MaxReservableBytes()/2 {

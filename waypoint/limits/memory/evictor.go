@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"math"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -20,6 +21,9 @@ type Evictor struct {
 	// taking mu, so that a thousand of them do not contend for it. Each count
 	// creates a new map, which is never modified.
 	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
+
+	waiters       atomic.Int64 // requests and sessions that are waiting for mu
+	overflowConns sync.Map     // addresses of those that found the queue full
 
 	mu                  sync.Mutex
 	lastTunnelCountTime time.Time
@@ -152,6 +156,13 @@ func (e *Evictor) isBelowFairShareLocked(
 // reset only if its client or connection has more than twice as many non-idle
 // tunnels as the requester.
 func (e *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
+	return e.evictFor(requesterAddr, math.MaxInt64)
+}
+
+// evictFor is like EvictTunnelFor, but may give up if maxWaiters other callers
+// are waiting. Callers need that bound if they can have many calls in progress
+// for one connection.
+func (e *Evictor) evictFor(requesterAddr netip.AddrPort, maxWaiters int64) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
 	if overShare := e.connsOverFairShare.Load(); overShare != nil {
@@ -161,10 +172,9 @@ func (e *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 		return false
 	}
 	if !e.mu.TryLock() {
-		if isOverShare {
+		if isOverShare || !e.waitForLock(requesterAddr, maxWaiters) {
 			return false
 		}
-		e.mu.Lock()
 	}
 	defer e.mu.Unlock()
 	if time.Since(e.lastTunnelCountTime) > recountInterval {
@@ -180,6 +190,26 @@ func (e *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
 			return true
 		}
 	}
+}
+
+// waitForLock locks e.mu for a request on the connection from addr, or returns
+// false if too many requests are waiting.
+//
+// On a busy CPU, hundreds of requests can arrive before the first count shows
+// which of them to reject, and each uses memory while it waits. Beyond
+// maxWaiters, each connection may therefore add only one more, which still lets
+// a quiet client in.
+func (e *Evictor) waitForLock(addr netip.AddrPort, maxWaiters int64) bool {
+	n := e.waiters.Add(1)
+	defer e.waiters.Add(-1)
+	if n > maxWaiters {
+		if _, waiting := e.overflowConns.LoadOrStore(addr, nil); waiting {
+			return false
+		}
+		defer e.overflowConns.Delete(addr)
+	}
+	e.mu.Lock()
+	return true
 }
 
 // shedTunnels resets up to n tunnels to free memory. Each time, it picks the

@@ -72,6 +72,7 @@ type Monitor struct {
 
 	gcMemoryLimitBytes atomic.Int64 // the garbage collector's memory limit
 	gcLimitMu          sync.Mutex   // held while gcMemoryLimitBytes is applied
+	overloaded         atomic.Bool  // live memory exceeded maxBytesInUse when last measured
 	closed             atomic.Bool
 }
 
@@ -196,6 +197,11 @@ func (m *Monitor) measureLocked() {
 		}
 		for _, k := range m.limiters {
 			inFlight, more := k.inFlight.Load(), max(m.maxBytesInUse-live-rampingUp, 0)/k.costBytes
+			if more == 0 {
+				// inFlight includes work that is about to be rejected or has been
+				// reset, so a burst would raise the limit with each measurement.
+				inFlight = min(inFlight, k.maxRequests.Load())
+			}
 			k.maxRequests.Store(max(inFlight+more, m.opts.LimitBytes/bytesPerGuaranteedRequest))
 			k.remeasureAt = math.MaxInt64
 			if more >= minRemeasureHeadroom {
@@ -203,6 +209,7 @@ func (m *Monitor) measureLocked() {
 			}
 		}
 		m.updateGCLimit(live)
+		m.overloaded.Store(live > m.maxBytesInUse)
 		if excessBytes := live - m.maxBytesInUse; excessBytes > 0 {
 			m.shedLoadLocked(excessBytes, work)
 		}
@@ -323,6 +330,12 @@ func (l *AdmissionLimiter) Admit(n int64, client netip.AddrPort) bool {
 	return l == nil || n <= l.fastLimit.Load() || l.admitSlow(client)
 }
 
+// Overloaded reports whether the last measurement found enough live memory to
+// shed load. Admitted work should then avoid optional uses of memory.
+func (l *AdmissionLimiter) Overloaded() bool {
+	return l != nil && l.monitor.overloaded.Load()
+}
+
 // forcedGCCooldownMultiplier sets the minimum time between forced garbage
 // collections, as a multiple of the duration of the last one.
 const forcedGCCooldownMultiplier = 20
@@ -348,7 +361,12 @@ func (l *AdmissionLimiter) admitSlow(client netip.AddrPort) bool {
 		}
 		return true
 	}
-	return m.tryForceGC() && l.withinLimit() || m.opts.Evictor != nil && m.opts.Evictor.EvictTunnelFor(client)
+	if m.tryForceGC() && l.withinLimit() {
+		return true
+	}
+	// A queue of 5% of the admitted work fits in the memory that is kept free.
+	maxWaiters := l.maxRequests.Load() / 20
+	return m.opts.Evictor != nil && m.opts.Evictor.evictFor(client, maxWaiters)
 }
 
 // withinLimit reports whether the number of in-flight requests or sessions that

@@ -120,3 +120,31 @@ func TestGCLimitRisesWithLiveMemory(t *testing.T) {
 		}
 	}
 }
+
+// TestBurstDoesNotRaiseLimit verifies that requests that are about to be
+// rejected do not make room for others, and that the Monitor recovers.
+func TestBurstDoesNotRaiseLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	const limit = 64 << 20
+	const guaranteed = limit / bytesPerGuaranteedRequest
+	held := make([]byte, limit)
+	runtime.GC()
+	m := NewMonitor(Options{LimitBytes: limit})
+	m.forcedGCRunning = true // disable forced collections
+	var inFlight atomic.Int64
+	l := m.NewAdmissionLimiter(32<<10, &inFlight)
+
+	inFlight.Store(2 * guaranteed)
+	m.SetLimit(limit) // measures during the burst
+	inFlight.Store(guaranteed)
+	n := inFlight.Add(1)
+	if admitted := l.Admit(n, testClientAddr); admitted || !l.Overloaded() {
+		t.Errorf("without free memory: Admit(), Overloaded() = %t, %t, want false, true", admitted, l.Overloaded())
+	}
+
+	m.SetLimit(16 * limit)
+	if admitted := l.Admit(n, testClientAddr); !admitted || l.Overloaded() {
+		t.Errorf("with free memory: Admit(), Overloaded() = %t, %t, want true, false", admitted, l.Overloaded())
+	}
+	runtime.KeepAlive(held)
+}
