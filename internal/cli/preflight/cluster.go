@@ -114,7 +114,10 @@ func listWaypoints(ctx context.Context, o ClusterOptions) ([]envoyfilter.Gateway
 	var selected []envoyfilter.Gateway
 	var names []string
 	for _, g := range list.Items {
-		if g.Spec.GatewayClassName != "istio-waypoint" {
+		// An east-west gateway carries a whole cluster's traffic, so it is
+		// checked only by name.
+		isNamedGateway := g.Spec.GatewayClassName == "istio-east-west" && g.Metadata.Name == o.Gateway
+		if g.Spec.GatewayClassName != "istio-waypoint" && !isNamedGateway {
 			continue
 		}
 		names = append(names, g.Metadata.Name)

@@ -102,10 +102,17 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		r.checkWaypointPods(g, w)
 		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
-	r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(sn))
+	eastWest := g != nil && g.Spec.GatewayClassName == eastWestClass
+	if eastWest {
+		r.checkEastWestGateway(sn, g, proxies)
+	} else {
+		r.checkZtunnel(ctx, k, r.checkTrafficUsesWaypoint(sn))
+	}
 	r.checkProxies(proxies)
 	r.checkGracePeriod(proxies)
-	r.checkPolicies(sn, proxies)
+	if !eastWest {
+		r.checkPolicies(sn, proxies)
+	}
 	if g != nil {
 		sn.readEnvoyFilters = func() (envoyfilter.Set, error) {
 			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
