@@ -235,7 +235,7 @@ func addressValue(a netip.AddrPort) (ref.Val, bool) {
 }
 
 func portValue(a netip.AddrPort) (ref.Val, bool) {
-	if !a.IsValid() {
+	if !a.IsValid() && a.Port() == 0 {
 		return nil, true
 	}
 	return types.Int(a.Port()), true

@@ -28,6 +28,14 @@ type Failure struct {
 	Pool Object `json:"pool"`
 	// Endpoint is the endpoint of the last attempt.
 	Endpoint Endpoint `json:"endpoint"`
+	// Cluster is the endpoint's cluster, if it is known not to be the proxy's.
+	Cluster string `json:"cluster,omitempty"`
+	// ViaGateway reports whether the endpoint is in another network.
+	// Endpoint.Address is then that of the network's east-west gateway.
+	ViaGateway bool `json:"via_gateway,omitempty"`
+	// Hop is where a connection through an east-west gateway failed. It is
+	// empty if that is unknown.
+	Hop Hop `json:"hop,omitempty"`
 	// Endpoints is the number of endpoints in the service or subset. It is set
 	// only for causes to which it is relevant.
 	Endpoints int `json:"endpoints,omitempty"`

@@ -45,6 +45,10 @@ type serviceEndpoint struct {
 	ActiveRequests uint64 `json:"active"`
 	TotalRequests  uint64 `json:"requests"`
 	FailedRequests uint64 `json:"errors"`
+	// RemoteCluster is the endpoint's cluster, if it is not the proxy's. Gateway
+	// reports whether Address is that of another network's east-west gateway.
+	RemoteCluster string `json:"remote_cluster,omitempty"`
+	Gateway       bool   `json:"gateway,omitempty"`
 }
 
 // serveServices serves /services. It lists all Services sorted by host, or with
@@ -107,7 +111,8 @@ func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 		if details {
 			e := h.Endpoint()
 			pod := ""
-			if w := proxy.WorkloadOf(e); w != nil && w.Name != "" {
+			w := proxy.WorkloadOf(e)
+			if w != nil && w.Name != "" {
 				pod = w.Name + "." + w.Namespace
 			}
 			s.EndpointDetails = append(s.EndpointDetails, serviceEndpoint{
@@ -119,6 +124,8 @@ func (s *serviceStatus) addEndpoints(c *cluster.Cluster, details bool, proxy Pro
 				ActiveRequests: clampToUint64(h.InFlightCount()),
 				TotalRequests:  h.Stats.RequestsTotal.Load(),
 				FailedRequests: h.Stats.RequestsError.Load(),
+				RemoteCluster:  w.RemoteCluster(),
+				Gateway:        e.ViaNetworkGateway,
 			})
 		}
 	}

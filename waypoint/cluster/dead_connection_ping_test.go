@@ -95,3 +95,70 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		}
 	})
 }
+
+// TestDeadDrainingConnectionIsClosed covers connections that accept no more
+// tunnels, such as those to another network, which carry one each.
+func TestDeadDrainingConnectionIsClosed(t *testing.T) {
+	for _, tt := range []struct {
+		name          string
+		othersRespond bool
+		latest        time.Duration
+	}{
+		{"a request waits", false, 22 * time.Second},
+		{"other connections get responses", true, 41 * time.Second},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				z := &fakeZtunnel{}
+				m := NewManager(Options{Dialer: z})
+				defer m.Close()
+				ep := newTestEndpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
+				ep.Hops = []compiled.Hop{
+					{Dial: "10.0.0.1:15008"},
+					{Connect: &compiled.ConnectRequest{Authority: "cart:80"}, MaxRequests: 1},
+				}
+				m.Update(&compiled.Config{
+					Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{ep}}},
+				})
+				h := m.Get("c").Hosts()[0]
+				open := func() (message.TransportConn, chan time.Time) {
+					h.BeginRequest()
+					conn, err := h.Connect(t.Context(), nil)
+					if err != nil {
+						t.Fatal(err)
+					}
+					ended := make(chan time.Time, 1)
+					conn.OnReset(func(*message.ResetError) { ended <- time.Now() })
+					return conn, ended
+				}
+				_, deadEnded := open()
+				live, liveEnded := open()
+				synctest.Wait()
+				z.conns[0].dropsWrites.Store(true)
+				start := time.Now()
+				if tt.othersRespond {
+					h.MarkResponsive()
+				}
+				time.Sleep(5 * time.Minute)
+				select {
+				case at := <-deadEnded:
+					if took := at.Sub(start); took < 20*time.Second || took > tt.latest {
+						t.Errorf("the dead connection was closed after %v, want 20s to %v", took, tt.latest)
+					}
+				default:
+					t.Error("the dead connection is still open")
+				}
+				if len(liveEnded) > 0 {
+					t.Error("the idle but healthy connection was closed")
+				}
+				live.Reset(message.Cancel)
+				time.Sleep(5 * time.Second)
+				m.hboneConnPool.mu.Lock()
+				defer m.hboneConnPool.mu.Unlock()
+				if n := len(m.hboneConnPool.draining); n != 0 {
+					t.Errorf("the pool still tracks %d draining keys, want 0", n)
+				}
+			})
+		})
+	}
+}

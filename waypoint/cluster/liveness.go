@@ -42,7 +42,20 @@ const (
 	// minRequestsWithoutResponse is the minimum number of requests without a
 	// response before a host can be marked as unresponsive.
 	minRequestsWithoutResponse = 3
+	// remotePatienceTicks replaces the one second for a host in another
+	// network. Its nested tunnel and first response take six round trips, so
+	// this suits a round-trip time of up to half a second.
+	remotePatienceTicks = 3 * livenessTicksPerSecond
 )
+
+// patienceTicks returns how long a dial or a request to h may take before it
+// counts as evidence that h is down.
+func (h *Host) patienceTicks() int {
+	if h.Endpoint().ViaNetworkGateway {
+		return remotePatienceTicks
+	}
+	return livenessTicksPerSecond
+}
 
 // A livenessChecker holds the clusters that are checked periodically for hosts
 // that have stopped responding or have recovered.
@@ -128,7 +141,7 @@ type hostLivenessHistory struct {
 	// Requests in flight at the last tick.
 	prevInFlight int64
 	// Started count per tick, latest first.
-	recentRequestCounts [livenessTicksPerSecond + 1]uint64
+	recentRequestCounts [remotePatienceTicks + 1]uint64
 	hasBeenCheckedOnce  bool
 	// The Host's value at the last tick.
 	requestsAtResponse uint64
@@ -229,7 +242,7 @@ func (c *Cluster) halveGracePeriods(s *snapshot) {
 // recovery probes.
 func (c *Cluster) evaluateLiveness(h *Host, v *snapshot) HostLiveness {
 	s := &h.liveness
-	dialGrace := max(int(c.slowDialTicks.Load()), livenessTicksPerSecond)
+	dialGrace := max(int(c.slowDialTicks.Load()), h.patienceTicks())
 	s.responseHistory.pingsStalled = c.pingTunnelConns(h)
 	unreachable := s.pendingDials.checkStuck(dialGrace) || s.responseHistory.pingsStalled
 	connected := s.hadRecentSuccessfulDial.Swap(false)
@@ -269,8 +282,7 @@ func (c *Cluster) evaluateLiveness(h *Host, v *snapshot) HostLiveness {
 // explanation.
 func (c *Cluster) isUnresponsive(h *Host) bool {
 	e := &h.liveness.responseHistory
-	// Only requests at least a second old.
-	old := e.recentRequestCounts[livenessTicksPerSecond]
+	old := e.recentRequestCounts[h.patienceTicks()]
 	if old < e.requestsAtResponse+minRequestsWithoutResponse || e.ticksSinceResponse < e.thresholdTicks {
 		return false
 	}
@@ -297,9 +309,11 @@ func (c *Cluster) pingTunnelConns(h *Host) (stalled bool) {
 		return false
 	}
 	hops := h.Endpoint().Hops
+	for len(hops) > 0 && hops[len(hops)-1].Connect == nil { // such as TLS to the application
+		hops = hops[:len(hops)-1]
+	}
 	e.silentTicks++
-	if e.silentTicks <= e.nextPingTick || len(hops) == 0 ||
-		hops[len(hops)-1].Connect == nil {
+	if e.silentTicks <= e.nextPingTick || len(hops) == 0 {
 		return false
 	}
 	e.pingPending = !e.pingPending

@@ -237,6 +237,25 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 	})
 }
 
+// TestDistantNetworkIsNotSkipped verifies that the many round trips of a nested
+// tunnel do not mark a healthy network as down, but that silence still does.
+func TestDistantNetworkIsNotSkipped(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+		f.hostUnderTest.Endpoint().ViaNetworkGateway = true
+		f.setDialResult(2500*time.Millisecond, nil)
+		f.simulateRequestsWithoutResponse(10, 500, 0)
+		if _, err := f.hostUnderTest.Connect(context.Background(), nil); err != nil {
+			t.Errorf("Connect() failed: %v", err)
+		}
+		if _, log := f.collectNewDialsAndLogs(); log != "" {
+			t.Errorf("log = %q, want nothing", log)
+		}
+		if took := f.advanceUntilLivenessState(Unresponsive); took > time.Second {
+			t.Errorf("the silent host was skipped %v later, want at most 1s", took)
+		}
+	})
+}
+
 // TestHostRecoversAtConnectionLimit tests an unreachable endpoint in a cluster
 // that has reached max_connections. The proxy cannot open a connection to check
 // the endpoint, so a response on an existing connection must mark the endpoint

@@ -171,6 +171,9 @@ func (d *configDumper) writeChainsByProtocol(depth int, prefix string, m *compil
 	one(prefix+" http/1.1", m.HTTP11)
 	one(prefix+" h2c", m.H2C)
 	one(prefix+" otherwise", m.Default)
+	for _, source := range slices.Sorted(maps.Keys(m.BySource)) {
+		d.writeChainsByProtocol(depth, prefix+" from "+source, m.BySource[source])
+	}
 }
 
 // tlsSecretNames returns the names of the secrets that a TLS context refers to.

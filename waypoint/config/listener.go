@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -18,8 +19,8 @@ import (
 )
 
 // A compiledListener is a compiled xDS Listener with its filter chains. An
-// internal listener that only sends connections into a CONNECT tunnel has a
-// [tunnelingListener] instead of chains.
+// internal listener that only forwards connections, usually into a CONNECT
+// tunnel, has a [tunnelingListener] instead of chains.
 type compiledListener struct {
 	serializedProtoChunks [][]byte
 	chains                []*compiledChain
@@ -33,6 +34,9 @@ type compiledListener struct {
 	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
 	stats            []*fieldStats
 	configWarnings   []string
+	// matcherErr describes the leaves of the filter_chain_matcher that fail
+	// closed. The other leaves work.
+	matcherErr error
 
 	tunnel            *tunnelingListener // destination cluster not resolved
 	tunnelingListener *tunnelingListener // destination cluster resolved
@@ -102,8 +106,8 @@ type listenerCompiler struct {
 }
 
 // compileAsTunnel compiles a listener with a single filter chain as a
-// [tunnelingListener], an internal listener that sends every connection into a
-// CONNECT tunnel. It returns false if the listener is of another kind.
+// [tunnelingListener], an internal listener that forwards every connection in
+// the same way. It returns false if the listener is of another kind.
 func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	fc, err := decodeChain(chain.messageBytes())
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.decoder) {
@@ -208,6 +212,9 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 		}
 		out.Addresses = append(out.Addresses, ap)
 	}
+	if slices.ContainsFunc(c.result.chains, passesTCPThrough) {
+		errs = append(errs, errors.New("TCP and TLS passthrough ports of a gateway are not supported, only HBONE"))
+	}
 	for _, f := range l.GetListenerFilters() {
 		errs = append(errs, fmt.Errorf("listener_filters %q: only supported on an internal listener", f.GetName()))
 	}
@@ -230,6 +237,12 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	c.result.socketListener = out
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}
 	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
+}
+
+// passesTCPThrough reports whether ch belongs to a port that forwards
+// connections without terminating TLS, usually by their server name.
+func passesTCPThrough(ch *compiledChain) bool {
+	return ch.tls == nil && (ch.runtimeChain.TCP != nil || ch.hasFilterChainMatch)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -314,7 +327,9 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
 	c.result.stats = slices.Concat(m.ipMatcherFieldStats,
 		[]*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)})
-	c.result.configWarnings = append(c.result.configWarnings, m.errs...)
+	if len(m.errs) > 0 {
+		c.result.matcherErr = errors.New(strings.Join(slices.Compact(m.errs), "; "))
+	}
 	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
 }
 

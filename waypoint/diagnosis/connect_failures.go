@@ -3,6 +3,7 @@ package diagnosis
 import (
 	"errors"
 	"net/http"
+	"strings"
 	"syscall"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
@@ -25,6 +26,11 @@ func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
 			f.Limit = fl.Host.ConnectTimeout()
 		}
 	}
+	if f.ViaGateway {
+		if f.Hop = fl.failedHop(connectErr.Hop); f.Hop != failures.HopPod {
+			return
+		}
+	}
 	throughTunnel, withTLS := fl.endpointUsesTunnelAndTLS()
 	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](fl.Err); {
 	case hasStatus: // a response from the endpoint's ztunnel
@@ -44,6 +50,34 @@ func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
 	}
 }
 
+// failedHop returns the step of a nested tunnel at the given position in the
+// endpoint's hops, which starts at 1. The first CONNECT goes to the east-west
+// gateway, and the second to the pod's ztunnel.
+func (fl *Failure) failedHop(position int) failures.Hop {
+	if fl.Host == nil {
+		return ""
+	}
+	hops := fl.Host.Endpoint().Hops
+	if position < 1 || position > len(hops) {
+		return ""
+	}
+	tunnels := 0
+	for _, h := range hops[:position] {
+		if h.Connect != nil {
+			tunnels++
+		}
+	}
+	switch {
+	case tunnels == 0:
+		return failures.HopGateway
+	case tunnels > 1:
+		return failures.HopPod
+	case hops[position-1].Connect != nil:
+		return failures.HopGatewayTunnel
+	}
+	return failures.HopBehindGateway
+}
+
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
@@ -51,6 +85,9 @@ func (fl *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 	if fl.Host == nil {
 		return false, false
 	}
+	// An east-west gateway relays the client's tunnel through an internal
+	// listener, without a CONNECT of its own.
+	throughTunnel = strings.HasPrefix(fl.Host.Endpoint().DisplayName, "envoy://")
 	for _, h := range fl.Host.Endpoint().Hops {
 		throughTunnel = throughTunnel || h.Connect != nil
 		withTLS = h.TLS != nil // only the last hop counts

@@ -141,7 +141,11 @@ func (s *IntervalStats) policyTable() table {
 func (s *IntervalStats) denialTable() table {
 	t := table{header: []string{"LAST SEEN", "SERVICE", "DENIAL"}}
 	for _, r := range s.Denials {
-		t.add(s.age(r.At)+" ago", shortHost(r.Service), r.Reason)
+		reason := r.Reason
+		if where := r.ClientLocation(); where != "" {
+			reason += " (client in " + where + ")"
+		}
+		t.add(s.age(r.At)+" ago", shortHost(r.Service), reason)
 	}
 	return t
 }

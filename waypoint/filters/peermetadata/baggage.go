@@ -60,6 +60,15 @@ func ParseBaggage(s string) *telemetry.Peer {
 	return &p
 }
 
+// MarkRemote sets p.Remote for a proxy in localCluster, and returns p. p may be
+// nil, and must not be in use yet.
+func MarkRemote(p *telemetry.Peer, localCluster string) *telemetry.Peer {
+	if p != nil {
+		p.Remote = localCluster != "" && p.Cluster != "" && p.Cluster != localCluster
+	}
+	return p
+}
+
 // Baggage returns the baggage header value that describes the proxy with the
 // given xDS node. It returns "" if the node has no relevant metadata.
 func Baggage(node *corev3.Node) string {
@@ -115,6 +124,8 @@ func workloadKindFromOwner(owner, workload string) string {
 // A baggageCache caches parsed baggage headers, so that equal headers yield the
 // same *telemetry.Peer. Metrics use that pointer as a key.
 type baggageCache struct {
+	localCluster string
+
 	mu            sync.RWMutex
 	peers         map[string]*telemetry.Peer
 	totalKeyBytes int
@@ -133,7 +144,7 @@ func (c *baggageCache) lookup(baggage string) *telemetry.Peer {
 		return peer
 	}
 	baggage = strings.Clone(baggage) // do not retain the request's header buffer
-	peer = ParseBaggage(baggage)
+	peer = MarkRemote(ParseBaggage(baggage), c.localCluster)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if existing, ok := c.peers[baggage]; ok {

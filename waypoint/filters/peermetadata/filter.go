@@ -43,6 +43,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
@@ -64,6 +65,9 @@ type Options struct {
 // NewHTTPCompiler returns the compiler of the HTTP filter.
 func NewHTTPCompiler(o Options) filter.ConfigCompiler[filter.HTTPFilter] {
 	cache := &baggageCache{}
+	if self := ParseBaggage(o.LocalBaggageHeader); self != nil {
+		cache.localCluster = self.Cluster
+	}
 	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTPFilter, error) {
 		f := &httpFilter{Named: name, options: o, baggageCache: cache}
 		r := configReader{fields: c.GetFields()}
@@ -191,6 +195,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	network, ok := x.Request.Get("x-forwarded-network")
 	otherNetwork := ok && network != f.options.LocalNetworkName
+	// Inside a tunnel, the header is the application's and not its proxy's.
+	if otherNetwork && x.Conn.TLS {
+		x.State.Set(telemetry.SourceNetworkKey, failures.Clean(network), filter.SharedOnce)
+	}
 	for _, method := range f.discoveryMethods {
 		var peer *telemetry.Peer
 		switch {

@@ -41,7 +41,7 @@ func compileInput(config *anypb.Any) (matchInput, error) {
 		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.LocalAddr) }, nil
 	case *networkv3.DestinationPortInput:
 		return func(x *filter.Exchange) (string, bool) {
-			return strconv.Itoa(int(x.Conn.LocalAddr.Port())), x.Conn.LocalAddr.IsValid()
+			return strconv.Itoa(int(x.Conn.LocalAddr.Port())), x.Conn.LocalAddr.Port() != 0
 		}, nil
 	}
 	return nil, fmt.Errorf("input %s is not supported", config.MessageName())
