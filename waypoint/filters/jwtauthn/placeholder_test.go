@@ -1,9 +1,17 @@
 package jwtauthn
 
 import (
+	"crypto/rand"
+	"crypto/rsa"
 	"encoding/base64"
+	"encoding/json"
+	"math/big"
 	"strings"
 	"testing"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
 // TestOldIstiodPlaceholderKeyIsRecognized verifies the detection of the
@@ -51,5 +59,45 @@ func TestNonRSAKeysAreNotMistakenForIstiodFakeJWKS(t *testing.T) {
 			set.describeIstiodFetchFailure() != "" {
 			t.Errorf("parseJWKS() for %s: error = %v, want a set that is not istiod's placeholder", alg, err)
 		}
+	}
+}
+
+// TestPlaceholderOfIstio124IsRecognized uses the public modulus of FakeJwks,
+// which istiod 1.24 and 1.27.0 send while they cannot fetch a jwksUri.
+func TestPlaceholderOfIstio124IsRecognized(t *testing.T) {
+	const modulus = "vqS7RN4b34i3_5YyhygtBe33gI6GK_0ldW8WMZaunS28T-WAzJOAoZ7E9Y0mHS8vcDES0eZIUpp6Ft9sRPhOlzQfo_7l-3DnaD9LxJVKdXjE1jugxfI9YX1qJpD9S9wRZxQIhPky9UzZDkpFh_KpL6pZUt4cbPtW0VCctjqvpI11yHNk4CEbzw-RRFLMJkLFJqgPa2JPzGZ-TqJdkSDQ7UtRiKzjRcWGnAdLsTq6WabDA1Fn1JVI9TWu-YDbLufDUDco46qyPgpxAqcRQG39cWZAQzMwNEZ-Yec_WiqDYqGTU6K8BBWeEIuMhiWfxGmtqX35rb9Qk_qeYDsqqT95Pw"
+	set, err := parseJWKS([]byte(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + modulus + `"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if set.describeIstiodFetchFailure() == "" {
+		t.Error("the placeholder is used as the issuer's key, want it recognized")
+	}
+}
+
+// TestRecognizedPlaceholderVerifiesNoToken generates a key that the filter takes
+// for istiod's placeholder, and signs a token with it.
+func TestRecognizedPlaceholderVerifiesNoToken(t *testing.T) {
+	modulus := make([]byte, 256)
+	copy(modulus, istiodPlaceholderModulusPrefix+"https://issuer.example/keys/")
+	key := &rsa.PrivateKey{}
+	for one := big.NewInt(1); key.D == nil; {
+		p, _ := rand.Prime(rand.Reader, 1024)
+		q := new(big.Int).Div(new(big.Int).SetBytes(modulus), p)
+		for q.Add(q, one); !q.ProbablyPrime(2); {
+			q.Add(q, one)
+		}
+		key.N = new(big.Int).Mul(p, q)
+		key.E = 65537
+		key.Primes = []*big.Int{p, q}
+		totient := new(big.Int).Mul(new(big.Int).Sub(p, one), new(big.Int).Sub(q, one))
+		key.D = new(big.Int).ModInverse(big.NewInt(65537), totient)
+	}
+	keys, _ := json.Marshal(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + base64URL(key.N.Bytes()) + `"}]}`)
+	f := newJWTFilterFixture(nil).buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
+	token := signCompactJWS(t, jose.SigningKey{Algorithm: jose.RS256, Key: key}, `{"iss":"me","sub":"admin"}`, nil)
+	if runFilter(f, filtertest.New("GET", "/", bearerHeader(token))) == "" {
+		t.Errorf("a token signed with the placeholder passed, want 401; the filter's warnings are %q",
+			f.(interface{ ConfigWarnings() []string }).ConfigWarnings())
 	}
 }

@@ -72,6 +72,9 @@ func (a algorithm) verify(key any, text, signature []byte) bool {
 	case ed25519.PublicKey:
 		return ed25519.Verify(key, text, signature)
 	case *rsa.PublicKey:
+		if isIstiodPlaceholder(key) {
+			return false
+		}
 		if a.pss {
 			return rsa.VerifyPSS(key, a.hash, a.digest(text), signature, nil) == nil
 		}
