@@ -135,3 +135,67 @@ func TestManyClientsCannotOverfillTable(t *testing.T) {
 		t.Errorf("the table has %d buckets, want %d", len(table.buckets), capacity)
 	}
 }
+
+// TestOneUserCannotFillTableWithRepeatedHeaders sends 20 requests per second for
+// five minutes through a gateway, each with many values of the limit's header.
+// The memory limit is the chart's default.
+func TestOneUserCannotFillTableWithRepeatedHeaders(t *testing.T) {
+	for _, values := range []int{maxValuesPerRequest, 90} {
+		synctest.Test(t, func(t *testing.T) {
+			f := mustCompile(t, newRegistry(), `limits: [{rate: 10/h, per: "header:x-api-key"}]`)
+			for i := range 6000 {
+				time.Sleep(50 * time.Millisecond)
+				x := newRequest("as=istio-system/ingress")
+				for j := range values {
+					x.Request.Fields.Append("x-api-key", fmt.Sprint(i, "-", j))
+				}
+				f.Request(x)
+				x = newRequest("as=istio-system/ingress")
+				x.Request.Fields.Append("x-api-key", fmt.Sprint("customer", i))
+				if i%20 == 0 && f.Request(x) != filter.Continue {
+					t.Fatalf("after %d requests of one user, another user's first request got %d, want it allowed", i,
+						x.TakeReply().Status)
+				}
+			}
+		})
+	}
+}
+
+func TestManyValuesOfHeader(t *testing.T) {
+	for _, c := range []struct {
+		name, values string
+		dryRun       bool
+		want         []int // the status of each request, or 0 if it is allowed
+	}{
+		{"at the limit", "a b c d", false, []int{0, 429}},
+		{"one value repeated", "a a a a a a", false, []int{0, 429}},
+		{"over the limit", "a b c d e", false, []int{400}},
+		{"dry run", "a b c d e", true, []int{0}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRegistry()
+			f := mustCompile(t, r, fmt.Sprintf(`limits: [{rate: 1/d, per: "header:x-user", dryRun: %v}]`, c.dryRun))
+			for i, want := range c.want {
+				x := newRequest("/")
+				for value := range strings.FieldsSeq(c.values) {
+					x.Request.Fields.Append("x-user", value)
+				}
+				got := 0
+				if f.Request(x) != filter.Continue {
+					got = x.TakeReply().Status
+				}
+				if got != want {
+					t.Errorf("request %d got status %d, want %d", i, got, want)
+				}
+			}
+			var counted uint64
+			for _, n := range r.ExceededCounts {
+				counted += n
+			}
+			if counted != 1 {
+				t.Errorf("the limit counted %d requests, want 1", counted)
+			}
+			runtime.KeepAlive(f)
+		})
+	}
+}
