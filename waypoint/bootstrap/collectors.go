@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -101,17 +102,25 @@ func (r *collectorReader) cluster(name, setting, address string) *compiled.Clust
 	return &compiled.Cluster{
 		Name: name,
 		Warm: true,
+		LB:   compiled.LBConfig{Policy: compiled.RoundRobin},
 		DNS: &compiled.DNS{
 			Names: []compiled.DNSName{
 				{Host: host, Port: port, Template: compiled.Endpoint{Weight: 1, Hostname: host}},
 			},
 			RefreshRate: 30 * time.Second, // Istio's value for Zipkin
 			RespectTTL:  true,
-			// Trying every address works in both IP families.
-			Logical: true,
-			Family:  clusterv3.Cluster_ALL,
+			Family:      r.dnsFamily(),
 		},
 	}
+}
+
+// dnsFamily prefers the IP family of the pod. As in Istio's bootstrap, each
+// address of a collector is an endpoint, so the others would lose their share.
+func (r *collectorReader) dnsFamily() clusterv3.Cluster_DnsLookupFamily {
+	if ip, err := netip.ParseAddr(r.env["INSTANCE_IP"]); err == nil && ip.Unmap().Is6() {
+		return clusterv3.Cluster_AUTO // prefers IPv6
+	}
+	return clusterv3.Cluster_V4_PREFERRED
 }
 
 func (r *collectorReader) parseAddress(address string) (string, uint16, error) {

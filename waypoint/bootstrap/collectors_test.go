@@ -1,13 +1,19 @@
 package bootstrap
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	meshv1 "istio.io/api/mesh/v1alpha1"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 )
@@ -70,5 +76,43 @@ func TestReadCollectors(t *testing.T) {
 		if got := strings.Join(parts, "; "); got != want {
 			t.Errorf("reading %s: got %q, want %q", config, got, want)
 		}
+	}
+}
+
+// A headlessResolver resolves every name to two dual-stack pods.
+type headlessResolver struct{}
+
+func (headlessResolver) Lookup(context.Context, string, string) (addrs []netip.Addr, _ time.Duration, _ error) {
+	for _, a := range []string{"192.0.2.1", "2001:db8::1", "192.0.2.2", "2001:db8::2"} {
+		addrs = append(addrs, netip.MustParseAddr(a))
+	}
+	return addrs, 0, nil
+}
+
+func TestExportsAreSpreadOverCollectorPods(t *testing.T) {
+	pc := &meshv1.ProxyConfig{}
+	config := `{tracing: {zipkin: {address: "pods:80"}}, envoyAccessLogService: {address: "pods:80"}}`
+	testutil.NoError(t, mergeProxyConfig(pc, "test", []byte(config), &settingReportList{}))
+	for podIP, want := range map[string]map[string]int{
+		"192.0.2.9":   {"192.0.2.1:80": 5, "192.0.2.2:80": 5},
+		"2001:db8::9": {"[2001:db8::1]:80": 5, "[2001:db8::2]:80": 5},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			collectors, _ := ReadCollectors(pc, map[string]string{"INSTANCE_IP": podIP})
+			m := cluster.NewManager(cluster.Options{Resolver: headlessResolver{}, Static: collectors.Clusters})
+			defer m.Close()
+			m.Update(&compiled.Config{})
+			synctest.Wait()
+			for _, name := range []string{zipkinCluster, accessLogCluster} {
+				got := map[string]int{}
+				for range 10 {
+					host := testutil.Must(m.Get(name).PickHost(&cluster.PickContext{}))
+					got[host.Endpoint().Address.String()]++
+				}
+				if !maps.Equal(got, want) {
+					t.Errorf("from %s, exports to %s went to %v, want %v", podIP, name, got, want)
+				}
+			}
+		})
 	}
 }
