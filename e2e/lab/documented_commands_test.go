@@ -31,7 +31,7 @@ var skippedDocCommands = map[string]string{
 	"helm install":                   "Helm is not here; the step about the chart has its engine",
 	"helm upgrade":                   "see helm install",
 	"kubectl -n shop rollout status": "it follows helm install",
-	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
+	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
 	"waypoint tap ":        "it runs until interrupted; testOperatorCommands tests it",
 	"waypoint dashboard ":  "it runs until interrupted; testOperatorCommands tests it",
 	"kubectl port-forward": "it does not end",

@@ -84,7 +84,8 @@ func (g *Gateway) podAnnotations() map[string]string {
 
 // AnnotateCommand returns the command that gives the pods of g an annotation.
 func (g *Gateway) AnnotateCommand(k kubectl.Command, name, value string) string {
-	target := []string{"gateway", g.Metadata.Name, "-n", g.Metadata.Namespace}
+	// Istio and other projects also define a resource named gateway.
+	target := []string{"gateway.gateway.networking.k8s.io", g.Metadata.Name, "-n", g.Metadata.Namespace}
 	if g.Spec.Infrastructure.Annotations != nil {
 		patch := encode(object{"spec": object{"infrastructure": object{"annotations": object{name: value}}}})
 		return k.CommandLine(slices.Concat([]string{"patch"}, target, []string{"--type", "merge", "-p", patch})...)

@@ -10,7 +10,7 @@ import (
 )
 
 func TestPinCommand(t *testing.T) {
-	const annotate = "kubectl annotate gateway w -n shop 'proxy.istio.io/config="
+	const annotate = "kubectl annotate gateway.gateway.networking.k8s.io w -n shop 'proxy.istio.io/config="
 	for _, c := range []struct{ gateway, want string }{
 		{`{}`, annotate + `{"proxyMetadata":{"ISTIO_META_ISTIO_VERSION":"1.27.9"}}'`},
 		{
@@ -19,7 +19,7 @@ func TestPinCommand(t *testing.T) {
 		},
 		{
 			`spec: {infrastructure: {annotations: {team: shop}}}`,
-			`kubectl patch gateway w -n shop --type merge -p '{"spec":{"infrastructure":{"annotations":` +
+			`kubectl patch gateway.gateway.networking.k8s.io w -n shop --type merge -p '{"spec":{"infrastructure":{"annotations":` +
 				`{"proxy.istio.io/config":"{\"proxyMetadata\":{\"ISTIO_META_ISTIO_VERSION\":\"1.27.9\"}}"}}}}'`,
 		},
 		{

@@ -114,7 +114,7 @@ func TestCheckCluster(t *testing.T) {
 		want    Verdict
 		text    string
 	}{
-		{"ordinary", nil, CanSwitch, "annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=a/b\n"},
+		{"ordinary", nil, CanSwitch, "annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=a/b\n"},
 		{"filter for all versions", map[string]string{rootFilters: filter("^1")}, CanSwitch, "1 unchanged"},
 		{"filter that disappears", map[string]string{rootFilters: filter("^1.27")}, CannotSwitch, "ISTIO_META_ISTIO_VERSION"},
 		{"filter that appears", map[string]string{rootFilters: filter("^1.32")}, CannotSwitch, "would start to apply"},
