@@ -86,6 +86,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/telemetry
+            - github.com/gowaypoint/gowaypoint/authz/x/redact
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:

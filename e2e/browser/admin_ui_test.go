@@ -165,10 +165,10 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	runActions(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"),
 		chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
 	waitForText(ctx, t, "#tap", "Waiting")
-	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=curl", nil)
-	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=admin", http.Header{"X-Demo-As": {"admin"}})
-	waitForText(ctx, t, "#requests", "/hello?by=admin")
-	if rows := readElementText(ctx, t, "#requests"); strings.Contains(rows, "by=curl") {
+	sendRequest(t, http.MethodGet, d.trafficURL+"/by-curl", nil)
+	sendRequest(t, http.MethodGet, d.trafficURL+"/by-admin", http.Header{"X-Demo-As": {"admin"}})
+	waitForText(ctx, t, "#requests", "/by-admin")
+	if rows := readElementText(ctx, t, "#requests"); strings.Contains(rows, "by-curl") {
 		t.Errorf("another client's request is shown:\n%s", rows)
 	}
 

@@ -63,8 +63,8 @@ type Failure struct {
 	// RedirectLoop reports that the response redirects to a URL that is
 	// redirected again, without end.
 	RedirectLoop bool `json:"redirect_loop,omitempty"`
-	// RewrittenPath is the path that the endpoint received, without the query,
-	// if a route rewrote it.
+	// RewrittenPath is the path that the endpoint received, without its query
+	// and parameters, if a route rewrote it.
 	RewrittenPath string `json:"rewritten_path,omitempty"`
 	// Status is the HTTP status returned by a route rule or by the application.
 	Status int `json:"status,omitempty"`
@@ -77,7 +77,8 @@ type Failure struct {
 	// Seen is the last time that the endpoint accepted a connection.
 	Seen time.Time `json:"seen,omitzero"`
 	// Said is the error message or other detail supplied by the client, the
-	// endpoint, a filter or the network. It has been sanitized with [Clean].
+	// endpoint, a filter or the network. It has been sanitized with [Clean],
+	// and the request's header and query values have been removed.
 	Said string `json:"said,omitempty"`
 	// Has lists the values that exist instead of the requested one, such as the
 	// service's ports or the paths of the route rules. Each has been sanitized

@@ -90,29 +90,13 @@ func TestRecentKeepsRareRequests(t *testing.T) {
 	}
 }
 
-type headerLines [][2]string
+type originalPath string
 
-func (headerLines) Get(string) (string, bool) { return "", false }
-
-func (h headerLines) Lines(yield func(name, value string) bool) {
-	for _, line := range h {
-		if !yield(line[0], line[1]) {
-			return
-		}
-	}
+func (p originalPath) Get(name string) (string, bool) {
+	return string(p), name == "x-envoy-original-path"
 }
 
-func TestRecentKeepsNoCredentials(t *testing.T) {
-	reason := func(text string) func(*telemetry.Record) {
-		return func(r *telemetry.Record) { r.Authz.Detail = text }
-	}
-	repeated := func(header, value, said string) func(*telemetry.Record) {
-		return func(r *telemetry.Record) {
-			r.Path = "/cart?code=SECRETquery"
-			r.RequestHeaders = headerLines{{":authority", "cart.shop"}, {header, value}}
-			r.Failure = &failures.Failure{Cause: failures.EndpointError, Said: said}
-		}
-	}
+func TestRequestsHaveNoCredentials(t *testing.T) {
 	for _, c := range []struct {
 		change func(*telemetry.Record)
 		want   string
@@ -121,22 +105,27 @@ func TestRecentKeepsNoCredentials(t *testing.T) {
 		{func(r *telemetry.Record) { r.Path = "/cart#SECRET" }, `"path":"/cart"`},
 		{func(r *telemetry.Record) { r.Path = "/cart;jsessionid=SECRET/7" }, `"path":"/cart/7"`},
 		{func(r *telemetry.Record) { r.Authority = "ann:SECRET@cart" }, `"host":"cart"`},
-		{reason(`header x-key is "SECRET\" SECRET", expected "a"`), `header x-key is (redacted), expected \"a\"`},
-		{reason(`header x is "SECRET…, expected "a"; method is "POST"`), `method is \"POST\"`},
-		{reason(`header x is "SECRET" and "SECRET" (repeated header)`), `header x is (redacted) (repeated`},
-		{reason(`header :path is "/a?b=` + strings.Repeat("SECRET", 100)), `header :path is (redacted)`},
-		{reason(`path is "/a;s=SECRET", expected "/b"`), `path is \"/a;(redacted)\", expected \"/b\"`},
-		{reason(`header x is none, expected any; path is "/a"`), `path is \"/a\"`},
-		{repeated("authorization", "Bearer SECRET.0123456789.SECRET", "bad SECRET.0123456789.SECRET for cart.shop"),
-			"bad (redacted) for cart.shop"},
-		{repeated("cookie", "a=b; id=SECRETcookie", "no session SECRETcookie"), "no session (redacted)"},
-		{repeated("accept", "*/*", "unknown code SECRETquery"), "unknown code (redacted)"},
+		{func(r *telemetry.Record) {
+			r.Path = "/new;SECRET?SECRET"
+			r.RequestHeaders = originalPath("/old;SECRET?SECRET")
+		}, `"rewritten_path":"/new"`},
 	} {
 		var recent tap.Recent
 		recent.Add(deniedRecord(c.change))
-		got, err := json.Marshal(recent.List(tap.Filter{}))
-		if err != nil || strings.Contains(string(got), "SECRET") || !strings.Contains(string(got), c.want) {
-			t.Errorf("List = %s, %v; want %s and no secret", got, err, c.want)
+		var live tap.Tap
+		watcher, err := live.Watch(tap.Filter{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		live.Observe(deniedRecord(c.change))
+		for _, request := range []*tap.Request{recent.List(tap.Filter{})[0], <-watcher.Requests} {
+			got, err := json.Marshal(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if strings.Contains(string(got), "SECRET") || !strings.Contains(string(got), c.want) {
+				t.Errorf("request = %s, want %s and no secret", got, c.want)
+			}
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
@@ -76,7 +77,11 @@ func (fl *Failure) diagnoseNoRoute(f *failures.Failure) {
 	}
 	var from []failures.Object
 	for i, r := range host.Routes[:min(len(host.Routes), maxRouteRulesInDiagnosis)] {
-		f.Has = append(f.Has, failures.Clean(r.Match.DescribePath()))
+		mask := redact.MaskPath
+		if strings.HasPrefix(r.Match.DescribePath(), "regex ") {
+			mask = redact.MaskPathRegex
+		}
+		f.Has = append(f.Has, failures.Clean(mask(r.Match.DescribePath())))
 		// Same VirtualService as the previous rule.
 		if i > 0 && r.Name == "" && istioConfigPath(r.Metadata) == istioConfigPath(host.Routes[i-1].Metadata) {
 			continue

@@ -107,7 +107,13 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 	r := &e.fwd.rec
 	status, grpcStatus := r.ResponseCode, r.GRPCStatus
 	c := diagnosis.Failure{
-		Cause: f.cause, Record: r, Err: f.err, Route: e.fwd.route, Cluster: e.fwd.cluster, Host: f.host,
+		Cause:   f.cause,
+		Record:  r,
+		Err:     f.err,
+		Request: &e.fwd.req,
+		Route:   e.fwd.route,
+		Cluster: e.fwd.cluster,
+		Host:    f.host,
 	}
 	switch f.endReason {
 	case endReasonRetriableResponse:

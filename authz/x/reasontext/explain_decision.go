@@ -17,13 +17,22 @@ import (
 //	no ALLOW policy matched (2 rules): closest is shop/read rules[1]: method is "POST", expected "GET"
 //
 // The result is meant for logs. It has no line breaks, long values are
-// truncated, and the values of headers that carry credentials are redacted.
-func Explain(w authz.Why) string {
+// truncated, and it follows the rule of package redact. For a header, it only
+// says whether the header is missing or different.
+func Explain(w authz.Why) string { return explainer{}.explain(w) }
+
+// ExplainWithValues is like [Explain], but redacts nothing. It is meant for
+// offline commands, whose user already has the policies and the request.
+func ExplainWithValues(w authz.Why) string { return explainer{showsSecrets: true}.explain(w) }
+
+type explainer struct{ showsSecrets bool }
+
+func (e explainer) explain(w authz.Why) string {
 	action := w.Decision.Action.String()
 	p := &w.Policy
 	switch {
 	case p.Matched && p.Reasons != nil:
-		return fmt.Sprintf("%s policy %s matched: %s", action, explainedRuleName(p), describeMatch(p.Reasons))
+		return fmt.Sprintf("%s policy %s matched: %s", action, explainedRuleName(p), e.describeMatch(p.Reasons))
 	case p.Matched && w.Spent == 0:
 		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action,
 			explainedRuleName(p))
@@ -42,13 +51,13 @@ func Explain(w authz.Why) string {
 		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
 	case w.Policies == 1:
 		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p),
-			describeMismatch(p.Reasons))
+			e.describeMismatch(p.Reasons))
 	case w.Looked < w.Policies:
 		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action,
-			formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), describeMismatch(p.Reasons))
+			formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), e.describeMismatch(p.Reasons))
 	}
 	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies),
-		explainedRuleName(p), describeMismatch(p.Reasons))
+		explainedRuleName(p), e.describeMismatch(p.Reasons))
 }
 
 // neverMatches reports whether reasons explain a rule that no request can ever
@@ -83,11 +92,15 @@ func formatRuleCount(n int) string {
 }
 
 // describeMatch describes the conditions that made a rule match.
-func describeMatch(reasons []authz.Reason) string {
+func (e explainer) describeMatch(reasons []authz.Reason) string {
 	parts := make([]string, 0, len(reasons))
 	for i := range reasons {
 		r := &reasons[i]
-		name, got, wanted := gotAndWant(r)
+		if e.hides(r) {
+			parts = append(parts, describeWithoutValues(r, true))
+			continue
+		}
+		name, got, wanted := e.gotAndWant(r)
 		switch {
 		case got == UnknownAttributeValueText:
 			parts = append(parts, name+" is "+got+" and could be "+wanted)
@@ -105,17 +118,21 @@ func describeMatch(reasons []authz.Reason) string {
 // describeMismatch describes the conditions that prevented a rule from
 // matching. If the rule has several OR branches, it describes the branch with
 // the fewest failed conditions.
-func describeMismatch(reasons []authz.Reason) string {
+func (e explainer) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
 			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
 			parts = append(parts,
-				describeMismatch(least)+" (the rule's other from and to entries did not match either)")
+				e.describeMismatch(least)+" (the rule's other from and to entries did not match either)")
 			continue
 		}
-		name, got, wanted := gotAndWant(r)
+		if e.hides(r) {
+			parts = append(parts, describeWithoutValues(r, false))
+			continue
+		}
+		name, got, wanted := e.gotAndWant(r)
 		parts = append(parts, name+" is "+got+", expected "+wanted)
 	}
 	return joinReasons(parts)
@@ -131,34 +148,21 @@ func joinReasons(parts []string) string {
 	return strings.Join(parts, "; ")
 }
 
-// gotAndWant returns the attribute name, actual value and expected value of r
-// in policy terms. The values of sensitive headers are redacted.
-func gotAndWant(r *authz.Reason) (name, got, wanted string) {
-	name = AttributeName(r.Attribute)
-	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {
-		if r.Got == "absent" {
-			return name, "missing", "a specific value (redacted)"
-		}
-		return name, "(redacted)", "a different value"
-	}
-	return name, truncateValue(FormatActualValue(r.Attribute, r.Got)),
-		truncateValue(FormatExpectedValue(r.Attribute, r.Wanted))
+func (e explainer) hides(r *authz.Reason) bool {
+	return !e.showsSecrets && mayBeCredential(r.Attribute)
 }
 
-// isSensitiveHeader reports whether the values of header must be kept out of
-// logs. Both the request's value and the value that a policy expects could
-// grant access.
-func isSensitiveHeader(header string) bool {
-	header = strings.ToLower(header)
-	for _, part := range []string{
-		"authorization", "cookie", "token", "secret", "password", "passwd", "credential", "api-key", "apikey",
-		"session", "signature",
-	} {
-		if strings.Contains(header, part) {
-			return true
-		}
+// gotAndWant returns the attribute name, actual value and expected value of r
+// in policy terms.
+func (e explainer) gotAndWant(r *authz.Reason) (name, got, wanted string) {
+	got = r.Got
+	wanted = r.Wanted
+	if !e.showsSecrets {
+		got = maskValues(r.Attribute, got)
+		wanted = maskValues(r.Attribute, wanted)
 	}
-	return false
+	return AttributeName(r.Attribute), truncateValue(FormatActualValue(r.Attribute, got)),
+		truncateValue(FormatExpectedValue(r.Attribute, wanted))
 }
 
 // maxValueLen is the length in bytes at which a value is truncated. Paths and

@@ -87,13 +87,13 @@ func TestExplainDeniedRequests(t *testing.T) {
 		{"a secret", authz.Allow, []authz.Policy{
 			newPolicy("s", 0, &authz.Header{Name: "authorization", Pattern: authz.Exact("Bearer s3cret")}),
 		}, 100,
-			`no ALLOW policy matched: closest rule is shop/s rules[0]: header authorization is (redacted), expected a different value`},
+			`no ALLOW policy matched: closest rule is shop/s rules[0]: header authorization is different from the rule's value`},
 		{"a secret that is not there", authz.Allow, []authz.Policy{
 			newPolicy("s", 0, &authz.Header{Name: "x-api-key", Pattern: authz.Exact("s3cret")}),
 		}, 100,
-			`no ALLOW policy matched: closest rule is shop/s rules[0]: header x-api-key is missing, expected a specific value (redacted)`},
-		{"a line break", authz.Allow, []authz.Policy{newPolicy("s", 0, team("red"))}, 100,
-			`no ALLOW policy matched: closest rule is shop/s rules[0]: header x-team is "red\nblue", expected "red"`},
+			`no ALLOW policy matched: closest rule is shop/s rules[0]: header x-api-key is missing`},
+		{"a line break", authz.Allow, []authz.Policy{newPolicy("s", 0, methodClause("a\nb"))}, 100,
+			`no ALLOW policy matched: closest rule is shop/s rules[0]: method is "POST", expected "a\nb"`},
 		{"another's name", authz.Deny, []authz.Policy{
 			{
 				Name: "mine", Permissions: []authz.Clause{methodClause("POST")},
@@ -104,7 +104,7 @@ func TestExplainDeniedRequests(t *testing.T) {
 		{"a choice", authz.Allow, []authz.Policy{
 			newPolicy("c", 0, authz.Or{authz.And{methodClause("GET"), pathClause(authz.Exact("/x"))}, team("red")}),
 		}, 100,
-			`no ALLOW policy matched: closest rule is shop/c rules[0]: header x-team is "red\nblue", expected "red" (the rule's other from and to entries did not match either)`},
+			`no ALLOW policy matched: closest rule is shop/c rules[0]: header x-team is different from the rule's value (the rule's other from and to entries did not match either)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			set, err := authz.Compile(c.action, c.policies)

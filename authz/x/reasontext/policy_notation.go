@@ -13,6 +13,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
+// claimAttributePrefix starts the attribute of a verified JWT's claim.
+const claimAttributePrefix = "metadata envoy.filters.http.jwt_authn payload."
+
 // AttributeName returns the user-facing name of the attribute of an
 // [authz.Reason], such as "method" for "header :method".
 func AttributeName(name string) string {
@@ -36,7 +39,7 @@ func AttributeName(name string) string {
 	case "server name":
 		return "SNI"
 	}
-	if claim, ok := strings.CutPrefix(name, "metadata envoy.filters.http.jwt_authn payload."); ok {
+	if claim, ok := strings.CutPrefix(name, claimAttributePrefix); ok {
 		switch claim {
 		case "iss":
 			return "JWT issuer"

@@ -1,10 +1,13 @@
 package callout
 
 import (
+	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
@@ -55,6 +58,11 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	o.lastFailure = now
 	o.failsClosed = denied
 	o.err = err
+	if status, ok := errors.AsType[*rpc.StatusError](err); ok {
+		// The service's message may quote a request. The failure log has it
+		// without the request's values.
+		o.err = fmt.Errorf("gRPC status %d", status.Code)
+	}
 	if t.outages == nil {
 		t.outages = map[externalServiceKey]externalServiceOutage{}
 	}

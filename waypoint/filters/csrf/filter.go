@@ -79,9 +79,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !enforced && !p.shadowEnabledFraction.ShouldSampleRequest() {
 		return filter.Continue
 	}
-	source, present := x.Request.Get("origin")
+	name := "origin"
+	source, present := x.Request.Get(name)
 	if !present {
-		source, _ = x.Request.Get("referer")
+		name = "referer"
+		source, present = x.Request.Get(name)
 	}
 	switch from := hostFromURL(source); {
 	case from == "":
@@ -95,12 +97,16 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !enforced {
 		return filter.Continue
 	}
+	reason := "cross-site request: header " + name + " is different from the allowed origins"
+	if !present {
+		reason = "possible cross-site request: headers origin and referer are missing"
+	}
 	return x.SendLocalReply(filter.Reply{
 		Status:  http.StatusForbidden,
 		Body:    "Invalid origin",
 		Details: "csrf_origin_mismatch",
 		Cause:   failures.BadRequest,
-		Reason:  fmt.Sprintf("cross-site request from origin %q is not allowed", source),
+		Reason:  reason,
 	})
 }
 

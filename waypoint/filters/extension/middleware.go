@@ -203,7 +203,7 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		}
 		// A goroutine that the middleware has started may have no recover, so
 		// the panic must stop here.
-		m.logPanic(&recoveredPanic{v, debug.Stack()})
+		m.logPanic(&recoveredPanic{v, debug.Stack()}, nil)
 		if c == nil {
 			w.WriteHeader(http.StatusInternalServerError)
 			return
@@ -330,6 +330,6 @@ func (c *call) runMiddlewareToCompletion() {
 	c.resume()
 	c.ctx.cancel()
 	if c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler() {
-		c.middleware.logPanic(c.recoveredPanic)
+		c.middleware.logPanic(c.recoveredPanic, c.exchange.Request)
 	}
 }

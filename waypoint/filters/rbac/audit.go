@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
 // An auditLine is the JSON record that the StdoutAuditLog logger writes. It has
@@ -24,7 +25,7 @@ type auditLine struct {
 	Destination      string `json:"destination,omitempty"`
 	Method           string `json:"method,omitempty"`
 	Authority        string `json:"authority,omitempty"`
-	// Path omits the query, which may contain sensitive data.
+	// Path omits the query and the path parameters, which may be credentials.
 	Path string `json:"rpc_method,omitempty"`
 }
 
@@ -40,7 +41,7 @@ func writeAuditLine(w io.Writer, name string, a *requestAttributes, d *authz.Dec
 		IsShadowDecision: shadow,
 		Method:           r.Method,
 		Authority:        r.Authority,
-		Path:             pathWithoutQuery(r.Path),
+		Path:             redact.Path(r.Path),
 	}
 	line.Principal, _ = a.FilterState(authz.PeerPrincipal)
 	if line.Principal == "" && r.Peer != nil && len(r.Peer.URISANs) > 0 {
@@ -57,13 +58,4 @@ func writeAuditLine(w io.Writer, name string, a *requestAttributes, d *authz.Dec
 		return
 	}
 	_, _ = w.Write(append(b, '\n')) // a write error must not affect the decision
-}
-
-func pathWithoutQuery(path string) string {
-	for i := range len(path) {
-		if path[i] == '?' || path[i] == '#' {
-			return path[:i]
-		}
-	}
-	return path
 }

@@ -1,0 +1,54 @@
+package browser
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+)
+
+// TestUIRevealsNoCredentials sends denied, failed and retried requests with a
+// marker in their headers, query and path parameter, and in the policy. It
+// searches the page, both with live requests and with the recent ones.
+func TestUIRevealsNoCredentials(t *testing.T) {
+	var attempts atomic.Int64
+	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/failed") {
+			w.WriteHeader(http.StatusInternalServerError)
+		} else if strings.HasPrefix(r.URL.Path, "/retried") && attempts.Add(1) == 1 {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+	}))
+	defer app.Close()
+	d := startDemo(t, "-f", filepath.Join("testdata", "secrets.yaml"),
+		"--backend", "helloworld="+app.Listener.Addr().String())
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#tab=requests&live=1"))
+	waitForText(ctx, t, "#tap", "Waiting")
+	for _, path := range []string{"/denied", "/failed", "/retried", "/script"} {
+		sendRequest(t, http.MethodGet, d.trafficURL+path+";jsessionid=MARKER-session?code=MARKER-query", http.Header{
+			"Authorization":   {"Bearer MARKER-token"},
+			"User-Agent":      {"MARKER-agent"},
+			"X-Origin-Verify": {"MARKER-sent"},
+		})
+	}
+	search := func(view, selector string) {
+		for _, want := range []string{"x-origin-verify is different", "status 500", "status 502", "bad token"} {
+			waitForText(ctx, t, chromedp.CSS(selector), want)
+		}
+		html := evaluateScript[string](ctx, t, "document.documentElement.outerHTML")
+		if i := strings.Index(html, "MARKER"); i >= 0 {
+			t.Errorf("%s has a marker: %s", view, html[max(i-200, 0):i+len("MARKER")])
+		}
+	}
+	search("the live view", "#requests")
+	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(d.adminURL))
+	waitForText(ctx, t, "#services", "helloworld.default")
+	click(ctx, t, `#services button[title^="helloworld."]`)
+	waitForText(ctx, t, "#services", "from-cdn")
+	search("the overview", "main")
+}
