@@ -87,7 +87,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	k.keyID, _ = stringField(s, "kid")
 	k.alg, _ = stringField(s, "alg")
 	curve, ok := stringField(s, "crv")
-	if !ok {
+	if !ok && (k.keyType == "EC" || k.keyType == "OKP") { // other keys have no curve
 		return k, errors.New("crv is not a string")
 	}
 	a, known := algorithms[k.alg]

@@ -39,6 +39,8 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 		err  string
 	}{
 		{text: `{"keys":[` + good + `]}`, keys: 1},
+		{text: `{"keys":[{"crv":null,"x":null,"x5c":null,` + good[1:] + `]}`, keys: 1},
+		{text: `{"keys":[{"kty":"oct","k":"c2VjcmV0","crv":null,"kid":null,"alg":null}]}`, keys: 1},
 		{text: `{"keys":[{},` + good + `,{"kty":"RSA"}]}`, keys: 1},
 		{text: `{"a":` + i.certificateJSON(t, "RS256") + `,"b":` + i.certificateJSON(t, "RS256") + `}`, keys: 2},
 		{text: `{"a":` + i.certificateJSON(t, "ES256") + `}`, err: `certificate "a" has no RSA key`},
@@ -108,7 +110,7 @@ func TestTokenSegmentBase64Decoding(t *testing.T) {
 // parameters and cookies, including when a name occurs more than once.
 func TestQueryAndCookieExtraction(t *testing.T) {
 	for _, c := range []struct {
-		// want is the value, followed by "+" if there are duplicates. It is
+		// want is the value, followed by "+" if another value differs. It is
 		// empty if there is no token.
 		path, cookie, want string
 	}{
@@ -121,6 +123,8 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 		{cookie: `t=a"`, want: `a"`},
 		{cookie: "t"}, {cookie: "tt=a"}, {cookie: "t=a; t=b", want: "a+"}, {cookie: "t=a|t=b", want: "a+"},
 		{cookie: "x=1|t=b", want: "b"},
+		{cookie: "t=a; t=a", want: "a"}, {cookie: "t=a|t=a; t=b", want: "a+"},
+		{path: "/?t=a&t=a", want: "a"}, {path: "/?t=a&t=a&t=b", want: "a+"},
 	} {
 		x := New("GET", c.path)
 		if c.cookie != "" {

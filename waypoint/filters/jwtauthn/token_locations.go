@@ -34,9 +34,9 @@ type tokenLocations []tokenLocation
 type extractedToken struct {
 	*tokenLocation
 	rawToken string
-	// duplicated is true if the request has another query parameter or cookie
-	// with the same name. The upstream might use that unverified value instead.
-	duplicated bool
+	// ambiguous is true if the query parameter or cookie also has a different
+	// value. The upstream might use that unverified value instead.
+	ambiguous bool
 }
 
 // newTokenLocations returns the locations in which the given providers look for
@@ -75,9 +75,9 @@ func (tl tokenLocations) findTokens(h *message.Head, list []extractedToken) []ex
 		case jwtrule.Header:
 			f.rawToken, ok = l.extractFromHeader(h)
 		case jwtrule.Param:
-			f.rawToken, f.duplicated, ok = h.QueryParam(l.Name, message.PercentDecode)
+			f.rawToken, f.ambiguous, ok = h.QueryParam(l.Name, message.PercentDecode)
 		case jwtrule.Cookie:
-			f.rawToken, f.duplicated, ok = h.Cookie(l.Name)
+			f.rawToken, f.ambiguous, ok = h.Cookie(l.Name)
 		}
 		if ok {
 			list = append(list, f)

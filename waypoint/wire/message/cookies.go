@@ -7,9 +7,9 @@ import (
 )
 
 // Cookie returns the first value of the named cookie, without surrounding
-// quotes. The second result reports whether the cookie has further values, and
-// the third whether it is present.
-func (h *Head) Cookie(name string) (value string, more, ok bool) {
+// quotes. ambiguous reports whether the cookie also has a different value, and
+// ok whether it is present.
+func (h *Head) Cookie(name string) (value string, ambiguous, ok bool) {
 	for i := range h.Fields.Len() {
 		f := h.Fields.At(i)
 		if f.WellKnownID != header.Cookie {
@@ -22,12 +22,12 @@ func (h *Head) Cookie(name string) (value string, more, ok bool) {
 			if !is || strings.TrimSpace(k) != name {
 				continue
 			}
-			if ok {
-				return value, true, true
-			}
 			v = strings.TrimSpace(v)
 			if len(v) >= 2 && v[0] == '"' && v[len(v)-1] == '"' {
 				v = v[1 : len(v)-1]
+			}
+			if ok && v != value {
+				return value, true, true
 			}
 			value, ok = v, true
 		}

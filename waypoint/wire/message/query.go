@@ -6,13 +6,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
 
-// QueryParam returns the first value of the named query parameter. more reports
-// whether the parameter has further values, and ok whether it is present.
+// QueryParam returns the first value of the named query parameter. ambiguous
+// reports whether the parameter also has a different value, and ok whether it
+// is present.
 //
 // Names and values are decoded with the given function, which is [KeepEncoded]
 // or [PercentDecode]. Envoy's routes compare the raw query, while its filters
 // compare the decoded query.
-func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
+func (h *Head) QueryParam(name string, decode func(string) string) (value string, ambiguous, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
 		var pair string
@@ -21,10 +22,11 @@ func (h *Head) QueryParam(name string, decode func(string) string) (value string
 		if k != name && decode(k) != name {
 			continue
 		}
-		if ok {
+		v = decode(v)
+		if ok && v != value {
 			return value, true, true
 		}
-		value, ok = decode(v), true
+		value, ok = v, true
 	}
 	return value, false, ok
 }
