@@ -406,7 +406,8 @@ var retryOnByGRPCStatus = map[string]route.RetryOn{
 
 func isIdempotent(method string) bool {
 	switch method {
-	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
+	case http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete,
+		"QUERY":
 		return true
 	}
 	return false
