@@ -99,6 +99,9 @@ func (fl *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 // certificate error, or a general handshake failure.
 func classifyTLSError(err error) failures.Cause {
 	switch v, ok := errors.AsType[*identity.VerifyError](err); {
+	case !ok && strings.Contains(err.Error(), "x509: "):
+		// crypto/tls reports a certificate that it cannot parse only as text.
+		return failures.TLSCertificate
 	case !ok:
 		return failures.TLSHandshake
 	case v.FailedCheck == identity.FailureReasonSANMismatch:
