@@ -110,8 +110,8 @@ func dialScripted(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // TestLogicalDNSIsOneHost verifies that a LOGICAL_DNS name is one host, which
-// follows the order of the DNS response and keeps its connections unless the
-// set of addresses changes.
+// follows the order of the DNS response and keeps its connections and its
+// health unless the set of addresses changes.
 func TestLogicalDNSIsOneHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}})
@@ -125,7 +125,7 @@ func TestLogicalDNSIsOneHost(t *testing.T) {
 		version := h.SettingsVersion()
 		for _, step := range []struct {
 			records, want string
-			keepsConns    bool
+			keepsHost     bool
 		}{
 			{"192.0.2.2 192.0.2.1", "[192.0.2.2:80 192.0.2.1:80]", true},
 			{"192.0.2.1 192.0.2.2 192.0.2.1", "[192.0.2.1:80 192.0.2.2:80]", true},
@@ -134,13 +134,15 @@ func TestLogicalDNSIsOneHost(t *testing.T) {
 			r.setAddrs("a", strings.Fields(step.records)...)
 			time.Sleep(2 * time.Second)
 			synctest.Wait()
-			if hosts := m.Get("c").Hosts(); len(hosts) != 1 || hosts[0] != h {
-				t.Fatalf("records %s: got %d hosts, want only the original one", step.records, len(hosts))
+			hosts := m.Get("c").Hosts()
+			if len(hosts) != 1 {
+				t.Fatalf("records %s: got %d hosts, want 1", step.records, len(hosts))
 			}
-			got := fmt.Sprint(allAddresses(&h.Endpoint().Hops[0]))
-			if got != step.want || version.isUpToDate() != step.keepsConns {
-				t.Errorf("records %s: got %s and connections kept = %t, want %s and %t", step.records, got,
-					version.isUpToDate(), step.want, step.keepsConns)
+			if got := fmt.Sprint(allAddresses(&hosts[0].Endpoint().Hops[0])); got != step.want {
+				t.Errorf("records %s: got %s, want %s", step.records, got, step.want)
+			}
+			if kept := hosts[0] == h && version.isUpToDate(); kept != step.keepsHost {
+				t.Errorf("records %s: host and connections kept = %t, want %t", step.records, kept, step.keepsHost)
 			}
 		}
 	})

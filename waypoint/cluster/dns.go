@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -217,13 +216,14 @@ func endpointsForAddrs(n *compiled.DNSName, addrs []netip.Addr) []*compiled.Endp
 }
 
 // logicalEndpoint returns one endpoint that prefers the first of addrs and
-// falls back to the others. Its key does not depend on the addresses, so the
-// host keeps its state when they change.
+// falls back to the others. Its key depends on the set of addresses, but not on
+// their order. The host therefore keeps its state when a DNS server rotates
+// them, and new addresses do not inherit the failures of the old ones.
 func logicalEndpoint(n *compiled.DNSName, addrs []netip.Addr) *compiled.Endpoint {
 	ep := n.Template
-	ep.Key = net.JoinHostPort(n.Host, strconv.Itoa(int(n.Port)))
 	ep.Address = netip.AddrPortFrom(addrs[0], n.Port)
 	ep.DisplayName = ep.Address.String()
 	ep.Hops = append([]compiled.Hop{dialHop(addrs, n.Port)}, n.Template.Hops...)
+	ep.Key = n.Host + computeConnPoolKey(ep.Hops[:1])
 	return &ep
 }
