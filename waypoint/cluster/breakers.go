@@ -177,9 +177,7 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 				return Lease{}, ErrHostUnreachable
 			}
 		case <-ctx.Done():
-			return Lease{}, &ConnectError{
-				Step: "pool", Err: context.Cause(ctx), TimedOut: errors.Is(ctx.Err(), context.DeadlineExceeded),
-			}
+			return Lease{}, poolWaitError(ctx)
 		}
 	}
 }

@@ -215,8 +215,8 @@ func TestMaxPendingRequests(t *testing.T) {
 		t.Errorf("pending AcquireStream() = %v, want %v", err, gone)
 	}
 	l.Release()
-	if n := c.Stats.ConnectionsActive.Load(); n != 0 { // an unused connection is not pooled
-		t.Errorf("ConnectionsActive = %d, want 0", n)
+	if n := c.Stats.ConnectionsActive.Load(); n != 1 { // the unused connection is pooled
+		t.Errorf("ConnectionsActive = %d, want 1", n)
 	}
 }
 

@@ -217,20 +217,20 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 			f.t.Errorf("lease() without endpoints = %v, want ErrNoHealthyHost", err)
 		}
 	})
-	// A caller whose timeout is shorter than the handshake triggers one
-	// background connection for later requests.
+	// A caller whose timeout is shorter than the handshake leaves a connection
+	// for later requests.
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, false)
-		for range 3 {
-			if _, err := lease(f, 20*time.Millisecond); err == nil || h.InFlightCount() != 0 || h.Ejected() {
-				f.t.Errorf("lease() with a short timeout = %v with %d active and ejected = %v, want an error, 0 and "+
-					"false", err, h.InFlightCount(), h.Ejected())
-			}
+		if _, err := lease(f, 20*time.Millisecond); err == nil {
+			f.t.Fatal("lease() with a short timeout succeeded without a connection")
 		}
 		time.Sleep(time.Second)
-		if n := h.Stats.ConnectTotal.Load(); n != 1 || h.preconnecting.Load() || h.Ejected() {
-			f.t.Errorf("ConnectTotal = %d, want one finished preconnect and the host not ejected", n)
+		l, err := lease(f, 20*time.Millisecond)
+		if err != nil {
+			f.t.Fatalf("lease() after the handshake: %v", err)
 		}
+		l.releaseUnused()
+		h.EndRequest()
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, true)
@@ -238,16 +238,6 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 		if time.Sleep(time.Second); err == nil || !h.Ejected() {
 			f.t.Errorf("connection refused after the caller left: error = %v, ejected = %v, want an error and an "+
 				"ejection", err, h.Ejected())
-		}
-	})
-	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
-		f.setTunnelBehavior(200*time.Millisecond, false)
-		ctx, cancel := context.WithCancel(context.Background())
-		time.AfterFunc(time.Millisecond, cancel)
-		_, err := f.cluster.AcquireUpstreamStream(ctx, &PickContext{}, message.HTTP11, nil)
-		if time.Sleep(time.Second); err == nil || h.Ejected() || h.Stats.ConnectTotal.Load() != 0 {
-			f.t.Errorf("canceled AcquireUpstreamStream() = %v with ejected = %v and %d connections, want an error, "+
-				"false and 0", err, h.Ejected(), h.Stats.ConnectTotal.Load())
 		}
 	})
 }
@@ -389,6 +379,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 		l := f.acquireUpstreamStream(other, nil)
 		want(other, "another host's first",
 			"host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
+		l.Stream.Reset(message.Cancel)
 		l.Release()
 		h.EndTCPSession()
 		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")

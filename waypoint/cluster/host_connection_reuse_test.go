@@ -365,7 +365,11 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 		},
 		{
 			"a connection that has ended",
-			func(f *fakeKubernetesNode, h *Host) { f.acquireUpstreamStream(h, nil).Release() },
+			func(f *fakeKubernetesNode, h *Host) {
+				l := f.acquireUpstreamStream(h, nil)
+				l.Stream.Reset(message.Cancel)
+				l.Release()
+			},
 			70 * time.Second,
 		},
 		{

@@ -1,11 +1,15 @@
 package hbone
 
 import (
+	"crypto/tls"
 	"io"
+	"net"
+	"runtime"
 	"testing"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
 )
 
 // TestReadableSeesBufferedTLSData verifies that Readable detects unsolicited
@@ -67,4 +71,32 @@ func TestTLSConnStillWorksAfterPollingForData(t *testing.T) {
 	}
 	_ = server.Close()
 	testutil.WaitFor(t, "Readable to report the close", conn.CanReadWithoutBlocking)
+}
+
+// TestSessionTicketIsNotReadableData verifies that a new TLS 1.3 connection can
+// wait in a pool, although the server has sent a ticket after the handshake.
+func TestSessionTicketIsNotReadableData(t *testing.T) {
+	serverConfig := newServerTLSConfig()
+	serverConfig.SessionTicketsDisabled = false
+	// With this setting, the ticket follows the client's last handshake message.
+	serverConfig.ClientAuth = tls.RequestClientCert
+	l, err := tls.Listen("tcp", "127.0.0.1:0", serverConfig)
+	testutil.NoError(t, err)
+	defer func() { _ = l.Close() }()
+	go func() {
+		if c, err := l.Accept(); err == nil {
+			_, _ = io.Copy(io.Discard, c) // until the client closes
+			_ = c.Close()
+		}
+	}()
+	raw, err := net.Dial("tcp", l.Addr().String())
+	testutil.NoError(t, err)
+	client := TLSClient(raw, &tls.Config{InsecureSkipVerify: true, ClientSessionCache: tls.NewLRUClientSessionCache(1)})
+	defer func() { _ = client.Close() }()
+	testutil.NoError(t, client.Handshake())
+	testutil.WaitFor(t, "the ticket to arrive", func() bool { return h1.IsSocketReadable(raw.(*net.TCPConn)) })
+
+	if client.CanReadWithoutBlocking() && runtime.GOOS == "linux" { // others cannot read without blocking
+		t.Error("CanReadWithoutBlocking() after a session ticket = true, want false")
+	}
 }

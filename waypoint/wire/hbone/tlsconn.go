@@ -126,15 +126,26 @@ func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
 // OnReset implements [message.TransportConn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 
-// CanReadWithoutBlocking reports whether unread bytes are waiting in the socket
-// or in the buffers of crypto/tls. Any TLS record counts, not only application
-// data.
+// CanReadWithoutBlocking reports whether Read would return immediately. It may
+// consume a byte of data. Session tickets do not count, because a TLS 1.3
+// server sends them on a connection that has not been used yet.
 //
 // For TLS inside a tunnel, it always returns true. The real check needs a read
 // with an expired deadline, and that would reset the tunnel.
 func (c *TLSConn) CanReadWithoutBlocking() bool {
 	s, ok := c.NetConn().(tcpLikeConn)
-	return !ok || h1.IsSocketReadable(s) || c.hasBufferedData()
+	if !ok {
+		return true
+	}
+	if !h1.IsSocketReadable(s) {
+		return c.hasBufferedData()
+	}
+	if c.tlsRecordBatcher == nil {
+		return true
+	}
+	var b [1]byte
+	_, err := c.ReadNonBlocking(b[:])
+	return !errors.Is(err, h2.ErrWouldBlock) || h1.IsSocketReadable(s)
 }
 
 // hasBufferedData reports whether crypto/tls holds data that it has read from
