@@ -31,6 +31,12 @@
 // with the error's Status to the same stream. The connection is then closed,
 // because the start of the next request is unknown.
 //
+// As in Envoy, the end of the client's stream aborts an unfinished exchange,
+// and the stream's OnReset callback reports it. ztunnel forwards a close, a
+// half-close and a TCP reset in the same way, so a client that still waits for
+// its response cannot be told from one that is gone. A half-close is allowed
+// again after a protocol switch.
+//
 // # Client
 //
 //	c := h1.NewClientConn(conn, h1.Options{})
@@ -74,7 +80,6 @@
 //   - a Connection header in a request that lists Host, Content-Length or
 //     Forwarded; responses are exempt, because some servers do this
 //
-// A client that has half-closed its connection still receives its response.
 // Small unread request bodies are drained, so that the connection can be
 // reused.
 package h1

@@ -433,6 +433,8 @@ func (c *Conn) onEndStream(s *Stream) {
 	c.reader.scheduleWakeup(s)
 	if both {
 		c.finishStream(s)
+	} else if s.isAbandoned() {
+		s.reportAbandoned()
 	}
 }
 

@@ -2,6 +2,7 @@ package h2
 
 import (
 	"errors"
+	"io"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -13,7 +14,10 @@ func (s *Stream) AsTunnelConn() message.TransportConn { return tunnel{s} }
 
 type tunnel struct{ *Stream }
 
-var _ message.FramedBodyWriter = tunnel{}
+var (
+	_ message.FramedBodyWriter = tunnel{}
+	_ message.HalfCloser       = tunnel{}
+)
 
 // WriteFramed implements [message.FramedBodyWriter].
 func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
@@ -26,6 +30,36 @@ func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) err
 
 // CloseWrite implements [message.TransportConn].
 func (t tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
+
+// AllowHalfClose implements [message.HalfCloser].
+func (t tunnel) AllowHalfClose(allow bool) {
+	if allow {
+		t.closedStateBits.And(^uint32(noHalfClose))
+		return
+	}
+	t.closedStateBits.Or(noHalfClose)
+	if t.isAbandoned() {
+		t.reportAbandoned()
+	}
+}
+
+// isAbandoned reports whether the peer has half-closed s although it may not.
+func (s *Stream) isAbandoned() bool {
+	return s.closedStateBits.Load() == closedRecv|noHalfClose
+}
+
+// reportAbandoned calls the OnReset callback, and then fails a write that is
+// waiting for the peer. The writer therefore finds the cause already recorded.
+func (s *Stream) reportAbandoned() {
+	s.reportReset(errAbandoned())
+	s.conn.writer.mu.Lock()
+	s.send.sendWindowCond.Broadcast()
+	s.conn.writer.mu.Unlock()
+}
+
+func errAbandoned() *message.ResetError {
+	return &message.ResetError{ConnLost: true, Cause: io.ErrUnexpectedEOF}
+}
 
 // RoundTripTime implements [RTTReporter]. It returns the round-trip time of the
 // outer connection, which is a lower bound for the peer inside the tunnel.

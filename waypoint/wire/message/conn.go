@@ -39,6 +39,17 @@ type ReadSideCloser interface {
 	StopReading() bool
 }
 
+// A HalfCloser is a [TransportConn] that learns of the peer's half-close
+// without being read.
+type HalfCloser interface {
+	// AllowHalfClose sets whether the peer may close its sending direction and
+	// keep receiving, which is the default. If it may not, a half-close is
+	// reported to the OnReset callback as a lost connection, even if it has
+	// already arrived. Received data stays readable, and a write fails only if
+	// it would have to wait for the peer to read.
+	AllowHalfClose(allow bool)
+}
+
 // A Block is a buffer of body bytes that passes from one connection to another
 // without being copied. A Read followed by a Write would copy the bytes twice.
 // Those copies are the main cost of a large body, because the bytes have left

@@ -1,0 +1,216 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+)
+
+// endStream sends END_STREAM on a tunnel, which is all that ztunnel does when
+// its application closes or resets the socket.
+func endStream(t *testing.T, tunnel net.Conn) {
+	t.Helper()
+	testutil.NoError(t, tunnel.(interface{ CloseWrite() error }).CloseWrite())
+}
+
+// awaitRequestCount waits until istio_requests_total has counted one request
+// with the given status and response flags.
+func (m *fakeMeshEnvironment) awaitRequestCount(status, flags string) {
+	m.t.Helper()
+	want := regexp.MustCompile(`(?m)^istio_requests_total\{.*response_code="` + status + `".*response_flags="` +
+		flags + `".*\} 1$`)
+	testutil.Eventually(m.t, "the request's metric", func() error {
+		var b strings.Builder
+		testutil.NoError(m.t, m.server.MetricsRegistry().WriteProxy(&b))
+		if !want.MatchString(b.String()) {
+			return fmt.Errorf("no request with status %s and flags %s in %q", status, flags,
+				regexp.MustCompile(`(?m)^istio_requests_total.*`).FindAllString(b.String(), -1))
+		}
+		return nil
+	})
+}
+
+func awaitEvent(t *testing.T, event string, c <-chan struct{}) {
+	t.Helper()
+	select {
+	case <-c:
+	case <-time.After(testutil.WaitLimit):
+		t.Fatalf("timed out waiting until %s", event)
+	}
+}
+
+// TestEndOfClientStreamCancelsRequest verifies that the backend sees the
+// disconnect of an HTTP/1.1 client, and that the request is counted as in Envoy.
+func TestEndOfClientStreamCancelsRequest(t *testing.T) {
+	const head = " /hello HTTP/1.1\r\nHost: helloworld\r\n"
+	for _, c := range []struct {
+		name, request string
+		response      string // the backend's, which it never finishes
+		endless       bool   // the backend keeps sending, and the client does not read
+		wantStatus    string
+	}{
+		{name: "long poll", request: "GET" + head + "\r\n", wantStatus: "0"},
+		{name: "complete upload", request: "POST" + head + "Content-Length: 2\r\n\r\nab", wantStatus: "0"},
+		{name: "unfinished upload", request: "POST" + head + "Content-Length: 9\r\n\r\nab", wantStatus: "0"},
+		{name: "pipelined requests", request: "GET" + head + "\r\nGET" + head + "\r\n", wantStatus: "0"},
+		{
+			name:       "upgrade without a response",
+			request:    "GET" + head + "Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n",
+			wantStatus: "0",
+		},
+		{
+			name:       "silent event stream",
+			request:    "GET" + head + "\r\n",
+			response:   "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n",
+			wantStatus: "200",
+		},
+		{
+			name:       "unread download",
+			request:    "GET" + head + "\r\n",
+			response:   "HTTP/1.1 200 OK\r\n\r\n",
+			endless:    true,
+			wantStatus: "200",
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			started := make(chan struct{})
+			canceled := make(chan struct{})
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+			m.startHBONEPod(podV1IP, func(app net.Conn) {
+				defer func() { _ = app.Close() }()
+				in := bufio.NewReader(app)
+				if _, err := http.ReadRequest(in); err != nil {
+					return
+				}
+				_, _ = io.WriteString(app, c.response)
+				if c.endless {
+					// The deadline passes once all buffers on the path are full.
+					for err := error(nil); err == nil; _, err = app.Write(make([]byte, 64<<10)) {
+						_ = app.SetWriteDeadline(time.Now().Add(time.Second))
+					}
+				}
+				close(started)
+				_, _ = io.Copy(io.Discard, in)
+				close(canceled)
+			})
+			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
+			testutil.NoError(t, err)
+			_, err = io.WriteString(tunnel, c.request)
+			testutil.NoError(t, err)
+			awaitEvent(t, "the backend has the request", started)
+			if c.response != "" {
+				_, err = tunnel.Read(make([]byte, 1))
+				testutil.NoError(t, err)
+			}
+
+			endStream(t, tunnel)
+			awaitEvent(t, "the backend sees the disconnect", canceled)
+			m.awaitRequestCount(c.wantStatus, "DC")
+		})
+	}
+}
+
+// TestEndOfClientStreamCancelsHTTP2Requests verifies the same for a client that
+// disconnects without resetting its streams.
+func TestEndOfClientStreamCancelsHTTP2Requests(t *testing.T) {
+	t.Parallel()
+	started := make(chan struct{})
+	canceled := make(chan struct{})
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		close(started)
+		<-r.Context().Done()
+		close(canceled)
+	})))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	hbone := m.newHBONEClient("sleep")
+	tunnel, err := hbone.openTunnel(httpServiceAddr)
+	testutil.NoError(t, err)
+	client := hbone.http2Client(httpServiceAddr)
+	client.Timeout = 0
+	client.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
+		return tunnel, nil
+	}
+	go func() {
+		if resp, err := client.Post("http://helloworld/hello", "", nil); err == nil {
+			_ = resp.Body.Close()
+		}
+	}()
+	awaitEvent(t, "the backend has the request", started)
+
+	endStream(t, tunnel)
+	awaitEvent(t, "the backend sees the disconnect", canceled)
+	m.awaitRequestCount("0", "DC")
+}
+
+// TestWebSocketKeepsHalfClose verifies that a client still receives data after
+// it has half-closed an upgraded connection.
+func TestWebSocketKeepsHalfClose(t *testing.T) {
+	t.Parallel()
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, func(app net.Conn) {
+		defer func() { _ = app.Close() }()
+		in := bufio.NewReader(app)
+		if _, err := http.ReadRequest(in); err != nil {
+			return
+		}
+		fmt.Fprint(app, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+		all, _ := io.ReadAll(in)
+		fmt.Fprintf(app, "after the end of %s", all)
+	})
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
+	testutil.NoError(t, err)
+	fmt.Fprint(tunnel, "GET /hello HTTP/1.1\r\nHost: helloworld\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	in := bufio.NewReader(tunnel)
+	resp, err := http.ReadResponse(in, nil)
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
+
+	fmt.Fprint(tunnel, "ping")
+	endStream(t, tunnel)
+	got, err := io.ReadAll(in)
+	testutil.NoError(t, err)
+	if want := "after the end of ping"; string(got) != want {
+		t.Errorf("received %q after the half-close, want %q", got, want)
+	}
+}
+
+// TestCloseAfterResponseIsNotADisconnect verifies that clients that close as
+// soon as they have their response are counted as successful.
+func TestCloseAfterResponseIsNotADisconnect(t *testing.T) {
+	t.Parallel()
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHelloPods()
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	hbone := m.newHBONEClient("sleep")
+	client := hbone.http1Client(httpServiceAddr)
+	client.Transport.(*http.Transport).DisableKeepAlives = true
+	for range 300 {
+		if status, _ := doRequest(t, client, http.MethodGet, "http://helloworld/hello", ""); status != http.StatusOK {
+			t.Fatalf("status = %d, want 200", status)
+		}
+	}
+	hbone.conn.Close(nil)
+	testutil.Eventually(t, "all requests have ended", m.checkInFlightGaugesZero)
+	var b strings.Builder
+	testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
+	if strings.Contains(b.String(), `response_flags="DC"`) {
+		t.Error("a complete request has the response flag DC")
+	}
+}
