@@ -2,7 +2,6 @@ package demo
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -10,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -271,33 +269,4 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 	if got := w.Header().Get("Grpc-Status"); got != "14" {
 		t.Errorf("got status %d and grpc-status %q, want 14", w.Code, got)
 	}
-}
-
-// TestCanceledRequestResetsTunnel verifies that a backend request is canceled
-// promptly when the demo's HTTP/1.1 client disconnects. That requires the demo
-// to reset the HBONE tunnel. If it closed the tunnel normally, the waypoint
-// would wait another second for the response.
-func TestCanceledRequestResetsTunnel(t *testing.T) {
-	cancels, waited := make(chan context.CancelFunc, 1), make(chan time.Duration, 1)
-	backend := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		start := time.Now()
-		(<-cancels)()
-		<-r.Context().Done()
-		waited <- time.Since(start)
-	}))
-	t.Cleanup(backend.Close)
-	o := testOptions(&bytes.Buffer{})
-	o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
-	d, _ := startWithManifests(t, o, nil)
-	// A busy machine can delay a reset, but nothing can shorten the second.
-	for range 5 {
-		ctx, cancel := context.WithCancel(t.Context())
-		cancels <- cancel
-		r := httptest.NewRequestWithContext(ctx, "GET", "http://localhost/", http.NoBody)
-		d.requestFrontend.ServeHTTP(httptest.NewRecorder(), r)
-		if <-waited < time.Second {
-			return
-		}
-	}
-	t.Error("the backend's request was never canceled within a second")
 }

@@ -212,8 +212,8 @@ func (m *Mesh) JWTRules(s *Service) []*securityv1.JWTRule {
 
 // BackendsByPodIP converts byName, which maps a Service (<name> or
 // <name>.<namespace>) to a backend address, into a map from the IP of each of
-// the Service's pods to that address. It returns an error for an unknown
-// Service.
+// the Service's pods to that address. It returns an error if a Service is
+// unknown or has no pods.
 func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for name, address := range byName {
@@ -221,7 +221,12 @@ func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string,
 		for _, s := range m.Services {
 			if name == s.Name || name == s.Name+"."+s.Namespace {
 				found = true
-				for _, p := range m.Endpoints(s) {
+				pods := m.Endpoints(s)
+				if len(pods) == 0 {
+					return nil, fmt.Errorf("backend %s: Service %s/%s selects no pod for the backend to replace; "+
+						"add its Deployment to the manifests", name, s.Namespace, s.Name)
+				}
+				for _, p := range pods {
 					out[p.IP] = address
 				}
 			}

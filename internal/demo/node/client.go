@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // A Client is the demo's client node. Like ztunnel, it opens tunnels through
@@ -40,7 +41,8 @@ func NewClient(authority *ca.CA, network *Network) *Client {
 
 // OpenTunnel opens an HBONE tunnel from the given client pod to target, which
 // is a VIP:port, through the waypoint at the given address. The waypoint's
-// certificate must have the given identity.
+// certificate must have the given identity. It returns the socket of the pod's
+// application.
 func (c *Client) OpenTunnel(
 	ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string,
 ) (net.Conn, error) {
@@ -63,7 +65,13 @@ func (c *Client) OpenTunnel(
 		if err != nil {
 			return nil, err
 		}
-		return hbone.ToNetConn(t), nil
+		app, node, err := socketPair()
+		if err != nil {
+			t.Reset(message.Cancel)
+			return nil, err
+		}
+		go relay(t, node, message.Cancel)
+		return app, nil
 	}
 }
 
@@ -102,7 +110,7 @@ func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, conn := range c.conns {
-		conn.Close(nil)
+		_ = conn.Transport().Close() // like ztunnel, without a GOAWAY
 	}
 	clear(c.conns)
 }

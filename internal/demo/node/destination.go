@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -123,6 +122,18 @@ func (d *DestinationZtunnel) SyncPods(pods []*manifests.Pod, backends map[netip.
 	return nil
 }
 
+// Drain sends a GOAWAY on the connections to all pods, as ztunnel does on
+// SIGTERM. Open tunnels continue.
+func (d *DestinationZtunnel) Drain() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, r := range d.pods {
+		if r.hboneAcceptor != nil {
+			r.hboneAcceptor.Drain(hbone.DrainOptions{})
+		}
+	}
+}
+
 // Close stops all pods.
 func (d *DestinationZtunnel) Close() {
 	_ = d.SyncPods(nil, nil) // stopping pods cannot fail
@@ -187,7 +198,9 @@ func (d *DestinationZtunnel) stopPod(r *runningPod) {
 	d.network.SetRoute(netip.AddrPortFrom(r.pod.IP, hbonePort), "")
 	r.stop()
 	if r.hboneAcceptor != nil {
-		r.hboneAcceptor.Close()
+		for _, c := range r.hboneAcceptor.Conns() {
+			_ = c.HTTP2Conn().Transport().Close() // like ztunnel, without a GOAWAY
+		}
 	}
 	r.app.close()
 }
@@ -249,28 +262,5 @@ func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 		_ = c.Close()
 		return
 	}
-	relay(s.AsTunnelConn(), c.(*net.TCPConn))
-}
-
-// relay copies data between t and c in both directions, propagating
-// half-closes, until both directions are done.
-func relay(t message.TransportConn, c *net.TCPConn) {
-	t.OnReset(func(*message.ResetError) {
-		_ = c.SetLinger(0) // propagate the reset to the application
-		_ = c.Close()
-	})
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if _, err := io.Copy(c, t); err == nil {
-			_ = c.CloseWrite()
-		}
-	}()
-	if _, err := io.Copy(t, c); err != nil {
-		t.Reset(message.Cancel)
-	} else {
-		_ = t.CloseWrite()
-	}
-	<-done
-	_ = c.Close()
+	relay(s.AsTunnelConn(), c.(*net.TCPConn), message.NoError)
 }

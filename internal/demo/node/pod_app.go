@@ -103,7 +103,7 @@ func (a *podApp) serveConn(c net.Conn) {
 		a.httpConnListener.handOff(tls.Server(p, a.tlsConfig))
 		return
 	}
-	for _, m := range []string{"GET", "HEA", "POS", "PUT", "DEL", "CON", "OPT", "TRA", "PAT", "PRI"} {
+	for _, m := range []string{"GET", "HEA", "POS", "PUT", "DEL", "CON", "OPT", "TRA", "PAT", "QUE", "PRI"} {
 		if string(first) == m {
 			a.httpConnListener.handOff(p)
 			return
