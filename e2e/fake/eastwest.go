@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 
-	"golang.org/x/net/http2"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // networkLabel is the label that assigns a pod to a network. Pods on other
@@ -42,20 +42,20 @@ func serveEastWestGateway(p *Pod, l net.Listener) {
 	}
 }
 
-func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodConnect || !slices.Equal(r.Header.Values("X-Istio-Source"), []string{"waypoint"}) {
-		w.WriteHeader(http.StatusBadRequest)
+func (p *Pod) handleGatewayConnect(s *hbonepeer.Stream, authority string) {
+	if s.Header("x-istio-source") != "waypoint" {
+		_ = s.Respond(http.StatusBadRequest) // the proxy may have disconnected
 		return
 	}
-	for _, to := range p.mesh.Istiod.serviceEndpoints(r.Host) {
+	for _, to := range p.mesh.Istiod.serviceEndpoints(authority) {
 		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok &&
 			to.Network == p.Network {
 			p.TunnelCount.Add(1)
-			relayTunnel(w, r, real)
+			relayTunnel(s, real)
 			return
 		}
 	}
-	w.WriteHeader(http.StatusServiceUnavailable)
+	_ = s.Respond(http.StatusServiceUnavailable) // the proxy may have disconnected
 }
 
 // networkQualifiedAddress returns "network/address", the key format of
@@ -111,14 +111,16 @@ func (p *Pod) lookupApplicationAddr(authority string) (real string, ok bool) {
 	return "", false
 }
 
-// serveHBONE completes the TLS handshake on c and passes each HTTP/2 request to
+// serveHBONE completes the TLS handshake on c and passes each CONNECT request to
 // connect.
-func (p *Pod) serveHBONE(c *tls.Conn, connect http.HandlerFunc) {
+func (p *Pod) serveHBONE(c *tls.Conn, connect func(s *hbonepeer.Stream, authority string)) {
 	if err := c.HandshakeContext(context.Background()); err != nil {
 		p.mesh.T.Logf("pod %s: %v", p.Name, err)
 		_ = c.Close()
 		return
 	}
 	p.ConnectionCount.Add(1)
-	(&http2.Server{}).ServeConn(c, &http2.ServeConnOpts{Handler: connect})
+	if _, err := hbonepeer.NewServerConn(c, connect); err != nil {
+		_ = c.Close() // the proxy disconnected
+	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"io"
 	"net"
 	"net/http"
 	"sync/atomic"
@@ -76,28 +75,7 @@ func relayTunnelToBackend(s *hbonepeer.Stream, app func(net.Conn)) {
 		return
 	}
 	go app(far)
-	relay(near, s)
-}
-
-// relay copies data between c and s until both directions have closed. It
-// propagates half-closes and resets.
-func relay(c *net.TCPConn, s *hbonepeer.Stream) {
-	in := make(chan struct{})
-	go func() {
-		defer close(in)
-		if _, err := io.Copy(c, struct{ io.Reader }{s}); err != nil {
-			_ = c.SetLinger(0) // send RST, not a graceful close
-			_ = c.Close()
-			return
-		}
-		_ = c.CloseWrite() // the peer may have disconnected
-	}()
-	if _, err := io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{c}); err != nil {
-		s.Reset(http2.ErrCodeCancel)
-	}
-	_ = s.CloseWrite() // the peer may have disconnected
-	<-in
-	_ = c.Close() // both directions are closed
+	hbonepeer.Tunnel{Stream: s}.Relay(near)
 }
 
 // dialHBONE opens the HBONE connection of a well-behaved client. The test fails
@@ -159,6 +137,6 @@ func (e *proxyTestEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error)
 		t.Reset(message.Cancel)
 		return nil, err
 	}
-	go relay(near, t.Stream)
+	go t.Relay(near)
 	return far, nil
 }

@@ -163,7 +163,7 @@ func (e *proxyTestEnv) startTunnelForwarder() netip.AddrPort {
 					_ = c.Close() // the client sees a closed connection
 					return
 				}
-				relay(c, t.Stream)
+				t.Relay(c)
 			}()
 		}
 	}()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"strconv"
@@ -22,17 +23,19 @@ type Stream struct {
 	id   uint32
 
 	// The connection's mu guards the following fields.
-	readableCond    sync.Cond // signals headers, data or an error
-	responseStatus  string
-	responseHeaders []hpack.HeaderField // excluding pseudo-headers
-	recvBuf         bytes.Buffer
-	remoteClosed    bool // the peer has sent END_STREAM
-	localClosed     bool // this side has sent END_STREAM
-	err             error
-	recvWindow      receiveWindow
-	sendWindow      int64
-	readDeadline    deadline
-	writeDeadline   deadline
+	readableCond   sync.Cond // signals headers, data or an error
+	responseStatus string
+	headers        []hpack.HeaderField // the peer's, excluding pseudo-headers
+	recvBuf        bytes.Buffer
+	remoteClosed   bool // the peer has sent END_STREAM
+	localClosed    bool // this side has sent END_STREAM
+	appClosed      bool // see Tunnel.Close
+	appSocketReset bool // data has arrived since appClosed was set
+	err            error
+	recvWindow     receiveWindow
+	sendWindow     int64
+	readDeadline   deadline
+	writeDeadline  deadline
 }
 
 // A ResetError reports that the peer reset a tunnel.
@@ -83,11 +86,7 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	}
 	s := c.newStream(c.nextStreamID)
 	c.nextStreamID += 2
-	c.headerBlock.Reset()
-	for _, f := range append([][2]string{{":method", "CONNECT"}, {":authority", authority}}, headers...) {
-		// Writes to a buffer and cannot fail.
-		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
-	}
+	c.encodeHeaders(append([][2]string{{":method", "CONNECT"}, {":authority", authority}}, headers...))
 	from := len(c.outBuf)
 	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{
 		StreamID:      s.id,
@@ -104,6 +103,15 @@ func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 		c.outBuf = c.outBuf[:from]
 	}
 	return s, nil
+}
+
+// encodeHeaders replaces c.headerBlock with fields. The caller must hold c.mu.
+func (c *Conn) encodeHeaders(fields [][2]string) {
+	c.headerBlock.Reset()
+	for _, f := range fields {
+		// Writes to a buffer and cannot fail.
+		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]})
+	}
 }
 
 // flushDelayedHeaders moves the HEADERS frames that were delayed by
@@ -134,11 +142,11 @@ func (s *Stream) AwaitResponse() error {
 	return nil
 }
 
-// ResponseHeader returns the value of the named header in the CONNECT response,
-// or "" if the header is absent. Call it only after [Stream.AwaitResponse] has
-// returned.
-func (s *Stream) ResponseHeader(name string) string {
-	for _, f := range s.responseHeaders {
+// Header returns the value of the named header in the peer's CONNECT request or
+// response, or "" if the header is absent. On a client, call it only after
+// [Stream.AwaitResponse] has returned.
+func (s *Stream) Header(name string) string {
+	for _, f := range s.headers {
 		if f.Name == name {
 			return f.Value
 		}
@@ -148,15 +156,13 @@ func (s *Stream) ResponseHeader(name string) string {
 
 // Respond sends the response to a CONNECT request on a server connection. Any
 // status other than 200 closes the tunnel.
-func (s *Stream) Respond(status int) error {
+func (s *Stream) Respond(status int, headers ...[2]string) error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	if s.err != nil {
 		return s.err
 	}
-	s.conn.headerBlock.Reset()
-	// Writes to a buffer and cannot fail.
-	_ = s.conn.hpackEncoder.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)})
+	s.conn.encodeHeaders(append([][2]string{{":status", strconv.Itoa(status)}}, headers...))
 	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{
 		StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK,
 	})
@@ -189,6 +195,8 @@ func (s *Stream) Read(p []byte) (int, error) {
 	defer s.conn.mu.Unlock()
 	for s.recvBuf.Len() == 0 {
 		switch {
+		case s.appClosed:
+			return 0, net.ErrClosed
 		case s.remoteClosed:
 			return 0, io.EOF
 		case s.err != nil:
@@ -236,6 +244,10 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 func (s *Stream) CloseWrite() error {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
+	return s.closeWriteLocked()
+}
+
+func (s *Stream) closeWriteLocked() error {
 	if s.err != nil || s.localClosed {
 		return s.err
 	}
@@ -253,6 +265,15 @@ func (s *Stream) Reset(code http2.ErrCode) {
 	s.resetLocked(code)
 }
 
+// dropCode returns the code with which Rust's h2 resets a stream that ztunnel
+// drops after it has ended its own side.
+func (c *Conn) dropCode() http2.ErrCode {
+	if c.tunnelHandler != nil {
+		return http2.ErrCodeNo // the response is complete (RFC 9113, 8.1)
+	}
+	return http2.ErrCodeCancel
+}
+
 // resetLocked aborts the stream with RST_STREAM and the given code. It discards
 // unread data and returns those bytes to the connection's flow-control window.
 // The caller must hold the connection's mu.
@@ -261,6 +282,10 @@ func (s *Stream) resetLocked(code http2.ErrCode) {
 		_ = s.conn.framer.WriteRSTStream(s.id, code) // writes to a buffer and cannot fail
 		s.abortLocked(fmt.Errorf("reset by this side: %v", code))
 	}
+	s.discardUnreadLocked()
+}
+
+func (s *Stream) discardUnreadLocked() {
 	if n := s.recvBuf.Len(); n > 0 {
 		s.recvBuf.Reset()
 		_ = s.conn.sendWindowUpdates(nil, int64(n)) // writes to a buffer and cannot fail

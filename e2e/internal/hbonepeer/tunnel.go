@@ -3,25 +3,57 @@ package hbonepeer
 import (
 	"context"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"sync"
 	"time"
-
-	"golang.org/x/net/http2"
 )
 
-// A Tunnel adapts a [Stream] to the net.Conn interface.
+// A Tunnel is a [Stream] as an application behind ztunnel uses it. Unlike a
+// socket, it reports a reset by the peer as a [ResetError] instead of io.EOF,
+// so that tests can tell the two apart.
 type Tunnel struct{ *Stream }
 
-// Close closes the tunnel normally if the peer has closed its direction, and
-// resets the tunnel otherwise.
+// socketBufferBytes is about as much as an application's socket holds. If more
+// is unread, ztunnel is in the middle of a write.
+const socketBufferBytes = 256 << 10
+
+// Close ends the stream as ztunnel does when the application closes its socket.
+// The peer sees a half-close. The stream is reset only when a write to the
+// socket fails, which the first one after the close does not.
 func (t Tunnel) Close() error {
-	if t.RemoteClosed() {
-		return t.CloseWrite()
+	t.conn.mu.Lock()
+	defer t.conn.mu.Unlock()
+	if t.appClosed {
+		return nil
 	}
-	t.Reset(http2.ErrCodeCancel)
+	t.appClosed = true
+	t.readableCond.Broadcast()
+	_ = t.closeWriteLocked() // fails only if the stream has already ended
+	if t.recvBuf.Len() > socketBufferBytes {
+		t.resetLocked(t.conn.dropCode())
+	}
+	t.discardUnreadLocked()
 	return nil
+}
+
+// Relay copies data between the tunnel and an application's connection as
+// ztunnel does, and closes both when both directions have ended. Whatever ends
+// one direction, the receiver sees a half-close.
+func (t Tunnel) Relay(app net.Conn) {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		_, _ = io.Copy(struct{ io.Writer }{app}, t.Stream)
+		if half, ok := app.(interface{ CloseWrite() error }); ok {
+			_ = half.CloseWrite()
+		}
+	})
+	_, _ = io.Copy(t.Stream, struct{ io.Reader }{app})
+	_ = t.CloseWrite()
+	wg.Wait()
+	t.Reset(t.conn.dropCode())
+	_ = app.Close()
 }
 
 // LocalAddr returns an empty address, because a tunnel has no socket address.

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
@@ -41,6 +42,7 @@ type Server struct {
 
 	mu                   sync.Mutex
 	seenClientIdentities []string
+	conns                []*hbonepeer.Conn
 }
 
 // Serve accepts connections until listener is closed, and then closes them.
@@ -62,12 +64,27 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 	}
 	client, _ := peerIdentityAndCert(conn)
 	c, err := hbonepeer.NewServerConn(conn, func(st *hbonepeer.Stream, authority string) {
-		s.serveTunnel(ctx, tunnelConn{st, authority}, client, remoteIP(raw))
+		s.serveTunnel(ctx, tunnelConn{hbonepeer.Tunnel{Stream: st}, authority}, client, remoteIP(raw))
 	})
 	if err != nil {
 		return // the client disconnected
 	}
+	s.mu.Lock()
+	s.conns = append(s.conns, c)
+	s.mu.Unlock()
 	<-c.Done()
+	s.mu.Lock()
+	s.conns = slices.DeleteFunc(s.conns, func(other *hbonepeer.Conn) bool { return other == c })
+	s.mu.Unlock()
+}
+
+// Drain sends a GOAWAY on the open connections, as ztunnel does on SIGTERM.
+func (s *Server) Drain() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.conns {
+		c.Drain()
+	}
 }
 
 // resolveAuthority returns the application address for the authority of a
@@ -124,6 +141,10 @@ func (s *Server) authorizeTunnel(
 // relay copies data between application and st until both directions have
 // ended, and then closes both.
 func relay(application, st net.Conn) {
+	if t, ok := st.(tunnelConn); ok {
+		t.Relay(application)
+		return
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -65,7 +65,7 @@ func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) 
 	if err != nil {
 		return nil, err
 	}
-	return tunnelConn{s, authority}, nil
+	return tunnelConn{hbonepeer.Tunnel{Stream: s}, authority}, nil
 }
 
 func (p *Pool) openStream(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
