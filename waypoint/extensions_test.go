@@ -56,15 +56,18 @@ func waitForStatus(t *testing.T, request func() int, want int) {
 	})
 }
 
-func TestExtensionConfigPanicFailsClosed(t *testing.T) {
+func TestExtensionConfigPanicKeepsPreviousVersion(t *testing.T) {
 	m, request := startWithExtension(t, extend.Filter("paths", func(c struct{ Deny string }) extend.Hooks {
 		regexp.MustCompile(c.Deny)
 		return extend.Hooks{}
 	}), `{"deny": "^/admin"}`)
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/paths", `{"deny": "*/admin"}`)
-	waitForStatus(t, request, http.StatusInternalServerError)
+	m.awaitStale("panicked", "a new pod would fail closed")
+	if got := request(); got != http.StatusOK {
+		t.Errorf("got status %d, want 200", got)
+	}
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/paths", `{"deny": "/admin"}`)
-	waitForStatus(t, request, http.StatusOK)
+	m.awaitStale()
 }
 
 type panickingReader struct{}

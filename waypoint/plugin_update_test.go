@@ -195,16 +195,20 @@ func TestNewPluginIsNotBypassed(t *testing.T) {
 	})
 }
 
-// TestFailedPluginUpdateFailsClosed verifies that the previous version stops
-// running when the next one cannot be fetched, as in Istio.
-func TestFailedPluginUpdateFailsClosed(t *testing.T) {
+// A mistyped tag or an unavailable registry must not stop the running version.
+// The download fails only after the update has been acknowledged.
+func TestFailedDownloadKeepsRunningPlugin(t *testing.T) {
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.unavailable.Store(true)
 	m.pushPlugin("/v2", "2", "first")
-	waitForStatus(t, func() int { return m.statusOf("/hello") }, http.StatusInternalServerError)
+	m.waitForNACK(t, "failed to fetch the module", "a new pod would fail closed")
+	if got := m.greeting(); got != "p" {
+		t.Errorf("a request got the greeting %q, want the previous plugin's", got)
+	}
 	m.unavailable.Store(false)
-	m.pushPlugin("/v2", "2", "second")
-	waitForStatus(t, func() int { return m.statusOf("/hello") }, http.StatusOK)
+	m.pushWasmPluginConfig(m.url+"/v3", "three")
+	testutil.WaitFor(t, "the next version", func() bool { return m.greeting() == "three" })
+	m.awaitStale()
 }
 
 // A rollout moves the route to a new cluster and then deletes the old one.
@@ -229,8 +233,7 @@ func TestRouteChangeAppliesWhileNextModuleLoads(t *testing.T) {
 	}
 }
 
-// A FAIL_OPEN plugin with an invalid configuration does nothing, and a rate limit
-// change is documented not to affect open streams.
+// A rate limit change, valid or not, is documented not to affect open streams.
 func TestRateLimitEditKeepsStreams(t *testing.T) {
 	for _, rate := range []string{"200/s", "200rps"} {
 		t.Run(rate, func(t *testing.T) {

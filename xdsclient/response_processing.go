@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"fmt"
+	"slices"
 	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
@@ -224,24 +225,50 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 			delete(s.entries, name)
 		}
 	}
-	m.queueAckOrNack(p, rejected, unapplied, now)
+	s.stats.LastUpdate = now
+	s.lastReply = reply{
+		nonce:     p.response.GetNonce(),
+		version:   p.response.GetSystemVersionInfo(),
+		rejected:  rejected,
+		unapplied: unapplied,
+	}
+	m.queueAckOrNack(s, now)
 }
 
-// queueAckOrNack queues an ACK or NACK for the xDS response p, and updates the
-// counters for its resource type. rejected lists the resources that were
-// rejected. unapplied lists errors in resources that were accepted but only
-// partly applied. The reply is an ACK only if both lists are empty.
-func (m *stateMachine) queueAckOrNack(p *responseBeingProcessed, rejected, unapplied []Rejection, now time.Time) {
-	s, resp := p.subscription, p.response
-	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: resp.GetNonce()}
-	s.stats.Nonce = resp.GetNonce()
-	s.stats.LastUpdate = now
+// A reply is the client's verdict on one xDS response. It is an ACK only if
+// both lists are empty.
+type reply struct {
+	nonce, version string
+	rejected       []Rejection // resources that were rejected
+	unapplied      []Rejection // errors in resources that were only partly applied
+}
+
+// reviseReply replies to the last response of typeURL again if unapplied
+// differs from what the last reply listed.
+func (m *stateMachine) reviseReply(typeURL string, unapplied []Rejection, now time.Time) {
+	s := m.subsByType[typeURL]
+	if s == nil || !s.gotResponse || slices.Equal(unapplied, s.lastReply.unapplied) {
+		return
+	}
+	if p := m.inflightResponse; p != nil && p.subscription == s {
+		return // its reply is yet to be computed
+	}
+	s.lastReply.unapplied = unapplied
+	m.queueAckOrNack(s, now)
+}
+
+// queueAckOrNack queues s.lastReply, and updates the counters for the resource
+// type of s.
+func (m *stateMachine) queueAckOrNack(s *subscription, now time.Time) {
+	rejected, unapplied := s.lastReply.rejected, s.lastReply.unapplied
+	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResponseNonce: s.lastReply.nonce}
+	s.stats.Nonce = s.lastReply.nonce
 	if len(rejected)+len(unapplied) == 0 {
 		s.stats.Accepted++
-		s.stats.SystemVersion = resp.GetSystemVersionInfo()
+		s.stats.SystemVersion = s.lastReply.version
 		s.stats.LastError = ""
 	} else {
-		req.ErrorDetail = errorDetail(s.typeURL, append(rejected, unapplied...))
+		req.ErrorDetail = errorDetail(s.typeURL, slices.Concat(rejected, unapplied))
 		if detail := req.ErrorDetail.GetMessage(); detail != s.stats.LastError {
 			// The handler has more information about unapplied parts, so only
 			// rejections are logged here.

@@ -30,6 +30,7 @@ type subscription struct {
 	// The following fields describe the current stream.
 	initialRequestSent bool
 	gotResponse        bool
+	lastReply          reply // valid if gotResponse is true
 	// versionsOmitted is true if the initial request omitted the cached
 	// versions; see maxInitialVersionsBytes.
 	versionsOmitted            bool

@@ -23,7 +23,7 @@ type compileCache struct {
 	clusters  map[string]*compiledCluster
 	// loadedExtensions holds, by ECDS name, the newest version of each HTTP
 	// filter that has finished loading.
-	loadedExtensions map[string]extensionVersion
+	loadedExtensions map[string]*filterVersion
 	// internalListeners of the last compilation.
 	prevListeners map[string]resolvedInternalListener
 	// Clusters that lead to an internal listener.
@@ -51,7 +51,7 @@ func newCompileCache() compileCache {
 		secretRefCounts:    map[SecretRef]int{},
 		clustersByEDSName:  map[string][]string{},
 		prevEDSNames:       map[string]bool{},
-		loadedExtensions:   map[string]extensionVersion{},
+		loadedExtensions:   map[string]*filterVersion{},
 	}
 }
 

@@ -138,11 +138,11 @@ func (c *listenerCompiler) compileChains(fields []rawChain) {
 		// The second of two identical chains is compiled again.
 		if last == nil || !equalBytes(last.serializedChain, raw) || last.listener == c.result ||
 			!c.comp.depsUnchanged(&last.dependencies) {
-			ch = c.comp.compileSerializedChain(&fields[i])
 			// An unnamed chain is recognized only if it is the only one.
-			if ch.name == "" && len(c.previousListener.filterChains()) != 1 {
+			if len(chainName(raw)) == 0 && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
+			ch = c.comp.compileSerializedChain(&fields[i], last)
 			c.comp.applyFallbacks(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.
@@ -159,7 +159,7 @@ func (c *listenerCompiler) compileDefaultChain() {
 		return
 	}
 	c.listener.DefaultFilterChain = nil // its fields are counted with the chain
-	ch := c.comp.compileChain(fc)
+	ch := c.comp.compileChain(fc, c.previousListener.defaultChain())
 	ch.isDefault = true
 	var err error
 	if ch.serializedChain, err = proto.Marshal(fc); err != nil {

@@ -44,7 +44,7 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 		LookupPeer:  func(netip.Addr) *telemetry.Peer { return nil }})
 	ch := New(opt).newResourceGraph(&Resources{}).compileChain(&listenerv3.FilterChain{Name: "c",
 		Filters: []*listenerv3.Filter{
-			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(hcm)}}}})
+			{Name: "hcm", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(hcm)}}}}, nil)
 	return ch.runtimeChain.ConfigErr
 }
 

@@ -115,8 +115,6 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessCo
 	return entry
 }
 
-const typeWasmFilter = "envoy.extensions.filters.http.wasm.v3.Wasm"
-
 // hashPluginName returns the hash for a Wasm plugin or Go filter that ECDS
 // delivers under name. All versions of a plugin have the same hash, so an update
 // keeps in-flight requests, as in Envoy. Adding a plugin still drains them.
@@ -185,14 +183,24 @@ func hashFilter(key recheck.ConfigHash, name string, off bool, rc *routev3.Route
 	if off {
 		hashLengthPrefixedBytes(h, []byte("disabled"))
 	}
-	add := func(configs map[string]*anypb.Any, scope ...proto.Message) {
-		config, ok := configs[name]
-		if !ok {
-			return
-		}
+	forEachPerRouteConfig(rc, name, func(config *anypb.Any, scope ...proto.Message) {
 		hashMessage(h, config)
 		for _, m := range scope {
 			hashMessage(h, m)
+		}
+	})
+	copy(key[:], h.Sum(nil))
+	return key
+}
+
+// forEachPerRouteConfig calls visit for each configuration of the named filter
+// in rc. The messages in scope describe the requests that it applies to.
+func forEachPerRouteConfig(
+	rc *routev3.RouteConfiguration, name string, visit func(config *anypb.Any, scope ...proto.Message),
+) {
+	add := func(configs map[string]*anypb.Any, scope ...proto.Message) {
+		if config, ok := configs[name]; ok {
+			visit(config, scope...)
 		}
 	}
 	add(rc.GetTypedPerFilterConfig())
@@ -207,8 +215,6 @@ func hashFilter(key recheck.ConfigHash, name string, off bool, rc *routev3.Route
 			}
 		}
 	}
-	copy(key[:], h.Sum(nil))
-	return key
 }
 
 // hashLengthPrefixedBytes writes b with its length, so that adjacent values

@@ -33,8 +33,9 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		u.emptyConfigDelayer.confirmEmptyConfig(typeURL, u.ActiveConfig.Load(), latest, u.XDS.Status().Streams) {
 		u.updateNotifier.Notify()
 	}
-	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
-		return nil // other types are reported through these two
+	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster &&
+		typeURL != xdsclient.TypeExtensionConfig {
+		return nil // other types are reported through these
 	}
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
@@ -154,6 +155,9 @@ func (u *Updater) Problems() (all []problems.Problem) {
 // names the Service's host, which is the last part of the filter chain or
 // cluster name. If the name has no host, the result is "".
 func troubleshootingHint(b *config.UnappliedResource) string {
+	if b.TypeURL == xdsclient.TypeExtensionConfig {
+		return "Fix or revert the extension before a pod restarts."
+	}
 	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
 	switch {
 	case !ok:
@@ -197,6 +201,7 @@ func (u *Updater) allUnappliedXDSResources() []config.UnappliedResource {
 				Resource:       url[strings.LastIndexByte(url, '.')+1:] + " " + e.Name,
 				Reason:         e.Failure.Details,
 				ServesLastGood: e.Accepted != nil,
+				TypeURL:        url,
 			})
 		}
 	}

@@ -10,8 +10,8 @@
 // Only the first Config waits until it is complete, because the pod is not
 // ready before then. Later Configs take effect immediately. A filter chain that
 // waits for a resource keeps its previous version, and so does a plugin whose
-// next version is loading (see package config). A request for a cluster that has
-// no endpoints yet waits for them (see package cluster).
+// next version is loading or invalid (see package config). A request for a
+// cluster that has no endpoints yet waits for them (see package cluster).
 package push
 
 import (
@@ -219,6 +219,8 @@ func (u *Updater) Run(ctx context.Context) error {
 		if u.ActivatedUnixNanos.Load() != 0 || u.isInitialConfigComplete(config) {
 			u.activateConfig(config)
 		}
+		// A plugin loads in the background, and can fail after its ACK.
+		u.XDS.ReviseReply(xdsclient.TypeExtensionConfig)
 	}
 }
 
