@@ -157,6 +157,55 @@ func TestEndOfClientStreamCancelsHTTP2Requests(t *testing.T) {
 	m.awaitRequestCount("0", "DC")
 }
 
+// TestRequestBeforeCloseIsForwarded verifies that a client need not wait for the
+// response, whether its body arrives with the headers or after them.
+func TestRequestBeforeCloseIsForwarded(t *testing.T) {
+	const head = "POST /hello HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 2\r\n\r\n"
+	for name, late := range map[string]bool{"one write": false, "late body": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			started := make(chan struct{})
+			received := make(chan struct{})
+			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+			m.startNonHBONEPod(podV1IP+":5000", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+				if r.Method != http.MethodPost {
+					return
+				}
+				close(started)
+				if body, _ := io.ReadAll(r.Body); string(body) == "hi" {
+					close(received)
+				}
+			}))
+			m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, podV1IP, 5000))
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client := m.newHBONEClient("sleep")
+			doRequest(t, client.http1Client(httpServiceAddr), http.MethodGet, "http://helloworld/hello", "")
+			testutil.Eventually(t, "the connection is back in the pool", m.checkNoActiveRequests)
+			tunnel, err := client.openTunnel(httpServiceAddr)
+			testutil.NoError(t, err)
+			if late {
+				fmt.Fprint(tunnel, head)
+				awaitEvent(t, "the backend has the headers", started)
+				fmt.Fprint(tunnel, "hi")
+			} else {
+				fmt.Fprint(tunnel, head+"hi")
+			}
+
+			endStream(t, tunnel)
+			awaitEvent(t, "the backend has the body", received)
+		})
+	}
+}
+
+func (m *fakeMeshEnvironment) checkNoActiveRequests() error {
+	var b strings.Builder
+	testutil.NoError(m.t, m.server.MetricsRegistry().WriteProxy(&b))
+	if !strings.Contains(b.String(), "\nwaypoint_requests_active 0\n") {
+		return errConditionNotMet
+	}
+	return nil
+}
+
 // TestWebSocketKeepsHalfClose verifies that a client still receives data after
 // it has half-closed an upgraded connection.
 func TestWebSocketKeepsHalfClose(t *testing.T) {

@@ -219,6 +219,7 @@ func (b *requestBody) pump() {
 			b.relay.fail(message.InternalError)
 		}
 	}()
+	defer e.fwd.deadlines.markRequestSent()
 	b.relay.replay()
 	for !b.complete && b.errorReply.Load() == nil {
 		c, err := b.readChunk()

@@ -176,7 +176,7 @@ func (d *DestinationZtunnel) startPod(p *manifests.Pod, backend string) (*runnin
 	}
 	r.hboneAcceptor = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return conf, nil },
-		H2Options: func() h2.Options { return h2.Options{} },
+		H2Options: func() h2.Options { return h2.Options{ReadTunnelsAfterReset: true} },
 		Logger:    d.log,
 		Handler:   func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
 	}

@@ -114,7 +114,7 @@ func (s *Stream) fail(e *message.ResetError) {
 	switch {
 	case recvComplete:
 		keep = keepWholeMessage
-	case s.conn.isClient && s.isConnect:
+	case s.isConnect && (s.conn.isClient || s.conn.opts.ReadTunnelsAfterReset):
 		// An endpoint that responds early and closes with unread data causes a
 		// reset right after its response. The tunnel represents a TCP
 		// connection, on which Linux would also let the response be read.

@@ -2,7 +2,6 @@ package h2
 
 import (
 	"errors"
-	"io"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -58,7 +57,7 @@ func (s *Stream) reportAbandoned() {
 }
 
 func errAbandoned() *message.ResetError {
-	return &message.ResetError{ConnLost: true, Cause: io.ErrUnexpectedEOF}
+	return &message.ResetError{ConnLost: true, Cause: message.ErrPeerClosed}
 }
 
 // RoundTripTime implements [RTTReporter]. It returns the round-trip time of the

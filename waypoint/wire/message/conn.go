@@ -1,6 +1,9 @@
 package message
 
-import "io"
+import (
+	"errors"
+	"io"
+)
 
 // A TransportConn is the byte stream underneath a codec: a tunnel, a TCP or TLS
 // connection, or one of these inside another.
@@ -44,11 +47,15 @@ type ReadSideCloser interface {
 type HalfCloser interface {
 	// AllowHalfClose sets whether the peer may close its sending direction and
 	// keep receiving, which is the default. If it may not, a half-close is
-	// reported to the OnReset callback as a lost connection, even if it has
-	// already arrived. Received data stays readable, and a write fails only if
-	// it would have to wait for the peer to read.
+	// reported to the OnReset callback as a lost connection with the cause
+	// [ErrPeerClosed], even if it has already arrived. Received data stays
+	// readable, and a write fails only if it would have to wait for the peer.
 	AllowHalfClose(allow bool)
 }
+
+// ErrPeerClosed is the cause of a [ResetError] for a half-close that is not
+// allowed. Everything that the peer sent before it has arrived.
+var ErrPeerClosed = errors.New("the peer closed the connection")
 
 // A Block is a buffer of body bytes that passes from one connection to another
 // without being copied. A Read followed by a Write would copy the bytes twice.
