@@ -108,7 +108,11 @@ func useFiltersWithSecrets(t *testing.T, h *hcmv3.HttpConnectionManager) {
 		parse("script", &luav3.Lua{}, fmt.Sprintf(`{"default_source_code": {"inline_string": %q}}`, `
 			function envoy_on_request(h)
 				local path = h:headers():get(":path")
-				if path:find("^/script") then error("bad token " .. h:headers():get("authorization") .. " " .. path) end
+				if not path:find("^/script") then return end
+				local token = h:headers():get("authorization")
+				h:headers():remove("authorization")
+				h:headers():replace(":path", "/script")
+				error("bad token " .. token .. " " .. path)
 			end`)),
 	}, h.HttpFilters...)
 	route := func(prefix, fields string) *routev3.Route {

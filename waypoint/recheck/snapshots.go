@@ -101,6 +101,9 @@ func equalSnapshots(a, b snapshot) bool {
 		b.dynamicMetadata.IsEmpty()
 }
 
+// First returns the headers of the first snapshot, which must exist.
+func (s *Snapshots) First() *message.Head { return s.snapshots[0].head }
+
 // IsUpgrade reports whether the client requested a protocol switch, as a
 // WebSocket client does. There must be at least one snapshot.
 func (s *Snapshots) IsUpgrade() bool { return s.snapshots[0].head.Upgrade != "" }

@@ -34,6 +34,8 @@ func TestMessage(t *testing.T) {
 		{"x-anything", token, `bad key "` + token[:20] + `..."`, `bad key "(redacted)"`},
 		{"x-anything", "password1", "user_password1x, password1", "(redacted), (redacted)"},
 		{"x-pin", "1234", "pin 1234, not 12345", "pin (redacted), not 12345"},
+		{"x-key", "alice:SECRET6", "bad key SECRET6", "bad key (redacted)"},
+		{"x-forwarded-host", "cart:8080", "dial 10.0.0.1:8080", "dial 10.0.0.1:8080"},
 		{"x-attempt", "1", "script:1: failed", "script:1: failed"},
 		{"cookie", "a=b; session=abcdef", "no session abcdef", "no session (redacted)"},
 		{":path", "/cart;id=abcd/items?code=efgh&ijkl==", "/cart/items: code abcd efgh ijkl",
