@@ -8,3 +8,6 @@ func (s *Server) RecheckActiveStreams() { s.tunnelServer.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.
 func (s *Server) ActiveRequests() int64 { return s.httpProxyDeps.Stats.Active.Load() }
+
+// RetryBytes returns the memory of the bodies that are kept for retries.
+func (s *Server) RetryBytes() int64 { return s.httpProxyDeps.RetryBudget.UsedBytes() }

@@ -91,6 +91,16 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("malformed_requests_total", x.Malformed.Load, "Malformed HTTP requests."),
 		promfunc.Counter("downstream_resets_total", x.DownstreamReset.Load, "Requests canceled by the client."),
 		promfunc.Counter("retries_total", x.Retries.Load, "Upstream request retries."),
+		{
+			Name:   "retries_abandoned_total",
+			Labels: []string{"reason"},
+			Collect: func(emit promfunc.EmitFunc) {
+				emit(float64(x.BodiesTooLarge.Load()), "body_size")
+				emit(float64(x.BodiesWithoutMemory.Load()), "memory")
+			},
+			Type: counterMetricType,
+			Help: "Requests that could not have been retried, because their body was too large or memory was short.",
+		},
 		promfunc.Counter("refused_requests_total", x.Refused.Load,
 			"Requests that failed closed with status 500 because of unsupported configuration."),
 		promfunc.Counter("mirrored_requests_total", x.Mirrors.Load, "Mirrored requests sent."),

@@ -79,7 +79,7 @@ func TestRetryWhileBodyIsArriving(t *testing.T) {
 				sent, resp.StatusCode, len(got))
 		}
 	}
-	if held := m.server.BufferBudget().HeldBytes(); held != 0 {
+	if held := m.server.RetryBytes(); held != 0 {
 		t.Errorf("%d bytes are reserved after the responses, want 0", held)
 	}
 }

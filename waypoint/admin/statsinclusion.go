@@ -121,6 +121,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		counter("upstream_rq_timeout", st.Timeouts.Load())
 		counter("upstream_rq_retry", st.RetriesTotal.Load())
 		counter("upstream_rq_retry_overflow", st.RetryOverflows.Load())
+		counter("retry_or_shadow_abandoned", st.RetriesAbandoned.Load())
 		counter("upstream_cx_overflow", st.TCPSessionOverflows.Load())
 		counter("upstream_cx_total", st.ConnectionsTotal.Load())
 		gauge("upstream_cx_active", st.ConnectionsActive.Load())

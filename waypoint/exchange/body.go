@@ -8,13 +8,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // maxSmallBodyBytes is the size limit for a small request body. If such a
 // body has fully arrived, the request's own goroutine sends it upstream, and it
-// is always kept for retries. Other bodies are kept only while the memory budget
+// is always kept for retries. Other bodies are kept only while the retry budget
 // allows it.
 const maxSmallBodyBytes = 64 << 10
 
@@ -182,7 +183,7 @@ func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
 	if b.complete {
 		b.e.fwd.deadlines.markRequestComplete(time.Since(b.e.fwd.rec.Start))
 	}
-	b.relay = newRelay(&b.bodyFilterChain, b.e.budget(), b.retryBufferLimit())
+	b.relay = newRelay(&b.bodyFilterChain, b.e.budget(), b.retryBufferLimit(), b.retriedCluster())
 	if b.errorReply.Load() != nil { // the part read earlier was invalid
 		b.relay.fail(message.Cancel)
 	}
@@ -199,10 +200,19 @@ func (b *requestBody) retryBufferLimit() int {
 	switch e := b.e; {
 	case e.fwd.req.Upgrade != "": // the response has already started
 		return 0
-	case e.fwd.retry.retryOn == 0 || e.fwd.retry.maxRetries == 0:
+	case !e.fwd.retry.enabled():
 		return maxSmallBodyBytes
 	}
 	return b.e.x.BodyLimit()
+}
+
+// retriedCluster returns the request's cluster if a retry policy needs the body,
+// and nil otherwise.
+func (b *requestBody) retriedCluster() *cluster.Cluster {
+	if f := &b.e.fwd; f.req.Upgrade == "" && f.retry.enabled() {
+		return f.cluster
+	}
+	return nil
 }
 
 // pump copies the body from the client until it ends or fails.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -150,10 +151,11 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		{size: 1 << 20, budget: 64 << 20, want: true},
 		{size: 1<<20 + 1, budget: 64 << 20},
 		{size: 3 << 20, bufferLimit: 4 << 20, budget: 64 << 20, want: true},
-		{size: 1 << 20, budget: 2 << 20},
+		{size: 1 << 20, budget: 1 << 20},
 	} {
 		e := newExchangeWithBody(strings.Repeat("x", c.size))
-		e.fwd.proxy.MemoryBudget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
+		e.fwd.proxy.RetryBudget = memory.NewRetryBudget(c.budget)
+		e.x.Conn = &filter.Conn{BufferLimit: c.bufferLimit}
 		e.fwd.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.fwd.req.Fields)
 		first, _ := sendBody(t, e)
 		if got := e.fwd.body.holdForRetry(); got != c.want {
@@ -163,8 +165,8 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 				t.Errorf("%+v: the retry sent %s after %s, want the whole body again", c, second, first)
 			}
 		}
-		if e.fwd.body.discard(); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
-			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.proxy.MemoryBudget.HeldBytes())
+		if e.fwd.body.discard(); e.fwd.proxy.RetryBudget.UsedBytes() != 0 {
+			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.proxy.RetryBudget.UsedBytes())
 		}
 	}
 }

@@ -483,6 +483,6 @@ func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
 	first := m.NewAdmissionLimiter(1, &other)
 	// This call triggers the garbage collection, so that the next call does
 	// not.
-	first.Admit(other.Add(1), netip.AddrPort{})
+	first.Admit(other.Add(1), 1, netip.AddrPort{})
 	return m.NewAdmissionLimiter(1, inFlight)
 }

@@ -52,6 +52,9 @@ type Proxy struct {
 	// Admission decides whether there is enough memory for another request. If
 	// it is nil, all requests are admitted.
 	Admission *memory.AdmissionLimiter
+	// RetryBudget limits the memory of bodies that are kept for retries. If it
+	// is nil, there is no limit.
+	RetryBudget *memory.RetryBudget
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
 	RouteMetrics *metrics.Routes
@@ -83,7 +86,11 @@ type Stats struct {
 	Malformed       atomic.Uint64
 	DownstreamReset atomic.Uint64
 	Retries         atomic.Uint64
-	Mirrors         atomic.Uint64
+	// BodiesTooLarge and BodiesWithoutMemory count the requests that lost the
+	// retries of their policy because their body could not be kept.
+	BodiesTooLarge      atomic.Uint64
+	BodiesWithoutMemory atomic.Uint64
+	Mirrors             atomic.Uint64
 	// MirrorsLeftOut counts mirrors that were skipped for an upgrade, or for a
 	// missing or unsupported cluster.
 	MirrorsLeftOut atomic.Uint64

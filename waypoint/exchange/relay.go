@@ -2,7 +2,9 @@ package exchange
 
 import (
 	"sync"
+	"sync/atomic"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -30,21 +32,25 @@ type relay struct {
 	// followed by chunks.
 	prefix    []byte
 	chunks    message.ChunkList
-	held      reservation
+	held      reservation // for prefix
+	reserved  int         // bytes of the retry budget, for chunks
 	budget    clientBudget
-	limit     int  // most bytes to keep
-	discarded bool // no replay is possible any more
-	complete  bool // the end of the body has passed
+	retried   *cluster.Cluster // nil if no retry policy applies
+	limit     int              // most bytes to keep
+	discarded bool             // no replay is possible any more
+	complete  bool             // the end of the body has passed
 	trailer   *header.Fields
 }
 
 // newRelay returns a relay that takes over the buffered bytes of c, and keeps
-// up to limit bytes of the body for retries.
-func newRelay(c *bodyFilterChain, budget clientBudget, limit int) *relay {
+// up to limit bytes of the body for retries. If it cannot keep the body, it
+// counts an abandoned retry for the cluster retried, unless that is nil.
+func newRelay(c *bodyFilterChain, budget clientBudget, limit int, retried *cluster.Cluster) *relay {
 	r := &relay{
 		prefix:    c.buffered,
 		held:      c.held,
 		budget:    budget,
+		retried:   retried,
 		limit:     limit,
 		discarded: len(c.buffered) > limit,
 		complete:  c.complete,
@@ -52,6 +58,9 @@ func newRelay(c *bodyFilterChain, budget clientBudget, limit int) *relay {
 	}
 	r.changed.L = &r.mu
 	c.buffered, c.held = nil, reservation{}
+	if r.discarded {
+		r.countAbandoned(&budget.env.Stats.BodiesTooLarge)
+	}
 	return r
 }
 
@@ -151,37 +160,37 @@ func (r *relay) finishWriteLocked(err error) {
 }
 
 // keepLocked adds c to the kept bytes, or discards them all if c does not fit.
-// Retries leave half of the budget to filters, because a retry is optional,
-// whereas a filter that gets no memory fails its request.
 func (r *relay) keepLocked(c message.Chunk) {
 	if r.discarded || len(c.Bytes) == 0 {
 		return
 	}
 	size := len(r.prefix) + r.chunks.Len() + len(c.Bytes)
+	env := r.budget.env
 	if size > r.limit {
-		r.discardLocked()
-		return
-	}
-	// The start of an unfinished body is not exempt, because thousands of
-	// stalled uploads would keep that much each.
-	if r.complete && size <= maxSmallBodyBytes {
-		r.chunks.Keep(c)
-		return
-	}
-	// Give up the retry before the proxy has to reset another tunnel.
-	if r.budget.env.Admission.Overloaded() {
-		r.discardLocked()
-		return
-	}
-	// Check first, because keeping c may allocate a block.
-	shared := r.budget.env.MemoryBudget
-	if shared != nil && shared.HeldBytes()+int64(max(size-r.held.bytes, 0)) > shared.MaxReservableBytes()/2 {
+		r.countAbandoned(&env.Stats.BodiesTooLarge)
 		r.discardLocked()
 		return
 	}
 	r.chunks.Keep(c)
-	if !r.held.resize(r.budget, len(r.prefix)+r.chunks.Cap()) {
+	// The start of an unfinished body is not exempt, because thousands of
+	// stalled uploads would keep that much each.
+	if r.complete && size <= maxSmallBodyBytes {
+		return
+	}
+	if !env.RetryBudget.TryReserve(r.budget.client, int64(r.chunks.Cap()-r.reserved)) {
+		r.countAbandoned(&env.Stats.BodiesWithoutMemory)
 		r.discardLocked()
+		return
+	}
+	r.reserved = r.chunks.Cap()
+}
+
+// countAbandoned counts that the request has lost its retries, for the given
+// reason. As in Envoy, it does not matter whether a retry would have followed.
+func (r *relay) countAbandoned(reason *atomic.Uint64) {
+	if r.retried != nil {
+		reason.Add(1)
+		r.retried.Stats.RetriesAbandoned.Add(1)
 	}
 }
 
@@ -211,6 +220,8 @@ func (r *relay) discardLocked() {
 	r.prefix = nil
 	r.chunks.Free()
 	r.held.release()
+	r.budget.env.RetryBudget.Release(r.budget.client, int64(r.reserved))
+	r.reserved = 0
 }
 
 // fail records that the rest of the body cannot be read, and resets the current

@@ -1,45 +1,48 @@
 package exchange
 
 import (
-	"runtime"
-	"runtime/debug"
-	"sync/atomic"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-func TestRelayKeepsOnlyCompleteBodiesDuringOverload(t *testing.T) {
-	const liveBytes = 64 << 20
-	live := make([]byte, liveBytes)
-	runtime.GC()
+func TestRelayCountsAbandonedRetries(t *testing.T) {
 	for _, tc := range []struct {
-		name            string
-		limit           int64
-		complete, retry bool
+		name                    string
+		budget                  int64
+		limit                   int
+		complete                bool
+		tooLarge, withoutMemory uint64
 	}{
-		{"unfinished body with free memory", 64 * liveBytes, false, true},
-		{"unfinished body during overload", liveBytes, false, false},
-		{"complete body during overload", liveBytes, true, true},
+		{name: "unfinished body with free memory", budget: 1 << 20, limit: 4},
+		{name: "unfinished body without memory", limit: 4, withoutMemory: 1},
+		{name: "complete body without memory", limit: 4, complete: true},
+		{name: "body above the limit", budget: 1 << 20, limit: 3, tooLarge: 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			before := debug.SetMemoryLimit(-1)
-			defer debug.SetMemoryLimit(before)
-			monitor := memory.NewMonitor(memory.Options{LimitBytes: tc.limit})
-			proxy := &Proxy{Admission: monitor.NewAdmissionLimiter(1, new(atomic.Int64))}
-			testutil.WaitFor(t, "the monitor to set the runtime's limit", func() bool {
-				return debug.SetMemoryLimit(-1) != before
-			})
-
-			r := newRelay(&bodyFilterChain{}, clientBudget{env: proxy}, 1<<20)
-			defer r.discard()
+			proxy := &Proxy{RetryBudget: memory.NewRetryBudget(tc.budget)}
+			to := &cluster.Cluster{}
+			r := newRelay(&bodyFilterChain{}, clientBudget{env: proxy}, tc.limit, to)
 			r.send(message.Chunk{Bytes: []byte("body")}, &bodyFilterChain{complete: tc.complete}, nil)
-			if got := r.pause(); got != tc.retry {
-				t.Errorf("pause() = %t, want %t", got, tc.retry)
+			abandoned := tc.tooLarge + tc.withoutMemory
+			if got, want := r.pause(), abandoned == 0; got != want {
+				t.Errorf("pause() = %t, want %t", got, want)
+			}
+			r.discard()
+			if got := proxy.Stats.BodiesTooLarge.Load(); got != tc.tooLarge {
+				t.Errorf("BodiesTooLarge = %d, want %d", got, tc.tooLarge)
+			}
+			if got := proxy.Stats.BodiesWithoutMemory.Load(); got != tc.withoutMemory {
+				t.Errorf("BodiesWithoutMemory = %d, want %d", got, tc.withoutMemory)
+			}
+			if got := to.Stats.RetriesAbandoned.Load(); got != abandoned {
+				t.Errorf("the cluster's RetriesAbandoned = %d, want %d", got, abandoned)
+			}
+			if got := proxy.RetryBudget.UsedBytes(); got != 0 {
+				t.Errorf("%d bytes are still reserved, want 0", got)
 			}
 		})
 	}
-	runtime.KeepAlive(live)
 }

@@ -118,6 +118,7 @@ func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
 			info.Handshake.PeerURISANs = strings.Join(peer.URISANs, ",")
 		}
 	}
+	info.ClientInFlight = s.server.Evictor.InFlight(info.PeerURISAN)
 	c.UserData = info
 }
 

@@ -1,29 +1,28 @@
 package memory
 
 import (
-	"math"
 	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
 // Evictor divides memory among clients under memory pressure. It counts each
-// client's busy tunnels, and resets tunnels of the busiest client to admit work
-// from others. A client is an identity, which may have several connections.
+// client's work, and resets tunnels of the busiest client to admit work from
+// others. A client is an identity, which may have several connections.
 type Evictor struct {
 	EvictedTunnels atomic.Uint64 // tunnels reset to free memory
 
-	listConnections func() []Conn
+	listConnections  func() []Conn
+	inFlightByClient filter.WeakMap[string, atomic.Int64]
 
 	// connsOverFairShare holds the connections that may not evict other
 	// tunnels, with the time of the count. Their requests are rejected without
 	// taking mu, so that a thousand of them do not contend for it. Each count
 	// creates a new map, which is never modified.
 	connsOverFairShare atomic.Pointer[map[netip.AddrPort]time.Time]
-
-	waiters       atomic.Int64 // requests and sessions that are waiting for mu
-	overflowConns sync.Map     // addresses of those that found the queue full
 
 	mu                  sync.Mutex
 	lastTunnelCountTime time.Time
@@ -56,13 +55,39 @@ type tunnelCountsForConn struct {
 
 type clientTunnelCounts struct {
 	busyTunnelCount int
+	inFlight        *atomic.Int64
 	conns           []*tunnelCountsForConn
+}
+
+// load returns the amount of work that the client has in flight. A tunnel can
+// carry many HTTP/2 requests, and can be busy before its first request.
+func (c *clientTunnelCounts) load() int {
+	return max(c.busyTunnelCount, int(c.inFlight.Load()))
 }
 
 // NewEvictor returns an Evictor that calls connections to list the currently
 // open connections.
 func NewEvictor(connections func() []Conn) *Evictor {
 	return &Evictor{listConnections: connections}
+}
+
+// InFlight returns the number of requests and sessions that the client with the
+// given identity has in flight. The caller maintains it, and must keep the
+// pointer for as long as the client is connected.
+func (e *Evictor) InFlight(client string) *atomic.Int64 {
+	n, _ := e.inFlightByClient.GetOrCreate(client, func() (*atomic.Int64, error) { return new(atomic.Int64), nil })
+	return n
+}
+
+// isLightClient reports whether a client with n requests and sessions in flight
+// has fewer than half as many as some other client.
+func (e *Evictor) isLightClient(n int64) bool {
+	for _, other := range e.inFlightByClient.All {
+		if 2*n < other.Load() {
+			return true
+		}
+	}
+	return false
 }
 
 // recountInterval is the minimum time between two counts of each client's
@@ -98,7 +123,7 @@ func (e *Evictor) recountTunnelsLocked() {
 func (e *Evictor) addConnLocked(c Conn) *tunnelCountsForConn {
 	owner := e.loadByClient[c.ClientIdentity]
 	if owner == nil {
-		owner = &clientTunnelCounts{}
+		owner = &clientTunnelCounts{inFlight: e.InFlight(c.ClientIdentity)}
 		e.loadByClient[c.ClientIdentity] = owner
 	}
 	l := &tunnelCountsForConn{Conn: c, totalsForClient: owner}
@@ -127,11 +152,11 @@ func (e *Evictor) incrementTunnelCountLocked(addr netip.AddrPort) {
 
 // isBelowFairShareLocked reports whether the connection from requesterAddr has
 // few enough tunnels that another connection should lose a tunnel to free
-// memory for it. busiest is the client with the most non-idle tunnels, and
+// memory for it. busiest is the client with the most work in flight, and
 // victim is that client's connection from which a tunnel would be reset.
 //
-// The result is true if the requesting client has fewer than half as many
-// non-idle tunnels as busiest. If the requester is itself the client busiest,
+// The result is true if the requesting client has less than half as much work
+// in flight as busiest. If the requester is itself the client busiest,
 // the tunnel counts of the two connections are compared instead. The caller
 // must hold e.mu.
 func (e *Evictor) isBelowFairShareLocked(
@@ -141,7 +166,7 @@ func (e *Evictor) isBelowFairShareLocked(
 	if l := e.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		mine = l.busyStreams
 		if l.totalsForClient != busiest {
-			mine, theirs = l.totalsForClient.busyTunnelCount, busiest.busyTunnelCount
+			mine, theirs = l.totalsForClient.load(), busiest.load()
 		}
 	}
 	return 2*mine < theirs
@@ -149,20 +174,19 @@ func (e *Evictor) isBelowFairShareLocked(
 
 // EvictTunnelFor tries to free memory for a new request or TCP session on the
 // connection from requesterAddr. It does so by resetting one tunnel of the
-// client that has the most non-idle tunnels. It reports whether it reset a
+// client that has the most work in flight. It reports whether it reset a
 // tunnel.
 //
 // It prefers a tunnel whose client has stopped reading. Any other tunnel is
-// reset only if its client or connection has more than twice as many non-idle
-// tunnels as the requester.
+// reset only if its client or connection has more than twice as much work in
+// flight as the requester.
 func (e *Evictor) EvictTunnelFor(requesterAddr netip.AddrPort) bool {
-	return e.evictFor(requesterAddr, math.MaxInt64)
+	return e.evictFor(requesterAddr, true)
 }
 
-// evictFor is like EvictTunnelFor, but may give up if maxWaiters other callers
-// are waiting. Callers need that bound if they can have many calls in progress
-// for one connection.
-func (e *Evictor) evictFor(requesterAddr netip.AddrPort, maxWaiters int64) bool {
+// evictFor is like EvictTunnelFor, but gives up if the Evictor is busy and wait
+// is false.
+func (e *Evictor) evictFor(requesterAddr netip.AddrPort, wait bool) bool {
 	var at time.Time
 	isOverShare := false // the default before the first count
 	if overShare := e.connsOverFairShare.Load(); overShare != nil {
@@ -172,9 +196,10 @@ func (e *Evictor) evictFor(requesterAddr netip.AddrPort, maxWaiters int64) bool 
 		return false
 	}
 	if !e.mu.TryLock() {
-		if isOverShare || !e.waitForLock(requesterAddr, maxWaiters) {
+		if isOverShare || !wait {
 			return false
 		}
+		e.mu.Lock()
 	}
 	defer e.mu.Unlock()
 	if time.Since(e.lastTunnelCountTime) > recountInterval {
@@ -192,28 +217,8 @@ func (e *Evictor) evictFor(requesterAddr netip.AddrPort, maxWaiters int64) bool 
 	}
 }
 
-// waitForLock locks e.mu for a request on the connection from addr, or returns
-// false if too many requests are waiting.
-//
-// On a busy CPU, hundreds of requests can arrive before the first count shows
-// which of them to reject, and each uses memory while it waits. Beyond
-// maxWaiters, each connection may therefore add only one more, which still lets
-// a quiet client in.
-func (e *Evictor) waitForLock(addr netip.AddrPort, maxWaiters int64) bool {
-	n := e.waiters.Add(1)
-	defer e.waiters.Add(-1)
-	if n > maxWaiters {
-		if _, waiting := e.overflowConns.LoadOrStore(addr, nil); waiting {
-			return false
-		}
-		defer e.overflowConns.Delete(addr)
-	}
-	e.mu.Lock()
-	return true
-}
-
 // shedTunnels resets up to n tunnels to free memory. Each time, it picks the
-// client that currently has the most non-idle tunnels.
+// client that currently has the most work in flight.
 func (e *Evictor) shedTunnels(n int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -231,17 +236,17 @@ func (e *Evictor) shedTunnels(n int64) {
 	}
 }
 
-// busiestClientLocked returns the client with the most busy tunnels. It also
+// busiestClientLocked returns the client with the most work in flight. It also
 // returns that client's connection with the most stalled tunnels, from which a
 // tunnel should be evicted. It returns nil if no tunnel is busy. The caller
 // must hold e.mu.
 func (e *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tunnelCountsForConn) {
 	for _, c := range e.loadByClient {
-		if busiest == nil || c.busyTunnelCount > busiest.busyTunnelCount {
+		if c.busyTunnelCount > 0 && (busiest == nil || c.load() > busiest.load()) {
 			busiest = c
 		}
 	}
-	if busiest == nil || busiest.busyTunnelCount == 0 {
+	if busiest == nil {
 		return nil, nil
 	}
 	for _, l := range busiest.conns {

@@ -2,43 +2,88 @@ package memory
 
 import (
 	"net/netip"
+	"runtime"
+	"runtime/debug"
+	"sync/atomic"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestEvictorBoundsWaitingRequests sends a burst while the first count of the
-// tunnels holds the lock.
-func TestEvictorBoundsWaitingRequests(t *testing.T) {
-	const burst, maxWaiters = 100, 10
-	tunnels := fakeTunnels(burst)
-	e := NewEvictor(func() []Conn {
-		return []Conn{{ClientIdentity: "busy", RemoteAddr: testClientAddr, TunnelShedder: &tunnels}}
-	})
-	e.mu.Lock()
-	busy := make(chan bool, burst)
-	for range burst {
-		go func() { busy <- e.evictFor(testClientAddr, maxWaiters) }()
-	}
-	const waiting = maxWaiters + 1
-	testutil.WaitFor(t, "the rejection of most of the burst", func() bool {
-		return len(busy) == burst-waiting && e.waiters.Load() == waiting
-	})
+// A contendedProxy has admitted all that it can from a heavy client, whose
+// HTTP/2 requests share fewer tunnels than a light client has.
+type contendedProxy struct {
+	*AdmissionLimiter
+	evictor                    *Evictor
+	heavy                      *atomic.Int64
+	heavyTunnels, lightTunnels fakeTunnels
+}
 
-	quiet := make(chan bool, 1)
-	go func() { quiet <- e.evictFor(netip.MustParseAddrPort("10.0.0.2:1234"), maxWaiters) }()
-	testutil.WaitFor(t, "the quiet client to join the queue", func() bool { return e.waiters.Load() == waiting+1 })
-	e.mu.Unlock()
+var lightAddr = netip.MustParseAddrPort("10.0.0.2:1234")
 
-	if !<-quiet {
-		t.Error("evictFor(quiet client) = false, want true")
-	}
-	for range burst {
-		if <-busy {
-			t.Error("evictFor(busy client) = true, want false")
+// newContendedProxy returns a proxy whose live memory is a little above the
+// given percentage of its limit.
+func newContendedProxy(t *testing.T, percent int) *contendedProxy {
+	const limit = 1 << 30
+	before := debug.SetMemoryLimit(-1)
+	live := make([]byte, limit/100*percent)
+	t.Cleanup(func() {
+		runtime.KeepAlive(live)
+		debug.SetMemoryLimit(before)
+		runtime.GC()
+	})
+	runtime.GC()
+	p := &contendedProxy{heavyTunnels: 20, lightTunnels: 50}
+	p.evictor = NewEvictor(func() []Conn {
+		return []Conn{
+			{ClientIdentity: "heavy", RemoteAddr: testClientAddr, TunnelShedder: &p.heavyTunnels},
+			{ClientIdentity: "light", RemoteAddr: lightAddr, TunnelShedder: &p.lightTunnels},
+		}
+	})
+	m := NewMonitor(Options{LimitBytes: limit, Evictor: p.evictor})
+	m.forcedGCRunning = true // disable forced collections
+	p.heavy = p.evictor.InFlight("heavy")
+	p.AdmissionLimiter = m.NewAdmissionLimiter(48<<10, p.heavy)
+	for n := p.heavy.Add(1); p.Admit(n, n, testClientAddr); n = p.heavy.Add(1) {
+		if n > limit/(4<<10) {
+			t.Fatalf("admitted %d requests, want a rejection", n)
 		}
 	}
-	for addr := range e.overflowConns.Range {
-		t.Errorf("%v is still marked as waiting after the queue emptied", addr)
+	return p
+}
+
+// Only the reserve for recent requests is exhausted, so no memory has to be
+// freed.
+func TestEstimateAloneResetsNoTunnel(t *testing.T) {
+	p := newContendedProxy(t, 62)
+	if !p.Admit(p.heavy.Load(), 50, lightAddr) {
+		t.Error("Admit(light client) = false, want true")
+	}
+	if n := p.evictor.EvictedTunnels.Load(); n != 0 {
+		t.Errorf("%d tunnels were reset, want none", n)
+	}
+}
+
+// TestLightClientIsAdmittedWhileEvictorIsBusy sends requests while a count of the
+// tunnels holds the lock.
+func TestLightClientIsAdmittedWhileEvictorIsBusy(t *testing.T) {
+	const concurrent = 8
+	p := newContendedProxy(t, 73)
+	n := p.heavy.Load()
+	p.evictor.mu.Lock()
+	for range 1000 {
+		if p.Admit(n, n, testClientAddr) {
+			t.Fatal("Admit(heavy client) = true, want false")
+		}
+	}
+	for range concurrent {
+		if !p.Admit(n, 50, lightAddr) {
+			t.Error("Admit(light client) = false, want true")
+		}
+	}
+	p.evictor.mu.Unlock()
+	testutil.WaitFor(t, "a reset for each request", func() bool { return p.evictor.EvictedTunnels.Load() == concurrent })
+	if p.heavyTunnels != 20-concurrent || p.lightTunnels != 50 {
+		t.Errorf("the heavy and light clients have %d and %d tunnels, want 12 and 50", p.heavyTunnels, p.lightTunnels)
 	}
 }

@@ -31,12 +31,13 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {
-		if !l.Admit(inFlight.Add(1), netip.AddrPort{}) {
+		if !l.Admit(inFlight.Add(1), 1, netip.AddrPort{}) {
 			t.Fatalf("request %d was rejected, want %d admitted", inFlight.Load(), before)
 		}
 	}
-	if now := l.maxRequests.Load(); now > before-tunnels/4 {
-		t.Errorf("request limit with tunnels = %d, want well below the initial %d", now, before)
+	withoutTunnels := inFlight.Load() + before - maxRampUpFraction*limit/cost
+	if now := l.maxRequests.Load(); now > withoutTunnels-tunnels/4 {
+		t.Errorf("request limit with tunnels = %d, want well below %d", now, withoutTunnels)
 	}
 }
 

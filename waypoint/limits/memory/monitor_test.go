@@ -7,7 +7,6 @@ import (
 	"runtime/debug"
 	"sync/atomic"
 	"testing"
-	"time"
 )
 
 // fakeTunnels simulates a connection with this number of busy tunnels.
@@ -23,56 +22,45 @@ var testClientAddr = netip.MustParseAddrPort("10.0.0.1:1234")
 
 // TestAdmissionFollowsMemoryLimit verifies when the Monitor admits a new
 // request. A minimum number of requests is always admitted. More are admitted
-// while their estimated memory fits under the limit. After that, a request is
-// admitted only if another client's tunnel can be reset to free memory.
+// while they fit, even in a burst and if they use far less than their maximum.
 func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	const limit = 512 << 20
-	others := fakeTunnels(0)
-	r := NewMonitor(Options{LimitBytes: limit, Evictor: NewEvictor(func() []Conn {
-		return []Conn{
-			{ClientIdentity: "another", RemoteAddr: netip.MustParseAddrPort("10.0.0.2:1234"), TunnelShedder: &others},
-		}
-	})})
+	const limit, size = 512 << 20, 16 << 10
+	runtime.GC()
+	r := NewMonitor(Options{LimitBytes: limit})
 	r.forcedGCRunning = true // disable forced collections
 	var inFlight atomic.Int64
-	l := r.NewAdmissionLimiter(32<<10, &inFlight)
+	l := r.NewAdmissionLimiter(3*size, &inFlight)
 	begin := func() (n int64) {
-		for ; l.Admit(inFlight.Add(1), testClientAddr); n++ {
-			if n > limit/(32<<10) {
+		inFlight.Store(0)
+		var requests [][]byte
+		for ; l.Admit(inFlight.Add(1), 1, testClientAddr); n++ {
+			if n > 4*limit/size {
 				t.Fatalf("admitted %v requests, want a rejection within the memory limit", n)
 			}
+			requests = append(requests, make([]byte, size))
+			if n%1000 == 0 {
+				runtime.GC()
+			}
 		}
-		inFlight.Add(-1)
+		runtime.KeepAlive(requests)
 		return n
 	}
-	bytes := float64(limit)
-	most := int64(maxLiveMemoryFraction*bytes) / (32 << 10)
-	if n := begin(); n < most*8/10 || n > most {
-		t.Errorf("an empty process admitted %d requests of 32 KiB, want about %d", n, most)
+	if percent := begin() * size * 100 / limit; percent < 50 || percent > 72 {
+		t.Errorf("an empty process admitted requests that use %d%% of its memory, want 50%% to 72%%", percent)
 	}
 	held := make([]byte, limit) // stands in for configuration
 	inFlight.Store(0)
 	runtime.GC()
-	r.mu.Lock()
-	r.measureLocked()
-	r.mu.Unlock()
+	r.SetLimit(limit)
 	if n := begin(); n != limit/bytesPerGuaranteedRequest {
 		t.Errorf("admitted %d requests without free memory, want %d", n, limit/bytesPerGuaranteedRequest)
 	}
 	r.SetLimit(2 * limit) // simulate resizing the pod
-	inFlight.Store(0)
 	if n := begin(); n < 2*limit/bytesPerGuaranteedRequest {
 		t.Errorf("admitted %d requests after memory was freed, want at least %v", n, 2*limit/bytesPerGuaranteedRequest)
 	}
-	r.SetLimit(limit)
-	inFlight.Store(limit / bytesPerGuaranteedRequest)
 	runtime.KeepAlive(held)
-	others = 10
-	time.Sleep(recountInterval)
-	if !l.Admit(inFlight.Add(1), testClientAddr) {
-		t.Error("a request that others made room for was rejected, want it admitted")
-	}
 }
 
 // TestNoLimitAdmitsAllWork verifies that without a memory limit all work is
@@ -89,11 +77,11 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	var requests, sessions atomic.Int64
 	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
 	sessions.Store(5)
-	if !b.Admit(5, testClientAddr) {
+	if !b.Admit(5, 1, testClientAddr) {
 		t.Error("Admit() without a limit = false, want true")
 	}
 	for range 20 {
-		if !a.Admit(requests.Add(1), testClientAddr) {
+		if !a.Admit(requests.Add(1), 1, testClientAddr) {
 			t.Fatal("Admit() without a limit = false, want true")
 		}
 	}
@@ -104,7 +92,7 @@ func TestNoLimitAdmitsAllWork(t *testing.T) {
 	}
 	r.mu.Unlock()
 	var none *AdmissionLimiter
-	if !none.Admit(1<<40, testClientAddr) {
+	if !none.Admit(1<<40, 1, testClientAddr) {
 		t.Error("a limiter without a limit rejected a request, want it admitted")
 	}
 }
@@ -138,13 +126,13 @@ func TestBurstDoesNotRaiseLimit(t *testing.T) {
 	m.SetLimit(limit) // measures during the burst
 	inFlight.Store(guaranteed)
 	n := inFlight.Add(1)
-	if admitted := l.Admit(n, testClientAddr); admitted || !l.Overloaded() {
-		t.Errorf("without free memory: Admit(), Overloaded() = %t, %t, want false, true", admitted, l.Overloaded())
+	if admitted := l.Admit(n, 1, testClientAddr); admitted || !m.overloaded.Load() {
+		t.Errorf("without free memory: Admit(), overloaded = %t, %t, want false, true", admitted, m.overloaded.Load())
 	}
 
 	m.SetLimit(16 * limit)
-	if admitted := l.Admit(n, testClientAddr); !admitted || l.Overloaded() {
-		t.Errorf("with free memory: Admit(), Overloaded() = %t, %t, want true, false", admitted, l.Overloaded())
+	if admitted := l.Admit(n, 1, testClientAddr); !admitted || m.overloaded.Load() {
+		t.Errorf("with free memory: Admit(), overloaded = %t, %t, want true, false", admitted, m.overloaded.Load())
 	}
 	runtime.KeepAlive(held)
 }

@@ -1,0 +1,69 @@
+package memory
+
+import "sync"
+
+// retryMemoryFraction is the fraction of the memory limit up to which request
+// bodies are kept for retries. It is below maxLiveMemoryFraction, so that retries
+// are given up before any request is rejected.
+const retryMemoryFraction = 2.0 / 3
+
+// A RetryBudget limits the memory of request bodies that are kept only in case
+// of a retry. A client may hold as much as remains free, so it always leaves
+// the others as much as it uses.
+//
+// A RetryBudget is safe for concurrent use. A nil *RetryBudget has no limit.
+type RetryBudget struct {
+	mu       sync.Mutex
+	limit    int64
+	used     int64
+	byClient map[string]int64 // only clients that hold some
+}
+
+// NewRetryBudget returns a RetryBudget of limit bytes.
+func NewRetryBudget(limit int64) *RetryBudget {
+	return &RetryBudget{limit: limit, byClient: map[string]int64{}}
+}
+
+// TryReserve reserves n bytes for the client with the given identity. It
+// returns false if the client would then hold more than remains free.
+func (b *RetryBudget) TryReserve(client string, n int64) bool {
+	if b == nil || n == 0 {
+		return true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	own := b.byClient[client] + n
+	if own > b.limit-b.used-n {
+		return false
+	}
+	b.byClient[client] = own
+	b.used += n
+	return true
+}
+
+// Release returns n bytes that the client has reserved.
+func (b *RetryBudget) Release(client string, n int64) {
+	if b == nil || n == 0 {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.used -= n
+	b.byClient[client] -= n
+	if b.byClient[client] == 0 {
+		delete(b.byClient, client)
+	}
+}
+
+// UsedBytes returns the number of bytes that are reserved. b must not be nil.
+func (b *RetryBudget) UsedBytes() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+func (b *RetryBudget) setLimit(limit int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.limit = limit
+}
