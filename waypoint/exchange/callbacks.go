@@ -174,3 +174,7 @@ func (e *exchange) NewReservation() *filter.MemoryReservation {
 }
 
 func (e *exchange) InjectTrace(request *message.Head) { e.span.Inject((*traceCarrier)(request)) }
+
+// ReceivedHeaders returns the request headers as the first filter saw them, or
+// nil if no filter has run. [filter.Exchange.Redact] uses it.
+func (e *exchange) ReceivedHeaders() *message.Head { return e.recheck.snapshots.First() }

@@ -78,7 +78,7 @@ func (e *exchange) diagnoseFailure() {
 		Detail:              t.reason,
 		Err:                 t.err,
 		Request:             &e.fwd.req,
-		Received:            e.x.Received,
+		Received:            e.ReceivedHeaders(),
 		Routes:              e.hcm.Routes,
 		Route:               e.fwd.route,
 		Cluster:             e.fwd.cluster,

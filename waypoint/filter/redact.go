@@ -28,3 +28,13 @@ func Redact(text string, heads ...*message.Head) string {
 	}
 	return m.String()
 }
+
+// Redact calls [Redact] with more, the response and the request, both as it is
+// now and as it was before a filter removed or replaced a value.
+func (x *Exchange) Redact(text string, more ...*message.Head) string {
+	heads := append([]*message.Head{x.Request, x.Response}, more...)
+	if c, ok := x.Callbacks.(interface{ ReceivedHeaders() *message.Head }); ok {
+		heads = append(heads, c.ReceivedHeaders())
+	}
+	return Redact(text, heads...)
+}

@@ -101,8 +101,13 @@ func equalSnapshots(a, b snapshot) bool {
 		b.dynamicMetadata.IsEmpty()
 }
 
-// First returns the headers of the first snapshot, which must exist.
-func (s *Snapshots) First() *message.Head { return s.snapshots[0].head }
+// First returns the headers of the first snapshot, or nil if there is none.
+func (s *Snapshots) First() *message.Head {
+	if len(s.snapshots) == 0 {
+		return nil
+	}
+	return s.snapshots[0].head
+}
 
 // IsUpgrade reports whether the client requested a protocol switch, as a
 // WebSocket client does. There must be at least one snapshot.
