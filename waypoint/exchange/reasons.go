@@ -149,6 +149,8 @@ var (
 		"the authority is not a valid host[:port]", 0, 0)
 	endReasonMissingPath = newEndReason(404, "", "missing_path_rejected", "", failures.BadRequest,
 		"the path is missing", 0, 0)
+	endReasonQueryWithoutType = newEndReason(400, "", "query_missing_content_type", "", failures.BadRequest,
+		"a QUERY request has no Content-Type header", 0, 0)
 	endReasonRelativePath = newEndReason(404, "", "absolute_path_rejected", "", failures.BadRequest,
 		"the path does not start with /", 0, 0)
 	endReasonBadPath = newEndReason(400, "", "path_normalization_failed", "", failures.BadRequest,
