@@ -217,8 +217,10 @@ func (e *Evictor) evictFor(requesterAddr netip.AddrPort, wait bool) bool {
 	}
 }
 
-// shedTunnels resets up to n tunnels to free memory. Each time, it picks the
-// client that currently has the most work in flight.
+// shedTunnels resets tunnels that carry about n requests and sessions, to free
+// memory. Each time, it picks the client that currently has the most work in
+// flight. It spares light clients, even while the requests of a heavy client
+// whose tunnels are gone are still ending.
 func (e *Evictor) shedTunnels(n int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -227,11 +229,12 @@ func (e *Evictor) shedTunnels(n int64) {
 	}
 	for n > 0 {
 		busiest, victim := e.busiestClientLocked()
-		if busiest == nil {
+		if busiest == nil || e.isLightClient(int64(busiest.load())) {
 			return
 		}
+		perTunnel := int64(busiest.load() / busiest.busyTunnelCount)
 		if e.evictTunnelLocked(victim) {
-			n--
+			n -= perTunnel
 		}
 	}
 }

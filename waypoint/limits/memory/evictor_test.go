@@ -87,3 +87,28 @@ func TestLightClientIsAdmittedWhileEvictorIsBusy(t *testing.T) {
 		t.Errorf("the heavy and light clients have %d and %d tunnels, want 12 and 50", p.heavyTunnels, p.lightTunnels)
 	}
 }
+
+// TestSheddingCountsRequestsAndSparesLightClients sheds the load of a client
+// whose 20,000 HTTP/2 requests share 20 tunnels.
+func TestSheddingCountsRequestsAndSparesLightClients(t *testing.T) {
+	heavy, light := fakeTunnels(20), fakeTunnels(50)
+	e := NewEvictor(func() []Conn {
+		return []Conn{
+			{ClientIdentity: "heavy", RemoteAddr: testClientAddr, TunnelShedder: &heavy},
+			{ClientIdentity: "light", RemoteAddr: lightAddr, TunnelShedder: &light},
+		}
+	})
+	requests := e.InFlight("heavy")
+	requests.Store(20_000)
+	e.shedTunnels(100)
+	if heavy != 19 {
+		t.Errorf("the heavy client has %d tunnels after shedding 100 requests, want 19", heavy)
+	}
+	for range 100 {
+		e.shedTunnels(1)
+	}
+	if light != 50 {
+		t.Errorf("the light client has %d tunnels, want 50", light)
+	}
+	runtime.KeepAlive(requests)
+}

@@ -3,8 +3,8 @@ package memory
 import "sync"
 
 // retryMemoryFraction is the fraction of the memory limit up to which request
-// bodies are kept for retries. It is below maxLiveMemoryFraction, so that retries
-// are given up before any request is rejected.
+// bodies are kept for retries. It is below maxLiveMemoryFraction, so that these
+// bodies alone never cause a tunnel to be reset.
 const retryMemoryFraction = 2.0 / 3
 
 // A RetryBudget limits the memory of request bodies that are kept only in case
