@@ -42,15 +42,24 @@ func (t Tunnel) Close() error {
 // ztunnel does, and closes both when both directions have ended. Whatever ends
 // one direction, the receiver sees a half-close.
 func (t Tunnel) Relay(app net.Conn) {
+	appEnded := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		_, _ = io.Copy(struct{ io.Writer }{app}, t.Stream)
 		if half, ok := app.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
 		}
+		// An application that never closes must not keep the socket for the rest
+		// of the test process.
+		select {
+		case <-appEnded:
+		case <-t.conn.done:
+			_ = app.Close()
+		}
 	})
 	_, _ = io.Copy(t.Stream, struct{ io.Reader }{app})
 	_ = t.CloseWrite()
+	close(appEnded)
 	wg.Wait()
 	t.Reset(t.conn.dropCode())
 	_ = app.Close()
