@@ -22,6 +22,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"helm ", "the same"},
 	{"kind ", "the same"},
 	{"waypoint conformance ", "the same"},
+	{"waypoint switch ", "the same"},
 	{"waypoint apply ", "the same"},
 	{"waypoint preflight ", "the same"},
 	{"waypoint status ", "the same"},

@@ -3,7 +3,6 @@ package envoyfilter
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"sigs.k8s.io/yaml"
 
@@ -49,7 +48,10 @@ type Gateway struct {
 	Spec struct {
 		GatewayClassName string
 		Addresses        []address
-		Infrastructure   struct{ Annotations map[string]string }
+		Infrastructure   struct {
+			Annotations   map[string]string
+			ParametersRef struct{ Name string }
+		}
 	}
 }
 
@@ -70,27 +72,35 @@ func (g *Gateway) PinCommand(k kubectl.Command, version string) string {
 	if !g.Managed() {
 		return fmt.Sprintf("set proxyMetadata.%s to %s in the Helm values", PinVariable, version)
 	}
-	return g.AnnotateCommand(k, PinAnnotation, Pin(g.podAnnotations()[PinAnnotation], version))
+	return g.AnnotatePodsCommand(k, PinAnnotation, Pin(g.PodAnnotations()[PinAnnotation], version))
 }
 
-// podAnnotations returns the annotations that istiod copies to the pods. If g has
+// PodAnnotations returns the annotations that istiod copies to the pods. If g has
 // infrastructure annotations, it copies no others.
-func (g *Gateway) podAnnotations() map[string]string {
+func (g *Gateway) PodAnnotations() map[string]string {
 	if annotations := g.Spec.Infrastructure.Annotations; annotations != nil {
 		return annotations
 	}
 	return g.Metadata.Annotations
 }
 
-// AnnotateCommand returns the command that gives the pods of g an annotation.
-func (g *Gateway) AnnotateCommand(k kubectl.Command, name, value string) string {
-	// Istio and other projects also define a resource named gateway.
-	target := []string{"gateway.gateway.networking.k8s.io", g.Metadata.Name, "-n", g.Metadata.Namespace}
-	if g.Spec.Infrastructure.Annotations != nil {
-		patch := encode(object{"spec": object{"infrastructure": object{"annotations": object{name: value}}}})
-		return k.CommandLine(slices.Concat([]string{"patch"}, target, []string{"--type", "merge", "-p", patch})...)
+// gatewayResource has its group, because Istio and other projects also define a
+// resource named gateway.
+const gatewayResource = "gateway.gateway.networking.k8s.io"
+
+// AnnotatePodsCommand returns the command that gives the pods of g an annotation.
+func (g *Gateway) AnnotatePodsCommand(k kubectl.Command, name, value string) string {
+	if g.Spec.Infrastructure.Annotations == nil {
+		return g.AnnotateCommand(k, name, value)
 	}
-	args := slices.Concat([]string{"annotate"}, target, []string{name + "=" + value})
+	patch := encode(object{"spec": object{"infrastructure": object{"annotations": object{name: value}}}})
+	return k.CommandLine("patch", gatewayResource, g.Metadata.Name, "-n", g.Metadata.Namespace, "--type", "merge", "-p", patch)
+}
+
+// AnnotateCommand returns the command that annotates g itself. That is where
+// istiod reads the image, even if g has infrastructure annotations.
+func (g *Gateway) AnnotateCommand(k kubectl.Command, name, value string) string {
+	args := []string{"annotate", gatewayResource, g.Metadata.Name, "-n", g.Metadata.Namespace, name + "=" + value}
 	if _, set := g.Metadata.Annotations[name]; set {
 		args = append(args, "--overwrite")
 	}

@@ -68,6 +68,11 @@ type WaypointReport struct {
 	// Command switches the waypoint. It is set if the verdict is CanSwitch and
 	// istiod manages the Deployment.
 	Command string `json:"command,omitempty"`
+	// RunsGowaypoint is true if the pod that was read runs gowaypoint.
+	RunsGowaypoint bool `json:"-"`
+	// ImageOverrides names the ConfigMaps that set the image, whatever the
+	// Gateway's annotation says.
+	ImageOverrides []string `json:"-"`
 	// Result is nil if the waypoint's configuration could not be read.
 	*Result
 }
@@ -100,6 +105,16 @@ func CheckCluster(ctx context.Context, o ClusterOptions) (*ClusterReport, error)
 	}
 	checks.Wait()
 	return r, ctx.Err()
+}
+
+// ListWaypoints returns the namespace and name of every waypoint in the cluster,
+// without checking them. It returns an error if there is none.
+func ListWaypoints(ctx context.Context, k kubectl.Command) (all []WaypointReport, err error) {
+	gateways, err := listWaypoints(ctx, ClusterOptions{Kubectl: k})
+	for _, g := range gateways {
+		all = append(all, WaypointReport{Namespace: g.Metadata.Namespace, Gateway: g.Metadata.Name})
+	}
+	return all, err
 }
 
 func listWaypoints(ctx context.Context, o ClusterOptions) ([]envoyfilter.Gateway, error) {
@@ -145,14 +160,14 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	if err != nil {
 		return err
 	}
-	switched := dump.Node.GetUserAgentName() == "gowaypoint"
+	w.RunsGowaypoint = dump.Node.GetUserAgentName() == "gowaypoint"
 	version := dump.versionChange()
 	version.kubectl = k
 	version.gateway = g
 	version.unread = ""
-	if switched || version.from != version.to {
-		istio := installation.Discover(ctx, k, installation.Options{Namespace: w.Namespace, Gateway: w.Gateway})
-		if switched { // compare with the Envoy that this istiod would deploy
+	istio := installation.Discover(ctx, k, installation.Options{Namespace: w.Namespace, Gateway: w.Gateway})
+	if w.RunsGowaypoint || version.from != version.to {
+		if w.RunsGowaypoint { // compare with the Envoy that this istiod would deploy
 			version.switched = true
 			version.to = version.from
 			version.from = istio.Version
@@ -168,6 +183,7 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	if w.Result, err = check(dump, o.Extensions, version); err != nil {
 		return err
 	}
+	w.checkPod(ctx, k, g, pod, istio.Namespace)
 	w.decide(o, version)
 	return nil
 }

@@ -100,6 +100,20 @@ func TestCheckCluster(t *testing.T) {
 		const class = `"gatewayClassName":"istio-waypoint"`
 		return map[string]string{"--all-namespaces": strings.Replace(gateways, class, class+","+field, 1)}
 	}
+	const shell = `{"exec":{"command":["/bin/sh","-c","sleep 15"]}}`
+	withProxy := func(field string) map[string]string {
+		return map[string]string{pods: `{"items":[{"metadata":{"name":"w-0"},"spec":{"containers":[{"name":"istio-proxy",` +
+			field + `}]},"status":{"conditions":[{"type":"Ready","status":"True"}]}}]}`}
+	}
+	overlay := func(container string) string {
+		return `{"metadata":{"name":"options","namespace":"shop"},"data":{"deployment":"spec: {template: {spec: {containers: [` +
+			container + `]}}}"}}`
+	}
+	withParameters := func(container string) map[string]string {
+		changes := withSpec(`"infrastructure":{"parametersRef":{"name":"options"}}`)
+		changes["configmap options -n shop"] = overlay(container)
+		return changes
+	}
 	healthy := map[string]string{
 		"--all-namespaces":                gateways,
 		pods:                              `{"items":[{"metadata":{"name":"w-0"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}]}`,
@@ -133,7 +147,31 @@ func TestCheckCluster(t *testing.T) {
 		},
 		{
 			"infrastructure annotations", withSpec(`"infrastructure":{"annotations":{"a":"b"}}`), CanSwitch,
-			`{"spec":{"infrastructure":{"annotations":{"sidecar.istio.io/proxyImage":"a/b"}}}}`,
+			"annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=a/b\n",
+		},
+		{"preStop hook in a shell", withProxy(`"lifecycle":{"preStop":` + shell + `}`), CanSwitch, "use preStop.sleep"},
+		{"preStop hook that sleeps", withProxy(`"lifecycle":{"preStop":{"sleep":{"seconds":5}}}`), CanSwitch, "1 unchanged"},
+		{
+			"hook that runs the agent",
+			withProxy(`"lifecycle":{"postStart":{"exec":{"command":["/usr/local/bin/pilot-agent","wait"]}}}`), CanSwitch,
+			"1 unchanged",
+		},
+		{"postStart hook", withProxy(`"lifecycle":{"postStart":` + shell + `}`), CannotSwitch, "blocks the switch: the pod's postStart hook runs /bin/sh"},
+		{"startup probe", withProxy(`"startupProbe":` + shell), CannotSwitch, "blocks the switch: the pod's startupProbe"},
+		{"liveness probe", withProxy(`"livenessProbe":` + shell), CannotSwitch, "blocks the switch: the pod's livenessProbe"},
+		{"readiness probe", withProxy(`"readinessProbe":` + shell), CannotSwitch, "blocks the switch: the pod's readinessProbe"},
+		{"command", withProxy(`"command":["bash"]`), CannotSwitch, "blocks the switch: the pod's command runs bash"},
+		{"image in the parameters", withParameters("{name: istio-proxy, image: a/envoy}"), CannotSwitch, "ConfigMap shop/options"},
+		{"image of another container", withParameters("{name: logs, image: a/logs}"), CanSwitch, "1 unchanged"},
+		{
+			"image in the defaults of the class",
+			map[string]string{"gateway.istio.io/defaults-for-class=istio-waypoint": `{"items":[` + overlay("{name: istio-proxy, image: a/envoy}") + `]}`},
+			CannotSwitch, "a ConfigMap sets it",
+		},
+		{
+			"keys that gowaypoint cannot use",
+			map[string]string{dump: httpDumpJSON(releasedVersion, `jwt_authn.v3.JwtAuthentication "providers": {"a": {"local_jwks": {"inline_string": "{}"}}}`)},
+			CannotSwitch, "blocks the switch: http_filters[0]",
 		},
 		{"one address", withSpec(`"addresses":[{"value":"10.0.0.1"}]`), CanSwitch, "annotate gateway"},
 		{"two addresses", withSpec(`"addresses":[{"value":"10.0.0.1"},{"value":"::1"}]`), CanSwitch, "does not manage"},

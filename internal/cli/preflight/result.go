@@ -40,8 +40,8 @@ type IncompatibleSetting struct {
 	// FailsClosed is true if the requests that the setting applies to would be
 	// rejected. Otherwise they are served, with a noticeable difference.
 	FailsClosed bool `json:"refused"`
-	// Blocking is true if the switch is unsafe although nothing fails closed,
-	// because istiod would send different filters.
+	// Blocking is true if the switch is unsafe although nothing fails closed:
+	// a filter, an issuer's keys or the pod would stop working.
 	Blocking bool `json:"blocking,omitempty"`
 	// Setting names the field or resource, and ImpactDescription describes how
 	// gowaypoint would treat it.
@@ -62,6 +62,10 @@ func (s IncompatibleSetting) severity() int {
 		return 1
 	}
 	return 0
+}
+
+func sortBySeverity(findings []IncompatibleSetting) {
+	slices.SortStableFunc(findings, func(a, b IncompatibleSetting) int { return b.severity() - a.severity() })
 }
 
 // Obstacle returns the most severe finding that prevents the switch, or nil if

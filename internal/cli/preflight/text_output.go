@@ -71,7 +71,7 @@ func (r *ClusterReport) Text() string {
 		if w.Result == nil {
 			continue
 		}
-		fmt.Fprintf(&details, "== %s\n%s%s\n", name, w.findingsText(), w.countsText())
+		details.WriteString(w.findingsSection() + "\n")
 		for _, text := range w.NotChecked {
 			if !slices.Contains(notChecked, text) {
 				notChecked = append(notChecked, text)
@@ -79,6 +79,19 @@ func (r *ClusterReport) Text() string {
 		}
 	}
 	return details.String() + verdicts.String() + formatNotChecked("", notChecked)
+}
+
+// Details returns the findings of w and what was not checked, in human-readable
+// form. It is empty if the waypoint's configuration could not be read.
+func (w *WaypointReport) Details() string {
+	if w.Result == nil {
+		return ""
+	}
+	return w.findingsSection() + formatNotChecked("", w.NotChecked)
+}
+
+func (w *WaypointReport) findingsSection() string {
+	return "== " + stripControlChars(w.Namespace+"/"+w.Gateway) + "\n" + w.findingsText() + w.countsText()
 }
 
 // maxHostsShown is the maximum number of service host names that are printed

@@ -26,11 +26,8 @@ type Pod struct {
 		DeletionTimestamp string            `json:"deletionTimestamp"`
 	} `json:"metadata"`
 	Spec struct {
-		Containers []struct {
-			Name  string `json:"name"`
-			Image string `json:"image"`
-		} `json:"containers"`
-		GracePeriodSeconds *int `json:"terminationGracePeriodSeconds"`
+		Containers         []Container `json:"containers"`
+		GracePeriodSeconds *int        `json:"terminationGracePeriodSeconds"`
 	} `json:"spec"`
 	Status struct {
 		Phase          string            `json:"phase"`
@@ -38,6 +35,22 @@ type Pod struct {
 		InitContainers []containerStatus `json:"initContainerStatuses"`
 		Containers     []containerStatus `json:"containerStatuses"`
 	} `json:"status"`
+}
+
+// A Container holds the fields of a container that depend on its image.
+type Container struct {
+	Name      string
+	Image     string
+	Command   []string
+	Env       []struct{ Name, Value string }
+	Lifecycle struct{ PostStart, PreStop Handler }
+
+	StartupProbe, LivenessProbe, ReadinessProbe Handler
+}
+
+// A Handler is a hook or a probe. Its command is empty unless it runs one.
+type Handler struct {
+	Exec struct{ Command []string }
 }
 
 type podCondition struct {
@@ -83,15 +96,23 @@ func listPods(ctx context.Context, k kubectl.Command, namespace, selector string
 // Name returns the pod's name.
 func (p *Pod) Name() string { return p.Metadata.Name }
 
-// Image returns the image of the proxy's container.
-func (p *Pod) Image() string {
-	image := ""
+// Proxy returns the proxy's container.
+func (p *Pod) Proxy() (proxy Container) {
 	for i, c := range p.Spec.Containers {
 		if i == 0 || c.Name == ProxyContainer {
-			image = c.Image
+			proxy = c
 		}
 	}
-	return image
+	return proxy
+}
+
+// Image returns the image of the proxy's container.
+func (p *Pod) Image() string { return p.Proxy().Image }
+
+// Restarted reports whether the proxy's process has exited at least once.
+func (p *Pod) Restarted() bool {
+	status := p.proxyStatus()
+	return status.Restarts > 0 || status.State.Terminated != nil
 }
 
 func (p *Pod) proxyStatus() (status containerStatus) {

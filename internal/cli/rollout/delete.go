@@ -67,7 +67,8 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 			Args: []string{
 				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", sn.namespaceName(),
 			},
-			patch: &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
+			patch:  &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
+			target: g,
 		})
 	}
 	for _, p := range sn.extensionResources {

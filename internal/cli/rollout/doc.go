@@ -1,6 +1,6 @@
-// Package rollout deploys a waypoint for the workloads of one service account,
-// shifts a percentage of their traffic to it, checks that it works, and removes
-// it.
+// Package rollout changes the image of a waypoint (see [Switch]). It also deploys
+// a waypoint for the workloads of one service account, shifts a percentage of
+// their traffic to it, checks that it works, and removes it.
 //
 //	state, err := rollout.ReadNamespace(ctx, kubectl.DefaultCommand, installation.Options{Namespace: "shop"})
 //	steps, notes, err := rollout.Apply(state, rollout.DedicatedWaypointOptions{

@@ -150,7 +150,7 @@ func TestSampleBlamesOnlyTheWaypoint(t *testing.T) {
 				`"failures":[{"id":"1","service":"a","cause":%q,"count":%d}]}`, requests, c.cause, count)
 			count, requests = c.after, 100
 			return top, nil
-		}, 0)
+		}, 0, readTop)
 		if err != nil || (len(s.faults()) > 0) != c.want {
 			t.Errorf("%+v: got %+v and error %v", c, s, err)
 		}

@@ -33,19 +33,29 @@ type interval struct{ first, last admin.TopResponse }
 // A sample is the traffic of any number of replicas.
 type sample []interval
 
+// A counterReader fills in top from the admin endpoints that get requests.
+type counterReader func(get func(string) ([]byte, error), top *admin.TopResponse) error
+
+// readTop is the [counterReader] for gowaypoint.
+func readTop(get func(string) ([]byte, error), top *admin.TopResponse) error {
+	body, err := get("top")
+	if err == nil && json.Unmarshal(body, top) != nil {
+		return errors.New("it does not run gowaypoint")
+	}
+	return err
+}
+
 // sampleReplica watches one replica for the duration d.
-func sampleReplica(ctx context.Context, get func(string) ([]byte, error), d time.Duration) (sample, error) {
+func sampleReplica(
+	ctx context.Context, get func(string) ([]byte, error), d time.Duration, read counterReader,
+) (sample, error) {
 	var in interval
 	for i, top := range []*admin.TopResponse{&in.first, &in.last} {
 		if err := sleep(ctx, time.Duration(i)*d); err != nil {
 			return nil, err
 		}
-		body, err := get("top")
-		if err != nil {
+		if err := read(get, top); err != nil {
 			return nil, err
-		}
-		if json.Unmarshal(body, top) != nil {
-			return nil, errors.New("it does not run gowaypoint")
 		}
 	}
 	return sample{in}, nil
@@ -53,7 +63,9 @@ func sampleReplica(ctx context.Context, get func(string) ([]byte, error), d time
 
 // sampleWaypoint watches all ready replicas of w for the duration d. If it
 // cannot read some of them, it returns the traffic of the others and an error.
-func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration) (sample, error) {
+func sampleWaypoint(
+	ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration, read counterReader,
+) (sample, error) {
 	workload, err := readWaypointWorkload(ctx, k, w)
 	if err != nil {
 		return nil, err
@@ -67,7 +79,7 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 	forEach(len(pods), func(i int) {
 		errs[i] = replicas.ReadAdmin(ctx, k, w.namespace, pods[i].Name(), adminTimeout,
 			func(get func(string) ([]byte, error)) (err error) {
-				samples[i], err = sampleReplica(ctx, get, d)
+				samples[i], err = sampleReplica(ctx, get, d, read)
 				return err
 			})
 	})

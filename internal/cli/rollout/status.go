@@ -3,7 +3,6 @@ package rollout
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -48,6 +47,8 @@ type StatusReport struct {
 	Checks     []StatusCheck `json:"checks"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
+
+	proxies []*proxyStatus
 }
 
 func (r *StatusReport) addPassedCheck(name, message string) { r.addCheck(name, Passed, message, "") }
@@ -92,9 +93,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	w, err := readWaypointWorkload(ctx, k, here)
 	if kubectl.IsForbidden(err) && here.namespace == namespace {
 		r.addNotChecked("replicas", "the waypoint's Deployment", err)
-		w, err = decodeWorkload(slices.DeleteFunc(slices.Clone(sn.Pods), func(p kubeObject) bool {
-			return p.Metadata.Labels[gatewayNameLabel] != here.name
-		}))
+		w, err = sn.workload(here.name)
 	}
 	if err != nil {
 		r.addNotChecked("replicas", "the waypoint's pods", err)
@@ -102,6 +101,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		r.checkWaypointPods(g, w)
 		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
+	r.proxies = proxies
 	eastWest := g != nil && g.Spec.GatewayClassName == eastWestClass
 	if eastWest {
 		r.checkEastWestGateway(sn, g, proxies)
@@ -118,9 +118,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
 		}
 		r.checkEnvoyFilterVersions(sn, proxies, func(version string) string {
-			var gateway envoyfilter.Gateway
-			_ = json.Unmarshal(g.raw, &gateway) // the API server has validated it
-			return gateway.PinCommand(k, version)
+			return g.podSettings().PinCommand(k, version)
 		})
 	}
 	return r, ctx.Err()
@@ -271,12 +269,16 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
+	misplaced := stringAt(g.Spec.Infrastructure, "annotations", proxyImageAnnotation)
 	switch {
+	case !g.isManualGateway() && annotated == "" && misplaced != "" && misplaced != image:
+		r.addCheck("image", Failed, fmt.Sprintf("the Gateway requests %s in spec.infrastructure, where istiod ignores it, and the Deployment has image %s",
+			misplaced, image), "Move the annotation to the Gateway's metadata, or remove it.")
 	case g.isManualGateway() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
 	case !g.isManualGateway() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
-		hint := "If this persists, check istiod's log."
+		hint := "If this persists, check istiod's log, and that the ConfigMap in the Gateway's parametersRef sets no image."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."
 		}

@@ -72,10 +72,16 @@ func TestStatusDetectsWrongImage(t *testing.T) {
 			newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", imagePullBackOffStatus),
 			"pod=failed image=failed",
 		},
+		{"image in spec.infrastructure", "infrastructure a/new", newTestWorkload(t, "a/old", "a/old", readyStatus), "image=failed"},
+		{"the same, but it runs", "infrastructure a/new", newTestWorkload(t, "a/new", "a/new", readyStatus), ""},
 		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},
 	} {
 		r, gateway := &StatusReport{}, &kubeObject{}
 		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
+		if image, ok := strings.CutPrefix(c.annotation, "infrastructure "); ok {
+			gateway.Metadata.Annotations = nil
+			gateway.Spec.Infrastructure = jsonObject{"annotations": jsonObject{proxyImageAnnotation: image}}
+		}
 		r.checkWaypointPods(gateway, c.workload)
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("%s: failures and warnings = %q, want %q", c.name, got, c.want)

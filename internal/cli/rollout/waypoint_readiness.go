@@ -119,6 +119,8 @@ type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
+	// replacedImage, if set, is an image that the Deployment must no longer have.
+	replacedImage string
 	// anyPod is true for a waypoint that traffic returns to. One ready pod is
 	// then enough, so that an unfinished rollout of that waypoint does not
 	// block a rollback.
@@ -191,7 +193,8 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
-	case r.requiredImage != nil && !d.usesImage(*r.requiredImage):
+	case r.requiredImage != nil && !d.usesImage(*r.requiredImage),
+		r.replacedImage != "" && d.usesImage(r.replacedImage):
 		return waypointReadinessStatus{
 			message: "its Deployment still has image " + d.Spec.Template.Image(),
 			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
