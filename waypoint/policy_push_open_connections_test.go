@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -213,6 +214,38 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	}
 	for _, o := range allowed {
 		o.checkEcho(t)
+	}
+}
+
+// TestDryRunPolicyMeasuresOpenRequests verifies that a stream that is older than a
+// dry-run policy appears in its metric once, and stays open.
+func TestDryRunPolicyMeasuresOpenRequests(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	streams := []echoStream{
+		m.newHBONEClient("watcher").openWebSocket(t, "/hello/watch"),
+		openEchoStream(t, m.newHBONEClient("reader").http2Client(httpServiceAddr), "/hello/read"),
+	}
+	dryRun := &httprbacv3.RBAC{ShadowRules: denyRules("/hello/watch"), ShadowRulesStatPrefix: "istio_dry_run_deny_"}
+	for _, edit := range []func(*listenerv3.Listener){
+		editHTTPConnManager(withHTTPFilterPrepended(dryRun)), withUnrelatedRouteAdded(),
+	} {
+		m.pushConfigAndWait(t, func() { m.editMainListener(edit) })
+		testutil.Eventually(t, "the dry-run series", func() error {
+			var b strings.Builder
+			testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
+			for _, want := range []string{`"denied".*/sa/watcher"} 1\n`, `"allowed".*/sa/reader"} 1\n`} {
+				if !regexp.MustCompile(`dry_run_result=` + want).MatchString(b.String()) {
+					return fmt.Errorf("no series matches %s", want)
+				}
+			}
+			return nil
+		})
+		for _, s := range streams {
+			s.checkEcho(t)
+		}
 	}
 }
 

@@ -3,6 +3,7 @@ package waypoint_test
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -14,6 +15,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
+
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
 // waitForReportedProblem waits until the proxy reports an operational problem
@@ -93,6 +96,28 @@ func TestMissingCertificateIsReported(t *testing.T) {
 	testutil.Eventually(t, "over", func() error {
 		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
 			return errConditionNotMet
+		}
+		return nil
+	})
+}
+
+func TestOutageEndsWhenNoFilterCallsTheService(t *testing.T) {
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello", "")
+	isDown := func() bool {
+		return slices.ContainsFunc(m.server.Problems().ListActiveProblems(), func(p problems.Problem) bool {
+			return p.Kind == problems.ServiceDown
+		})
+	}
+	m.pushConfigAndWait(t, func() { m.editMainListener(withUnrelatedRouteAdded()) })
+	if !isDown() {
+		t.Fatal("no outage is reported while a filter calls a missing service")
+	}
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) { h.HttpFilters = h.HttpFilters[1:] }))
+	testutil.Eventually(t, "the end of the outage", func() error {
+		if isDown() {
+			return errors.New("it is still reported")
 		}
 		return nil
 	})

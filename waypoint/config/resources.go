@@ -44,6 +44,19 @@ func (r Resource) serializedChunks() [][]byte {
 	return [][]byte{r.Serialized}
 }
 
+// Mentions reports whether a resource in s contains text, such as the name of a
+// cluster, in any field.
+func (s ResourceSet) Mentions(text string) bool {
+	for _, r := range s {
+		for _, chunk := range r.serializedChunks() {
+			if bytes.Contains(chunk, []byte(text)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // A ResourceSet holds the resources of one type, by name.
 type ResourceSet map[string]Resource
 

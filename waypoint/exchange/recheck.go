@@ -128,16 +128,25 @@ func (e *exchange) recheckLocked(chain *compiled.Chain) recheck.Decision {
 	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Decision{Action: recheck.Drain}
 	}
-	if chain != e.recheck.checkedChain {
-		e.recheck.checkedChain = chain
-		e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.snapshots,
-			recheck.FixedAttributes{
-				DownstreamConn:       e.x.Conn,
-				Remote:               e.fwd.rec.DownstreamRemote,
-				DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
-				UntrustedClientAddr:  e.x.UntrustedClientAddr,
-				IgnorePathParameters: e.x.IgnorePathParameters,
-			})
+	if chain == e.recheck.checkedChain {
+		return e.recheck.result
+	}
+	fixed := recheck.FixedAttributes{
+		DownstreamConn:       e.x.Conn,
+		Remote:               e.fwd.rec.DownstreamRemote,
+		DirectRemote:         e.fwd.rec.DownstreamDirectRemote,
+		UntrustedClientAddr:  e.x.UntrustedClientAddr,
+		IgnorePathParameters: e.x.IgnorePathParameters,
+	}
+	e.recheck.checkedChain = chain
+	e.recheck.result = recheck.CheckRequest(e.hcm.RecheckPlan, chain.HTTP.RecheckPlan, &e.recheck.snapshots, fixed)
+	stages := 0
+	for _, f := range chain.HTTP.Filters {
+		if probe, ok := f.HTTPFilter.(filter.DryRunProbe); ok {
+			recheck.Measure(probe, stages, &e.recheck.snapshots, fixed)
+		} else if f.IsRecheckStage {
+			stages++
+		}
 	}
 	return e.recheck.result
 }

@@ -12,4 +12,6 @@
 //     decision is unknown, and the result is [Drain]. As in Envoy, a new
 //     version of an existing plugin does not count as a change.
 //   - In all other cases the result is [Keep].
+//
+// [Measure] also records what new dry-run policies would do to such a request.
 package recheck

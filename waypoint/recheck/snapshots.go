@@ -145,17 +145,29 @@ func CheckRequest(old, current *Plan, s *Snapshots, fixed FixedAttributes) Decis
 			// do so too.
 			return nil, false
 		}
-		at := &s.snapshots[stages]
-		return p.Reevaluate(&filter.Exchange{
-			Conn:                 fixed.DownstreamConn,
-			Request:              at.head,
-			Metadata:             at.dynamicMetadata,
-			State:                at.filterState,
-			UntrustedClientAddr:  fixed.UntrustedClientAddr,
-			IgnorePathParameters: fixed.IgnorePathParameters,
-			Record: &telemetry.Record{
-				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
-			},
-		}, stale)
+		return p.Reevaluate(s.exchange(stages, fixed), stale)
 	})
+}
+
+// Measure shows an in-flight request to the dry-run probe of a new filter chain,
+// in which the given number of stages precede the probe. A long stream would
+// otherwise appear in no metric before enforcement ends it.
+func Measure(probe filter.DryRunProbe, stages int, s *Snapshots, fixed FixedAttributes) {
+	probe.MeasureOpenRequest(s.exchange(min(stages, len(s.snapshots)-1), fixed))
+}
+
+// exchange returns the request as it was after the given number of stages.
+func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange {
+	at := &s.snapshots[stages]
+	return &filter.Exchange{
+		Conn:                 fixed.DownstreamConn,
+		Request:              at.head,
+		Metadata:             at.dynamicMetadata,
+		State:                at.filterState,
+		UntrustedClientAddr:  fixed.UntrustedClientAddr,
+		IgnorePathParameters: fixed.IgnorePathParameters,
+		Record: &telemetry.Record{
+			Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+		},
+	}
 }

@@ -182,6 +182,14 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	return rejected
 }
 
+// MayCall reports whether the configuration of any filter may name the cluster.
+func (u *Updater) MayCall(cluster string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	r := &u.resources
+	return r.Listeners.Mentions(cluster) || r.Extensions.Mentions(cluster) || r.Routes.Mentions(cluster)
+}
+
 // ScheduleRecompile schedules a recompilation because something that a filter
 // was waiting for, such as a Wasm module, has changed. It may be called from
 // any goroutine.

@@ -3,6 +3,8 @@ package callout
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -68,6 +70,19 @@ func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err
 	}
 	t.outages[key] = o
 	t.Notifier.Notify()
+}
+
+// ForgetUnused ends the outages of the clusters for which isUsed returns false.
+func (t *OutageTracker) ForgetUnused(isUsed func(cluster string) bool) {
+	t.mu.Lock()
+	keys := slices.Collect(maps.Keys(t.outages))
+	t.mu.Unlock()
+	for _, key := range keys {
+		if !isUsed(key.cluster) { // it may be slow, so calls must not wait for it
+			t.RecordCall(key.description, key.cluster, false, nil)
+			t.Notifier.Notify()
+		}
+	}
 }
 
 // Problems returns one problem for each service that is currently failing.
