@@ -38,17 +38,20 @@ or to "waypoint". The checks cover every namespace that uses the waypoint:
   extension      no plugin is skipped or failing open
   failures       no requests are failing because of the waypoint
   traffic        the replicas have handled requests (only a warning)
+  route          routes lead to Services and subsets that exist
   policy         every policy has a target and is in each replica's
-                 configuration, the pods admit the waypoint, a canary decides as
-                 its primary does, the waypoint hides no client that the pods
-                 deny, no rule with HTTP attributes closes a TCP port, and no
+                 configuration, the pods admit the waypoint, a canary or a moved
+                 Service has the policies of its other waypoint, required tokens
+                 are verified, the waypoint hides no client that the pods deny,
+                 no rule with HTTP attributes closes a TCP port, and no
                  EnvoyFilter is skipped because of its proxyVersion
 
 Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. A
 check that could not run is a warning that says "not checked", and the summary
 counts it. The JSON output has the keys "namespace", "gateway", "ok", "notChecked"
 and "checks". Each check has a "name", a "result" (ok, warning or failed), a
-"message", and possibly a "hint" and "notChecked".
+"message", and possibly a "hint" and "notChecked". "failingServices" lists any
+Services with recent failures and no successful request during the check.
 
 Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 		Example: `  waypoint status cart-waypoint -n shop
@@ -131,6 +134,9 @@ func formatStatus(r *rollout.StatusReport) string {
 	switch {
 	case !r.OK:
 		summary = "has failed checks"
+	case len(r.FailingServices) > 0:
+		summary = "has no failed check, but requests to " + sanitizeForTerminal(strings.Join(r.FailingServices, ", ")) +
+			" have failed, and none succeeded during the check"
 	case r.NotChecked > 0:
 		summary = "passed the checks that could run"
 	}

@@ -145,6 +145,9 @@ func (sn *Snapshot) detachFromWaypointSteps(
 		}
 	}
 	if len(labels) > 0 {
+		if o.Metadata.Annotations[movedAnnotation] == "true" {
+			annotations[movedAnnotation] = nil
+		}
 		steps = append(steps, newSetLabelsStep(o, labels))
 	}
 	if len(annotations) > 0 {

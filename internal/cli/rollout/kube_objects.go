@@ -62,6 +62,9 @@ type kubeObject struct {
 	} `json:"status"`
 
 	raw json.RawMessage // the complete object
+	// spec is the decoded spec of any kind but a Pod, whose spec is large. It must
+	// not be modified.
+	spec jsonObject
 }
 
 // UnmarshalJSON decodes the object and also keeps its complete JSON, because
@@ -70,7 +73,11 @@ type kubeObject struct {
 func (o *kubeObject) UnmarshalJSON(b []byte) error {
 	type plain kubeObject
 	o.raw = slices.Clone(b)
-	return json.Unmarshal(b, (*plain)(o))
+	err := json.Unmarshal(b, (*plain)(o))
+	if err == nil && o.Kind != "Pod" {
+		o.spec, _ = o.decode()["spec"].(jsonObject)
+	}
+	return err
 }
 
 type gatewayListener struct {
@@ -117,6 +124,14 @@ func (o *kubeObject) decode() (all jsonObject) {
 	return all
 }
 
+// specJSON returns the spec of o as compact JSON with sorted keys, for searching.
+func (o *kubeObject) specJSON() string { return encodeJSON(o.spec) }
+
+func encodeJSON(v any) string {
+	text, _ := json.Marshal(v) // decoded JSON encodes
+	return string(text)
+}
+
 // waypointMetadata returns a merge patch for metadata that restores the current
 // waypoint labels and annotations of o.
 func (o *kubeObject) waypointMetadata() jsonObject {
@@ -132,7 +147,7 @@ func (o *kubeObject) waypointMetadata() jsonObject {
 	}
 	return jsonObject{
 		"labels":      current(o.Metadata.Labels, useWaypointLabel, waypointNamespaceLabel, canaryLabel, canaryNamespaceLabel),
-		"annotations": current(o.Metadata.Annotations, canaryWeightAnnotation, previousWaypointAnnotation),
+		"annotations": current(o.Metadata.Annotations, canaryWeightAnnotation, previousWaypointAnnotation, movedAnnotation),
 	}
 }
 
@@ -185,11 +200,7 @@ type objectList struct {
 
 // selectsPod reports whether the selector of the Service o matches pod.
 func (o *kubeObject) selectsPod(pod *kubeObject) bool {
-	selector := map[string]string{}
-	fields, _ := o.Spec.Selector.(jsonObject)
-	for name := range fields {
-		selector[name] = stringAt(fields, name)
-	}
+	selector := stringsAt(o.Spec.Selector)
 	return len(selector) > 0 && mesh.Selects(selector, pod.Metadata.Labels)
 }
 

@@ -25,7 +25,8 @@ type Snapshot struct {
 	gateways           []kubeObject
 	policies           []kubeObject // AuthorizationPolicies and RequestAuthentications
 	extensionResources []kubeObject // the other kinds that can target a Gateway
-	routing            []kubeObject // routes and PeerAuthentications
+	routing            []kubeObject // the routes that the model reads, and PeerAuthentications
+	trafficRules       []kubeObject // other routes, DestinationRules and ProxyConfigs
 	networkPolicies    []kubeObject
 	unread             map[string]error // by kind
 	// routesErr is not among unread, because routes follow a Service to any
@@ -46,6 +47,8 @@ type Snapshot struct {
 	// readEnvoyFilters reads the EnvoyFilters of this namespace and of the root
 	// namespace.
 	readEnvoyFilters func() (envoyfilter.Set, error)
+	// readOther returns the snapshot of any namespace, and reads it if necessary.
+	readOther func(namespace string) *Snapshot
 	// getObject reads one object from the namespace. It is used to follow the
 	// owner references of pods.
 	getObject func(kind, name string) (*kubeObject, error)
@@ -96,6 +99,11 @@ func (sn *Snapshot) addObjects(objects []kubeObject) {
 		"HTTPRoute":             &sn.routing,
 		"VirtualService":        &sn.routing,
 		"PeerAuthentication":    &sn.routing,
+		"GRPCRoute":             &sn.trafficRules,
+		"TCPRoute":              &sn.trafficRules,
+		"TLSRoute":              &sn.trafficRules,
+		"DestinationRule":       &sn.trafficRules,
+		"ProxyConfig":           &sn.trafficRules,
 	}
 	for _, o := range objects {
 		list := lists[o.Kind]

@@ -18,8 +18,11 @@ func (sn *Snapshot) retargetPolicies(
 	var oldWaypoints []string
 	for _, moved := range objects {
 		old := sn.effectiveWaypoint(moved)
+		if old == newWaypoint {
+			old = sn.previousWaypoint(moved) // a sync may have removed the targets since
+		}
 		switch {
-		case old == waypointRef{} || old == newWaypoint:
+		case old == waypointRef{}:
 		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
 			return nil, nil, fmt.Errorf("%s has labels for a waypoint in namespace %s, which a rollback could not "+
 				"restore: move them to the Namespace first", describeObject(moved), old.namespace)
@@ -37,8 +40,8 @@ func (sn *Snapshot) retargetPolicies(
 		return nil, nil, err
 	}
 	for _, p := range slices.Concat(sn.policies, sn.extensionResources) {
-		if p.namespace() != newWaypoint.namespace || p.targetsGateway(newWaypoint.name) ||
-			!slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
+		if p.namespace() != newWaypoint.namespace || !slices.ContainsFunc(oldWaypoints, p.targetsGateway) ||
+			sn.hasEquivalentAt(&p, newWaypoint.name) {
 			continue
 		}
 		refs := append(p.targetRefs(), targetRef{

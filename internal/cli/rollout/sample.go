@@ -170,3 +170,33 @@ func (s sample) faults() (out []diagnosis.FailureCount) {
 	}
 	return out
 }
+
+// failingServices returns the called Services with a request that failed during s.
+func (s sample) failingServices() (hosts []string) {
+	for i := range s {
+		for _, r := range s[i].last.RouteCounts {
+			if r.Errors > 0 && s.errorsOf(r.Service) > 0 {
+				addOnce(&hosts, "%s", r.Service)
+			}
+		}
+	}
+	return hosts
+}
+
+func (s sample) errorsOf(host string) uint64 {
+	return s.increase(func(top *admin.TopResponse) (n uint64) {
+		for _, r := range top.RouteCounts {
+			if r.Service == host {
+				n += r.Errors
+			}
+		}
+		return n
+	})
+}
+
+// hasSuccess reports whether a request succeeded during s that a client sent to
+// host, or that a route did.
+func (s sample) hasSuccess(host string) bool {
+	routed, _ := s.outcomes(host)
+	return routed > 0 || s.allowed(func(called string) bool { return called == host }) > s.errorsOf(host)
+}

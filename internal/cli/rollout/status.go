@@ -45,6 +45,9 @@ type StatusReport struct {
 	// NotChecked is the number of checks that could not run.
 	NotChecked int           `json:"notChecked"`
 	Checks     []StatusCheck `json:"checks"`
+	// FailingServices lists the hosts with recent failures to which no request
+	// succeeded during the check. The cause may be outside the waypoint.
+	FailingServices []string `json:"failingServices,omitempty"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
 

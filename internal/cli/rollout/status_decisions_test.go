@@ -88,7 +88,7 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		{name: "DENY on methods, TCP port", edits: tcp, policies: list{gatewayPolicy("a", denyPOST, "waypoint")},
 			failure: "port 80 of"},
 		{name: "ALLOW on methods, both kinds of port", edits: both, policies: list{old}, failure: "port 90 of"},
-		{name: "another rule opens the TCP port", edits: both, warns: true,
+		{name: "another rule opens the TCP port", edits: both,
 			policies: list{old, gatewayPolicy("b", from(web), "waypoint")}},
 		{name: "rule limited to the HTTP port", edits: both,
 			policies: list{strings.Replace(old, `"methods"`, `"ports":["80"],"methods"`, 1)}},

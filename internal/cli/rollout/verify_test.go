@@ -1,10 +1,17 @@
 package rollout
 
 import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
@@ -139,6 +146,31 @@ func TestJudgeMove(t *testing.T) {
 		}
 		if !strings.HasPrefix(got, tc.want) {
 			t.Errorf("%s: judge = %q, want prefix %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestRestoreSurvivesInterrupt(t *testing.T) {
+	sn := shopNamespaceState(t, "waypoint")
+	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
+	testutil.NoError(t, err)
+	w := waypointRef{"shop", "cart-waypoint"}
+	m := sn.findMove(w, steps)
+	if got := stateAfterSteps(t, sn, append(steps, m.undo...)).formatWaypointsOfTestService(); got != "waypoint" {
+		t.Errorf("the move and its undo lead to %q, want waypoint", got)
+	}
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+	for failing, want := range map[string]string{"nothing": "The labels were restored", "service": `run "waypoint canary 0%"`} {
+		log := filepath.Join(t.TempDir(), "calls")
+		k := kubectl.Command{os.Args[0], "said", log, failing}
+		err := m.restore(interrupted, k, w, &diagnosis.FailureCount{}, io.Discard)
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("with %s failing: got error %v, want %q", failing, err, want)
+		}
+		calls, _ := os.ReadFile(log)
+		if !strings.HasPrefix(string(calls), "patch deployment cart") || !strings.Contains(string(calls), "patch service cart") {
+			t.Errorf("with %s failing: kubectl was called with %q, want patches of the Deployment and the Service", failing, calls)
 		}
 	}
 }

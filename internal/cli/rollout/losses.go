@@ -1,0 +1,237 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
+)
+
+// This file compares what two waypoints have besides their policies: routes,
+// settings, and access to the servers that they call.
+
+// A relocation is a destination whose waypoint changes. Either may be the zero
+// value.
+type relocation struct {
+	destination istio.Object
+	from, to    waypointRef
+}
+
+// addLosses reports what the destination of m lacks in the state after.
+func (c *comparison) addLosses(m relocation, after objectSet, model *manifest.Set) {
+	old, _ := c.cluster.gateway(m.from)
+	next := after.object(objectKey("Gateway", m.to.namespace, m.to.name))
+	switch {
+	case m.from == waypointRef{}:
+		for _, o := range c.cluster.rulesFor(m.destination) {
+			addOnce(&c.Intended, "%s will apply to %s", describeObject(&o), m.destination)
+		}
+	case m.to == waypointRef{}:
+		for _, o := range c.cluster.rulesFor(m.destination) {
+			c.addLoss(o.Kind != "DestinationRule" || o.originatesTLS(), describeObject(&o), m,
+				"move "+m.destination.String()+" to another waypoint first, or delete "+describeObject(&o))
+		}
+	case old == nil || next == nil:
+		addOnce(&c.NotChecked, "the settings of waypoints %s and %s, because a Gateway could not be read", m.from, m.to)
+	default:
+		c.compareSettings(m, old, next)
+		c.compareAttachments(m, old, next)
+		c.compareServerAccess(m, identityOf(model, m.from), identityOf(model, m.to))
+	}
+}
+
+// addLoss records that the destination of m loses what.
+func (c *comparison) addLoss(affectsResponses bool, what string, m relocation, fix string) {
+	if !affectsResponses {
+		addOnce(&c.Lost, "%s will no longer apply to %s", what, m.destination)
+		return
+	}
+	addOnce(&c.Unsafe, "this change would stop applying %s to %s", what, m.destination)
+	addOnce(&c.Fixes, "%s", fix)
+}
+
+// originatesTLS reports whether the DestinationRule o has TLS settings of its own.
+func (o *kubeObject) originatesTLS() bool { return tlsMode().MatchString(o.specJSON()) }
+
+var tlsMode = lazyregexp.New(`"mode":"(SIMPLE|MUTUAL)"`)
+
+func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
+	had := c.cluster.in(m.from.namespace).proxySettings(old)
+	n := c.cluster.in(m.to.namespace)
+	has := n.proxySettings(next)
+	if n.findGateway(m.to.name) == nil && !old.isManualGateway() && m.from.namespace == m.to.namespace {
+		// The new pods get the mesh's variables and the old Gateway's parameters.
+		has = maps.Clone(had)
+		maps.Copy(has, n.proxySettings(next))
+	}
+	if next.requestsEnvoy() && !old.requestsEnvoy() {
+		maps.DeleteFunc(has, func(name, _ string) bool { return strings.HasPrefix(name, "GOWAYPOINT_") })
+		for _, e := range c.cluster.extensionsFor(m) {
+			if strings.Contains(e.specJSON(), goFilterURL) {
+				c.addLoss(true, "the Go filter of "+describeObject(&e), m, "delete "+describeObject(&e)+", or run gowaypoint at "+m.to.String())
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(had)) {
+		// Envoy ignores gowaypoint's variables, and the version has its own check.
+		if has[name] != had[name] && name != envoyfilter.PinVariable &&
+			(!old.requestsEnvoy() || !strings.HasPrefix(name, "GOWAYPOINT_")) {
+			c.addLoss(affectsResponses(name), "the setting "+name+" of waypoint "+m.from.String(), m,
+				"give waypoint "+m.to.String()+" the same "+name+", for example in its annotation "+envoyfilter.PinAnnotation)
+		}
+	}
+	for _, field := range []string{"labels", "annotations"} {
+		entries, _ := lookupPath(old.Spec.Infrastructure, field).(jsonObject)
+		for _, name := range slices.Sorted(maps.Keys(entries)) {
+			if !isProxySetting(name) && name != proxyImageAnnotation &&
+				lookupPath(next.Spec.Infrastructure, field, name) != entries[name] {
+				addOnce(&c.Lost, "waypoint %s lacks %s in its infrastructure.%s", m.to, name, field)
+			}
+		}
+	}
+	if ref := stringAt(old.Spec.Infrastructure, "parametersRef", "name"); ref != "" &&
+		(m.from.namespace != m.to.namespace || ref != stringAt(next.Spec.Infrastructure, "parametersRef", "name")) {
+		addOnce(&c.Lost, "waypoint %s lacks the pod settings in ConfigMap %s/%s", m.to, m.from.namespace, ref)
+	}
+}
+
+// compareAttachments reports the resources that select the pods of the Gateway
+// old, or name it as a parent, and that do not apply to next.
+func (c *comparison) compareAttachments(m relocation, old, next *kubeObject) {
+	n, sameNamespace := c.cluster.in(m.from.namespace), m.from.namespace == m.to.namespace
+	for _, o := range slices.Concat(n.routing, n.trafficRules) {
+		selector := o.podSelector()
+		applies := func(g *kubeObject) bool {
+			return (len(selector) > 0 && mesh.Selects(selector, g.podLabels())) ||
+				o.hasParent(istio.Object{Kind: "Gateway", Namespace: g.namespace(), Name: g.Metadata.Name})
+		}
+		if o.Kind == "PeerAuthentication" || !applies(old) || (sameNamespace && applies(next)) {
+			continue
+		}
+		matters := true
+		switch o.Kind {
+		case "DestinationRule":
+			matters = o.originatesTLS() || lookupPath(o.spec, "subsets") != nil
+		case "ProxyConfig":
+			variables, _ := lookupPath(o.spec, "environmentVariables").(jsonObject)
+			matters = slices.ContainsFunc(slices.Collect(maps.Keys(variables)), affectsResponses)
+		}
+		c.addLoss(matters, describeObject(&o), m, "create a copy of "+describeObject(&o)+" for waypoint "+m.to.String())
+	}
+}
+
+// extensionsFor returns the policies and extensions that apply to the destination
+// of m at its old waypoint.
+func (sn *Snapshot) extensionsFor(m relocation) []kubeObject {
+	all := slices.Clone(sn.meshWide)
+	for _, n := range append([]*Snapshot{sn}, sn.others...) {
+		all = slices.Concat(all, n.policies, n.extensionResources)
+	}
+	return slices.DeleteFunc(all, func(o kubeObject) bool {
+		onDestination := o.namespace() == m.destination.Namespace && o.targets(m.destination.Kind, m.destination.Name)
+		return !onDestination && !sn.attachesToGateway(&o, m.from)
+	})
+}
+
+// serviceHost matches the host name of a Service, and captures its name and
+// namespace.
+var serviceHost = lazyregexp.New(`([a-z][-a-z0-9]*)\.([a-z0-9][-a-z0-9]*)\.svc\b`)
+
+// calledServers returns the Services that the old waypoint of m calls itself, such
+// as authorization and rate limit servers, and a resource that makes it call each.
+func (sn *Snapshot) calledServers(m relocation) map[istio.Object]kubeObject {
+	providers, _ := sn.meshConfig(nil)["extensionProviders"].([]any)
+	servers := map[istio.Object]kubeObject{}
+	for _, o := range sn.extensionsFor(m) {
+		text := ""
+		if o.Kind != "AuthorizationPolicy" && o.Kind != "RequestAuthentication" { // istiod fetches the keys
+			text = o.specJSON()
+		}
+		for _, p := range providers {
+			name := stringAt(p, "name")
+			if !o.isDryRun() && strings.Contains(o.specJSON(), `{"name":`+encodeJSON(name)+`}`) {
+				text += encodeJSON(p)
+			}
+		}
+		for _, host := range serviceHost().FindAllStringSubmatch(text, -1) {
+			// The mesh's telemetry does not outweigh a filter that calls the same server.
+			server := istio.Object{Kind: "Service", Namespace: host[2], Name: host[1]}
+			if _, known := servers[server]; !known || o.Kind != "Telemetry" {
+				servers[server] = o
+			}
+		}
+	}
+	return servers
+}
+
+// compareServerAccess reports the servers whose pods admit the identity from, but
+// not the identity to.
+func (c *comparison) compareServerAccess(m relocation, from, to string) {
+	servers := c.cluster.calledServers(m)
+	for _, server := range slices.SortedFunc(maps.Keys(servers), func(a, b istio.Object) int {
+		return strings.Compare(a.String(), b.String())
+	}) {
+		user := servers[server]
+		n := c.cluster.readOther(server.Namespace)
+		closed, err := c.cluster.admitsOnly(n, server, from, to)
+		switch {
+		case err != nil:
+			addOnce(&c.NotChecked, "whether %s admits waypoint %s: %s", server, m.to, oneLine(err))
+		case !closed:
+		case user.Kind == "Telemetry":
+			addOnce(&c.Lost, "%s will not receive the telemetry of waypoint %s, because its pods deny it", server, m.to)
+		default:
+			addOnce(&c.Unsafe, "the pods of %s, which waypoint %s calls for %s, would deny waypoint %s", server, m.from,
+				describeObject(&user), m.to)
+			c.addIdentityFix(n, server, from, to)
+		}
+	}
+}
+
+// admitsOnly reports whether the pods of a Service in the namespace n admit the
+// identity a on a port on which they deny the identity b. A waypoint connects to
+// such pods directly, even if their Service has a waypoint.
+func (sn *Snapshot) admitsOnly(n *Snapshot, service istio.Object, a, b string) (bool, error) {
+	if err := joinUnread(n.unread); err != nil {
+		return false, err
+	}
+	s := sn.objects()
+	maps.Copy(s, n.objects())
+	set, err := sn.parseView(sn.view(s.withoutWaypoints(), waypointRef{}, false))
+	if err != nil {
+		return false, err
+	}
+	evaluator := proxypath.Evaluator{Manifests: set}
+	for _, port := range set.Ports(service) {
+		options := pathOptions(set, service, true)
+		options.Port = port.Number
+		paths, err := evaluator.PossibleProxyPaths(options)
+		if err != nil {
+			return false, err
+		}
+		for _, path := range paths.Paths {
+			for i := range path.Proxies {
+				var denied [2]bool
+				for j, identity := range []string{a, b} {
+					result, err := evaluator.EvaluateAt(&path.Proxies[i],
+						query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: identity})
+					if err != nil {
+						return false, err
+					}
+					denied[j] = result.Decision() == proxypath.Deny
+				}
+				if !denied[0] && denied[1] {
+					return true, nil
+				}
+			}
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,90 @@
+package rollout
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+)
+
+// lintResult returns how serious a finding of "waypoint authz lint" is for a
+// running waypoint. It returns Passed for advice, and for what
+// [policyChecker.checkPitfalls] reports.
+func lintResult(rule string) CheckResult {
+	switch rule {
+	case "jwt-without-authentication":
+		return Failed
+	case "deny-without-rules", "matches-nothing", "method-form", "path-form", "path-not-normal", "path-regex",
+		"middle-wildcard", "host-form", "port-not-of-service", "request-principal-form", "l7-at-ztunnel":
+		return Warning
+	}
+	return Passed
+}
+
+// checkLint reports the findings about the policies that the waypoint enforces,
+// and about RequestAuthentications that select the pods behind it.
+func (c *policyChecker) checkLint(all []kubeObject) {
+	var o lint.Options
+	for _, rule := range lint.AllRuleDefinitions() {
+		if lintResult(rule.ID) == Passed {
+			o.DisabledRules = append(o.DisabledRules, rule.ID)
+		}
+	}
+	byName := map[string]*kubeObject{}
+	verifiesTokens := false
+	for i := range all {
+		o := &all[i]
+		byName[objectKey(o.Kind, o.namespace(), o.Metadata.Name)] = o
+		verifiesTokens = verifiesTokens || (o.Kind == "EnvoyFilter" && strings.Contains(o.specJSON(), "jwt_authn"))
+	}
+	for _, f := range lint.Check(c.set, o) {
+		p, result := byName[f.Object], lintResult(f.RuleID)
+		if p == nil || result == Passed || (!c.cluster.attachesTo(p, c.report.waypoint()) && !c.selectsBackend(p)) {
+			continue
+		}
+		if p.Kind == "AuthorizationPolicy" && len(p.targetRefs()) == 0 {
+			continue // the pods enforce it
+		}
+		// A RequestAuthentication that was not read, or a filter, may verify the tokens.
+		if p.isDryRun() || verifiesTokens || c.cluster.meshWideErr != nil {
+			result = Warning
+		}
+		_, advice, _ := strings.Cut(f.Advice(), ": ")
+		c.report.addCheck("policy", result, c.report.describe(p)+": "+f.Message, advice)
+	}
+}
+
+// selectsBackend reports whether the selector of o matches a pod of a Service that
+// the waypoint serves. A resource without targets or a selector matches all.
+func (c *policyChecker) selectsBackend(o *kubeObject) bool {
+	n, selector := c.cluster.in(o.namespace()), o.podSelector()
+	if n == nil || len(o.targetRefs()) > 0 {
+		return false
+	}
+	return slices.ContainsFunc(n.Pods, func(p kubeObject) bool {
+		return mesh.Selects(selector, p.Metadata.Labels) && p.Metadata.Annotations[sidecarStatusAnnotation] == "" &&
+			slices.ContainsFunc(n.Services, func(s kubeObject) bool {
+				return s.selectsPod(&p) && n.effectiveWaypoint(&s) == c.report.waypoint()
+			})
+	})
+}
+
+// checkSelector reports an extension without targetRefs that is meant for the
+// waypoint or for the pods behind it. Neither runs it.
+func (c *policyChecker) checkSelector(o *kubeObject) {
+	r, selector := c.report, o.podSelector()
+	g, _ := c.cluster.gateway(r.waypoint())
+	const hint = "Replace the selector with targetRefs to the Gateway or the Service."
+	switch {
+	case len(selector) == 0, o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(25):
+	case g != nil && o.namespace() == r.Namespace && mesh.Selects(selector, g.podLabels()):
+		result := Failed
+		if o.Kind == "Telemetry" {
+			result = Warning
+		}
+		r.addCheck("policy", result, r.describe(o)+" selects the waypoint's pods, but waypoints ignore selectors", hint)
+	case o.Kind != "RequestAuthentication" && c.selectsBackend(o): // checkLint covers that kind
+		r.addCheck("policy", Warning, r.describe(o)+" has no effect on the pods behind the waypoint, because they have no sidecar", hint)
+	}
+}
