@@ -41,6 +41,7 @@ var packageGroups = map[string][]string{
 		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/wire/h1", "waypoint/wire/h2", "waypoint/wire/hbone",
 		"waypoint/tcpproxy",
 	},
+	"verdicts": {"internal/cli/observe", "internal/cli/rollout", "telemetry/tap", "authz/x/mesh"},
 }
 
 // lineNumberRegexp matches the line number in a mutation's description, which
@@ -61,9 +62,8 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
 	flag.IntVar(&o.mutationSampleSize, "n", 300, "how many faults in each group; 0: all")
 	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "how many at a time")
-	flag.StringVar(&o.packageGroupNames, "in", "access,path",
-		"the groups: access is what decides about it, path is what requests and their bytes go through; or folders "+
-			"of packages")
+	flag.StringVar(&o.packageGroupNames, "in", "access,path,verdicts",
+		"package directories, or groups: access (authorization), path (the data path), verdicts (the commands' checks)")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
 		"run the short tests of the package alone: much quicker, and more survive")
 	flag.StringVar(&o.survivingMutantsFile, "again", "",

@@ -1,0 +1,263 @@
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dryrun"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// shopYAML is a namespace whose waypoint serves the Service cart.
+const shopYAML = `
+{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint, namespace: shop, labels: {istio.io/waypoint-for: TRAFFIC}}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`
+
+func serviceYAML(name, ports string) string {
+	return fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: shop}, spec: {selector: {app: %[1]s}, ports: [%s]}}\n",
+		name, ports)
+}
+
+func deploymentYAML(name, metadata string) string {
+	return fmt.Sprintf(`---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: %s, namespace: shop}
+spec: {template: {metadata: {labels: {app: %[1]s}%[2]s}, spec: {serviceAccountName: %[1]s, containers: [{name: a}]}}}
+`, name, metadata)
+}
+
+func enforced(name, spec string) string {
+	return fmt.Sprintf("---\n{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: %s, namespace: shop}, spec: {%s}}\n",
+		name, spec)
+}
+
+func dryRun(spec string) string {
+	return strings.Replace(enforced("try", spec), "namespace: shop", `namespace: shop, annotations: {istio.io/dry-run: "true"}`, 1)
+}
+
+const (
+	httpPort  = "{name: http, port: 80, targetPort: 8080}"
+	onCart    = `targetRefs: [{kind: Service, group: "", name: cart}], `
+	onGateway = `targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}], `
+	onPods    = `selector: {matchLabels: {app: cart}}, `
+	fromFront = `rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]}]`
+	fromProxy = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
+	onlyGET   = `rules: [{to: [{operation: {methods: [GET]}}]}]`
+)
+
+// policyVersion returns the version that the waypoint reports for cart.
+func policyVersion(set *manifest.Set) string {
+	p, _ := newPolicies(set, Options{}.PathOptions)
+	proxy := p.waypointOf(istio.Object{Kind: "Service", Namespace: "shop", Name: "cart"}, "", false)
+	if proxy == nil {
+		return ""
+	}
+	target := proxy.Target.Target
+	rules := testutil.Must(istio.Compile(set.PoliciesFor(&target), target))
+	var filters []dryrun.Digest
+	for _, pair := range []istio.Pair{rules.Deny, rules.Allow} {
+		if d, ok := dryrun.Sum(pair.Enforced, pair.Shadow); ok {
+			filters = append(filters, d)
+		}
+	}
+	return dryrun.Version(filters)
+}
+
+// formatReport returns each result with its number of callers and the kinds of
+// its reasons, followed by the unprotected destinations.
+func formatReport(r *Report) string {
+	var parts []string
+	for _, result := range r.Results {
+		text := fmt.Sprint(result.Target[strings.LastIndexByte(result.Target, '/')+1:], " ", result.Status, " ", result.Callers)
+		for _, reason := range result.Reasons {
+			text += " " + reason.Kind
+		}
+		parts = append(parts, text)
+	}
+	for _, name := range r.Unprotected {
+		parts = append(parts, "unprotected "+name)
+	}
+	return strings.Join(parts, "; ")
+}
+
+func TestCheck(t *testing.T) {
+	type list = []string
+	standard, measured := list{"scrape", "http"}, list{"scrape", "http", "policies", "measured"}
+	atPods := list{"scrape", "http", "ztunnel", "pod-opened"}
+	with := func(base list, more ...string) list { return slices.Concat(base, more) }
+	const (
+		batch      = " source_principal=web/batch"
+		second     = " pod=waypoint-6f-b"
+		toWeb      = " destination_service=web.shop.svc.cluster.local destination_workload=web"
+		podAddress = " destination_service=unknown destination_service_namespace=unknown"
+		plaintext  = " source_principal=unknown connection_security_policy=unknown source_workload=old source_workload_namespace=web"
+		refused    = " response_code=403 destination_workload=unknown"
+		nightly    = "---\n{apiVersion: batch/v1, kind: CronJob, metadata: {name: job, namespace: web}, spec: {schedule: '0 3 * * *', " +
+			"jobTemplate: {spec: {template: {spec: {serviceAccountName: job, containers: [{name: a}]}}}}}}\n"
+		strict  = "---\n{apiVersion: security.istio.io/v1, kind: PeerAuthentication, metadata: {name: a, namespace: shop}, spec: {mtls: {mode: STRICT}}}\n"
+		ingress = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: ingress, namespace: shop}, " +
+			"spec: {gatewayClassName: istio, listeners: [{name: http, port: 80, protocol: HTTP}]}}\n"
+		routeToWeb = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: r, namespace: shop}, " +
+			"spec: {parentRefs: [{kind: Service, group: '', name: cart}], rules: [{backendRefs: [{name: web, port: 80}]}]}}\n"
+	)
+	web := serviceYAML("web", httpPort) + deploymentYAML("web", "")
+	byClient, byMethod, byPods := dryRun(onCart+fromFront), dryRun(onCart+onlyGET), dryRun(onPods+fromProxy)
+	onPort := func(port string) string { return `rules: [{to: [{operation: {ports: ["` + port + `"]}}]}]` }
+	widened := map[istio.Object][]string{{Kind: "Workload", Namespace: "shop", Name: "cart"}: {"a POST"}}
+	for _, c := range []struct {
+		name, input string
+		ports       string // of cart
+		waypointFor string
+		series      list
+		options     Options
+		want, text  string // text is in a message or a note
+	}{
+		// Istio's standard metrics.
+		{name: "known caller", input: byClient, series: standard, want: "cart READY 1"},
+		{name: "unknown caller", input: byClient, series: with(standard, "http"+batch), want: "cart NOT YET 1 denied", text: "sa/batch would be denied"},
+		{name: "caller that is denied today", input: byClient, series: with(standard, "http"+batch+refused), want: "cart READY 1"},
+		{name: "new caller", input: byClient, series: list{"scrape", "http @15-19"}, want: "cart NOT YET 1 new-caller"},
+		{name: "caller from the start of the stable period", input: byClient, series: list{"scrape", "http @14-19"}, want: "cart READY 1"},
+		{name: "young Prometheus", input: byClient, series: list{"scrape @16-19", "http @16-19"}, want: "cart CANNOT TELL 1 gap"},
+		{name: "no traffic", input: byClient, series: list{"scrape"}, want: "cart CANNOT TELL 0 no-traffic"},
+		{name: "no metrics", input: byClient, want: "cart CANNOT TELL 0 gap no-traffic", text: "no metrics from the waypoint shop/waypoint"},
+		{name: "no istio_build", input: byClient, series: list{"http"}, want: "cart READY 1"},
+		{name: "old gap", input: byClient, series: list{"scrape @0-9", "scrape @14-19", "http"}, want: "cart READY 1"},
+		{name: "gap", input: byClient, series: list{"scrape @0-14", "scrape @17-19", "http"}, want: "cart CANNOT TELL 1 gap", text: "12:14:00Z to 2026-01-05T12:16"},
+		{name: "two gaps", input: byClient, series: list{"scrape @0-14", "scrape @16-16", "scrape @18-19", "http"}, want: "cart CANNOT TELL 1 gap", text: "for 2 periods"},
+		{name: "last step is not scraped yet", input: byClient, series: list{"scrape @0-18", "http"}, want: "cart READY 1"},
+		{name: "replica fails one scrape", input: byClient, series: with(standard, "down @16-16"+second), want: "cart READY 1"},
+		{name: "replica keeps failing", input: byClient, series: with(standard, "down @16-17"+second), want: "cart CANNOT TELL 1 gap", text: "pod waypoint-6f-b"},
+		{name: "two clusters", input: byClient, series: with(standard, "scrape cluster=a", "scrape cluster=b"), want: "cart CANNOT TELL 1 incomplete"},
+		{name: "dropped label", input: byClient, series: list{"scrape", "http source_principal="}, want: "cart CANNOT TELL 0 labels"},
+		{name: "rule on methods", input: byMethod, series: standard, want: "cart CANNOT TELL 0 undecided", text: "depends on the method"},
+		{name: "enforced rule on methods", input: enforced("a", onCart+onlyGET) + byClient, series: standard, want: "cart READY 1"},
+		{
+			name: "enforced DENY on methods", input: enforced("a", onCart+"action: DENY, "+onlyGET) + enforced("b", onCart+"rules: [{}]") + byClient,
+			series: standard, want: "cart READY 1", text: "assumed to be enforced already",
+		},
+		{name: "dry-run DENY", input: dryRun(onCart + "action: DENY, " + fromFront), series: standard, want: "cart NOT YET 0 denied"},
+		{name: "no dry run", input: enforced("a", onCart+fromFront), series: with(standard, "http"+batch), want: "cart NOT YET 1 denied"},
+		{name: "AUDIT", input: dryRun(onCart + "action: AUDIT, rules: [{}]"), series: standard, want: "unprotected Service/shop/cart"},
+		{name: "CUSTOM", input: dryRun(onCart + "action: CUSTOM, provider: {name: p}, rules: [{}]"), series: standard, want: "cart CANNOT TELL 0 undecided", text: `provider "p"`},
+		{name: "policy that is not in the input", input: byClient, series: with(standard, "http"+refused), want: "cart CANNOT TELL 1 other-policies"},
+		{name: "the same long ago", input: byClient, series: with(standard, "http @0-5"+refused), want: "cart READY 1"},
+		{name: "the application's 403", input: byClient, series: with(standard, "http response_code=403"), want: "cart READY 1"},
+		{name: "allowed port", input: dryRun(onCart + onPort("80")), series: standard, want: "cart READY 1"},
+		{name: "one of two ports", input: dryRun(onCart + onPort("80")), ports: ", {name: http-2, port: 81}", series: standard, want: "cart CANNOT TELL 0 undecided"},
+		{name: "port label", input: dryRun(onCart + onPort("80")), ports: ", {name: http-2, port: 81}", series: list{"scrape", "http destination_port=80"}, want: "cart READY 1"},
+		{name: "TCP port", input: dryRun(onCart + onPort("80")), ports: ", {name: tcp, port: 90}", series: with(standard, "opened"), want: "cart NOT YET 1 denied"},
+		{
+			name: "session that reached no endpoint", input: byClient, ports: ", {name: tcp, port: 90}",
+			series: with(standard, "closed destination_workload=unknown"+batch), want: "cart NOT YET 1 denied",
+		},
+
+		// The waypoint's dry-run counter.
+		{name: "measured", input: byMethod, series: measured, want: "cart READY 1"},
+		{name: "measured denial", input: byMethod, series: with(measured, "measured dry_run_result=denied"), want: "cart NOT YET 1 denied"},
+		{name: "open stream", input: byClient, series: with(measured, "measured idle dry_run_result=denied"+batch), want: "cart NOT YET 1 denied", text: "sa/batch"},
+		{name: "allowed open stream", input: byMethod, series: with(measured, "measured idle"+batch), want: "cart READY 2"},
+		{name: "new measured caller", input: byMethod, series: with(measured, "measured @17-19"+batch), want: "cart NOT YET 2 new-caller"},
+		{name: "denial under earlier policies", input: byMethod, series: with(measured, "measured @0-5 dry_run_result=denied policy_version=old", "policies @0-5 policy_version=old"), want: "cart READY 1"},
+		{name: "widening", input: byMethod, series: with(measured, "measured result=denied"), want: "cart NOT YET 1 opens"},
+		{name: "accepted widening", input: byMethod, series: with(measured, "measured result=denied"), options: Options{AllowWidening: true}, want: "cart READY 1"},
+		{name: "always denied", input: byMethod, series: with(measured, "http"+batch+refused, "measured result=denied dry_run_result=denied"+batch), want: "cart READY 1"},
+		{name: "overflow", input: byMethod, series: with(measured, "measured source_principal=other"), want: "cart CANNOT TELL 1 labels"},
+		{name: "recently applied", input: byMethod, series: with(standard, "policies @17-19", "measured @17-19"), want: "cart NOT YET 0 measuring"},
+		{name: "recently edited", input: byMethod, series: with(measured, "policies @0-15 policy_version=old"), want: "cart NOT YET 0 measuring"},
+		{name: "other policies", input: byClient, series: with(standard, "policies policy_version=other"), want: "cart CANNOT TELL 1 other-policies"},
+		{name: "policies of another Service", input: byClient, series: with(standard, "policies policy_version=other"+toWeb), want: "cart READY 1"},
+		{name: "policies for TCP", input: byClient, series: with(standard, "policies policy_version=other request_protocol=tcp"), want: "cart READY 1"},
+		{name: "two replicas", input: byMethod, series: with(measured, "scrape"+second, "policies"+second), want: "cart READY 1"},
+		{name: "replica that does not measure", input: byMethod, series: with(measured, "scrape"+second), want: "cart NOT YET 0 measuring"},
+		{name: "replica that measures late", input: byMethod, series: with(measured, "scrape"+second, "policies @18-19"+second), want: "cart NOT YET 0 measuring"},
+		{name: "replica that starts", input: byMethod, series: with(measured, "scrape @16-19"+second, "policies @17-19"+second), want: "cart READY 1"},
+		{name: "caller that has been idle", input: byMethod, series: with(measured, "http idle"+batch), want: "cart CANNOT TELL 1 undecided", text: "has made no call"},
+		{name: "dropped label, but measured", input: byMethod, series: with(measured, "http source_principal="), want: "cart READY 1"},
+
+		// Other destinations.
+		{name: "Service without policies", input: byClient + web, series: with(standard, "http"+toWeb), want: "cart READY 1; unprotected Service/shop/web"},
+		{name: "idle Service with an enforced policy", input: byClient + web + strings.ReplaceAll(enforced("a", onCart+onlyGET), "cart", "web"), series: standard, want: "cart READY 1"},
+		{name: "one target", input: dryRun(onGateway+fromFront) + web, series: standard, options: Options{Target: "Service/shop/web"}, want: "web CANNOT TELL 0 no-traffic"},
+		{name: "Service that is not in the input", input: dryRun(onGateway + fromFront), series: with(standard, "http"+toWeb), want: "cart READY 1; web CANNOT TELL 0 undecided"},
+		{
+			name: "the waypoint's own Service", series: standard, want: "cart READY 1",
+			input: dryRun(onGateway+fromFront) + strings.ReplaceAll(serviceYAML("waypoint", "{name: mesh, port: 15008}")+deploymentYAML("waypoint", ""), "app:", "gateway.networking.k8s.io/gateway-name:"),
+		},
+		{name: "routed call", input: byClient + web + routeToWeb, series: list{"scrape", "http" + toWeb + batch}, want: "cart CANNOT TELL 0 undecided no-traffic; unprotected Service/shop/web", text: "through a route"},
+		{name: "pod address", waypointFor: "all", input: dryRun(onGateway + fromFront), series: with(standard, "http"+podAddress+batch), want: "cart NOT YET 1 denied", text: "to the pods' own addresses"},
+		{name: "ingress gateway", input: dryRun(strings.Replace(onGateway, "waypoint", "ingress", 1)+fromFront) + ingress, series: list{"scrape pod=ingress-istio-1-a"}, text: "metrics do not show its clients", want: "ingress CANNOT TELL 0 undecided gap; unprotected Service/shop/cart"},
+		{name: "rare CronJob", input: byClient + nightly, series: standard, want: "cart CANNOT TELL 1 cronjob"},
+		{name: "ignored CronJob", input: byClient + nightly, series: standard, options: Options{IgnoreCronJobs: list{"web/job"}}, want: "cart READY 1"},
+		{name: "frequent CronJob", input: byClient + strings.Replace(nightly, "0 3", "* *", 1), series: standard, want: "cart READY 1"},
+		{name: "allowed CronJob", input: byClient + strings.Replace(nightly, "Name: job", "Name: front", 1), series: standard, want: "cart READY 1"},
+		{name: "predicted widening", input: byClient, series: standard, options: Options{Widened: widened}, want: "cart NOT YET 1 opens", text: "a POST"},
+		{name: "accepted prediction", input: byClient, series: standard, options: Options{Widened: widened, AllowWidening: true}, want: "cart READY 1"},
+
+		// The pods' proxies.
+		{name: "pods admit the waypoint", input: byPods, series: atPods, want: "cart READY 1"},
+		{name: "pods deny the waypoint", input: dryRun(onPods + fromFront), series: atPods, want: "cart NOT YET 1 denied"},
+		{name: "direct caller", input: byPods, series: with(atPods, "pod-opened"+batch), want: "cart NOT YET 1 denied"},
+		{name: "direct caller that ztunnel denies", input: byPods, series: with(atPods, "pod-opened"+batch, "pod-closed response_flags=DENY"+batch), want: "cart READY 1"},
+		{name: "allowed direct caller", input: dryRun(onPods + "rules: [{}]"), series: with(atPods, "pod-opened"+batch), want: "cart READY 2"},
+		{name: "plaintext caller", input: byPods, series: with(atPods, "pod-opened"+plaintext), want: "cart NOT YET 1 denied", text: "web/old without an identity"},
+		{name: "STRICT", input: dryRun(onPods+"rules: [{}]") + strict, series: with(atPods, "pod-opened"+plaintext), want: "cart NOT YET 1 denied", text: "STRICT"},
+		{name: "target port", input: dryRun(onPods + onPort("8080")), series: atPods, want: "cart READY 1"},
+		{name: "Service port", input: dryRun(onPods + onPort("80")), series: atPods, want: "cart NOT YET 1 denied"},
+		{name: "unknown port", input: dryRun(onPods + onPort("8080")), series: with(atPods, "pod-opened"+podAddress+batch), want: "cart CANNOT TELL 1 undecided"},
+		{name: "known port", input: dryRun(onPods + onPort("8080")), series: with(atPods, "pod-opened destination_port=8080"+podAddress+batch), want: "cart READY 2"},
+		{name: "ztunnel drops the label", input: byPods, series: with(atPods, "pod-opened source_principal="), want: "cart CANNOT TELL 1 labels"},
+		{name: "ztunnel reports nothing", input: byPods, series: with(standard, "ztunnel"), want: "cart CANNOT TELL 1 gap", text: "the waypoint called shop/cart"},
+		{name: "ztunnel is down", input: byPods, series: with(atPods, "down "+ztunnelPod), want: "cart CANNOT TELL 1 gap", text: "of ztunnel"},
+		{name: "the waypoint reports nothing", input: byClient, series: list{"scrape", "pod-opened"}, want: "cart CANNOT TELL 0 gap", text: "the waypoint called the pods"},
+		{name: "selector with a typo", input: byClient + strings.Replace(dryRun("selector: {matchLabels: {app: carts}}"), "try", "typo", 1), series: standard, want: "cart READY 1", text: "shop/typo selects no workload"},
+		{name: "silent client pod", input: dryRun(fromProxy) + deploymentYAML("worker", ""), series: atPods, want: "cart READY 1; worker READY 0"},
+		{name: "pod that is not in the input", input: dryRun(fromProxy), series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1; x CANNOT TELL 0 undecided"},
+		{name: "proxy that is not in the input", input: dryRun(fromProxy), series: with(atPods, "scrape pod=edge-1-a"), want: "cart READY 1; edge CANNOT TELL 0 undecided"},
+	} {
+		input := shopYAML + serviceYAML("cart", httpPort+c.ports) + deploymentYAML("cart", "") + c.input
+		input = strings.Replace(input, "TRAFFIC", cmp.Or(c.waypointFor, "service"), 1)
+		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(input)}}, manifest.Options{})
+		if err != nil {
+			t.Fatalf("%s: %v", c.name, err)
+		}
+		o := c.options
+		o.Manifests = set
+		o.StableFor = 5 * time.Minute
+		r, err := Check(newHistory(t, policyVersion(set), c.series...), o)
+		if err != nil {
+			t.Fatalf("%s: %v", c.name, err)
+		}
+		if got := formatReport(r); got != c.want {
+			t.Errorf("%s: got %q, want %q\n%+v", c.name, got, c.want, r)
+		} else if !strings.Contains(fmt.Sprint(r), c.text) {
+			t.Errorf("%s: the report lacks %q: %+v", c.name, c.text, r)
+		}
+	}
+}
+
+func TestNamespaces(t *testing.T) {
+	web := strings.ReplaceAll(serviceYAML("web", httpPort), "shop", "web")
+	for input, want := range map[string]string{
+		dryRun(onCart+onlyGET) + web:                                      "[shop web]",
+		dryRun(onGateway+onlyGET) + web:                                   "[]",
+		strings.Replace(dryRun(onlyGET), "shop", "istio-system", 1) + web: "[]",
+	} {
+		set := testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(input)}}, manifest.Options{}))
+		if got := fmt.Sprint(Namespaces(set)); got != want {
+			t.Errorf("Namespaces = %s, want %s for:\n%s", got, want, input)
+		}
+	}
+}

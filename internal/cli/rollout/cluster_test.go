@@ -1,0 +1,279 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// This file tests the commands from their first kubectl call to their verdict.
+
+const (
+	waypointPodJSON = `{"kind":"Pod","apiVersion":"v1","metadata":{"name":"w-0","namespace":"shop","labels":{"gateway.networking.k8s.io/gateway-name":"waypoint","gateway.istio.io/managed":"istio.io-mesh-controller"}},` +
+		`"spec":{"serviceAccountName":"waypoint","containers":[{"name":"istio-proxy","image":"a/ours"}]},"status":` + readyStatus + `}`
+	shopResourcesJSON = waypointPodJSON + `,
+{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"waypoint","namespace":"shop","annotations":{` + requestsOurs + `}},"spec":{"gatewayClassName":"istio-waypoint"},"status":{"conditions":[{"type":"Programmed","status":"True"}]}},
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop","labels":{"svc":""}},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]},"status":{"conditions":[{"type":"istio.io/WaypointBound","status":"True","message":"attached to waypoint shop/waypoint"}]}},
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"spec":{"nodeName":"n1","serviceAccountName":"cart","containers":[{"name":"a"}]},"status":{"phase":"Running"}}`
+
+	workloadCall = "deployments,pods -n shop -l " + gatewayNameLabel + "=waypoint"
+	ztunnelCall  = "in (ztunnel,istio-cni)"
+	listenerCall = "config_dump?resource=dynamic_listeners&mask=active_state"
+	cartHost     = "cart.shop.svc.cluster.local"
+)
+
+// A fakeCluster is a healthy namespace shop, as kubectl shows it.
+type fakeCluster struct {
+	objects   []string // additional ones
+	edits     []string // pairs of old and new text in any output
+	forbidden []string // calls that are denied
+	// top holds further members of the replica's /top. Each # in it is the number of
+	// the call.
+	top string
+}
+
+// kubectl returns the fake, and the file in which it lists its calls.
+func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
+	items := func(objects ...string) string { return `{"items":[` + strings.Join(objects, ",") + `]}` }
+	outputs := map[string]string{
+		"namespace shop": `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}`,
+		strings.Join(namespaceKinds, ",") + " -n shop": items(append([]string{shopResourcesJSON}, c.objects...)...),
+		"pods -n shop":                             items(waypointPodJSON),
+		"-n istio-system":                          `{"items":[],"data":{"mesh":""}}`,
+		waypointNamespaceLabel + "=shop":           items(),
+		canaryNamespaceLabel + "=shop":             items(),
+		"envoyfilters.networking.istio.io -n shop": items(),
+		workloadCall: items(waypointPodJSON, `{"kind":"Deployment","metadata":{"name":"waypoint"},"spec":{"replicas":1,"template":`+waypointPodJSON+
+			`},"status":{"replicas":1,"updatedReplicas":1,"availableReplicas":1}}`),
+		ztunnelCall:   items(`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`),
+		"server_info": `{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`,
+		"certs":       `{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`,
+		listenerCall:  `{}`,
+		"stats/prometheus?filter=istio_%28requests%7Ctcp_connections_opened%29_total": `istio_requests_total{a="b"} 3`,
+	}
+	for call, output := range maps.Clone(outputs) {
+		outputs[call] = strings.NewReplacer(c.edits...).Replace(output)
+	}
+	for _, call := range c.forbidden {
+		delete(outputs, call)
+	}
+	dir := t.TempDir()
+	log = filepath.Join(dir, "calls")
+	top := strings.NewReplacer(c.edits...).Replace(`{"control":{"connected":true}` + c.top + `}`)
+	script := fmt.Sprintf(`echo "$*" >>%[1]s
+case "$*" in
+*" top") echo '%[2]s' | sed "s/#/$(grep -c ' top$' %[1]s)/g" ;;
+annotate*|label*|patch*|wait*) ;;
+*) exec %[3]s "$@" ;;
+esac`, log, top, kubectltest.Fake(t, outputs).CommandLine())
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "kubectl"), []byte(script), 0o600))
+	return kubectl.Command{"sh", filepath.Join(dir, "kubectl")}, log
+}
+
+// traffic returns members of /top in which cart's counters grow with each call.
+// Each count is "0", or "#0" for ten per call.
+func traffic(requests, failed, cause string) string {
+	return fmt.Sprintf(`,"routes":[{"service":%q,"requests":%s,"errors":%s}],"failures":[{"service":%[1]q,"cause":%[4]q,"count":%[3]s}]`,
+		cartHost, requests, failed, cause)
+}
+
+func TestStatusOfCluster(t *testing.T) {
+	t.Parallel()
+	type list = []string
+	const svc, programmed = `"svc":""`, `"Programmed","status":"True"`
+	problem := func(kind string) fakeCluster { return fakeCluster{top: `,"problems":[{"kind":"` + kind + `"}]`} }
+	service := func(spec string) string { return objectJSON("v1", "Service", "more", spec) }
+	loaded := `{"ns[shop]-policy[a]-rule[0]":{}}`
+	dry := strings.Replace(gatewayPolicy("a", onlyGET, "waypoint"), `"shop"`, `"shop","annotations":{"istio.io/dry-run":"true"}`, 1)
+	for _, c := range []struct {
+		name, gateway string
+		fakeCluster
+		want, text, failing string
+	}{
+		{name: "healthy", text: "ztunnel is ready"},
+		{name: "unknown name", gateway: "typo", want: "gateway=failed", text: "existing waypoints: waypoint"},
+		{name: "not a waypoint", gateway: "waypoint", fakeCluster: fakeCluster{edits: list{`"istio-waypoint"`, `"istio"`}}, want: "gateway=failed", text: "its class is istio"},
+		{name: "not programmed", fakeCluster: fakeCluster{edits: list{programmed, `"Programmed","status":"False"`}}, want: "gateway=failed"},
+		{name: "no condition", fakeCluster: fakeCluster{edits: list{programmed, `"Accepted"`}}, want: "gateway=failed", text: "not confirmed"},
+		{name: "missing replica", fakeCluster: fakeCluster{edits: list{`"spec":{"replicas":1`, `"spec":{"replicas":2`}}, want: "replicas=failed image=warning"},
+		{
+			name: "quota", want: "replicas=failed", text: "pods cannot be created",
+			fakeCluster: fakeCluster{edits: list{`"availableReplicas":1`, `"availableReplicas":1,"conditions":[{"type":"ReplicaFailure","status":"True"}]`}},
+		},
+		{name: "unreadable Deployment", fakeCluster: fakeCluster{forbidden: list{workloadCall}}, want: "replicas=warning", text: "runs gowaypoint"},
+		{name: "unreadable replica", fakeCluster: fakeCluster{forbidden: list{"server_info"}}, want: "proxy=warning"},
+		{name: "unreadable namespace", fakeCluster: fakeCluster{forbidden: list{"namespace shop"}}, want: "binding=warning policy=warning"},
+		{name: "unreadable ztunnel", fakeCluster: fakeCluster{forbidden: list{ztunnelCall}}, want: "ztunnel=warning"},
+		{name: "ztunnel on another node", fakeCluster: fakeCluster{edits: list{`"nodeName":"n1"}`, `"nodeName":"n2"}`}}, want: "ztunnel=failed", text: "ztunnel: n1"},
+		{name: "only istio-cni", fakeCluster: fakeCluster{edits: list{`"ztunnel"`, `"istio-cni"`}}, want: "ztunnel=failed"},
+		{name: "no traffic", fakeCluster: fakeCluster{edits: list{`} 3`, `} 0`}}, want: "traffic=warning"},
+		{name: "replica is not ready", fakeCluster: fakeCluster{top: `,"waiting":"no listener"`}, want: "proxy=failed"},
+		{name: "rejected configuration", fakeCluster: problem("config_refused"), want: "configuration=failed", text: "fails closed"},
+		{name: "skipped plugin", fakeCluster: problem("extension_skipped"), want: "extension=failed"},
+		{name: "certificate", fakeCluster: problem("certificate"), want: "certificate=failed"},
+		{name: "one bad client", fakeCluster: problem("clients_refused"), want: "proxy=warning"},
+		{name: "istiod was away", fakeCluster: problem("istiod_away")},
+		{name: "waypoint fails requests", fakeCluster: fakeCluster{top: traffic("#0", "#0", "tls_name")}, want: "failures=failed", failing: cartHost},
+		{name: "all requests fail elsewhere", fakeCluster: fakeCluster{top: traffic("#0", "#0", "empty_subset")}, want: "failures=warning", failing: cartHost},
+		{name: "some requests fail", fakeCluster: fakeCluster{top: traffic("#00", "#0", "endpoint_error")}, want: "failures=warning"},
+		{name: "failures have stopped", fakeCluster: fakeCluster{top: traffic("#0", "5", "tls_name")}, want: "failures=warning"},
+		{name: "label with a typo", fakeCluster: fakeCluster{edits: list{svc, `"istio.io/use-waypoint":"typo"`}}, want: "binding=failed binding=warning", text: "shop/typo, which does not exist"},
+		{name: "canary with a typo", fakeCluster: fakeCluster{edits: list{svc, `"istio.io/use-waypoint-canary":"typo"`}}, want: "binding=warning"},
+		{name: "headless Service", fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`)}}, want: "binding=warning", text: "is headless"},
+		{
+			name: "headless Service that evades a policy", want: "binding=failed",
+			fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`), gatewayPolicy("a", onlyGET, "waypoint")}, edits: list{`{}`, loaded}},
+		},
+		{
+			name: "headless companion", want: "binding=warning", text: "policy a applies to gateway waypoint",
+			fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"cart"}`), gatewayPolicy("a", onlyGET, "waypoint")}, edits: list{`{}`, loaded}},
+		},
+		{name: "pod labeled for a Service waypoint", fakeCluster: fakeCluster{edits: list{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint","app":"cart"`}}, want: "binding=failed", text: "does not accept pods"},
+		{name: "waypoint for pods too", fakeCluster: fakeCluster{edits: list{`"annotations":{"sidecar`, `"labels":{"istio.io/waypoint-for":"all"},"annotations":{"sidecar`}}, text: "to their IPs: 1"},
+		{name: "pod with a sidecar", fakeCluster: fakeCluster{edits: list{"ambient.istio.io/redirection", "sidecar.istio.io/status"}}, want: "enrollment=warning"},
+		{name: "dry run", fakeCluster: fakeCluster{objects: list{dry}, edits: list{`{}`, `{"shadow_rules":` + loaded + `}`}}, text: "as a dry run"},
+		{name: "dry run that is not loaded", fakeCluster: fakeCluster{objects: list{dry}}, want: "policy=warning"},
+		{name: "unreadable policies", fakeCluster: fakeCluster{objects: list{dry}, forbidden: list{listenerCall}}, want: "policy=warning policy=warning"},
+		{
+			name: "pods may deny the waypoint", want: "policy=warning", text: "may deny",
+			fakeCluster: fakeCluster{objects: list{policyJSON("pods", `"selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{"source":{"ipBlocks":["192.168.0.0/16"]}}]}]`)}},
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			k, _ := c.kubectl(t)
+			r, err := Status(t.Context(), k, "shop", c.gateway)
+			testutil.NoError(t, err)
+			if got := formatFailuresAndWarnings(t, r); got != c.want || !strings.Contains(fmt.Sprint(r.Checks), c.text) {
+				t.Errorf("got %q, want %q and the text %q\n%+v", got, c.want, c.text, r.Checks)
+			}
+			if r.OK == strings.Contains(c.want, "failed") {
+				t.Errorf("OK = %v with the checks %q", r.OK, c.want)
+			}
+			if want := strings.Count(fmt.Sprint(r.Checks), "not checked: "); r.NotChecked != want {
+				t.Errorf("NotChecked = %d, want %d", r.NotChecked, want)
+			}
+			expectLine(t, "failing Services", r.FailingServices, c.failing)
+		})
+	}
+}
+
+func TestRunVerifiesMove(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name string
+		fakeCluster
+		watch       time.Duration
+		interrupted bool
+		want        string
+	}{
+		{name: "healthy", fakeCluster: fakeCluster{top: traffic("#0", "0", "endpoint_error")}, watch: 1, want: "verified: waypoint shop/waypoint handled 10 "},
+		{name: "failing", fakeCluster: fakeCluster{top: traffic("#0", "#0", "endpoint_denied")}, watch: 1, want: "The labels were restored"},
+		{name: "no watch", want: "because --verify is 0"},
+		{name: "no counters", fakeCluster: fakeCluster{top: "?"}, watch: 1, want: "not verified: cannot read the counters"},
+		{name: "interrupted", interrupted: true, want: "run the command again"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Parallel()
+			c.edits = []string{`"svc":""`, `"istio.io/use-waypoint":"none"`}
+			k, log := c.kubectl(t)
+			sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
+			testutil.NoError(t, err)
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			if c.interrupted {
+				cancel()
+			}
+			steps := []KubectlStep{newSetLabelsStep(&sn.Services[0], jsonObject{useWaypointLabel: "waypoint"})}
+			verdict, err := sn.Run(ctx, k, "waypoint", steps, c.watch, io.Discard, io.Discard)
+			if got := fmt.Sprint(verdict, err); !strings.Contains(got, c.want) {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+			calls := string(testutil.Must(os.ReadFile(log)))
+			if restored := strings.Contains(calls, `"istio.io/use-waypoint":"none"`); restored != (c.name == "failing") {
+				t.Errorf("the label was restored = %v; calls:\n%s", restored, calls)
+			}
+		})
+	}
+}
+
+func TestSwitchVerifiesImageThatIsInPlace(t *testing.T) {
+	t.Parallel()
+	k, _ := (&fakeCluster{top: traffic("#0", "0", "endpoint_error")}).kubectl(t)
+	sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
+	testutil.NoError(t, err)
+	verdict, err := sn.PlanSwitch("waypoint", "a/ours", false).Run(t.Context(), k, SwitchOptions{Watch: 1, Log: io.Discard})
+	if want := "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods, and served 10 "; !strings.HasPrefix(verdict, want) {
+		t.Errorf("got %q and error %v, want %q", verdict, err, want)
+	}
+	sn.PodWaitTimeout = 1
+	_, err = sn.PlanRevert("waypoint", false).Run(t.Context(), k, SwitchOptions{Log: io.Discard})
+	for _, want := range []string{"its Deployment still has image a/ours", "The previous image was restored"} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("a revert that istiod ignores: got error %v, want %q", err, want)
+		}
+	}
+}
+
+func TestPlansAreRejected(t *testing.T) {
+	const second = `{"name":"second","namespace":"shop"},"spec":{`
+	type list = []string
+	ingress := list{second + `"gatewayClassName":"istio-waypoint"`, second + `"gatewayClassName":"istio"`}
+	for _, c := range []struct {
+		command, gateway, trafficType, image string
+		percent                              int
+		edits, objects                       list
+		unread, want                         string
+	}{
+		{command: "apply", trafficType: "pods", want: "invalid --for"},
+		{command: "apply", image: "waypoint", want: "must contain a slash"},
+		{command: "apply", unread: serviceKind, want: "forbidden"},
+		{command: "apply", edits: ingress, want: "is not a waypoint"},
+		{command: "apply", edits: list{second, second + `"addresses":[{"type":"Hostname"}],`}, want: "does not manage"},
+		{command: "apply", edits: list{`"selector":{"app":"cart"}`, `"selector":{"app":"web"}`}, want: "no Service selects"},
+		{command: "apply", percent: 10, edits: list{`"svc":""`, `"istio.io/use-waypoint-canary":"third"`}, want: "already sends canary traffic to shop/third"},
+		{command: "apply", percent: 100, edits: list{`"svc":""`, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b"`}, want: "a rollback could not restore"},
+		{command: "canary", gateway: "typo", percent: 100, want: "not found"},
+		{command: "canary", edits: list{`"serviceAccountName":"cart"`, `"serviceAccountName":"web"`}, want: "no pod in namespace shop"},
+		{
+			command: "canary", percent: 10, want: "does not handle Services",
+			edits: list{second, `{"name":"second","namespace":"shop","labels":{"istio.io/waypoint-for":"workload"}},"spec":{`},
+		},
+		{command: "delete", unread: gatewayKind, want: "forbidden"},
+		{command: "delete", edits: ingress, want: "is not a waypoint"},
+	} {
+		sn := twoWaypoints(t, c.objects, c.edits...)
+		sn.unread = map[string]error{c.unread: fmt.Errorf("forbidden: %s", c.unread)}
+		o := DedicatedWaypointOptions{
+			ServiceAccount: "cart",
+			WaypointName:   cmp.Or(c.gateway, "second"),
+			TrafficType:    cmp.Or(c.trafficType, "service"),
+			TrafficPercent: c.percent,
+			Image:          c.image,
+		}
+		var err error
+		switch c.command {
+		case "apply":
+			_, _, err = Apply(sn, o)
+		case "canary":
+			_, _, err = PlanCanaryTrafficShift(sn, o)
+		default:
+			_, _, err = DeleteSteps(sn, o.WaypointName)
+		}
+		if !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s: got error %v, want %q", c.command, err, c.want)
+		}
+	}
+}
