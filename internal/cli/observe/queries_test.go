@@ -36,6 +36,8 @@ func TestQueryIsRetriedWithHeaders(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		case attempts.Add(1) == 1:
 			w.WriteHeader(http.StatusTooManyRequests)
+		case attempts.Load() == 2:
+			w.WriteHeader(http.StatusInternalServerError)
 		default:
 			fmt.Fprint(w, `{"status":"success","data":{"resultType":"matrix","result":[]}}`)
 		}
@@ -47,7 +49,7 @@ func TestQueryIsRetriedWithHeaders(t *testing.T) {
 		Client: server.Client(),
 	}
 	_, _, err := p.queryRange(t.Context(), "up", time.Now(), time.Now(), time.Minute)
-	if err != nil || attempts.Load() != 2 {
-		t.Errorf("the query returned %v after %d attempts, want success after 2", err, attempts.Load())
+	if err != nil || attempts.Load() != 3 {
+		t.Errorf("the query returned %v after %d attempts, want success after 3", err, attempts.Load())
 	}
 }

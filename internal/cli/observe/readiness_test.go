@@ -225,6 +225,7 @@ func TestCheck(t *testing.T) {
 		{name: "selector with a typo", input: byClient + strings.Replace(dryRun("selector: {matchLabels: {app: carts}}"), "try", "typo", 1), series: standard, want: "cart READY 1", text: "shop/typo selects no workload"},
 		{name: "silent client pod", input: dryRun(fromProxy) + deploymentYAML("worker", ""), series: atPods, want: "cart READY 1; worker READY 0"},
 		{name: "pod that is not in the input", input: dryRun(fromProxy), series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1; x CANNOT TELL 0 undecided"},
+		{name: "the same without a policy for pods", input: byClient, series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1"},
 		{name: "proxy that is not in the input", input: dryRun(fromProxy), series: with(atPods, "scrape pod=edge-1-a"), want: "cart READY 1; edge CANNOT TELL 0 undecided"},
 	} {
 		input := shopYAML + serviceYAML("cart", httpPort+c.ports) + deploymentYAML("cart", "") + c.input

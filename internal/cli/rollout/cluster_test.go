@@ -156,7 +156,8 @@ func TestStatusOfCluster(t *testing.T) {
 			k, _ := c.kubectl(t)
 			r, err := Status(t.Context(), k, "shop", c.gateway)
 			testutil.NoError(t, err)
-			if got := formatFailuresAndWarnings(t, r); got != c.want || !strings.Contains(fmt.Sprint(r.Checks), c.text) {
+			got := formatFailuresAndWarnings(t, r)
+			if got != c.want || !strings.Contains(fmt.Sprint(r.Checks), c.text) {
 				t.Errorf("got %q, want %q and the text %q\n%+v", got, c.want, c.text, r.Checks)
 			}
 			if r.OK == strings.Contains(c.want, "failed") {
