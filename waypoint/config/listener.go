@@ -213,7 +213,7 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 		out.Addresses = append(out.Addresses, ap)
 	}
 	if slices.ContainsFunc(c.result.chains, passesTCPThrough) {
-		errs = append(errs, errors.New("TCP and TLS passthrough ports of a gateway are not supported, only HBONE"))
+		errs = append(errs, errors.New(PassthroughReason))
 	}
 	for _, f := range l.GetListenerFilters() {
 		errs = append(errs, fmt.Errorf("listener_filters %q: only supported on an internal listener", f.GetName()))
@@ -238,6 +238,10 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}
 	out.ConfigErr = errors.Join(append(errs, checkUnsafeFields(c.result.stats...))...)
 }
+
+// PassthroughReason is part of the reason why a passthrough port of an east-west
+// gateway fails closed.
+const PassthroughReason = "TCP and TLS passthrough ports of a gateway are not supported, only HBONE"
 
 // passesTCPThrough reports whether ch belongs to a port that forwards
 // connections without terminating TLS, usually by their server name.
