@@ -19,6 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -38,6 +39,10 @@ type Target struct {
 	// as soon as data arrives. Unread streams then use up the connection
 	// window. This mode uses package hbonepeer and costs the client more CPU.
 	GrantWindowOnRead bool
+	// Nested, if not nil, makes the proxy an east-west gateway. Each connection
+	// then carries one tunnel, and inside that an HBONE connection with the TLS
+	// configuration and the authority of Nested.
+	Nested *Target
 }
 
 // h2Options returns the HTTP/2 options that ztunnel's HBONE client was observed
@@ -58,6 +63,7 @@ type HBONEConn struct {
 	target          Target
 	h2Conn          *h2.Conn
 	ztunnelLikeConn *hbonepeer.Conn // replaces h2Conn if GrantWindowOnRead is set
+	outer           *HBONEConn      // carries a nested connection
 }
 
 // Dial opens an HBONE connection to the proxy.
@@ -73,7 +79,33 @@ func Dial(ctx context.Context, t Target) (*HBONEConn, error) {
 	}
 	c := &HBONEConn{target: t, h2Conn: h2.NewClient(raw, h2Options())}
 	go func() { _ = c.h2Conn.Serve() }() // errors surface on the streams
-	return c, nil
+	if t.Nested == nil {
+		return c, nil
+	}
+	inner, err := c.dialNested(ctx, *t.Nested)
+	if err != nil {
+		c.Close()
+	}
+	return inner, err
+}
+
+// dialNested opens an HBONE connection to t inside a tunnel of c.
+func (c *HBONEConn) dialNested(ctx context.Context, t Target) (*HBONEConn, error) {
+	s, err := c.h2Conn.Open()
+	if err != nil {
+		return nil, err
+	}
+	tunnel, err := hbone.Connect(ctx, s, c.target.ConnectAuthority, nil, false)
+	if err != nil {
+		return nil, err
+	}
+	secured := tls.Client(hbone.ToNetConn(tunnel), t.TLS)
+	if err := secured.HandshakeContext(ctx); err != nil {
+		return nil, err
+	}
+	inner := &HBONEConn{target: t, h2Conn: h2.NewClient(secured, h2Options()), outer: c}
+	go func() { _ = inner.h2Conn.Serve() }() // errors surface on the streams
+	return inner, nil
 }
 
 // deferLocalPortSelection makes the kernel choose the local port at connect
@@ -95,6 +127,9 @@ func (c *HBONEConn) Close() {
 	}
 	c.h2Conn.Close(nil)
 	<-c.h2Conn.Done()
+	if c.outer != nil {
+		c.outer.Close()
+	}
 }
 
 // OpenTunnel opens a tunnel to the target's authority. The CONNECT request has

@@ -4,6 +4,7 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -74,4 +75,22 @@ func enableHTTP2(o jsonObject) {
 			"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
 		}}
 	}
+}
+
+// ConvertToEastWestGateway converts the resources of a waypoint with a [TCP] port
+// to those of an east-west gateway. It has no policy, and relays the bytes of
+// each tunnel to the pod's HBONE port.
+func (r *XDSResources) ConvertToEastWestGateway() {
+	r.ForEachJSONObject(func(o jsonObject) {
+		delete(o, "tunneling_config")
+		if filters, ok := o["filters"].([]any); ok {
+			o["filters"] = slices.DeleteFunc(filters, func(f any) bool {
+				return f.(jsonObject)["name"] == "envoy.filters.network.rbac"
+			})
+		}
+		if o["type"] == "ORIGINAL_DST" {
+			delete(o, "transport_socket")
+			delete(o, "typed_extension_protocol_options")
+		}
+	})
 }
