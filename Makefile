@@ -38,7 +38,7 @@ GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab soak \
+.PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster soak \
 	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz \
 	lint lint-go lint-js lint-links lint-shell vulncheck outdated image release clean
 
@@ -70,7 +70,7 @@ test: ## Run the unit tests (requires only Go)
 
 test-long: ## Run the checks that are too slow for CI (requires root; takes hours)
 	$(MAKE) e2e ON_ENVOY=.
-	$(MAKE) meshes soak istio-tests release
+	$(MAKE) meshes soak multicluster istio-tests release
 	$(MAKE) istio-releases
 	GOWAYPOINT_LAB_NEWEST=1 GOWAYPOINT_LAB_ALL_STATES=1 $(MAKE) lab
 	$(MAKE) bench-full
@@ -132,6 +132,10 @@ lab: ## Test with a real API server and istiod on this machine (requires root an
 	e2e/lab/build.sh
 	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 30m ./lab/...
 
+multicluster: ## Test two clusters with Envoy and gowaypoint as the east-west gateway (requires root and pip)
+	e2e/lab/build.sh
+	cd e2e && go test -tags $(TAG),multicluster -count=1 -v -timeout 1h ./lab/multicluster
+
 soak: ## Rotate certificates, connections and pods for a minute, or for GOWAYPOINT_SOAK=1h (requires root)
 	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 2h -run TestSoak ./faults
 
@@ -183,7 +187,7 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 # The Go modules, and the build tags that enable all of their tests.
 MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
 TAGS_. := --build-tags $(TAG),luajit
-TAGS_e2e := --build-tags $(TAG),lab,envoy,releases,zipkin,prometheus
+TAGS_e2e := --build-tags $(TAG),lab,multicluster,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 

@@ -16,7 +16,7 @@
 // These parts are simulated: package runner replaces the kubelet, the scheduler
 // and the container runtime. An /etc/hosts file replaces DNS. The lab adds the
 // annotation that Istio's CNI would put on ambient pods. Package ztun replaces
-// the gateway between networks and, unless you provide a real one, ztunnel.
+// ztunnel, unless you provide a real one.
 //
 // # Isolation
 //
@@ -57,6 +57,11 @@
 // through DNS. For pods outside the mesh, the lab acts as kube-proxy. Tests in
 // other modules use this mode with custom images; see [Main] and
 // e2e/gatewayapi.
+//
+// # Two clusters
+//
+// [StartMesh] runs two labs as one mesh, with east-west gateways, load balancers
+// and sidecar injection. Package multicluster has the tests.
 //
 // # Environment variables
 //

@@ -42,6 +42,10 @@ var skippedDocCommands = map[string]string{
 	"waypoint status cart-waypoint ":                           "see waypoint apply",
 	"waypoint status -n shop waypoint && waypoint delete old ": "it follows helm install next to another waypoint",
 
+	"waypoint preflight istio-eastwestgateway ":       "package multicluster runs it",
+	"waypoint status istio-eastwestgateway ":          "package multicluster runs it",
+	"kubectl annotate gateway istio-eastwestgateway ": "package multicluster runs it",
+
 	"waypoint canary ": "see waypoint apply",
 	"waypoint delete ": "see waypoint apply",
 	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +

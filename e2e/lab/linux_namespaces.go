@@ -62,6 +62,13 @@ func (b GoBinary) Path() string { return filepath.Join(programsDir, b.Name) }
 // Main prints a notice and runs no tests. It then returns 0, or 1 in CI
 // (CI=true).
 func Main(m interface{ Run() int }, extraPrograms ...GoBinary) int {
+	if memberNumber != 0 {
+		if err := runMember(); err != nil {
+			fmt.Fprintln(os.Stderr, "lab:", err)
+			return 1
+		}
+		return 0
+	}
 	if os.Getenv(envInsideNamespaces) != "" {
 		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "lab:", err)

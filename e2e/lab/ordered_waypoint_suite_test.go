@@ -86,7 +86,6 @@ func TestWaypoint(t *testing.T) {
 		{"the commands report what a client sees", mt.testStates},
 		{"the API server takes what the chart makes", mt.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", mt.testGettingStartedGuide},
-		{"a service spans two networks", mt.testMultiNetworkService},
 	}
 	if mt.release != "" {
 		steps = mt.releaseSteps()

@@ -21,7 +21,7 @@ import (
 // arrived.
 func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	metadata, err := structpb.NewStruct(map[string]any{
-		"CLUSTER_ID": clusterID, "NAMESPACE": l.istioNamespace, "NODE_NAME": nodeName,
+		"CLUSTER_ID": clusterID, "NAMESPACE": l.istioNamespace, "NODE_NAME": nodeName, "NETWORK": networkName,
 	})
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: identity, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.directDialer(sandbox),
+		Identity: identity, IP: sandbox.IP, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.directDialer(sandbox),
 	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {

@@ -60,8 +60,11 @@ func (l *DelayedLink) serve() {
 		if err != nil {
 			return
 		}
-		local, _ := near.RemoteAddr().(*net.TCPAddr)
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: deferLocalPortSelection}
+		d := net.Dialer{Control: deferLocalPortSelection}
+		// Keep the client's address if it is one of ours.
+		if client, _ := near.RemoteAddr().(*net.TCPAddr); client.IP.IsLoopback() {
+			d.LocalAddr = &net.TCPAddr{IP: client.IP}
+		}
 		far, err := d.Dial("tcp", l.serverAddr)
 		if err != nil {
 			_ = near.Close() // the client sees EOF

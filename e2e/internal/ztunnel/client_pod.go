@@ -37,12 +37,16 @@ var (
 )
 
 // localConfigTemplate is the ztunnel configuration that replaces istiod. It
-// defines the client, the waypoint, and a service that uses the waypoint.
+// defines the client, the waypoint, and a service that uses the waypoint. The
+// service at 10.96.99.1:80 has its pod in another network, and the waypoint's
+// address is that network's gateway.
 const localConfigTemplate = `
 workloads:
 - {uid: Kubernetes//Pod/default/client-1, name: client-1, namespace: default, trustDomain: cluster.local, serviceAccount: client, workloadIps: [%[1]s], protocol: HBONE, node: lab, services: {}}
 - {uid: Kubernetes//Pod/default/waypoint-1, name: waypoint-1, namespace: default, trustDomain: cluster.local, serviceAccount: waypoint, workloadIps: [%[2]s], protocol: HBONE, node: lab, services: {}}
+- {uid: far//Pod/default/far-1, name: far-1, namespace: default, serviceAccount: waypoint, workloadIps: [10.250.0.2], protocol: HBONE, network: far, networkGateway: {destination: /%[2]s, hboneMtlsPort: %[5]d}, services: {default/far.default.svc.cluster.local: {80: 80}}}
 services:
+- {name: far, namespace: default, hostname: far.default.svc.cluster.local, vips: [/10.96.99.1], ports: {80: 80}, subjectAltNames: ["spiffe://cluster.local/ns/default/sa/waypoint"]}
 - name: helloworld
   namespace: default
   hostname: helloworld.default.svc.cluster.local

@@ -53,7 +53,7 @@ func TestContract(t *testing.T) {
 			}
 			t.Run(impl.name+"/"+impl.side+"/"+e.name, func(t *testing.T) {
 				t.Parallel()
-				r := &contractRun{t: t, isClient: impl.side == "client", pod: impl.start(t)}
+				r := &contractRun{t: t, isClient: impl.side != "server", pod: impl.start(t)}
 				r.open(e.steps[0] == "refuse")
 				for _, step := range e.steps {
 					if err := r.do(step); err != nil {

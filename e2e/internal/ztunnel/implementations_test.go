@@ -44,11 +44,13 @@ func implementations() []implementation {
 		{"hbonepeer", "server", hbonepeerServer},
 		{"ztun", "client", ztunClient},
 		{"ztun", "server", ztunServer},
+		{"ztun", "nested", ztunNestedClient},
 		{"demo", "client", demoClient},
 		{"demo", "server", demoServer},
 	}
 	if os.Getenv(BinaryEnvVar) != "" {
-		all = append(all, implementation{"real", "client", realClient}, implementation{"real", "server", realServer})
+		all = append(all, implementation{"real", "client", realClient}, implementation{"real", "server", realServer},
+			implementation{"real", "nested", realNestedClient})
 	}
 	return all
 }
@@ -187,6 +189,24 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
+// throughSocket returns a function that relays a socket to the tunnel that
+// connect opens. These are the steps of ztun.Outbound, which needs iptables.
+func throughSocket(t *testing.T, connect func() (net.Conn, error)) func() (net.Conn, error) {
+	captured := listen(t)
+	return func() (net.Conn, error) {
+		tunnel, err := connect()
+		if err != nil {
+			return nil, err
+		}
+		go func() {
+			if c, err := captured.Accept(); err == nil {
+				tunnel.(interface{ Relay(net.Conn) }).Relay(c)
+			}
+		}()
+		return dialTCP(t.Context(), captured.Addr().String())
+	}
+}
+
 func ztunClient(t *testing.T) *pod {
 	ca, id, waypointTLS := newMesh(t)
 	l := listen(t)
@@ -196,21 +216,8 @@ func ztunClient(t *testing.T) *pod {
 		Dial:           dialTCP,
 	}
 	t.Cleanup(pool.Close)
-	captured := listen(t)
 	return &pod{
-		// These are the steps of ztun.Outbound, which needs iptables.
-		app: func() (net.Conn, error) {
-			tunnel, err := pool.Connect(t.Context(), serviceAddr)
-			if err != nil {
-				return nil, err
-			}
-			go func() {
-				if c, err := captured.Accept(); err == nil {
-					tunnel.(interface{ Relay(net.Conn) }).Relay(c)
-				}
-			}()
-			return dialTCP(t.Context(), captured.Addr().String())
-		},
+		app:   throughSocket(t, func() (net.Conn, error) { return pool.Connect(t.Context(), serviceAddr) }),
 		hbone: tls.NewListener(l, waypointTLS).Accept,
 		exit:  pool.Close,
 		drain: keepServing,

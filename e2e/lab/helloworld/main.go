@@ -1,15 +1,19 @@
 // Helloworld is the lab's test application. It responds with its version and
 // the request that it received.
 //
-//	:5000  /hello        HTTP/1.1; ?wait=3s delays the second half of the response
+//	:5000  /hello        HTTP/1.1 or h2c; ?wait=3s delays the second half of the response
 //	       /anything     the same, under httpbin's path
 //	       /productpage  the same, under a path of Istio's Bookinfo
 //	       /reviews/     the same, under a path of Istio's Bookinfo
+//	       /transfer     responds with as many bytes as the request has
 //	       /websocket    echoes WebSocket messages
 //	:5001                echoes bytes (TCP)
 //	:5002                gRPC health service
+//	:5003                sends the version and closes the connection (TCP)
+//	:5004                the same as :5000, because a sidecar knows one protocol per port
 //
-// The PORT environment variable overrides port 5000.
+// The PORT environment variable overrides port 5000. SHUTDOWN_DELAY is how long
+// the program keeps serving after SIGTERM.
 //
 // "helloworld pause" and "helloworld sleep infinity" only wait, for pods that
 // serve only as the source of client traffic. "helloworld version" prints the
@@ -64,16 +68,31 @@ func serve(ctx context.Context) error {
 	for _, path := range []string{"/hello", "/anything", "/productpage", "/reviews/"} {
 		mux.HandleFunc(path, handleHello)
 	}
+	mux.HandleFunc("/transfer", func(w http.ResponseWriter, r *http.Request) {
+		n, _ := io.Copy(io.Discard, r.Body) // the client sees a short response
+		_, _ = w.Write(make([]byte, n))
+	})
 	// Until the client disconnects.
 	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }})
 	server := &http.Server{
 		Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
 	}
-	go serveTCPEcho(":5001")
+	server.Protocols = new(http.Protocols)
+	server.Protocols.SetHTTP1(true)
+	server.Protocols.SetUnencryptedHTTP2(true)
+	second, err := net.Listen("tcp", ":5004")
+	if err != nil {
+		return err
+	}
+	go func() { _ = server.Serve(second) }() // until Shutdown
+	go serveTCP(":5001", func(c net.Conn) { _, _ = io.Copy(c, c) })
+	go serveTCP(":5003", func(c net.Conn) { fmt.Fprintln(c, os.Getenv("SERVICE_VERSION")) })
 	go serveGRPC(":5002")
 	log.Printf("version %s serves on %s", os.Getenv("SERVICE_VERSION"), server.Addr)
 	go func() {
 		<-ctx.Done()
+		delay, _ := time.ParseDuration(os.Getenv("SHUTDOWN_DELAY")) // zero if it is not set
+		time.Sleep(delay)
 		// Two seconds are enough for the requests that a test leaves in flight.
 		ending, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 		defer cancel()
@@ -99,8 +118,8 @@ func handleHello(w http.ResponseWriter, r *http.Request) {
 	_ = r.Header.Write(w) // the client may have disconnected
 }
 
-// serveTCPEcho runs a TCP echo server on address.
-func serveTCPEcho(address string) {
+// serveTCP calls serve for each connection to address, and then closes it.
+func serveTCP(address string, serve func(net.Conn)) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		log.Fatal(err)
@@ -111,7 +130,7 @@ func serveTCPEcho(address string) {
 			log.Fatal(err)
 		}
 		go func() {
-			_, _ = io.Copy(conn, conn) // until the client disconnects
+			serve(conn)
 			_ = conn.Close()
 		}()
 	}

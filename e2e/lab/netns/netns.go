@@ -33,6 +33,15 @@ func New() (*Namespace, error) {
 	return n, err
 }
 
+// Open opens the existing namespace at path, such as /proc/PID/ns/net.
+func Open(path string) (*Namespace, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	return &Namespace{file}, nil
+}
+
 // threadNetnsPath refers to the network namespace of the thread that opens it.
 const threadNetnsPath = "/proc/thread-self/ns/net"
 

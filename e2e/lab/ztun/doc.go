@@ -17,6 +17,6 @@
 //     each one according to a [MeshConfigStore], which istiod populates.
 //
 // The package is for tests and favors readability. It uses [hbonepeer.Conn] on
-// the wire, which is as strict as a real ztunnel. It does not support multiple
-// networks, and each instance acts for only one workload.
+// the wire, which is as strict as a real ztunnel. It reaches other networks
+// with a tunnel inside a tunnel. Each instance acts for only one workload.
 package ztun

@@ -117,7 +117,8 @@ func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, 
 	s.mu.Lock()
 	s.seenClientIdentities = append(s.seenClientIdentities, client)
 	s.mu.Unlock()
-	_ = st.Respond(http.StatusOK)
+	ip, _ := netip.ParseAddr(s.IP) // an invalid address has no baggage
+	_ = st.Respond(http.StatusOK, s.MeshConfig.baggage(ip)...)
 	relay(application, st)
 }
 
@@ -141,7 +142,7 @@ func (s *Server) authorizeTunnel(
 // relay copies data between application and st until both directions have
 // ended, and then closes both.
 func relay(application, st net.Conn) {
-	if t, ok := st.(tunnelConn); ok {
+	if t, ok := st.(interface{ Relay(net.Conn) }); ok {
 		t.Relay(application)
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 
@@ -22,7 +23,7 @@ const AddressTypeURL = "type.googleapis.com/istio.workload.Address"
 // A MeshConfigStore holds the configuration that istiod sends to a ztunnel: the
 // services, workloads and L4 policies of the mesh. It is the handler for an xDS
 // client with wildcard subscriptions to [AddressTypeURL] and [PolicyTypeURL].
-// It supports only a single network. It is safe for concurrent use.
+// It is safe for concurrent use.
 type MeshConfigStore struct {
 	mu              sync.RWMutex
 	services        map[string]*workloadapi.Service // all three maps are keyed by resource name
@@ -30,6 +31,9 @@ type MeshConfigStore struct {
 	policies        map[string]*security.Authorization
 	authorizedConns map[*connAllowedByPolicy]bool
 
+	// Network is the name of the local network. If it is empty, all workloads
+	// are reached directly.
+	Network string
 	// ResolveHost returns an address for a workload that has only a host name.
 	// If it is nil, such workloads are unreachable.
 	ResolveHost func(host string) (netip.Addr, error)
@@ -81,6 +85,11 @@ type OutboundRoute struct {
 	// next hop does not use HBONE and the connection is forwarded unchanged.
 	Authority    string
 	PeerIdentity string // the identity that the next hop must present
+	// Nested is true if the next hop is the gateway of another network. A second
+	// tunnel inside the first then leads to a peer that must present one of
+	// NestedIdentities, which are separated by spaces.
+	Nested           bool
+	NestedIdentities string
 }
 
 // NextHop returns the next hop for a connection to the given address, as
@@ -98,7 +107,11 @@ func (cs *MeshConfigStore) NextHop(to netip.AddrPort) (OutboundRoute, error) {
 		waypoint := pickWaypoint(s)
 		switch {
 		case waypoint != nil:
-			return cs.routeViaWaypoint(waypoint, to)
+			hop, err := cs.routeViaWaypoint(waypoint, to)
+			if hop.Nested { // the address has no meaning there
+				hop.Authority = serviceAuthority(s, uint32(to.Port()))
+			}
+			return hop, err
 		case s.GetLoadBalancing().GetMode() == workloadapi.LoadBalancing_PASSTHROUGH:
 			return OutboundRoute{Address: to.String()}, nil
 		}
@@ -125,7 +138,7 @@ func (cs *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Servic
 			if a.Length != nil {
 				length = int(*a.Length)
 			}
-			if ok && length > bits && netip.PrefixFrom(base, length).Masked().Contains(ip) {
+			if ok && cs.isLocal(a.Network) && length > bits && netip.PrefixFrom(base, length).Masked().Contains(ip) {
 				found, bits = s, length
 			}
 		}
@@ -155,7 +168,7 @@ func (cs *MeshConfigStore) lookupExactHost(host string) (addresses []netip.Addr,
 		}
 		ok = true
 		for _, a := range s.Addresses {
-			if ip, valid := netip.AddrFromSlice(a.Address); valid {
+			if ip, valid := netip.AddrFromSlice(a.Address); valid && cs.isLocal(a.Network) {
 				addresses = append(addresses, ip)
 			}
 		}
@@ -238,7 +251,17 @@ func (cs *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) 
 	if len(targets) == 0 {
 		return OutboundRoute{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
+	// All of a lab's pods have the same locality, and a waypoint's Service
+	// prefers it.
+	isRemote := func(t target) bool { return !cs.isLocal(t.w.Network) }
+	if local := slices.DeleteFunc(slices.Clone(targets), isRemote); len(local) > 0 &&
+		len(s.GetLoadBalancing().GetRoutingPreference()) > 0 {
+		targets = local
+	}
 	chosen := targets[rand.IntN(len(targets))]
+	if isRemote(chosen) {
+		return cs.routeViaGateway(chosen.w, s, port)
+	}
 	return cs.routeToWorkload(chosen.w, chosen.port)
 }
 
@@ -301,7 +324,7 @@ func containsAddress(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
 // none. It skips host-network workloads, which share their node's address.
 func (cs *MeshConfigStore) workloadByIP(ip netip.Addr) *workloadapi.Workload {
 	for _, w := range cs.workloads {
-		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK {
+		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK || !cs.isLocal(w.Network) {
 			continue
 		}
 		for _, a := range w.Addresses {

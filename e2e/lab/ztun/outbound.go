@@ -1,18 +1,18 @@
 package ztun
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os/exec"
 	"strings"
 	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
 const (
@@ -41,7 +41,7 @@ COMMIT
 // current network namespace, except for connections from node. It may be called
 // more than once. It requires iptables.
 func CaptureTraffic(node netip.Addr) error {
-	return restoreIptables(fmt.Sprintf(captureAllIptablesRules, RedirectBypassMark, OutboundPort, InboundPort,
+	return netns.RestoreIptables(fmt.Sprintf(captureAllIptablesRules, RedirectBypassMark, OutboundPort, InboundPort,
 		node, HBONEPort))
 }
 
@@ -56,17 +56,7 @@ COMMIT
 // CaptureOutboundTrafficForCIDR is like [CaptureTraffic] but redirects only
 // outbound connections to addresses in block.
 func CaptureOutboundTrafficForCIDR(block netip.Prefix) error {
-	return restoreIptables(fmt.Sprintf(iptablesTemplateToRedirectCIDR, RedirectBypassMark, OutboundPort, block))
-}
-
-// restoreIptables replaces the current iptables rules with rules.
-func restoreIptables(rules string) error {
-	cmd := exec.Command("iptables-restore")
-	cmd.Stdin = strings.NewReader(rules)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))
-	}
-	return nil
+	return netns.RestoreIptables(fmt.Sprintf(iptablesTemplateToRedirectCIDR, RedirectBypassMark, OutboundPort, block))
 }
 
 // NewDialerThatBypassesIptables returns a dialer whose connections carry
@@ -88,6 +78,9 @@ func NewDialerThatBypassesIptables() *net.Dialer {
 type Outbound struct {
 	Identity   *Identity
 	MeshConfig *MeshConfigStore
+	// IP is the pod's address. It is needed only to describe the pod to peers in
+	// other networks.
+	IP netip.Addr
 	// Dial connects from the pod's network namespace and must bypass the
 	// redirection; see [NewDialerThatBypassesIptables].
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -159,7 +152,12 @@ func (o *Outbound) connect(ctx context.Context, hop OutboundRoute) (net.Conn, er
 		o.poolByNextHop[by] = pool
 	}
 	o.mu.Unlock()
-	return pool.Connect(ctx, hop.Authority)
+	conn, err := pool.Connect(ctx, hop.Authority)
+	if err != nil || !hop.Nested {
+		return conn, err
+	}
+	return o.Identity.ConnectNested(ctx, conn, hop.Authority, strings.Fields(hop.NestedIdentities),
+		append(o.MeshConfig.baggage(o.IP), [2]string{"x-forwarded-network", o.MeshConfig.Network})...)
 }
 
 func (o *Outbound) close() {

@@ -73,14 +73,14 @@ func newTestMeshConfig() *MeshConfigStore {
 
 func TestNextHopForEachDestinationKind(t *testing.T) {
 	for to, want := range map[string]OutboundRoute{
-		"10.96.0.1:80":  {"10.0.0.5:15008", "10.96.0.1:80", serverSPIFFEID},
-		"10.96.0.2:80":  {"10.0.0.5:15008", "10.0.0.5:8080", serverSPIFFEID},
+		"10.96.0.1:80":  {Address: "10.0.0.5:15008", Authority: "10.96.0.1:80", PeerIdentity: serverSPIFFEID},
+		"10.96.0.2:80":  {Address: "10.0.0.5:15008", Authority: "10.0.0.5:8080", PeerIdentity: serverSPIFFEID},
 		"10.96.0.2:81":  {}, // the service has no such port
-		"10.0.0.5:9000": {"10.0.0.5:15008", "10.0.0.5:9000", serverSPIFFEID},
-		"10.0.0.7:9000": {"10.0.0.7:9000", "", "spiffe://cluster.local/ns/default/sa/default"},
-		"10.0.0.8:9000": {"10.0.0.5:15008", "10.0.0.8:9000", serverSPIFFEID},
+		"10.0.0.5:9000": {Address: "10.0.0.5:15008", Authority: "10.0.0.5:9000", PeerIdentity: serverSPIFFEID},
+		"10.0.0.7:9000": {Address: "10.0.0.7:9000", PeerIdentity: "spiffe://cluster.local/ns/default/sa/default"},
+		"10.0.0.8:9000": {Address: "10.0.0.5:15008", Authority: "10.0.0.8:9000", PeerIdentity: serverSPIFFEID},
 		"192.0.2.1:443": {Address: "192.0.2.1:443"},
-		"10.97.0.1:443": {"192.0.2.7:8443", "", "spiffe://cluster.local/ns/default/sa/default"},
+		"10.97.0.1:443": {Address: "192.0.2.7:8443", PeerIdentity: "spiffe://cluster.local/ns/default/sa/default"},
 		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a passthrough service
 	} {
 		got, err := newTestMeshConfig().NextHop(netip.MustParseAddrPort(to))

@@ -58,7 +58,12 @@ type pooledConn struct {
 // response arrives, the tunnel stays open and the next hop is not notified. If
 // the next hop rejects the CONNECT, the error is an [hbonepeer.StatusError].
 func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
-	s, err := p.openStream(ctx, authority)
+	return p.ConnectWithHeaders(ctx, authority)
+}
+
+// ConnectWithHeaders is like [Pool.Connect], and adds headers to the CONNECT.
+func (p *Pool) ConnectWithHeaders(ctx context.Context, authority string, headers ...[2]string) (net.Conn, error) {
+	s, err := p.openStream(ctx, authority, headers)
 	if err == nil {
 		err = s.AwaitResponse()
 	}
@@ -68,18 +73,18 @@ func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) 
 	return tunnelConn{hbonepeer.Tunnel{Stream: s}, authority}, nil
 }
 
-func (p *Pool) openStream(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
+func (p *Pool) openStream(ctx context.Context, authority string, headers [][2]string) (*hbonepeer.Stream, error) {
 	address, err := p.ResolveNextHop(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if s := p.openOnExistingConn(address, authority); s != nil {
+	if s := p.openOnExistingConn(address, authority, headers); s != nil {
 		return s, nil
 	}
 	p.dialMu.Lock()
 	defer p.dialMu.Unlock()
 	// Another caller dialed in the meantime.
-	if s := p.openOnExistingConn(address, authority); s != nil {
+	if s := p.openOnExistingConn(address, authority, headers); s != nil {
 		return s, nil
 	}
 	c, err := p.connect(ctx, address)
@@ -93,20 +98,20 @@ func (p *Pool) openStream(ctx context.Context, authority string) (*hbonepeer.Str
 	}
 	p.connByAddress[address] = c
 	p.conns = append(p.conns, c)
-	return c.Open(authority)
+	return c.Open(authority, headers...)
 }
 
 // openOnExistingConn opens a stream on the current connection to address. It
 // returns nil if there is no such connection or the connection accepts no more
 // streams.
-func (p *Pool) openOnExistingConn(address, authority string) *hbonepeer.Stream {
+func (p *Pool) openOnExistingConn(address, authority string, headers [][2]string) *hbonepeer.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.connByAddress[address]
 	if c == nil {
 		return nil
 	}
-	s, err := c.Open(authority)
+	s, err := c.Open(authority, headers...)
 	if err != nil { // like ztunnel, never reuse a full connection
 		delete(p.connByAddress, address)
 		return nil
