@@ -20,6 +20,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+	wasmfilterv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
@@ -157,6 +158,11 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 	}
 	edits := map[string]edit{
 		"Lua": {luaFilter("one"), luaFilter(`"`), luaFilter("two"), "200 one", "200 two", "fail closed"},
+		// istiod drops a mistyped field, such as inline_strng.
+		"Lua without a source": {
+			luaFilter("one"), &luav3.Lua{DefaultSourceCode: &corev3.DataSource{}}, luaFilter("two"),
+			"200 one", "200 two", "fail closed",
+		},
 		"Lua with a matcher": {
 			wrapped(luaFilter("one")), wrapped(luaFilter(`"`)), wrapped(luaFilter("two")),
 			"200 one", "200 two", "fail closed",
@@ -192,6 +198,9 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 	}
 	for source, set := range sources {
 		for name, tc := range edits {
+			if source == "ECDS" && name == "Lua without a source" {
+				continue // the whole resource is rejected, so the compiler never sees it
+			}
 			t.Run(source+"/"+name, func(t *testing.T) {
 				m := startEditedMesh(t, func(m editedMesh) { set(m, tc.first) })
 				m.await("/hello", tc.wantFirst)
@@ -259,7 +268,92 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	})))
 	m.await("/new", "418")
 	m.await("/hello", "200 one")
+
+	// istiod drops a mistyped field, such as inline_strng.
+	m.setRouteScript(&luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: &corev3.DataSource{}}})
+	m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
+	testutil.WaitFor(t, "the new policy", func() bool { return strings.HasPrefix(m.get("/hello/admin"), "403") })
+	m.await("/hello", "200 one")
+
+	// With another match, it is another route.
+	m.setRouteScript(script(`"`))
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+		for _, r := range h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes() {
+			if r.GetRoute() != nil {
+				r.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/he"}}
+			}
+		}
+	}))
+	m.await("/hello", "500")
 	m.setRouteScript(script("two"))
+	m.await("/hello", "200 two")
+	m.awaitStale()
+}
+
+func TestInvalidEditThatAlsoAddsFilter(t *testing.T) {
+	plugin := func(name, config string) proto.Message {
+		f := pluginFilter("oci://gowaypoint.invalid/mark", config, wasmv3.FailurePolicy_FAIL_OPEN)
+		f.(*wasmfilterv3.Wasm).Config.Name = name
+		return f
+	}
+	const a, b, typo, typo2 = `{"mark": "a"}`, `{"mark": "b"}`, `{"mrak": "a"}`, `{"mrak": "b"}`
+	type filters = []proto.Message
+	guard := filters{plugin("guard", a)}
+	for name, tc := range map[string]struct {
+		before, after filters
+		want          string
+	}{
+		"Lua":                 {filters{luaFilter("a")}, filters{luaFilter(`"`), luaFilter("b")}, "200 a b"},
+		"Lua, other order":    {filters{luaFilter("a")}, filters{luaFilter("b"), luaFilter(`"`)}, "200 b a"},
+		"another plugin name": {guard, filters{plugin("guard", typo), plugin("new", typo)}, "200 a"},
+		"the same name":       {guard, filters{plugin("guard", typo), plugin("guard", b)}, "200 a b"},
+		"both invalid":        {guard, filters{plugin("guard", typo), plugin("guard", typo2)}, "500"},
+		"renamed":             {guard, filters{plugin("x", typo), plugin("y", b)}, "500"},
+		"one of two removed": {
+			filters{plugin("guard", a), plugin("guard", b)}, filters{plugin("guard", typo)}, "500",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := startEditedMesh(t, func(m editedMesh) { m.setInline(tc.before...) })
+			m.setInline(tc.after...)
+			if tc.want == "500" {
+				m.await("/hello", "500")
+			} else {
+				m.awaitStale("a new pod would")
+			}
+			// The result must survive the next update.
+			m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
+			if tc.want == "500" {
+				m.waitForNACK(t, "FAIL_OPEN does not apply")
+			} else {
+				testutil.WaitFor(t, "the new policy", func() bool { return strings.HasPrefix(m.get("/hello/admin"), "403") })
+			}
+			m.await("/hello", tc.want)
+		})
+	}
+}
+
+// istiod puts the Lua of a TrafficExtension in the listener, and sends its Wasm
+// through ECDS under the same name.
+func TestInvalidEditThatChangesKind(t *testing.T) {
+	plugin := func(config string) proto.Message {
+		return pluginFilter("plugin.wasm", config, wasmv3.FailurePolicy_FAIL_OPEN)
+	}
+	m := startEditedMesh(t, func(m editedMesh) { m.setInline(luaFilter("lua")) })
+	m.await("/hello", "200 lua")
+	m.setDiscovered(plugin("refuse"))
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters = h.GetHttpFilters()[1:]
+	}), addWasmPluginFilter)
+	m.awaitStale("a new pod would skip the plugin")
+	m.await("/hello", "200 lua")
+
+	m.setDiscovered(plugin("wasm"))
+	m.await("/hello", "200 wasm")
+	m.setInline(luaFilter(`"`))
+	m.awaitStale("a new pod would fail closed")
+	m.await("/hello", "200 wasm")
+	m.setInline(luaFilter("two"))
 	m.await("/hello", "200 two")
 	m.awaitStale()
 }
