@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -70,30 +71,69 @@ func (d *runningDemo) awaitConfig(ctx context.Context) error {
 		d.waypointServer.CompiledConfig().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
+	d.pluginWarnings = nil // repeat them for each version of the manifests
 	d.warnAboutPlugins()
 	return nil
 }
 
+// pluginCheckInterval is how often the demo looks for plugins that failed after
+// a reload. A module is fetched and started in the background.
+const pluginCheckInterval = time.Second
+
 // warnAboutPlugins prints a warning for each WasmPlugin with an invalid
-// pluginConfig. Only the proxy can validate that field, and with FAIL_OPEN the
-// demo would otherwise run without the filter and without any message.
+// pluginConfig, and for each extension that runs its previous version. Only the
+// proxy can validate them, and the demo would otherwise ignore the manifest
+// without any message. It skips the warnings of the previous call.
 func (d *runningDemo) warnAboutPlugins() {
 	report := d.waypointServer.ConfigReport()
-	var texts []string
+	var texts, warnings []string
 	for _, note := range report.Notes {
 		texts = append(texts, note.Text)
 	}
 	for _, refusal := range report.FailClosedResources {
 		texts = append(texts, refusal.Reason)
 	}
-	warned := map[string]bool{}
 	for _, text := range texts {
 		_, problem, ok := strings.Cut(text, `: plugin "`)
-		if ok && strings.Contains(problem, "pluginConfig") && !warned[problem] {
-			warned[problem] = true
-			fmt.Fprintf(d.opts.Out, "warning: WasmPlugin \"%s\n", problem)
+		if ok && strings.Contains(problem, "pluginConfig") {
+			warnings = append(warnings, `WasmPlugin "`+problem)
 		}
 	}
+	for _, part := range report.Unapplied {
+		if part.StaleExtension {
+			warnings = append(warnings, "an invalid extension keeps its previous version: "+part.Reason)
+		}
+	}
+	slices.Sort(warnings)
+	warnings = slices.Compact(warnings)
+	for _, text := range warnings {
+		if !slices.Contains(d.pluginWarnings, text) {
+			fmt.Fprintln(d.opts.Out, "warning:", text)
+		}
+	}
+	d.pluginWarnings = warnings
+}
+
+// rejectsOnlyExtensionEdits reports whether the waypoint's NACK for the resources
+// in snap, of type typeURL, is only about extensions that keep their previous
+// version. The rest of such an update is active.
+func (d *runningDemo) rejectsOnlyExtensionEdits(typeURL string, snap xdsclient.TypeSnapshot) bool {
+	if slices.ContainsFunc(snap.Entries, func(e xdsclient.Entry) bool { return e.Failure != nil }) {
+		return false
+	}
+	found := false
+	for _, part := range d.waypointServer.ConfigReport().Unapplied {
+		switch {
+		case part.TypeURL != typeURL:
+		case part.StaleExtension:
+			found = true
+		case part.ServesLastGood || part.ShouldReportToIstiod:
+			return false
+		}
+	}
+	// The NACK for a plugin can outlast its cause, because it is revised in the
+	// background.
+	return found || typeURL == xdsclient.TypeExtensionConfig
 }
 
 // unackedXDSResource checks whether the demo's waypoint has accepted the latest
@@ -105,7 +145,7 @@ func (d *runningDemo) unackedXDSResource() (string, error) {
 		xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeExtensionConfig,
 	} {
 		snap := d.waypointServer.XDSClient().Snapshot(t)
-		if snap.LastError != "" && snap.LastErrorTime.After(d.xdsPublishTime) {
+		if snap.LastError != "" && snap.LastErrorTime.After(d.xdsPublishTime) && !d.rejectsOnlyExtensionEdits(t, snap) {
 			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}
 		got := map[string]xdsclient.Entry{}

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestWasmPluginEnablesExtension verifies that a WasmPlugin is enough to enable
@@ -105,5 +107,50 @@ spec:
 `})
 	if want := `warning: WasmPlugin "shop.limits": pluginConfig: limits[0].rate: invalid value "fast"`; !strings.Contains(out.String(), want) {
 		t.Errorf("the demo printed %q, want %q", out.String(), want)
+	}
+}
+
+func TestInvalidPluginEditDoesNotUndoReload(t *testing.T) {
+	const plugin = `
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: limits, namespace: default}
+spec:
+  targetRefs: [{kind: Service, group: "", name: helloworld}]
+  url: oci://gowaypoint.invalid/ratelimit
+  pluginConfig: {limits: [{rate: 999/s}]}
+`
+	const policy = `---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: closed, namespace: default}
+spec:
+  targetRefs: [{kind: Service, group: "", name: helloworld}]
+  action: DENY
+  rules: [{to: [{operation: {paths: [/hello]}}]}]
+`
+	for name, edit := range map[string]*strings.Replacer{
+		"fails at once": strings.NewReplacer("999/s", "fast"),
+		"fails later":   strings.NewReplacer("oci://gowaypoint.invalid/ratelimit", "file://"+t.TempDir()+"/missing.wasm"),
+	} {
+		t.Run(name, func(t *testing.T) {
+			var out bytes.Buffer
+			d, _ := startWithManifests(t, testOptions(&out), map[string]string{"plugin.yaml": plugin})
+			own := []manifests.File{{Name: "plugin.yaml", Data: []byte(edit.Replace(plugin) + policy)}}
+			files, _ := manifests.AddDefaultManifests(own, mustDefaultManifests(t), manifests.Waypoint{})
+			testutil.NoError(t, d.applyManifests(t.Context(), files))
+			if status, body := sendRequest(t, d, "GET", "/hello", nil); status != http.StatusForbidden {
+				t.Errorf("response under the new policy = %d %s, want 403", status, body)
+			}
+			const want = "warning: an invalid extension keeps its previous version"
+			testutil.WaitFor(t, "the warning", func() bool {
+				d.warnAboutPlugins()
+				return strings.Contains(out.String(), want)
+			})
+			d.warnAboutPlugins()
+			if n := strings.Count(out.String(), want); n != 1 {
+				t.Errorf("the demo printed %d warnings, want 1:\n%s", n, out.String())
+			}
+		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"reflect"
+	"time"
 )
 
 // Run starts the demo and serves requests until ctx is canceled. It prints a
@@ -37,8 +38,12 @@ func Run(ctx context.Context, o Options) error {
 	if o.GenerateTraffic {
 		defer d.startTraffic(ctx)()
 	}
+	pluginCheck := time.NewTicker(pluginCheckInterval)
+	defer pluginCheck.Stop()
 	for {
 		select {
+		case <-pluginCheck.C:
+			d.warnAboutPlugins()
 		case <-ctx.Done():
 			fmt.Fprintln(o.Out)
 			return nil

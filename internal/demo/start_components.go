@@ -107,6 +107,7 @@ type runningDemo struct {
 	files          []manifests.File // as last read, even if they were invalid
 	xdsResources   controlplane.Resources
 	xdsPublishTime time.Time
+	pluginWarnings []string      // already printed
 	ready          chan struct{} // closed once the waypoint is configured
 	waypointPodIP  netip.Addr
 	closers        []func() // in start order
