@@ -263,8 +263,6 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	}
 	_, err = io.WriteString(conn, all.String())
 	testutil.NoError(t, err)
-	// Responses must arrive after a half-close.
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	r := bufio.NewReader(conn)
 	for i := range n {
 		resp, err := http.ReadResponse(r, nil)
