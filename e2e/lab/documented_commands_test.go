@@ -46,6 +46,7 @@ var skippedDocCommands = map[string]string{
 	"waypoint status istio-eastwestgateway ":          "package multicluster runs it",
 	"kubectl annotate gateway istio-eastwestgateway ": "package multicluster runs it",
 
+	"waypoint switch ": "testSwitchCommand runs it with a real Envoy and an image that is here",
 	"waypoint canary ": "see waypoint apply",
 	"waypoint delete ": "see waypoint apply",
 	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
@@ -63,7 +64,7 @@ var (
 	docManifestPattern  = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
 	docSavedFilePattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
 	docCommandPattern   = regexp.MustCompile(
-		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|preflight|status|tap|top)|until kubectl) .*|make image)$`)
+		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|preflight|status|switch|tap|top)|until kubectl) .*|make image)$`)
 	docRequestPattern = regexp.MustCompile(
 		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )

@@ -29,7 +29,7 @@ type step struct {
 // cluster. The first steps build the mesh, and the test stops if one of them
 // fails. Each later step undoes its changes to the mesh.
 func TestWaypoint(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 25*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 35*time.Minute)
 	defer cancel()
 	l, err := Start(ctx, t.Logf)
 	if err != nil {
@@ -80,10 +80,12 @@ func TestWaypoint(t *testing.T) {
 		{"certificates rotate while requests flow", mt.testCertificateRotation},
 		{"the access logs tell of no error", mt.testAccessLogsHaveNoErrors},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
+		{"waypoint switch verifies or restores", mt.testSwitchCommand},
 		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
 		{"the commands report what a client sees", mt.testStates},
+		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the API server takes what the chart makes", mt.testChartIsAccepted},
 		{"docs/getting-started/kubernetes.md does what it says", mt.testGettingStartedGuide},
 	}

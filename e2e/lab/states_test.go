@@ -46,12 +46,21 @@ canary() {
 }
 declare_port() { k patch service cart -p '{"spec":{"ports":[{"port":80,"name":"'$1'"}]}}'; }
 read_only() { policy read "$(on Service cart), $GET"; }
+route() {
+	object gateway.networking.k8s.io/v1 HTTPRoute route \
+		"parentRefs: [{kind: Service, group: '', name: cart}], rules: [{backendRefs: [{name: $1, port: 80}]}]"
+}
+# A sync applies the unchanged policy after the move.
+synced() {
+	service other; policy read "$(on Gateway waypoint), $GET"
+	move canary 100% --name second --verify 0; policy read "$(on Gateway waypoint), $GET"
+}
 reset() {
-	k delete authorizationpolicy,wasmplugin,service -l state=extra
+	k delete authorizationpolicy,requestauthentication,httproute,wasmplugin,service -l state=extra
 	kubectl label namespace states --overwrite istio.io/dataplane-mode=ambient istio.io/use-waypoint=waypoint \
 		istio.io/use-waypoint-namespace-
 	k label service cart istio.io/use-waypoint- istio.io/use-waypoint-canary-
-	k annotate service cart istio.io/use-waypoint-canary-weight-
+	k annotate service cart istio.io/use-waypoint-canary-weight- gowaypoint.io/moved-
 }
 `
 
@@ -195,6 +204,12 @@ var statusStates = []meshState{
 		setup: `policy read "$(on Gateway second), $GET"; canary 50`, command: "waypoint status -n states second"},
 	{name: "policy left on the old waypoint", before: unenforced, exit: 1, output: "allows POST",
 		setup: `policy read "$(on Gateway waypoint), $GET"; k label service cart istio.io/use-waypoint=second`},
+	{name: "sync after a move", setup: "synced", before: unenforced, exit: 1, output: "without AuthorizationPolicy read",
+		command: "waypoint status -n states second"},
+	{name: "route to a missing Service", setup: "read_only; route gone", before: "500 403", exit: 1, output: "BackendNotFound"},
+	{name: "tokens verified by a selector", before: "403 403", exit: 1, output: "requires a RequestAuthentication",
+		setup: `object security.istio.io/v1 RequestAuthentication login "selector: {matchLabels: {app: cart}}"
+			policy jwt "$(on Service cart), rules: [{from: [{source: {requestPrincipals: ['*']}}]}]"`},
 	{name: "HTTP policy on a TCP port", setup: "read_only; declare_port tcp", undo: "declare_port http", before: "0 0",
 		exit: 1, output: "closed to every client"},
 	{name: "headless Service", setup: `service peers ', clusterIP: None'; policy read "$(on Service peers), $GET"`,
@@ -227,7 +242,8 @@ var commandStates = []meshState{
 	{quick: true,
 		name: "move to a waypoint that the pods deny", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before: enforced, command: "move canary 100% --name second", exit: 2, output: "to fix: kubectl patch"},
-	{name: "the same with the printed fix", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
+	{quick: true,
+		name: "the same with the printed fix", setup: `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before: enforced, output: "verified: waypoint",
 		command: `eval "$(move canary 100% --name second | sed -n 's/^# to fix: //p')"; move canary 100% --name second`},
 	{quick: true,
@@ -238,6 +254,13 @@ var commandStates = []meshState{
 	{name: "move that restores a policy", canary: true, before: unenforced, after: enforced, output: `"intended"`,
 		setup:   `policy read "$(on Gateway waypoint), $GET"; canary 50`,
 		command: "move canary 100% --name second --verify 0 -o json"},
+	{quick: true,
+		name: "repair after a sync", setup: "synced", before: unenforced, after: enforced, output: "intended: ",
+		command: "move canary 100% --name second"},
+	{name: "rollback after a sync", setup: "synced", before: unenforced, after: enforced, output: "intended: ",
+		command: "move canary 0% --name second"},
+	{name: "delete a waypoint with a route", setup: "route cart", before: unenforced, exit: 2,
+		command: "waypoint delete waypoint -n states --yes", output: "stop applying HTTPRoute route"},
 	{name: "first waypoint", setup: "read_only; use none", before: unenforced, after: enforced,
 		command: "move canary 100% --name second --verify 0 -o json", output: `"intended"`},
 	{name: "first waypoint hides a denied client", setup: `pods DENY "principals: [$SA/client]"; use none`, before: "0 0",
