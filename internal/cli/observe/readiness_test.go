@@ -29,13 +29,13 @@ func serviceYAML(name, ports string) string {
 		name, ports)
 }
 
-func deploymentYAML(name, metadata string) string {
+func deploymentYAML(name string) string {
 	return fmt.Sprintf(`---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: %s, namespace: shop}
-spec: {template: {metadata: {labels: {app: %[1]s}%[2]s}, spec: {serviceAccountName: %[1]s, containers: [{name: a}]}}}
-`, name, metadata)
+spec: {template: {metadata: {labels: {app: %[1]s}}, spec: {serviceAccountName: %[1]s, containers: [{name: a}]}}}
+`, name)
 }
 
 func enforced(name, spec string) string {
@@ -112,7 +112,7 @@ func TestCheck(t *testing.T) {
 		routeToWeb = "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: r, namespace: shop}, " +
 			"spec: {parentRefs: [{kind: Service, group: '', name: cart}], rules: [{backendRefs: [{name: web, port: 80}]}]}}\n"
 	)
-	web := serviceYAML("web", httpPort) + deploymentYAML("web", "")
+	web := serviceYAML("web", httpPort) + deploymentYAML("web")
 	byClient, byMethod, byPods := dryRun(onCart+fromFront), dryRun(onCart+onlyGET), dryRun(onPods+fromProxy)
 	onPort := func(port string) string { return `rules: [{to: [{operation: {ports: ["` + port + `"]}}]}]` }
 	widened := map[istio.Object][]string{{Kind: "Workload", Namespace: "shop", Name: "cart"}: {"a POST"}}
@@ -194,7 +194,7 @@ func TestCheck(t *testing.T) {
 		{name: "Service that is not in the input", input: dryRun(onGateway + fromFront), series: with(standard, "http"+toWeb), want: "cart READY 1; web CANNOT TELL 0 undecided"},
 		{
 			name: "the waypoint's own Service", series: standard, want: "cart READY 1",
-			input: dryRun(onGateway+fromFront) + strings.ReplaceAll(serviceYAML("waypoint", "{name: mesh, port: 15008}")+deploymentYAML("waypoint", ""), "app:", "gateway.networking.k8s.io/gateway-name:"),
+			input: dryRun(onGateway+fromFront) + strings.ReplaceAll(serviceYAML("waypoint", "{name: mesh, port: 15008}")+deploymentYAML("waypoint"), "app:", "gateway.networking.k8s.io/gateway-name:"),
 		},
 		{name: "routed call", input: byClient + web + routeToWeb, series: list{"scrape", "http" + toWeb + batch}, want: "cart CANNOT TELL 0 undecided no-traffic; unprotected Service/shop/web", text: "through a route"},
 		{name: "pod address", waypointFor: "all", input: dryRun(onGateway + fromFront), series: with(standard, "http"+podAddress+batch), want: "cart NOT YET 1 denied", text: "to the pods' own addresses"},
@@ -223,12 +223,12 @@ func TestCheck(t *testing.T) {
 		{name: "ztunnel is down", input: byPods, series: with(atPods, "down "+ztunnelPod), want: "cart CANNOT TELL 1 gap", text: "of ztunnel"},
 		{name: "the waypoint reports nothing", input: byClient, series: list{"scrape", "pod-opened"}, want: "cart CANNOT TELL 0 gap", text: "the waypoint called the pods"},
 		{name: "selector with a typo", input: byClient + strings.Replace(dryRun("selector: {matchLabels: {app: carts}}"), "try", "typo", 1), series: standard, want: "cart READY 1", text: "shop/typo selects no workload"},
-		{name: "silent client pod", input: dryRun(fromProxy) + deploymentYAML("worker", ""), series: atPods, want: "cart READY 1; worker READY 0"},
+		{name: "silent client pod", input: dryRun(fromProxy) + deploymentYAML("worker"), series: atPods, want: "cart READY 1; worker READY 0"},
 		{name: "pod that is not in the input", input: dryRun(fromProxy), series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1; x CANNOT TELL 0 undecided"},
 		{name: "the same without a policy for pods", input: byClient, series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1"},
 		{name: "proxy that is not in the input", input: dryRun(fromProxy), series: with(atPods, "scrape pod=edge-1-a"), want: "cart READY 1; edge CANNOT TELL 0 undecided"},
 	} {
-		input := shopYAML + serviceYAML("cart", httpPort+c.ports) + deploymentYAML("cart", "") + c.input
+		input := shopYAML + serviceYAML("cart", httpPort+c.ports) + deploymentYAML("cart") + c.input
 		input = strings.Replace(input, "TRAFFIC", cmp.Or(c.waypointFor, "service"), 1)
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(input)}}, manifest.Options{})
 		if err != nil {
