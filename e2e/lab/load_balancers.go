@@ -46,7 +46,8 @@ func (l *Lab) assignLoadBalancerAddresses(ctx context.Context, all []*corev1.Ser
 		}
 		s = s.DeepCopy()
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: last.String()}}
-		if _, err := l.KubeClient.CoreV1().Services(s.Namespace).UpdateStatus(ctx, s, metav1.UpdateOptions{}); err != nil {
+		client := l.KubeClient.CoreV1().Services(s.Namespace)
+		if _, err := client.UpdateStatus(ctx, s, metav1.UpdateOptions{}); err != nil {
 			return err
 		}
 	}

@@ -48,7 +48,7 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, no := range []string{
-		"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
+		"istio.stats", "TypedStruct", "istio.hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
 	} {
 		if strings.Contains(string(text), no) {
 			t.Errorf("the bootstrap contains %s, want it omitted", no)

@@ -62,8 +62,8 @@ func (r request) withMethod(method string) request {
 	return r
 }
 
-func (r request) showing(header string) request {
-	r.show = header
+func (r request) showingHop() request {
+	r.show = "X-Hop"
 	return r
 }
 

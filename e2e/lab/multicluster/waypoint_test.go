@@ -16,7 +16,7 @@ import (
 )
 
 func (m *mesh) testBasics(t *testing.T) {
-	m.front.expect(t, m.get(80).showing("X-Hop"), "200 east X-Hop=east", "200 west X-Hop=east")
+	m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=east", "200 west X-Hop=east")
 	m.front.expect(t, m.get(81), "200 east", "200 west")
 	m.front.expect(t, m.get(82), "200 east", "200 west")
 	m.front.expect(t, m.get(90), "east", "west")
@@ -38,7 +38,7 @@ func (m *mesh) testFailover(t *testing.T) {
 		if lost, sent := traffic.finish(t); lost > 0 {
 			t.Errorf("%d of %d requests failed, want none", lost, sent)
 		}
-		stream := m.get(80).showing("X-Hop") // the headers follow the pause
+		stream := m.get(80).showingHop() // the headers follow the pause
 		stream.url += "?wait=10s"
 		if got := m.front.once(stream); got != "200 west X-Hop=east" {
 			t.Errorf("a response that takes 10 s = %q, want all of it from west", got)
@@ -53,7 +53,7 @@ func (m *mesh) testFailover(t *testing.T) {
 		traffic := m.startLoad(t)
 		waypointIn(m.East).remove(t)
 		traffic.finish(t)
-		m.front.expect(t, m.get(80).showing("X-Hop"), "200 east X-Hop=west", "200 west X-Hop=west")
+		m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=west", "200 west X-Hop=west")
 		m.other.expect(t, m.get(80), "403")
 		waypointIn(m.West).expectSeries(t, "istio_requests_total", `source_cluster="east"`,
 			`source_workload="front-east"`, `destination_cluster="west"`)
@@ -224,11 +224,11 @@ spec:
 	}
 	m.front.expect(t, m.get(90), "east", "west")
 	workload{m.East, "shop", "cart-waypoint", "gateway.networking.k8s.io/gateway-name=cart-waypoint"}.scale(t, 0)
-	m.front.expect(t, m.get(80).showing("X-Hop"), "200 east X-Hop=west", "200 west X-Hop=west")
+	m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=west", "200 west X-Hop=west")
 	for _, c := range m.Clusters() {
 		run(t, c, "waypoint delete cart-waypoint -n shop --yes --other-clusters-prepared")
 	}
-	m.front.expect(t, m.get(80).showing("X-Hop"), "200 east X-Hop=east", "200 west X-Hop=east")
+	m.front.expect(t, m.get(80).showingHop(), "200 east X-Hop=east", "200 west X-Hop=east")
 }
 
 func (m *mesh) testIngressAndSidecars(t *testing.T) {
