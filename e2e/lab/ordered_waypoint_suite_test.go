@@ -87,6 +87,7 @@ func TestWaypoint(t *testing.T) {
 		{"the commands report what a client sees", mt.testStates},
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the API server takes what the chart makes", mt.testChartIsAccepted},
+		{"the production example takes effect", mt.testProductionExample},
 		{"docs/getting-started/kubernetes.md does what it says", mt.testGettingStartedGuide},
 	}
 	if mt.release != "" {
