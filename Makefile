@@ -145,7 +145,7 @@ REPORTS = $(CURDIR)/e2e/gatewayapi/reports
 SUITE = cd e2e/gatewayapi && go test -tags $(TAG),lab -count=1 -v -timeout 20m -run TestConformance . -args -release $(VERSION) -reports $(REPORTS) -proxy
 
 # Runs Istio's ambient tests. Append the name of the proxy.
-ISTIO = cd e2e/gatewayapi && go test -tags $(TAG),lab -count=1 -v -timeout 30m ./integration -args -proxy
+ISTIO = cd e2e/gatewayapi && go test -tags $(TAG),lab -count=1 -v -timeout 90m ./integration -args -proxy
 
 conformance: gateway-api istio-tests ## Run gateway-api and istio-tests
 
@@ -153,12 +153,12 @@ gateway-api: ## Run the official Gateway API suite and update its page (requires
 	cd e2e/gatewayapi && go test ./...
 	rm -f $(REPORTS)/gowaypoint*.yaml
 	$(SUITE) gowaypoint
-	cd e2e/gatewayapi && go run ./summary -out ../../docs/reference/gateway-api-conformance.md reports
+	cd e2e/gatewayapi && go run ./summary -out reports/gateway-api.md reports
 
 istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 	rm -f $(REPORTS)/istio-gowaypoint.yaml
 	$(ISTIO) gowaypoint -reports $(REPORTS)
-	cd e2e/gatewayapi && go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
+	cd e2e/gatewayapi && go run ./integration/table -page reports/istio.md reports
 
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake

@@ -90,7 +90,7 @@ import (
 //	reset=CODE     HTTP/2: the request's stream was reset
 //	no-tunnel=503  the CONNECT request failed with that status
 //	envoy="recv="  replaces all other outcomes on Envoy, for a reason listed in
-//	               docs/reference/envoy-differences.md
+//	               docs/reference/envoy-differences.md or e2e/parity/differences.md
 type fixture struct {
 	path                string
 	description         string

@@ -12,7 +12,7 @@
 // Their connections are redirected through the waypoint, as they would be by
 // ztunnel. With -proxy envoy, the waypoint consists of Istio's agent and a
 // stock Envoy; see package stock. Each run writes the suite's report, and
-// package summary generates docs/reference/gateway-api-conformance.md from the
+// package summary generates reports/gateway-api.md from the
 // two reports.
 //
 // The package is a separate module because of the suite's dependencies. It uses

@@ -35,8 +35,7 @@ var skippedDocCommands = map[string]string{
 	"waypoint tap ":        "it runs until interrupted; testOperatorCommands tests it",
 	"waypoint dashboard ":  "it runs until interrupted; testOperatorCommands tests it",
 	"kubectl port-forward": "it does not end",
-	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with " +
-		"what is logged",
+	"kubectl logs deploy/waypoint | grep f": "nothing has failed",
 	"waypoint apply ": "the step about service accounts does this, and the three that belong " +
 		"to it, with an image that is here",
 	"waypoint status cart-waypoint ":                           "see waypoint apply",

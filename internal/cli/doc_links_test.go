@@ -36,14 +36,19 @@ func manualPages(t *testing.T) (pages []string) {
 }
 
 // listMarkdownDocFiles returns the paths of the Markdown files under docs and
-// in the repository root, and of the chart's README.
+// in the repository root, and of the other pages that the manual links to.
 func listMarkdownDocFiles(t *testing.T) []string {
 	t.Helper()
 	top, err := filepath.Glob(repoRoot + "*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return slices.Concat(manualPages(t), top, []string{repoRoot + "charts/waypoint/README.md"})
+	return slices.Concat(manualPages(t), top, []string{
+		repoRoot + "charts/waypoint/README.md",
+		repoRoot + "e2e/parity/differences.md",
+		repoRoot + "e2e/gatewayapi/reports/gateway-api.md",
+		repoRoot + "e2e/gatewayapi/reports/istio.md",
+	})
 }
 
 func readPage(t *testing.T, path string) string {

@@ -7,5 +7,5 @@
 // Istio installation. Their applications are Istio's echo servers, and their
 // ingress gateway is Envoy. All tests run except those that excluded_tests.go
 // lists with a reason. Package table writes the outcomes to
-// docs/reference/istio-conformance.md.
+// reports/istio.md.
 package integration

@@ -30,7 +30,7 @@ var excludedTests = []struct {
 	},
 	{"Tests only ztunnel, and is slow", []string{"TestPeerAuthentication"}},
 	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich"}},
-	{"Run separately as the [Gateway API suite](gateway-api-conformance.md)", []string{"TestGatewayConformance"}},
+	{"Run separately as the [Gateway API suite](gateway-api.md)", []string{"TestGatewayConformance"}},
 }
 
 // SkippedByIstioReason is the reason shown for a test that Istio itself skips.

@@ -1,8 +1,8 @@
-// Command summary generates docs/reference/gateway-api-conformance.md from the
+// Command summary generates reports/gateway-api.md from the
 // reports that the official conformance suite wrote for gowaypoint and for
 // Envoy.
 //
-//	go run ./summary -out ../../docs/reference/gateway-api-conformance.md reports
+//	go run ./summary -out reports/gateway-api.md reports
 package main
 
 import (

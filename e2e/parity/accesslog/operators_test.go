@@ -189,7 +189,7 @@ func compareFormatOperatorValues(
 				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]),
 					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
 				// Control characters differ, as described in
-				// docs/reference/envoy-differences.md.
+				// e2e/parity/differences.md.
 				if a != b && (logEncodings[i].json || f.format != "%QUERY_PARAM(ctl)%") {
 					t.Errorf("%s of %s as %s = %s, want Envoy's %s", f.format, name, logEncodings[i].name, b, a)
 					break // other requests likely differ in the same way

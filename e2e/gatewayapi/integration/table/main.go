@@ -1,8 +1,8 @@
 // Command table writes the outcomes of Istio's tests with gowaypoint and with
-// Envoy to docs/reference/istio-conformance.md. It fails if Envoy passes a test
+// Envoy to reports/istio.md. It fails if Envoy passes a test
 // that gowaypoint does not.
 //
-//	go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
+//	go run ./integration/table -page reports/istio.md reports
 package main
 
 import (

@@ -1,9 +1,26 @@
 package failures
 
 import (
+	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
+	"strings"
+	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
+
+func TestMessages(t *testing.T) {
+	examples := exampleFailures()
+	var b strings.Builder
+	for _, cause := range slices.Sorted(maps.Keys(examples)) {
+		f := examples[cause]
+		fmt.Fprintf(&b, "%s\n\t%s\n\t%s\n", cause, f.Reason(), f.Hint())
+	}
+	golden.Check(t, "testdata/messages.txt", b.String())
+}
 
 // exampleFailures returns a Failure for each cause that is hard to reproduce in
 // a full mesh. The other causes are covered by e2e/fake/testdata/failure-*.txt.
