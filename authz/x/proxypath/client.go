@@ -33,13 +33,16 @@ type client struct {
 	gatewayName string
 	// workload is set for a client with a sidecar.
 	workload *istio.Workload
+	// unreadableNamespace is the client's namespace, if some of its objects
+	// could not be read.
+	unreadableNamespace string
 }
 
 // key returns a string that differs for clients whose requests pass through
 // different proxies.
 func (c *client) key(set *manifest.Set) string {
 	key := fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.keepsIdentity, c.hasSidecar, c.isGateway, " ",
-		c.gatewayName)
+		c.gatewayName, c.unreadableNamespace)
 	if !c.hasSidecar {
 		return key
 	}
@@ -75,12 +78,18 @@ func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
 // the mesh. It looks for pods and gateways that use the identity's service
 // account. It also recognizes a classic Istio gateway by the account's name.
 func classifyClient(set *manifest.Set, called istio.Object, o *Options) []client {
-	identity := cmp.Or(o.ClientIdentity, "the client")
-	pod := &istio.Workload{}
-	if parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/"); len(parts) == 5 &&
-		parts[1] == "ns" && parts[3] == "sa" {
-		pod.Namespace, pod.ServiceAccount = parts[2], parts[4]
+	all := possibleClients(set, called, o)
+	if namespace := podOf(o.ClientIdentity).Namespace; namespace != "" && set.Unreadable(namespace) != nil {
+		for i := range all {
+			all[i].unreadableNamespace = namespace
+		}
 	}
+	return all
+}
+
+func possibleClients(set *manifest.Set, called istio.Object, o *Options) []client {
+	identity := cmp.Or(o.ClientIdentity, "the client")
+	pod := podOf(identity)
 	gateway := func(description, name string) []client {
 		c := client{isGateway: true, gatewayName: name}
 		if !set.IngressUsesWaypoint(called) {
@@ -125,6 +134,16 @@ func classifyClient(set *manifest.Set, called istio.Object, o *Options) []client
 		all = []client{{}}
 	}
 	return all
+}
+
+// podOf returns a pod with the namespace and service account of identity. They
+// are empty if the identity has another form.
+func podOf(identity string) *istio.Workload {
+	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
+	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
+		return &istio.Workload{}
+	}
+	return &istio.Workload{Namespace: parts[2], ServiceAccount: parts[4]}
 }
 
 func gatewayAccount(g *istio.Gateway) string { return cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class) }

@@ -204,6 +204,9 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 	base candidatePods, canHaveLabels func(labels map[string]string) bool,
 ) []candidatePods {
 	out := []candidatePods{base}
+	if f.manifests.IsComplete(manifest.KindWorkload, base.Namespace) {
+		return out // there are no pods whose labels are unknown
+	}
 	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {
 		more := p.Spec.GetSelector().GetMatchLabels()
 		if mesh.Selects(more, base.Labels) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {

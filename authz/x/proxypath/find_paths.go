@@ -159,6 +159,7 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 			f.addNote("%s", note)
 		}
 	}
+	g.addUnreadable(w.Proxies)
 	w.AppliesWhenText = g.condition
 	w.Rules = f.rules
 	w.Routing = cmp.Or(w.Routing, f.routing)
