@@ -1,17 +1,12 @@
 package manifest
 
 import (
-	"bytes"
 	"cmp"
-	"crypto/sha256"
-	"fmt"
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-
-	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
 // This file determines what a repository deploys. A deployment is a directory
@@ -26,344 +21,526 @@ type placement struct {
 	override, fallback string
 }
 
-// An appliedDir is a directory that is applied with a placement.
-type appliedDir struct {
-	dir string
+// A deploymentPlanner decides how each file that the walker found is read.
+type deploymentPlanner struct {
+	*inputFileWalker
+	builds       map[*foundDir]buildResult
+	included     map[*foundDir]*inclusions
+	applications map[*foundFile][]application
+	// claims maps each directory that a Flux or Argo CD object names to the
+	// first such object, even if that object is not deployed.
+	claims map[*foundDir]*application
+	// listed holds the absolute paths that some kustomization uses.
+	listed map[string]bool
+	deploymentPlan
+}
+
+// A deploymentPlan is the result of following all deployments.
+type deploymentPlan struct {
+	deployments []*foundDir
+	visited     map[placedDir]bool
+	placements  map[*foundFile][]placement // of the files that are read as they are
+	followed    map[*foundFile]bool        // the files whose applications were applied
+	// used holds the files that are part of a kustomization but are not read as
+	// manifests: the input of builds, patches and kustomization files.
+	used map[*foundFile]bool
+	// disabled holds the absolute paths that the input visibly turns off.
+	disabled map[string]bool
+	routes   map[*foundFile]InputFile
+	actions  []plannedAction
+}
+
+type placedDir struct {
+	dir *foundDir
 	placement
 }
 
-// A deploymentPlanner finds the deployments under one input path.
-type deploymentPlanner struct {
-	*inputFileWalker
-	root       string
-	visited    map[appliedDir]bool
-	placements map[string][]placement // by absolute path of the file
+// A plannedAction reads the output of a build or reports skipped input.
+type plannedAction struct {
+	placement
+	run func()
 }
 
-// planDeployments builds the kustomizations under root that modify objects, and
-// returns the placements of the files that are read as they are.
-func (w *inputFileWalker) planDeployments(root string) map[string][]placement {
-	p := &deploymentPlanner{w, root, map[appliedDir]bool{}, map[string][]placement{}}
-	// The output of a build can name further directories.
-	for visited := -1; visited < len(p.visited); {
-		visited = len(p.visited)
-		w.followRefs(root)
-		for _, d := range p.withoutAlternatives(p.deployments()) {
-			if !slices.Contains(w.resultReceiver.options.skippedDeployments, d.dir) {
-				p.visit(d.dir, d.placement)
+type buildResult struct {
+	output []byte
+	err    error
+}
+
+// inclusions holds what a kustomization uses, directly or through others.
+type inclusions struct {
+	files map[*foundFile]bool
+	dirs  map[*foundDir]bool
+}
+
+// readDeployments reads what kustomize, Flux and Argo CD would deploy, and
+// accounts for all other files.
+func (w *inputFileWalker) readDeployments() {
+	p := &deploymentPlanner{
+		inputFileWalker: w,
+		builds:          map[*foundDir]buildResult{},
+		included:        map[*foundDir]*inclusions{},
+		applications:    map[*foundFile][]application{},
+		claims:          map[*foundDir]*application{},
+		listed:          map[string]bool{},
+	}
+	// The output of a build can claim a directory that seemed to stand alone.
+	for claims := -1; claims < len(p.claims); {
+		p.findReferences()
+		claims = len(p.claims)
+		p.plan()
+	}
+	skipped := p.otherVariants()
+	for _, a := range p.actions {
+		if !skipped[a.deployment] {
+			a.run()
+		}
+	}
+	patches := map[string]bool{}
+	for _, d := range p.dirs {
+		if k := d.kustomization; k != nil {
+			for _, name := range k.patchFiles() {
+				patches[name] = true
 			}
 		}
 	}
-	return p.placements
+	for _, f := range p.files {
+		for _, at := range p.placements[f] {
+			if !skipped[at.deployment] {
+				p.readFile(f, at)
+			}
+		}
+		if p.used[f] && patches[f.name] {
+			p.ignorePatch(f)
+		}
+	}
+	p.accountForFiles()
 }
 
-// withoutAlternatives removes the other overlays of the chosen variant's base.
-// Their objects can have other names, so they need not conflict with it.
-func (p *deploymentPlanner) withoutAlternatives(all []appliedDir) []appliedDir {
-	variant := p.resultReceiver.options.variant
-	if variant == nil {
-		return all
-	}
-	for _, chosen := range slices.Clone(all) {
-		if !variant.matches(chosen.dir) {
+// findReferences follows the references of all kustomizations and all Flux and
+// Argo CD objects, which can find more files.
+func (p *deploymentPlanner) findReferences() {
+	for dirs, files := 0, 0; dirs < len(p.dirs) || files < len(p.files); {
+		if dirs < len(p.dirs) {
+			if d := p.dirs[dirs]; !d.hidden {
+				p.includedBy(d)
+			}
+			dirs++
 			continue
 		}
-		variant.deployment = chosen.dir
-		all = slices.DeleteFunc(all, func(d appliedDir) bool {
-			// An overlay of the same name is the same environment of another application.
-			return filepath.Base(d.dir) != filepath.Base(chosen.dir) && p.shareBase(d.dir, chosen.dir)
-		})
+		if f := p.files[files]; !f.hidden && (f.named || isManifest(f.name)) {
+			p.applicationsIn(f)
+		}
+		files++
+	}
+}
+
+// includedBy returns what the kustomization in d uses. The result is empty if d
+// has none.
+func (p *deploymentPlanner) includedBy(d *foundDir) *inclusions {
+	if all := p.included[d]; all != nil {
+		return all
+	}
+	all := &inclusions{map[*foundFile]bool{}, map[*foundDir]bool{}}
+	p.included[d] = all // ends a cycle
+	k := d.kustomization
+	if k == nil || k.root == nil {
+		return all
+	}
+	for _, name := range append(k.filesNamedIn(k.root), k.file) {
+		if f, _ := p.find(name); f != nil {
+			all.files[f] = true
+			p.listed[p.absPath(name)] = true
+		}
+	}
+	for _, e := range slices.Concat(k.resources(), k.root.memberValue("transformers").elements(),
+		k.root.memberValue("generators").elements()) {
+		if _, sub := p.find(filepath.Join(k.dir, e.scalarText)); sub != nil && sub != d {
+			all.dirs[sub] = true
+			p.listed[p.absPath(sub.name)] = true
+			maps.Copy(all.files, p.includedBy(sub).files)
+			maps.Copy(all.dirs, p.includedBy(sub).dirs)
+		}
 	}
 	return all
+}
+
+// hasFile reports whether match is true for the text of a file that applying d
+// reads.
+func (p *deploymentPlanner) hasFile(d *foundDir, match func([]byte) bool) bool {
+	files := d.files
+	if d.kustomization != nil {
+		files = slices.Collect(maps.Keys(p.includedBy(d).files))
+	} else if slices.ContainsFunc(d.dirs, func(sub *foundDir) bool { return sub.parent == d && p.hasFile(sub, match) }) {
+		return true
+	}
+	return slices.ContainsFunc(files, func(f *foundFile) bool { return match(readFileWithinLimit(f.name)) })
+}
+
+// isOverlay reports whether the kustomization in d uses anything outside d.
+func (p *deploymentPlanner) isOverlay(d *foundDir) bool {
+	for f := range p.includedBy(d).files {
+		if !isInside(p.absPath(f.name), p.absPath(d.name)) {
+			return true
+		}
+	}
+	return false
+}
+
+// owner returns the nearest directory above path that has a kustomization or
+// that Flux or Argo CD applies. It returns nil if there is none, or if the
+// caller asked for path or for a directory in between.
+func (p *deploymentPlanner) owner(path *foundPath) *foundDir {
+	for ; !path.passed && path.parent != nil; path = &path.parent.foundPath {
+		if d := path.parent; (d.kustomization != nil && d.kustomization.root != nil) || p.claims[d] != nil {
+			return d
+		}
+	}
+	return nil
+}
+
+// standsAlone reports whether the kustomization in d is taken to be applied by
+// hand, because nothing in the input says otherwise.
+func (p *deploymentPlanner) standsAlone(d *foundDir) bool {
+	switch {
+	case d.kustomization == nil || d.outside || d.hidden || p.claims[d] != nil:
+		return false
+	case d.passed:
+		return true
+	case p.listed[p.absPath(d.name)] || d.kustomization.isComponent():
+		return false
+	}
+	switch owner := p.owner(&d.foundPath); {
+	case owner == nil:
+		return true
+	case owner.kustomization == nil:
+		return !p.claims[owner].recursive
+	default:
+		return !owner.passed && p.isOverlay(d)
+	}
+}
+
+// plan follows everything that stands alone.
+func (p *deploymentPlanner) plan() {
+	p.deploymentPlan = deploymentPlan{
+		visited:    map[placedDir]bool{},
+		placements: map[*foundFile][]placement{},
+		followed:   map[*foundFile]bool{},
+		used:       map[*foundFile]bool{},
+		disabled:   map[string]bool{},
+		routes:     map[*foundFile]InputFile{},
+	}
+	for _, name := range p.options.Undeployed {
+		if isKustomizationFile(name) {
+			name = filepath.Dir(name)
+		}
+		p.disable(name)
+	}
+	for _, d := range p.dirs {
+		if p.standsAlone(d) && !p.disabled[p.absPath(d.name)] {
+			p.deploy(d, placement{deployment: d.name}, nil)
+		}
+	}
+	for _, f := range p.files {
+		isLoose := isManifest(f.name) && !f.outside && !f.hidden && !p.disabled[p.absPath(f.name)] &&
+			(f.passed || (p.owner(&f.foundPath) == nil && !p.listed[p.absPath(f.name)]))
+		if f.named || isLoose {
+			p.place(f, placement{})
+		}
+	}
+	p.bootstrap()
+}
+
+// bootstrap follows the Flux and Argo CD objects that nothing deploys and that
+// are not turned off. Someone has to apply the first of them by hand, and it is
+// often in the directory that it applies.
+func (p *deploymentPlanner) bootstrap() {
+	// Those that no other object could deploy go first.
+	for _, first := range []bool{true, false} {
+		for _, f := range p.files {
+			if len(p.applications[f]) == 0 || p.followed[f] || f.outside || p.isDisabled(&f.foundPath) {
+				continue
+			}
+			p.disableUnusedTargets()
+			if p.used[f] || p.isDisabled(&f.foundPath) || (first && p.isClaimedByAnother(f)) {
+				continue
+			}
+			if route := p.routes[f]; route.Referrer == "" {
+				route.StandsAlone = true
+				p.routes[f] = route
+			}
+			p.follow(f)
+		}
+	}
+	p.disableUnusedTargets()
+}
+
+func (p *deploymentPlanner) isClaimedByAnother(f *foundFile) bool {
+	for d, a := range p.claims {
+		if a.file != f.name && (p.includedBy(d).files[f] ||
+			(d.kustomization == nil && isInside(p.absPath(f.name), p.absPath(d.name)))) {
+			return true
+		}
+	}
+	return false
+}
+
+// disableUnusedTargets disables the directories of the Flux and Argo CD objects
+// that are turned off, or that a build has replaced.
+func (p *deploymentPlanner) disableUnusedTargets() {
+	for count := -1; count < len(p.disabled); {
+		count = len(p.disabled)
+		for f, all := range p.applications {
+			for _, a := range all {
+				if a.target != nil && !p.followed[f] && !slices.Contains(p.deployments, a.target) &&
+					(p.used[f] || p.isDisabled(&f.foundPath)) {
+					p.disable(a.target.name)
+				}
+			}
+		}
+	}
+}
+
+// disable records that the input turns off path, and with it what it includes.
+func (p *deploymentPlanner) disable(path string) {
+	if p.disabled[p.absPath(path)] {
+		return
+	}
+	p.disabled[p.absPath(path)] = true
+	if d := p.dirByPath[p.absPath(path)]; d != nil {
+		for f := range p.includedBy(d).files {
+			p.disabled[p.absPath(f.name)] = true
+		}
+	}
+}
+
+func (p *deploymentPlanner) isDisabled(path *foundPath) bool {
+	return p.disabled[p.absPath(path.name)] || (path.parent != nil && p.isDisabled(&path.parent.foundPath))
+}
+
+// add plans a report about the deployment at.
+func (p *deploymentPlanner) add(at placement, report func(*manifestReader)) {
+	p.actions = append(p.actions, plannedAction{at, func() { p.enqueue(report) }})
+}
+
+// deploy applies the directory d, for the application a or else by hand.
+func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
+	if !slices.Contains(p.deployments, d) {
+		p.deployments = append(p.deployments, d)
+	}
+	if k := d.kustomization; k != nil {
+		f, _ := p.find(k.file)
+		p.noteRoute(f, a, "")
+		p.visit(d, at, nil)
+		return
+	}
+	var walk func(sub *foundDir)
+	walk = func(sub *foundDir) {
+		for _, f := range sub.files {
+			switch {
+			case !isManifest(f.name) || isHidden(f.name):
+			case a.selects(f.name):
+				p.noteRoute(f, a, "")
+				p.place(f, at)
+			default:
+				p.disable(f.name)
+			}
+		}
+		for _, next := range sub.dirs {
+			switch {
+			case !a.recursive || next.parent != sub || isHidden(next.name):
+			case next.kustomization != nil:
+				f, _ := p.find(next.kustomization.file)
+				p.noteRoute(f, a, "")
+				p.visit(next, at, nil)
+			default:
+				walk(next)
+			}
+		}
+	}
+	walk(d)
+}
+
+// noteRoute records that f is deployed by the application a, by the
+// kustomization file referrer, or else by hand.
+func (p *deploymentPlanner) noteRoute(f *foundFile, a *application, referrer string) {
+	route := p.routes[f]
+	switch {
+	case a != nil:
+		route.Referrer = a.file
+		route.byApplication = true
+		if !slices.Contains(route.origins, a.origin) {
+			route.origins = append(route.origins, a.origin)
+		}
+	case referrer != "":
+		route.Referrer = cmp.Or(route.Referrer, referrer)
+	default:
+		route.StandsAlone = true
+	}
+	p.routes[f] = route
+}
+
+// place reads the file f as it is.
+func (p *deploymentPlanner) place(f *foundFile, at placement) {
+	if at.deployment == "" {
+		p.noteRoute(f, nil, "")
+	}
+	if !slices.Contains(p.placements[f], at) {
+		p.placements[f] = append(p.placements[f], at)
+	}
+	p.follow(f)
+}
+
+func (p *deploymentPlanner) follow(f *foundFile) {
+	if !p.followed[f] {
+		p.followed[f] = true
+		p.apply(p.applicationsIn(f))
+	}
+}
+
+// visit applies the kustomization in d. failure is the error of the build that
+// d is part of, if there was one.
+func (p *deploymentPlanner) visit(d *foundDir, at placement, failure error) {
+	k := d.kustomization
+	if p.visited[placedDir{d, at}] {
+		return
+	}
+	p.visited[placedDir{d, at}] = true
+	p.use(d)
+	if k.root == nil {
+		p.reportInvalid(k, at)
+		return
+	}
+	if k.transforms() && (!k.isComponent() || d.passed) {
+		output, err := p.build(d)
+		if err == nil {
+			p.readBuild(d, at, output)
+			return
+		}
+		failure = cmp.Or(failure, err)
+	}
+	p.reportUnbuilt(d, at, failure)
+	// As in kustomize, the outermost namespace wins.
+	at.override = cmp.Or(at.override, k.root.stringField("namespace"))
+	for _, e := range k.resources() {
+		switch f, sub := p.find(filepath.Join(k.dir, e.scalarText)); {
+		case f != nil:
+			p.place(f, at)
+		case sub != nil && sub.kustomization != nil:
+			p.visit(sub, at, failure)
+		case sub != nil: // Kustomize rejects this, but the intent is clear.
+			p.deploy(sub, at, &application{file: k.file, target: sub, recursive: true})
+		}
+	}
+}
+
+// use records the files that the kustomization in d names itself.
+func (p *deploymentPlanner) use(d *foundDir) {
+	k := d.kustomization
+	names := []string{k.file}
+	if k.root != nil {
+		names = append(names, k.filesNamedIn(k.root)...)
+	}
+	for _, name := range names {
+		if f, _ := p.find(name); f != nil {
+			p.used[f] = true
+		}
+	}
+	for _, e := range k.resources() {
+		f, sub := p.find(filepath.Join(k.dir, e.scalarText))
+		if sub != nil && sub.kustomization != nil {
+			f, _ = p.find(sub.kustomization.file)
+		}
+		p.noteRoute(f, nil, k.file)
+	}
+	for _, m := range commentedItemPattern().FindAllSubmatch(k.text, -1) {
+		if name := filepath.Join(k.dir, string(m[1])); isInside(p.absPath(name), p.absPath(k.dir)) {
+			if _, err := os.Stat(name); err == nil {
+				p.disable(name)
+			}
+		}
+	}
+}
+
+var errNoBuilder = &BuildError{Err: errors.New("kustomizations are not built")}
+
+// build returns the output of the kustomization in d.
+func (p *deploymentPlanner) build(d *foundDir) ([]byte, error) {
+	result, done := p.builds[d]
+	if done {
+		return result.output, result.err
+	}
+	// Kustomize needs far more memory than its input has.
+	var size int64
+	for f := range p.includedBy(d).files {
+		size += f.size
+	}
+	result.err = errNoBuilder
+	if size > maxInputBytes {
+		p.chargeSize(d.name, size)
+	} else if p.options.BuildKustomization != nil {
+		result.output, result.err = p.options.BuildKustomization(d.name)
+	}
+	p.builds[d] = result
+	return result.output, result.err
+}
+
+// readBuild reads the output of the kustomization in d.
+func (p *deploymentPlanner) readBuild(d *foundDir, at placement, output []byte) {
+	for sub := range p.includedBy(d).dirs {
+		if sub.kustomization != nil {
+			p.use(sub)
+		}
+	}
+	source := SourceFile{Name: d.name + kustomizeSuffix, Data: output}
+	p.actions = append(p.actions, plannedAction{at, func() {
+		if !p.chargeSize(d.name, int64(len(output))) {
+			return
+		}
+		p.enqueue(func(r *manifestReader) {
+			r.kustomizeSources = loadKustomizeSources(d.name)
+			r.placement = at
+		})
+		p.enqueueSource(func() (SourceFile, error) { return source, nil }, true)
+		p.enqueue(func(r *manifestReader) {
+			r.kustomizeSources = nil
+			r.placement = placement{}
+		})
+	}})
+	p.apply(p.parseApplications(source, d.name))
+}
+
+// otherVariants returns the deployments that are not part of the variant that
+// is being loaded.
+func (p *deploymentPlanner) otherVariants() map[string]bool {
+	skipped := map[string]bool{}
+	for _, name := range p.options.skippedDeployments {
+		skipped[name] = true
+	}
+	variant := p.options.variant
+	for _, chosen := range p.deployments {
+		if variant == nil || !variant.matches(chosen.name) {
+			continue
+		}
+		variant.deployment = chosen.name
+		// The other overlays of its base can give their objects other names, so they
+		// need not conflict with it. An overlay of the same name is the same
+		// environment of another application.
+		for _, d := range p.deployments {
+			if filepath.Base(d.name) != filepath.Base(chosen.name) && p.shareBase(d, chosen) {
+				skipped[d.name] = true
+			}
+		}
+	}
+	return skipped
 }
 
 // shareBase reports whether two kustomizations include the same Service, workload
 // or Gateway. Applications may have other files in common, such as a policy.
-func (p *deploymentPlanner) shareBase(a, b string) bool {
-	for path := range p.includedBy(a) {
-		if p.includedBy(b)[path] && !p.walkedDirs[path] && selectablePattern().Match(readFileWithinLimit(path)) {
+func (p *deploymentPlanner) shareBase(a, b *foundDir) bool {
+	for f := range p.includedBy(a).files {
+		if p.includedBy(b).files[f] && selectablePattern().Match(readFileWithinLimit(f.name)) {
 			return true
 		}
 	}
 	return false
-}
-
-// includedBy returns the absolute paths that the kustomization in dir lists,
-// directly or through other kustomizations.
-func (w *inputFileWalker) includedBy(dir string) map[string]bool {
-	if all := w.included[dir]; all != nil {
-		return all
-	}
-	all := map[string]bool{}
-	w.included[dir] = all // ends a cycle
-	for _, e := range kustomizationResources(readKustomization(dir)) {
-		path := filepath.Join(dir, e.scalarText)
-		all[w.absPath(path)] = true
-		maps.Copy(all, w.includedBy(path))
-	}
-	return all
-}
-
-// owner returns the nearest directory with a kustomization above path, without
-// leaving the walked directories. It returns "" if there is none.
-func (w *inputFileWalker) owner(path string) string {
-	for dir := filepath.Dir(path); dir != path && w.walkedDirs[w.absPath(dir)]; dir = filepath.Dir(dir) {
-		if slices.Contains(w.kustomizationDirs, dir) {
-			return dir
-		}
-		path = dir
-	}
-	return ""
-}
-
-func (p *deploymentPlanner) deployments() []appliedDir {
-	out := slices.Clone(p.appliedDirs)
-	included := map[string]bool{}
-	for _, d := range p.appliedDirs {
-		included[p.absPath(d.dir)] = true
-	}
-	for _, dir := range p.kustomizationDirs {
-		maps.Copy(included, p.includedBy(dir))
-	}
-	for _, dir := range p.kustomizationDirs {
-		if included[p.absPath(dir)] || p.isAppliedWithParent(dir) ||
-			readKustomization(dir).stringField("kind") == "Component" && dir != filepath.Clean(p.root) {
-			continue
-		}
-		// A kustomization below another that does not include it is not
-		// deployed, unless it is an overlay of something outside itself.
-		owner := p.owner(dir)
-		if owner == "" || owner != filepath.Clean(p.root) && p.isOverlay(dir) {
-			out = append(out, appliedDir{dir, placement{deployment: dir}})
-		}
-	}
-	return out
-}
-
-// isAppliedWithParent reports whether Flux or Argo CD applies a plain directory
-// that contains dir.
-func (p *deploymentPlanner) isAppliedWithParent(dir string) bool {
-	return slices.ContainsFunc(p.appliedDirs, func(d appliedDir) bool {
-		return isInside(p.absPath(dir), p.absPath(d.dir)) && !slices.Contains(p.kustomizationDirs, d.dir)
-	})
-}
-
-func (p *deploymentPlanner) isOverlay(dir string) bool {
-	for path := range p.includedBy(dir) {
-		if !isInside(path, p.absPath(dir)) {
-			return true
-		}
-	}
-	return false
-}
-
-func isInside(path, dir string) bool { return strings.HasPrefix(path, dir+string(filepath.Separator)) }
-
-// visit applies the file or directory at path.
-func (p *deploymentPlanner) visit(path string, at placement) {
-	if p.visited[appliedDir{path, at}] || p.isUnderExclusion(path) {
-		return
-	}
-	p.visited[appliedDir{path, at}] = true
-	if abs := p.absPath(path); !p.walkedDirs[abs] {
-		p.placements[abs] = append(p.placements[abs], at)
-		return
-	}
-	k := readKustomization(path)
-	if k == nil {
-		entries, _ := os.ReadDir(path) //nolint:errcheck // The walker has reported the error.
-		for _, e := range entries {
-			p.visit(filepath.Join(path, e.Name()), at)
-		}
-		return
-	}
-	if (kustomizationTransformsResources(k) || k.memberValue("components") != nil) &&
-		k.stringField("kind") != "Component" && p.buildKustomization(p.root, path, at) {
-		return
-	}
-	p.recordUnbuilt(path, at)
-	// As in kustomize, the outermost namespace wins.
-	at.override = cmp.Or(at.override, k.stringField("namespace"))
-	for _, e := range kustomizationResources(k) {
-		p.visit(filepath.Join(path, e.scalarText), at)
-	}
-}
-
-// belongsToKustomization reports whether a file without a placement is left out
-// on purpose: it was built, is part of another variant, or is not included.
-func (w *inputFileWalker) belongsToKustomization(file string) bool {
-	abs := w.absPath(file)
-	if slices.ContainsFunc(w.kustomizationDirs, func(dir string) bool { return w.includedBy(dir)[abs] }) ||
-		slices.ContainsFunc(w.appliedDirs, func(d appliedDir) bool {
-			return slices.Contains(w.resultReceiver.options.skippedDeployments, d.dir) &&
-				isInside(abs, w.absPath(d.dir))
-		}) {
-		return true
-	}
-	return w.owner(file) != ""
-}
-
-// recordIfLeftOut warns about a policy file that no deployment includes.
-func (w *inputFileWalker) recordIfLeftOut(file string, deployed map[string]bool) {
-	if deployed[w.absPath(file)] {
-		return
-	}
-	const reason = "is not included by a kustomization, so it is not deployed"
-	text := readFileWithinLimit(file)
-	hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text)
-	w.enqueue(func(r *manifestReader) {
-		r.addUnused(SourceLocation{File: file}, "file", reason)
-		if hasPolicies {
-			r.addSkipped(Skipped{
-				File: file, Reason: reason + "; to evaluate it, pass it too", NotDeployed: true,
-			}, text)
-		}
-	})
-}
-
-// deployedFiles returns the absolute paths that any deployment includes, in
-// this variant or another.
-func (w *inputFileWalker) deployedFiles(root string) map[string]bool {
-	all := map[string]bool{}
-	p := &deploymentPlanner{inputFileWalker: w, root: root}
-	for _, d := range p.deployments() {
-		maps.Copy(all, w.includedBy(d.dir))
-		for _, dir := range w.kustomizationDirs {
-			if !slices.Contains(w.kustomizationDirs, d.dir) && isInside(w.absPath(dir), w.absPath(d.dir)) {
-				maps.Copy(all, w.includedBy(dir))
-			}
-		}
-	}
-	return all
-}
-
-// followArgoApplications adds the local directories that the Argo CD
-// Applications in text apply. See followFluxKustomizations for the parameters.
-func (w *inputFileWalker) followArgoApplications(root, file, dir string, text []byte) {
-	if !bytes.Contains(text, []byte("argoproj.io/")) {
-		return
-	}
-	for _, d := range parseSource(SourceFile{Name: file, Data: text}).documents {
-		if d.stringField("kind") != "Application" || !strings.HasPrefix(d.stringField("apiVersion"), "argoproj.io/") {
-			continue
-		}
-		spec := d.memberValue("spec")
-		for _, source := range append(slices.Clip(spec.memberValue("sources").elements()), spec.memberValue("source")) {
-			target := w.resolveFluxPath(root, dir, source.stringField("path"))
-			if target == "" || readFileWithinLimit(filepath.Join(target, "Chart.yaml")) != nil {
-				continue
-			}
-			options := source.memberValue("kustomize")
-			at := placement{
-				target, options.stringField("namespace"),
-				untemplated(spec.memberValue("destination").stringField("namespace")),
-			}
-			if modifiesPlacement(options) {
-				skipped := Skipped{
-					File:            file,
-					Line:            options.line,
-					Impact:          ImpactUnknown,
-					skippedPolicies: []templatedPolicySummary{{namespace: cmp.Or(at.override, at.fallback)}},
-					Reason:          "has kustomize options that were not applied; pass the output of `argocd app manifests` instead",
-				}
-				w.enqueue(func(r *manifestReader) { r.addSkipped(skipped, options.toJSON()) })
-			}
-			w.addAppliedDir(appliedDir{target, at})
-		}
-	}
-}
-
-func (w *inputFileWalker) addAppliedDir(d appliedDir) {
-	if !slices.Contains(w.appliedDirs, d) && !w.isUnderExclusion(d.dir) {
-		w.appliedDirs = append(w.appliedDirs, d)
-		w.walkDir(d.dir)
-	}
-}
-
-// modifiesPlacement reports whether the kustomization k can change the names or
-// labels by which policies select their targets.
-func modifiesPlacement(k *documentNode) bool {
-	return slices.ContainsFunc([]string{"labels", "commonLabels", "namePrefix", "nameSuffix"}, func(field string) bool {
-		return k.memberValue(field) != nil
-	})
-}
-
-// A deploymentContent summarizes the objects of a deployment.
-type deploymentContent struct {
-	// objects maps the objects that can affect a decision to their digests.
-	objects      map[string][sha256.Size]byte
-	applications map[string]bool // the Services and workloads among them
-}
-
-// recordDeployed adds the object n to the content of the current deployment.
-func (r *manifestReader) recordDeployed(n *documentNode, kind string) {
-	relevant := []*documentNode{n.memberValue("metadata").memberValue("labels"), n.memberValue("spec")}
-	h, known := r.readers[kind]
-	isWorkload := known && !h.affectsAttachment
-	group, _, _ := strings.Cut(n.stringField("apiVersion"), "/")
-	switch {
-	case r.placement.deployment == "":
-		return
-	case isWorkload && kind != "Pod":
-		pod := n.memberValue("spec").memberValue("template")
-		relevant = []*documentNode{pod.memberValue("metadata"),
-			pod.memberValue("spec").memberValue("serviceAccountName")}
-	case !isWorkload && kind != "Service" && kind != "Namespace" && !mesh.IsMeshGroup(group):
-		return
-	}
-	var text []byte
-	for _, part := range relevant {
-		if part != nil {
-			text = part.appendJSON(text)
-		}
-	}
-	c := r.deployed[r.placement.deployment]
-	if c == nil {
-		c = &deploymentContent{map[string][sha256.Size]byte{}, map[string]bool{}}
-		r.deployed[r.placement.deployment] = c
-	}
-	key := kind + " " + r.namespaceOf(n) + "/" + n.memberValue("metadata").stringField("name")
-	c.objects[key] = sha256.Sum256(text)
-	if isWorkload || kind == "Service" {
-		c.applications[key] = true
-	}
-	// A name prefix does not make two applications of one, because the Services of
-	// both would select the pods of both.
-	pods := stringMap(n.memberValue("spec").memberValue("template").memberValue("metadata").memberValue("labels"))
-	if isWorkload && len(pods) > 0 {
-		key = fmt.Sprint("a ", kind, " in ", r.namespaceOf(n), " with the labels ", pods)
-		c.objects[key], c.applications[key] = [sha256.Size]byte{}, true
-	}
-}
-
-// reportCompetingDeployments reports the deployments that are alternatives,
-// because they define the same application and differ in what affects it.
-func (r *manifestReader) reportCompetingDeployments() {
-	dirs := slices.Sorted(maps.Keys(r.deployed))
-	for i, first := range dirs {
-		for _, second := range dirs[i+1:] {
-			a, b := r.deployed[first], r.deployed[second]
-			if shared := a.sharedObject(b); shared != "" && !maps.Equal(a.objects, b.objects) {
-				r.errors = append(r.errors, &Error{
-					SourceLocation:  SourceLocation{File: second},
-					Problem:         "defines " + shared + ", and so does " + first + "; " + duplicateDefinitionHint,
-					conflictingDirs: [2]string{first, second},
-				})
-			}
-		}
-	}
-}
-
-// sharedObject returns a Service or workload that both deployments define. If
-// neither has any, a shared policy counts too.
-func (c *deploymentContent) sharedObject(other *deploymentContent) string {
-	shared := ""
-	for key := range c.objects {
-		_, both := other.objects[key]
-		if both && (c.applications[key] ||
-			len(c.applications)+len(other.applications) == 0 && !strings.HasPrefix(key, "Namespace ")) {
-			shared = max(shared, key)
-		}
-	}
-	return shared
 }

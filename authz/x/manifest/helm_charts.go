@@ -3,11 +3,13 @@ package manifest
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -19,9 +21,9 @@ var (
 	// helmOutputLinePattern matches a line that consists only of a template
 	// action, which can print arbitrary YAML.
 	helmOutputLinePattern = lazyregexp.New(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
-	// helmValuesKeyPattern matches a use of .Values and captures the top-level
-	// key.
-	helmValuesKeyPattern = lazyregexp.New(`\.Values(?:\.(\w+))?`)
+	// helmValuesKeyPattern matches a use of .Values and captures the path
+	// of the value, such as ".image.tag".
+	helmValuesKeyPattern = lazyregexp.New(`\.Values((?:\.\w+)*)`)
 )
 
 // summarizeTemplate returns the namespace, action and target Services of the
@@ -60,40 +62,150 @@ func (r *manifestReader) summarizeTemplate(text []byte) []templatedPolicySummary
 	return scopes
 }
 
-// readHelmTemplateDependencies returns, concatenated, the other parts of a Helm
-// chart that the given template depends on: the helper templates and the values
-// that it can use. It returns nil if file is not in a templates directory.
-func readHelmTemplateDependencies(file string, template []byte) []byte {
+// helmInputs collects what unrendered charts may read.
+type helmInputs struct {
+	// usedValues holds the paths of the values that local templates use. The
+	// value is false if a policy uses the path, so that all of it matters.
+	usedValues map[string]bool
+	// chartByValue maps those paths to a chart that uses them.
+	chartByValue map[string]string
+	// documents holds the documents that are not Kubernetes objects. Any of them
+	// may be passed to Helm as values.
+	documents []parsedDocument
+	// settings holds the text of the objects that install charts, which names
+	// their values files.
+	settings []byte
+	// valuesFrom holds the names of the ConfigMaps from which Flux takes values.
+	valuesFrom []string
+	configMaps []parsedDocument
+}
+
+// chartOf returns the directory of the chart that has the template file, or ""
+// if file is not in a templates directory.
+func chartOf(file string) string {
 	dir := filepath.Dir(file)
 	for filepath.Base(dir) != "templates" {
 		if filepath.Dir(dir) == dir {
-			return nil
+			return ""
 		}
 		dir = filepath.Dir(dir)
 	}
-	var inputs []byte
+	return filepath.Dir(dir)
+}
+
+// templateReason says why the template file is skipped, and how to render it.
+func (r *manifestReader) templateReason(file string) string {
+	chart := chartOf(file)
+	if chart == "" || readFileWithinLimit(filepath.Join(chart, "Chart.yaml")) == nil {
+		return "is a template; " + r.renderStep("", file)
+	}
+	command := "helm template " + shellPath(chart)
+	if namespace := untemplated(cmp.Or(r.placement.override, r.placement.fallback)); namespace != "" {
+		command += " -n " + query.ShellQuote(namespace)
+	}
+	return "is a Helm template; " + r.renderStep(command, chart)
+}
+
+// templateDependencies returns the helper templates that the given template of
+// a Helm chart may include, and records the values that they use. If
+// essentialOnly is true, values such as resource limits do not count.
+func (r *manifestReader) templateDependencies(file string, template []byte, essentialOnly bool) []byte {
+	chart := chartOf(file)
+	if chart == "" {
+		return nil
+	}
+	var helpers []byte
 	if bytes.Contains(template, []byte("include ")) || bytes.Contains(template, []byte("template ")) {
-		inputs = bytes.Join(readMatchingFiles(dir, "_*"), nil)
+		helpers = withoutContainerSettings(bytes.Join(readMatchingFiles(filepath.Join(chart, "templates"), "_*"), nil))
 	}
-	keys := map[string]bool{}
-	for _, m := range helmValuesKeyPattern().FindAllSubmatch(slices.Concat(template, inputs), -1) {
-		keys[string(m[1])] = true
+	if r.helm.usedValues == nil {
+		r.helm.usedValues = map[string]bool{}
+		r.helm.chartByValue = map[string]string{}
 	}
-	for _, text := range readMatchingFiles(filepath.Dir(dir), "*values*") {
-		p := documentParser{onError: func(int, string) {}}
-		values := p.parseYAML(text)
-		if values == nil || keys[""] {
-			inputs = append(inputs, text...)
-			continue
+	for _, m := range helmValuesKeyPattern().FindAllSubmatch(slices.Concat(template, helpers), -1) {
+		r.helm.chartByValue[string(m[1])] = chart
+		earlier, known := r.helm.usedValues[string(m[1])]
+		r.helm.usedValues[string(m[1])] = (earlier || !known) && (essentialOnly || !bytes.Contains(template, m[0]))
+	}
+	return helpers
+}
+
+// rememberValues keeps n, which is not a Kubernetes object, in case it holds a
+// chart's values.
+func (r *manifestReader) rememberValues(at SourceLocation, n *documentNode) {
+	if r.maySkipInvalidFile() && n.kind == kindObject {
+		r.helm.documents = append(r.helm.documents, parsedDocument{location: at, documentNode: n})
+	}
+}
+
+// finishHelmInputs records, as opaque input, the values that unrendered charts
+// may read.
+func (r *manifestReader) finishHelmInputs() {
+	const problem = "may have values for a Helm chart; "
+	paths := slices.Sorted(maps.Keys(r.helm.usedValues))
+	for _, d := range r.helm.documents {
+		var text []byte
+		chart := ""
+		name := filepath.Base(d.location.File)
+		switch {
+		case name == "Chart.yaml":
+			text = essentialJSON(d.memberValue("dependencies"))
+		case r.mayConfigureRemoteChart(d):
+			text = essentialJSON(d.documentNode)
 		}
-		for _, m := range values.objectMembers {
-			if keys[m.name] {
-				inputs = m.value.appendJSON(append(inputs, m.name...))
+		for _, path := range paths {
+			value, before := d.valueAtPath(path), len(text)
+			switch {
+			case value == nil, path == "" && !strings.Contains(strings.ToLower(d.location.File), "values"):
+			case !r.helm.usedValues[path] && path != "":
+				text = value.appendJSON(append(text, path...))
+			case !slices.ContainsFunc(strings.Split(path, "."), func(key string) bool { return isContainerSetting(key, value) }):
+				if essence := essentialJSON(value); essence != nil {
+					text = slices.Concat(text, []byte(path), essence)
+				}
+			}
+			if len(text) > before {
+				chart = r.helm.chartByValue[path]
 			}
 		}
+		if text == nil {
+			continue
+		}
+		if dir := filepath.Dir(d.location.File); readFileWithinLimit(filepath.Join(dir, "Chart.yaml")) != nil {
+			chart = dir
+		}
+		step := r.renderStep("", d.location.File)
+		if chart != "" {
+			command := "helm template " + shellPath(chart)
+			if d.location.File != filepath.Join(chart, "values.yaml") && name != "Chart.yaml" {
+				command += " -f " + shellPath(d.location.File)
+			}
+			step = r.renderStep(command, chart)
+		}
+		r.addOpaque(d.location, problem+step, text)
 	}
-	return inputs
+	for _, d := range r.helm.configMaps {
+		name := generatedSuffixPattern().ReplaceAllString(d.memberValue("metadata").stringField("name"), "")
+		if slices.Contains(r.helm.valuesFrom, name) {
+			r.addOpaque(d.location, problem+r.renderStep("", sourceFile(d.location.File)), essentialJSON(d.memberValue("data")))
+		}
+	}
 }
+
+// mayConfigureRemoteChart reports whether d may hold the values of a chart
+// whose templates are not in the input, or is a helmfile.
+func (r *manifestReader) mayConfigureRemoteChart(d parsedDocument) bool {
+	dir, name := filepath.Split(d.location.File)
+	if chart := readFileWithinLimit(filepath.Join(dir, "Chart.yaml")); chart != nil {
+		return bytes.Contains(chart, []byte("dependencies:")) && strings.Contains(name, "values")
+	}
+	return strings.Contains(strings.ToLower(filepath.Base(dir)+"/"+name), "values") ||
+		d.memberValue("releases") != nil || bytes.Contains(r.helm.settings, []byte(name+`"`))
+}
+
+// generatedSuffixPattern matches the hash that kustomize appends to the name of
+// a generated ConfigMap.
+var generatedSuffixPattern = lazyregexp.New(`-[245-9bcdfghkmt]{10}\b`)
 
 // readMatchingFiles returns the contents of the files in dir whose names match
 // pattern. The entry for an unreadable file is nil.
@@ -165,30 +277,3 @@ func isOtherChartValues(file string, n *documentNode) bool {
 // embeddedPolicyPattern matches a policy in the values of a Helm release, for
 // example in extraObjects.
 var embeddedPolicyPattern = lazyregexp.New(`apiVersion\W{1,5}security\.istio\.io`)
-
-// skipHelmValues looks for policies in the values that the Helm release o
-// passes to its chart. Such policies are not evaluated, so it adds them to
-// Set.SkippedInputs.
-func (r *manifestReader) skipHelmValues(o *kubeObject) {
-	if o.Spec == nil || !r.options.SkipUnreadable {
-		return
-	}
-	if text := o.Spec.toJSON(); embeddedPolicyPattern().Match(text) {
-		at := r.objectOriginOf(o).FieldLocation("")
-		r.addSkipped(Skipped{
-			File:   at.File,
-			Line:   at.Line,
-			Impact: ImpactPolicy,
-			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
-		}, text)
-	}
-}
-
-// isTemplateFile reports whether name is a typical file name for the input of a
-// tool that generates manifests.
-func isTemplateFile(name string) bool {
-	return slices.Contains([]string{
-		".j2", ".jinja", ".jinja2", ".tpl", ".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb",
-		".jsonnet", ".libsonnet", ".cue", ".tf", ".yaml", ".yml", ".json",
-	}, strings.ToLower(filepath.Ext(name))) && !strings.HasPrefix(filepath.Base(name), "kustomization.")
-}

@@ -214,7 +214,7 @@ func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 		known := len(l.overlappingDirs)
 		set, err := Load(paths, with)
 		if err == nil {
-			set.MatchedExcludes = slices.DeleteFunc(set.MatchedExcludes,
+			set.MatchedPatterns = slices.DeleteFunc(set.MatchedPatterns,
 				func(f string) bool { return left[f] })
 			return set, taken, nil
 		}

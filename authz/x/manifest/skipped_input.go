@@ -40,8 +40,8 @@ type Skipped struct {
 	// Reason completes a sentence whose subject is the file.
 	Reason string `json:"reason"`
 	Impact Impact `json:"-"`
-	// NotDeployed is true for a file that no kustomization includes.
-	NotDeployed bool `json:"-"`
+	// LeftOut is true for a file that nothing in the input deploys.
+	LeftOut bool `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -212,11 +212,15 @@ func textDefinesIstioPolicies(text []byte) bool {
 // Set.SkippedInputs. It computes skipped.Digest from text, the manifest's
 // content.
 func (r *manifestReader) addSkipped(skipped Skipped, text []byte) {
+	r.set.SkippedInputs = append(r.set.SkippedInputs, r.withDigest(skipped, text))
+}
+
+func (r *manifestReader) withDigest(skipped Skipped, text []byte) Skipped {
 	skipped.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
 	for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
 		skipped.unresolved = append(skipped.unresolved, string(m[1]))
 	}
-	r.set.SkippedInputs = append(r.set.SkippedInputs, skipped)
+	return skipped
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
@@ -234,15 +238,16 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 		}
 	case enforcingProxySettingsPattern().Match(text):
 		skipped.Impact, skipped.mayDefine = ImpactEnforcingProxies, guessObjects(text)
-	case reason == skipReasonInvalidYAML:
+	case reason == skipReasonInvalidYAML && guessObjects(text) != nil:
 		skipped.mayDefine = guessObjects(text)
-		if skipped.mayDefine == nil {
-			return
-		}
 	default:
+		if essence := essentialText(file, text); essence != nil {
+			r.addOpaque(SourceLocation{File: file}, reason, append(r.templateDependencies(file, essence, true), essence...))
+		}
 		return
 	}
-	r.addSkipped(skipped, append(readHelmTemplateDependencies(file, text), text...))
+	essence := essentialText(file, text)
+	r.addSkipped(skipped, append(r.templateDependencies(file, essence, skipped.Impact != ImpactPolicy), essence...))
 }
 
 // guessObjects returns the kinds and names of the Services, ServiceEntries,
@@ -296,10 +301,16 @@ func (r *manifestReader) finishSkipped() {
 	slices.SortStableFunc(r.set.SkippedInputs, func(a, b Skipped) int {
 		return cmp.Compare(b.Impact, a.Impact)
 	})
-	for i := range r.set.SkippedInputs {
-		skipped := &r.set.SkippedInputs[i]
-		for _, name := range skipped.unresolved {
-			skipped.Digest = sha256.Sum256(append(skipped.Digest[:], strings.Join(r.variables[name], "\x00")...))
+	for _, list := range [][]Skipped{r.set.SkippedInputs, r.set.OpaqueInputs} {
+		for i := range list {
+			skipped := &list[i]
+			for _, name := range skipped.unresolved {
+				skipped.Digest = sha256.Sum256(append(skipped.Digest[:], strings.Join(r.variables[name], "\x00")...))
+			}
 		}
 	}
+}
+
+func (r *manifestReader) placeholderReason(file string) string {
+	return "has unresolved placeholders; " + r.renderStep("", sourceFile(file))
 }

@@ -165,7 +165,7 @@ func TestDiffReportsSkippedFiles(t *testing.T) {
 		},
 		{
 			"a value that it uses", sides(chart, values("policy: {action: DENY}"), values("policy: {action: ALLOW}")),
-			"diff a b", exitError, "p.yaml changed",
+			"diff a b", exitError, "values.yaml changed",
 		},
 		{"another value", sides(chart, values("image: v1"), values("image: v2")), "diff a b", exitOK, "!p.yaml"},
 		{

@@ -1,0 +1,148 @@
+package authzcmd
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// commit returns the directories a and b, which hold a repository before and
+// after some files are replaced. An empty text deletes a file.
+func commit(repository, edits map[string]string) map[string]string {
+	out := map[string]string{}
+	for name, text := range repository {
+		out["a/"+name] = text
+	}
+	for name, text := range mergeFiles(repository, edits) {
+		if text != "" {
+			out["b/"+name] = text
+		}
+	}
+	return out
+}
+
+func oneFile(name, text string) map[string]string { return map[string]string{name: text} }
+
+func argoApplication(source string) string {
+	return objectYAML("argoproj.io/v1alpha1", "Application", "argocd/shop", "",
+		"destination: {namespace: shop}, source: {"+source+"}")
+}
+
+func helmRelease(version, values string) string {
+	return objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "board", "",
+		"chart: {spec: {chart: board, version: "+version+"}}, values: {"+values+"}")
+}
+
+const deploymentTemplate = `apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ .Release.Name }}
+spec:
+  template:
+    spec:
+      serviceAccountName: {{ .Values.app.account }}
+      containers:
+      - name: app
+        image: app:{{ .Values.app.version }}
+`
+
+func TestDiffAccountsForEveryFile(t *testing.T) {
+	deny := policyYAML("deny", cartSelector+denyAdminSpec)
+	mesh := map[string]string{"apps/shop/m.yaml": sidecarMesh(), "apps/shop/policy/p.yaml": deny}
+	argo := mergeFiles(mesh, oneFile("app.yaml", argoApplication("path: apps/shop, directory: {recurse: true}")))
+	editArgo := func(source string) map[string]string {
+		return commit(argo, oneFile("app.yaml", argoApplication(source)))
+	}
+	const recurse = "path: apps/shop, directory: {recurse: true}"
+	flux := mergeFiles(mesh, map[string]string{
+		"cluster/kustomization.yaml": "resources:\n- ks.yaml\n- other.yaml\n",
+		"cluster/ks.yaml":            fluxKustomization("path: ./apps/shop/policy"),
+		"cluster/other.yaml":         helmRelease("1.0.0", "image: {tag: v1}"),
+	})
+	editFlux := func(name, text string) map[string]string { return commit(flux, oneFile("cluster/"+name, text)) }
+	root := map[string]string{"kustomization.yaml": "namespace: shop\nresources: [k8s/m.yaml]", "k8s/m.yaml": sidecarMesh()}
+	overlay := map[string]string{
+		"prod/kustomization.yaml": "resources: [m.yaml, ../policy]", "prod/m.yaml": sidecarMesh(),
+		"policy/kustomization.yaml": "resources: [p.yaml]", "policy/p.yaml": deny,
+	}
+	chart := mergeFiles(mesh, map[string]string{
+		"chart/Chart.yaml": "apiVersion: v2\nname: c\nversion: 1.0.0\n", "chart/templates/d.yaml": deploymentTemplate,
+		"chart/values.yaml": "app: {account: a, version: v1}", "env/prod.yaml": "app: {account: a}",
+	})
+	const diff, opened, closed = "diff a b", "DENIED -> ALLOWED", "ALLOWED -> DENIED"
+	runCommandCases(t, []commandCase{
+		{"beside a root kustomization", commit(root, oneFile("istio/p.yaml", deny)), diff, exitError, "--include ./istio"},
+		{"included", commit(root, oneFile("istio/p.yaml", deny)), diff + " --include ./istio", exitDenied, closed},
+		{"excluded", commit(root, oneFile("istio/p.yaml", deny)), diff + " --exclude ./istio", exitOK, "no changes"},
+		{"hidden", commit(mesh, oneFile(".k8s/p.yaml", policyYAML("all", cartSelector+denyAllSpec))), diff, exitError,
+			"--include ./.k8s"},
+		{"hidden and included", commit(mesh, oneFile(".k8s/p.yaml", policyYAML("all", cartSelector+denyAllSpec))),
+			diff + " --include ./.k8s", exitDenied, closed},
+		{"kustomization does not parse", commit(overlay, oneFile("policy/kustomization.yaml", "resources: [p.yaml")), diff,
+			exitError, "does not parse"},
+		{"kustomize fails", commit(overlay, oneFile("policy/kustomization.yaml", "resources: [p.yaml]\nnamePrefx: a")),
+			diff, exitError, `unknown field "namePrefx"`},
+		{"directory no longer listed", commit(overlay, oneFile("prod/kustomization.yaml", "resources: [m.yaml]")), diff,
+			exitDenied, opened},
+		{"Argo CD excludes the policy", editArgo("path: apps/shop, directory: {recurse: true, exclude: '{x,*/p.yaml}'}"),
+			diff, exitDenied, opened},
+		{"Argo CD stops recursing", editArgo("path: apps/shop"), diff, exitDenied, opened},
+		{"Argo CD uses a plugin", editArgo(recurse + ", plugin: {name: x}"), diff, exitError, "argocd app manifests shop"},
+		{"Argo CD has a new field", editArgo(recurse + ", future: 1"), diff, exitError, "the field future"},
+		{"Argo CD uses another revision", editArgo(recurse + ", targetRevision: v1"), diff, exitError, "revision"},
+		{"Argo CD sets an image", editArgo(recurse + ", kustomize: {images: ['app:v2']}"), diff, exitOK, "no changes"},
+		{"Flux object commented out", editFlux("kustomization.yaml", "resources:\n# - ks.yaml\n- other.yaml\n"), diff,
+			exitDenied, opened},
+		{"Flux object no longer listed", editFlux("kustomization.yaml", "resources: [other.yaml]"), diff, exitDenied, opened},
+		{"Flux has a new field", editFlux("ks.yaml", fluxKustomization("path: ./apps/shop/policy, future: 1")), diff,
+			exitError, "flux build kustomization app --path b/apps/shop/policy"},
+		{"release has other values", editFlux("other.yaml", helmRelease("1.0.0", "image: {tag: v1}, podLabels: {a: b}")),
+			diff, exitError, "HelmRelease board"},
+		{"release has another version", editFlux("other.yaml", helmRelease("2.0.0", "image: {tag: v1}")), diff, exitError,
+			"HelmRelease board"},
+		{"release has another image", editFlux("other.yaml", helmRelease("1.0.0", "image: {tag: v2}")), diff, exitOK,
+			"no changes"},
+		{"template has another account", commit(chart, oneFile("env/prod.yaml", "app: {account: b}")), diff, exitError,
+			"env/prod.yaml changed"},
+		{"template has another image", commit(chart, oneFile("chart/values.yaml", "app: {account: a, version: v2}")), diff,
+			exitOK, "no changes"},
+		{"script", commit(mesh, oneFile("up.sh", "kubectl label ns shop istio-injection-\n")), diff, exitError, "up.sh"},
+		{"documentation", commit(mesh, oneFile("docs/policy.md", deny)), diff, exitOK, "no changes"},
+		{"ConfigMap", commit(root, oneFile("c.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n")), diff,
+			exitOK, "no changes"},
+		{"invalid policy removed", commit(mergeFiles(mesh, oneFile("bad.yaml", policyYAML("bad",
+			"rules: [{to: [{operation: {ports: [http]}}]}]"))), oneFile("bad.yaml", "")), diff, exitOK, "shop/bad"},
+	})
+}
+
+func TestCheckWithFilesThatAreLeftOut(t *testing.T) {
+	deny := policyYAML("deny", cartSelector+denyAdminSpec)
+	files := map[string]string{
+		"base/kustomization.yaml": "resources:\n- m.yaml\n", "base/m.yaml": sidecarMesh(), "base/istio/p.yaml": deny,
+	}
+	commented := mergeFiles(files, oneFile("base/kustomization.yaml", "resources:\n- m.yaml\n# - istio/p.yaml\n"))
+	runCommandCases(t, []commandCase{
+		{"it may be deployed", files, "check ." + checkAdmin, exitError, "DEPENDS"},
+		{"passed after", files, "check . base/istio" + checkAdmin, exitDenied, "shop/deny"},
+		{"passed before", files, "check base/istio ." + checkAdmin, exitDenied, "shop/deny"},
+		{"passed as a file", files, "check . base/istio/p.yaml -o json" + checkAdmin, exitDenied, "!skippedInput"},
+		{"included", files, "check . --include base/istio" + checkAdmin, exitDenied, "shop/deny"},
+		{"commented out", commented, "check ." + checkAdmin, exitOK, "ALLOW"},
+	})
+}
+
+func TestSizeLimitAppliesBeforeKustomizeRuns(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "kustomization.yaml", "namePrefix: a-\nresources: [large.yaml]\n")
+	writeFile(t, "large.yaml", "")
+	if err := os.Truncate("large.yaml", 257<<20); err != nil {
+		t.Fatal(err)
+	}
+	c := Command()
+	c.SetArgs([]string{"lint", "."})
+	c.SilenceErrors = true
+	c.SilenceUsage = true
+	if err := c.Execute(); err == nil || !strings.Contains(err.Error(), "exceeds 256 MB") {
+		t.Errorf("lint: error = %v, want the size limit", err)
+	}
+}
