@@ -40,3 +40,20 @@ func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 		}
 	}
 }
+
+// TestPoliciesAreNotDroppedSilently covers input that would otherwise allow what
+// one of its policies denies.
+func TestPoliciesAreNotDroppedSilently(t *testing.T) {
+	const header = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"
+	const allow = header + "metadata: {name: all, namespace: shop}\nspec: {rules: [{}]}\n"
+	for name, text := range map[string]string{
+		"deny.yaml":          header + "metadata: {name: deny}\nspec: {action: DENY, rules: [{}]}\n",
+		"kustomization.yaml": "patches:\n- target: {kind: AuthorizationPolicy}\n  patch: x\n",
+	} {
+		files := fstest.MapFS{"allow.yaml": {Data: []byte(allow)}, name: {Data: []byte(text)}}
+		_, err := policyfile.Options{FS: files, For: "Service/shop/cart"}.Load(".")
+		if err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("Load() error = %v, want one that names %s", err, name)
+		}
+	}
+}

@@ -37,6 +37,7 @@ type InputFile struct {
 	// Referrer names a file that deploys this one directly, if there is any.
 	Referrer string
 
+	invalid       bool     // the file is a kustomization that does not parse
 	byApplication bool     // the referrer is a Flux or Argo CD object
 	origins       []string // see application.origin
 }
@@ -51,6 +52,8 @@ func (p *deploymentPlanner) accountForFiles() {
 	for _, f := range p.files {
 		entry := p.routes[f]
 		entry.Deployed = p.placements[f] != nil || p.used[f]
+		entry.invalid = isKustomizationFile(f.name) && f.parent != nil && f.parent.kustomization != nil &&
+			f.parent.kustomization.root == nil
 		switch {
 		case entry.Deployed:
 			entry.Status = Evaluated
@@ -290,7 +293,7 @@ func Undeployed(v, other Version) (names []string) {
 		}
 		// A kustomization that only one version has is another way to apply the
 		// same files.
-		if _, edited := v.Counterpart(other, there.Referrer); edited || there.byApplication {
+		if referrer, edited := v.Counterpart(other, there.Referrer); (edited || there.byApplication) && !referrer.invalid {
 			names = append(names, name)
 		}
 	}
