@@ -1,9 +1,7 @@
 package authz
 
 import (
-	"cmp"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 )
@@ -19,9 +17,10 @@ type Explanation struct {
 	// Omitted is the number of policies that [PolicySet.ExplainTop] omitted.
 	Omitted int `json:"omitted,omitempty"`
 	// Nearest is the index in Policies of the policy that was closest to
-	// matching, that is, the one with the fewest failing clauses. It is -1 if a
-	// policy matched, if there are no policies, or if the closest policy was
-	// omitted.
+	// matching. A policy that names the request's client or resource is closer
+	// than one that does not, and then the one with the fewest failing
+	// attributes is closest. Nearest is -1 if a policy matched, if there are no
+	// policies, or if the closest policy was omitted.
 	Nearest int `json:"nearest"`
 	// Values lists the request attributes that the policies test, with the
 	// values that the policies see, in the order in which they are first
@@ -51,6 +50,8 @@ type PolicyExplanation struct {
 	// the clauses that made it match. A policy that matches every request has
 	// no reasons.
 	Reasons []Reason `json:"reasons,omitempty"`
+
+	ties // set only for the closest policy
 }
 
 // A Reason describes one clause by its attribute, the expected value and the
@@ -62,7 +63,7 @@ type Reason struct {
 	Got       string `json:"got,omitempty"`       // such as `"POST"`, or "absent"
 	// AnyOf, if non-nil, replaces Attribute, Wanted and Got. It lists
 	// alternatives: satisfying all reasons of any one alternative would have
-	// been sufficient.
+	// been sufficient. The closest alternative is first.
 	AnyOf [][]Reason `json:"anyOf,omitempty"`
 }
 
@@ -86,36 +87,6 @@ func (r Reason) String() string {
 	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
-// rankPenaltyForImpossibleRule is added to the score of a rule that no request
-// can match, so that the rule ranks last. Explanations use the score to find
-// the policy that came closest to matching. The score is normally the number of
-// failed clauses (see countClausesPreventingMatch), which is always less than
-// this penalty.
-const rankPenaltyForImpossibleRule = 1 << 20
-
-// countClausesPreventingMatch measures how far a policy is from matching a
-// request. reasons lists the policy's failed clauses. The result is the
-// smallest number of those clauses that would have to succeed for the policy to
-// match.
-func countClausesPreventingMatch(reasons []Reason) int {
-	n := 0
-	for _, r := range reasons {
-		if r.AnyOf == nil {
-			n++
-			if r.Attribute == "any" { // no request can match, so rank it last
-				n += rankPenaltyForImpossibleRule
-			}
-			continue
-		}
-		least := math.MaxInt32
-		for _, alternative := range r.AnyOf {
-			least = min(least, countClausesPreventingMatch(alternative))
-		}
-		n += least
-	}
-	return n
-}
-
 // Explain returns the same decision as [PolicySet.Decide], together with its
 // reasons. It allocates, and it evaluates every policy.
 func (s *PolicySet) Explain(r *Request) Explanation { return s.ExplainTop(r, s.Len()) }
@@ -136,67 +107,59 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	}
 	e := s.newEvaluation(r)
 	defer e.releaseHeaders()
-	top, nearest := e.pickPoliciesForExplanation(s.policies, firstMatchIndex, n)
+	ranked := e.rankPolicies(len(s.policies))
+	top := pickPolicies(ranked, firstMatchIndex, n)
 	for _, at := range top {
-		if at == nearest {
+		if firstMatchIndex == len(s.policies) && at == ranked[0].at {
 			x.Nearest = len(x.Policies)
+			x.Policies = append(x.Policies, e.explainClosest(ranked))
+		} else {
+			x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
 		}
-		x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
 	}
 	x.Omitted = len(s.policies) - len(top)
 	x.Values = e.requestValuesUsedByPolicies(s.policies, top)
 	return x
 }
 
-// pickPoliciesForExplanation picks the n policies that are most relevant to a
-// decision: first the matching ones, then those with the fewest failed clauses.
-// It returns their indexes in top, in ascending order. If no policy matched,
-// nearest is the index of the policy with the fewest failed clauses; otherwise
-// nearest is -1.
-//
-// The caller passes the index of the first matching policy in firstMatchIndex,
-// or len(policies) if none matched.
-func (e *requestEvaluator) pickPoliciesForExplanation(
-	policies []compiledPolicy, firstMatchIndex, n int,
-) (top []int, nearest int) {
-	type rankedPolicy struct{ at, distance int }
-	ranked := make([]rankedPolicy, len(policies))
-	for i := range policies {
-		ranked[i] = rankedPolicy{at: i}
-		switch p := &policies[i]; {
-		case i == firstMatchIndex:
-			ranked[i].distance = -1
-		case !e.matchPolicy(p):
-			ranked[i].distance = 1 +
-				countClausesPreventingMatch(e.mismatchReasons(And{p.permissions, p.principals},
-					p.ambiguityMode, true))
+// pickPolicies returns the indexes of the n most relevant policies, in
+// ascending order. It picks the deciding policy, if deciding is the index of
+// one, and then follows ranked.
+func pickPolicies(ranked []rankedPolicy, deciding, n int) []int {
+	var top []int
+	if deciding < len(ranked) && n > 0 {
+		top = append(top, deciding)
+	}
+	for _, p := range ranked {
+		if len(top) < n && p.at != deciding {
+			top = append(top, p.at)
 		}
 	}
-	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
-	nearest = -1
-	if firstMatchIndex == len(policies) && len(ranked) > 0 {
-		nearest = ranked[0].at
-	}
-	for _, p := range ranked[:min(max(n, 0), len(ranked))] {
-		top = append(top, p.at)
-	}
 	slices.Sort(top)
-	return top, nearest
+	return top
 }
 
 func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
-	x := PolicyExplanation{
+	if !e.matchPolicy(p) {
+		return e.explainMismatch(p)
+	}
+	return PolicyExplanation{
 		Policy:  p.name,
 		Source:  p.onMatch.Source,
 		Action:  p.onMatch.Action,
-		Matched: e.matchPolicy(p),
+		Matched: true,
+		Reasons: e.explainClauseResult(And{p.permissions, p.principals}, p.ambiguityMode, true),
 	}
-	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.explainClauseResult(whole, p.ambiguityMode, true)
-	} else {
-		x.Reasons = e.mismatchReasons(whole, p.ambiguityMode, true)
+}
+
+// explainMismatch explains the policy p, which did not match.
+func (e *requestEvaluator) explainMismatch(p *compiledPolicy) PolicyExplanation {
+	return PolicyExplanation{
+		Policy:  p.name,
+		Source:  p.onMatch.Source,
+		Action:  p.onMatch.Action,
+		Reasons: e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true),
 	}
-	return x
 }
 
 // requestValuesUsedByPolicies returns the request's value for each attribute,

@@ -96,11 +96,11 @@ one of the following:
 - header d: expected "1", got absent`},
 		{"a choice in a choice", Or{d, And{a, Or{b, c}}}, requestWithHeaders(), `
 one of the following:
+- header d: expected "1", got absent
 - header a: expected "1", got absent
   one of the following:
   - header b: expected "1", got absent
-  - header c: expected "1", got absent
-- header d: expected "1", got absent`},
+  - header c: expected "1", got absent`},
 		{"… with nothing beside it", Or{Or{a, b}, c}, requestWithHeaders(), `
 one of the following:
 - one of the following:
@@ -121,8 +121,8 @@ one of the following:
 }
 
 // TestExplainReportsClosestPolicy verifies which policy an explanation reports
-// as closest to matching a request. It is the first policy with the fewest
-// failing clauses. For an Or, only the alternative with the fewest failing
+// as closest to matching a request. If the request satisfies no clause, it is the
+// first policy with the fewest failing clauses. For an Or, only the alternative with the fewest failing
 // clauses is counted.
 func TestExplainReportsClosestPolicy(t *testing.T) {
 	a, b, c, d := newHeaderEqualsOneClause("a"), newHeaderEqualsOneClause("b"), newHeaderEqualsOneClause("c"),

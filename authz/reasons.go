@@ -1,5 +1,7 @@
 package authz
 
+import "slices"
+
 // mismatchReasons explains why the clause c did not give the expected result
 // for the request. If wantMatch is true, it explains why c did not match. If
 // wantMatch is false, it explains why c matched.
@@ -51,7 +53,7 @@ func (e *requestEvaluator) explainOperands(
 	var single reasonSet
 	var compound [][]Reason
 	for _, reasons := range choice {
-		if len(reasons) == 1 && reasons[0].AnyOf == nil {
+		if isSingleReason(reasons) {
 			single.add(reasons[0])
 		} else {
 			compound = append(compound, reasons)
@@ -63,8 +65,25 @@ func (e *requestEvaluator) explainOperands(
 	if len(compound) == 1 {
 		return compound[0]
 	}
+	// Every operand failed, so operands and choice have the same indexes.
+	meter := distanceMeter{e: e}
+	closest, _ := meter.closestOf(operands, m, wantMatch)
+	at := slices.IndexFunc(compound, func(reasons []Reason) bool {
+		want := choice[closest]
+		if isSingleReason(want) {
+			return isSingleReason(reasons) && reasons[0].Attribute == want[0].Attribute
+		}
+		return len(reasons) > 0 && len(want) > 0 && &reasons[0] == &want[0]
+	})
+	if at > 0 {
+		first := compound[at]
+		copy(compound[1:], compound[:at])
+		compound[0] = first
+	}
 	return []Reason{{AnyOf: compound}}
 }
+
+func isSingleReason(reasons []Reason) bool { return len(reasons) == 1 && reasons[0].AnyOf == nil }
 
 // A reasonSet shortens the explanation of why a policy did not match. It
 // combines the Reason values that differ only in the expected value. For
@@ -152,6 +171,9 @@ func (e *requestEvaluator) explainLeafClause(c Clause, negated bool) []Reason {
 	}
 	if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
 		x.Got += " (ambiguous)"
+	}
+	if claim, ok := c.(*MetadataIs); ok && e.lacksTokenFor(claim) {
+		x.Got += " (no token)"
 	}
 	return []Reason{x}
 }

@@ -33,7 +33,7 @@ const maxListedAlternatives = 3
 //
 // Unlike [PolicySet.Explain], Why has a limited cost for any policies and any
 // request. It examines at most maxClauses policy clauses, and evaluates each of
-// them once or twice. It stops before a policy that would exceed the limit. The
+// them a few times. It stops before a policy that would exceed the limit. The
 // Looked field of the result is the number of policies examined. Long lists of
 // expected values are abbreviated to three entries.
 func (s *PolicySet) Why(r *Request, maxClauses int) Why {
@@ -60,25 +60,16 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		}
 		return w
 	}
-	nearest := 0
 	for i := range s.policies {
-		p := &s.policies[i]
-		size, ok := p.countLeafClauses(maxClauses - w.Spent)
+		size, ok := s.policies[i].countLeafClauses(maxClauses - w.Spent)
 		if !ok {
 			break
 		}
 		w.Spent += size
 		w.Looked++
-		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true)
-		if d := countClausesPreventingMatch(reasons); i == 0 || d < nearest {
-			nearest = d
-			w.Policy = PolicyExplanation{
-				Policy:  p.name,
-				Source:  p.onMatch.Source,
-				Action:  p.onMatch.Action,
-				Reasons: reasons,
-			}
-		}
+	}
+	if w.Looked > 0 {
+		w.Policy = e.explainClosest(e.rankPolicies(w.Looked))
 	}
 	return w
 }

@@ -88,7 +88,7 @@ func TestReasonFormatting(t *testing.T) {
 		},
 		{
 			Or{And{header("x-a"), header("x-b")}, header("x-c")}, "",
-			`one of (header x-a: expected "1", got absent; header x-b: expected "1", got absent) or (header x-c: expected "1", got absent)`,
+			`one of (header x-c: expected "1", got absent) or (header x-a: expected "1", got absent; header x-b: expected "1", got absent)`,
 		},
 	} {
 		s, err := structpb.NewStruct(map[string]any{"k": c.value})

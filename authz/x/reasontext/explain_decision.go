@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/internal/tie"
 )
 
 // Explain returns a one-line explanation of a policy decision. It names the
@@ -50,14 +51,63 @@ func (e explainer) explain(w authz.Why) string {
 	case neverMatches(p.Reasons):
 		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
 	case w.Policies == 1:
-		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p),
-			e.describeMismatch(p.Reasons))
+		return fmt.Sprintf("no %s policy matched: closest rule is %s", action, e.describeClosest(p))
 	case w.Looked < w.Policies:
-		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action,
-			formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), e.describeMismatch(p.Reasons))
+		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s", action,
+			formatRuleCount(w.Policies), w.Looked, e.describeClosest(p))
 	}
-	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies),
-		explainedRuleName(p), e.describeMismatch(p.Reasons))
+	return fmt.Sprintf("no %s policy matched (%s): closest is %s", action, formatRuleCount(w.Policies),
+		e.describeClosest(p))
+}
+
+// describeClosest names the closest rule and the rules that are tied with it,
+// each with its failed conditions.
+func (e explainer) describeClosest(p *authz.PolicyExplanation) string {
+	text := explainedRuleName(p) + ": " + e.describeMismatch(p.Reasons)
+	tied, omitted := Ties(p)
+	for i := range tied {
+		text += "; also close is " + explainedRuleName(&tied[i]) + ": " + e.describeMismatch(tied[i].Reasons)
+	}
+	if omitted > 0 {
+		text += fmt.Sprintf("; other rules that are as close: %d", omitted)
+	}
+	return text
+}
+
+// Ties returns the rules that explain a denial just as well as closest, the
+// rule that came closest to matching. It lists a few of them, and counts the
+// others in omitted.
+func Ties(closest *authz.PolicyExplanation) (tied []authz.PolicyExplanation, omitted int) {
+	return tie.Of[authz.PolicyExplanation](closest)
+}
+
+// NoToken replaces the conditions on claims in the explanation for a request
+// without a verified JWT.
+const NoToken = "the request has no token"
+
+// LacksToken reports whether r is a condition on a claim and the request has no
+// verified JWT. For a choice, it reports whether each alternative consists of
+// such conditions.
+func LacksToken(r *authz.Reason) bool {
+	for _, alternative := range r.AnyOf {
+		for i := range alternative {
+			if !LacksToken(&alternative[i]) {
+				return false
+			}
+		}
+	}
+	return r.AnyOf != nil || r.Got == absentToken
+}
+
+// absentToken is the value that package authz reports for any claim of a
+// request without a token.
+const absentToken = "absent (no token)"
+
+func appendOnce(parts []string, s string) []string {
+	if slices.Contains(parts, s) {
+		return parts
+	}
+	return append(parts, s)
 }
 
 // neverMatches reports whether reasons explain a rule that no request can ever
@@ -96,6 +146,10 @@ func (e explainer) describeMatch(reasons []authz.Reason) string {
 	parts := make([]string, 0, len(reasons))
 	for i := range reasons {
 		r := &reasons[i]
+		if LacksToken(r) {
+			parts = appendOnce(parts, NoToken)
+			continue
+		}
 		if e.hides(r) {
 			parts = append(parts, describeWithoutValues(r, true))
 			continue
@@ -116,16 +170,18 @@ func (e explainer) describeMatch(reasons []authz.Reason) string {
 }
 
 // describeMismatch describes the conditions that prevented a rule from
-// matching. If the rule has several OR branches, it describes the branch with
-// the fewest failed conditions.
+// matching. If the rule has several OR branches, it describes the closest one.
 func (e explainer) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for i := range reasons {
 		r := &reasons[i]
+		if LacksToken(r) {
+			parts = appendOnce(parts, NoToken)
+			continue
+		}
 		if r.AnyOf != nil {
-			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
 			parts = append(parts,
-				e.describeMismatch(least)+" (the rule's other from and to entries did not match either)")
+				e.describeMismatch(r.AnyOf[0])+" (the rule's other from and to entries did not match either)")
 			continue
 		}
 		if e.hides(r) {

@@ -197,6 +197,8 @@ func FormatActualValue(name, text string) string {
 		return "none (the client has no mTLS identity)"
 	case name == "filter state "+authz.PeerPrincipal:
 		return strings.Replace(text, `"`+spiffePrefix, `"`, 1)
+	case text == absentToken:
+		return "none (" + NoToken + ")"
 	case text == "absent", text == "unknown",
 		text == `""` && (AttributeName(name) == "host" || AttributeName(name) == "SNI"):
 		return "none"

@@ -1,0 +1,23 @@
+// Package tie passes the rules that are as close to matching as the closest
+// rule from package authz to package reasontext. They depend on the details of
+// the ranking, so they are not part of the stable API of authz.
+package tie
+
+// Rules lists the rules that are tied with the closest rule. A struct that
+// embeds it under an unexported alias gains no exported fields or methods.
+type Rules struct {
+	listed  any
+	omitted int
+}
+
+// New returns the Rules that consist of listed, and of omitted further rules.
+func New[T any](listed []T, omitted int) Rules { return Rules{listed, omitted} }
+
+func (r Rules) rules() Rules { return r }
+
+// Of returns the arguments of [New] for the Rules that v embeds.
+func Of[T any](v interface{ rules() Rules }) (listed []T, omitted int) {
+	r := v.rules()
+	listed, _ = r.listed.([]T)
+	return listed, r.omitted
+}
