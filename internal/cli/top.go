@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -33,7 +35,8 @@ func topCommand() *cobra.Command {
 		Short: "Show live traffic by route, policy and failure cause",
 		Long: `Show request rates, errors, denials and latency per route, decisions per policy,
 and failures per cause. The waypoint collects per-route statistics only while a
-client is watching, so the first figures appear after one interval.
+client is watching, so the first figures appear after one interval. In a
+terminal, problems come first, and q quits.
 
 ` + waypointSelectionHelp,
 		Example: `  waypoint top -n shop
@@ -78,6 +81,18 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 	if err != nil {
 		return err
 	}
+	show := func(s *top.IntervalStats) error { return o.printIntervalStats(out, s) }
+	if f, _ := asTerminal(out); f != nil && !o.printOnce && !o.outputJSON {
+		var quit context.CancelFunc
+		ctx, quit = context.WithCancel(ctx)
+		defer quit()
+		terminal := top.OpenTerminal(os.Stdin, f, o.maxRows, quit)
+		defer terminal.Close()
+		show = func(s *top.IntervalStats) error {
+			terminal.Show(s)
+			return nil
+		}
+	}
 	tick := time.NewTicker(o.refreshInterval)
 	defer tick.Stop()
 	keepalive := time.NewTicker(o.keepaliveInterval)
@@ -101,39 +116,37 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample trafficSampl
 		}
 		s := top.NewIntervalStats(before, now)
 		before = now
-		if err := o.printIntervalStats(out, &s); err != nil || o.printOnce {
+		if err := show(&s); err != nil || o.printOnce {
 			return err
 		}
 	}
 }
-
-// clearScreenSequence is the ANSI escape sequence that moves the cursor to the
-// top left and clears the screen.
-const clearScreenSequence = "\x1b[H\x1b[2J"
 
 func (o *topOptions) printIntervalStats(out io.Writer, s *top.IntervalStats) error {
 	if o.outputJSON {
 		return json.NewEncoder(out).Encode(s)
 	}
 	text := s.Table(o.maxRows)
-	switch {
-	case o.printOnce:
-	case isTerminal(out):
-		text = clearScreenSequence + text
-	default:
+	if f, columns := asTerminal(out); f != nil {
+		text = strings.Join(s.Screen(columns, math.MaxInt, o.maxRows), "\n") + "\n"
+	} else if !o.printOnce {
 		text += "\n"
 	}
 	_, err := io.WriteString(out, text)
 	return err
 }
 
-func isTerminal(w io.Writer) bool {
+// asTerminal returns w and its width if it is a terminal that can move its
+// cursor. Otherwise, it returns nil.
+func asTerminal(w io.Writer) (terminal *os.File, columns int) {
 	f, ok := w.(*os.File)
-	if !ok {
-		return false
+	if !ok || os.Getenv("TERM") == "dumb" {
+		return nil, 0
 	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&os.ModeCharDevice != 0
+	if columns, _, ok = top.TerminalSize(f); !ok {
+		return nil, 0
+	}
+	return f, columns
 }
 
 // adminSampler returns a trafficSampler that reads the statistics from the

@@ -145,36 +145,36 @@ func (s *IntervalStats) denialTable() table {
 		if where := r.ClientLocation(); where != "" {
 			reason += " (client in " + where + ")"
 		}
-		t.add(s.age(r.At)+" ago", shortHost(r.Service), reason)
+		t.add(s.age(r.At)+" ago", ShortHost(r.Service), reason)
 	}
 	return t
 }
 
 func (s *IntervalStats) failureTable() table {
 	t := table{header: []string{"FAILURES/S", "SINCE START", "LAST SEEN", "SERVICE", "CAUSE"}}
-	add := func(label string, list []FailureStats) {
+	s.eachFailure(func(label string, f *FailureStats) {
+		t.add(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.Count, 10), s.age(f.LastFailureAt)+" ago",
+			ShortHost(f.Service), label+": "+f.Reason)
+	})
+	return t
+}
+
+// eachFailure calls visit for each kind of failure, the most severe first.
+func (s *IntervalStats) eachFailure(visit func(label string, f *FailureStats)) {
+	each := func(label string, list []FailureStats) {
 		for i := range list {
-			f := &list[i]
-			t.add(formatRate(f.FailuresPerSecond), strconv.FormatUint(f.Count, 10), s.age(f.LastFailureAt)+" ago",
-				shortHost(f.Service), cmp.Or(label, f.Cause.String())+": "+f.Reason)
+			visit(cmp.Or(label, list[i].Cause.String()), &list[i])
 		}
 	}
-	add("failed open", s.FailedOpen)
-	add("", s.Failures)
-	add("hidden by retries", s.Retried)
-	add("application", s.ApplicationResponses)
-	return t
+	each("failed open", s.FailedOpen)
+	each("", s.Failures)
+	each("hidden by retries", s.Retried)
+	each("application", s.ApplicationResponses)
 }
 
 // age returns the time from t until the end of the interval.
 func (s *IntervalStats) age(t time.Time) string {
 	return max(s.EndTime.Sub(t), 0).Round(time.Second).String()
-}
-
-// shortHost shortens cart.shop.svc.cluster.local to cart.shop.
-func shortHost(host string) string {
-	name, _, _ := strings.Cut(host, ".svc.")
-	return cmp.Or(name, "-")
 }
 
 func formatRoute(r *RouteStats) string {
