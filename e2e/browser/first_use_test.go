@@ -50,7 +50,7 @@ func TestQuickStart(t *testing.T) {
 	runActions(ctx, t, chromedp.EmulateViewport(1280, 720), chromedp.Navigate(d.adminURL))
 	waitForVisibleText(ctx, t, "#latest", "POST /hello")
 	waitForVisibleText(ctx, t, "#latest", `default/allow-get rules[0]: method is "POST", expected "GET"`)
-	waitForVisibleText(ctx, t, "#latest", "waypoint authz explain")
+	waitForVisibleText(ctx, t, "#latest", " authz explain")
 	y := evaluateScript[float64](ctx, t, `document.querySelector("#latest").getBoundingClientRect().bottom`)
 	if y > 720 {
 		t.Errorf("the request ends at %v px, want it on the first screen of 720 px", y)
@@ -58,8 +58,8 @@ func TestQuickStart(t *testing.T) {
 	checkPageLayouts(ctx, t, "quick-start")
 
 	command := readElementText(ctx, t, "#latest code")
-	shell := exec.CommandContext(t.Context(), "sh", "-c", `waypoint() { "$WAYPOINT_BINARY" "$@"; }; `+command)
-	out, _ := shell.CombinedOutput() // a denial has exit code 1
+	shell := exec.CommandContext(t.Context(), "sh", "-c", command) // the binary need not be in PATH
+	out, _ := shell.CombinedOutput()                               // a denial has exit code 1
 	if !strings.HasPrefix(string(out), "DENY") || !strings.Contains(string(out), `method is "POST", expected "GET"`) {
 		t.Errorf("%s printed\n%s\nwant a denial because of the method", command, out)
 	}
@@ -100,7 +100,7 @@ func TestUIIsNeverFalselyGreen(t *testing.T) {
 		`/^split-\S+\.default \([\d.:]+\)/.test(document.querySelector("#services .endpoints").innerText)`)
 	checkPageLayouts(ctx, t, "trouble")
 	for tab, want := range map[string]string{
-		"requests": "failed open", "policies": "Policy decisions", "configuration": "brust",
+		"requests": "failed open", "policies": "their decisions", "configuration": "brust",
 	} {
 		openTab(ctx, t, tab)
 		waitForVisibleText(ctx, t, "main", want)

@@ -3,6 +3,7 @@ package browser
 import (
 	"flag"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -15,6 +16,8 @@ var screenshotFile = flag.String("screenshot", "", "file to write the README's s
 // that the admin UI shows the content of the README's screenshot. It saves the
 // image if -screenshot is set.
 func TestScreenshot(t *testing.T) {
+	// Otherwise, the UI's commands would show the binary's path.
+	t.Setenv("PATH", filepath.Dir(os.Getenv("WAYPOINT_BINARY"))+string(filepath.ListSeparator)+os.Getenv("PATH"))
 	d := startDemo(t, "--traffic")
 	ctx, scriptErrors := startBrowser(t)
 	runActions(ctx, t, chromedp.EmulateViewport(1280, 1200), emulateColorScheme("light"), chromedp.Navigate(d.adminURL))

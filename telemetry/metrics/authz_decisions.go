@@ -37,12 +37,15 @@ type Decisions struct {
 type DecisionLabels struct {
 	Policy, Action  string
 	Allowed, DryRun bool
+	// Rule is the index of the policy's rule. It is not a label: a series is the
+	// sum of its rules, which only [Decisions.EachRule] tells apart.
+	Rule string
 }
 
 type decisionSeries struct {
-	decisionCount Counter
-	refCount      int       // policy sets that use this series
-	unusedSince   time.Time // when refCount last dropped to zero
+	countsByRule map[string]*Counter
+	refCount     int       // policy sets that use this series
+	unusedSince  time.Time // when refCount last dropped to zero
 }
 
 const (
@@ -77,18 +80,25 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 	}
 	used := make([]*decisionSeries, 0, len(labels))
 	for _, l := range labels {
+		rule := l.Rule
+		l.Rule = ""
 		s := d.seriesByLabels[l]
 		if s == nil && len(d.seriesByLabels) >= MaxDecisions {
 			d.seriesOverflowCount++
 			l.Policy = overflowPolicyLabel
+			rule = ""
 			s = d.seriesByLabels[l]
 		}
 		if s == nil {
-			s = &decisionSeries{}
+			s = &decisionSeries{countsByRule: map[string]*Counter{}}
 			d.seriesByLabels[l] = s
 		}
 		s.refCount++
-		used, counters = append(used, s), append(counters, &s.decisionCount)
+		if s.countsByRule[rule] == nil {
+			s.countsByRule[rule] = &Counter{}
+		}
+		used = append(used, s)
+		counters = append(counters, s.countsByRule[rule])
 	}
 	return counters, func() {
 		d.mu.Lock()
@@ -125,7 +135,11 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	}
 	all := make([]entry, 0, len(d.seriesByLabels))
 	for l, s := range d.seriesByLabels {
-		all = append(all, entry{l, s.decisionCount.Value()})
+		var sum uint64
+		for _, c := range s.countsByRule {
+			sum += c.Value()
+		}
+		all = append(all, entry{l, sum})
 	}
 	d.mu.Unlock()
 	slices.SortFunc(all, func(a, b entry) int {
@@ -136,6 +150,19 @@ func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	for _, o := range all {
 		if !yield(o.labels, o.count) {
 			return
+		}
+	}
+}
+
+// EachRule calls visit with the count of each rule of each series, in no
+// particular order. visit must not call methods of d.
+func (d *Decisions) EachRule(visit func(DecisionLabels, uint64)) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for l, s := range d.seriesByLabels {
+		for rule, c := range s.countsByRule {
+			l.Rule = rule
+			visit(l, c.Value())
 		}
 	}
 }

@@ -60,6 +60,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/listeners", "bound listeners (?format=json)", false, s.serveListeners},
 		{"/logging", "show or change log levels (?level=, ?<logger>=, ?paths=)", true, s.serveLogging},
 		{"/memory", "memory usage", false, s.serveMemory},
+		{"/policies", policiesHelp, false, s.servePolicies},
 		{"/quitquitquit", "exit without draining", true, s.quitHandler("handling /quitquitquit on the admin port")},
 		{"/ready", "server state; status 200 when LIVE", false, s.serveReady},
 		{"/recent", recentHelp, false, s.serveRecent},

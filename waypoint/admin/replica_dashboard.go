@@ -75,6 +75,7 @@ func NewMultiReplicaUIHandler(replicas MultiReplicaDataSource) http.Handler {
 			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
 			false, d.serveHistory,
 		},
+		{"/policies", policiesHelp, false, d.servePolicies},
 		{"/recent", recentHelp, false, d.serveRecent},
 		{
 			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
@@ -85,8 +86,8 @@ func NewMultiReplicaUIHandler(replicas MultiReplicaDataSource) http.Handler {
 		{"/top", "request totals by route and decisions by policy", false, d.serveTopSnapshot},
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
-		writeIndex(w, replicas.WaypointName(), "", pages)
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
+		writeIndex(w, r, indexPage{name: replicas.WaypointName(), endpoints: pages})
 	})
 	for _, name := range uiAssetNames {
 		mux.Handle("GET /"+name, assetHandler(name))

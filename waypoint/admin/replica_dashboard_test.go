@@ -39,6 +39,7 @@ func TestDashboardMergesReplicaResponses(t *testing.T) {
 			`[{"host":"cart","endpoints":1,"healthy":1,"details":[{"address":"x","health":"healthy","requests":2}]}]`,
 			`[{"host":"cart","endpoints":1,"healthy":0,"details":[{"address":"x","health":"/failed","requests":3}]}]`,
 		},
+		"/policies": {`{"rules":[{"policy":"a/b","matches":2}]}`, `{"rules":[{"policy":"a/b","matches":3}]}`},
 		"/census": {
 			`{"fields":[{"class":"reported"}],"refusals":[{"resource":"both"}]}`,
 			`{"fields":[{"class":"reported"}],"refusals":[{"resource":"both"},{"resource":"only-b"}]}`,
@@ -53,6 +54,7 @@ func TestDashboardMergesReplicaResponses(t *testing.T) {
 		{"GET", "http://localhost/", "", 200, "&lt;waypoint&gt;"},
 		{"GET", "http://localhost/services", "", 200, `"healthy":0,`},
 		{"GET", "http://localhost/services", "", 200, `"health":"/failed","active":0,"requests":5,`},
+		{"GET", "http://localhost/policies", "", 200, `"matches":5}]`},
 		{"GET", "http://localhost/census", "", 200, "partsthatfailclosed:2"},
 		{"GET", "http://localhost/stats/prometheus", "", 200, `n{replica="b",code="200"}2up{replica="a"}1`},
 		{"GET", "http://localhost/tap", "", 200, `{"pod":"a"}`},

@@ -29,6 +29,8 @@ type Options struct {
 
 // A Server serves the admin, status, health and Prometheus ports.
 type Server struct {
+	policyRules policyRuleCache
+
 	dataSources  DataSources
 	log          *slog.Logger
 	loggerLevels *loggerLevels

@@ -1,11 +1,14 @@
 package admin
 
 import (
+	"cmp"
 	"embed"
 	"html"
 	"net/http"
 	"path"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
 // uiAssets holds the files of the admin UI at /. The server fills in
@@ -22,8 +25,8 @@ var indexHTML string
 
 // uiAssetNames lists the files that index.html loads.
 var uiAssetNames = []string{
-	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "problems.js",
-	"request-row.js", "requests.js", "services.js", "status.js",
+	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "policies.js",
+	"problems.js", "request-groups.js", "request-row.js", "requests.js", "services.js", "status.js",
 }
 
 // contentSecurityPolicy lets the admin UI load only its own assets, so that a
@@ -50,25 +53,36 @@ func (s *Server) helpText() string {
 }
 
 // serveIndex serves the admin UI, which "istioctl dashboard proxy" opens.
-func (s *Server) serveIndex(w http.ResponseWriter, _ *http.Request) {
-	writeIndex(w, podName(s.dataSources.Node().GetId()), s.envoyServerState().String(), s.adminEndpoints())
+func (s *Server) serveIndex(w http.ResponseWriter, r *http.Request) {
+	writeIndex(w, r, indexPage{
+		name:      podName(s.dataSources.Node().GetId()),
+		state:     s.envoyServerState().String(),
+		command:   s.dataSources.Command,
+		endpoints: s.adminEndpoints(),
+	})
 }
 
-// writeIndex responds with the admin UI, which links to the given endpoints.
-func writeIndex(w http.ResponseWriter, name, state string, endpoints []adminEndpoint) {
+// An indexPage holds the values that the server fills into index.html.
+type indexPage struct {
+	name, state, command string
+	endpoints            []adminEndpoint
+}
+
+// writeIndex responds to r with the admin UI.
+func writeIndex(w http.ResponseWriter, r *http.Request, page indexPage) {
 	var pages strings.Builder
-	for _, p := range endpoints {
+	for _, p := range page.endpoints {
 		path := html.EscapeString(p.path)
 		link := `<a href="` + path + `">` + path + `</a>`
 		if p.mutatesState {
-			link = `<code>curl -X POST localhost:15000` + path + `</code>`
+			link = `<code>curl -X POST ` + html.EscapeString(query.ShellQuote(r.Host+p.path)) + `</code>`
 		}
 		pages.WriteString(`<tr><td class="text">` + link + `</td><td class="text">` +
 			html.EscapeString(p.helpText) + "</td></tr>\n")
 	}
 	w.Header().Set("Content-Security-Policy", contentSecurityPolicy)
-	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state),
-		"{pages}", pages.String())
+	filled := strings.NewReplacer("{name}", html.EscapeString(page.name), "{state}", html.EscapeString(page.state),
+		"{command}", html.EscapeString(cmp.Or(page.command, "waypoint")), "{pages}", pages.String())
 	writeResponse(w, http.StatusOK, contentTypeHTML, filled.Replace(indexHTML))
 }
 

@@ -8,7 +8,7 @@ import * as view from './view.js';
 /** @typedef {import('./model.js').Problem} Problem @typedef {import('./model.js').Top} Top @typedef {import('./model.js').Traffic} Traffic */
 
 /** Causes that are not active get only a few rows, so that they do not push the Services off the screen. */
-const maxProblems = 20, maxEarlierProblems = 3, maxServicesPerProblem = 60;
+const maxProblems = 20, maxEarlierProblems = 3, maxServicesPerProblem = 60, maxClientsInSummary = 8;
 
 /** The latest state of each problem's element, for its buttons. @type {WeakMap<Element, Problem>} */
 const shownProblems = new WeakMap();
@@ -50,18 +50,24 @@ function describeOccurrence({latest, count, since}) {
   return `${total} Most recent at ${formatTime(latest.last || '')}: ${latest.request || 'TCP'} from ${shortIdentity(latest.source || 'an unknown client')}.`;
 }
 
+/** Returns, for example, "Clients: shop/web, shop/cron". @param {Problem} problem @param {number} limit */
+function describeClients({clients = []}, limit) {
+  const names = clients.slice(0, limit).map(shortIdentity).join(', '), more = clients.length - limit;
+  return names && `${clients.length === 1 ? 'Client' : 'Clients'}: ${names}${more > 0 ? ` and ${more} more` : ''}`;
+}
+
 /** @param {Problem} p */
 const summaryOf = p => [
   `waypoint ${byId('name').textContent}: ${p.title}`, ...p.details, p.hint,
-  p.services.length ? `Services: ${p.services.map(shortHost).join(', ')}` : '', describeOccurrence(p),
+  p.services.length ? `Services: ${p.services.map(shortHost).join(', ')}` : '', describeClients(p, Infinity), describeOccurrence(p),
 ].filter(Boolean).join('\n');
 
 /** @param {Problem} problem */
 function createProblem(problem) {
   const actions = element('p', '');
   const details = element('details', '',
-    element('summary', '', element('b', 'badge'), element('span', 'title'), element('span', 'scope')),
-    element('div', 'body', element('p', 'advice'), element('ul', 'reasons'), element('ul', 'names'), element('p', 'occurrence'), actions));
+    element('summary', '', element('b', 'badge'), element('span', 'subject', element('span', 'title'), element('div', 'hint clients')), element('span', 'scope')),
+    element('div', 'body', element('p', 'advice'), element('ul', 'reasons'), element('ul', 'names'), element('p', 'all-clients'), element('p', 'occurrence'), actions));
   const current = () => shownProblems.get(details) || problem;
   if (problem.filter) {
     actions.append(button('Show these requests', () => {
@@ -83,6 +89,8 @@ function updateProblem(details, p) {
   setText(find(details, 'summary b'), state, `badge ${tone}`);
   setText(find(details, '.title'), p.title);
   setText(find(details, '.scope'), p.services.length === 1 ? shortHost(p.services[0]) : p.services.length ? plural(p.services.length, 'service') : '');
+  setText(find(details, '.clients'), describeClients(p, maxClientsInSummary));
+  setText(find(details, '.all-clients'), (p.clients?.length || 0) > maxClientsInSummary ? describeClients(p, Infinity) : '');
   setText(find(details, '.advice'), p.hint);
   syncList(find(details, '.reasons'), p.details.slice(0, maxProblems));
   const more = p.services.length - maxServicesPerProblem;

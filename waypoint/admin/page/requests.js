@@ -2,10 +2,11 @@
 // The lists of requests: the recent ones from /recent, and the live ones from /tap.
 import {button, byId, setAttributes, setText, syncChildren} from './dom.js';
 import {plural} from './format.js';
+import {groupRequests, isDenial, reasonKey, repeatKey} from './request-groups.js';
 import {createRequestRow, requestKey} from './request-row.js';
 import * as view from './view.js';
 
-/** @typedef {import('./request-row.js').Request} Request */
+/** @typedef {import('./request-row.js').Request} Request @typedef {import('./request-groups.js').Group} Group */
 
 /** The rows in a list, until the reader asks for more, and the rows in the overview. */
 const pageRows = 30, overviewRows = 3;
@@ -15,7 +16,7 @@ const filterNames = ['service', 'path', 'client', 'status', 'cause'];
 
 /** @type {AbortController|undefined} */ let stream;
 /** The source and filter that the list was last set up for. @type {string|undefined} */ let appliedView;
-/** @type {Request[]} */ let recent = [];
+/** The rows of the recent requests. @type {Group[]} */ let groups = [];
 let paused = false, maxRows = pageRows;
 
 const isLive = () => view.get('live') !== '';
@@ -27,58 +28,60 @@ export function recentPath() {
   return view.tab() === 'configuration' ? undefined : 'recent';
 }
 
-/** Returns the newest request of each kind. @param {Request[]} requests */
-function distinct(requests) {
-  /** @type {Map<string, Request>} */ const kinds = new Map();
-  for (const r of requests) {
-    // Quoted values and numbers vary between requests that have the same reason.
-    const reason = [r.reason, r.failed_open, r.retried].join().replace(/"(?:[^"\\]|\\.)*"|\d/g, '');
-    const key = JSON.stringify([r.service, r.status, r.policy, r.cause || reason]);
-    if (!kinds.has(key)) kinds.set(key, r);
-  }
-  return [...kinds.values()];
-}
-
 /** Reports whether the reader is using an element of a list, which must then stay in place. @param {HTMLElement} list */
 const isInUse = list => list.matches(':hover, :focus-within') && list.childElementCount > 0 ||
   !getSelection()?.isCollapsed && list.contains(getSelection()?.anchorNode || null);
 
-/** @param {string} id @param {Request[]} requests @param {Request} [withCommand] the request whose command is open */
-function renderList(id, requests, withCommand) {
-  const unique = [...new Map(requests.map(r => [requestKey(r), r])).values()];
-  syncChildren(byId(id), unique, requestKey, r => createRequestRow(r, r === withCommand));
+/** @param {Group} group */
+const groupKey = ({request, count, clients}) => requestKey(request) + JSON.stringify([count, clients]);
+
+/** @param {string} id @param {Group[]} rows @param {Group} [withCommand] the row whose command is open */
+function renderList(id, rows, withCommand) {
+  const unique = [...new Map(rows.map(g => [groupKey(g), g])).values()];
+  syncChildren(byId(id), unique, groupKey, g => createRequestRow(g, g === withCommand));
 }
 
 function renderPage() {
-  renderList('requests', recent.slice(0, maxRows));
-  byId('more-requests').hidden = recent.length <= maxRows;
+  renderList('requests', groups.slice(0, maxRows));
+  byId('more-requests').hidden = groups.length <= maxRows;
 }
 
 /** Shows the response to `recentPath`. @param {Request[]} requests */
 export function renderRecent(requests) {
   if (view.tab() === 'requests') {
     if (isLive() || paused || isInUse(byId('requests'))) return;
-    recent = requests;
+    groups = groupRequests(requests, repeatKey);
     renderPage();
-    setText(byId('tap'), requests.length ? `${plural(requests.length, 'request')}, newest first. Queries and header values are not kept.`
+    setText(byId('tap'), requests.length ? `${plural(requests.length, 'request')}, newest first. Repeats share a row. Queries and header values are not kept.`
       : `No denied or failed requests${filterQuery() ? ' match the filter' : ' since the waypoint started'}. Select Live to see successful ones.`);
     return;
   }
   // An application's own 404 is less urgent than anything that the waypoint did.
-  /** @param {Request} r */
-  const isMinor = r => Number(!r.reason && !r.failed_open);
-  const kinds = distinct(requests), latest = kinds.toSorted((a, b) => isMinor(a) - isMinor(b)).slice(0, overviewRows);
-  const denied = kinds.filter(r => r.verdict === 'denied' && !r.cause).slice(0, pageRows);
-  if (!isInUse(byId('latest'))) renderList('latest', latest, latest.find(r => r.explain));
+  /** @param {Group} group */
+  const isMinor = ({request: r}) => Number(!r.reason && !r.failed_open);
+  // A count next to one path would suggest that all of the requests had that path.
+  const kinds = groupRequests(requests, reasonKey).map(g => ({...g, count: 1}));
+  const latest = kinds.toSorted((a, b) => isMinor(a) - isMinor(b)).slice(0, overviewRows);
+  const denied = kinds.filter(g => isDenial(g.request)).slice(0, pageRows);
+  if (!isInUse(byId('latest'))) renderList('latest', latest, latest.find(g => g.request.explain));
   if (!isInUse(byId('denials'))) renderList('denials', denied);
   byId('latest-section').hidden = !latest.length;
   byId('denials-section').hidden = !denied.length;
 }
 
-/** @param {Request} r */
+/** Adds r at the top of the live list. A failure replaces the row of its previous occurrence. @param {Request} r */
 function addLiveRow(r) {
-  const list = byId('requests');
-  list.prepend(createRequestRow(r));
+  const list = byId('requests'), key = repeatKey(r), failed = r.reason || r.failed_open || r.retried || (r.status || 0) >= 400;
+  const previous = /** @type {HTMLElement[]} */ ([...list.children]).find(row => failed && row.dataset.repeat === key);
+  const count = Number(previous?.dataset.count || 0) + 1;
+  if (previous && isInUse(previous)) {
+    previous.dataset.count = String(count);
+    return;
+  }
+  const row = createRequestRow({request: r, count, clients: [r.client || '']});
+  Object.assign(row.dataset, {repeat: key, count});
+  previous?.remove();
+  list.prepend(row);
   while (list.childElementCount > 2 * pageRows) list.lastElementChild?.remove();
 }
 
@@ -130,7 +133,7 @@ export function applyView() {
   });
   paused = false;
   maxRows = pageRows;
-  recent = [];
+  groups = [];
   renderPage();
   syncStream();
 }

@@ -1,9 +1,7 @@
 // @ts-check
-// The waypoint's own status: the header, the policies, the configuration and the certificates.
+// The waypoint's own status: the header, the configuration and the certificates.
 import {byId, element, setText, syncChildren, syncList} from './dom.js';
-import {formatRate, plural} from './format.js';
-import {policyKey, policyRates} from './model.js';
-import * as view from './view.js';
+import {plural} from './format.js';
 
 /**
  * The parts of /census and /certs that the page uses.
@@ -73,24 +71,6 @@ function proxyFacts({state, waiting, replicas, control}) {
   return facts;
 }
 
-/** @param {import('./model.js').Interval} interval */
-function renderPolicies(interval) {
-  const policies = policyRates(interval);
-  view.sortRows(policies, byId('policy-table'), 'policy-sort', 'name',
-    {name: p => p.policy, action: p => p.action, decision: p => p.result, rate: p => p.rate, total: p => p.decisions});
-  syncChildren(byId('policies'), policies, policyKey,
-    p => element('tr', '', element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
-      element('td', 'wide', p.action),
-      element('td', '', element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result), p.enforcement === 'dry_run' ? ' (dry run)' : ''),
-      element('td', 'n'), element('td', 'n')),
-    (row, p) => {
-      setText(row.children[3], formatRate(p.rate));
-      setText(row.children[4], String(p.decisions));
-    });
-  setText(byId('policies-note'), policies.length ? 'Totals are since startup. A request that DENY and ALLOW policies both check counts twice.'
-    : 'No AuthorizationPolicy applies. Any client that can reach the waypoint is allowed.');
-}
-
 /** @param {Fact[]} facts */
 function renderFacts(facts) {
   syncChildren(byId('facts'), facts, f => f.id, () => element('li', ''), (item, f) => {
@@ -115,7 +95,6 @@ export function render(interval, census, certs) {
     ...proxyFacts(interval.now), certs ? certificateFact(certificates) : {id: 'certificate', sign: '?', text: 'certificate unknown'},
     configFact(parts, Boolean(census)),
   ]);
-  renderPolicies(interval);
 
   setText(byId('config-summary'), parts.length > maxConfigParts ? `${parts.length} parts are not applied as written. The full report lists them all.`
     : parts.length ? 'Some configuration is not applied as written:' : census ? 'All configuration is supported.' : 'The report could not be loaded.');

@@ -67,7 +67,7 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 		vs.decisions[k] = t
 		all = append(all, t)
 		labels = append(labels, metrics.DecisionLabels{
-			Policy: t.Policy, Action: t.Action, Allowed: t.Allowed, DryRun: dryRun,
+			Policy: t.Policy, Action: t.Action, Allowed: t.Allowed, DryRun: dryRun, Rule: t.Rule,
 		})
 	}
 	counters, release := counts.Use(labels)
