@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"slices"
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/demo"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
@@ -43,6 +45,23 @@ func readDemoInput(o *demo.Options, stdin io.Reader) (err error) {
 		o.Stdin, err = io.ReadAll(stdin)
 	}
 	return err
+}
+
+// commandForThisBinary returns the shell word that runs this program from any
+// directory. After "make demo", the binary is not in PATH.
+func commandForThisBinary() string {
+	const name = "waypoint"
+	self, err := os.Executable()
+	if err != nil {
+		return name
+	}
+	inPath, _ := exec.LookPath(name)
+	a, errA := os.Stat(self)
+	b, errB := os.Stat(inPath)
+	if errA == nil && errB == nil && os.SameFile(a, b) {
+		return name
+	}
+	return query.ShellQuote(self)
 }
 
 func demoCommand(extensions []extend.Extension) *cobra.Command {
@@ -84,12 +103,14 @@ the complete mesh.`,
 			if err := readDemoInput(&o, cmd.InOrStdin()); err != nil {
 				return usageError{err}
 			}
+			o.Command = commandForThisBinary()
 			if initDir != "" {
 				if err := demo.WriteDefaultManifests(initDir); err != nil {
 					return usageError{err}
 				}
 				fmt.Fprintf(o.Out,
-					"wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)
+					"wrote the demo manifests to %s; run them with: %s demo -f %s\n",
+					initDir, o.Command, query.ShellQuote(initDir))
 				return nil
 			}
 			run := demo.Run

@@ -158,17 +158,57 @@ func suggestCommands(parent *cobra.Command, typed string) []string {
 		switch {
 		case c.Name() == typed:
 			exact = append(exact, c.CommandPath())
-		case len(similarNames(typed, []string{c.Name()})) == 0:
+		case !isTypoOf(typed, c.Name()):
 		case c.Parent() == parent:
 			near = append(near, c.CommandPath())
-		default:
+		case c.Parent().Name() != "completion": // nobody looks for a shell at another level
 			far = append(far, c.CommandPath())
 		}
 	}
-	if len(exact)+len(near) == 0 {
-		return far
+	if len(exact)+len(near) > 0 {
+		return append(exact, near...)
 	}
-	return append(exact, near...)
+	if names, ok := commandsByIntent[typed]; ok && !parent.HasParent() {
+		far = nil
+		for _, name := range names {
+			far = append(far, parent.Name()+" "+name)
+		}
+	}
+	return far
+}
+
+// isTypoOf reports whether typed could be a mistake for the command name. Two
+// edits turn a short word into an unrelated one, so one is the limit there.
+func isTypoOf(typed, name string) bool {
+	const shortWord = 5
+	if len(typed) > shortWord || len(typed) != len(name) {
+		return len(similarNames(typed, []string{name})) > 0 && (len(typed) > shortWord || sharesAnEnd(typed, name))
+	}
+	var differing []int
+	for i := range len(name) {
+		if !strings.EqualFold(typed[i:i+1], name[i:i+1]) {
+			differing = append(differing, i)
+		}
+	}
+	return len(differing) < 2 ||
+		(len(differing) == 2 && typed[differing[0]] == name[differing[1]] && typed[differing[1]] == name[differing[0]])
+}
+
+// sharesAnEnd reports whether a and b start with the same letter, or one ends
+// with the other.
+func sharesAnEnd(a, b string) bool {
+	return a != "" && (strings.EqualFold(a[:1], b[:1]) || strings.HasSuffix(a, b) || strings.HasSuffix(b, a))
+}
+
+// commandsByIntent maps the commands of similar tools, such as "istioctl
+// waypoint list", to the commands that serve the same purpose here.
+var commandsByIntent = map[string][]string{
+	"list": {"preflight", "status"}, "ls": {"preflight", "status"}, "get": {"preflight", "status"},
+	"describe": {"status"}, "analyze": {"preflight", "authz lint"},
+	"install": {"switch"}, "migrate": {"preflight", "switch"}, "rollback": {"switch"},
+	"create": {"apply"}, "generate": {"apply"}, "remove": {"delete"}, "rm": {"delete"},
+	"logs": {"tap"}, "log": {"tap"}, "ui": {"dashboard"},
+	"run": {"demo"}, "start": {"demo"},
 }
 
 // errorMessage returns the text to print for err, the error of command c.

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -38,7 +39,7 @@ func (d *runningDemo) printBanner(out io.Writer) {
 	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", d.admin.PrometheusAddr())
 	fmt.Fprintf(out, "  UI       http://%s   services and live requests\n", d.admin.AdminAddr())
 	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", d.admin.AdminAddr())
-	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", d.admin.AdminAddr())
+	fmt.Fprintf(out, "  live     %s top --admin http://%s\n", cmp.Or(d.opts.Command, "waypoint"), d.admin.AdminAddr())
 	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", d.admin.AdminAddr())
 	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n",
 		d.traceCollector.addr())
@@ -71,17 +72,19 @@ func (d *runningDemo) printExamples(out io.Writer, m *manifests.Mesh, in string)
 			allowed = finder.findRequest(other, true)
 		}
 	}
-	if allowed == nil {
-		fmt.Fprintf(out, "           found no request to %s that the policies allow\n", service.Name)
-		return
-	}
 	line := func(label string, e *exampleRequest) {
 		if e != nil {
 			fmt.Fprintf(out, "           %-32s%s\n", label, e.curlCommand(in))
 		}
 	}
+	if allowed == nil {
+		fmt.Fprintf(out, "           found no request to %s that the policies allow\n", service.Name)
+	}
 	line("allowed", allowed)
 	line("denied", finder.findRequest(defaultPod, false))
+	if allowed == nil {
+		return
+	}
 	for _, other := range podsWithClientsFirst(m) {
 		if e := finder.findRequest(other, true); e != nil && other.ServiceAccount != allowed.client.ServiceAccount {
 			e.hasClientIdentityHeader = true

@@ -65,7 +65,9 @@ const maxExampleCandidates = 2000
 // request if wantAllowed is true, and deny it otherwise. Simple requests are
 // tried first. The result is nil if no such request is found.
 func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowed bool) *exampleRequest {
-	rules, err := istio.Compile(rf.mesh.Policies, *rf.mesh.Target(rf.service))
+	target := rf.mesh.Target(rf.service)
+	target.TCP = isTCPPort(rf.service, rf.port)
+	rules, err := istio.Compile(rf.mesh.Policies, *target)
 	if err != nil {
 		return nil // invalid policies are reported elsewhere
 	}
@@ -91,6 +93,7 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 		q.ClientIdentity = clientPod.ServiceAccount.Principal()
 		q.SourceIP = clientPod.IP
 		q.RemoteIP = clientPod.IP
+		q.IsTCPConnection = target.TCP
 		q.Scheme = "http"
 		q.Host = hostHeader(rf.name, rf.service, rf.port)
 		q.Port = rf.port

@@ -5,15 +5,24 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
 // explain returns the waypoint's own reasons for the outcome of r, one per
 // line.
 func (r *loggedRequest) explain() string {
-	if r.err != nil {
+	switch {
+	case r.failure != nil && r.failure.Verdict == "denied":
+		return "denied: " + r.failure.Reason
+	case r.failure != nil:
+		return strings.TrimSpace(r.failure.Reason + "\n" + r.failure.LookAt)
+	case r.err != nil:
 		return ""
+	case isTCPPort(r.service, r.port):
+		return fmt.Sprintf("allowed: port %d is a TCP port, so policies apply to the connection, not the request", r.port)
 	}
 	e := &r.logEntry
 	var lines []string
@@ -41,6 +50,42 @@ func (r *loggedRequest) explain() string {
 		lines = append(lines, "the demo does not fetch keys from a jwksUri; to send a token, use x-demo-claims")
 	}
 	return strings.Join(lines, "\n")
+}
+
+// failureRecordWait is how long the demo waits for the waypoint to record a
+// request that got no complete response. There is no record if the request
+// failed before it reached the waypoint.
+const failureRecordWait = 2 * time.Second
+
+// report passes the completed request r to the request log. If r has no
+// complete response, it first looks for the waypoint's reason, in the
+// background.
+func (d *runningDemo) report(r *loggedRequest) {
+	if r.err == nil {
+		d.requestLog.addRequest(r)
+		return
+	}
+	go func() {
+		deadline := time.Now().Add(failureRecordWait)
+		for r.failure = d.findFailure(r); r.failure == nil && time.Now().Before(deadline); r.failure = d.findFailure(r) {
+			time.Sleep(logPollInterval)
+		}
+		d.requestLog.addRequest(r)
+	}()
+}
+
+// findFailure returns the waypoint's record of r, or nil. A TCP connection has
+// no request ID, so it is identified by its ends and its time.
+func (d *runningDemo) findFailure(r *loggedRequest) *tap.Request {
+	for _, f := range d.waypointServer.FailureLog().Recent.List(tap.Filter{Service: r.service.Host()}) {
+		sameRequest := requestIDKey(f.ID) == requestIDKey(r.requestID)
+		sameConnection := f.Method == "" && f.Port == r.port &&
+			strings.HasSuffix(f.Client, strings.TrimPrefix(r.clientPod.ServiceAccount.Principal(), "spiffe://"))
+		if (sameRequest || sameConnection) && f.Reason != "" && !f.End().Before(r.start) {
+			return f
+		}
+	}
+	return nil
 }
 
 // isLogged reports whether a field of the access log has a value.

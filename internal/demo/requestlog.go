@@ -2,7 +2,9 @@ package demo
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
 // A loggedRequest describes one demo request, both as the client saw it and as
@@ -30,6 +33,8 @@ type loggedRequest struct {
 	latency       time.Duration
 	err           error
 	logEntry      accessLogEntry
+	// failure is the waypoint's record of a request that has err set, if any.
+	failure *tap.Request
 }
 
 // An accessLogEntry holds the fields of the waypoint's access log that the demo
@@ -145,7 +150,7 @@ func (l *requestLog) addLogEntry(e accessLogEntry) {
 
 // addRequest records a request as the client saw it. The record is sent to the
 // subscribed channels once its access log entry has arrived, or immediately if
-// the request failed.
+// there may never be one.
 func (l *requestLog) addRequest(r *loggedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -156,8 +161,8 @@ func (l *requestLog) addRequest(r *loggedRequest) {
 		l.notifyWatchers(r)
 		return
 	}
-	if r.err != nil {
-		l.notifyWatchers(r) // it may never have reached the waypoint
+	if r.err != nil || isTCPPort(r.service, r.port) {
+		l.notifyWatchers(r)
 		return
 	}
 	l.pendingRequests[key] = r
@@ -189,6 +194,10 @@ func (r *loggedRequest) format() string {
 	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", r.start.Format("15:04:05"), r.clientPod.ServiceAccount.Name, r.method,
 		r.service.Name, r.port, r.uri)
 	switch {
+	case r.failure != nil && r.failure.Verdict == "denied":
+		b.WriteString("→ DENIED  connection closed")
+	case errors.Is(r.err, context.Canceled):
+		b.WriteString("→ failed: the client disconnected")
 	case r.err != nil:
 		fmt.Fprintf(&b, "→ failed: %v", r.err)
 	case strings.HasPrefix(r.logEntry.ResponseCodeDetails, "rbac_access_denied"):
@@ -198,7 +207,9 @@ func (r *loggedRequest) format() string {
 		if r.respondingPod != "" {
 			fmt.Fprintf(&b, " from %s", r.respondingPod)
 		}
-		fmt.Fprintf(&b, "  %s", r.logEntry.ResponseCodeDetails)
+		if r.logEntry.ResponseCodeDetails != "" {
+			fmt.Fprintf(&b, "  %s", r.logEntry.ResponseCodeDetails)
+		}
 		if r.logEntry.ResponseFlags != "" && r.logEntry.ResponseFlags != "-" {
 			fmt.Fprintf(&b, " (%s)", r.logEntry.ResponseFlags)
 		}

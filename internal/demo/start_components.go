@@ -66,6 +66,9 @@ type Options struct {
 	// Version is the version of this binary, which is passed to the waypoint's
 	// bootstrap.
 	Version string
+	// Command is the shell word that runs this binary, for the commands that
+	// the banner and the admin UI suggest. The default is "waypoint".
+	Command string
 	// NewAdminDataSources returns the data sources for the admin endpoints, as
 	// in "waypoint proxy".
 	NewAdminDataSources func(
@@ -75,7 +78,8 @@ type Options struct {
 	waypoint manifests.Waypoint // set once the demo is running
 }
 
-// An InputError reports that the manifests are unreadable or invalid.
+// An InputError reports that the manifests are unreadable or invalid, or that
+// an address or a file in the options cannot be used.
 type InputError struct{ error }
 
 // Unwrap returns the cause.
@@ -134,6 +138,13 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (d
 		return d, InputError{err}
 	}
 	d.opts.waypoint = mesh.Waypoint
+	if o.AccessLogPath != "" {
+		f, err := os.OpenFile(o.AccessLogPath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+		if err != nil {
+			return d, InputError{fmt.Errorf("cannot write the access log: %w", err)}
+		}
+		_ = f.Close() // nothing was written
+	}
 	// Listen before the slow steps, so that early requests wait instead of
 	// failing.
 	if d.requestFrontend, err = newFrontend(d); err != nil {
@@ -349,7 +360,9 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // where they are free.
 func (d *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
 	addr := func(port int) string { return d.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
-	d.admin = admin.New(d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit),
+	sources := d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit)
+	sources.Command = d.opts.Command
+	d.admin = admin.New(sources,
 		admin.Options{
 			AdminAddr:      addr(b.Ports.Admin),
 			StatusAddr:     addr(b.Ports.Status),

@@ -231,6 +231,11 @@ func (mi *manifestIndex) collectRefs(value any, field, namespace string) {
 			port, _ := value["port"].(map[string]any)
 			number, _ := port["number"].(float64)
 			mi.addHost(host, namespace, uint16(number))
+		case "when":
+			key, _ := value["key"].(string)
+			if name, ok := strings.CutPrefix(key, "source."); ok { // source.namespace is like namespaces
+				mi.collectRefs(value["values"], name+"s", namespace)
+			}
 		case "pluginConfig", "headers", "configPatches":
 			// These have arbitrary keys.
 		default:
@@ -243,8 +248,14 @@ func (mi *manifestIndex) collectRefs(value any, field, namespace string) {
 		switch {
 		case field == "host":
 			mi.addHost(value, namespace, 0)
+		case field == "principals" && len(parts) > 3 && parts[1] == "ns" && parts[len(parts)-1] == "*":
+			mi.accounts = append(mi.accounts, ServiceAccount{parts[2], "default"})
 		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
 			mi.accounts = append(mi.accounts, ServiceAccount{parts[2], parts[4]})
+		case field == "serviceAccounts" && len(parts) == 2:
+			mi.accounts = append(mi.accounts, ServiceAccount{parts[0], parts[1]})
+		case field == "serviceAccounts":
+			mi.accounts = append(mi.accounts, ServiceAccount{namespace, value})
 		case field == "namespaces":
 			mi.accounts = append(mi.accounts, ServiceAccount{value, "default"})
 		}
