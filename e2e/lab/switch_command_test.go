@@ -92,7 +92,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	})
 	t.Run("blocked preflight", func(t *testing.T) {
 		s.addFilter(ctx, t, unsupportedFilter, "cdn_loop")
-		s.run(ctx, t, toOurs, "2", "fails closed", "Nothing was changed")
+		s.run(ctx, t, toOurs, "2", "fails closed", "was not changed")
 		s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "Stopped at waypoint swap/waypoint")
 		s.expect(ctx, t, "Envoy", "")
 	})

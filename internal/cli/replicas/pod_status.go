@@ -186,16 +186,16 @@ func (p *Pod) NotReadyReason() NotReadyReason {
 }
 
 // TroubleshootingHint returns troubleshooting advice for the pod, which is in
-// the given namespace and is not ready.
-func (p *Pod) TroubleshootingHint(namespace string) string {
+// the given namespace of k's cluster and is not ready.
+func (p *Pod) TroubleshootingHint(k kubectl.Command, namespace string) string {
 	reason := p.NotReadyReason().Reason
 	switch {
 	case strings.Contains(reason, "Image"):
 		return fmt.Sprintf("Check that image %s exists and that the nodes can pull it.", p.Image())
 	case p.Running():
-		return fmt.Sprintf("Check its log: kubectl logs -n %s %s", namespace, p.Name())
+		return "Check its log: " + k.CommandLine("logs", "-n", namespace, p.Name())
 	case reason == "CrashLoopBackOff":
-		return fmt.Sprintf("Check its log: kubectl logs -n %s %s --previous", namespace, p.Name())
+		return "Check its log: " + k.CommandLine("logs", "-n", namespace, p.Name(), "--previous")
 	}
-	return fmt.Sprintf("Check its events: kubectl describe pod -n %s %s", namespace, p.Name())
+	return "Check its events: " + k.CommandLine("describe", "pod", "-n", namespace, p.Name())
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 // A Snapshot is a snapshot of the resources in a namespace that affect its
@@ -43,7 +44,8 @@ type Snapshot struct {
 	meshWide    []kubeObject
 	meshWideErr error
 
-	istio installation.Istio
+	kubectl kubectl.Command // selects the cluster
+	istio   installation.Istio
 	// readEnvoyFilters reads the EnvoyFilters of this namespace and of the root
 	// namespace.
 	readEnvoyFilters func() (envoyfilter.Set, error)

@@ -52,6 +52,7 @@ type StatusReport struct {
 	RolloutInProgress bool `json:"-"`
 
 	proxies []*proxyStatus
+	kubectl kubectl.Command // for the hints, which must select the same cluster
 }
 
 func (r *StatusReport) addPassedCheck(name, message string) { r.addCheck(name, Passed, message, "") }
@@ -83,8 +84,13 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	if err != nil {
 		return nil, err
 	}
-	here := sn.chooseWaypoint(waypoint)
-	r := &StatusReport{Namespace: here.namespace, Gateway: here.name, OK: true}
+	return sn.status(ctx, waypoint)
+}
+
+// status is like [Status] for a namespace that has just been read.
+func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport, error) {
+	k, here := sn.kubectl, sn.chooseWaypoint(waypoint)
+	r := &StatusReport{Namespace: here.namespace, Gateway: here.name, OK: true, kubectl: k}
 	if !r.checkGateway(sn) {
 		return r, nil
 	}
@@ -94,7 +100,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	g, _ := sn.gateway(here)
 	var proxies []*proxyStatus
 	w, err := readWaypointWorkload(ctx, k, here)
-	if kubectl.IsForbidden(err) && here.namespace == namespace {
+	if kubectl.IsForbidden(err) && here.namespace == sn.namespaceName() {
 		r.addNotChecked("replicas", "the waypoint's Deployment", err)
 		w, err = sn.workload(here.name)
 	}
@@ -231,8 +237,8 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	wanted, describe := 1, "Check istiod's log: no Deployment was found for the Gateway."
 	if d != nil {
 		wanted = d.Spec.Replicas
-		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace,
-			d.Metadata.Name)
+		describe = "Check its Deployment: " +
+			r.kubectl.CommandLine("describe", "deployment", "-n", r.Namespace, d.Metadata.Name)
 		r.RolloutInProgress = !d.isRolledOut()
 	}
 	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
@@ -252,10 +258,10 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 			images = append(images, p.Image())
 		case p.NotReadyReason().IndicatesPodFailure:
 			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(),
-				p.TroubleshootingHint(r.Namespace))
+				p.TroubleshootingHint(r.kubectl, r.Namespace))
 		default:
 			r.addCheck("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.NotReadyReason().String(),
-				p.TroubleshootingHint(r.Namespace))
+				p.TroubleshootingHint(r.kubectl, r.Namespace))
 		}
 	}
 	slices.Sort(images)
@@ -293,6 +299,6 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 			result = Failed
 		}
 		r.addCheck("image", result, "the rollout of image "+image+" is not complete",
-			fmt.Sprintf("Follow it with: kubectl rollout status -n %s deployment/%s", r.Namespace, d.Metadata.Name))
+			"Follow it with: "+r.kubectl.CommandLine("rollout", "status", "-n", r.Namespace, "deployment/"+d.Metadata.Name))
 	}
 }

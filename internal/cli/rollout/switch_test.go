@@ -43,7 +43,7 @@ func TestSwitchTarget(t *testing.T) {
 		{"", nil, "waypoint<nil>"},
 		{"second", nil, "second<nil>"},
 		{"typo", nil, "waypoint typo not found in namespace shop; existing waypoints: waypoint, second"},
-		{"second", []string{class, `"gatewayClassName":"istio"`}, "waypoint second not found"},
+		{"second", []string{class, `"gatewayClassName":"istio"`}, "cannot switch Gateway shop/second: its class is istio,"},
 		{"second", []string{class, class + `,"addresses":[{"type":"Hostname"}]`}, "waypoint shop/second: istiod does not manage"},
 		{
 			"shared", []string{`"waypoint","ns":""`, `"shared","istio.io/use-waypoint-namespace":"infra"`},
@@ -194,7 +194,7 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 		}
 		return newTestWorkload(t, image, image, readyStatus), ctx.Err()
 	}
-	r.status = func(context.Context) (*StatusReport, error) {
+	r.status = func(context.Context, bool) (*StatusReport, error) {
 		p := &proxyStatus{pod: "pod-" + image, ready: true, version: "1", isEnvoy: image == "a/envoy" || c.stillEnvoy}
 		report := &StatusReport{proxies: []*proxyStatus{p}}
 		if text := map[string]string{"a/envoy": c.oldCheck, "a/ours": c.newCheck}[image]; text != "" {

@@ -74,6 +74,7 @@ func (d *deployment) podCreationError() string {
 type waypointWorkload struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
+	kubectl    kubectl.Command // selects their cluster
 }
 
 func readWaypointWorkload(ctx context.Context, k kubectl.Command, r waypointRef) (*waypointWorkload, error) {
@@ -81,11 +82,11 @@ func readWaypointWorkload(ctx context.Context, k kubectl.Command, r waypointRef)
 	if err := k.Get(ctx, &all, "deployments,pods", "-n", r.namespace, "-l", gatewayNameLabel+"="+r.name); err != nil {
 		return nil, err
 	}
-	return decodeWorkload(all.Items)
+	return decodeWorkload(k, all.Items)
 }
 
-func decodeWorkload(objects []kubeObject) (*waypointWorkload, error) {
-	w := &waypointWorkload{}
+func decodeWorkload(k kubectl.Command, objects []kubeObject) (*waypointWorkload, error) {
+	w := &waypointWorkload{kubectl: k}
 	for i := range objects {
 		var target any
 		if objects[i].Kind == "Deployment" {
@@ -221,7 +222,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 		state = waypointReadinessStatus{
 			failing: obstacle.IndicatesPodFailure,
 			message: "pod " + p.Name() + ": " + obstacle.String(),
-			hint:    p.TroubleshootingHint(r.waypoint.namespace),
+			hint:    p.TroubleshootingHint(w.kubectl, r.waypoint.namespace),
 		}
 	}
 	return state

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 const (
@@ -44,7 +46,7 @@ func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorklo
 	if err := json.Unmarshal([]byte(items), &objects); err != nil {
 		t.Fatal(err)
 	}
-	w, err := decodeWorkload(objects)
+	w, err := decodeWorkload(kubectl.DefaultCommand, objects)
 	if err != nil {
 		t.Fatal(err)
 	}
