@@ -33,6 +33,13 @@ func TestSummaryHasOptionalFields(t *testing.T) {
 		`"retried":`:                   func(r *telemetry.Record) { r.Tolerated = &failures.Failure{} },
 		`"failed_open":`:               func(r *telemetry.Record) { r.Tolerated = &failures.Failure{FailedOpen: true} },
 		`"cause":`:                     func(r *telemetry.Record) { r.Failure = &failures.Failure{} },
+		`"action":"DENY","rule":"2"`: func(r *telemetry.Record) {
+			r.Authz.Verdict = &telemetry.Verdict{Allowed: true, Action: "DENY", Rule: "2"}
+		},
+		`"endpoint_gateway":"10.0.0.3:15008"`: func(r *telemetry.Record) {
+			r.UpstreamViaGateway = true
+			r.UpstreamAddress = netip.MustParseAddrPort("10.0.0.3:15008")
+		},
 		`"client":"10.0.0.1"`: func(r *telemetry.Record) {
 			r.PeerPrincipal = ""
 			r.DownstreamRemote = netip.MustParseAddrPort("10.0.0.1:1")

@@ -1,6 +1,9 @@
 package diagnosis
 
 import (
+	"errors"
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -15,5 +18,23 @@ func TestTokenReasonKeepsWordsThatTheRequestRepeats(t *testing.T) {
 	fl := Failure{Cause: failures.TokenRefused, Record: &telemetry.Record{}, Request: request, Detail: reason}
 	if got := fl.DiagnoseFailure().Said; got != reason {
 		t.Errorf("reason = %q, want %q", got, reason)
+	}
+}
+
+// TestFailureHasNoCredentials covers the failures that ended a request and those
+// that were retried, which /recent and the log show as they are.
+func TestFailureHasNoCredentials(t *testing.T) {
+	const secret = "SECRET0123456789"
+	request := &message.Head{Path: "/orders?token=" + secret}
+	for name, fl := range map[string]Failure{
+		"detail":  {Cause: failures.FilterFailed, Detail: "bad " + secret, Request: request},
+		"error":   {Cause: failures.FilterFailed, Err: errors.New("bad " + secret), Request: request},
+		"removed": {Cause: failures.FilterFailed, Detail: "bad " + secret, Received: request},
+	} {
+		fl.Record = &telemetry.Record{}
+		got := fmt.Sprintf("%+v", *fl.DiagnoseFailure())
+		if strings.Contains(got, secret) || !strings.Contains(got, "bad") {
+			t.Errorf("%s: failure = %s, want the message without the secret", name, got)
+		}
 	}
 }

@@ -2,8 +2,12 @@ package observe
 
 import (
 	"errors"
+	"io"
+	"net/http"
+	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -41,6 +45,53 @@ func TestParseResponse(t *testing.T) {
 			t.Errorf("parseResponse(%d, %s) = %v, %q, %v, want %v warnings and error %q",
 				tt.status, tt.body, result, warnings, err, tt.warnings, tt.err)
 		}
+	}
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+func TestQueryRetries(t *testing.T) {
+	for _, c := range []struct {
+		status     int // 0 is a connection failure
+		retryAfter string
+		attempts   int
+		took       time.Duration
+	}{
+		{status: 0, attempts: 1},
+		{status: 400, attempts: 1},
+		{status: 504, attempts: 1},
+		{status: 500, attempts: 6, took: 15500 * time.Millisecond},
+		{status: 429, retryAfter: "10", attempts: 6, took: 50 * time.Second},
+		{status: 429, retryAfter: "999", attempts: 6, took: 5 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &Prometheus{
+				URL:    &url.URL{Scheme: "http", Host: "prometheus.example"},
+				Token:  "t",
+				Header: http.Header{"Host": {"store.example"}, "X-Tenant": {"a"}},
+			}
+			attempts := 0
+			p.Client = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+				attempts++
+				const want = "store.example a Bearer t"
+				if got := r.Host + " " + r.Header.Get("X-Tenant") + " " + r.Header.Get("Authorization"); got != want {
+					t.Errorf("host, tenant and token = %q, want %q", got, want)
+				}
+				if c.status == 0 {
+					return nil, io.EOF
+				}
+				return &http.Response{StatusCode: c.status, Header: http.Header{"Retry-After": {c.retryAfter}}, Body: http.NoBody}, nil
+			})}
+			start := time.Now()
+			if _, _, err := p.queryRange(t.Context(), "up", start, start, time.Minute); err == nil {
+				t.Errorf("status %d: got no error", c.status)
+			}
+			if took := time.Since(start); attempts != c.attempts || took != c.took {
+				t.Errorf("status %d: %d attempts in %v, want %d in %v", c.status, attempts, took, c.attempts, c.took)
+			}
+		})
 	}
 }
 

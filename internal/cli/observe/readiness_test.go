@@ -47,6 +47,12 @@ func dryRun(spec string) string {
 	return strings.Replace(enforced("try", spec), "namespace: shop", `namespace: shop, annotations: {istio.io/dry-run: "true"}`, 1)
 }
 
+// replacing returns a policy for cart and a dry-run policy that replaces it.
+func replacing(oldRules, newRules string) string {
+	return enforced("old", onCart+oldRules) +
+		strings.Replace(dryRun(onCart+newRules), "annotations: {", "annotations: {gowaypoint.io/replaces: shop/old, ", 1)
+}
+
 const (
 	httpPort  = "{name: http, port: 80, targetPort: 8080}"
 	onCart    = `targetRefs: [{kind: Service, group: "", name: cart}], `
@@ -187,7 +193,17 @@ func TestCheck(t *testing.T) {
 		{name: "caller that has been idle", input: byMethod, series: with(measured, "http idle"+batch), want: "cart CANNOT TELL 1 undecided", text: "has made no call"},
 		{name: "dropped label, but measured", input: byMethod, series: with(measured, "http source_principal="), want: "cart READY 1"},
 
+		// Policies that replace others.
+		{name: "replacement keeps the caller", input: replacing(fromFront, fromFront), series: standard, want: "cart READY 1"},
+		{name: "replacement lacks the caller", input: replacing(fromFront, fromProxy), series: standard, want: "cart NOT YET 0 denied", text: "once the replaced policies are deleted"},
+		{name: "the same if it is measured", input: replacing(fromFront, fromProxy), series: measured, want: "cart NOT YET 0 denied"},
+		{name: "replacement keeps a rule on methods", input: replacing(onlyGET, onlyGET), series: standard, want: "cart READY 1"},
+		{name: "replacement changes it", input: replacing(onlyGET, strings.Replace(onlyGET, "GET", "PUT", 1)), series: standard, want: "cart CANNOT TELL 0 undecided", text: "copy the rule"},
+
 		// Other destinations.
+		{name: "dropped destination", input: byClient, series: with(standard, "http destination_workload=unknown"+podAddress+batch), want: "cart CANNOT TELL 1 undecided"},
+		{name: "dropped destination of an allowed caller", input: byClient, series: with(standard, "http destination_workload=unknown"+podAddress), want: "cart READY 1"},
+		{name: "measured pod address", waypointFor: "all", input: dryRun(onGateway + fromFront), series: with(standard, "policies destination_service=", "measured destination_service= destination_workload=cart destination_workload_namespace=shop dry_run_result=denied"+batch), want: "cart NOT YET 1 denied", text: "to the pods' own addresses"},
 		{name: "Service without policies", input: byClient + web, series: with(standard, "http"+toWeb), want: "cart READY 1; unprotected Service/shop/web"},
 		{name: "idle Service with an enforced policy", input: byClient + web + strings.ReplaceAll(enforced("a", onCart+onlyGET), "cart", "web"), series: standard, want: "cart READY 1"},
 		{name: "one target", input: dryRun(onGateway+fromFront) + web, series: standard, options: Options{Target: "Service/shop/web"}, want: "web CANNOT TELL 0 no-traffic"},

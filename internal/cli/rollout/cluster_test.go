@@ -143,6 +143,27 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "pod labeled for a Service waypoint", fakeCluster: fakeCluster{edits: list{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint","app":"cart"`}}, want: "binding=failed", text: "does not accept pods"},
 		{name: "waypoint for pods too", fakeCluster: fakeCluster{edits: list{`"annotations":{"sidecar`, `"labels":{"istio.io/waypoint-for":"all"},"annotations":{"sidecar`}}, text: "to their IPs: 1"},
 		{name: "pod with a sidecar", fakeCluster: fakeCluster{edits: list{"ambient.istio.io/redirection", "sidecar.istio.io/status"}}, want: "enrollment=warning"},
+		{name: "ztunnel with other labels", fakeCluster: fakeCluster{edits: list{`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`, ""}}, want: "ztunnel=warning", text: "nothing has the label"},
+		{name: "unreadable users of a shared waypoint", want: "binding=warning", text: "other namespaces that use", fakeCluster: fakeCluster{
+			edits:     list{`"istio-waypoint"`, `"istio-waypoint","listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]`},
+			forbidden: list{waypointNamespaceLabel + "=shop"},
+		}},
+		{name: "east-west gateway", gateway: "waypoint", fakeCluster: fakeCluster{edits: list{`"istio-waypoint"`, `"istio-east-west","listeners":[{"protocol":"HBONE"}]`}}, want: "network=failed services=warning"},
+		{
+			name: "label for an ingress gateway", gateway: "waypoint", want: "binding=warning", text: "shop/edge, which is not a waypoint",
+			fakeCluster: fakeCluster{objects: list{objectJSON(gatewayAPI, "Gateway", "edge", `"gatewayClassName":"istio"`)}, edits: list{svc, `"istio.io/use-waypoint-canary":"edge"`}},
+		},
+		{name: "rejected canary", gateway: "waypoint", want: "binding=failed", text: "Canary waypoint not attached", fakeCluster: fakeCluster{edits: list{
+			svc, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b","istio.io/use-waypoint-canary":"waypoint"`,
+			"attached to waypoint shop/waypoint", "Canary waypoint not attached", `,"istio.io/use-waypoint":"waypoint"`, "",
+		}}},
+		{name: "annotation on a chart's Gateway", want: "image=warning", text: "annotation has no effect", fakeCluster: fakeCluster{edits: list{
+			`"istio-waypoint"`, `"istio-waypoint","addresses":[{"type":"Hostname"}]`, requestsOurs, requestsMirror,
+		}}},
+		{name: "Envoy without a certificate", want: "proxy=warning certificate=warning", text: "istioctl proxy-status", fakeCluster: fakeCluster{edits: list{
+			"go1.27", "BoringSSL", `{"expiration_time":"2999-01-01T00:00:00Z"}`, "",
+		}}},
+		{name: "scope of a problem", want: "extension=failed", text: "(cart)", fakeCluster: fakeCluster{top: `,"problems":[{"kind":"extension_skipped","affects":"cart"}]`}},
 		{name: "dry run", fakeCluster: fakeCluster{objects: list{dry}, edits: list{`{}`, `{"shadow_rules":` + loaded + `}`}}, text: "as a dry run"},
 		{name: "dry run that is not loaded", fakeCluster: fakeCluster{objects: list{dry}}, want: "policy=warning"},
 		{name: "unreadable policies", fakeCluster: fakeCluster{objects: list{dry}, forbidden: list{listenerCall}}, want: "policy=warning policy=warning"},

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -185,4 +186,76 @@ func TestStatusChecksPolicies(t *testing.T) {
 			t.Errorf("%s: failures and warnings = %q, want %q\n%+v", c.name, got, c.want, r.Checks)
 		}
 	}
+}
+
+func TestEffectsOfUnreadInput(t *testing.T) {
+	forbidden := errors.New("forbidden")
+	for name, c := range map[string]struct {
+		change             func(*Snapshot)
+		deleted            string
+		unsafe, notChecked string
+	}{
+		"routes":             {change: func(sn *Snapshot) { sn.routesErr = forbidden }, notChecked: "routes in namespace shop"},
+		"mesh-wide policies": {change: func(sn *Snapshot) { sn.meshWideErr = forbidden }, notChecked: "mesh-wide policies"},
+		"the same without a waypoint left": {
+			change:     func(sn *Snapshot) { sn.meshWideErr = forbidden },
+			deleted:    "waypoint",
+			unsafe:     "would have no waypoint to enforce mesh-wide policies",
+			notChecked: "mesh-wide policies",
+		},
+		"users of a waypoint that is not shared": {change: func(sn *Snapshot) { sn.usersErr = forbidden }},
+		"an unrelated namespace": {
+			change: func(sn *Snapshot) {
+				sn.others = []*Snapshot{parseState(t, `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web"}}`)}
+				sn.others[0].unread = map[string]error{policyKind: forbidden}
+			},
+			notChecked: "namespace web: forbidden",
+		},
+		"an invalid policy": {
+			change: func(sn *Snapshot) { sn.policies = parseState(t, policyJSON("a", `"ruls":[]`)).policies },
+			unsafe: "the effect on requests is unknown",
+		},
+	} {
+		sn := twoWaypoints(t, nil)
+		c.change(sn)
+		deleted := cmp.Or(c.deleted, "second")
+		steps, _, err := DeleteSteps(sn, deleted)
+		if err != nil {
+			t.Fatal(err)
+		}
+		e := sn.Effects(nil, deleted, steps)
+		expectLine(t, name+": unsafe", e.Unsafe, c.unsafe)
+		expectLine(t, name+": not checked", e.NotChecked, c.notChecked)
+	}
+}
+
+// TestDeleteKeepsPodAddressesProtected verifies that the return to a waypoint for
+// Services is unsafe if the deleted one enforces a policy for the pods' addresses.
+func TestDeleteKeepsPodAddressesProtected(t *testing.T) {
+	for policy, want := range map[string]string{
+		policyJSON("a", onCart+","+denyPOST):     "",
+		gatewayPolicy("a", denyPOST, "waypoint"): "to another waypoint first, or delete the policies",
+	} {
+		sn := twoWaypoints(t, []string{policy})
+		steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "all", TrafficPercent: 100})
+		if err != nil {
+			t.Fatal(err)
+		}
+		sn = stateAfterSteps(t, sn, steps)
+		if steps, _, err = DeleteSteps(sn, "cart-waypoint"); err != nil {
+			t.Fatal(err)
+		}
+		expectLine(t, policy, sn.Effects(nil, "cart-waypoint", steps).Fixes, want)
+	}
+}
+
+func TestFixNamesServiceAccountOfWaypoint(t *testing.T) {
+	policy := policyJSON("pods", `"selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{"source":{"serviceAccounts":["shop/waypoint"]}}]}]`)
+	sn := twoWaypoints(t, []string{policy}, `"serviceAccountName":"second"`, `"serviceAccountName":"edge"`)
+	steps, _, err := PlanCanaryTrafficShift(sn,
+		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	expectLine(t, "fixes", sn.Effects(nil, "second", steps).Fixes, `["shop/waypoint","shop/edge"]`)
 }

@@ -1,10 +1,13 @@
 package rollout
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 const healthyShopNamespaceJSON = `
@@ -140,5 +143,72 @@ func TestStatusListsOtherWaypoints(t *testing.T) {
 		if r.NotChecked != want {
 			t.Errorf("with %d%% at another waypoint, the checks are %+v, want %d not checked", percent, r.Checks, want)
 		}
+	}
+}
+
+// TestHintsSelectCluster verifies that a pasted hint does not act on the current
+// context if the command had another.
+func TestHintsSelectCluster(t *testing.T) {
+	k := kubectl.Command{"kubectl", "--context", "prod"}
+	r := &StatusReport{Namespace: "shop", Gateway: "waypoint", kubectl: k}
+	const running = `{"containerStatuses":[{"state":{"running":{}}}]}`
+	r.checkWaypointPods(&annotatedWaypoint(t, requestsOurs, "").gateways[0],
+		newTestWorkload(t, "a/ours", "a/ours", crashingStatus, "a/ours", creatingStatus, "a/ours", running))
+	r.checkTrafficUsesWaypoint(parseState(t, strings.Replace(healthyShopNamespaceJSON, "ambient", "none", 1)))
+	r.checkProxies([]*proxyStatus{{pod: "q", ready: true, err: errors.New("down")}})
+	hints := fmt.Sprint(r.Checks)
+	for _, args := range []string{
+		"describe deployment", "logs -n shop p --previous", "describe pod -n shop p", "logs -n shop p ", "rollout status",
+		"label namespace shop", "logs -n shop q",
+	} {
+		if want := "kubectl --context prod " + args; !strings.Contains(hints, want) {
+			t.Errorf("no hint contains %q:\n%s", want, hints)
+		}
+	}
+}
+
+func TestStatusKnowsWhenPodsAreReplaced(t *testing.T) {
+	draining := newTestWorkload(t, "a/new", "a/new", readyStatus)
+	draining.pods = append(draining.pods, terminatingPod(t))
+	for name, w := range map[string]*waypointWorkload{
+		"steady":   newTestWorkload(t, "a/new", "a/new", readyStatus),
+		"starting": newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", creatingStatus),
+		"draining": draining,
+	} {
+		r := &StatusReport{OK: true}
+		r.checkWaypointPods(nil, w)
+		if want := name != "steady"; r.RolloutInProgress != want {
+			t.Errorf("%s: RolloutInProgress = %v, want %v", name, r.RolloutInProgress, want)
+		}
+		if !r.OK {
+			t.Errorf("%s: a check failed: %v", name, r.Checks)
+		}
+	}
+}
+
+func TestChooseWaypoint(t *testing.T) {
+	const shared = `"istio.io/use-waypoint":"shared","istio.io/use-waypoint-namespace":"infra"`
+	type list = []string
+	noGateways := list{`"istio-waypoint"`, `"istio"`}
+	for _, c := range []struct {
+		name  string
+		edits list
+		want  string
+	}{
+		{"", list{`"svc":""`, shared}, "shop/waypoint"},
+		{"shared", list{`"svc":""`, shared}, "infra/shared"},
+		{"typo", list{`"svc":""`, shared}, "shop/typo"},
+		{"", append(noGateways, `"svc":""`, shared), "infra/shared"},
+		{"", noGateways, "shop/waypoint"},
+		{"", list{`{"name":"waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"`, `{},"spec":{`}, "shop/second"},
+	} {
+		if got := twoWaypoints(t, nil, c.edits...).chooseWaypoint(c.name); got.String() != c.want {
+			t.Errorf("chooseWaypoint(%q) with %q = %v, want %s", c.name, c.edits, got, c.want)
+		}
+	}
+	sn := parseState(t, strings.Replace(waypointPodJSON, `name":"waypoint"`, `name":"edge"`, 1))
+	sn.unread = map[string]error{gatewayKind: errors.New("forbidden")}
+	if got := sn.chooseWaypoint(""); got.name != "edge" {
+		t.Errorf("without the Gateways, chooseWaypoint = %v, want the pod's waypoint edge", got)
 	}
 }

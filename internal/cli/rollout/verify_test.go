@@ -174,3 +174,32 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 		}
 	}
 }
+
+func TestFindMove(t *testing.T) {
+	for percent, want := range map[int]string{0: "[] []", 40: "[] []", 50: "[] []", 51: "[cart.shop.svc] [shop/waypoint]"} {
+		sn := twoWaypoints(t, nil, `"svc":""`, half)
+		steps, _, err := PlanCanaryTrafficShift(sn,
+			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: percent})
+		testutil.NoError(t, err)
+		m := sn.findMove(waypointRef{"shop", "second"}, steps)
+		got := fmt.Sprint(m.services, " [")
+		for _, w := range m.from {
+			got += w.String()
+		}
+		if got += "]"; got != want {
+			t.Errorf("from 50%% to %d%%: the moved Services and their waypoints are %s, want %s", percent, got, want)
+		}
+	}
+}
+
+func TestBaselineOfFailingWaypoint(t *testing.T) {
+	t.Parallel()
+	for cause, want := range map[string]int{"endpoint_error": 0, "endpoint_denied": 1} {
+		k, _ := (&fakeCluster{top: traffic("#0", "#0", cause)}).kubectl(t)
+		m := move{from: []waypointRef{{"shop", "waypoint"}}}
+		m.takeBaseline(t.Context(), k, 1, io.Discard)
+		if got := len(m.baseline.faults()); got != want {
+			t.Errorf("with %s: the baseline has %d faults, want %d", cause, got, want)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package rollout
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+func newSwitchRun(t *testing.T) *switchRun {
+	return &switchRun{
+		Switch:        annotatedWaypoint(t, "", "a/envoy").PlanSwitch("waypoint", "a/ours", true),
+		SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Log: io.Discard},
+		oldStatus:     &StatusReport{},
+		baseline:      newSample([]routeTraffic{{service: "cart", ok: 100}}),
+	}
+}
+
+func TestSwitchChecksPods(t *testing.T) {
+	ours, unread := &proxyStatus{pod: "a", version: "1"}, &proxyStatus{pod: "b"}
+	report := func(failedCheck string, proxies ...*proxyStatus) *StatusReport {
+		r := &StatusReport{proxies: proxies}
+		r.addCheck("configuration", Warning, "a warning", "")
+		if failedCheck != "" {
+			r.addCheck(failedCheck, Failed, "broken", "")
+		}
+		return r
+	}
+	type reports = []*StatusReport // nil is an error
+	const running = "waypoint shop/waypoint runs gowaypoint in "
+	for _, c := range []struct {
+		name    string
+		reports reports
+		want    string
+	}{
+		{"healthy", reports{report("", ours, ours)}, running + "2 of 2 pods [] <nil>"},
+		{"unreadable pod", reports{report("", unread, ours)}, running + "1 of 2 pods [pod b could not be queried] <nil>"},
+		{"late configuration", reports{report("policy", ours), report("", ours)}, running + "1 of 1 pods [] <nil>"},
+		{"lasting failure", reports{report("policy", ours), report("policy", ours)}, " [] broken\n"},
+		{"failure of something else", reports{report("ztunnel", ours)}, running + `1 of 1 pods ["waypoint status" fails: broken] <nil>`},
+		{"failing requests", reports{report("failures", ours)}, running + "1 of 1 pods [] <nil>"},
+		{"no status", reports{nil}, " [] down"},
+		{"no second status", reports{report("policy", ours), nil}, " [] down"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newSwitchRun(t)
+			r.status = func(_ context.Context, fresh bool) (*StatusReport, error) {
+				next := c.reports[0]
+				c.reports = c.reports[1:]
+				if next == nil || !fresh {
+					return nil, errors.New("down")
+				}
+				return next, nil
+			}
+			pods, doubts, err := r.checkPods(t.Context())
+			if got := fmt.Sprintf("%s %v %v", pods, doubts, err); got != c.want {
+				t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
+	const restarted = `{"containerStatuses":[{"restartCount":1,"state":{"running":{}}}]}`
+	type routes = []routeTraffic
+	healthy, denied := routes{{service: "cart", ok: 100}}, routes{{service: "cart", denied: 100}}
+	for _, c := range []struct {
+		name      string
+		drain     time.Duration
+		after     routes
+		podStatus string // if it is set, the counters cannot be read
+		took      time.Duration
+		want      string
+	}{
+		{name: "no old pod", after: healthy, took: 3 * time.Second, want: "served 100 requests and connections in 3s [] <nil>"},
+		{name: "drain", drain: 5 * time.Second, after: healthy, took: 9 * time.Second, want: "in 3s [] <nil>"},
+		{name: "endless drain", drain: time.Hour, after: healthy, took: DefaultTimeout, want: "[old pods are still draining"},
+		{name: "denials count after the drain", drain: 5 * time.Second, after: denied, took: 9 * time.Second, want: "but only 0 after it"},
+		{
+			name: "faults count at once", drain: time.Hour, after: routes{{service: "cart", failed: 9, cause: failures.RefusedConfig}},
+			took: 3 * time.Second, want: "requests fail with refused_config",
+		},
+		{name: "incomplete counters", after: denied, podStatus: readyStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
+		{name: "pod starts", podStatus: creatingStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
+		{name: "pod has crashed", podStatus: restarted, took: 3 * time.Second, want: "pod p has stopped being ready"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, start := newSwitchRun(t), time.Now()
+			r.workload = func(context.Context) (*waypointWorkload, error) {
+				if c.podStatus != "" {
+					return newTestWorkload(t, "a/ours", "a/ours", c.podStatus), nil
+				}
+				w := newTestWorkload(t, "a/ours", "a/ours", readyStatus)
+				if time.Since(start) < c.drain {
+					w.pods = append(w.pods, terminatingPod(t))
+				}
+				return w, nil
+			}
+			r.sample = func(context.Context, bool) (sample, error) {
+				time.Sleep(r.Watch)
+				if c.podStatus != "" {
+					return newSample(c.after), errors.New("down")
+				}
+				return newSample(c.after), nil
+			}
+			summary, doubts, err := r.watchTraffic(t.Context())
+			if got := fmt.Sprintf("%s %v %v", summary, doubts, err); !strings.Contains(got, c.want) {
+				t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+			}
+			if took := time.Since(start); took != c.took {
+				t.Errorf("%s: took %v, want %v", c.name, took, c.took)
+			}
+		})
+	}
+}
+
+func terminatingPod(t *testing.T) (p replicas.Pod) {
+	const text = `{"metadata":{"name":"old","deletionTimestamp":"2026-01-01T00:00:00Z"},"status":` + readyStatus + `}`
+	testutil.NoError(t, json.Unmarshal([]byte(text), &p))
+	return p
+}
+
+func TestSwitchChangesNothingWithoutOldState(t *testing.T) {
+	for _, failing := range []string{"workload", "status"} {
+		r := newSwitchRun(t)
+		r.workload = func(context.Context) (*waypointWorkload, error) {
+			if failing == "workload" {
+				return nil, errors.New(failing)
+			}
+			return &waypointWorkload{}, nil
+		}
+		r.status = func(context.Context, bool) (*StatusReport, error) { return nil, errors.New("status") }
+		r.edit = func(context.Context, []KubectlStep) error { return errors.New("edited") }
+		if _, err := r.run(t.Context()); fmt.Sprint(err) != failing {
+			t.Errorf("got error %v, want %s", err, failing)
+		}
+	}
+}
