@@ -232,7 +232,7 @@ func TestNoOutputRevealsCredentials(t *testing.T) {
 		}
 	}
 	// The admin UI reads these too.
-	for _, path := range []string{"/services", "/census?format=json", "/history", "/stats/prometheus"} {
+	for _, path := range []string{"/services", "/policies", "/census?format=json", "/history", "/stats/prometheus"} {
 		outputs[path] = get(path)
 	}
 	for name, read := range outputs {

@@ -22,7 +22,7 @@ func (r *loggedRequest) explain() string {
 	case r.err != nil:
 		return ""
 	case isTCPPort(r.service, r.port):
-		return fmt.Sprintf("allowed: port %d is a TCP port, so policies apply to the connection, not the request", r.port)
+		return fmt.Sprintf("allowed: port %d is a TCP port, so policies apply to the connection", r.port)
 	}
 	e := &r.logEntry
 	var lines []string
@@ -67,8 +67,9 @@ func (d *runningDemo) report(r *loggedRequest) {
 	}
 	go func() {
 		deadline := time.Now().Add(failureRecordWait)
-		for r.failure = d.findFailure(r); r.failure == nil && time.Now().Before(deadline); r.failure = d.findFailure(r) {
+		for r.failure == nil && time.Now().Before(deadline) {
 			time.Sleep(logPollInterval)
+			r.failure = d.findFailure(r)
 		}
 		d.requestLog.addRequest(r)
 	}()

@@ -32,7 +32,8 @@ func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
 		routes.rows[i][len(routes.header)-1] = formatRoute(&r)
 	}
 	var panes []*pane
-	for _, t := range []table{s.problemTable(), s.narrowFailureTable(), s.narrowDenialTable(), routes, s.policyTable()} {
+	tables := []table{s.problemTable(), s.narrowFailureTable(), s.narrowDenialTable(), routes, s.policyTable()}
+	for _, t := range tables {
 		if len(t.rows) > 0 {
 			panes = append(panes, newPane(t, columns, maxRows))
 		}
