@@ -85,6 +85,7 @@ func TestWaypoint(t *testing.T) {
 		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},
 		{"the commands report what a client sees", mt.testStates},
+		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the API server takes what the chart makes", mt.testChartIsAccepted},
 		{"the production example takes effect", mt.testProductionExample},

@@ -124,6 +124,11 @@ func flagError(c *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
 		var names []string
 		c.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+		// Policies and test files say "from" and "to".
+		meant := map[string]string{"from": "source", "to": "for"}[unknown.GetSpecifiedName()]
+		if slices.Contains(names, meant) {
+			return fmt.Errorf("%w; did you mean --%s?", err, meant)
+		}
 		if similar := similarNames(unknown.GetSpecifiedName(), names); len(similar) > 0 {
 			return fmt.Errorf("%w; did you mean --%s?", err, strings.Join(similar, " or --"))
 		}

@@ -1,8 +1,11 @@
 package manifest
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -17,4 +20,83 @@ func (s *Set) ExpandClient(client string, trustDomains []string) string {
 		return client
 	}
 	return slices.Concat(trustDomains, s.TrustDomains())[0] + "/ns/" + m[1] + "/sa/" + m[2]
+}
+
+// workloadKinds lists kubectl's names for the kinds that have pods.
+var workloadKinds = []string{
+	"deploy", "deployment", "deployments", "sts", "statefulset", "statefulsets", "ds", "daemonset", "daemonsets",
+	"po", "pod", "pods", "job", "jobs", "cj", "cronjob", "cronjobs", "workload",
+}
+
+// parseWorkloadName parses KIND/NAME or KIND/NAMESPACE/NAME.
+func parseWorkloadName(client string) (namespace, name string, ok bool) {
+	parts := strings.Split(client, "/")
+	kind, _, _ := strings.Cut(strings.ToLower(parts[0]), ".") // as in deployment.apps
+	switch {
+	case !slices.Contains(workloadKinds, kind):
+	case len(parts) == 2:
+		return "", parts[1], true
+	case len(parts) == 3:
+		return parts[1], parts[2], true
+	}
+	return "", "", false
+}
+
+// ClientNamespace returns the namespace in the name of a client, or "" if it has
+// none.
+func ClientNamespace(client string) string {
+	if namespace, _, ok := parseWorkloadName(client); ok {
+		return namespace
+	}
+	if m := shorthandPattern().FindStringSubmatch(client); m != nil {
+		return m[1]
+	}
+	if parts := strings.Split(strings.TrimPrefix(client, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" {
+		return parts[2]
+	}
+	return ""
+}
+
+// FindClient returns the workload that client names as KIND/NAME or
+// KIND/NAMESPACE/NAME. Without a namespace, it looks in each of namespaces, in
+// which "" stands for all. It returns nil if client has another form, or if it
+// can be NAMESPACE/ACCOUNT too and names no workload.
+func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, error) {
+	namespace, name, ok := parseWorkloadName(client)
+	if !ok {
+		return nil, nil
+	}
+	if namespace != "" {
+		namespaces = []string{namespace}
+	}
+	for _, in := range namespaces {
+		var found []*istio.Workload
+		for i := range s.Mesh.Workloads {
+			w := &s.Mesh.Workloads[i]
+			isNamed := w.Name == name || s.podWorkloads[w.Namespace+"/"+name] == w.Namespace+"/"+w.Name
+			if isNamed && (in == "" || in == w.Namespace) {
+				found = append(found, w)
+			}
+		}
+		for _, w := range found {
+			if w.Namespace != found[0].Namespace {
+				return nil, fmt.Errorf("namespaces %s and %s both have the workload %s; write Workload/NAMESPACE/%s",
+					found[0].Namespace, w.Namespace, name, name)
+			}
+			if w.ServiceAccount != found[0].ServiceAccount {
+				return nil, fmt.Errorf("its pods use the service accounts %s and %s; name one as %s/ACCOUNT",
+					found[0].ServiceAccount, w.ServiceAccount, w.Namespace)
+			}
+		}
+		if found != nil {
+			return found[0], nil
+		}
+	}
+	prefix, _, _ := strings.Cut(client, "/")
+	hasWorkloads := len(s.Mesh.Workloads) > 0 || s.podWorkloads != nil
+	if shorthandPattern().MatchString(client) && (s.HasNamespace(prefix) || !hasWorkloads) {
+		return nil, nil
+	}
+	return nil, fmt.Errorf("found no workload named %s; write it as KIND/NAMESPACE/NAME, or name its service account "+
+		"as NAMESPACE/ACCOUNT", name)
 }

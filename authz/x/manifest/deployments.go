@@ -95,22 +95,11 @@ func (w *inputFileWalker) readDeployments() {
 			a.run()
 		}
 	}
-	patches := map[string]bool{}
-	for _, d := range p.dirs {
-		if k := d.kustomization; k != nil {
-			for _, name := range k.patchFiles() {
-				patches[name] = true
-			}
-		}
-	}
 	for _, f := range p.files {
 		for _, at := range p.placements[f] {
 			if !skipped[at.deployment] {
 				p.readFile(f, at)
 			}
-		}
-		if p.used[f] && patches[f.name] {
-			p.ignorePatch(f)
 		}
 	}
 	p.accountForFiles()
@@ -475,7 +464,7 @@ func (p *deploymentPlanner) build(d *foundDir) ([]byte, error) {
 		size += f.size
 	}
 	result.err = errNoBuilder
-	if size > maxInputBytes {
+	if size > MaxInputBytes {
 		p.chargeSize(d.name, size)
 	} else if p.options.BuildKustomization != nil {
 		result.output, result.err = p.options.BuildKustomization(d.name)
@@ -491,7 +480,7 @@ func (p *deploymentPlanner) readBuild(d *foundDir, at placement, output []byte) 
 			p.use(sub)
 		}
 	}
-	source := SourceFile{Name: d.name + kustomizeSuffix, Data: output}
+	source := SourceFile{Name: d.name + kustomizeSuffix, Data: p.withoutExcluded(d, output)}
 	p.actions = append(p.actions, plannedAction{at, func() {
 		if !p.chargeSize(d.name, int64(len(output))) {
 			return
@@ -507,6 +496,54 @@ func (p *deploymentPlanner) readBuild(d *foundDir, at placement, output []byte) 
 		})
 	}})
 	p.apply(p.parseApplications(source, d.name))
+}
+
+// withoutExcluded removes the objects of excluded files from the output of the
+// kustomization in d. It finds them by kind and name, and keeps those that were
+// renamed or that share their name with an object of another file.
+func (p *deploymentPlanner) withoutExcluded(d *foundDir, output []byte) []byte {
+	if len(p.options.Exclude) == 0 {
+		return output
+	}
+	excluded := map[string]int{}
+	seen := map[string]bool{}
+	var walk func(path string, isExcluded bool)
+	walk = func(path string, isExcluded bool) {
+		if seen[path] {
+			return
+		}
+		seen[path] = true
+		isExcluded = isExcluded || p.isExcluded(path)
+		if k := readKustomization(path); k != nil {
+			for _, e := range k.resources() {
+				walk(filepath.Join(path, e.scalarText), isExcluded)
+			}
+		} else if isExcluded {
+			for _, o := range parseSource(SourceFile{Name: path, Data: readFileWithinLimit(path)}).documents {
+				excluded[o.kindAndName()]++
+			}
+		}
+	}
+	walk(d.name, false)
+	if len(excluded) == 0 {
+		return output
+	}
+	documents, _ := SplitDocuments(output)
+	names := make([]string, len(documents))
+	built := map[string]int{}
+	for i, text := range documents {
+		for _, o := range parseSource(SourceFile{Data: text}).documents {
+			names[i] = o.kindAndName()
+			built[names[i]]++
+		}
+	}
+	var kept []byte
+	for i, text := range documents {
+		if built[names[i]] > excluded[names[i]] {
+			kept = append(append(kept, "---\n"...), text...)
+		}
+	}
+	return kept
 }
 
 // otherVariants returns the deployments that are not part of the variant that

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // Every file of the input is evaluated, shown to be irrelevant, or reported. A
@@ -71,7 +73,7 @@ func (p *deploymentPlanner) accountForFiles() {
 	for _, f := range others {
 		if language := languageOf(f.name); language != "" && languages[language] {
 			p.enqueue(func(r *manifestReader) {
-				r.addOpaque(SourceLocation{File: f.name}, "may be imported by a file with policies; "+r.renderStep("", f.name),
+				r.addOpaque(SourceLocation{File: f.name}, "may be imported by a file with policies; "+r.reviewStep(f.name),
 					withoutContainerSettings(readFileWithinLimit(f.name)))
 			})
 		} else if !f.hidden {
@@ -150,6 +152,8 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 		case hasPolicies && !certain:
 			skipped.Impact = ImpactUnknown
 			skipped.skippedPolicies = r.summarizeTemplate(text)
+		case meshSettingsPattern().Match(text) && !certain:
+			skipped.Impact = ImpactUnknown
 		case enforcingProxySettingsPattern().Match(text) && !certain:
 			skipped.Impact = ImpactEnforcingProxies
 			skipped.mayDefine = guessObjects(text)
@@ -160,6 +164,9 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 		r.addSkipped(skipped, essence)
 	})
 }
+
+// meshSettingsPattern matches the MeshConfig fields that affect every decision.
+var meshSettingsPattern = lazyregexp.New(`(?m)^[^#\n]*\b(trustDomain(Aliases)?|rootNamespace|pathNormalization)"?:`)
 
 // reportLeftOutKustomization reports a kustomization that nothing deploys.
 func (p *deploymentPlanner) reportLeftOutKustomization(f *foundFile) {
@@ -219,14 +226,13 @@ func (p *deploymentPlanner) reportOtherFile(f *foundFile) bool {
 		return false
 	}
 	p.enqueue(func(r *manifestReader) {
-		step := r.renderStep("", f.name)
 		switch {
 		case hasPolicies && isTemplate && chartOf(f.name) != "" && !f.hidden:
 			r.skipFile(f.name, text, r.templateReason(f.name))
 		case hasPolicies && isTemplate && !f.hidden:
-			r.skipFile(f.name, compact, "has policies but is not a .yaml, .yml or .json file; "+step)
+			r.skipFile(f.name, compact, "has policies but is not a .yaml, .yml or .json file; "+r.renderStep("", f.name))
 		default:
-			r.addOpaque(SourceLocation{File: f.name}, "may configure the mesh, but is not a manifest; "+step, essence)
+			r.addOpaque(SourceLocation{File: f.name}, "may configure the mesh, but is not a manifest; "+r.reviewStep(f.name), essence)
 		}
 	})
 	return true

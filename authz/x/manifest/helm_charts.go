@@ -174,7 +174,7 @@ func (r *manifestReader) finishHelmInputs() {
 		if dir := filepath.Dir(d.location.File); readFileWithinLimit(filepath.Join(dir, "Chart.yaml")) != nil {
 			chart = dir
 		}
-		step := r.renderStep("", d.location.File)
+		step := r.reviewStep(d.location.File)
 		if chart != "" {
 			command := "helm template " + shellPath(chart)
 			if d.location.File != filepath.Join(chart, "values.yaml") && name != "Chart.yaml" {
@@ -187,7 +187,7 @@ func (r *manifestReader) finishHelmInputs() {
 	for _, d := range r.helm.configMaps {
 		name := generatedSuffixPattern().ReplaceAllString(d.memberValue("metadata").stringField("name"), "")
 		if slices.Contains(r.helm.valuesFrom, name) {
-			r.addOpaque(d.location, problem+r.renderStep("", sourceFile(d.location.File)), essentialJSON(d.memberValue("data")))
+			r.addOpaque(d.location, problem+r.reviewStep(sourceFile(d.location.File)), essentialJSON(d.memberValue("data")))
 		}
 	}
 }
@@ -220,9 +220,9 @@ func readMatchingFiles(dir, pattern string) (texts [][]byte) {
 }
 
 // readFileWithinLimit returns the content of a regular file as UTF-8. It
-// returns nil if the file cannot be read or is larger than maxInputBytes.
+// returns nil if the file cannot be read or is larger than MaxInputBytes.
 func readFileWithinLimit(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxInputBytes {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxInputBytes {
 		return nil
 	}
 	data, err := os.ReadFile(path)

@@ -273,12 +273,17 @@ func guessObjects(text []byte) []istio.Object {
 func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.addNonManifest(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
+	problem, _, _ = strings.Cut(problem, "; ")
+	step := r.substituteStep(at.File, o.rootNode.toJSON())
+	if strings.Contains(problem, "{{") {
+		_, step, _ = strings.Cut(r.templateReason(at.File), "; ")
+	}
 	r.addSkipped(Skipped{
 		File:            at.File,
 		Line:            at.Line,
 		Impact:          ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
-		Reason:          fmt.Sprintf("has %s, in which %s", o, problem),
+		Reason:          fmt.Sprintf("has %s, in which %s; %s", o, problem, step),
 	}, o.rootNode.toJSON())
 }
 
@@ -312,5 +317,17 @@ func (r *manifestReader) finishSkipped() {
 }
 
 func (r *manifestReader) placeholderReason(file string) string {
-	return "has unresolved placeholders; " + r.renderStep("", sourceFile(file))
+	return "has unresolved placeholders; " + r.substituteStep(file, nil)
+}
+
+// substituteStep says how to resolve the placeholders of file. text is the part
+// of it that has them, if known.
+func (r *manifestReader) substituteStep(file string, text []byte) string {
+	if text == nil {
+		text = readFileWithinLimit(file)
+	}
+	if file != sourceFile(file) || !variableNamePattern().Match(text) {
+		return r.renderStep("", sourceFile(file))
+	}
+	return r.renderStep("envsubst < "+shellPath(file), file)
 }

@@ -106,7 +106,7 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 	}
 	var all []client
 	for _, w := range set.Workloads(pod.Namespace) {
-		if w.ServiceAccount != pod.ServiceAccount {
+		if w.ServiceAccount != pod.ServiceAccount || (o.ClientWorkload != "" && w.Name != o.ClientWorkload) {
 			continue
 		}
 		if w.Gateway {

@@ -49,6 +49,9 @@ type Options struct {
 	// ClientIdentity is the client's identity, with or without the spiffe://
 	// prefix. It is empty for a client that is only known to be in the mesh.
 	ClientIdentity string
+	// ClientWorkload, if set, names the one workload with that identity that
+	// sends the request.
+	ClientWorkload string
 	// Anonymous makes an empty ClientIdentity mean a client that has no identity.
 	// Pods that require mutual TLS reject it, even if they have a waypoint.
 	Anonymous bool

@@ -21,12 +21,13 @@ func Command() *cobra.Command {
 The subcommands read YAML or JSON manifests from files, directories (recursively)
 or standard input ("-"), including the output of "kubectl get -o yaml". The
 check, explain and convert subcommands also accept an Envoy config_dump or the
-output of "istioctl proxy-config listener -o json".
+output of "istioctl proxy-config listener -o json". With --cluster, check, explain,
+lint and diff read the live cluster.
 
 A decision covers every proxy that enforces a policy on the request path: the
 waypoint, ztunnel, sidecar or gateway.`,
 		Example: `  waypoint authz check -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
-  kubectl get authorizationpolicies,services,gateways,namespaces -A -o yaml | waypoint authz explain -f - --for Service/shop/cart --path /
+  waypoint authz explain --cluster --for Service/shop/cart --path /
   istioctl proxy-config listener deploy/waypoint -o json | waypoint authz convert -f -`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },

@@ -82,6 +82,9 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 			exitError, "does not parse"},
 		{"kustomize fails", commit(overlay, oneFile("policy/kustomization.yaml", "resources: [p.yaml]\nnamePrefx: a")),
 			diff, exitError, `unknown field "namePrefx"`},
+		{"kustomize finds a duplicate", commit(overlay, oneFile("policy/kustomization.yaml",
+			"resources: [p.yaml, ./p.yaml]\nimages: []")), diff, exitError, "already registered"},
+		{"values that do not parse", commit(mesh, oneFile("values.yaml", "a: 1\na: 2\n")), diff, exitError, "values.yaml"},
 		{"directory no longer listed", commit(overlay, oneFile("prod/kustomization.yaml", "resources: [m.yaml]")), diff,
 			exitDenied, opened},
 		{"Argo CD excludes the policy", editArgo("path: apps/shop, directory: {recurse: true, exclude: '{x,*/p.yaml}'}"),
@@ -127,7 +130,20 @@ func TestCheckWithFilesThatAreLeftOut(t *testing.T) {
 		{"passed before", files, "check base/istio ." + checkAdmin, exitDenied, "shop/deny"},
 		{"passed as a file", files, "check . base/istio/p.yaml -o json" + checkAdmin, exitDenied, "!skippedInput"},
 		{"included", files, "check . --include base/istio" + checkAdmin, exitDenied, "shop/deny"},
+		{"excluded from a build", mergeFiles(files, oneFile("base/kustomization.yaml",
+			"resources: [m.yaml, istio/p.yaml]\nimages: []")), "check . --exclude p.yaml" + checkAdmin, exitOK, "ALLOW"},
 		{"commented out", commented, "check ." + checkAdmin, exitOK, "ALLOW"},
+	})
+}
+
+func TestRouteWithSeveralDefinitions(t *testing.T) {
+	route := func(uri string) string {
+		return istioYAML("VirtualService", "v", "hosts: [cart], http: [{rewrite: {uri: "+uri+"}, route: [{destination: {host: cart}}]}]")
+	}
+	files := map[string]string{"m.yaml": waypointMesh(), "r1.yaml": route("/a"), "r2.yaml": route("/b")}
+	runCommandCases(t, []commandCase{
+		{"both", files, "check ." + checkAdmin, exitError, "pass --exclude r2.yaml"},
+		{"one", files, "check . --exclude r2.yaml" + checkAdmin, exitOK, "ALLOW"},
 	})
 }
 

@@ -54,6 +54,7 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		TargetOptions:  ch.proxy.TargetOptions,
 		Port:           ch.request.Port,
 		ClientIdentity: ch.request.ClientIdentity,
+		ClientWorkload: ch.clientWorkload,
 		DefaultPodMode: pods,
 		Anonymous:      !ch.fromGateway,
 	}

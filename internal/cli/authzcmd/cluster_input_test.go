@@ -1,0 +1,86 @@
+package authzcmd
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+)
+
+// fakeKubectl returns the flags for a cluster that has the given objects. The lab
+// tests the same commands against a real API server.
+func fakeKubectl(t *testing.T, objects ...string) string {
+	t.Helper()
+	var items []string
+	for text := range strings.SplitSeq(strings.Join(objects, "\n---\n"), "---\n") {
+		if item, err := yaml.YAMLToJSON([]byte(text)); err != nil {
+			t.Fatal(err)
+		} else if string(item) != "null" {
+			items = append(items, string(item))
+		}
+	}
+	name := filepath.Join(t.TempDir(), "kubectl")
+	script := `#!/bin/sh
+case "$*" in
+config*) echo shop ;;
+*authorizationpolicies*) cat <<'END'
+{"items": [` + strings.Join(items, ",") + `]}
+END
+;;
+*configmap*) echo '{"data": {"mesh": "trustDomain: cluster.local"}}' ;;
+*) echo '{"items": []}' ;;
+esac
+`
+	if err := os.WriteFile(name, []byte(script), 0o700); err != nil { //nolint:gosec // It is a program.
+		t.Fatal(err)
+	}
+	return " --cluster --kubectl " + name
+}
+
+func livePod(workload, account, containers string) string {
+	return "{apiVersion: v1, kind: Pod, metadata: {name: " + workload + "-1-x, namespace: shop, labels: {app: " + workload +
+		", pod-template-hash: '1'}, ownerReferences: [{kind: ReplicaSet, name: " + workload + "-1}]}, spec: " +
+		"{serviceAccountName: " + account + ", newField: 1, containers: [" + containers + "]}}"
+}
+
+func TestClusterInput(t *testing.T) {
+	const withProxy = "{name: app}, {name: istio-proxy}"
+	deployment := func(image string) string {
+		return objectYAML("apps/v1", "Deployment", "cart", "", "selector: {matchLabels: {app: cart}}, template: {metadata: "+
+			"{labels: {app: cart}}, spec: {containers: [{name: app, image: "+image+"}]}}")
+	}
+	policy := policyYAML("front", cartSelector+", rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/front]}}]}]")
+	cluster := func(cartContainers string) string {
+		return fakeKubectl(t, shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), policy, deployment("v1"),
+			livePod("cart", "default", cartContainers), livePod("web", "front", withProxy),
+			livePod("batch", "front", "{name: app}"))
+	}
+	meshed, notRestarted := cluster(withProxy), cluster("{name: app}")
+	const check = "check --for Service/shop/cart --source "
+	file := func(text string) map[string]string { return oneFile("m.yaml", text) }
+	runCommandCases(t, []commandCase{
+		{"workload with a sidecar", nil, check + "deploy/web" + meshed, exitOK, "shop/front, rules[0] (cluster)"},
+		{"pod", nil, check + "pod/web-1-x" + meshed, exitOK, "shop/front"},
+		{"same account without a sidecar", nil, check + "deploy/batch" + meshed, exitDenied, "DENY"},
+		{"unknown workload", nil, check + "deploy/none" + meshed, exitError, ""},
+		{"pods from before the injection label", nil, check + "web/x" + notRestarted, exitOK, "ALLOW"},
+		{"applying the same Deployment", file(deployment("v1")), "diff m.yaml" + notRestarted, exitOK, "no changes"},
+		{"a rollout injects sidecars", file(deployment("v2")), "diff m.yaml" + notRestarted, exitDenied, "ALLOWED -> DENIED"},
+		{"apply keeps the labels of others", file(shopNamespaceYAML("")), check + "web/x m.yaml" + meshed, exitDenied, "DENY"},
+		{"the context's namespace", file(strings.Replace(policyYAML("d", cartSelector+denyAllSpec), "namespace: shop, ", "", 1)),
+			"diff m.yaml" + meshed, exitDenied, "check --cluster --kubectl"},
+		{"lint", nil, "lint" + meshed, exitOK, "0 errors"},
+	})
+}
+
+func TestInvalidSourceIsAnError(t *testing.T) {
+	files := filesFromManifests(policyYAML("front", cartTargetRef+onlyFront))
+	runCommandCases(t, []commandCase{
+		{"name", files, "check . --source desk", exitError, "!DENY"},
+		{"host", files, "check . --source desk.library", exitError, "!DENY"},
+		{"other SPIFFE URI", files, "check . --source spiffe://example.org/desk", exitDenied, "DENY"},
+		{"namespace named like a kind", files, "check . --source job/runner", exitDenied, "ns/job/sa/runner"},
+	})
+}
