@@ -43,7 +43,9 @@ func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte,
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
 	cmd.Stderr, cmd.Stdin = &stderr, strings.NewReader(stdin)
-	cmd.WaitDelay = time.Second
+	// A credential plugin may keep the output open after kubectl exits. A shorter
+	// delay also fails successful calls, if the machine is too busy to read them.
+	cmd.WaitDelay = 10 * time.Second
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, c.commandError(args, err, &stderr)
