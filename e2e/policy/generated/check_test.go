@@ -17,34 +17,25 @@ func TestCheck(t *testing.T) {
 	counts := map[string]int{}
 	forEachSeed(t, 1, func(t *testing.T, seed uint64) {
 		m := Generate(seed, toolOptions(seed))
-		requests := Requests(m, seed, 30)
+		requests := append(Requests(m, seed, 30), IndirectRequests(m, seed)...)
 		first := true
 		failIf(t, m, func(m Mesh) string {
 			defer func() { first = false }()
 			text := m.YAML()
 			for i, outcomes := range observe(t, m, requests) {
-				outcomes = slices.DeleteFunc(outcomes, func(o Outcome) bool { return o.Decision == Unreachable })
-				if len(outcomes) == 0 {
+				if outcomes = reachable(outcomes); len(outcomes) == 0 {
 					continue
 				}
 				r := requests[i]
-				out, _ := runAuthz(text, append([]string{"check", "-f", "-", "-o", "json"}, r.Flags()...)...)
-				var result struct{ Verdict, Because string }
-				if err := json.Unmarshal([]byte(out), &result); err != nil {
-					return fmt.Sprintf("check %v failed: %s", r, out)
+				result, problem := checkRequest(text, r, outcomes)
+				if problem == "" {
+					problem = checkWithoutSource(m, r, result.output, outcomes)
 				}
-				for _, o := range outcomes {
-					if result.Verdict != "DEPENDS" && result.Verdict != string(o.Decision) {
-						requests = requests[i : i+1]
-						return fmt.Sprintf("check %v = %s (%s), but the outcome is %v", r, result.Verdict,
-							result.Because, o)
-					}
-				}
-				if problem := checkWithoutSource(m, r, out, outcomes); problem != "" {
+				if problem != "" {
 					requests = requests[i : i+1]
 					return problem
 				}
-				if first && !toolOptions(seed).Unknown {
+				if first && !toolOptions(seed).Unknown && definesWaypoints(m) {
 					mu.Lock()
 					counts["all"]++
 					counts[result.Verdict]++
@@ -68,6 +59,67 @@ func TestCheck(t *testing.T) {
 			t.Errorf("no %s denied a request, want a generator that exercises every proxy", proxy)
 		}
 	}
+}
+
+// definesWaypoints reports whether m has every waypoint that its labels name. If
+// not, check cannot know that the waypoint does not exist.
+func definesWaypoints(m Mesh) bool {
+	uses := func(name string) bool { return strings.Contains(m.YAML(), `"istio.io/use-waypoint":"`+name+`"`) }
+	return (!uses("waypoint") || m.Find("Gateway/shop/waypoint") != nil) &&
+		(!uses("shared") || m.Find("Gateway/infra/shared") != nil)
+}
+
+// A checkResult is the JSON output of "waypoint authz check".
+type checkResult struct {
+	Verdict, Because string
+	Notes            []string
+	output           string
+}
+
+func runCheck(manifests string, flags ...string) (result checkResult) {
+	result.output, _ = runAuthz(manifests, append([]string{"check", "-f", "-", "-o", "json"}, flags...)...)
+	_ = json.Unmarshal([]byte(result.output), &result) // an error leaves the verdict empty
+	return result
+}
+
+// checkRequest runs check for r. It returns a problem if a definite result differs
+// from outcomes, or if DEPENDS lacks a next step that works.
+func checkRequest(manifests string, r Request, outcomes []Outcome) (result checkResult, problem string) {
+	result = runCheck(manifests, r.Flags()...)
+	switch result.Verdict {
+	case "":
+		return result, fmt.Sprintf("check %v failed: %s", r, result.output)
+	case "DEPENDS":
+		return result, followNextStep(manifests, r, result)
+	}
+	for _, o := range outcomes {
+		if result.Verdict != string(o.Decision) {
+			return result, fmt.Sprintf("check %v = %s (%s), but the outcome is %v", r, result.Verdict, result.Because, o)
+		}
+	}
+	return result, ""
+}
+
+// followNextStep verifies that result has exactly one next step, and that the
+// flags that it offers give a definite result.
+func followNextStep(manifests string, r Request, result checkResult) string {
+	steps := slices.DeleteFunc(result.Notes, func(note string) bool {
+		return !strings.HasPrefix(note, "to ") && !strings.HasPrefix(note, "each outcome")
+	})
+	if len(steps) != 1 {
+		return fmt.Sprintf("check %v has the next steps %q, want one", r, steps)
+	}
+	_, offers, found := strings.Cut(steps[0], " --")
+	if !found {
+		return ""
+	}
+	for flags := range strings.SplitSeq("--"+offers, ", or ") {
+		next := runCheck(manifests, append(r.Flags(), strings.Fields(flags)...)...)
+		if next.Verdict != "ALLOW" && next.Verdict != "DENY" {
+			return fmt.Sprintf("check %v suggests %s, which gives %s", r, flags, next.output)
+		}
+	}
+	return ""
 }
 
 // checkWithoutSource verifies that a client without an identity is rejected for

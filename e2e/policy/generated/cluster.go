@@ -133,8 +133,9 @@ func stringMap(v any) map[string]string {
 // enroll follows the selectors of the injector's webhooks and of the CNI plugin.
 func (p *pod) enroll(namespace map[string]string) {
 	inject, mode := p.labels["sidecar.istio.io/inject"], p.labels["istio.io/dataplane-mode"]
+	injects := namespace["istio-injection"] == "enabled" || namespace["istio.io/rev"] != ""
 	switch {
-	case inject == "true" || namespace["istio-injection"] == "enabled" && inject != "false":
+	case inject == "true" || (injects && inject != "false"):
 		p.kind = sidecarPod
 		p.labels["security.istio.io/tlsMode"] = "istio"
 		p.labels["networking.istio.io/tunnel"] = "http" // with the ambient profile
@@ -168,6 +169,7 @@ func (c *Cluster) deployGateway(o Object, podIP, serviceIP netip.Addr) Mesh {
 	p.account = p.name
 	p.labels = map[string]string{nameLabel: o.Name(), "gateway.istio.io/managed": manager}
 	c.pods[o.ID()] = p
+	c.addresses[o.ID()] = serviceIP
 	o.Map("status")["addresses"] = []any{map[string]any{
 		"type": "Hostname", "value": p.name + "." + p.namespace + ".svc.cluster.local",
 	}}
@@ -234,11 +236,14 @@ func (c *Cluster) Send(r Request) []Outcome {
 
 // resolve returns the addresses that a client may dial for target.
 func (c *Cluster) resolve(target string) []netip.Addr {
-	if p := c.pods[target]; p != nil {
-		return []netip.Addr{p.ip}
+	if strings.HasSuffix(target, "/repeat") { // DNS has only the Service
+		target = "Service/shop/admin"
 	}
 	if ip, ok := c.addresses[target]; ok {
 		return []netip.Addr{ip}
+	}
+	if p := c.pods[target]; p != nil {
+		return []netip.Addr{p.ip}
 	}
 	parts := strings.Split(target, "/")
 	var out []netip.Addr
@@ -254,7 +259,7 @@ func (c *Cluster) deliver(f flow) Outcome {
 	p := c.podAt(f.to.Addr())
 	switch {
 	case p == nil:
-	case p.kind == sidecarPod:
+	case p.kind == sidecarPod || p.kind == gatewayPod:
 		out = c.envoyOf(p).receive(&f)
 	case f.transport == mutualTLS:
 		out = Outcome{Decision: Unreachable, By: "an application that does not expect TLS"}

@@ -25,14 +25,18 @@ func (g *generator) withSidecar(id string) {
 	}
 }
 
-// addRewriteBeforePolicy routes the requests for cart with a change that the
-// policy of its sidecars tests.
-func (g *generator) addRewriteBeforePolicy() {
+func (g *generator) removeMeshRoutes() {
 	for _, route := range g.mesh.OfKind("HTTPRoute", "VirtualService") {
 		if route.Name() != "in-a" && route.Name() != "in-b" { // the gateway's
 			g.mesh = g.mesh.Without(route.ID())
 		}
 	}
+}
+
+// addRewriteBeforePolicy routes the requests for cart with a change that the
+// policy of its sidecars tests.
+func (g *generator) addRewriteBeforePolicy() {
+	g.removeMeshRoutes()
 	g.withSidecar("Deployment/shop/cart-v1")
 	g.withSidecar("Deployment/shop/cart-v2")
 	if g.chance(60) {

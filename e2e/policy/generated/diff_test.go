@@ -23,7 +23,7 @@ func TestDiff(t *testing.T) {
 			id := original[slices.IndexFunc(original, func(o Object) bool { return edited.Find(o.ID()) == nil })].ID()
 			return m.Without(id), "deleting " + id
 		}
-		requests := Requests(original, seed, 200)
+		requests := append(Requests(original, seed, 200), IndirectRequests(original, seed)...)
 		first := true
 		failIf(t, original, func(before Mesh) string {
 			after, description := edit(before)

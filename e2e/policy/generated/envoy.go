@@ -130,11 +130,16 @@ func selectChain(l *listenerv3.Listener, f *flow) *listenerv3.FilterChain {
 	return cmp.Or(append(chains, l.GetDefaultFilterChain())...)
 }
 
-// receive applies the inbound side of a sidecar to f.
+// receive applies the inbound side of a sidecar or gateway to f.
 func (e *envoy) receive(f *flow) Outcome {
 	l := e.listener("virtualInbound")
 	if f.transport == hbone {
 		l = e.listener("main_internal")
+	}
+	if e.pod.kind == gatewayPod {
+		if l = e.listener("0.0.0.0_80"); l == nil {
+			return Outcome{Decision: Unreachable, By: "a gateway without routes"}
+		}
 	}
 	chain := selectChain(l, f)
 	switch {
@@ -260,6 +265,9 @@ func (e *envoy) sendToCluster(name string, f flow) []Outcome {
 	for _, locality := range assignment.GetEndpoints() {
 		for _, endpoint := range locality.GetLbEndpoints() {
 			f.to = socketAddress(endpoint.GetEndpoint().GetAddress())
+			if endpoint.GetEndpoint().GetAddress().GetSocketAddress().GetAddress() == adminHost { // resolved by DNS
+				f.to = netip.AddrPortFrom(e.cluster.addresses["Service/shop/admin"], f.to.Port())
+			}
 			out = append(out, e.connect(c, endpoint, f)...)
 		}
 	}

@@ -19,6 +19,9 @@ type Options struct {
 	// Combination adds objects that change decisions only together, such as a
 	// rewrite and a policy for the new path.
 	Combination bool
+	// Override adds a setting that takes precedence over another, and a policy
+	// that shows which of them applies.
+	Override bool
 }
 
 // meshConfig defines the provider of CUSTOM policies, which allows everything. It
@@ -53,6 +56,9 @@ func Generate(seed uint64, o Options) Mesh {
 	if o.Combination {
 		g.addCombination()
 	}
+	if o.Override {
+		g.addOverride(seed)
+	}
 	if o.Unknown {
 		g.addUnknown()
 	}
@@ -63,17 +69,8 @@ func Generate(seed uint64, o Options) Mesh {
 // Pass the options that m was generated with.
 func Edit(m Mesh, seed uint64, o Options) Mesh {
 	r := rand.New(rand.NewPCG(seed, 54))
-	// A replacement rarely changes the protocol and nothing else.
-	if service := m.Find("Service/shop/cart"); seed%8 == 7 && service != nil {
-		service = service.Clone()
-		ports := service.Get("spec.ports").([]any)
-		port := ports[r.IntN(len(ports))].(map[string]any)
-		if port["appProtocol"] == "tcp" || port["name"] == "tcp-db" {
-			port["appProtocol"] = "http"
-		} else {
-			port["appProtocol"] = "tcp"
-		}
-		return m.With(service)
+	if edited := narrowEdit(m, seed, r); edited != nil {
+		return edited
 	}
 	for {
 		if victim := m[r.IntN(len(m))]; r.IntN(3) == 0 && victim.Kind() != "Namespace" && victim.Name() != "istio" &&
@@ -149,6 +146,9 @@ func (g *generator) addNamespaces() {
 		"ports: [{number: 8000, name: http, protocol: HTTP}], endpoints: [{address: 192.0.2.1}]")
 }
 
+const edgeSpec = "gatewayClassName: istio, listeners: [{name: http, port: 80, protocol: HTTP, " +
+	"allowedRoutes: {namespaces: {from: All}}}]"
+
 func (g *generator) addGateways() {
 	waypoint := func(name, allowedRoutes string) {
 		traffic := g.pick("service", "all", "all", "all", "workload")
@@ -164,8 +164,7 @@ func (g *generator) addGateways() {
 			"allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {team: a}}}}"))
 	}
 	if g.chance(35) {
-		g.add("Gateway", "edge/edge", "", "gatewayClassName: istio, listeners: [{name: http, port: 80, protocol: HTTP, "+
-			"allowedRoutes: {namespaces: {from: All}}}]")
+		g.add("Gateway", "edge/edge", "", edgeSpec)
 		for _, name := range []string{"shop/in-b", "shop/in-a"}[:1+g.IntN(2)] {
 			rules := g.several(2, func() string { return g.httpRouteRule(true) })
 			g.add("HTTPRoute", name, "", "parentRefs: [{name: edge, namespace: edge}], rules: ["+

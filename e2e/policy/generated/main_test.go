@@ -60,11 +60,13 @@ func forEachSeed(t *testing.T, share int, f func(t *testing.T, seed uint64)) {
 // optionsFor gives every fifth mesh an object that the tools do not understand.
 func optionsFor(seed uint64) Options { return Options{Unknown: seed%5 == 0} }
 
-// toolOptions also gives every other mesh some rare features, and every third a
-// combination of objects.
+// toolOptions also gives every other mesh some rare features, every third a
+// combination of objects, and another third an override.
 func toolOptions(seed uint64) Options {
 	o := optionsFor(seed)
-	o.Rare, o.Combination = seed%2 == 0, seed%3 == 0
+	o.Rare = seed%2 == 0
+	o.Combination = seed%3 == 0
+	o.Override = seed%3 == 1
 	return o
 }
 

@@ -56,7 +56,10 @@ func TestMigrate(t *testing.T) {
 						continue
 					}
 					changes.Add(1)
-					if r := requests[i]; !plan.reports(before, r, from, to) && isStable(t, r, before, after) {
+					wasPlaintext := slices.ContainsFunc(was[i], func(o Outcome) bool {
+						return o.By == "a sidecar that requires TLS" || o.By == "ztunnel"
+					})
+					if r := requests[i]; !plan.reports(before, r, from, to, wasPlaintext) && isStable(t, r, before, after) {
 						requests = requests[i : i+1]
 						return fmt.Sprintf("migrate does not report that %v changes from %v to %v after step %d %q", r,
 							was[i], is, n+1, step.Commands)
@@ -73,13 +76,19 @@ func TestMigrate(t *testing.T) {
 }
 
 // reports reports whether the migration lists a change like that of r, or an
-// object that it could not compare.
-func (m *migration) reports(mesh Mesh, r Request, from, to Decision) bool {
+// object that it could not compare. wasPlaintext is true if the pod may have
+// rejected r for lack of mutual TLS.
+func (m *migration) reports(mesh Mesh, r Request, from, to Decision, wasPlaintext bool) bool {
 	is := func(verdict string, d Decision) bool {
 		return verdict == "DEPENDS" || (verdict == "DENIED") == (d == Deny)
 	}
 	for _, d := range m.Differences {
 		for _, c := range d.Changes {
+			// One entry stands for the calls to all pods that STRICT rejected.
+			if d.Target == "Workload/shop/*" && strings.HasPrefix(r.Target, "Deployment/") && wasPlaintext &&
+				to == Allow {
+				return true
+			}
 			// HTTP on a TCP port is reported as TCP.
 			if d.Target == strings.Replace(r.Target, "Deployment", "Workload", 1) && (d.TCP || !r.TCP) &&
 				is(c.Before.Verdict, from) && is(c.After.Verdict, to) {

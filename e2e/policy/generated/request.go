@@ -102,6 +102,29 @@ func Requests(m Mesh, seed uint64, n int) []Request {
 	return slices.Clip(all)
 }
 
+// IndirectRequests returns requests from inside the mesh to the ingress gateway
+// and to a ServiceEntry that repeats the host of a Service, if m has those.
+func IndirectRequests(m Mesh, seed uint64) (all []Request) {
+	hosts := map[string]string{
+		"Gateway/edge/edge":         "edge-istio.edge.svc.cluster.local",
+		"ServiceEntry/web/repeat":   adminHost,
+		"ServiceEntry/infra/repeat": adminHost,
+	}
+	for _, o := range m {
+		if hosts[o.ID()] == "" {
+			continue
+		}
+		for _, r := range Requests(m.Without("Gateway/edge/edge"), seed+1, 5) {
+			r.Target = o.ID()
+			r.Host = hosts[o.ID()]
+			r.Port = 80
+			r.TCP = false
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
 var signingKey = sync.OnceValue(func() *ecdsa.PrivateKey {
 	return testutil.Must(ecdsa.GenerateKey(elliptic.P256(), cryptorand.Reader))
 })
@@ -148,13 +171,15 @@ func (o Outcome) String() string {
 	return strings.Join(strings.Fields(fmt.Sprint(o.Decision, " ", o.By, " ", o.Status, " ", o.Pod, " ", o.Path)), " ")
 }
 
+// reachable returns the outcomes that authorization decided.
+func reachable(all []Outcome) []Outcome {
+	return slices.DeleteFunc(slices.Clone(all), func(o Outcome) bool { return o.Decision == Unreachable })
+}
+
 // Changed reports whether the outcomes of one request in two meshes prove that
 // its decision differs. Load balancing can hide a change, but not fake one.
 func Changed(before, after []Outcome) (from, to Decision, changed bool) {
-	reached := func(all []Outcome) []Outcome {
-		return slices.DeleteFunc(slices.Clone(all), func(o Outcome) bool { return o.Decision == Unreachable })
-	}
-	before, after = reached(before), reached(after)
+	before, after = reachable(before), reachable(after)
 	disjoint := len(before) > 0 && len(after) > 0
 	for _, a := range before {
 		for _, b := range after {
