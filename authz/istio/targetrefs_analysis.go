@@ -86,7 +86,7 @@ func (an *analyzer) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path
 // Mesh describes only part of the cluster, o may still exist, so o is only
 // recorded as unknown.
 func (an *analyzer) reportMissingTarget(o Object, path string, kind policyMisconfigurationKind) {
-	if an.mesh.Partial {
+	if an.mesh.mayLack(o.Kind, o.Namespace) {
 		an.recordMissingObject(o)
 		return
 	}
@@ -118,7 +118,7 @@ func (an *analyzer) analyzeWaypointWidePolicy(g *Gateway) {
 	}
 	used := len(an.mesh.servicesByWaypoint[g]) > 0 ||
 		an.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload")
-	if !used && !an.mesh.Partial {
+	if !used && !an.mesh.mayLack("Service", g.Namespace) {
 		an.addWarning(pitfallWaypointUnused, "", g.toObject(), g.Name)
 	}
 }
@@ -161,7 +161,7 @@ func (an *analyzer) checkServiceWaypoint(s *Service, path string) {
 	}
 	g := an.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
 	switch {
-	case g == nil && an.mesh.Partial:
+	case g == nil && an.mesh.mayLack("Gateway", s.Waypoint.Namespace):
 		an.recordMissingObject(Object{
 			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
 		})

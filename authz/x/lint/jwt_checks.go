@@ -41,7 +41,7 @@ func (l *linter) checkJWTPolicies() {
 			"result, %s", t.Name, effect)
 		// The RequestAuthentications may be defined elsewhere, like the rest of
 		// the mesh.
-		if len(l.manifests.Authentications) == 0 && l.manifests.Mesh.Partial {
+		if len(l.manifests.Authentications) == 0 && !l.manifests.AppearsComplete("Service", p.Namespace) {
 			l.reportWithSeverity(Info, p, "jwt-without-authentication", field,
 				"The input may be incomplete: "+text, fix)
 		} else {
@@ -65,7 +65,8 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 		if !ra.IsFieldWrittenInFile(field) {
 			field = "spec.targetRef.name"
 		}
-		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
+		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" &&
+			(l.manifests.HasKind(o.Kind, o.Namespace) || !l.mayHaveNamesake(o)) {
 			l.reportAuthn(ra, "target-missing", field, text, hint)
 			return true
 		}
@@ -99,7 +100,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	for _, t := range e.Traps {
 		switch t.ID {
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
-			if l.manifests.Mesh.Partial || l.manifests.HasUnnamespaced("Workload", "") ||
+			if !l.hasEvidence(t.ID, ra.Namespace) || l.manifests.HasUnnamespaced("Workload", "") ||
 				len(labels) > 0 &&
 					(l.manifests.IsGateway(ra.Namespace, labels) ||
 						l.manifests.SelectsGateway(ra.Namespace, labels)) {

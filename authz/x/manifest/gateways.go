@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -43,6 +44,9 @@ func (s *Set) IsGateway(namespace string, podLabels map[string]string) bool {
 	}
 	return s.resources.isIstioGatewayPod(podLabels)
 }
+
+// GatewayAccount returns the service account of an ingress or egress Gateway.
+func GatewayAccount(g *istio.Gateway) string { return cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class) }
 
 // GatewayLabels returns the labels of the pods that istiod creates for a
 // Gateway. They consist of the Gateway's name and its infrastructure labels or,

@@ -14,6 +14,7 @@ import (
 type manifestLookupTables struct {
 	once               sync.Once
 	serviceIndex       map[istio.Object]int
+	serviceNamespaces  map[string]bool
 	policyIndexByName  map[string]int
 	policiesByScope    map[AttachmentScope][]int
 	selectorPolicies   map[string][]int // those without targetRefs, by namespace
@@ -56,8 +57,10 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		x.policiesByScope = map[AttachmentScope][]int{}
 		x.selectorPolicies = map[string][]int{}
 		x.workloads = map[string][]int{}
+		x.serviceNamespaces = map[string]bool{}
 		for i := len(s.Mesh.Services) - 1; i >= 0; i-- { // the first definition of a name wins
 			x.serviceIndex[s.Mesh.Services[i].Object] = i
+			x.serviceNamespaces[s.Mesh.Services[i].Namespace] = true
 		}
 		for i := len(s.Policies) - 1; i >= 0; i-- {
 			x.policyIndexByName[s.Policies[i].Namespace+"/"+s.Policies[i].Name] = i
@@ -127,6 +130,11 @@ func (s *Set) findService(o istio.Object) *istio.Service {
 // Service returns the Service or ServiceEntry o, or nil if it is not in the
 // input.
 func (s *Set) Service(o istio.Object) *istio.Service { return s.findService(o) }
+
+// Defines reports whether the input has the Service, ServiceEntry or Gateway o.
+func (s *Set) Defines(o istio.Object) bool {
+	return s.findService(o) != nil || (o.Kind == "Gateway" && s.GatewayByName(o.Namespace, o.Name) != nil)
+}
 
 // Policy returns the named AuthorizationPolicy, or nil if it is not in the
 // input.

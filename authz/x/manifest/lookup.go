@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -50,6 +51,9 @@ func (s *Set) HasNamespace(name string) bool {
 			len(s.lazyLookupTables().selectorPolicies[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
+
+// Namespaces returns the names of the input's Namespaces, sorted.
+func (s *Set) Namespaces() []string { return slices.Sorted(maps.Keys(s.resources.namespaceLabels)) }
 
 // HasUnnamespaced reports whether the manifests define an object with the given
 // kind and name that has no metadata.namespace. The Set places such an object

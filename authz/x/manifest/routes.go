@@ -257,6 +257,10 @@ func (s *Set) GatewayHosts(service istio.Object) []VirtualHost {
 	return out
 }
 
+// HasGatewayRoutes reports whether any route is attached to the gateway with the
+// given namespace/name.
+func (s *Set) HasGatewayRoutes(gateway string) bool { return len(s.routing.byGateway[gateway]) > 0 }
+
 // HasRewriteOnUndefinedGateway reports whether a route that changes requests is
 // attached to a gateway that the input does not define as a Gateway API
 // resource, such as a classic Istio Gateway.

@@ -79,8 +79,9 @@ func Injects(own, annotations, inherited map[string]string) bool {
 		return false
 	}
 	// The annotation can only opt out, because webhooks select pods by label.
+	// They ignore the label for ambient mode.
 	return injection == "enabled" || own[LabelInject] == "true" || own[LabelRevision] != "" ||
-		!hasInjection && inherited[LabelRevision] != "" && !IsAmbient(own, inherited)
+		(!hasInjection && inherited[LabelRevision] != "")
 }
 
 // IsAmbient reports whether the labels of a pod and of its Namespace enroll the

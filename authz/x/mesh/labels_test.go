@@ -79,17 +79,18 @@ func TestLabels(t *testing.T) {
 		{"istio.io/rev=a", "", "", "sidecar"},
 		{"", "", "istio.io/rev=a", "sidecar"},
 		{"", "", "istio.io/rev=a istio-injection=other", ""},
-		{"", "", "istio.io/rev=a " + ambient, "ambient"},
+		{"", "", "istio.io/rev=a " + ambient, "sidecar"},
 	} {
 		own, inherited := labels(c.own), labels(c.inherited)
 		got := ""
 		if namespace, name := Waypoint("shop", own, inherited); namespace+name != "" {
 			got = namespace + "/" + name
 		}
+		hasSidecar := Injects(own, labels(c.annotations), inherited)
 		for name, is := range map[string]bool{
 			"ingress": IngressUsesWaypoint(own, inherited),
-			"ambient": IsAmbient(own, inherited),
-			"sidecar": Injects(own, labels(c.annotations), inherited),
+			"ambient": IsAmbient(own, inherited) && !hasSidecar,
+			"sidecar": hasSidecar,
 		} {
 			if is {
 				got += name

@@ -28,6 +28,9 @@ func (p *migrationPlanner) checkSidecars() {
 		}
 		for _, scope := range []manifest.Scope{manifest.BeforePolicies, manifest.AfterPolicies, manifest.AtClient} {
 			for _, u := range set.UnknownsAt(scope, t, istio.BySidecar) {
+				if u.Kind == "ServiceEntry" {
+					continue // it is reported with the Service whose host it repeats
+				}
 				p.addLimitation("%s applies to sidecars and is not converted, so it has no effect after the migration",
 					u)
 			}

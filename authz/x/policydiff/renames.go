@@ -45,6 +45,7 @@ func StandIns(set, other *manifest.Set) map[istio.Object]*manifest.Set {
 	}
 	standIn := other.WithPolicies(set.Policies)
 	standIn.AbsentGateways = other.AbsentGateways
+	standIn.Counterpart = other.Counterpart
 	out := map[istio.Object]*manifest.Set{}
 	for _, d := range absent {
 		out[d.Object] = standIn

@@ -92,6 +92,14 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 	pod := podOf(identity)
 	gateway := func(description, name string) []client {
 		c := client{isGateway: true, gatewayName: name}
+		if !o.AssumeEnforced && !set.HasOnlyPolicies(called.Namespace) && called.Kind == "Service" &&
+			set.MayLackIngressLabel(called) {
+			bypassing := c
+			bypassing.condition = "gateways bypass the waypoint"
+			bypassing.bypassReason = identity + " belongs to " + description + ", which may bypass waypoints"
+			c.condition = "the Namespace has the label " + mesh.LabelIngressUseWaypoint
+			return []client{bypassing, c}
+		}
 		if !set.IngressUsesWaypoint(called) {
 			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label "+
 				"the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
@@ -100,19 +108,19 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 	}
 	for i := range set.Mesh.Gateways {
 		g := &set.Mesh.Gateways[i]
-		if g.Namespace == pod.Namespace && !g.IsWaypoint() && gatewayAccount(g) == pod.ServiceAccount {
+		if g.Namespace == pod.Namespace && !g.IsWaypoint() && manifest.GatewayAccount(g) == pod.ServiceAccount {
 			return gateway("Gateway "+g.Namespace+"/"+g.Name, g.Namespace+"/"+g.Name)
 		}
 	}
 	var all []client
-	for _, w := range set.Workloads(pod.Namespace) {
-		if w.ServiceAccount != pod.ServiceAccount || (o.ClientWorkload != "" && w.Name != o.ClientWorkload) {
+	for _, w := range workloadsOf(set, pod) {
+		if o.ClientWorkload != "" && w.Name != o.ClientWorkload {
 			continue
 		}
 		if w.Gateway {
 			return gateway("the gateway "+w.Namespace+"/"+w.Name, "")
 		}
-		for _, mode := range enrolledModes(set, w, o.DefaultPodMode) {
+		for _, mode := range clientModes(set, w, o) {
 			c := newClient(identity, w, mode)
 			c.keepsIdentity = mode == istio.Ambient && set.DisablesMTLS()
 			if !slices.ContainsFunc(all, func(o client) bool { return o.key(set) == c.key(set) }) {
@@ -120,10 +128,14 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 			}
 		}
 	}
+	// istiod names the account after the Gateway and its class.
+	missingGateway := pod.Namespace + "/" + strings.TrimSuffix(pod.ServiceAccount, "-istio")
 	switch {
 	case len(all) == 1:
 		all[0].condition = ""
 	case len(all) > 1:
+	case strings.HasSuffix(pod.ServiceAccount, "-istio") && set.HasGatewayRoutes(missingGateway):
+		return gateway("Gateway "+missingGateway, missingGateway)
 	case manifest.IsGatewayServiceAccount(pod.ServiceAccount):
 		return gateway("an ingress gateway (assumed from its name)", "")
 	case set.DataplaneMode(pod.Namespace) == istio.HasSidecar,
@@ -136,6 +148,19 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 	return all
 }
 
+// workloadsOf returns the workloads that have the namespace and account of pod.
+func workloadsOf(set *manifest.Set, pod *istio.Workload) []*istio.Workload {
+	isOther := func(w *istio.Workload) bool { return w.ServiceAccount != pod.ServiceAccount }
+	all := slices.DeleteFunc(set.Workloads(pod.Namespace), isOther)
+	if len(all) > 0 || set.Counterpart == nil || set.DataplaneMode(pod.Namespace) != istio.ModeUnknown {
+		return all
+	}
+	// Adding a client raises doubt about its mode, which is not a change.
+	return slices.DeleteFunc(set.Counterpart.Workloads(pod.Namespace), func(w *istio.Workload) bool {
+		return isOther(w) || w.Mode != istio.ModeUnknown
+	})
+}
+
 // podOf returns a pod with the namespace and service account of identity. They
 // are empty if the identity has another form.
 func podOf(identity string) *istio.Workload {
@@ -145,8 +170,6 @@ func podOf(identity string) *istio.Workload {
 	}
 	return &istio.Workload{Namespace: parts[2], ServiceAccount: parts[4]}
 }
-
-func gatewayAccount(g *istio.Gateway) string { return cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class) }
 
 func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 	switch mode {
@@ -168,19 +191,34 @@ func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 	return client{condition: "the client is in ambient mode"}
 }
 
-// enrolledModes returns the modes that w may have if its Namespace is labeled
-// with kubectl, or else only w.Mode. podMode is the option DefaultPodMode.
+// clientModes returns the modes that the client w may have.
+func clientModes(set *manifest.Set, w *istio.Workload, o *Options) []istio.Mode {
+	if w.Mode == istio.ModeUnknown && o.AssumeEnforced {
+		return []istio.Mode{istio.Ambient}
+	}
+	return enrolledModes(set, w, o.DefaultPodMode)
+}
+
+// enrolledModes returns the modes that w may have if its Namespace is missing or
+// is labeled with kubectl, or else only w.Mode. podMode is the option
+// DefaultPodMode.
 func enrolledModes(set *manifest.Set, w *istio.Workload, podMode istio.Mode) []istio.Mode {
-	if w.Mode != istio.NotInMesh || !set.MayBeLabeled(w.Namespace) {
+	_, hasNamespace := set.NamespaceWaypoint(w.Namespace)
+	isOutside := w.Mode == istio.NotInMesh && w.Labels[mesh.LabelDataplaneMode] == ""
+	mayBeLabeled := w.Mode == istio.NotInMesh && set.MayBeLabeled(w.Namespace)
+	if w.Mode != istio.ModeUnknown && !mayBeLabeled && (hasNamespace || !isOutside) {
 		return []istio.Mode{w.Mode}
 	}
 	with := func(mode istio.Mode) istio.Mode {
 		return set.PodTemplate(w).Mode(w.Labels, manifest.EnrollmentLabels(mode))
 	}
-	if podMode == istio.Ambient || podMode == istio.HasSidecar {
+	switch {
+	case podMode == istio.Ambient || podMode == istio.HasSidecar:
 		return []istio.Mode{with(podMode)}
+	case mayBeLabeled:
+		return slices.Compact([]istio.Mode{with(istio.HasSidecar), istio.NotInMesh, with(istio.Ambient)})
 	}
-	return slices.Compact([]istio.Mode{with(istio.HasSidecar), istio.NotInMesh, with(istio.Ambient)})
+	return slices.Compact([]istio.Mode{with(istio.HasSidecar), with(istio.Ambient)})
 }
 
 // ClientIdentities returns the identities of the gateways and workloads in the
@@ -190,7 +228,7 @@ func ClientIdentities(sets ...*manifest.Set) []string {
 	for _, set := range sets {
 		for i := range set.Mesh.Gateways {
 			if g := &set.Mesh.Gateways[i]; !g.IsWaypoint() {
-				out = append(out, set.Principal(g.Namespace, gatewayAccount(g)))
+				out = append(out, set.Principal(g.Namespace, manifest.GatewayAccount(g)))
 			}
 		}
 		for i := range set.Mesh.Workloads {

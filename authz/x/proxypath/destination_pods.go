@@ -53,7 +53,8 @@ func (f *pathFinder) addPathsToPodAddresses(cases []candidatePods) {
 		first := rest[0]
 		var same []candidatePods
 		rest = slices.DeleteFunc(rest, func(c candidatePods) bool {
-			equal := reflect.DeepEqual(c.Waypoint, first.Waypoint)
+			equal := reflect.DeepEqual(c.Waypoint, first.Waypoint) &&
+				c.Labels[mesh.LabelUseWaypoint] == first.Labels[mesh.LabelUseWaypoint]
 			if equal {
 				same = append(same, c)
 			}
@@ -63,13 +64,9 @@ func (f *pathFinder) addPathsToPodAddresses(cases []candidatePods) {
 		if len(same) < len(cases) {
 			g = f.when("the request goes to " + describePods(first.workloadRef))
 		}
-		before := f.workloadWaypoint(&first.Workload)
-		if before != nil && f.mayBeMissing(*first.Waypoint) {
-			name := "the Gateway " + first.Waypoint.Namespace + "/" + first.Waypoint.Name
-			g.assuming(name+" does not exist").addPathsToPods(nil, same)
-			g = g.assuming(name + " exists")
+		for _, h := range g.forEachWaypoint(f.possiblePodWaypoints(&first.Workload)) {
+			h.addPathsToPods(h.workloadWaypoint(&first.Workload), same)
 		}
-		g.addPathsToPods(before, same)
 	}
 }
 
@@ -78,11 +75,19 @@ func (f *pathFinder) addPathsToPodAddresses(cases []candidatePods) {
 // be for workloads or for all traffic.
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
-	if at == nil || f.client.bypassReason != "" || f.manifests.IsGateway(w.Namespace, w.Labels) {
+	// The input overrides the option, which may be meant for Services.
+	if namespace, name, ok := strings.Cut(f.Waypoint, "/"); ok && at == nil && f.mayUseAnyWaypoint(w) {
+		at = &istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
+	}
+	if at == nil || f.Waypoint == manifest.NoWaypoint || f.client.bypassReason != "" ||
+		f.manifests.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
 	switch g := f.manifests.GatewayByName(at.Namespace, at.Name); {
-	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "" && !f.manifests.LacksGateway(*at):
+	case g == nil && f.manifests.LacksGateway(*at):
+		return nil
+	case g == nil && f.Waypoint == at.Namespace+"/"+at.Name:
+	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "":
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
 			"and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
@@ -116,6 +121,12 @@ func parseLabels(text string) map[string]string {
 // wildcardWorkloadName is the workload name that represents pods of which only
 // the namespace is known.
 const wildcardWorkloadName = "*"
+
+// PodsWithLabels returns the destination that stands for any pod in namespace
+// that has exactly the given labels.
+func PodsWithLabels(namespace string, labels map[string]string) istio.Object {
+	return istio.Object{Kind: "Workload", Namespace: namespace, Name: formatLabels(labels)}
+}
 
 // formatLabels formats labels as a=b,c=d. It returns wildcardWorkloadName if
 // there are none.
@@ -171,27 +182,37 @@ func (f *pathFinder) servicePods() []candidatePods {
 }
 
 // guessPodsByName guesses the pods of a Service that is not in the input. It
-// uses a workload with the Service's name, or else pods that have this name as
-// a label value.
+// uses the workloads that have the Service's name as their own or as a label
+// value. Without those, the pods may have any labels. For input that has only
+// policies, they have the name as a label value.
 func (f *pathFinder) guessPodsByName() []candidatePods {
 	o := f.backend
+	hasName := func(labels map[string]string) bool {
+		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
+	}
+	var out []candidatePods
 	for _, w := range f.manifests.Workloads(o.Namespace) {
-		if w.Name == o.Name {
+		if w.Name == o.Name || hasName(w.Labels) {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
-			return []candidatePods{
-				{Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}},
-			}
+			out = append(out, candidatePods{
+				Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+			})
 		}
+	}
+	if out != nil {
+		return out
 	}
 	base := candidatePods{
 		Workload:    istio.Workload{Namespace: o.Namespace, Mode: f.manifests.DataplaneMode(o.Namespace)},
 		workloadRef: o,
 	}
 	return f.guessPodLabelsFromSelectors(base, func(labels map[string]string) bool {
-		return slices.Contains(slices.Collect(maps.Values(labels)), o.Name)
+		return hasName(labels) || !f.assumesEnforcement(o.Namespace)
 	})
 }
+
+const podLabelsConditionPrefix = "its pods have "
 
 // guessPodLabelsFromSelectors lists guesses for a destination pod whose labels
 // are only partly known. base is the pod with its known labels, and is the
@@ -207,8 +228,11 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 	if f.manifests.IsComplete(manifest.KindWorkload, base.Namespace) {
 		return out // there are no pods whose labels are unknown
 	}
+	var selectors []map[string]string
 	for _, p := range f.manifests.PoliciesWithWorkloadSelector(base.Namespace) {
-		more := p.Spec.GetSelector().GetMatchLabels()
+		selectors = append(selectors, p.Spec.GetSelector().GetMatchLabels())
+	}
+	for _, more := range append(selectors, f.manifests.AuthenticationSelectors(base.Namespace)...) {
 		if mesh.Selects(more, base.Labels) || labelsConflict(base.Labels, more) || !canHaveLabels(more) {
 			continue
 		}
@@ -218,7 +242,7 @@ func (f *pathFinder) guessPodLabelsFromSelectors(
 			with.Labels = map[string]string{}
 		}
 		maps.Copy(with.Labels, more)
-		with.warning = "its pods have " + formatLabels(more)
+		with.warning = podLabelsConditionPrefix + formatLabels(more)
 		if !slices.ContainsFunc(out, func(c candidatePods) bool {
 			return c.warning == with.warning
 		}) {
@@ -258,6 +282,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 		c := &cases[i]
 		modes := f.possibleDataplaneModes(c, len(precedingProxies) > 0)
 		uncertain = uncertain || len(modes) > 1 || c.warning != ""
+		f.foundPaths.modeIsOpen = f.foundPaths.modeIsOpen || len(modes) > 1
 		for _, mode := range modes {
 			p, enforced := f.findInboundProxyOfPods(c, mode, precedingProxies)
 			transports := f.possibleInboundConnectionModes(&p)
@@ -288,13 +313,12 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				}
 				if c.Mode == istio.NotInMesh && len(modes) > 1 {
 					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
-						istio.NotInMesh:  "the pods are not in the mesh, as the Namespace's manifest says",
+						istio.NotInMesh:  "the pods are not in the mesh, as the manifests say",
 						istio.HasSidecar: "the Namespace is labeled for sidecars",
 						istio.Ambient:    "the Namespace is labeled for ambient mode",
 					}[mode])
 				}
-				if c.Mode == istio.ModeUnknown && len(precedingProxies) == 0 && decides && f.DefaultPodMode != mode &&
-					p.Enforcer != istio.ByGateway {
+				if c.Mode == istio.ModeUnknown && len(modes) > 1 && decides {
 					w.AppliesWhenText = joinConditionDescriptions(c.warning, map[istio.Mode]string{
 						istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode",
 					}[mode])
@@ -325,7 +349,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 // destination pods, which follows the given number of proxies. decides is false
 // if p enforces nothing and is therefore left out of its path.
 func (f *pathFinder) podUnknowns(before int, p *Proxy, decides bool) []Unknown {
-	g := pathFinder{manifests: f.manifests}
+	g := pathFinder{Options: f.Options, manifests: f.manifests}
 	if !decides {
 		g.addProxyUnknowns(before, p)
 	}
@@ -345,7 +369,8 @@ func joinConditionDescriptions(a, b string) string {
 // possibleDataplaneModes returns the data plane modes, such as ambient or
 // sidecar, that the destination pod c may run in. If neither the manifests nor
 // the options specify the mode, both ambient and sidecar are returned. The
-// exception is a pod behind a waypoint, which is assumed to be ambient.
+// exception is a pod behind a waypoint in input that has only policies, which is
+// assumed to be ambient.
 func (f *pathFinder) possibleDataplaneModes(c *candidatePods, behindWaypoint bool) []istio.Mode {
 	switch {
 	case f.manifests.IsGateway(c.Namespace, c.Labels):
@@ -354,7 +379,7 @@ func (f *pathFinder) possibleDataplaneModes(c *candidatePods, behindWaypoint boo
 		return enrolledModes(f.manifests, &c.Workload, f.DefaultPodMode)
 	case f.DefaultPodMode == istio.Ambient || f.DefaultPodMode == istio.HasSidecar:
 		return []istio.Mode{f.DefaultPodMode}
-	case behindWaypoint:
+	case behindWaypoint && f.assumesEnforcement(c.Namespace):
 		return []istio.Mode{istio.Ambient}
 	}
 	return []istio.Mode{istio.HasSidecar, istio.Ambient}

@@ -48,6 +48,11 @@ func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
 		return nil, err
 	}
+	if service, ok := set.RepeatedService(f.foundPaths.Destination); ok {
+		f.addNote("%s repeats the host of %s, so the decision is for that Service",
+			manifest.ObjectName(f.foundPaths.Destination), manifest.ObjectName(service))
+		f.foundPaths.Destination = service
+	}
 	if f.foundPaths.DestinationPort == 0 {
 		f.foundPaths.DestinationPort = set.SingleServicePort(f.foundPaths.Destination)
 	}
@@ -84,12 +89,20 @@ func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 func (f *pathFinder) findPaths() error {
 	destination := f.foundPaths.Destination
 	if destination.Kind == "Gateway" {
-		f.when("").findGatewayPaths()
+		g := f.when("")
+		for _, c := range classifyClient(f.manifests, destination, &f.Options) {
+			g.client.unreadableNamespace = c.unreadableNamespace
+			if c.hasSidecar {
+				g.addUnknowns(0, f.manifests.ClientUnknowns(c.workload, destination))
+			}
+		}
+		g.findGatewayPaths()
 		return nil
 	}
 	for _, c := range classifyClient(f.manifests, destination, &f.Options) {
 		g := f.assuming(c.condition)
 		g.client = c
+		f.foundPaths.modeIsOpen = f.foundPaths.modeIsOpen || c.condition != ""
 		if c.outsideMesh && c.condition == "" {
 			f.addNote("%s", c.bypassReason)
 		}
@@ -201,13 +214,20 @@ func (f *pathFinder) findGatewayPaths() {
 			f.addSequence(ProxySequence{
 				AppliesWhenText: "the Gateway is a waypoint", Proxies: []Proxy{p},
 			})
-			f.addSequence(ProxySequence{
-				AppliesWhenText: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress},
-			})
+			f.when("the Gateway is an ingress or egress gateway").addGatewayPaths(ingress)
 			return
 		}
 	}
-	f.addSequence(ProxySequence{Proxies: []Proxy{p}})
+	f.addGatewayPaths(p)
+}
+
+// addGatewayPaths adds a path for each way in which a client may connect to the
+// gateway or waypoint p.
+func (f *pathFinder) addGatewayPaths(p Proxy) {
+	for _, t := range f.gatewayConnectionModes(&p) {
+		p.ReceivesPlaintext = t.plaintext
+		f.assuming(t.appliesWhenText).addSequence(ProxySequence{Proxies: []Proxy{p}})
+	}
 }
 
 // gatewayTarget returns a description of the Gateway o as input to the policy
@@ -246,18 +266,23 @@ func (f *pathFinder) findServicePaths() (err error) {
 
 func (f *pathFinder) findWaypointPaths() error {
 	s := f.manifests.Service(f.backend)
-	if s != nil && s.Headless && len(s.Selector) > 0 && f.Waypoint == "" {
+	if s != nil && s.Headless && len(s.Selector) > 0 {
 		f.findHeadlessPaths(s)
 		return nil
 	}
-	if waypoint, with, without := f.doubtfulWaypoint(s); waypoint != "" {
-		f.assuming(without).addDirectPaths()
-		f = f.assuming(with)
-		f.Waypoint = waypoint
+	for _, g := range f.forEachWaypoint(f.possibleServiceWaypoints(f.backend)) {
+		if err := g.addServicePaths(); err != nil {
+			return err
+		}
 	}
+	return nil
+}
+
+// addServicePaths adds the paths to a Service whose waypoint is settled.
+func (f *pathFinder) addServicePaths() error {
 	first, err := f.serviceWaypoint()
 	switch {
-	case err != nil:
+	case err != nil && f.client.bypassReason == "":
 		return err
 	case first != nil && f.client.bypassReason == "":
 		f.routeInMesh([]Proxy{*first})
@@ -296,41 +321,6 @@ func (f *pathFinder) findHeadlessPaths(s *istio.Service) {
 	f.addPathsToPodAddresses(cases)
 }
 
-// doubtfulWaypoint returns the namespace/name of a waypoint that s may or may
-// not use, with a description of both cases. The name is empty if there is no
-// such doubt. Waypoints are often created and enrolled with istioctl.
-func (f *pathFinder) doubtfulWaypoint(s *istio.Service) (waypoint, with, without string) {
-	switch {
-	case s == nil || f.Waypoint != "" || f.client.bypassReason != "":
-	case s.Waypoint != nil:
-		if len(s.Selector) > 0 && len(f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)) > 0 &&
-			f.mayBeMissing(*s.Waypoint) {
-			name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
-			return name, "the Gateway " + name + " exists", "the Gateway " + name + " does not exist"
-		}
-	case f.manifests.MayBeLabeled(s.Namespace) && f.DefaultPodMode != istio.HasSidecar:
-		if f.isTargeted(s.Object) {
-			waypoint = s.Namespace + "/waypoint"
-		}
-		for i := range f.manifests.Mesh.Gateways {
-			if g := &f.manifests.Mesh.Gateways[i]; g.Namespace == s.Namespace && g.IsWaypoint() && g.Takes("service") {
-				waypoint = g.Namespace + "/" + g.Name
-			}
-		}
-		return waypoint, "the Namespace is labeled to use " + waypoint, "the Service uses no waypoint"
-	}
-	return "", "", ""
-}
-
-// mayBeMissing reports whether the input describes the namespace of a waypoint
-// but not the waypoint, and leaves open whether it exists.
-func (f *pathFinder) mayBeMissing(waypoint istio.Object) bool {
-	_, hasNamespace := f.manifests.NamespaceWaypoint(waypoint.Namespace)
-	return hasNamespace && len(f.manifests.Mesh.Services) > 0 &&
-		f.manifests.GatewayByName(waypoint.Namespace, waypoint.Name) == nil &&
-		!f.manifests.LacksGateway(waypoint)
-}
-
 // isTargeted reports whether anything that can reject a request lists o in its
 // targetRefs. That suggests a waypoint, even if the input has none.
 func (f *pathFinder) isTargeted(o istio.Object) bool {
@@ -345,7 +335,14 @@ func (f *pathFinder) isTargeted(o istio.Object) bool {
 // nil if there is none.
 func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	o := f.foundPaths.Destination
+	if f.Waypoint == manifest.NoWaypoint {
+		return nil, nil
+	}
 	svc := f.manifests.Service(o)
+	if inherited, known := f.manifests.NamespaceWaypoint(o.Namespace); svc == nil && known &&
+		(inherited != nil || !f.isTargeted(o)) {
+		svc = &istio.Service{Object: o, Waypoint: inherited}
+	}
 	forAll := f.hasClassPolicy()
 	named := f.isTargeted(o)
 	if svc != nil && f.Waypoint == "" {
@@ -359,6 +356,9 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 			}
 			return nil, nil
 		}
+	}
+	if f.Waypoint == "" && !f.assumesEnforcement(o.Namespace) && (svc == nil || svc.Waypoint == nil) {
+		return nil, nil // nothing suggests a waypoint, or the client bypasses it
 	}
 	choice := f.TargetOptions
 	choice.TargetName = manifest.ObjectName(o)

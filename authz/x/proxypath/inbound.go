@@ -27,6 +27,10 @@ const (
 	mtlsModeConditionPrefix    = "the mTLS mode is "
 )
 
+// PlaintextRejection ends the reason of a proxy that rejects a connection because
+// of the mode STRICT.
+const PlaintextRejection = " requires mutual TLS, so the plaintext connection is closed"
+
 // ConditionVariesByPort reports whether condition mentions a setting that can
 // vary by port: the mutual TLS mode, or whether the sidecar intercepts the
 // port. Pass the AppliesWhenText field of a [ProxySequence], which is the text
@@ -43,7 +47,7 @@ func ConditionVariesByPort(condition string) bool {
 func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectionMode {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {
-		return []inboundConnectionMode{{plaintext: p.ReceivesPlaintext}}
+		return f.gatewayConnectionModes(p)
 	}
 	sidecar := p.Enforcer == istio.BySidecar
 	var all []inboundConnectionMode
@@ -72,8 +76,7 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 			f.foundPaths.MayRequireMTLS = true
 			if plaintext || f.Anonymous {
 				t.plaintext = true
-				t.rejectionReason = m.PeerAuthenticationName +
-					" requires mutual TLS, so the plaintext connection is closed"
+				t.rejectionReason = m.PeerAuthenticationName + PlaintextRejection
 			}
 		case behindWaypoint:
 		case m.Mode == manifest.MTLSDisable && sidecar && !f.client.keepsIdentity: // HBONE ignores DISABLE.
@@ -91,6 +94,41 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 		all[0].appliesWhenText = ""
 	}
 	return all
+}
+
+// gatewayConnectionModes returns the ways in which a connection may arrive at p.
+// A gateway sees an identity only on a listener with mutual TLS. If the input
+// does not show its listeners, they are assumed to suit its policies.
+func (f *pathFinder) gatewayConnectionModes(p *Proxy) []inboundConnectionMode {
+	if p.Enforcer != istio.ByGateway || p.ReceivesPlaintext {
+		return []inboundConnectionMode{{plaintext: p.ReceivesPlaintext}}
+	}
+	all := f.manifests.Listeners(p.Target.Workload)
+	// An Istio Gateway names the port of either the Service or the pod.
+	onPort := slices.DeleteFunc(slices.Clone(all), func(l manifest.Listener) bool {
+		return l.Port != p.Port && l.Port != f.port
+	})
+	if len(onPort) > 0 {
+		all = onPort
+	}
+	with := slices.ContainsFunc(all, func(l manifest.Listener) bool { return l.SeesIdentity })
+	without := slices.ContainsFunc(all, func(l manifest.Listener) bool { return !l.SeesIdentity })
+	switch {
+	case !without:
+		return []inboundConnectionMode{{}}
+	case !with:
+		f.foundPaths.IgnoresIdentity = true
+		return []inboundConnectionMode{{plaintext: true}}
+	}
+	for _, l := range all {
+		if f.foundPaths.Destination.Kind != "Service" {
+			f.foundPaths.listenerPorts = append(f.foundPaths.listenerPorts, l.Port)
+		}
+	}
+	return []inboundConnectionMode{
+		{appliesWhenText: "the gateway's listener uses mutual TLS"},
+		{appliesWhenText: "the gateway's listener does not use mutual TLS", plaintext: true},
+	}
 }
 
 // mayRejectClient reports whether the client has no identity and some of the

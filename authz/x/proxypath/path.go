@@ -62,6 +62,11 @@ type Options struct {
 	// ClientsHaveSidecars makes a client that is not in the input one with a
 	// sidecar, instead of one in ambient mode.
 	ClientsHaveSidecars bool
+	// AssumeEnforced treats the input as if it had only policies: a Service that a
+	// policy targets uses a waypoint unless the input shows otherwise. A waypoint
+	// that a label names exists, unless the input has its Namespace and the pods
+	// behind it. Set it to test policies, or if logs show the waypoint.
+	AssumeEnforced bool
 	// SkipNameCheck indicates that TargetName cannot be misspelled, for example
 	// because it was taken from a log. The destination then does not need to be
 	// in the input.
@@ -88,6 +93,9 @@ type Chains struct {
 	VariesOnlyByPod bool
 	// MayRequireMTLS is true if a PeerAuthentication may require mutual TLS.
 	MayRequireMTLS bool
+	// IgnoresIdentity is true if the destination is a gateway whose listeners do
+	// not use mutual TLS, so that its policies see no client identity.
+	IgnoresIdentity bool
 	// AssumptionNotes describes the assumptions that were made to find the
 	// paths.
 	AssumptionNotes []string
@@ -96,6 +104,11 @@ type Chains struct {
 
 	routed    *branch // nil if no route applies
 	uncertain bool    // the input leaves something unspecified
+
+	// These fields hold what the options could settle.
+	waypoints     []string
+	listenerPorts []uint16
+	modeIsOpen    bool
 }
 
 // RejectsPlaintext reports whether a proxy on some path closes the connection

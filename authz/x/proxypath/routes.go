@@ -284,7 +284,9 @@ func (f *pathFinder) addRouteUnknown(after int, r *mesh.Route, reason string) {
 // has allowed the request.
 func (f *pathFinder) addUnknowns(after int, all []*manifest.Unknown) {
 	for _, u := range all {
-		f.unknowns = append(slices.Clip(f.unknowns), Unknown{u, after})
+		if len(f.Disregard) == 0 || !slices.Contains(f.Disregard, manifest.ObjectName(u.Object)) {
+			f.unknowns = append(slices.Clip(f.unknowns), Unknown{u, after})
+		}
 	}
 }
 

@@ -133,12 +133,12 @@ func TestCheckFindsEveryEnforcingProxy(t *testing.T) {
 		{
 			"the waypoint of the Namespace", filesFromManifests(shopNamespaceYAML(useWaypointLabels),
 				gatewayYAML("other", "istio-waypoint", ""), policyYAML("d", waypointTargetRef+denyAllSpec)),
-			"check m.yaml --for Service/shop/cart", exitDenied, "shop/d",
+			"check m.yaml --for Service/shop/cart", exitError, "shop/waypoint exists: DENY: policy shop/d",
 		},
 		{
 			"a waypoint that pods name", filesFromManifests(shopNamespaceYAML(ambientLabel),
 				cartDeploymentYAML("istio.io/use-waypoint: waypoint"), policyYAML("d", waypointTargetRef+denyAllSpec)),
-			"check m.yaml --for Deployment/shop/cart", exitDenied, "shop/d",
+			"check m.yaml --for Deployment/shop/cart", exitError, "handles workloads: DENY: policy shop/d",
 		},
 		{
 			"headless, a waypoint for workloads", filesFromManifests(shopNamespaceYAML(useWaypointLabels), headless,

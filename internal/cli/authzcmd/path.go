@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -59,6 +58,52 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		Anonymous:      !ch.fromGateway,
 	}
 	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
+	evaluation, all, err := ch.evaluateWith(c, options)
+	if err != nil {
+		return nil, nil, err
+	}
+	decision, _ := evaluation.PolicyDecision()
+	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
+	ch.addPathNotes(out, evaluation.Chains)
+	out.addUnknowns(evaluation.DecidingUnknowns())
+	if out.Decision == undeterminedDecisionLabel {
+		out.Notes = append(out.Notes, evaluation.NextStep(ch.manifests, options,
+			func(o proxypath.Options) (*proxypath.AuthzResultsByPath, error) {
+				trial := *ch
+				trial.request.Port = o.Port
+				result, _, err := trial.evaluateWith(c, o)
+				return result, err
+			}))
+	}
+	return out, all, nil
+}
+
+// addPathNotes adds to out what the user should know about the paths of plan.
+func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
+	if to := plan.Destination; out.Decision == "ALLOW" && to.Kind != "Workload" && to.Name != "*" &&
+		!ch.manifests.Defines(to) && !ch.manifests.IsTargeted(to) {
+		out.Warnings = append(out.Warnings, manifest.ObjectName(to)+" is not in the input and no policy targets it, "+
+			"so other policies may apply to it")
+	}
+	switch {
+	case ch.request.ClientIdentity == "" && plan.RejectsPlaintext():
+		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
+			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
+	case ch.request.ClientIdentity != "" && plan.IgnoresIdentity:
+		out.Notes = append(out.Notes, "the gateway's listener does not use mutual TLS, so its policies do not see "+
+			"the client's identity")
+	}
+	for _, w := range plan.Paths {
+		if w.Routing != "" {
+			out.Notes = appendUnique(out.Notes, []string{w.Routing})
+		}
+	}
+}
+
+// evaluateWith evaluates the request on the paths that options describe.
+func (ch *checker) evaluateWith(
+	c *cobra.Command, options proxypath.Options,
+) (*proxypath.AuthzResultsByPath, []proxyChainResult, error) {
 	judge := proxypath.Evaluator{Manifests: ch.manifests}
 	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
@@ -111,19 +156,7 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		}
 		all = append(all, r)
 	}
-	decision, _ := evaluation.PolicyDecision()
-	out := mergeDecisions(all, decision == proxypath.DependsOnProxyPath)
-	if ch.request.ClientIdentity == "" && plan.RejectsPlaintext() {
-		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
-			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
-	}
-	for _, w := range plan.Paths {
-		if w.Routing != "" {
-			out.Notes = appendUnique(out.Notes, []string{w.Routing})
-		}
-	}
-	out.addUnknowns(evaluation.DecidingUnknowns())
-	return out, all, nil
+	return evaluation, all, nil
 }
 
 // describeURLRewritesAtGateways returns notes for the user about gateway routes
@@ -325,9 +358,15 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 	}
 	if pathsDisagree {
 		out = checkResult{Decision: undeterminedDecisionLabel, Target: first.Target, Request: first.Request}
-		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
-		if path.somePods {
+		switch {
+		case path.somePods:
 			out.Reason = "the decision differs between pods"
+		case slices.ContainsFunc(all, func(o proxyChainResult) bool {
+			return proxypath.ConditionVariesByPort(o.appliesWhenText)
+		}):
+			out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
+		default:
+			out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
 		}
 	}
 	out.Notes, out.Warnings = nil, nil
@@ -348,24 +387,7 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 			})
 		}
 	}
-	switch {
-	case all[0].somePods:
-	case out.Decision == undeterminedDecisionLabel &&
-		slices.ContainsFunc(all, func(o proxyChainResult) bool {
-			return proxypath.ConditionVariesByPort(o.appliesWhenText)
-		}):
-		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
-		out.Notes = append(out.Notes,
-			"specify the port with --port, and pass only the PeerAuthentications that are applied")
-	case out.Decision == undeterminedDecisionLabel:
-		note := "add the Service, its Namespace and its pods to the input, or set the data plane mode with --pods " +
-			"ambient or --pods sidecar"
-		if strings.Contains(all[0].appliesWhenText, "the Gateway") &&
-			strings.Contains(all[0].appliesWhenText, "exist") {
-			note = "add the waypoint's Gateway to the input, or name it with --waypoint"
-		}
-		out.Notes = append(out.Notes, note)
-	case len(all) > 1:
+	if len(all) > 1 && !pathsDisagree && !path.somePods {
 		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
 			"the decision is the same for all %d possible setups", len(all)))
 	}

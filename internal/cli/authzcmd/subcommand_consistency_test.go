@@ -48,12 +48,16 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 		if cc.checkPolicyfilePackageAgrees(check) {
 			counts["program"]++
 		}
+		if cc.compareWithAuthzDiffCommand() {
+			counts["diff"]++
+		}
+		// These commands assume that policies are enforced, which settles some cases.
+		if cc.wantDecision == "DEPENDS" {
+			cc.wantDecision = cc.enforcedDecision
+		}
 		cc.checkTestSubcommandAgrees()
 		if cc.checkReplaySubcommandAgrees() {
 			counts["replay"]++
-		}
-		if cc.compareWithAuthzDiffCommand() {
-			counts["diff"]++
 		}
 		if t.Failed() {
 			t.FailNow()
@@ -71,6 +75,8 @@ type subcommandConsistencyCase struct {
 	randomSeed                            uint64
 	dir, meshYAML, meshFile, wantDecision string
 	generatedRequest                      meshgen.RequestWithDestination
+	// enforcedDecision is the decision with the option AssumeEnforced.
+	enforcedDecision string
 	// portIsKnown is true if the request selects a port of the Service
 	// unambiguously, or if the Service is not in the input.
 	portIsKnown bool
@@ -100,10 +106,8 @@ func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == cc.generatedRequest.Port })
 	}
 	judge := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}
-	answer, err := judge.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: cc.generatedRequest.TargetResource},
-	},
-		&cc.generatedRequest.Query)
+	options := proxypath.Options{TargetOptions: manifest.TargetOptions{TargetName: cc.generatedRequest.TargetResource}}
+	answer, err := judge.Evaluate(options, &cc.generatedRequest.Query)
 	if err != nil {
 		cc.failWithDecisionMismatch("the library %v", err)
 		return
@@ -111,6 +115,13 @@ func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	if got, _ := answer.OverallDecision(); string(got) != cc.wantDecision {
 		cc.failWithDecisionMismatch("the library %s", got)
 	}
+	options.AssumeEnforced = true
+	if answer, err = judge.Evaluate(options, &cc.generatedRequest.Query); err != nil {
+		cc.failWithDecisionMismatch("the library, assuming enforcement, %v", err)
+		return
+	}
+	enforced, _ := answer.OverallDecision()
+	cc.enforcedDecision = string(enforced)
 }
 
 // checkPolicyfilePackageAgrees verifies that package policyfile, which lets a

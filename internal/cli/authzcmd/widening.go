@@ -37,9 +37,9 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 		return nil, nil
 	}
 	di := differ{
-		sets:        [2]*manifest.Set{before, after},
-		maxRequests: witness.DefaultMaxRequests,
-		listRepeats: true,
+		sets:           [2]*manifest.Set{before, after},
+		maxRequests:    witness.DefaultMaxRequests,
+		forSuggestions: true,
 	}
 	path, err := normalizationOptions(before, "")
 	if err != nil {

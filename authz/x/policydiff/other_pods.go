@@ -1,0 +1,62 @@
+package policydiff
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// OtherPods returns destinations that stand for pods that are not in either set,
+// such as those of a Helm release: any pod of a namespace, and any pod that has
+// only the labels that a changed policy selects. isPolicyChanged receives the
+// "namespace/name" of a policy.
+func OtherPods(before, after *manifest.Set, isPolicyChanged func(policy string) bool) []istio.Object {
+	namespaces := map[string]bool{}
+	selectors := map[string][]map[string]string{} // by the policy's namespace
+	for _, set := range []*manifest.Set{before, after} {
+		for _, o := range Destinations(set) {
+			namespaces[o.Namespace] = true
+		}
+		for _, name := range set.Namespaces() {
+			namespaces[name] = true
+		}
+		for i := range set.Policies {
+			p := &set.Policies[i]
+			if labels := p.Spec.GetSelector().GetMatchLabels(); len(labels) > 0 && isPolicyChanged(p.Namespace+"/"+p.Name) {
+				selectors[p.Namespace] = append(selectors[p.Namespace], labels)
+			}
+		}
+	}
+	var out []istio.Object
+	for _, namespace := range slices.Sorted(maps.Keys(namespaces)) {
+		// A namespace that is added or deleted has no pods on one side.
+		_, was := before.NamespaceWaypoint(namespace)
+		_, is := after.NamespaceWaypoint(namespace)
+		if was != is || !before.HasNamespace(namespace) || !after.HasNamespace(namespace) ||
+			after.IsComplete(manifest.KindWorkload, namespace) {
+			continue
+		}
+		out = append(out, proxypath.PodsWithLabels(namespace, nil))
+		for _, labels := range slices.Concat(selectors[namespace], selectors[after.RootNamespace()]) {
+			out = append(out, proxypath.PodsWithLabels(namespace, labels))
+		}
+	}
+	return out
+}
+
+// Cause returns the outcomes of c without the proxies that decide. It is equal for
+// a change that occurs at several destinations for the same reason.
+func (c *DecisionChange) Cause() [2]AuthzOutcome {
+	cause := [2]AuthzOutcome{c.Before, c.After}
+	for i := range cause {
+		cause[i].DecidedBy, _, _ = strings.Cut(cause[i].DecidedBy, " at ")
+		if o := cause[i]; (o.DecidingRule.IsZero() && o.Decision == Allowed) || o.Decision == DependsOnProxyPath {
+			cause[i].DecidedBy = "" // it describes the destination, not a policy
+		}
+	}
+	return cause
+}
