@@ -20,6 +20,9 @@ func TestMain(m *testing.M) {
 	os.Exit(Main(m, EnvoyPrograms()...))
 }
 
+// isLongRun reports whether to include the cases that take too long for CI.
+func isLongRun() bool { return os.Getenv("GOWAYPOINT_LAB_ALL_STATES") != "" }
+
 type step struct {
 	name string
 	run  func(context.Context, *testing.T)
@@ -29,7 +32,11 @@ type step struct {
 // cluster. The first steps build the mesh, and the test stops if one of them
 // fails. Each later step undoes its changes to the mesh.
 func TestWaypoint(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), 35*time.Minute)
+	timeout := 35 * time.Minute
+	if isLongRun() {
+		timeout = 55 * time.Minute
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	l, err := Start(ctx, t.Logf)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -288,7 +287,7 @@ func (mt *meshTest) testStates(ctx context.Context, t *testing.T) {
 		kubectl wait -n ${d%/*} --for=create deployment/${d#*/}; kubectl rollout status -n ${d%/*} deployment/${d#*/}; done`)
 	shell(t, "share $ALL")
 	for _, state := range slices.Concat(statusStates, commandStates) {
-		if state.canary && mt.release != "" || !state.quick && os.Getenv("GOWAYPOINT_LAB_ALL_STATES") == "" {
+		if (state.canary && mt.release != "") || (!state.quick && !isLongRun()) {
 			continue
 		}
 		t.Run(state.name, func(t *testing.T) {

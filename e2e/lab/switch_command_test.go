@@ -62,6 +62,8 @@ spec:
   pluginConfig: {limits: [{rate: 100000/s}]}
 `
 
+const restored = "The previous image was restored"
+
 // A switchTest runs "waypoint switch" in the namespace swap.
 type switchTest struct {
 	waypointCLIRunner
@@ -78,56 +80,52 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	envoy.Env = []string{"ISTIO_META_ISTIO_VERSION=" + envoyVersion}
 	s := mt.startSwitchTest(ctx, t, envoy)
 	const (
-		command    = "waypoint switch -n swap "
-		toOurs     = command + "--image " + WaypointImage
-		restored   = "The previous image was restored"
-		envoyImage = "gowaypoint.lab/envoy:mirror"
+		command = "waypoint switch -n swap "
+		toOurs  = command + "--image " + WaypointImage
 	)
-	defer mt.PodRunner.AddImage(envoyImage, envoy)()
 	load := startLoad(t, s.meshClient, s.vip, 100)
 
-	t.Run("dry run", func(t *testing.T) {
-		s.run(ctx, t, toOurs+" --dry-run", "0", "is managed by Flux", "proxyImage: "+WaypointImage)
-		s.expect(ctx, t, "Envoy", "")
-	})
 	t.Run("blocked preflight", func(t *testing.T) {
 		s.addFilter(ctx, t, unsupportedFilter, "cdn_loop")
 		s.run(ctx, t, toOurs, "2", "fails closed", "was not changed")
-		s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "Stopped at waypoint swap/waypoint")
+		if isLongRun() {
+			s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "Stopped at waypoint swap/waypoint")
+		}
 		s.expect(ctx, t, "Envoy", "")
 	})
 	t.Run("bad image", func(t *testing.T) {
 		s.run(ctx, t, command+"--verify 0 --image gowaypoint.lab/waypoint:missing", "255", "ImagePullBackOff", restored)
 		s.expect(ctx, t, "Envoy", "")
 	})
-	t.Run("image of Envoy", func(t *testing.T) {
-		s.run(ctx, t, command+"--verify 0 --image "+envoyImage, "255", "does not run gowaypoint", restored)
-		s.expect(ctx, t, "Envoy", "")
-	})
-	t.Run("interrupt", func(t *testing.T) {
-		// With job control, the signal reaches the whole pipeline, as Ctrl-C does.
-		s.run(ctx, t, fmt.Sprintf(`set -m; (%s 2>%s) & until grep -qs "is ready" %[2]s; do sleep 0.1; done; `+
-			`kill -INT -- -$!; wait $!; code=$?; cat %[2]s; (exit $code)`, toOurs, stateDir+"/switch.out"),
-			"255", "interrupted", restored)
-		s.expect(ctx, t, "Envoy", "")
-	})
+	t.Run("interrupt", func(t *testing.T) { s.interrupt(ctx, t, "INT") })
 	t.Run("success", func(t *testing.T) {
 		s.run(ctx, t, toOurs, "0", "is managed by Flux", "\nverified: waypoint swap/waypoint runs gowaypoint in 1 of 1 pods, and served")
 		s.expect(ctx, t, "gowaypoint", WaypointImage)
 	})
 	t.Run("upgrade", func(t *testing.T) {
-		s.run(ctx, t, command+"-o json --image "+SlowWaypointImage, "0", `"applied": true`, `"verification": "verified: `)
+		s.run(ctx, t, command+"--verify 1s -o json --image "+SlowWaypointImage, "0", `"applied": true`, `"verification": "verified: `)
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
 	})
-	t.Run("revert with a Go filter", func(t *testing.T) {
+	runLong(t, "revert with a Go filter", func(t *testing.T) {
 		mt.applyManifestsWithCleanup(ctx, t, rateLimitPluginYAML)
 		s.run(ctx, t, command+"--revert", "2", "Envoy cannot run the Go filter of WasmPlugin swap/limit")
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
 	})
 	t.Run("revert", func(t *testing.T) {
-		s.run(ctx, t, command+"--revert", "0", "\nverified: waypoint swap/waypoint runs Envoy in 1 of 1 pods, and served")
+		s.run(ctx, t, command+"--verify 1s --revert", "0", "\nverified: waypoint swap/waypoint runs Envoy in 1 of 1 pods, and served")
 		s.expect(ctx, t, "Envoy", "")
 	})
+	runLong(t, "dry run", func(t *testing.T) {
+		s.run(ctx, t, toOurs+" --dry-run", "0", "is managed by Flux", "proxyImage: "+WaypointImage)
+		s.expect(ctx, t, "Envoy", "")
+	})
+	runLong(t, "image of Envoy", func(t *testing.T) {
+		const envoyImage = "gowaypoint.lab/envoy:mirror"
+		defer mt.PodRunner.AddImage(envoyImage, envoy)()
+		s.run(ctx, t, command+"--verify 0 --image "+envoyImage, "255", "does not run gowaypoint", restored)
+		s.expect(ctx, t, "Envoy", "")
+	})
+	runLong(t, "closed terminal", func(t *testing.T) { s.interrupt(ctx, t, "HUP") })
 	load.stopAndCheck(t)
 
 	t.Run("failing traffic", func(t *testing.T) {
@@ -136,7 +134,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.run(ctx, t, toOurs, "255", "requests to swap.swap.svc.cluster.local succeeded before the change", restored)
 		s.expect(ctx, t, "Envoy", "")
 	})
-	t.Run("printed commands", func(t *testing.T) {
+	runLong(t, "commands of status, a refusal and a dry run", func(t *testing.T) {
 		s.run(ctx, t, `kubectl patch gateway.gateway.networking.k8s.io waypoint -n swap --type merge -p `+
 			`'{"spec":{"infrastructure":{"annotations":{"sidecar.istio.io/proxyImage":"`+WaypointImage+`"}}}}'`, "0")
 		s.run(ctx, t, "waypoint status -n swap", "1", "in spec.infrastructure, where istiod ignores it")
@@ -144,18 +142,38 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 			"namespace: default", "namespace: swap", 1))
 		out := s.run(ctx, t, toOurs, "2", "EnvoyFilter swap/password")
 		s.run(ctx, t, hintedCommand(t, out, "patch")+" && until waypoint preflight -n swap; do sleep 1; done", "0")
-		out = s.run(ctx, t, "waypoint preflight -n swap --image "+WaypointImage, "0")
-		s.run(ctx, t, printedCommand(t, out)+" && waypoint status -n swap --wait 1m", "0")
-		s.expect(ctx, t, "gowaypoint", WaypointImage)
-		if r := sendRequestToPath(s.client, http.MethodGet, "/private"); r.status != http.StatusUnauthorized {
-			t.Errorf("GET /private: got %s, want 401 from the filter for Envoy's version", r)
-		}
 		s.run(ctx, t, command+"--image "+SlowWaypointImage+" --dry-run >"+stateDir+"/patch.yaml && "+
 			"kubectl patch gateway.gateway.networking.k8s.io waypoint -n swap --type merge --patch-file "+stateDir+"/patch.yaml", "0")
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
+		if r := sendRequestToPath(s.client, http.MethodGet, "/private"); r.status != http.StatusUnauthorized {
+			t.Errorf("GET /private: got %s, want 401 from the filter for Envoy's version", r)
+		}
 		s.run(ctx, t, command+"--revert --dry-run | sed -n 's/^# or run: //p' | bash", "0")
 		s.expect(ctx, t, "Envoy", "")
 	})
+	t.Run("command of preflight", func(t *testing.T) {
+		out := s.run(ctx, t, "waypoint preflight -n swap --image "+WaypointImage, "0")
+		s.run(ctx, t, printedCommand(t, out), "0")
+		s.expect(ctx, t, "gowaypoint", WaypointImage)
+	})
+}
+
+// runLong runs a subtest that takes too long for CI.
+func runLong(t *testing.T, name string, test func(*testing.T)) {
+	if isLongRun() {
+		t.Run(name, test)
+	}
+}
+
+// interrupt sends the named signal to a switch whose new pod is ready, and checks
+// that Envoy returns.
+func (s *switchTest) interrupt(ctx context.Context, t *testing.T, signal string) {
+	// With job control, the signal reaches the whole pipeline, as a terminal's does.
+	const script = `set -m; (waypoint switch -n swap --verify 1s --image %s 2>%s) &
+		until grep -qs "is ready" %[2]s; do sleep 0.1; done
+		kill -%s -- -$!; wait $!; code=$?; cat %[2]s; (exit $code)`
+	s.run(ctx, t, fmt.Sprintf(script, WaypointImage, stateDir+"/"+signal+".out", signal), "255", "interrupted", restored)
+	s.expect(ctx, t, "Envoy", "")
 }
 
 func (mt *meshTest) startSwitchTest(ctx context.Context, t *testing.T, envoy runner.Image) *switchTest {
