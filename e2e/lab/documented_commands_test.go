@@ -32,9 +32,9 @@ var skippedDocCommands = map[string]string{
 	"helm upgrade":                   "see helm install",
 	"kubectl -n shop rollout status": "it follows helm install",
 	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
-	"waypoint tap ":        "it runs until interrupted; testOperatorCommands tests it",
-	"waypoint dashboard ":  "it runs until interrupted; testOperatorCommands tests it",
-	"kubectl port-forward": "it does not end",
+	"waypoint tap ":                         "it runs until interrupted; testOperatorCommands tests it",
+	"waypoint dashboard ":                   "it runs until interrupted; testOperatorCommands tests it",
+	"kubectl port-forward":                  "it does not end",
 	"kubectl logs deploy/waypoint | grep f": "nothing has failed",
 	"waypoint apply ": "the step about service accounts does this, and the three that belong " +
 		"to it, with an image that is here",
