@@ -13,7 +13,8 @@ import (
 
 // routing holds the routes and subsets of the input.
 type routing struct {
-	all []*mesh.Route
+	files map[string][]string // that define each route
+	all   []*mesh.Route
 	// byHost holds the routes for sidecars and waypoints. A route whose host is
 	// a wildcard or belongs to a ServiceEntry parent is under that pattern or
 	// under the entry's ObjectName.
@@ -30,6 +31,7 @@ type routing struct {
 
 func newRouting() routing {
 	return routing{
+		files:     map[string][]string{},
 		byHost:    map[string][]*mesh.Route{},
 		byBackend: map[string][]*mesh.Route{},
 		byGateway: map[string][]*mesh.Route{},
@@ -53,6 +55,7 @@ func (r *manifestReader) readRoute(o *meshObject) {
 		Location:  o.SourceLocation.String(),
 		Created:   o.root.memberValue("metadata").stringField("creationTimestamp"),
 	}
+	r.set.routing.files[route.String()] = append(r.set.routing.files[route.String()], sourceFile(o.File))
 	if err := route.ParseSpec(o.text); err != nil {
 		o.Reason = cmp.Or(o.Reason, err.Error())
 	}
@@ -274,4 +277,10 @@ func (s *Set) HasRewriteOnUndefinedGateway() bool {
 		}
 	}
 	return false
+}
+
+// RouteFiles returns the files that define a route with the kind, namespace and
+// name of r, in input order.
+func (s *Set) RouteFiles(r *mesh.Route) []string {
+	return slices.Compact(slices.Clone(s.routing.files[r.String()]))
 }

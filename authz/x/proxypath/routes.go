@@ -219,18 +219,14 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	if len(groups) == 0 {
 		return nil
 	}
-	// Tutorials have one file for each state of a route.
-	exclusions := ""
-	for _, group := range groups[1:] {
-		if group[0].String() == groups[0][0].String() {
-			file := strings.TrimSuffix(strings.TrimRight(group[0].Location, "0123456789"), ":")
-			exclusions += " --exclude " + query.ShellQuote(file)
-		}
-	}
 	for _, group := range groups[1:] {
 		reason := "it competes with " + groups[0][0].String() + ", and the older one wins"
-		if group[0].String() == groups[0][0].String() {
-			reason = "it has several definitions; to keep only the first, pass" + exclusions
+		// Tutorials have one file for each state of a route.
+		if files := f.manifests.RouteFiles(group[0]); len(files) > 1 && group[0].String() == groups[0][0].String() {
+			reason = "it has several definitions; to keep only the first, pass"
+			for _, name := range files[1:] {
+				reason += " --exclude " + query.ShellQuote(name)
+			}
 		}
 		f.addRouteUnknown(len(before), group[0], reason)
 	}

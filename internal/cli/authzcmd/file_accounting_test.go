@@ -132,6 +132,11 @@ func TestCheckWithFilesThatAreLeftOut(t *testing.T) {
 		{"included", files, "check . --include base/istio" + checkAdmin, exitDenied, "shop/deny"},
 		{"excluded from a build", mergeFiles(files, oneFile("base/kustomization.yaml",
 			"resources: [m.yaml, istio/p.yaml]\nimages: []")), "check . --exclude p.yaml" + checkAdmin, exitOK, "ALLOW"},
+		{"Application does not parse", mergeFiles(commented, oneFile("app.yaml", argoApplication("path: ["))),
+			"check ." + checkAdmin, exitError, "app.yaml"},
+		{"misspelled Application", mergeFiles(commented, oneFile("app.yaml",
+			strings.Replace(argoApplication("path: base"), "Application", "Aplication", 1))), "check ." + checkAdmin,
+			exitError, "app.yaml"},
 		{"commented out", commented, "check ." + checkAdmin, exitOK, "ALLOW"},
 	})
 }
