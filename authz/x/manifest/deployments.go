@@ -157,9 +157,10 @@ func (p *deploymentPlanner) includedBy(d *foundDir) *inclusions {
 // reads.
 func (p *deploymentPlanner) hasFile(d *foundDir, match func([]byte) bool) bool {
 	files := d.files
+	isInSubdir := func(sub *foundDir) bool { return sub.parent == d && p.hasFile(sub, match) }
 	if d.kustomization != nil {
 		files = slices.Collect(maps.Keys(p.includedBy(d).files))
-	} else if slices.ContainsFunc(d.dirs, func(sub *foundDir) bool { return sub.parent == d && p.hasFile(sub, match) }) {
+	} else if slices.ContainsFunc(d.dirs, isInSubdir) {
 		return true
 	}
 	return slices.ContainsFunc(files, func(f *foundFile) bool { return match(readFileWithinLimit(f.name)) })

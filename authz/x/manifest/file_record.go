@@ -73,7 +73,8 @@ func (p *deploymentPlanner) accountForFiles() {
 	for _, f := range others {
 		if language := languageOf(f.name); language != "" && languages[language] {
 			p.enqueue(func(r *manifestReader) {
-				r.addOpaque(SourceLocation{File: f.name}, "may be imported by a file with policies; "+r.reviewStep(f.name),
+				r.addOpaque(SourceLocation{File: f.name},
+					"may be imported by a file with policies; "+r.reviewStep(f.name),
 					withoutContainerSettings(readFileWithinLimit(f.name)))
 			})
 		} else if !f.hidden {
@@ -185,7 +186,8 @@ func (p *deploymentPlanner) reportLeftOutKustomization(f *foundFile) {
 	}
 	reason, _ := p.leftOutReason(f)
 	p.enqueue(func(r *manifestReader) {
-		r.set.OpaqueInputs = append(r.set.OpaqueInputs, r.withDigest(Skipped{File: f.name, Reason: reason, LeftOut: true}, text))
+		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}
+		r.set.OpaqueInputs = append(r.set.OpaqueInputs, r.withDigest(skipped, text))
 	})
 }
 
@@ -202,7 +204,9 @@ func (p *deploymentPlanner) reportOtherFile(f *foundFile) bool {
 	}
 	text := readFileWithinLimit(f.name)
 	isSetting := isDeployerSetting(f.name)
-	if !isSetting && (bytes.IndexByte(text, 0) >= 0 || !(bytes.Contains(text, []byte("stio")) || bytes.Contains(text, []byte("kind")))) {
+	isBinary := bytes.IndexByte(text, 0) >= 0
+	mayMatter := bytes.Contains(text, []byte("stio")) || bytes.Contains(text, []byte("kind"))
+	if !isSetting && (isBinary || !mayMatter) {
 		return false
 	}
 	compact := bytes.ReplaceAll(text, []byte("  "), nil) // Terraform aligns its values.
@@ -210,8 +214,9 @@ func (p *deploymentPlanner) reportOtherFile(f *foundFile) bool {
 	var essence []byte
 	switch {
 	case isSetting:
-		essence = essentialJSON(&documentNode{kind: kindString, scalarText: string(text)})
-	case hasPolicies || bytes.Contains(text, []byte("security.istio.io")) || bytes.Contains(text, []byte("networking.istio.io")):
+		essence = essentialYAML(text)
+	case hasPolicies || bytes.Contains(text, []byte("security.istio.io")) ||
+		bytes.Contains(text, []byte("networking.istio.io")):
 		essence = withoutContainerSettings(text)
 	case isTemplate && chartOf(f.name) == "" && essentialText(f.name, text) != nil:
 		essence = essentialText(f.name, text)
@@ -230,9 +235,11 @@ func (p *deploymentPlanner) reportOtherFile(f *foundFile) bool {
 		case hasPolicies && isTemplate && chartOf(f.name) != "" && !f.hidden:
 			r.skipFile(f.name, text, r.templateReason(f.name))
 		case hasPolicies && isTemplate && !f.hidden:
-			r.skipFile(f.name, compact, "has policies but is not a .yaml, .yml or .json file; "+r.renderStep("", f.name))
+			r.skipFile(f.name, compact, "has policies but is not a .yaml, .yml or .json file; "+r.renderStep("",
+				f.name))
 		default:
-			r.addOpaque(SourceLocation{File: f.name}, "may configure the mesh, but is not a manifest; "+r.reviewStep(f.name), essence)
+			r.addOpaque(SourceLocation{File: f.name},
+				"may configure the mesh, but is not a manifest; "+r.reviewStep(f.name), essence)
 		}
 	})
 	return true
@@ -251,8 +258,9 @@ func hasExtension(name string, extensions ...string) bool {
 // isTemplateFile reports whether name is a typical file name for the input of a
 // tool that generates manifests.
 func isTemplateFile(name string) bool {
-	return !isKustomizationFile(name) && (languageOf(name) != "" || hasExtension(name, ".j2", ".jinja", ".jinja2", ".tpl",
-		".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb", ".yaml", ".yml", ".json"))
+	return !isKustomizationFile(name) && (languageOf(name) != "" ||
+		hasExtension(name, ".j2", ".jinja", ".jinja2", ".tpl",
+			".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb", ".yaml", ".yml", ".json"))
 }
 
 // languageOf returns the configuration language of the named file, or "".
@@ -270,7 +278,8 @@ func languageOf(name string) string {
 
 func isDocumentation(name string) bool {
 	return strings.HasPrefix(strings.ToUpper(filepath.Base(name)), "README") || hasExtension(name, ".md", ".markdown",
-		".mdx", ".rst", ".adoc", ".asciidoc", ".org", ".txt", ".html", ".svg", ".drawio", ".excalidraw", ".mmd", ".puml",
+		".mdx", ".rst", ".adoc", ".asciidoc", ".org", ".txt", ".html", ".svg", ".drawio", ".excalidraw", ".mmd",
+		".puml",
 		".log", ".pdf", ".png", ".jpg", ".gif")
 }
 
@@ -299,7 +308,8 @@ func Undeployed(v, other Version) (names []string) {
 		}
 		// A kustomization that only one version has is another way to apply the
 		// same files.
-		if referrer, edited := v.Counterpart(other, there.Referrer); (edited || there.byApplication) && !referrer.invalid {
+		referrer, edited := v.Counterpart(other, there.Referrer)
+		if (edited || there.byApplication) && !referrer.invalid {
 			names = append(names, name)
 		}
 	}

@@ -26,11 +26,13 @@ const (
 var (
 	fluxFields = []string{
 		"path", "sourceRef", "targetNamespace", "postBuild", "kubeConfig", "suspend", "images", "decryption",
-		"deletionPolicy", "dependsOn", "force", "healthChecks", "healthCheckExprs", "interval", "prune", "retryInterval",
+		"deletionPolicy", "dependsOn", "force", "healthChecks", "healthCheckExprs", "interval", "prune",
+		"retryInterval",
 		"serviceAccountName", "timeout", "validation", "wait",
 	}
 	argoFields = []string{
-		"source", "sources", "destination", "project", "syncPolicy", "info", "revisionHistoryLimit", "ignoreDifferences",
+		"source", "sources", "destination", "project", "syncPolicy", "info", "revisionHistoryLimit",
+		"ignoreDifferences",
 	}
 	argoSourceFields    = []string{"repoURL", "targetRevision", "path", "name", "ref", "directory", "kustomize"}
 	argoDirectoryFields = []string{"recurse", "include", "exclude"}
@@ -120,7 +122,9 @@ func (p *deploymentPlanner) apply(all []application) {
 
 // judgeFields describes the fields of the object n that understood does not
 // list.
-func (p *deploymentPlanner) judgeFields(n *documentNode, understood []string, target *foundDir) (out []unevaluatedField) {
+func (p *deploymentPlanner) judgeFields(
+	n *documentNode, understood []string, target *foundDir,
+) (out []unevaluatedField) {
 	if n == nil {
 		return nil
 	}
@@ -159,7 +163,8 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 		if file == sourceFile(file) {
 			command += " --kustomization-file " + shellPath(file) + " --dry-run"
 		}
-		if namespace := n.memberValue("metadata").stringField("namespace"); namespace != "" && namespace != "flux-system" {
+		if namespace := n.memberValue("metadata").stringField("namespace"); namespace != "" &&
+			namespace != "flux-system" {
 			command += " -n " + query.ShellQuote(namespace)
 		}
 		a.source.step = p.applicationStep(command, a.target)
@@ -226,7 +231,8 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		if source == nil || (source.stringField("ref") != "" && path == "" && source.stringField("chart") == "") {
 			return nil
 		}
-		missing := unevaluatedField{line: source.line, text: slices.Concat(essentialJSON(source), essentialJSON(destination))}
+		missing := unevaluatedField{line: source.line}
+		missing.text = slices.Concat(essentialJSON(source), essentialJSON(destination))
 		missing.impact = valuesImpact(missing.text)
 		missing.problem = "has an Argo CD Application whose path " + path + " is not in this repository"
 		if chart := source.stringField("chart"); chart != "" {
@@ -263,7 +269,8 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		understoodInDirectory = []string{"recurse"}
 	}
 	// These fields can remove or add a policy, whatever else the directory has.
-	a.unevaluated = slices.Concat(a.unevaluated, p.judgeFields(spec, argoFields, nil), p.judgeFields(source, understood, nil),
+	a.unevaluated = slices.Concat(a.unevaluated, p.judgeFields(spec, argoFields, nil),
+		p.judgeFields(source, understood, nil),
 		p.judgeFields(directory, understoodInDirectory, nil), p.judgeFields(options, argoKustomizeFields, a.target))
 	return []application{a}
 }
@@ -275,7 +282,8 @@ func compileGlob(pattern string) (*regexp.Regexp, bool) {
 	if pattern == "" || strings.ContainsAny(pattern, `[]\`) {
 		return nil, pattern == ""
 	}
-	expr := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(?:", `\}`, ")", ",", "|").Replace(regexp.QuoteMeta(pattern))
+	expr := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(?:", `\}`, ")", ",",
+		"|").Replace(regexp.QuoteMeta(pattern))
 	re, err := regexp.Compile("^(?:" + expr + ")$")
 	return re, err == nil
 }

@@ -159,7 +159,7 @@ func (r *manifestReader) finishHelmInputs() {
 			case value == nil, path == "" && !strings.Contains(strings.ToLower(d.location.File), "values"):
 			case !r.helm.usedValues[path] && path != "":
 				text = value.appendJSON(append(text, path...))
-			case !slices.ContainsFunc(strings.Split(path, "."), func(key string) bool { return isContainerSetting(key, value) }):
+			case !isBelowContainerSetting(path, value):
 				if essence := essentialJSON(value); essence != nil {
 					text = slices.Concat(text, []byte(path), essence)
 				}
@@ -187,7 +187,8 @@ func (r *manifestReader) finishHelmInputs() {
 	for _, d := range r.helm.configMaps {
 		name := generatedSuffixPattern().ReplaceAllString(d.memberValue("metadata").stringField("name"), "")
 		if slices.Contains(r.helm.valuesFrom, name) {
-			r.addOpaque(d.location, problem+r.reviewStep(sourceFile(d.location.File)), essentialJSON(d.memberValue("data")))
+			r.addOpaque(d.location, problem+r.reviewStep(sourceFile(d.location.File)),
+				essentialJSON(d.memberValue("data")))
 		}
 	}
 }

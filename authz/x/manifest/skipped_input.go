@@ -242,7 +242,8 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 		skipped.mayDefine = guessObjects(text)
 	default:
 		if essence := essentialText(file, text); essence != nil {
-			r.addOpaque(SourceLocation{File: file}, reason, append(r.templateDependencies(file, essence, true), essence...))
+			r.addOpaque(SourceLocation{File: file}, reason,
+				append(r.templateDependencies(file, essence, true), essence...))
 		}
 		return
 	}
