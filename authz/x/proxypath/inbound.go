@@ -172,7 +172,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 		return true
 	case f.backend.Kind != "Workload":
 		s := f.manifests.Service(f.backend)
-		return (f.client.hasSidecar || f.client.isGateway) && s != nil && s.Headless && !f.hasOnlySidecars(s)
+		return (f.client.hasSidecar || f.client.isGateway) && s != nil && s.Headless && !f.hasOnlySidecars(s, w)
 	case f.TargetName == "":
 		return false
 	case !f.client.hasSidecar || w.Name == "":
@@ -191,7 +191,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 		if s.Headless && slices.ContainsFunc(s.Ports, func(p istio.Port) bool {
 			return (f.port == 0 || p.Number == f.port) && (!p.HTTP || f.manifests.IsSniffed(s.Object, p.Number))
 		}) {
-			return !f.hasOnlySidecars(s)
+			return !f.hasOnlySidecars(s, w)
 		}
 	}
 	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
@@ -199,9 +199,13 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	return true
 }
 
-// hasOnlySidecars reports whether all pods of s may have sidecars. An Envoy
-// sends plaintext to all pods of a headless Service unless they do.
-func (f *pathFinder) hasOnlySidecars(s *istio.Service) bool {
+// hasOnlySidecars reports whether all pods of s may have sidecars, given the mode
+// of pod, which is one of them. An Envoy sends plaintext to all pods of a headless
+// Service unless they do.
+func (f *pathFinder) hasOnlySidecars(s *istio.Service, pod *istio.Workload) bool {
+	if pod.Mode != istio.HasSidecar {
+		return false
+	}
 	return !slices.ContainsFunc(f.manifests.WorkloadsWithLabels(s.Namespace, s.Selector), func(w *istio.Workload) bool {
 		return w.Mode != istio.ModeUnknown &&
 			!slices.Contains(enrolledModes(f.manifests, w, f.DefaultPodMode), istio.HasSidecar)

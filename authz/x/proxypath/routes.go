@@ -180,6 +180,10 @@ func (f *pathFinder) addBackend(before []Proxy, rule *mesh.Rule, to mesh.Backend
 		g.addRouteUnknown(len(before), rule.Route, "its backend "+to.Host+
 			" is headless, so the proxy may keep the address that the client called")
 	}
+	if len(before) == 0 {
+		g.addUnknowns(0, slices.DeleteFunc(f.manifests.ClientUnknowns(f.client.workload, service),
+			func(u *manifest.Unknown) bool { return u.Kind != "ServiceEntry" }))
+	}
 	g.backend, g.subset = service, f.manifests.Subset(to.Host, to.Subset)
 	g.port = cmp.Or(to.Port, f.manifests.SingleServicePort(service), f.port)
 	g.addPathsToPods(before, g.servicePods())
