@@ -137,6 +137,9 @@ func TestCheckWithFilesThatAreLeftOut(t *testing.T) {
 		{"misspelled Application", mergeFiles(commented, oneFile("app.yaml",
 			strings.Replace(argoApplication("path: base"), "Application", "Aplication", 1))), "check ." + checkAdmin,
 			exitError, "app.yaml"},
+		{"chart below a kustomization", mergeFiles(commented, map[string]string{
+			"base/charts/c/Chart.yaml": "apiVersion: v2\nname: c\n", "base/charts/c/templates/p.yaml": policyAsHelmTemplate,
+		}), "check . -o json" + checkAdmin, exitError, "helm template base/charts/c"},
 		{"commented out", commented, "check ." + checkAdmin, exitOK, "ALLOW"},
 	})
 }

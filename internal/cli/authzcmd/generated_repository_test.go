@@ -73,7 +73,7 @@ func (p repositoryPart) files(name, image string) map[string]string {
 	const other = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: other}\n"
 	policy := denyPathYAML(name, p.path)
 	patches := choose(p.patched, "patches: [{target: {kind: AuthorizationPolicy}, "+
-		"patch: '[{op: replace, path: /spec/rules/0/to/0/operation/paths, value: [/patched]}]'}]", "patches: []")
+		"patch: '- {op: replace, path: /spec/rules/0/to/0/operation/paths, value: [/patched]}'}]", "patches: []")
 	argo := func(source string) string { return argoApplication("path: " + name + "/" + source) }
 	files := map[string]string{"base/p.yaml": policy, "base/kustomization.yaml": "resources: [p.yaml]"}
 	add := func(more map[string]string) map[string]string { return mergeFiles(files, more) }
