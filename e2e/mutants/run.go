@@ -142,7 +142,12 @@ func (b *mutantTestBinary) killsMutation(ctx context.Context, mu mutation) (bool
 		for _, t := range batch {
 			timeout += 3 * t.duration
 		}
+		began := time.Now()
 		out, err := b.runTests(ctx, batch, timeout, "MUTANT="+strconv.Itoa(n))
+		if time.Since(began) >= timeout {
+			// A busy machine must not pass for a mutation that hangs.
+			out, err = b.runTests(ctx, batch, 20*time.Second+2*timeout, "MUTANT="+strconv.Itoa(n))
+		}
 		_, failed := errors.AsType[*exec.ExitError](err)
 		if ctx.Err() != nil || err != nil && !failed {
 			return false, cmp.Or(ctx.Err(), err)

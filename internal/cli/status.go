@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -130,13 +131,19 @@ func formatStatus(r *rollout.StatusReport) string {
 			fmt.Fprintf(&b, "     hint: %s\n", sanitizeForTerminal(c.Hint))
 		}
 	}
+	failing := slices.DeleteFunc(slices.Clone(r.FailingServices), func(host string) bool {
+		return slices.Contains(r.IdleServices, host)
+	})
 	summary := "is healthy"
 	switch {
 	case !r.OK:
 		summary = "has failed checks"
-	case len(r.FailingServices) > 0:
-		summary = "has no failed check, but requests to " + sanitizeForTerminal(strings.Join(r.FailingServices, ", ")) +
+	case len(failing) > 0:
+		summary = "has no failed check, but requests to " + sanitizeForTerminal(strings.Join(failing, ", ")) +
 			" have failed, and none succeeded during the check"
+	case len(r.IdleServices) > 0:
+		summary = "has no failed check. Requests to " + sanitizeForTerminal(strings.Join(r.IdleServices, ", ")) +
+			" failed in the last minute, and there was no new request to show whether they still do"
 	case r.NotChecked > 0:
 		summary = "passed the checks that could run"
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dryrun"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // shopYAML is a namespace whose waypoint serves the Service cart.
@@ -98,6 +99,21 @@ func formatReport(r *Report) string {
 	return strings.Join(parts, "; ")
 }
 
+// formatMessages returns all text of r.
+func formatMessages(r *Report) string {
+	var b strings.Builder
+	for _, result := range r.Results {
+		fmt.Fprintf(&b, "%s: %s\n", result.Target, result.Status)
+		for _, reason := range result.Reasons {
+			fmt.Fprintf(&b, "  %s\n", reason.Message)
+		}
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintf(&b, "note: %s\n", note)
+	}
+	return b.String()
+}
+
 func TestCheck(t *testing.T) {
 	type list = []string
 	standard, measured := list{"scrape", "http"}, list{"scrape", "http", "policies", "measured"}
@@ -107,6 +123,7 @@ func TestCheck(t *testing.T) {
 		batch      = " source_principal=web/batch"
 		second     = " pod=waypoint-6f-b"
 		toWeb      = " destination_service=web.shop.svc.cluster.local destination_workload=web"
+		toFar      = " destination_service=far.other.svc.cluster.local destination_service_namespace=other destination_workload=far destination_workload_namespace=other"
 		podAddress = " destination_service=unknown destination_service_namespace=unknown"
 		plaintext  = " source_principal=unknown connection_security_policy=unknown source_workload=old source_workload_namespace=web"
 		refused    = " response_code=403 destination_workload=unknown"
@@ -120,8 +137,12 @@ func TestCheck(t *testing.T) {
 	)
 	web := serviceYAML("web", httpPort) + deploymentYAML("web")
 	byClient, byMethod, byPods := dryRun(onCart+fromFront), dryRun(onCart+onlyGET), dryRun(onPods+fromProxy)
+	oldWaypoint := strings.Replace(ingress, "ingress", "old", 1)
+	oldWaypoint = strings.Replace(oldWaypoint, "istio,", "istio-waypoint,", 1) +
+		strings.Replace(dryRun(strings.Replace(onGateway, "waypoint", "old", 1)+"action: DENY, "+fromFront), "try", "deny", 1)
 	onPort := func(port string) string { return `rules: [{to: [{operation: {ports: ["` + port + `"]}}]}]` }
 	widened := map[istio.Object][]string{{Kind: "Workload", Namespace: "shop", Name: "cart"}: {"a POST"}}
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
 		name, input string
 		ports       string // of cart
@@ -222,6 +243,15 @@ func TestCheck(t *testing.T) {
 		{name: "predicted widening", input: byClient, series: standard, options: Options{Widened: widened}, want: "cart NOT YET 1 opens", text: "a POST"},
 		{name: "accepted prediction", input: byClient, series: standard, options: Options{Widened: widened, AllowWidening: true}, want: "cart READY 1"},
 
+		{
+			name: "predicted widening of two Services", input: byClient + web, series: with(standard, "http"+toWeb), want: "cart NOT YET 1 opens; web NOT YET 1 opens",
+			options: Options{Widened: map[istio.Object][]string{{Kind: "Service", Namespace: "shop", Name: "cart"}: {"a PUT"}, {Kind: "Service", Namespace: "shop", Name: "web"}: {"a POST"}}},
+		},
+		{name: "unknown waypoint of an unknown Service", input: dryRun(onGateway + fromFront), series: with(standard, "http pod="+toFar), want: "far CANNOT TELL 0 undecided; cart READY 1"},
+		{name: "the same without a policy at a Gateway", input: byClient, series: with(standard, "http pod="+toFar), want: "cart READY 1"},
+		{name: "previous waypoint still gets calls", input: byClient + oldWaypoint, series: with(standard, "scrape pod=old-6f-a", "http pod=old-6f-a"), want: "cart NOT YET 1 denied"},
+		{name: "previous waypoint is idle", input: byClient + oldWaypoint, series: with(standard, "http @0-5 pod=old-6f-a"), want: "cart READY 1"},
+
 		// The pods' proxies.
 		{name: "pods admit the waypoint", input: byPods, series: atPods, want: "cart READY 1"},
 		{name: "pods deny the waypoint", input: dryRun(onPods + fromFront), series: atPods, want: "cart NOT YET 1 denied"},
@@ -257,6 +287,7 @@ func TestCheck(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
+		outputs.Add(c.name, formatMessages(r))
 		if got := formatReport(r); got != c.want {
 			t.Errorf("%s: got %q, want %q\n%+v", c.name, got, c.want, r)
 		} else if !strings.Contains(fmt.Sprint(r), c.text) {

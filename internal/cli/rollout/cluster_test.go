@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // This file tests the commands from their first kubectl call to their verdict.
@@ -97,6 +98,7 @@ func TestStatusOfCluster(t *testing.T) {
 	service := func(spec string) string { return objectJSON("v1", "Service", "more", spec) }
 	loaded := `{"ns[shop]-policy[a]-rule[0]":{}}`
 	dry := strings.Replace(gatewayPolicy("a", onlyGET, "waypoint"), `"shop"`, `"shop","annotations":{"istio.io/dry-run":"true"}`, 1)
+	outputs := golden.NewCases(t, "healthy")
 	for _, c := range []struct {
 		name, gateway string
 		fakeCluster
@@ -177,6 +179,7 @@ func TestStatusOfCluster(t *testing.T) {
 			k, _ := c.kubectl(t)
 			r, err := Status(t.Context(), k, "shop", c.gateway)
 			testutil.NoError(t, err)
+			outputs.Add(c.name, strings.ReplaceAll(formatReport(r), k.CommandLine(), "kubectl"))
 			got := formatFailuresAndWarnings(t, r)
 			if got != c.want || !strings.Contains(fmt.Sprint(r.Checks), c.text) {
 				t.Errorf("got %q, want %q and the text %q\n%+v", got, c.want, c.text, r.Checks)

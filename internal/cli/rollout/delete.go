@@ -135,10 +135,8 @@ func (sn *Snapshot) detachFromWaypointSteps(
 	}
 	if canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel); canary == deleted {
 		labels[canaryLabel] = nil
-		for name, where := range map[string]jsonObject{canaryNamespaceLabel: labels} {
-			if _, exists := o.Metadata.Labels[name]; exists {
-				where[name] = nil
-			}
+		if _, exists := o.Metadata.Labels[canaryNamespaceLabel]; exists {
+			labels[canaryNamespaceLabel] = nil
 		}
 		if _, exists := o.Metadata.Annotations[canaryWeightAnnotation]; exists {
 			annotations[canaryWeightAnnotation] = nil

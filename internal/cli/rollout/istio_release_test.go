@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -29,6 +30,7 @@ func stateWithVersionedFilter(t *testing.T, version, expression string) *Snapsho
 }
 
 func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct{ istiod, expression, reported, want string }{
 		{"1.27.9", "^1.27", "1.32.0", "policy=failed"},
 		{"", "^1.27", "1.32.0", "policy=failed"},
@@ -42,6 +44,7 @@ func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
 		replica := &proxyStatus{topSnapshot: &admin.TopResponse{}, istioVersion: c.reported}
 		r.checkEnvoyFilterVersions(stateWithVersionedFilter(t, c.istiod, c.expression),
 			[]*proxyStatus{replica, replica}, func(string) string { return "pin" })
+		outputs.Add(fmt.Sprintf("istiod %q, proxyVersion %s, reports %s", c.istiod, c.expression, c.reported), formatReport(r))
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("%+v: failures and warnings = %q, want %q", c, got, c.want)
 		}
@@ -49,6 +52,7 @@ func TestStatusDetectsSkippedEnvoyFilter(t *testing.T) {
 }
 
 func TestApplyDependsOnRelease(t *testing.T) {
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
 		istiod, expression string
 		percent            int
@@ -64,6 +68,7 @@ func TestApplyDependsOnRelease(t *testing.T) {
 		steps, notes, err := Apply(stateWithVersionedFilter(t, c.istiod, c.expression), DedicatedWaypointOptions{
 			ServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent, Image: "a/b",
 		})
+		outputs.Add(fmt.Sprintf("istiod %q, proxyVersion %s, %d%%", c.istiod, c.expression, c.percent), formatList("note", notes)+fmt.Sprintln("error:", err))
 		got := fmt.Sprintln(notes, err)
 		for _, s := range steps {
 			got += s.StdinManifest
@@ -90,7 +95,7 @@ func TestStatusDetectsIgnoredCanary(t *testing.T) {
 }
 
 func TestStatusWarnsAboutShortGracePeriod(t *testing.T) {
-	for seconds, want := range map[int]string{2: "pod=warning", 30: ""} {
+	for seconds, want := range map[int]string{2: "pod=warning", 5: ""} {
 		r := &StatusReport{}
 		r.checkGracePeriod([]*proxyStatus{
 			{topSnapshot: &admin.TopResponse{}, drain: 5 * time.Second, gracePeriod: &seconds},

@@ -142,7 +142,7 @@ func TestNotesOfPlans(t *testing.T) {
 		{name: "leaving Envoy", trafficType: "all", percent: 100, want: "may respond with 503"},
 		{name: "canary beside Envoy", trafficType: "service", percent: 10, want: "pod IPs bypasses"},
 		{name: "leaving gowaypoint", edits: ours, trafficType: "service", percent: 100, want: "pod IPs bypasses"},
-		{name: "only pods leave Envoy", trafficType: "workload", percent: 100, want: "the pods will restart"},
+		{name: "only a pod without an owner leaves Envoy", trafficType: "workload", percent: 100},
 		{name: "no traffic", trafficType: "all"},
 		{name: "plain deletion"},
 		{name: "plugin of the Gateway", object: plugin(onWaypoint), want: "WasmPlugin p targets only Gateway waypoint"},
@@ -150,7 +150,7 @@ func TestNotesOfPlans(t *testing.T) {
 		{name: "plugin of another Gateway", object: plugin(strings.Replace(onWaypoint, `"waypoint"`, `"second"`, 1))},
 		{name: "chart", edits: []string{old, old + `"addresses":[{"type":"Hostname"}],`}, want: "helm uninstall"},
 		{name: "only labels", edits: []string{old, `{"name":"a","namespace":"shop"},"spec":{`}, want: "labels still refer to it"},
-		{name: "labeled pod", edits: []string{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint"`}, want: "the label is removed"},
+		{name: "labeled pod without an owner", edits: []string{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint"`}},
 	} {
 		sn := twoWaypoints(t, []string{c.object}, c.edits...)
 		_, notes, err := DeleteSteps(sn, "waypoint")

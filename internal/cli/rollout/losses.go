@@ -87,6 +87,12 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 				"give waypoint "+m.to.String()+" the same "+name+", for example in its annotation "+envoyfilter.PinAnnotation)
 		}
 	}
+	wanted, kept := old.podSettings().PodAnnotations(), next.podSettings().PodAnnotations()
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		if isProxySetting(name) && name != envoyfilter.PinAnnotation && kept[name] != wanted[name] && !old.isManualGateway() {
+			addOnce(&c.Lost, "waypoint %s lacks the annotation %s=%s", m.to, name, wanted[name])
+		}
+	}
 	for _, field := range []string{"labels", "annotations"} {
 		entries, _ := lookupPath(old.Spec.Infrastructure, field).(jsonObject)
 		for _, name := range slices.Sorted(maps.Keys(entries)) {

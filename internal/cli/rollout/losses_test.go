@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 const (
@@ -61,6 +62,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 	custom := func(provider string) string {
 		return policyJSON("custom", onCart+`,"action":"CUSTOM","provider":{"name":"`+provider+`"},"rules":[{}]`)
 	}
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
 		name, gateway, objects string
 		toEnvoy                bool
@@ -154,6 +156,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 			t.Errorf("%s: the Gateway lacks %q:\n%s", c.name, c.manifest, steps[0].StdinManifest)
 		}
 		e := sn.Effects(kubectl.DefaultCommand, o.GatewayName(), steps)
+		outputs.Add(c.name, formatEffects(&e))
 		expectLine(t, c.name+": unsafe", e.Unsafe, strings.Join(c.want.Unsafe, ""))
 		expectLine(t, c.name+": fixes", e.Fixes, strings.Join(c.want.Fixes, ""))
 		expectLine(t, c.name+": lost", e.Lost, strings.Join(c.want.Lost, ""))

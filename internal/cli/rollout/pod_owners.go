@@ -107,7 +107,7 @@ func (sn *Snapshot) detachPods(
 			},
 		})
 	}
-	if steps, notes, err = sn.podLabelSteps(pods, ""); len(steps) > 0 {
+	if steps, notes, err = sn.podLabelSteps(pods, ""); restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
 	}
 	return steps, waits, notes, err
@@ -136,10 +136,16 @@ func (sn *Snapshot) movePods(
 			o.ServiceAccount, sn.PodWaitTimeout)
 		return append(steps, waits...), notes, err
 	}
-	if steps, notes, err = sn.podLabelSteps(pods, o.WaypointName); len(steps) > 0 {
+	if steps, notes, err = sn.podLabelSteps(pods, o.WaypointName); restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is added to their pod templates")
 	}
 	return steps, notes, err
+}
+
+// restartsPods reports whether one of steps, a result of [Snapshot.podLabelSteps],
+// edits a template. A pod without an owner is labeled in place.
+func restartsPods(steps []KubectlStep) bool {
+	return slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target.Kind != "Pod" })
 }
 
 func nestJSONUnderPath(path []string, value jsonObject) jsonObject {

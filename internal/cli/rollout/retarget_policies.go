@@ -34,7 +34,7 @@ func (sn *Snapshot) retargetPolicies(
 		}
 	}
 	if len(oldWaypoints) == 0 {
-		return nil, nil, nil
+		return nil, notes, nil
 	}
 	if err := sn.checkNetworkPolicies(oldWaypoints, newWaypoint.name); err != nil {
 		return nil, nil, err

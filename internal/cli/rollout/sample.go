@@ -200,3 +200,16 @@ func (s sample) hasSuccess(host string) bool {
 	routed, _ := s.outcomes(host)
 	return routed > 0 || s.allowed(func(called string) bool { return called == host }) > s.errorsOf(host)
 }
+
+// isIdle reports whether no request completed during s that a client sent to
+// host, or that a route did.
+func (s sample) isIdle(host string) bool {
+	return s.increase(func(top *admin.TopResponse) (n uint64) {
+		for _, r := range top.RouteCounts {
+			if r.Service == host || r.Backend == host {
+				n += r.Requests
+			}
+		}
+		return n
+	}) == 0
+}

@@ -48,6 +48,9 @@ type StatusReport struct {
 	// FailingServices lists the hosts with recent failures to which no request
 	// succeeded during the check. The cause may be outside the waypoint.
 	FailingServices []string `json:"failingServices,omitempty"`
+	// IdleServices lists those of FailingServices that received no request during
+	// the check, so that their fault may have been fixed.
+	IdleServices []string `json:"-"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
 

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 const (
@@ -47,6 +49,7 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 	const web = `"principals":["cluster.local/ns/shop/sa/web"]`
 	from := func(source string) string { return `"rules":[{"from":[{"source":{` + source + `}}]}]` }
 	type list = []string
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
 		name            string
 		edits, policies list
@@ -113,6 +116,7 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		r := &StatusReport{Namespace: "shop", Gateway: "waypoint", OK: true}
 		clusters := cmp.Or(c.clusters, `{"name":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`)
 		r.checkPolicies(sn, []*proxyStatus{{ready: true, policies: loaded, clusters: []byte(clusters)}})
+		outputs.Add(c.name, formatReport(r))
 		var failures []string
 		for _, check := range r.Checks {
 			if check.Result == Failed {

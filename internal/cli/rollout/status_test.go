@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 const healthyShopNamespaceJSON = `
@@ -63,6 +64,7 @@ func TestStatusDetectsTrafficBypassingWaypoint(t *testing.T) {
 }
 
 func TestStatusDetectsWrongImage(t *testing.T) {
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
 		name, annotation string
 		workload         *waypointWorkload
@@ -86,6 +88,7 @@ func TestStatusDetectsWrongImage(t *testing.T) {
 			gateway.Spec.Infrastructure = jsonObject{"annotations": jsonObject{proxyImageAnnotation: image}}
 		}
 		r.checkWaypointPods(gateway, c.workload)
+		outputs.Add(c.name, formatReport(r))
 		if got := formatFailuresAndWarnings(t, r); got != c.want {
 			t.Errorf("%s: failures and warnings = %q, want %q", c.name, got, c.want)
 		}

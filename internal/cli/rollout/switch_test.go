@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
@@ -105,6 +106,7 @@ func TestRevertChecksWhatEnvoyCannotRun(t *testing.T) {
 	setting := func(name string) string {
 		return `,"proxy.istio.io/config":"proxyMetadata: {` + name + `}"`
 	}
+	outputs := golden.NewCases(t, "")
 	for _, c := range []struct{ name, annotation, object, proxyVersion, want string }{
 		{name: "nothing"},
 		{name: "Wasm module", object: plugin("Service", "cart", `"url":"oci://a/b"`)},
@@ -130,6 +132,7 @@ func TestRevertChecksWhatEnvoyCannotRun(t *testing.T) {
 		})
 		sn.readEnvoyFilters = func() (envoyfilter.Set, error) { return envoyfilter.Read(t.Context(), k, &sn.istio, "shop") }
 		e := sn.PlanRevert("waypoint", false).Effects
+		outputs.Add(c.name, formatEffects(&e))
 		expectLine(t, c.name+": unsafe", e.Unsafe, c.want)
 		expectLine(t, c.name+": not checked", e.NotChecked, "")
 		if len(e.Fixes) != len(e.Unsafe) {
@@ -224,6 +227,7 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 func TestSwitchRun(t *testing.T) {
 	down := errors.New("down")
 	failing := []routeTraffic{{service: "cart", failed: 100, cause: failures.TLSName}}
+	outputs := golden.NewCases(t, "")
 	for _, c := range []switchScenario{
 		{name: "success", want: "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods, and served 100 "},
 		{name: "no watch", noWatch: true, after: failing, want: "partly verified"},
@@ -244,6 +248,7 @@ func TestSwitchRun(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			got, image := c.run(t)
+			outputs.Add(c.name, got+"\n")
 			if !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s: got %q, want prefix %q", c.name, got, c.want)
 			}
