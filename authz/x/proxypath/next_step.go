@@ -42,7 +42,9 @@ func (a *AuthzResultsByPath) NextStep(
 // describeMissingInput returns the next step for a decision that no flags settle.
 func (a *AuthzResultsByPath) describeMissingInput(set *manifest.Set, o Options) string {
 	mentions := func(text string) bool {
-		return slices.ContainsFunc(a.Paths, func(w ProxySequence) bool { return strings.Contains(w.AppliesWhenText, text) })
+		return slices.ContainsFunc(a.Paths, func(w ProxySequence) bool {
+			return strings.Contains(w.AppliesWhenText, text)
+		})
 	}
 	to := a.Destination
 	var missing []string

@@ -59,7 +59,8 @@ func TestMigrate(t *testing.T) {
 					wasPlaintext := slices.ContainsFunc(was[i], func(o Outcome) bool {
 						return o.By == "a sidecar that requires TLS" || o.By == "ztunnel"
 					})
-					if r := requests[i]; !plan.reports(before, r, from, to, wasPlaintext) && isStable(t, r, before, after) {
+					r := requests[i]
+					if !plan.reports(before, r, from, to, wasPlaintext) && isStable(t, r, before, after) {
 						requests = requests[i : i+1]
 						return fmt.Sprintf("migrate does not report that %v changes from %v to %v after step %d %q", r,
 							was[i], is, n+1, step.Commands)

@@ -64,6 +64,10 @@ func TestRareTopologies(t *testing.T) {
 		istioYAML("Gateway", "in", "selector: {istio: ingressgateway}, servers: [{port: {number: 80, protocol: HTTP}}]"))
 	repeated := istioYAML("ServiceEntry", "web/cart", "hosts: [cart.shop.svc.cluster.local], resolution: DNS, "+
 		"ports: [{number: 80, name: http, protocol: HTTP}]")
+	peer := func(year, mode string) string {
+		return strings.Replace(objectYAML("security.istio.io/v1", "PeerAuthentication", "p"+year, "",
+			"mtls: {mode: "+mode+"}"), "labels:", "creationTimestamp: '"+year+"-01-01T00:00:00Z', labels:", 1)
+	}
 	const checkEntry = "check m.yaml --for ServiceEntry/web/cart --source other/x"
 	runCommandCases(t, []commandCase{
 		{"plain listener", filesFromManifests(edgeYAML("edge", httpEdge), edgePolicy), checkEdge, exitDenied, "DENY"},
@@ -77,6 +81,8 @@ func TestRareTopologies(t *testing.T) {
 			"check m.yaml --for Service/shop/cart --source web/front", exitError, "instead of the Service"},
 		{"entry for a missing Service", filesFromManifests(repeated, policyYAML("p", cartSelector+onlyWeb)), checkEntry,
 			exitError, "repeats the host"},
+		{"oldest PeerAuthentication wins", filesFromManifests(sidecarMesh(), peer("2025", "PERMISSIVE"),
+			peer("2024", "STRICT")), "check m.yaml --for Service/shop/cart", exitDenied, "shop/p2024"},
 		{"revision beside ambient", filesFromManifests(shopNamespaceYAML(ambientLabel+", istio.io/rev: stable"),
 			serviceYAML("cart", ""), cartDeploymentYAML(""), policyYAML("p", cartSelector+denyAdminSpec)),
 			checkCart + " --path /admin", exitDenied, "sidecar"},
