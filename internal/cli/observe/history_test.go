@@ -26,7 +26,7 @@ const testSteps = 20
 var defaultLabels = map[string]string{
 	"scrape":   waypointPod + " component=proxy",
 	"ztunnel":  ztunnelPod + " component=ztunnel",
-	"down":     waypointPod,
+	"down":     waypointPod + " idle", // up is 0
 	"policies": waypointPod + " " + cartHost + " request_protocol=http policy_version=VERSION",
 	"measured": waypointPod + " " + cartHost + " request_protocol=http policy_version=VERSION source_principal=web/front " +
 		"result=allowed dry_run_result=allowed",
@@ -130,6 +130,18 @@ func TestCalls(t *testing.T) {
 		{"redirect", list{"http response_code=301" + noService + noBackend + " destination_workload_namespace="}, "web/sa/front  http 20"},
 		{"no route", list{"http response_code=404" + noService + noBackend}, ""},
 		{"no response", list{"http response_code=0" + noService + noBackend}, ""},
+		{"bad request without a destination", list{"http response_code=400" + noService + noBackend}, ""},
+		{"failed session without a destination", list{"opened response_flags=UF destination_service= destination_workload="}, ""},
+		{"session without a destination", list{"opened destination_service= destination_workload="}, "web/sa/front  tcp 20"},
+		{"idle stream", list{"measured idle @5-19"}, front + " http 1 from 5 called"},
+		{"measured host of a ServiceEntry", list{"measured destination_service=a.example"}, "web/sa/front a.example http 20 called"},
+		{"measured with a port in the standard metrics", list{"http destination_port=80", "measured"}, front + ":80 http 20 called"},
+		{"unknown namespace behind another waypoint", list{"http namespace=web destination_service_namespace=unknown"}, ""},
+		{
+			"unknown namespace behind a shared waypoint", list{"http namespace=web", "http namespace=web destination_service_namespace=unknown"},
+			front + " http 20, " + front + " http 20",
+		},
+		{"the last step", list{"http @19-19"}, front + " http 1 from 19"},
 		{"pod address", list{"http" + noService}, "web/sa/front cart http 20"},
 		{"port", list{"http destination_port=80"}, front + ":80 http 20"},
 		{"another namespace", list{"http destination_service_namespace=web"}, ""},
@@ -226,6 +238,10 @@ func TestReadCallHistory(t *testing.T) {
 		if got, want := fmt.Sprint(c[0]), fmt.Sprint(c[1]); got != want {
 			t.Errorf("%s = %s, want %s", what, got, want)
 		}
+	}
+	o.LookbackPeriod = o.QueryStep
+	if _, err := ReadCallHistory(t.Context(), p, o); err != nil {
+		t.Errorf("a period of one step: %v", err)
 	}
 	for step, want := range map[time.Duration]string{
 		0: "whole number", 1500 * time.Millisecond: "whole number", 100 * time.Hour: "shorter than one step",

@@ -101,7 +101,7 @@ func TestDetectsCronSchedulesThatRunAtLeastWeekly(t *testing.T) {
 		"* * * * *": true, "@daily": true, "0 3 * * SUN": true, "CRON_TZ=Nowhere/Town 0 3 * * *": true,
 		"@every 1h": true,
 		"0 3 1 * *": false, "* * * 1-11 *": false, "0 0 30 2 *": false, "@yearly": false, "": false,
-		"TZ=UTC": false, "soon": false,
+		"TZ=UTC": false, " TZ=UTC": false, "TZ=UTC TZ=UTC": false, "soon": false,
 	} {
 		if got := cronRunsWithin(schedule, 7*24*time.Hour, now); got != want {
 			t.Errorf("cronRunsWithin(%q) = %v, want %v", schedule, got, want)

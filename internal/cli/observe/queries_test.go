@@ -5,11 +5,13 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 func TestParseSelector(t *testing.T) {
@@ -18,6 +20,7 @@ func TestParseSelector(t *testing.T) {
 		`{cluster="a,b", env=~'x|y'}`:  `cluster="a,b", env=~"x|y", `,
 		`cluster = eu west , env!=dev`: `cluster="eu west", env!="dev", `,
 		`cluster=a} or up{`:            `cluster="a} or up{", `,
+		`cluster="\q"`:                 "",
 		`cluster`:                      "",
 		`cluster="a" or up`:            "",
 		``:                             "",
@@ -25,6 +28,19 @@ func TestParseSelector(t *testing.T) {
 		if got, err := ParseSelector([]string{text}); got != want || (err != nil) != (want == "") {
 			t.Errorf("ParseSelector(%q) = %q, %v, want %q", text, got, err, want)
 		}
+	}
+}
+
+func TestQueries(t *testing.T) {
+	outputs := golden.NewCases(t, "")
+	for name, namespaces := range map[string][]string{"all namespaces": nil, "two namespaces": {"shop", "web"}} {
+		h := &CallHistory{stepDuration: time.Minute}
+		h.Namespaces = namespaces
+		var text strings.Builder
+		for _, q := range h.queries(`cluster="a", `) {
+			text.WriteString(strings.NewReplacer(callLabels, "CALL_LABELS", podLabels, "POD_LABELS").Replace(q.expr) + "\n")
+		}
+		outputs.Add(name, text.String())
 	}
 }
 

@@ -120,9 +120,12 @@ func TestCheck(t *testing.T) {
 	atPods := list{"scrape", "http", "ztunnel", "pod-opened"}
 	with := func(base list, more ...string) list { return slices.Concat(base, more) }
 	const (
-		batch      = " source_principal=web/batch"
-		second     = " pod=waypoint-6f-b"
-		toWeb      = " destination_service=web.shop.svc.cluster.local destination_workload=web"
+		batch   = " source_principal=web/batch"
+		second  = " pod=waypoint-6f-b"
+		toWeb   = " destination_service=web.shop.svc.cluster.local destination_workload=web"
+		toEntry = " destination_service=a.example destination_workload=unknown"
+		entry   = "---\n{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: e, namespace: shop}, " +
+			"spec: {hosts: [a.example], ports: [{number: 80, name: http, protocol: HTTP}]}}\n"
 		toFar      = " destination_service=far.other.svc.cluster.local destination_service_namespace=other destination_workload=far destination_workload_namespace=other"
 		podAddress = " destination_service=unknown destination_service_namespace=unknown"
 		plaintext  = " source_principal=unknown connection_security_policy=unknown source_workload=old source_workload_namespace=web"
@@ -140,6 +143,16 @@ func TestCheck(t *testing.T) {
 	oldWaypoint := strings.Replace(ingress, "ingress", "old", 1)
 	oldWaypoint = strings.Replace(oldWaypoint, "istio,", "istio-waypoint,", 1) +
 		strings.Replace(dryRun(strings.Replace(onGateway, "waypoint", "old", 1)+"action: DENY, "+fromFront), "try", "deny", 1)
+	tcpPort := ", {name: tcp, port: 90}"
+	cartAlias := strings.Replace(serviceYAML("alias", httpPort), "app: alias", "app: cart", 1)
+	onAlias := strings.Replace(onCart, "cart", "alias", 1)
+	annotated := strings.Replace(deploymentYAML("web"), "metadata: {labels", `metadata: {annotations: {prometheus.io/port: "9090"}, labels`, 1)
+	onWebPods := strings.Replace(onPods, "cart", "web", 1)
+	scraper := "pod-opened destination_workload=web" + podAddress + plaintext + " source_workload=prometheus-k8s"
+	gatewayPods := strings.ReplaceAll(serviceYAML("edge", httpPort)+deploymentYAML("edge"), "app: edge", "istio: ingressgateway")
+	cartOf := func(labels string) string {
+		return strings.NewReplacer("name: alias", "name: own, labels: "+labels).Replace(cartAlias)
+	}
 	onPort := func(port string) string { return `rules: [{to: [{operation: {ports: ["` + port + `"]}}]}]` }
 	widened := map[istio.Object][]string{{Kind: "Workload", Namespace: "shop", Name: "cart"}: {"a POST"}}
 	outputs := golden.NewCases(t, "")
@@ -214,6 +227,17 @@ func TestCheck(t *testing.T) {
 		{name: "caller that has been idle", input: byMethod, series: with(measured, "http idle"+batch), want: "cart CANNOT TELL 1 undecided", text: "has made no call"},
 		{name: "dropped label, but measured", input: byMethod, series: with(measured, "http source_principal="), want: "cart READY 1"},
 
+		{name: "scrapes fail from the start of the stable period", input: byClient, series: with(standard, "down @14-15"+second), want: "cart CANNOT TELL 1 gap"},
+		{name: "scrapes failed before it", input: byClient, series: with(standard, "down @13-14"+second), want: "cart READY 1"},
+		{name: "measured, but the last step is not scraped yet", input: byMethod, series: list{"scrape @0-18", "http", "policies @0-18", "measured"}, want: "cart READY 1"},
+		{name: "other policies until the last scrape", input: byClient, series: list{"scrape @0-18", "http", "policies @0-18 policy_version=other"}, want: "cart CANNOT TELL 1 other-policies"},
+		{name: "other policies until shortly before it", input: byClient, series: list{"scrape @0-18", "http", "policies @0-17 policy_version=other"}, want: "cart READY 1"},
+		{name: "policies that are no longer measured", input: byMethod, series: with(standard, "policies @0-5", "measured @0-5"), want: "cart CANNOT TELL 0 undecided"},
+		{name: "measured denials of a caller that once reached the pods", input: byMethod, series: with(measured, "http @0-5"+batch, "measured result=denied dry_run_result=denied"+batch), want: "cart READY 2"},
+		{name: "measured denials of a caller that got errors", input: byClient, series: with(measured, "http response_code=503 response_flags=UH"+batch, "measured result=denied dry_run_result=denied"+batch), want: "cart READY 1"},
+		{name: "open stream that is measured recently", input: byClient, series: list{"scrape", "policies @17-19", "measured @17-19"}, want: "cart NOT YET 1 new-caller"},
+		{name: "measured at a waypoint that is not in the input", input: byMethod, series: with(measured, "measured dry_run_result=denied destination_service=far.other.svc.cluster.local namespace=other"), want: "cart READY 1"},
+
 		// Policies that replace others.
 		{name: "replacement keeps the caller", input: replacing(fromFront, fromFront), series: standard, want: "cart READY 1"},
 		{name: "replacement lacks the caller", input: replacing(fromFront, fromProxy), series: standard, want: "cart NOT YET 0 denied", text: "once the replaced policies are deleted"},
@@ -225,6 +249,16 @@ func TestCheck(t *testing.T) {
 		{name: "dropped destination", input: byClient, series: with(standard, "http destination_workload=unknown"+podAddress+batch), want: "cart CANNOT TELL 1 undecided"},
 		{name: "dropped destination of an allowed caller", input: byClient, series: with(standard, "http destination_workload=unknown"+podAddress), want: "cart READY 1"},
 		{name: "measured pod address", waypointFor: "all", input: dryRun(onGateway + fromFront), series: with(standard, "policies destination_service=", "measured destination_service= destination_workload=cart destination_workload_namespace=shop dry_run_result=denied"+batch), want: "cart NOT YET 1 denied", text: "to the pods' own addresses"},
+		{name: "ServiceEntry", input: dryRun(onGateway+fromFront) + entry, series: with(standard, "http"+toEntry+batch), want: "cart READY 1; e NOT YET 0 denied"},
+		{name: "ServiceEntry without policies", input: byClient + entry, series: standard, want: "cart READY 1; unprotected ServiceEntry/shop/e"},
+		{name: "host that is not in the input", input: dryRun(onGateway + fromFront), series: with(standard, "http"+toEntry), want: "a.example CANNOT TELL 0 undecided; cart READY 1"},
+		{name: "unknown caller of a Service that is not in the input", input: dryRun(onGateway + fromFront), series: with(standard, "http"+toWeb+batch), want: "cart READY 1; web CANNOT TELL 0 undecided"},
+		{name: "Deployment of the waypoint has another name", input: byClient, series: list{"scrape", "http pod=waypoint-istio-waypoint-6f-a" + batch}, want: "cart NOT YET 0 denied"},
+		{name: "label that the input lacks", input: dryRun(onGateway+fromFront) + cartOf("{istio.io/use-waypoint: none}"), series: with(standard, "http @0-5 destination_service=own.shop.svc.cluster.local"+batch), want: "cart READY 1; own NOT YET 0 denied"},
+		{name: "allowed routed call", input: byClient + web + routeToWeb, series: list{"scrape", "http" + toWeb}, want: "cart CANNOT TELL 1 no-traffic; unprotected Service/shop/web"},
+		{name: "routed call that an enforced policy decides", input: enforced("a", onCart+onlyGET) + byClient + web + routeToWeb, series: with(standard, "http"+toWeb+batch), want: "cart READY 1; unprotected Service/shop/web"},
+		{name: "TCP session and a rule on methods", input: byMethod, ports: tcpPort, series: list{"scrape", "opened"}, want: "cart NOT YET 0 denied"},
+		{name: "callers without a policy at the waypoint", input: byPods, series: with(atPods, "http source_principal=", "http"+batch+refused), want: "cart READY 1"},
 		{name: "Service without policies", input: byClient + web, series: with(standard, "http"+toWeb), want: "cart READY 1; unprotected Service/shop/web"},
 		{name: "idle Service with an enforced policy", input: byClient + web + strings.ReplaceAll(enforced("a", onCart+onlyGET), "cart", "web"), series: standard, want: "cart READY 1"},
 		{name: "one target", input: dryRun(onGateway+fromFront) + web, series: standard, options: Options{Target: "Service/shop/web"}, want: "web CANNOT TELL 0 no-traffic"},
@@ -272,6 +306,21 @@ func TestCheck(t *testing.T) {
 		{name: "silent client pod", input: dryRun(fromProxy) + deploymentYAML("worker"), series: atPods, want: "cart READY 1; worker READY 0"},
 		{name: "pod that is not in the input", input: dryRun(fromProxy), series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1; x CANNOT TELL 0 undecided"},
 		{name: "the same without a policy for pods", input: byClient, series: with(atPods, "pod-opened destination_workload=x"+podAddress), want: "cart READY 1"},
+		{name: "Prometheus scrapes its port", input: annotated + dryRun(onWebPods+onPort("9090")), series: list{"ztunnel", scraper}, want: "web READY 1; unprotected Service/shop/cart"},
+		{name: "Prometheus scrapes a closed port", input: annotated + dryRun(onWebPods+onPort("80")), series: list{"ztunnel", scraper}, want: "web NOT YET 0 denied; unprotected Service/shop/cart"},
+		{name: "Prometheus scrapes a known port", input: annotated + dryRun(onWebPods+onPort("80")), series: list{"ztunnel", scraper + " destination_port=80"}, want: "web READY 1; unprotected Service/shop/cart"},
+		{name: "second Service of the pods", input: byPods + cartAlias, series: atPods, want: "alias READY 0; cart READY 1"},
+		{name: "the same with a policy at its waypoint", input: dryRun(onAlias+fromFront) + cartAlias, series: atPods, want: "alias CANNOT TELL 0 no-traffic; unprotected Service/shop/cart"},
+		{name: "ztunnel reports another pod", input: byPods, series: with(standard, "ztunnel", "pod-opened destination_workload=x"+podAddress), want: "cart CANNOT TELL 1 gap; x CANNOT TELL 0 undecided"},
+		{name: "the waypoint reports the pods under another Service", input: byClient + web + routeToWeb, series: list{"scrape", "http destination_service=web.shop.svc.cluster.local", "pod-opened"}, want: "cart READY 1; unprotected Service/shop/web"},
+		{name: "client of the pods that is a waypoint", input: dryRun(onPods+"rules: [{}]") + oldWaypoint, series: with(atPods, "pod-opened source_principal=shop/old"), want: "cart READY 1"},
+		{name: "waypoint that is not in the input is no caller", input: dryRun(onPods+"rules: [{}]") + cartOf("{istio.io/use-waypoint: far}"), series: list{"ztunnel", "pod-opened source_principal=shop/far destination_service=own.shop.svc.cluster.local"}, want: "cart READY 0; own READY 0"},
+		{name: "CronJob and a silent pod", input: dryRun(fromProxy) + deploymentYAML("worker") + nightly, series: atPods, want: "cart READY 1; worker READY 0"},
+		{name: "CronJob and a called pod", input: dryRun(onWebPods+fromFront) + deploymentYAML("web") + nightly, series: list{"ztunnel", "pod-opened source_principal=web/front destination_workload=web" + podAddress}, want: "web CANNOT TELL 1 cronjob; unprotected Service/shop/cart"},
+		{name: "CronJob and a gateway", input: dryRun(strings.Replace(onGateway, "waypoint", "ingress", 1)+fromFront) + ingress + nightly, want: "ingress CANNOT TELL 0 undecided gap; unprotected Service/shop/cart"},
+		{name: "pods of a gateway", input: dryRun("selector: {matchLabels: {istio: ingressgateway}}, "+fromFront) + gatewayPods, series: standard, want: "edge CANNOT TELL 0 undecided gap no-traffic; unprotected Service/shop/cart"},
+		{name: "proxy that stopped long ago", input: dryRun(fromProxy), series: with(atPods, "scrape @0-5 pod=edge-1-a"), want: "cart READY 1"},
+		{name: "proxy that a selector leaves out", input: byPods, series: with(atPods, "scrape pod=edge-1-a"), want: "cart READY 1"},
 		{name: "proxy that is not in the input", input: dryRun(fromProxy), series: with(atPods, "scrape pod=edge-1-a"), want: "cart READY 1; edge CANNOT TELL 0 undecided"},
 	} {
 		input := shopYAML + serviceYAML("cart", httpPort+c.ports) + deploymentYAML("cart") + c.input
@@ -307,5 +356,16 @@ func TestNamespaces(t *testing.T) {
 		if got := fmt.Sprint(Namespaces(set)); got != want {
 			t.Errorf("Namespaces = %s, want %s for:\n%s", got, want, input)
 		}
+	}
+}
+
+func TestUnknownAttributeIsNotReady(t *testing.T) {
+	input := strings.Replace(shopYAML, "TRAFFIC", "service", 1) + serviceYAML("cart", httpPort) +
+		dryRun(onCart+"rules: [{when: [{key: unknown, values: [a]}]}]")
+	set := testutil.Must(manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(input)}}, manifest.Options{}))
+	r, err := Check(newHistory(t, "", "scrape", "http"), Options{Manifests: set, StableFor: 5 * time.Minute})
+	testutil.NoError(t, err)
+	if got, want := formatReport(r), "cart CANNOT TELL 0 undecided"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }

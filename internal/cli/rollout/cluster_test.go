@@ -252,6 +252,24 @@ func TestSwitchVerifiesImageThatIsInPlace(t *testing.T) {
 	}
 }
 
+func TestRevertWatchesCountersOfEnvoy(t *testing.T) {
+	t.Parallel()
+	k, _ := (&fakeCluster{edits: []string{"go1.27", "BoringSSL"}}).kubectl(t)
+	sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
+	testutil.NoError(t, err)
+	verdict, err := sn.PlanRevert("waypoint", true).Run(t.Context(), k, SwitchOptions{Watch: 1, Log: io.Discard})
+	// The fake has /top, but not Envoy's /clusters.
+	const want = "partly verified: waypoint shop/waypoint runs Envoy in 1 of 1 pods, but its traffic could not be " +
+		"watched: missing permission to get this"
+	if verdict != want {
+		t.Errorf("got %q and error %v, want %q", verdict, err, want)
+	}
+	_, err = sn.PlanSwitch("waypoint", "a/ours", true).Run(t.Context(), k, SwitchOptions{Log: io.Discard})
+	if want := "does not run gowaypoint"; !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("an image of Envoy: got error %v, want %q", err, want)
+	}
+}
+
 func TestPlansAreRejected(t *testing.T) {
 	const second = `{"name":"second","namespace":"shop"},"spec":{`
 	type list = []string
