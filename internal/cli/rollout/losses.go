@@ -89,7 +89,8 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 	}
 	wanted, kept := old.podSettings().PodAnnotations(), next.podSettings().PodAnnotations()
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
-		if isProxySetting(name) && name != envoyfilter.PinAnnotation && kept[name] != wanted[name] && !old.isManualGateway() {
+		if isProxySetting(name) && name != envoyfilter.PinAnnotation &&
+			kept[name] != wanted[name] && !old.isManualGateway() {
 			addOnce(&c.Lost, "waypoint %s lacks the annotation %s=%s", m.to, name, wanted[name])
 		}
 	}
