@@ -503,7 +503,7 @@ func (p *deploymentPlanner) readBuild(d *foundDir, at placement, output []byte) 
 // kustomization in d. It finds them by kind and name, and keeps those that were
 // renamed or that share their name with an object of another file.
 func (p *deploymentPlanner) withoutExcluded(d *foundDir, output []byte) []byte {
-	if len(p.options.Exclude) == 0 {
+	if len(p.options.Exclude)+len(p.options.skippedPaths) == 0 {
 		return output
 	}
 	excluded := map[string]int{}

@@ -69,6 +69,9 @@ func (p *deploymentPlanner) accountForFiles() {
 			others = append(others, f)
 		}
 		record[f.name] = entry
+		if entry.Deployed && p.options.deployedFiles != nil {
+			p.options.deployedFiles[f.name] = true
+		}
 	}
 	for _, f := range others {
 		if language := languageOf(f.name); language != "" && languages[language] {

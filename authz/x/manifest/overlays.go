@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"maps"
 	"path/filepath"
@@ -41,7 +42,9 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	if dir != "" {
 		o.variant = &chosenVariant{name: filepath.Clean(dir)}
 	}
-	set, err := Load(paths, o)
+	whole := o
+	whole.deployedFiles = map[string]bool{}
+	set, err := Load(paths, whole)
 	l := multiEnvironmentLoader{
 		overlappingDirs: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
 	}
@@ -63,7 +66,11 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 				break
 			}
 		}
-		if variantDir == "" || dir != "" && len(out) > 0 {
+		if variantDir == "" {
+			reportFilesInNoVariant(out, whole.deployedFiles)
+			return out, nil
+		}
+		if dir != "" && len(out) > 0 {
 			return out, nil
 		}
 		variantDir = filepath.Clean(variantDir)
@@ -88,6 +95,26 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
 				"resources; run the command on each directory separately")
+		}
+	}
+}
+
+// reportFilesInNoVariant adds the deployed files that every variant leaves out to
+// the opaque input. A variant excludes the files of its rivals, so its own record
+// cannot show that one is lost.
+func reportFilesInNoVariant(all []OverlayManifests, deployed map[string]bool) {
+	for _, name := range slices.Sorted(maps.Keys(deployed)) {
+		if slices.ContainsFunc(all, func(v OverlayManifests) bool { return v.Files[name].Deployed }) {
+			continue
+		}
+		lost := Skipped{
+			File:   name,
+			Reason: "is not part of any variant; run the command on its directory separately",
+			Digest: sha256.Sum256(essentialText(name, readFileWithinLimit(name))),
+		}
+		for _, v := range all {
+			v.OpaqueInputs = append(v.OpaqueInputs, lost)
+			v.Files[name] = InputFile{Status: Reported}
 		}
 	}
 }
@@ -158,6 +185,28 @@ func (l *multiEnvironmentLoader) recordOverlap(err error) bool {
 	return true
 }
 
+// excludes reports whether a and b cannot be in one variant. A path inherits the
+// conflicts of the directories above it, because excluding one of those would
+// exclude the path too.
+func (l *multiEnvironmentLoader) excludes(a, b string) bool {
+	others := l.withParents(b)
+	return slices.ContainsFunc(l.withParents(a), func(x string) bool {
+		return slices.ContainsFunc(others, func(y string) bool { return l.overlappingDirs[[2]string{x, y}] })
+	})
+}
+
+// withParents returns path and the directories above it that are not deployments.
+// Skipping a deployment does not affect the others in its directory.
+func (l *multiEnvironmentLoader) withParents(path string) []string {
+	all := []string{path}
+	for filepath.Dir(path) != path {
+		if path = filepath.Dir(path); !l.deployments[path] {
+			all = append(all, path)
+		}
+	}
+	return all
+}
+
 // cutPathsAfterFirstDifference returns the paths a and b up to and including
 // the first element in which they differ.
 func cutPathsAfterFirstDifference(a, b string) (string, string) {
@@ -197,7 +246,7 @@ func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 		}) {
 			switch {
 			case f == variantDir:
-			case slices.ContainsFunc(taken, func(t string) bool { return l.overlappingDirs[[2]string{t, f}] }):
+			case slices.ContainsFunc(taken, func(t string) bool { return l.excludes(t, f) }):
 				left[f] = true
 			default:
 				taken = append(taken, f)
@@ -208,14 +257,12 @@ func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 			if l.deployments[f] {
 				with.skippedDeployments = append(with.skippedDeployments, f)
 			} else {
-				with.Exclude = append(slices.Clip(with.Exclude), f)
+				with.skippedPaths = append(with.skippedPaths, f)
 			}
 		}
 		known := len(l.overlappingDirs)
 		set, err := Load(paths, with)
 		if err == nil {
-			set.MatchedPatterns = slices.DeleteFunc(set.MatchedPatterns,
-				func(f string) bool { return left[f] })
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.

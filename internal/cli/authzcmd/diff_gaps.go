@@ -25,6 +25,12 @@ func (di *differ) gaps(c *comparison) (out []string) {
 	return out
 }
 
+// isUnchangedConflict reports whether o has conflicting definitions, and the inputs
+// agree on everything that could change its decisions, whichever is deployed.
+func (di *differ) isUnchangedConflict(o istio.Object) bool {
+	return o.Kind != "Workload" && di.sets[1].ConflictError(o) != nil && di.sets[0].HasSameContent(di.sets[1])
+}
+
 // conflictError returns an error if o is a Service with conflicting definitions
 // whose pods may have policies. A comparison would cover only the first one.
 func (di *differ) conflictError(o istio.Object) error {

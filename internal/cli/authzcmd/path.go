@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -31,7 +32,9 @@ type proxyChainResult struct {
 	appliesWhenText string
 	// somePods is true if this is one of several paths that all exist, each for
 	// different pods.
-	somePods       bool
+	somePods bool
+	// routing says where the request goes, if a route diverts it.
+	routing        string
 	proxyDecisions []*proxyDecision
 	// final is the index in proxies of the proxy that makes the decision.
 	final int
@@ -67,15 +70,19 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 	ch.addPathNotes(out, evaluation.Chains)
 	out.addUnknowns(evaluation.DecidingUnknowns())
 	if out.Decision == undeterminedDecisionLabel {
-		out.Notes = append(out.Notes, evaluation.NextStep(ch.manifests, options,
-			func(o proxypath.Options) (*proxypath.AuthzResultsByPath, error) {
-				trial := *ch
-				trial.request.Port = o.Port
-				result, _, err := trial.evaluateWith(c, o)
-				return result, err
-			}))
+		out.Notes = append(out.Notes, evaluation.NextStep(ch.manifests, options, ch.retry(c)))
 	}
-	return out, all, nil
+	return out, all, ch.applyUnknownPort(c, out, evaluation, options)
+}
+
+// retry returns a function that evaluates the request with other options.
+func (ch *checker) retry(c *cobra.Command) func(proxypath.Options) (*proxypath.AuthzResultsByPath, error) {
+	return func(o proxypath.Options) (*proxypath.AuthzResultsByPath, error) {
+		trial := *ch
+		trial.request.Port = o.Port
+		result, _, err := trial.evaluateWith(c, o)
+		return result, err
+	}
 }
 
 // addPathNotes adds to out what the user should know about the paths of plan.
@@ -94,7 +101,7 @@ func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
 			"the client's identity")
 	}
 	for _, w := range plan.Paths {
-		if w.Routing != "" {
+		if w.Routing != "" && !strings.HasSuffix(out.Reason, w.Routing) {
 			out.Notes = appendUnique(out.Notes, []string{w.Routing})
 		}
 	}
@@ -137,6 +144,7 @@ func (ch *checker) evaluateWith(
 		r := proxyChainResult{
 			appliesWhenText: plan.Paths[i].AppliesWhenText,
 			somePods:        plan.VariesOnlyByPod,
+			routing:         plan.Paths[i].Routing,
 		}
 		decider := proxypath.DecidingResult(evaluated)
 		for j := range evaluated {
@@ -153,6 +161,11 @@ func (ch *checker) evaluateWith(
 				return nil, nil, err
 			}
 			r.proxyDecisions = []*proxyDecision{a}
+		}
+		// The destination may have policies that a diverted request does not reach.
+		if d := r.finalDecision(); r.routing != "" && d.Decision == "ALLOW" &&
+			len(d.request.authzContext.authzChain) == 0 {
+			d.Reason = "no policy sees the request: " + r.routing
 		}
 		all = append(all, r)
 	}

@@ -98,7 +98,7 @@ func unappliedPolicyNotes(all []proxyChainResult) []string {
 		}
 	}
 	noneApplies := !slices.ContainsFunc(all, func(r proxyChainResult) bool {
-		return slices.ContainsFunc(r.proxyDecisions, func(d *proxyDecision) bool {
+		return r.routing != "" || slices.ContainsFunc(r.proxyDecisions, func(d *proxyDecision) bool {
 			return len(d.request.authzContext.authzChain) > 0
 		})
 	})
