@@ -19,10 +19,12 @@ func TestEveryVariantIsEvaluated(t *testing.T) {
 		for i, name := range names {
 			files[name] = allow(methods[i])
 		}
+		open := mergeFiles(files, oneFile("open.yaml", policyYAML("open", "rules: [{}]")))
 		for i, name := range names {
 			runCommandCases(t, []commandCase{
 				{"diff " + name, commit(files, oneFile(name, allow(methods[i]+", DELETE"))), "diff a b", exitDenied,
 					"DENIED -> ALLOWED"},
+				{"no effect " + name, commit(open, oneFile(name, allow("DELETE"))), "diff a b", exitOK, "!identical"},
 				{"check " + name, files, "check . --for Service/shop/cart --source shop/x --method " + methods[i],
 					exitError, "(" + name + ":"},
 			})
