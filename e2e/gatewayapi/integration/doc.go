@@ -5,7 +5,7 @@
 //
 // The tests are compiled from Istio's module and configured to use the existing
 // Istio installation. Their applications are Istio's echo servers, and their
-// ingress gateway is Envoy. All tests run except those that excluded_tests.go
+// ingress gateway, east-west gateways and sidecars are Envoy. All tests run except those that excluded_tests.go
 // lists with a reason. Package table writes the outcomes to
 // reports/istio.md.
 package integration

@@ -8,21 +8,17 @@ var excludedTests = []struct {
 	Why   string
 	Tests []string
 }{
-	{"Requires sidecar injection", []string{
-		"TestDirect", "TestServiceRestart", "TestZtunnelRestart", "TestWaypointWithInvalidBackend",
-		"TestWaypointWithSidecarBackend", "TestSidecarXFCCClientIdentity",
-		"TestEastWestServerFirst", "TestEastWestClientFirst", "TestNorthSouth",
-		"TestServiceEntryVisibility", "TestTraffic",
-	}},
+	{"Runs Istio's general traffic suite, which is mostly about sidecars and gateways; not tried in the lab", []string{"TestTraffic"}},
 	{
-		"Requires multiple clusters", []string{
-			"TestMulticlusterFailover", "TestIngressToRemoteSidecar", "TestEastWestGatewayTLSRoute",
-			"TestEastWestGatewaySidecarAutoPassthrough",
-		},
+		"Involves no waypoint, and fails in the lab for an unknown reason",
+		[]string{"TestIngressToRemoteSidecar", "TestServiceEntryVisibility"},
 	},
 	{
 		"Tests ztunnel's pod, metrics or admin port",
-		[]string{"TestZtunnelConfig", "TestZtunnelSecureMetrics", "TestL4Telemetry", "TestServiceDynamicEnroll"},
+		[]string{
+			"TestZtunnelConfig", "TestZtunnelSecureMetrics", "TestL4Telemetry", "TestServiceDynamicEnroll",
+			"TestZtunnelRestart",
+		},
 	},
 	{
 		"Downloads plugins from an external registry",
@@ -32,6 +28,19 @@ var excludedTests = []struct {
 	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich"}},
 	{"Run separately as the [Gateway API suite](gateway-api.md)", []string{"TestGatewayConformance"}},
 }
+
+// These tests run in a mesh of two clusters, which injects sidecars.
+// twoClusterTests use both clusters, and sidecarTests use one.
+var (
+	twoClusterTests = []string{
+		"TestMulticlusterFailover", "TestDirect", "TestEastWestGatewayTLSRoute",
+		"TestEastWestGatewaySidecarAutoPassthrough",
+	}
+	sidecarTests = []string{
+		"TestWaypointWithSidecarBackend", "TestWaypointWithInvalidBackend", "TestSidecarXFCCClientIdentity",
+		"TestServiceRestart", "TestEastWestServerFirst", "TestEastWestClientFirst", "TestNorthSouth",
+	}
+)
 
 // SkippedByIstioReason is the reason shown for a test that Istio itself skips.
 const SkippedByIstioReason = "Skipped by Istio, because of a known issue or a missing cloud provider"

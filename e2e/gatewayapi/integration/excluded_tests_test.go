@@ -18,11 +18,13 @@ func TestExcludedTestsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	listed := slices.Concat(twoClusterTests, sidecarTests)
 	for _, l := range excludedTests {
-		for _, name := range l.Tests {
-			if !slices.Contains(tests, name) {
-				t.Errorf("Istio has no %s", name)
-			}
+		listed = append(listed, l.Tests...)
+	}
+	for _, name := range listed {
+		if !slices.Contains(tests, name) {
+			t.Errorf("Istio has no %s", name)
 		}
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/images"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
@@ -104,46 +104,115 @@ data:
   deployment: '{"spec": {"template": {"spec": {"containers": [{"name": "istio-proxy", "image": %q}]}}}}'
 `
 
-func TestIstioAmbientIntegrationSuite(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
-	defer cancel()
-	source, err := images.PathInIstioModule(ctx, IstioTestPackagePath)
+// selectTests returns those of Istio's tests that -which selects and for which
+// belongs returns true.
+func selectTests(t *testing.T, belongs func(name string) bool) []string {
+	source, err := images.PathInIstioModule(t.Context(), IstioTestPackagePath)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *testPattern == "" {
-		tests, err := ListTests(source)
-		if err != nil {
-			t.Fatal(err)
-		}
-		*testPattern = "^(" + strings.Join(slices.DeleteFunc(tests,
-			func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
+	tests, err := ListTests(source)
+	if err != nil {
+		t.Fatal(err)
 	}
-	l, err := lab.StartClusterWithOptions(ctx, lab.Options{
-		CaptureTraffic: true, ExtraImages: substituteImages(ctx, t),
+	topLevel, _, _ := strings.Cut(*testPattern, "/")
+	pattern, err := regexp.Compile(topLevel)
+	if err != nil {
+		t.Fatalf("invalid -which: %v", err)
+	}
+	return slices.DeleteFunc(tests, func(name string) bool {
+		return !belongs(name) || !pattern.MatchString(name) || (*testPattern == "" && ExclusionReason(name) != "")
+	})
+}
+
+func labOptions(t *testing.T) lab.Options {
+	return lab.Options{
+		CaptureTraffic:     true,
+		ExtraImages:        substituteImages(t.Context(), t),
 		IstioInstallValues: append(istioInstallValues, "values.global.proxy.image="+images.EnvoyImageName),
 		IstiodEnv:          istiodEnv,
-	}, t.Logf)
+	}
+}
+
+// prepareCluster selects the waypoints' proxy and deploys the ingress gateway.
+func prepareCluster(t *testing.T, l *lab.Lab) {
+	if *proxyName == "gowaypoint" {
+		if err := l.Apply(t.Context(), fmt.Sprintf(waypointImageConfigMap, lab.WaypointImage)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	startIngress(t.Context(), t, l)
+}
+
+func TestIstioAmbientIntegrationSuite(t *testing.T) {
+	tests := selectTests(t, func(name string) bool {
+		return !slices.Contains(twoClusterTests, name) && !slices.Contains(sidecarTests, name)
+	})
+	if len(tests) == 0 {
+		return
+	}
+	l, err := lab.StartClusterWithOptions(t.Context(), labOptions(t), t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	if *proxyName == "gowaypoint" {
-		if err := l.Apply(ctx, fmt.Sprintf(waypointImageConfigMap, lab.WaypointImage)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	startIngress(ctx, t, l)
-	kubeconfig, err := l.RunShellCommand(ctx, `echo -n "$KUBECONFIG"`)
+	prepareCluster(t, l)
+	publishIngressPod(t.Context(), t, l)
+	kubeconfig, err := l.RunShellCommand(t.Context(), `echo -n "$KUBECONFIG"`)
 	if err != nil {
 		t.Fatal(err)
 	}
+	runIstioTests(t, l, tests, "--istio.test.kube.config="+kubeconfig)
+}
+
+func TestIstioTestsWithSidecarsAndTwoClusters(t *testing.T) {
+	withBoth := selectTests(t, func(name string) bool { return slices.Contains(twoClusterTests, name) })
+	withOne := selectTests(t, func(name string) bool { return slices.Contains(sidecarTests, name) })
+	if len(withBoth)+len(withOne) == 0 {
+		return
+	}
+	mesh, err := lab.StartMesh(t.Context(), labOptions(t), t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mesh.Stop()
+	topology := func(clusters ...*lab.Cluster) string {
+		var text []byte
+		for _, c := range clusters {
+			text = fmt.Appendf(text, "- {clusterName: %s, network: %[1]s, meta: {kubeconfig: %q, fakeVM: false}}\n",
+				c.Name, c.Kubeconfig)
+		}
+		path := filepath.Join(t.TempDir(), "topology.yaml")
+		if err := os.WriteFile(path, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return "--istio.test.kube.topology=" + path
+	}
+	for _, c := range mesh.Clusters() {
+		prepareCluster(t, c.Lab)
+	}
+	runIstioTests(t, mesh.East.Lab, withOne, topology(mesh.East))
+	runIstioTests(t, mesh.East.Lab, withBoth, topology(mesh.Clusters()...), "--istio.test.ambient.multinetwork")
+}
+
+// runIstioTests runs the named tests, with flags that select the clusters. If
+// they fail, it shows the pods of l.
+func runIstioTests(t *testing.T, l *lab.Lab, tests []string, flags ...string) {
+	if len(tests) == 0 {
+		return
+	}
+	source, err := images.PathInIstioModule(t.Context(), IstioTestPackagePath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	pattern := "^(" + strings.Join(tests, "|") + ")$"
+	if _, subtests, ok := strings.Cut(*testPattern, "/"); ok {
+		pattern += "/" + subtests
+	}
 	work := t.TempDir()
-	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnvVar), "-test.v", "-test.run="+*testPattern,
-		"-test.timeout=24m",
-		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab",
-		"--istio.test.tag=test",
-		"--istio.test.work_dir="+work)
+	cmd := exec.CommandContext(t.Context(), os.Getenv(testBinaryEnvVar), append(flags,
+		"-test.v", "-test.run="+pattern, "-test.timeout=24m", "--istio.test.kube.deploy=false",
+		"--istio.test.hub=gowaypoint.lab", "--istio.test.tag=test", "--istio.test.work_dir="+work)...)
 	cmd.Dir = source
 	// A binary built with -trimpath cannot locate its source, so pass the path
 	// explicitly.
@@ -154,7 +223,7 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	failed := cmd.Run()
 	outcomes := results.OutcomesByTestName()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
-		pods, _ := l.RunShellCommand(ctx, "kubectl get pods -A -o wide") // best-effort diagnostics
+		pods, _ := l.RunShellCommand(t.Context(), "kubectl get pods -A -o wide") // best-effort diagnostics
 		t.Errorf("Istio's integration suite failed: %v\n%s", failed, pods)
 	}
 	if *reportDir != "" {

@@ -1,7 +1,9 @@
 package integration
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -77,11 +79,19 @@ func (op *TestOutputParser) OutcomesByTestName() map[string]string {
 	return outcomes
 }
 
-// WriteOutcomes writes the outcome of each Istio test to a YAML file in dir,
+// WriteOutcomes adds the outcome of each Istio test to a YAML file in dir,
 // which [ReadOutcomes] can read. proxy is the name of the proxy that was
 // tested.
 func WriteOutcomes(dir, proxy string, outcomes map[string]string) error {
-	text, err := yaml.Marshal(outcomes)
+	all, err := ReadOutcomes(dir, proxy)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	if all == nil {
+		all = map[string]string{}
+	}
+	maps.Copy(all, outcomes)
+	text, err := yaml.Marshal(all)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,11 @@ TestAuthorizationWaypointSourceIP: passes
 TestBogusUseWaypoint: passes
 TestCustomizeMetrics: passes
 TestDestinationRule: passes
+TestDirect: passes
+TestEastWestClientFirst: passes
+TestEastWestGatewaySidecarAutoPassthrough: passes
+TestEastWestGatewayTLSRoute: passes
+TestEastWestServerFirst: passes
 TestIngress: passes
 TestIngressTCP: skips
 TestIngressTLS: passes
@@ -23,6 +28,8 @@ TestLuaTrafficExtension_PhaseOrdering: passes
 TestLuaTrafficExtension_ResponseModification: passes
 TestMTLS: skips
 TestMetadataServer: skips
+TestMulticlusterFailover: passes
+TestNorthSouth: passes
 TestOtherRevisionIgnored: passes
 TestOutboundPolicyAllowAny: passes
 TestPodIP: passes
@@ -33,7 +40,9 @@ TestServiceEntryDNSWithAutoAssign: passes
 TestServiceEntryInlinedWorkloadEntry: passes
 TestServiceEntrySelectsUncapturedPod: passes
 TestServiceEntrySelectsWorkloadEntry: passes
+TestServiceRestart: passes
 TestServices: passes
+TestSidecarXFCCClientIdentity: passes
 TestTCPRoute: passes
 TestTLSRoute: passes
 TestTrafficSplit: passes
@@ -45,6 +54,8 @@ TestWaypointDNS: passes
 TestWaypointDNSConnectStrategy: passes
 TestWaypointEnvoyFilter: passes
 TestWaypointStatus: passes
+TestWaypointWithInvalidBackend: passes
+TestWaypointWithSidecarBackend: passes
 TestWaypointXFCCClientIdentity: passes
 TestWeightedWaypointCanaryNotReady: passes
 TestWeightedWaypointIngressTrafficShift: passes
