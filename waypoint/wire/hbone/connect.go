@@ -48,19 +48,21 @@ func sendConnect(
 		head.Fields.Append(f.Name, f.Value)
 	}
 	stop := context.AfterFunc(ctx, func() { s.Reset(message.Cancel) })
-	defer stop()
 	// Ignore other write errors. The peer may have sent a response followed by
 	// a reset before the request was fully written (RFC 9113, 8.1).
 	if err := s.WriteHead(head, false); errors.Is(err, h2.ErrGoAway) {
+		stop()
 		return nil, err
 	}
 	end, err := s.ReadHead(head)
 	for err == nil && head.IsInformational() {
 		end, err = s.ReadHead(head)
 	}
-	switch {
-	case err != nil && ctx.Err() != nil:
+	if !stop() {
+		// The stream is being reset, even if the response arrived in time.
 		return nil, fmt.Errorf("no response to CONNECT: %w", context.Cause(ctx))
+	}
+	switch {
 	case err != nil:
 		return nil, err
 	case head.Status/100 != 2:

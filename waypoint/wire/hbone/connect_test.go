@@ -6,8 +6,10 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"net/url"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -133,6 +135,34 @@ func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 				*info != (PeerInfo{Baggage: "v", Identity: c.want}) {
 				t.Errorf(`URI SANs %v: PeerInfoOf() = %+v, %v, want identity %q and baggage "v"`,
 					c.uris, info, err, c.want)
+			}
+		})
+	}
+}
+
+// TestConnectNeverReturnsResetTunnel cancels the context just as the response
+// arrives. A request on such a tunnel would fail without a retry.
+func TestConnectNeverReturnsResetTunnel(t *testing.T) {
+	for range 300 {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			_, s := openStreamToHandler(t, nil, func(s *h2.Stream) {
+				_ = s.WriteHead(&message.Head{Status: 200}, false)
+				_ = s.WaitReadable()
+			})
+			go func() {
+				for range rand.IntN(20) {
+					runtime.Gosched()
+				}
+				cancel()
+			}()
+			conn, err := Connect(ctx, s, "a:1", nil, false)
+			synctest.Wait()
+			if err != nil {
+				return
+			}
+			if _, err := conn.Write([]byte("x")); err != nil {
+				t.Fatalf("Connect() succeeded, but Write() = %v", err)
 			}
 		})
 	}
