@@ -16,9 +16,6 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	s, peer := newSocketPair(t)
 	_ = s.SetReadDeadline(time.Now().Add(30 * time.Second))
 	p := make([]byte, 1)
-	if n, err := s.readNonBlocking(nil); n != 0 || err != nil {
-		t.Errorf("readNonBlocking(nil) = %d, %v, want 0, nil", n, err)
-	}
 	if n, err := s.Write(nil); n != 0 || err != nil {
 		t.Errorf("Write(nil) = %d, %v, want 0, nil", n, err)
 	}
@@ -26,17 +23,18 @@ func TestSocketReadReadyDoesNotBlock(t *testing.T) {
 	if n, err := s.Read(p); n != 1 || err != nil {
 		t.Fatalf("Read() = %v, %v, want 1, nil", n, err)
 	}
-	if n, err := s.readNonBlocking(p); n != 1 || p[0] != 'b' || err != nil {
-		t.Errorf(`readNonBlocking() = %q, %v, want "b", nil`, p[:n], err)
+	if buf, err := s.readPooled(false); err != nil || string(*buf) != "b" {
+		t.Errorf(`readPooled(false) = %v, %v, want "b", nil`, buf, err)
 	}
-	if n, err := s.readNonBlocking(p); n != 0 || !errors.Is(err, h2.ErrWouldBlock) {
-		t.Errorf("readNonBlocking() without data = %d, %v, want 0, ErrWouldBlock", n, err)
+	if _, err := s.readPooled(false); !errors.Is(err, h2.ErrWouldBlock) {
+		t.Errorf("readPooled(false) without data = %v, want ErrWouldBlock", err)
 	}
 	_ = peer.Close()
-	for _, read := range []func([]byte) (int, error){s.Read, s.readNonBlocking} {
-		if n, err := read(p); n != 0 || err != io.EOF {
-			t.Errorf("read after the close = %d, %v, want 0, EOF", n, err)
-		}
+	if n, err := s.Read(p); n != 0 || err != io.EOF {
+		t.Errorf("Read() after the close = %d, %v, want 0, EOF", n, err)
+	}
+	if _, err := s.readPooled(false); err != io.EOF {
+		t.Errorf("readPooled(false) after the close = %v, want EOF", err)
 	}
 	if s.readState.buf != nil {
 		t.Error("the socket retains the caller's buffer, want nil")

@@ -13,9 +13,22 @@ type socketSyscallState struct{}
 
 func (s *socket) init() {}
 
-// readNonBlocking always returns [h2.ErrWouldBlock], because this platform
-// cannot check for data without blocking.
-func (s *socket) readNonBlocking([]byte) (int, error) { return 0, h2.ErrWouldBlock }
+// readPooled reads into a buffer from batchBufferPool. If block is false, it
+// returns [h2.ErrWouldBlock], because this platform cannot check for data
+// without blocking.
+func (s *socket) readPooled(block bool) (*[]byte, error) {
+	if !block {
+		return nil, h2.ErrWouldBlock
+	}
+	buf := batchBufferPool.Get().(*[]byte)
+	n, err := s.Read((*buf)[:cap(*buf)])
+	if err != nil {
+		freeBatchBuffer(buf)
+		return nil, err
+	}
+	*buf = (*buf)[:n]
+	return buf, nil
+}
 
 // writeReady writes nothing, because this platform cannot write without
 // blocking.

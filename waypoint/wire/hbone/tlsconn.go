@@ -169,7 +169,7 @@ func (c *TLSConn) NetConn() net.Conn {
 	return c.Conn.NetConn()
 }
 
-// maxRecordBatchBytes is the most bytes that are written with one system call.
+// maxRecordBatchBytes is the most bytes that one system call reads or writes.
 // It fits five full records and a few short ones. Twice the size saves only 1%
 // of CPU time, and a connection whose peer has stalled keeps its buffer.
 const maxRecordBatchBytes = 88 << 10
@@ -177,6 +177,11 @@ const maxRecordBatchBytes = 88 << 10
 // batchBufferPool holds buffers with space for maxRecordBatchBytes bytes. The
 // buffers carry no state between uses.
 var batchBufferPool = sync.Pool{New: func() any { return new(make([]byte, 0, maxRecordBatchBytes)) }}
+
+func freeBatchBuffer(buf *[]byte) {
+	*buf = (*buf)[:0]
+	batchBufferPool.Put(buf)
+}
 
 // A tlsRecordBatcher is a connection wrapper below crypto/tls that combines
 // several TLS records into one socket write. It buffers all records written
@@ -186,6 +191,7 @@ type tlsRecordBatcher struct {
 	*socket
 	flushing          atomic.Bool
 	readsMustNotBlock bool // Read returns instead of blocking
+	records           tlsRecordReader
 
 	mu                sync.Mutex
 	isBufferingWrites bool
@@ -194,10 +200,7 @@ type tlsRecordBatcher struct {
 }
 
 func (b *tlsRecordBatcher) Read(p []byte) (int, error) {
-	if b.readsMustNotBlock {
-		return b.socket.readNonBlocking(p)
-	}
-	return b.socket.Read(p)
+	return b.records.read(b.socket, p, !b.readsMustNotBlock)
 }
 
 func (b *tlsRecordBatcher) Write(p []byte) (int, error) {
@@ -271,8 +274,7 @@ func (b *tlsRecordBatcher) sendLocked() error {
 }
 
 func (b *tlsRecordBatcher) releaseBuffer() {
-	*b.buf = (*b.buf)[:0]
-	batchBufferPool.Put(b.buf)
+	freeBatchBuffer(b.buf)
 	b.buf = nil
 }
 
