@@ -20,9 +20,6 @@ type TargetOutcome struct {
 	// proxy did not sustain the request rate.
 	Saturated           bool
 	WaypointMeasurement float64
-	// EnvoyMeasurement is Envoy's value. It is 0 if there is none, or if the
-	// target is already a ratio to Envoy.
-	EnvoyMeasurement float64
 	// FloorMeasurement is the HAProxy relay's ratio to Envoy. It is 0 if there
 	// is none, or if the target is not a ratio to Envoy.
 	FloorMeasurement float64
@@ -40,8 +37,6 @@ func (r *Report) EvaluateTargets() []TargetOutcome {
 		o.WaypointMeasurement, o.HasMeasurement = r.targetValue(t, ProxyWaypoint)
 		if t.RelativeToEnvoy {
 			o.FloorMeasurement, _ = r.targetValue(t, ProxyHAProxy)
-		} else {
-			o.EnvoyMeasurement, _ = r.targetValue(t, ProxyEnvoy)
 		}
 		if v := o.WaypointMeasurement; o.HasMeasurement && t.HigherIsBetter {
 			o.TargetMet, o.MetWithinTolerance = v >= t.Limit, v >= t.Limit/(1+AllowedTargetMissFraction)

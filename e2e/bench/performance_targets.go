@@ -3,9 +3,10 @@ package bench
 import "fmt"
 
 // A PerformanceTarget is a limit that one of gowaypoint's benchmark results
-// should stay within.
+// should stay within. The limits are set a little worse than the results in
+// BENCHMARKS.md, so that a regression fails `make bench-short`.
 type PerformanceTarget struct {
-	// Description names the measurement in the report.
+	// Description names the measurement in a failure.
 	Description string
 	// ScenarioNames lists the scenarios that the value is computed from.
 	ScenarioNames []string
@@ -41,8 +42,7 @@ const (
 	UnitPerReq    = "per request"
 )
 
-// PerformanceTargets returns all targets in the order in which the report lists
-// them.
+// PerformanceTargets returns all targets.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
 		envoyTarget("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.10),

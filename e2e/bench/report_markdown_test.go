@@ -3,7 +3,6 @@ package bench
 import (
 	"encoding/xml"
 	"io"
-	"regexp"
 	"strings"
 	"testing"
 )
@@ -51,14 +50,9 @@ func TestWriteMarkdown(t *testing.T) {
 		"| Scenario | Measurement | gowaypoint | Envoy 1.40 | Ratio | gowaypoint range | Envoy range | Name |",
 		"| Mesh, saturated | CPU per request | 1.0 µs | 2.0 µs | 0.50 | 0.9–1.2 | - | `mesh` |",
 		"| Mesh, saturated | Peak working set | not measured | not measured | - | - | - | `mesh` |",
-		"| CPU per request, mesh workload, saturated | ≤ 0.100 of Envoy's | 0.500 | - | - | missed |\n",
-		"| CPU in the scenario with the highest ratio | ≤ 0.750 of Envoy's | 0.500 | - | - | met |\n",
 		"\n## The mesh workload\n",
 		"Its one-minute load average at the start was 0.15.",
 		"Most scenarios ran for 1 round;",
-		"| CPU per request, 396 concurrent requests | ≤ 0.080 of Envoy's | 0.090 | 0.030 | - | missed |\n",
-		"| CPU per request, 5,000 requests/s | ≤ 0.300 of Envoy's | 0.251 | 0.201 | - | met |\n",
-		"| P99 latency at 2,000 requests/s | ≤ 1.000 of Envoy's | 0.500 | 0.250 | - | met |\n",
 		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
 		"| 1.00 / 2.00 / 0.50 | - | 0.50 | - |",
 		"| 3.00 / saturated / 1.50 | - / saturated | saturated | - |",
@@ -82,10 +76,6 @@ func TestLatencyRatioIsOmittedIfProxyIsOverloaded(t *testing.T) {
 		r := newExampleReport()
 		r.samplesOf("open-2000", proxyName)[0].RequestsPerSec = 1900
 		r.Summarize()
-		const wantRow = "| P99 latency at 2,000 requests/s | ≤ 1.000 of Envoy's | - | "
-		if text := render(t, r.WriteMarkdown); !regexp.MustCompile(regexp.QuoteMeta(wantRow) + `.* saturated \|`).MatchString(text) {
-			t.Errorf("%s is saturated, but the P99 target has a value:\n%s", proxyName, text)
-		}
 		if got := r.CheckTargets([]Scenario{{Name: "open-2000"}}, false); len(got) != 1 ||
 			!strings.Contains(got[0], "saturated") {
 			t.Errorf("%s is saturated: CheckTargets = %q, want one message about saturation", proxyName, got)

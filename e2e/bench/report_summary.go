@@ -25,6 +25,8 @@ type Report struct {
 	// MeasureSeconds and WarmupSeconds are the durations that the [Lab] used.
 	MeasureSeconds float64 `json:"measure_seconds,omitempty"`
 	WarmupSeconds  float64 `json:"warmup_seconds,omitempty"`
+	// TailRequests is the least number of requests in a sample under disturbance.
+	TailRequests int `json:"tail_requests,omitempty"`
 	// LongSeconds and LongWarmupSeconds apply to open loops and the mesh workload.
 	LongSeconds       float64  `json:"long_seconds,omitempty"`
 	LongWarmupSeconds float64  `json:"long_warmup_seconds,omitempty"`
@@ -74,6 +76,7 @@ func (r *Report) Merge(later *Report) {
 	r.Machine, r.Command = later.Machine, later.Command
 	r.MeasureSeconds, r.WarmupSeconds = later.MeasureSeconds, later.WarmupSeconds
 	r.LongSeconds, r.LongWarmupSeconds = later.LongSeconds, later.LongWarmupSeconds
+	r.TailRequests = later.TailRequests
 	r.ProxyNames, r.ReferenceProxy = later.ProxyNames, later.ReferenceProxy
 	for _, s := range later.Samples {
 		r.AddSample(s)

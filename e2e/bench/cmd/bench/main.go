@@ -35,7 +35,7 @@ type commandFlags struct {
 	baselineBinary                                           string
 	longSeconds, longWarmupSeconds                           float64
 	measureSeconds, warmupSeconds                            float64
-	rounds                                                   int
+	rounds, tailRequests                                     int
 	checkTargets, allowTargetTolerance, listScenarios, debug bool
 	scenarioSet, reportFile, savedResultFiles                string
 }
@@ -51,11 +51,12 @@ func main() {
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, usual or full")
 	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
-	// The defaults for time keep a run of the usual set under 15 minutes.
+	// The defaults for time keep a run of the usual set under 30 minutes.
 	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for open loops and the mesh workload")
 	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for open loops and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
+	flag.IntVar(&o.tailRequests, "tail-requests", 25_000, "least number of requests in a sample under disturbance")
 	flag.IntVar(&o.rounds, "rounds", 3,
 		"number of rounds; the usual set runs some scenarios only once; 0 only reads the -from files")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "comma-separated CPUs for the proxy; empty means all")
