@@ -42,7 +42,7 @@ linters:
       tab-width: 4
     misspell:
       locale: US
-      ignore-rules: [dialogue, dialogues, cancelled] # the last is in public names and in gRPC
+      ignore-rules: [cancelled] # it is in public names and in gRPC
       mode: restricted # comments only; identifiers and strings follow protocol and xDS spelling
     revive:
       rules: # only the rules that require documentation for exported names
@@ -59,6 +59,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/authz
+            - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/lazyregexp
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
@@ -77,6 +78,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/xdsclient
+            - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -88,6 +90,7 @@ linters:
             - github.com/gowaypoint/gowaypoint/telemetry
             - github.com/gowaypoint/gowaypoint/authz/x/redact
             - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch
+            - github.com/gowaypoint/gowaypoint/internal/istioname
             - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
@@ -112,6 +115,26 @@ linters:
               desc: command packages must not be imported
             - pkg: github.com/gowaypoint/gowaypoint/charts
               desc: packaging code must not be imported
+        shared: # the rest of authz/x belongs to the policy tools
+          files: ["${base-path}/waypoint/**", "!$test"]
+          list-mode: lax
+          allow:
+            - github.com/gowaypoint/gowaypoint/authz/x/decompile$
+            - github.com/gowaypoint/gowaypoint/authz/x/dryrun$
+            - github.com/gowaypoint/gowaypoint/authz/x/jwtrule$
+            - github.com/gowaypoint/gowaypoint/authz/x/query$
+            - github.com/gowaypoint/gowaypoint/authz/x/reasontext$
+            - github.com/gowaypoint/gowaypoint/authz/x/redact$
+            - github.com/gowaypoint/gowaypoint/authz/x/xdsmatch$
+          deny:
+            - pkg: github.com/gowaypoint/gowaypoint/authz/x
+              desc: the proxy must not depend on the policy tools
+        filters:
+          files: ["${base-path}/waypoint/{filter,filters}/**", "!$test"]
+          list-mode: lax
+          deny:
+            - pkg: github.com/gowaypoint/gowaypoint/waypoint/wire/h2
+              desc: filters must not depend on a codec
         extend:
           files: ["${base-path}/extend/*.go"]
           list-mode: lax

@@ -1,6 +1,8 @@
 package telemetry
 
-import "strings"
+import (
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+)
 
 // CalledService returns the host name of the Service that the client addressed.
 // It can differ from [Record.BackendService], the Service that a route
@@ -10,9 +12,8 @@ import "strings"
 // filter chain's name. If no filter chain matched, it returns the destination
 // IP address.
 func (r *Record) CalledService() string {
-	// istiod names a Service's filter chain "inbound-vip|80|http|HOST".
-	if i := strings.LastIndexByte(r.FilterChain, '|'); i >= 0 {
-		return r.FilterChain[i+1:]
+	if host := istioname.ClusterHost(r.FilterChain); host != "" {
+		return host
 	}
 	switch {
 	case r.Service != nil:

@@ -1,11 +1,12 @@
 package istio
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // gatewayNameLabel is the label that identifies the pods of a Gateway of any
@@ -141,7 +142,7 @@ func (g *Gateway) account() (namespace, account string) {
 // the default trust domain cluster.local.
 func (g *Gateway) principal() string {
 	ns, sa := g.account()
-	return fmt.Sprintf("cluster.local/ns/%s/sa/%s", ns, sa)
+	return istioname.Principal{TrustDomain: "cluster.local", Namespace: ns, ServiceAccount: sa}.String()
 }
 
 // portsByProtocol returns the service's port numbers, split into those that a

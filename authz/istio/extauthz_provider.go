@@ -120,6 +120,7 @@ func (t *Target) lookupHost(service string) (host string, err error) {
 	namespaces := t.Hosts[host]
 	switch {
 	case namespace != "" && slices.Contains(namespaces, namespace):
+		return host, nil
 	case namespace != "" || len(namespaces) == 0:
 		return "", fmt.Errorf("service %s not found in the mesh", service)
 	case len(namespaces) > 1:

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"math"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry/delivery"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
@@ -130,10 +130,6 @@ func (s *Services) ensureQueue(config proto.Message, create func() *entryQueue) 
 	return s.queues[key], nil
 }
 
-// clusterHost returns the host part of an istiod cluster name, such as
-// "otel.default.svc" for "outbound|4317||otel.default.svc".
-func clusterHost(cluster string) string { return cluster[strings.LastIndexByte(cluster, '|')+1:] }
-
 // clientOptions returns the options for creating a client for a log service. s
 // may be nil.
 func (s *Services) clientOptions(o format.Options) httpservice.Options {
@@ -177,7 +173,7 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 		Keep:    s.opts.Keep,
 		Counts:  &s.deliveryCounts,
 		Losses: delivery.LossLogger{
-			Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service",
+			Log: s.opts.Log.With("service", cmp.Or(istioname.ClusterHost(cluster), cluster)), What: "log entries", Where: "the log service",
 		},
 	})
 }

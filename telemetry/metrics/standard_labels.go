@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -159,12 +160,8 @@ func isFallbackCluster(name string) bool {
 // spiffeNamespace returns the namespace X of a principal of the form
 // spiffe://trust.domain/ns/X/sa/Y, or "" if the principal has none.
 func spiffeNamespace(principal string) string {
-	_, rest, ok := strings.Cut(principal, "/ns/")
-	if !ok {
-		return ""
-	}
-	ns, _, _ := strings.Cut(rest, "/")
-	return ns
+	p, _ := istioname.ParsePrincipal(principal)
+	return p.Namespace
 }
 
 func orDefault(s, fallback string) string {

@@ -9,6 +9,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -23,6 +24,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -59,7 +61,7 @@ func NewService(g *corev3.GrpcService) (*GRPCService, error) {
 	if s.Authority == "" {
 		// Envoy sends the cluster name, but Go servers reject the "|" in
 		// istiod's names, such as "outbound|8081||ratelimit.default.svc".
-		s.Authority = s.Cluster[strings.LastIndexByte(s.Cluster, '|')+1:]
+		s.Authority = cmp.Or(istioname.ClusterHost(s.Cluster), s.Cluster)
 	}
 	for _, h := range g.GetInitialMetadata() {
 		if h.GetKey() == "" || h.GetKey()[0] == ':' || strings.ContainsAny(h.GetValue(), "\r\n\x00") {

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
@@ -158,9 +159,9 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 	if b.TypeURL == xdsclient.TypeExtensionConfig {
 		return "Fix or revert the extension before a pod restarts."
 	}
-	_, host, ok := strings.Cut(b.Resource[max(strings.LastIndexByte(b.Resource, '|'), 0):], "|")
+	host := istioname.ClusterHost(b.Resource)
 	switch {
-	case !ok:
+	case host == "":
 		return ""
 	case b.TypeURL == xdsclient.TypeCluster:
 		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
@@ -130,7 +131,7 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 	}
 	// A request needs a host, so an empty authority is replaced with the last
 	// part of the cluster's name.
-	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
+	q.Authority = cmp.Or(q.Authority, istioname.ClusterHost(cluster), cluster)
 	s, maxBody := in.currentStream, minCalloutBodyLimitBytes
 	if s != nil && s.synchronous {
 		s.exchange.InjectTrace(q)
