@@ -34,7 +34,7 @@
 //	dryrun.go     compiling a configuration without serving traffic
 //
 // Package identity manages certificates, and package problems tracks the
-// problems of the waypoint itself. Packages memory and descriptors shed load
+// problems of the waypoint itself. Packages memory and fdreserve shed load
 // when memory or file descriptors run short.
 //
 // This package and its subpackages may change with any release; see

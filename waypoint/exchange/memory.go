@@ -16,7 +16,7 @@ type clientUsage struct {
 // that hold at most a sixteenth of the budget. One client's uploads therefore
 // cannot fail the requests of the others.
 type clientBudget struct {
-	env    *Proxy
+	proxy  *Proxy
 	client string
 }
 
@@ -25,7 +25,7 @@ func (e *exchange) budget() clientBudget { return clientBudget{e.fwd.proxy, e.fw
 
 // TryReserve implements [filter.MemoryBudget].
 func (c clientBudget) TryReserve(n int64) bool {
-	shared, usage := c.env.MemoryBudget, &c.env.usage
+	shared, usage := c.proxy.MemoryBudget, &c.proxy.usage
 	if shared == nil || n == 0 {
 		return true
 	}
@@ -48,13 +48,13 @@ func (c clientBudget) TryReserve(n int64) bool {
 
 // Release implements [filter.MemoryBudget].
 func (c clientBudget) Release(n int64) {
-	if n == 0 || c.env.MemoryBudget == nil {
+	if n == 0 || c.proxy.MemoryBudget == nil {
 		return
 	}
-	usage := &c.env.usage
+	usage := &c.proxy.usage
 	usage.mu.Lock()
 	defer usage.mu.Unlock()
-	c.env.MemoryBudget.Release(n)
+	c.proxy.MemoryBudget.Release(n)
 	usage.bytes[c.client] -= n
 	if usage.bytes[c.client] == 0 {
 		delete(usage.bytes, c.client)

@@ -59,7 +59,7 @@ func newRelay(c *bodyFilterChain, budget clientBudget, limit int, retried *clust
 	r.changed.L = &r.mu
 	c.buffered, c.held = nil, reservation{}
 	if r.discarded {
-		r.countAbandoned(&budget.env.Stats.BodiesTooLarge)
+		r.countAbandoned(&budget.proxy.Stats.BodiesTooLarge)
 	}
 	return r
 }
@@ -165,7 +165,7 @@ func (r *relay) keepLocked(c message.Chunk) {
 		return
 	}
 	size := len(r.prefix) + r.chunks.Len() + len(c.Bytes)
-	env := r.budget.env
+	env := r.budget.proxy
 	if size > r.limit {
 		r.countAbandoned(&env.Stats.BodiesTooLarge)
 		r.discardLocked()
@@ -220,7 +220,7 @@ func (r *relay) discardLocked() {
 	r.prefix = nil
 	r.chunks.Free()
 	r.held.release()
-	r.budget.env.RetryBudget.Release(r.budget.client, int64(r.reserved))
+	r.budget.proxy.RetryBudget.Release(r.budget.client, int64(r.reserved))
 	r.reserved = 0
 }
 

@@ -11,6 +11,26 @@ type MemoryBudget interface {
 	Release(n int64)
 }
 
+// A ProcessBudget is the [MemoryBudget] that all filters share.
+type ProcessBudget interface {
+	MemoryBudget
+	// MaxReservableBytes returns the limit on the sum of all reservations.
+	MaxReservableBytes() int64
+}
+
+// UnlimitedBudget is a [ProcessBudget] that grants every reservation.
+type UnlimitedBudget struct{}
+
+// TryReserve returns true.
+func (UnlimitedBudget) TryReserve(int64) bool { return true }
+
+// Release does nothing.
+func (UnlimitedBudget) Release(int64) {}
+
+// MaxReservableBytes returns the value for a proxy without a memory limit,
+// because filters derive their own limits from it.
+func (UnlimitedBudget) MaxReservableBytes() int64 { return 128 << 20 }
+
 // exemptBufferBytes is how many bytes each filter buffer may hold before it
 // counts against the memory limit that all requests share. The amount covers
 // one read of a streamed body. Streaming filters therefore keep working when

@@ -59,7 +59,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/stats"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Dependencies holds the parts of the proxy that the built-in filters use.
@@ -96,7 +95,7 @@ type Dependencies struct {
 	OutageTracker   *callout.OutageTracker
 	Log             *slog.Logger
 	// MemoryBudget limits the memory that filters hold. See [deps.Deps].
-	MemoryBudget *h2.MemoryBudget
+	MemoryBudget filter.ProcessBudget
 	// WasmOptions holds the options for Wasm plugins that the other fields do
 	// not cover.
 	WasmOptions wasm.Options

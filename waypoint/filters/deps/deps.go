@@ -7,10 +7,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Deps holds the parts of the proxy that filters use, such as metrics, clusters
@@ -30,17 +30,21 @@ type Deps struct {
 	DenialLogger         *rbac.DenialLogger
 	// MemoryBudget accounts for memory that outlives a request, such as the
 	// state of a script. Memory of a single request is reserved with
-	// Exchange.Hold, which draws on the same budget. A nil Budget is unlimited.
-	MemoryBudget *h2.MemoryBudget
+	// Callbacks.NewReservation, which draws on the same budget. It may be nil.
+	MemoryBudget filter.ProcessBudget
 	// Log receives script output, script errors and other rarely needed
 	// messages. If it is nil, they are discarded.
 	Log *slog.Logger
 }
 
 // WithDefaults returns a copy of d in which a nil Log or DenialLogger is
-// replaced by one that logs nothing. All filters that one filter.ConfigCompiler
+// replaced by one that logs nothing, and a nil MemoryBudget is unlimited. All
+// filters that one filter.ConfigCompiler
 // creates share the returned copy.
 func (d Deps) WithDefaults() *Deps {
+	if d.MemoryBudget == nil {
+		d.MemoryBudget = filter.UnlimitedBudget{}
+	}
 	if d.Log == nil {
 		d.Log = slog.New(slog.DiscardHandler)
 	}

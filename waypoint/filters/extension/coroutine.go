@@ -3,8 +3,8 @@ package extension
 import (
 	"iter"
 	"net/http"
+	"reflect"
 	"runtime"
-	"strings"
 )
 
 // A coroutine runs a net/http middleware so that the proxy can pause and resume
@@ -116,11 +116,13 @@ func abortHandler() {
 // proxy called the middleware's ServeHTTP. It returns false on a goroutine that
 // the middleware started itself. It works by inspecting the call stack.
 func inCoroutine() bool {
+	run := runtime.FuncForPC(reflect.ValueOf((*call).run).Pointer()).Name()
 	callers := make([]uintptr, 256)
 	frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)])
 	for more := true; more; {
 		var f runtime.Frame
-		if f, more = frames.Next(); strings.HasSuffix(f.Function, "/extension.(*call).run") {
+		f, more = frames.Next()
+		if f.Function == run {
 			return true
 		}
 	}

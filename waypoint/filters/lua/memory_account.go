@@ -3,34 +3,23 @@ package lua
 import (
 	"sync/atomic"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
 // A memoryBudget reserves the memory of one script from the proxy's budget. It
 // implements [vm.Budget] and is safe for concurrent use.
 type memoryBudget struct {
-	budget *h2.MemoryBudget // may be nil
+	budget filter.ProcessBudget
 	// If checkLimitsWithoutReserving is true, the limits apply but nothing is
 	// reserved from budget.
 	checkLimitsWithoutReserving bool
 	reservedBytes               atomic.Int64
 }
 
-// defaultMemoryCapacity is the number of bytes that filters may hold if the
-// proxy has no memory limit.
-const defaultMemoryCapacity = 128 << 20
-
-func (b *memoryBudget) maxReservableBytes() int64 {
-	if b.budget == nil {
-		return defaultMemoryCapacity
-	}
-	return b.budget.MaxReservableBytes()
-}
-
 // maxScriptBytes returns the memory limit for one Lua script, in bytes. The
 // limit is three quarters of the memory that all filters share, so that the
 // filters of other Services always have a quarter left.
-func (b *memoryBudget) maxScriptBytes() int64 { return b.maxReservableBytes() / 4 * 3 }
+func (b *memoryBudget) maxScriptBytes() int64 { return b.budget.MaxReservableBytes() / 4 * 3 }
 
 // maxGlobalsBytes returns how many bytes of global variables one Lua
 // interpreter may keep between requests. A script runs in several interpreters,
@@ -38,7 +27,7 @@ func (b *memoryBudget) maxScriptBytes() int64 { return b.maxReservableBytes() / 
 // [memoryBudget.maxScriptBytes], so that a script that leaks memory cannot
 // permanently starve other scripts.
 func (b *memoryBudget) maxGlobalsBytes(states int) int {
-	return max(int(b.maxReservableBytes())/2/states, 1<<20)
+	return max(int(b.budget.MaxReservableBytes())/2/states, 1<<20)
 }
 
 func (b *memoryBudget) Reserve(n int) bool {

@@ -13,7 +13,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/fetch"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // Options holds the parts of the proxy that plugins depend on.
@@ -39,7 +38,7 @@ type Options struct {
 	MemoryLimit func() int64
 	// Budget limits the memory of the plugins' calls. If it is nil, there is no
 	// limit.
-	Budget *h2.MemoryBudget
+	Budget filter.ProcessBudget
 	// If ReplacePluginsWithNoops is true, no modules are fetched, and each Wasm
 	// plugin compiles to a no-op filter as if it had loaded.
 	ReplacePluginsWithNoops bool
@@ -76,6 +75,9 @@ func newPluginManager(o Options) *pluginManager {
 	}
 	if o.Stats == nil {
 		o.Stats = metrics.NewStats()
+	}
+	if o.Budget == nil {
+		o.Budget = filter.UnlimitedBudget{}
 	}
 	if o.Fetcher == nil {
 		o.Fetcher = &fetch.Fetcher{}

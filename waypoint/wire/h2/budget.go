@@ -74,9 +74,9 @@ func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load(
 // Each connection announces the new size with its next request or response.
 //
 // The results tell the caller when to call again. Call again when the number of
-// requests exceeds upTo. If usual is false, the window has been reduced, so
+// requests exceeds upTo. If fullSize is false, the window has been reduced, so
 // also call again when the number of requests falls.
-func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, usual bool) {
+func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, fullSize bool) {
 	initial := int64(normalInitialWindow)
 	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
 		initial /= 2
@@ -95,11 +95,11 @@ func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, u
 const normalInitialWindow = 64 << 10
 
 // initialWindow returns the stream window, in bytes, that a connection should
-// announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is usual, the configured
+// announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is the configured
 // size, unless b has reduced the window to save memory. client is true for a
 // client connection. b may be nil.
-func (b *MemoryBudget) initialWindow(usual uint32, client bool) int64 {
-	size := int64(usual)
+func (b *MemoryBudget) initialWindow(configured uint32, client bool) int64 {
+	size := int64(configured)
 	if b == nil {
 		return size
 	}
