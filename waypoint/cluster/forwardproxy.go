@@ -122,6 +122,7 @@ func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 		case err != nil:
 			return err
 		case head.IsInformational():
+			continue
 		case head.Status/100 != 2:
 			return &hbone.StatusError{Status: head.Status}
 		case end:

@@ -56,8 +56,10 @@ func OutcomeForStatus(status int) OutlierDetectionResult {
 func (h *Host) ReportResponse(status int) {
 	h.MarkResponsive()
 	cfg := h.cluster.Config().Outlier
+	if cfg == nil {
+		return
+	}
 	switch {
-	case cfg == nil:
 	case cfg.ErrorStatuses == nil:
 		h.ReportOutcome(OutcomeForStatus(status))
 	case slices.Contains(cfg.ErrorStatuses, status):

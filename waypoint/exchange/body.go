@@ -348,9 +348,10 @@ func (b *requestBody) stopBackgroundCopy() {
 		e.downstream.Reset(message.InternalError)
 	case e.downstream.Version() == message.HTTP2:
 		e.downstream.Reset(message.NoError)
-	case e.responseDuration == 0 && b.waitForUploadEnd():
-		return
 	default:
+		if e.responseDuration == 0 && b.waitForUploadEnd() {
+			return
+		}
 		e.downstream.Reset(message.NoError)
 	}
 	<-b.pumpDone

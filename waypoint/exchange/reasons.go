@@ -323,17 +323,23 @@ type failure struct {
 //     connection and writes to it in one step.
 func (e *exchange) waitForRetry(f *failure) bool {
 	s := &e.fwd.retry
-	switch {
-	case f.endReason == endReasonRetriableResponse: // decided when the response arrived
-	case e.fwd.deadlines.clientAborted() || e.phase != phaseAwaitingResponse || !e.fwd.body.holdForRetry():
-		return false
-	case (f.requestNotSent || f.staleConn && isIdempotent(e.fwd.req.Method) && !s.notRetriable) &&
-		!s.noTransparentRetry:
-		s.noTransparentRetry = true
-		e.fwd.proxy.Stats.Retries.Add(1)
-		return true
-	case s.retryOn&f.retryOnConditions == 0 || !e.acquireRetrySlot():
-		return false
+	// A retriable response was admitted when it arrived.
+	if f.endReason != endReasonRetriableResponse {
+		if e.fwd.deadlines.clientAborted() || e.phase != phaseAwaitingResponse {
+			return false
+		}
+		if !e.fwd.body.holdForRetry() {
+			return false
+		}
+		lostOnStaleConn := f.staleConn && isIdempotent(e.fwd.req.Method) && !s.notRetriable
+		if (f.requestNotSent || lostOnStaleConn) && !s.noTransparentRetry {
+			s.noTransparentRetry = true
+			e.fwd.proxy.Stats.Retries.Add(1)
+			return true
+		}
+		if s.retryOn&f.retryOnConditions == 0 || !e.acquireRetrySlot() {
+			return false
+		}
 	}
 	e.fwd.proxy.Stats.Retries.Add(1)
 	e.fwd.deadlines.sleep(s.nextBackoff(e.fwd.attemptIndex))
@@ -351,16 +357,18 @@ func (e *exchange) waitForRetry(f *failure) bool {
 // which proxyWithRetries releases when that attempt ends.
 func (e *exchange) acquireRetrySlot() bool {
 	s := &e.fwd.retry
-	switch {
-	case e.fwd.attemptIndex < s.maxRetries && e.fwd.cluster.TryBeginRetry():
-		s.holdsSlot = true
-		return true
-	case e.fwd.attemptIndex < s.maxRetries:
-		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
-	case s.maxRetries > 0:
-		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+	if e.fwd.attemptIndex >= s.maxRetries {
+		if s.maxRetries > 0 {
+			e.fwd.rec.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+		}
+		return false
 	}
-	return false
+	if !e.fwd.cluster.TryBeginRetry() {
+		e.fwd.rec.Flags.Set(telemetry.FlagUpstreamOverflow)
+		return false
+	}
+	s.holdsSlot = true
+	return true
 }
 
 // shouldRetryResponse reports whether the request should be retried after the

@@ -70,11 +70,12 @@ func (r *MemoryReservation) Grow(n int) bool {
 }
 
 func (r *MemoryReservation) trySetReservedBytes(n int) bool {
-	switch more := int64(max(n, exemptBufferBytes) - max(r.sizeBytes, exemptBufferBytes)); {
-	case more < 0:
-		r.budget.Release(-more)
-	case more > 0 && (r.closed || !r.budget.TryReserve(more)):
+	more := int64(max(n, exemptBufferBytes) - max(r.sizeBytes, exemptBufferBytes))
+	if more > 0 && (r.closed || !r.budget.TryReserve(more)) {
 		return false
+	}
+	if more < 0 {
+		r.budget.Release(-more)
 	}
 	r.sizeBytes = n
 	return true

@@ -135,12 +135,13 @@ func (s *Stream) receive(m proto.Message) error {
 	}
 	n := binary.BigEndian.Uint32(head[1:])
 	limit := cmp.Or(s.MaxReceiveBytes.MaxBytes, maxMessageSize)
-	switch {
-	case head[0] != 0:
+	if head[0] != 0 {
 		return errors.New("received a compressed message although compression was not negotiated")
-	case int64(n) > int64(limit):
+	}
+	if int64(n) > int64(limit) {
 		return fmt.Errorf("%w: the message has %d bytes, but the limit is %d", ErrResponseTooLarge, n, limit)
-	case s.MaxReceiveBytes.ReserveMemory != nil && !s.MaxReceiveBytes.ReserveMemory(int(n)):
+	}
+	if reserve := s.MaxReceiveBytes.ReserveMemory; reserve != nil && !reserve(int(n)) {
 		return ErrNoMemory
 	}
 	if cap(s.recvBuf) < int(n) {

@@ -392,11 +392,12 @@ func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 // failed otherwise. It does nothing if the receiver is nil, which is the case
 // for background fetches.
 func (c *filterCounters) recordJWKSFetch(err error) {
-	switch {
-	case c == nil:
-	case err == nil:
+	if c == nil {
+		return
+	}
+	if err == nil {
 		c.fetchSuccesses.Inc()
-	default:
+	} else {
 		c.fetchFailures.Inc()
 	}
 }

@@ -91,13 +91,16 @@ func (l *stateLock) onTick(used, limit time.Duration) {
 		slow.runawayUntil.Store(time.Now().Add(runawayPeriod).UnixNano())
 	}
 	others := slow.count.Load()
-	switch {
-	case l.slowCallDone != nil, used < furtherSlowCallTime, others == 0 && used < slowCallTime:
-	case int(others) == len(l.script.luaStates)-1:
+	if l.slowCallDone != nil || used < furtherSlowCallTime || (others == 0 && used < slowCallTime) {
+		return
+	}
+	if int(others) == len(l.script.luaStates)-1 {
 		if time.Now().UnixNano() < slow.runawayUntil.Load() {
 			vm.AbortScript(errTooManySlowCalls)
 		}
-	case slow.count.CompareAndSwap(others, others+1):
+		return
+	}
+	if slow.count.CompareAndSwap(others, others+1) {
 		l.slowCallDone = make(chan struct{})
 		l.mu.Unlock()
 		slow.cpus <- struct{}{}

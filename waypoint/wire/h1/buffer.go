@@ -57,13 +57,15 @@ func (b *connBuffer) growthNeededForNextRead() int64 {
 // ensureOneFreeByte makes space for at least one more byte after the unread
 // bytes.
 func (b *connBuffer) ensureOneFreeByte() {
-	switch {
-	case len(b.data) < cap(b.data):
-	case b.readPos > 0:
-		b.data, b.readPos = b.data[:copy(b.data, b.data[b.readPos:])], 0
-	default:
-		b.data = append(make([]byte, 0, 2*cap(b.data)), b.data...)
+	if len(b.data) < cap(b.data) {
+		return
 	}
+	if b.readPos == 0 {
+		b.data = append(make([]byte, 0, 2*cap(b.data)), b.data...)
+		return
+	}
+	b.data = b.data[:copy(b.data, b.data[b.readPos:])]
+	b.readPos = 0
 }
 
 // fill blocks until it has read more bytes from c into the buffer.

@@ -217,14 +217,13 @@ func (c *Conn) dispatchHeaderBlock() error {
 		if b.malformedReason == "" && !b.tooLarge && b.endStream && b.contentLength > 0 {
 			b.markMalformed("body is shorter than content-length")
 		}
-		switch {
-		case b.malformedReason != "":
+		if b.malformedReason != "" {
 			c.opts.Logger.Debug("h2: malformed request", "stream", b.streamID, "reason", b.malformedReason)
 			err = c.resetUnknownStream(b.streamID, message.ProtocolError)
-		case b.size > largeHeaderSize && !c.opts.Budget.TryReserve(int64(b.size)):
+		} else if b.size > largeHeaderSize && !c.opts.Budget.TryReserve(int64(b.size)) {
 			c.stats.refused.Add(1)
 			err = c.resetUnknownStream(b.streamID, message.RefusedStream)
-		default:
+		} else {
 			c.openServerStream(b, head)
 			head = nil
 		}

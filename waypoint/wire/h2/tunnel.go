@@ -159,13 +159,14 @@ func (t tunnel) Close() error {
 	if errors.Is(err, errWriteAfterEnd) {
 		err = nil
 	}
-	switch {
-	case t.closedStateBits.Load()&closedBoth == closedBoth:
-	case unread > 0:
+	if t.closedStateBits.Load()&closedBoth == closedBoth {
+		return err
+	}
+	if unread > 0 {
 		// NO_ERROR means "stop sending" (RFC 9113, 8.1). Any other code could
 		// make the peer discard the data already written.
 		t.Reset(message.NoError)
-	default:
+	} else {
 		time.AfterFunc(tunnelLingerTimeout, func() { t.Reset(message.Cancel) })
 	}
 	return err

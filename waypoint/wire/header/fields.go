@@ -169,6 +169,7 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 	for k := range f.list {
 		switch e := &f.list[k]; {
 		case !e.hasName(id, name):
+			continue
 		case ok:
 			value += "," + e.Value
 		default:
