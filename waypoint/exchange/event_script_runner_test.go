@@ -31,12 +31,12 @@ import (
 )
 
 // TestScriptedRequestEventOrder verifies the order and timing of events during
-// a request, by running the test scripts in testdata/dialogues/*.txt. The
+// a request, by running the test scripts in testdata/scripts/*.txt. The
 // client and the endpoints are connected through tunnels, as in a mesh.
 //
 // Each test case starts with configuration lines, as described at
 // [TestScriptedHTTP1Connections]. Each following line is one action. WHO is
-// "client", "endpoint" or "copy", where "copy" is the endpoint of the mirror
+// "client", "endpoint" or "mirror", where "mirror" is the endpoint of the mirror
 // cluster "m".
 //
 //	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" means a body follows
@@ -66,7 +66,7 @@ import (
 //   - "shows no-endpoint" omits the endpoint's events, which can race with a
 //     reset.
 func TestScriptedRequestEventOrder(t *testing.T) {
-	runScriptFiles(t, "testdata/dialogues/*.txt", runTestScriptSection)
+	runScriptFiles(t, "testdata/scripts/*.txt", runTestScriptSection)
 }
 
 func runTestScriptSection(t *testing.T, section string) string {
@@ -94,7 +94,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 		out.WriteString(sr.formatEvents(before))
 	}
 	out.WriteString("  counted" + formatCounters("", &sr.env.Stats) + sr.formatClusterCounters("c", "") +
-		sr.formatClusterCounters("m", "copy.") + sr.formatTelemetryCounts() + "\n")
+		sr.formatClusterCounters("m", "mirror.") + sr.formatTelemetryCounts() + "\n")
 	sr.close()
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
@@ -304,7 +304,7 @@ func (sr *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
-	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
+	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "mirror", "10.0.0.3:80": "spare"}[h.Authority]
 	sr.mu.Lock()
 	behavior := sr.upstreamDialBehavior
 	sr.mu.Unlock()

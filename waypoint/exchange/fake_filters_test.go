@@ -20,18 +20,18 @@ import (
 // testFiltersByName holds the test filters that have no argument, under the
 // names by which test scripts refer to them.
 var testFiltersByName = map[string]filter.HTTPFilter{
-	"upper":        upperCaseFilter{},           // converts bodies to upper case
-	"refuses bad":  requestBodyRejecter{},       // rejects a request body with "bad"
-	"dislikes bad": failingResponseBodyFilter{}, // fails on a response body with "bad"
-	"fails bad":    failingRequestBodyFilter{},  // fails on a request body with "bad"
-	"counts":       bodySizeTrailerFilter{},     // adds the body size as a trailer
-	"relays":       bodyPassthroughFilter{},     // takes both bodies and returns them
-	"signs":        bodySuffixFilter{},          // appends a suffix to both bodies
-	"replaces":     bodyReplacer{},              // sets both bodies to "other"
-	"answers":      responseReplacer{},          // replaces the response with a reply
+	"uppercase":               upperCaseFilter{},           // converts bodies to upper case
+	"reject-request-body bad": requestBodyRejecter{},       // rejects a request body with "bad"
+	"fail-response-body bad":  failingResponseBodyFilter{}, // fails on a response body with "bad"
+	"fail-request-body bad":   failingRequestBodyFilter{},  // fails on a request body with "bad"
+	"size-trailer":            bodySizeTrailerFilter{},     // adds the body size as a trailer
+	"take-over-body":          bodyPassthroughFilter{},     // takes both bodies and returns them
+	"append-suffix":           bodySuffixFilter{},          // appends a suffix to both bodies
+	"replace-body":            bodyReplacer{},              // sets both bodies to "other"
+	"replace-response":        responseReplacer{},          // replaces the response with a reply
 	// This filter reads both bodies on a separate goroutine, and emits each
 	// chunk when the next arrives.
-	"detours": bodyDelayingFilter{},
+	"delay-body": bodyDelayingFilter{},
 }
 
 // testFilterConstructorsByName holds the constructors of the test filters that
@@ -39,15 +39,15 @@ var testFiltersByName = map[string]filter.HTTPFilter{
 var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.
-	"reads": func(v string) filter.HTTPFilter { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
-	"sets": func(v string) filter.HTTPFilter { // sets the request header NAME:VALUE
+	"read-body": func(v string) filter.HTTPFilter { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
+	"set-header": func(v string) filter.HTTPFilter { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Request.Fields.SetByName(name, value)
 			return filter.Continue
 		})
 	},
-	"waits": func(v string) filter.HTTPFilter { // abandons the request if it is aborted
+	"wait": func(v string) filter.HTTPFilter { // abandons the request if it is aborted
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.SleepUnlessAborted(mustParseDuration(v)) {
 				return filter.Abandon
@@ -55,7 +55,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 			return filter.Continue
 		})
 	},
-	"holds": func(v string) filter.HTTPFilter { // reserves v bytes or replies with 503
+	"reserve-memory": func(v string) filter.HTTPFilter { // reserves v bytes or replies with 503
 		n, _ := strconv.Atoi(v)
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.TryReserveMemory(n) {
@@ -66,7 +66,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 			return filter.Continue
 		})
 	},
-	"leads": func(v string) filter.HTTPFilter { // reroutes by setting the header "to"
+	"reroute": func(v string) filter.HTTPFilter { // reroutes by setting the header "to"
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
 			x.Request.Fields.SetByName("to", v)
@@ -76,15 +76,15 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 			return filter.Continue
 		})
 	},
-	"gives-up": func(string) filter.HTTPFilter {
+	"abandon": func(string) filter.HTTPFilter {
 		return requestFilterFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
 	},
-	"denies": func(v string) filter.HTTPFilter { // v is the response code details
+	"deny": func(v string) filter.HTTPFilter { // v is the response code details
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			return x.SendLocalReply(filter.Reply{Status: http.StatusForbidden, Details: v})
 		})
 	},
-	"takes-once": func(string) filter.HTTPFilter { // simulates a single-use token
+	"single-use-token": func(string) filter.HTTPFilter { // simulates a single-use token
 		var used atomic.Bool
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
@@ -94,7 +94,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 		})
 	},
 	// This filter requires the header NAME:VALUE and then overwrites its value.
-	"wants": func(v string) filter.HTTPFilter {
+	"require-header": func(v string) filter.HTTPFilter {
 		name, value, _ := strings.Cut(v, ":")
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
@@ -106,7 +106,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	},
 	// This filter denies by policy, or because the authorization service is
 	// "down".
-	"forbids": func(v string) filter.HTTPFilter {
+	"deny-by-policy": func(v string) filter.HTTPFilter {
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.SendLocalReply(filter.Reply{
@@ -115,14 +115,14 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 			})
 		})
 	},
-	"allows": func(string) filter.HTTPFilter {
+	"allow-by-policy": func(string) filter.HTTPFilter {
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
 			return filter.Continue
 		})
 	},
-	"reports": func(string) filter.HTTPFilter { return requestEndMarkerFilter{} },
-	"looks": func(string) filter.HTTPFilter { // replies with the route and trailers
+	"mark-request-end": func(string) filter.HTTPFilter { return requestEndMarkerFilter{} },
+	"report-route": func(string) filter.HTTPFilter { // replies with the route and trailers
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.SendLocalReply(filter.Reply{Status: http.StatusOK,
@@ -130,22 +130,22 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 					route != nil, cluster, x.PerRouteFilterConfig("test"), strings.TrimSpace(formatHeaderFields(x.Trailer())))})
 		})
 	},
-	"stands-by": func(v string) filter.HTTPFilter { return localReplyObserverFilter{replacesReply: v == "and-answers"} },
-	"limits":    func(string) filter.HTTPFilter { return alwaysRateLimitFilter{} },
-	"interrupts": func(v string) filter.HTTPFilter { // calls Interrupt after the duration v
+	"observe-local-reply": func(v string) filter.HTTPFilter { return localReplyObserverFilter{replacesReply: v == "and-replace"} },
+	"rate-limit":          func(string) filter.HTTPFilter { return alwaysRateLimitFilter{} },
+	"abort-after": func(v string) filter.HTTPFilter { // calls Interrupt after the duration v
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			t := time.AfterFunc(mustParseDuration(v), x.AbortRequest)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
-	"sleeps": func(v string) filter.HTTPFilter { // blocks even if the request is aborted
+	"sleep": func(v string) filter.HTTPFilter { // blocks even if the request is aborted
 		return requestFilterFunc(func(*filter.Exchange) filter.Action {
 			time.Sleep(mustParseDuration(v))
 			return filter.Continue
 		})
 	},
-	"remembers": func(string) filter.HTTPFilter { // stores client data in all filter storage
+	"store-state": func(string) filter.HTTPFilter { // stores client data in all filter storage
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
 			x.State.Set("user", "ann", filter.NotShared)
@@ -154,7 +154,7 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 		})
 	},
 	// panics if a body contains v.
-	"panics": func(v string) filter.HTTPFilter { return panickingFilter{panicTriggerText: v} },
+	"panic": func(v string) filter.HTTPFilter { return panickingFilter{panicTriggerText: v} },
 }
 
 // A localReplyObserverFilter is a test filter that modifies local replies, even

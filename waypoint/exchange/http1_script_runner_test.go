@@ -47,9 +47,9 @@ import (
 // These lines configure the proxy and the output:
 //
 //	route JSON            fields of the xDS RouteAction
-//	answers JSON          fields of the xDS Route, for a route that does not forward
+//	local-route JSON      fields of the xDS Route, for a route that does not forward
 //	host JSON             fields of the xDS VirtualHost
-//	chain NAME [VALUE]    a connection manager setting; see scriptSettingFuncsByName
+//	hcm NAME [VALUE]      a connection manager setting; see scriptSettingFuncsByName
 //	cluster NAME [VALUE]  a cluster setting; see scriptSettingFuncsByName
 //	filter NAME [VALUE]   an HTTP filter; see testFiltersByName
 //	shows NAME …          additional response headers to print
@@ -60,7 +60,7 @@ import (
 //	                      the client sends a request; a body that ends with "…"
 //	                      is never completed, and x*70000 repeats a character
 //	endpoint ACTION       how the endpoint handles the next request; see serveEndpoint
-//	copy ACTION           the same for the endpoint of the mirror cluster "m"
+//	mirror ACTION         the same for the endpoint of the mirror cluster "m"
 //
 // These lines are the expected output, which the -update flag rewrites:
 //
@@ -117,7 +117,7 @@ func runHTTP1Script(t *testing.T, section string) string {
 		switch word {
 		case "endpoint":
 			e.endpointScript = append(e.endpointScript, rest)
-		case "copy":
+		case "mirror":
 			e.mirrorScript = append(e.mirrorScript, rest)
 		case ">":
 			requests = append(requests, rest)
@@ -145,11 +145,11 @@ func (e *testEnv) applyConfigLine(word, rest string) bool {
 	switch word {
 	case "route":
 		e.routeActionJSON = "," + bare
-	case "answers":
+	case "local-route":
 		e.routeJSON = bare
 	case "host":
 		e.virtualHostJSON = "," + bare
-	case "chain", "cluster":
+	case "hcm", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
 		scriptSettingFuncsByName[word+" "+name](e, value)
 	case "shows":

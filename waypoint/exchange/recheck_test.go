@@ -19,7 +19,7 @@ import (
 // connection manager h. For example, the spec "policy NAME:VALUE" adds a filter
 // that denies requests with that header.
 //
-// Every filter except "limits" and "sleeps" is also registered as an access
+// Every filter except "rate-limit" and "sleep" is also registered as an access
 // control filter in h.RecheckPlan. A push that changes such a filter affects
 // in-flight requests.
 func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
@@ -32,7 +32,7 @@ func addTestFilterFromSpec(h *compiled.HTTPManager, spec string) {
 	case "policy":
 		h.RecheckPlan.AddRBAC(key, headerDenyPolicy(value))
 		h.Filters = append(h.Filters, compiled.NewFilter(headerDenyPolicy(value)))
-	case "limits", "sleeps":
+	case "rate-limit", "sleep":
 		h.Filters = append(h.Filters, testFilterByName(spec))
 	default:
 		f := testFilterByName(spec)

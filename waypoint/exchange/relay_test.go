@@ -24,7 +24,7 @@ func TestRelayCountsAbandonedRetries(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			proxy := &Proxy{RetryBudget: memory.NewRetryBudget(tc.budget)}
 			to := &cluster.Cluster{}
-			r := newRelay(&bodyFilterChain{}, clientBudget{env: proxy}, tc.limit, to)
+			r := newRelay(&bodyFilterChain{}, clientBudget{proxy: proxy}, tc.limit, to)
 			r.send(message.Chunk{Bytes: []byte("body")}, &bodyFilterChain{complete: tc.complete}, nil)
 			abandoned := tc.tooLarge + tc.withoutMemory
 			if got, want := r.pause(), abandoned == 0; got != want {

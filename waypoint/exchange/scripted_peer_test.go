@@ -20,7 +20,7 @@ import (
 // the data that the script specifies, and records the data that it receives.
 type scriptedPeer struct {
 	name      string
-	startTime time.Time             // start of the dialogue
+	startTime time.Time             // start of the script
 	tunnel    message.TransportConn // carries HTTP/1.1 or the HTTP/2 connection
 	stream    *h2.Stream            // nil for HTTP/1.1
 

@@ -17,7 +17,7 @@ import (
 )
 
 // TestScriptedConnections runs the HTTP/1 test scripts in
-// testdata/scenes/*.txt. Each test case uses one in-memory connection and a
+// testdata/scripts/*.txt. Each test case uses one in-memory connection and a
 // simulated clock, which advances only when the script requests it. After each
 // line, the test waits until all goroutines are blocked. A script therefore
 // shows exactly which bytes are written, which calls block, and when the
@@ -34,7 +34,7 @@ import (
 //
 // The indented lines are the expected output. The -update flag rewrites them.
 func TestScriptedConnections(t *testing.T) {
-	golden.RunScripts(t, "testdata/scenes/*.txt", runScript)
+	golden.RunScripts(t, "testdata/scripts/*.txt", runScript)
 }
 
 // runScript runs one test script. It returns the script with its expected

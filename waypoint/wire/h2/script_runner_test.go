@@ -16,7 +16,7 @@ import (
 )
 
 // TestScriptedConnections runs the HTTP/2 test scripts in
-// testdata/scenes/*.txt. Each test case uses one in-memory connection and a
+// testdata/scripts/*.txt. Each test case uses one in-memory connection and a
 // fake clock, which advances only when the script requests it. After each line,
 // the test waits until all goroutines are blocked. A script therefore shows
 // exactly which frames are sent, which calls block, and when.
@@ -35,7 +35,7 @@ import (
 // byte. Each test case must end with the connection closed and all counters at
 // zero.
 func TestScriptedConnections(t *testing.T) {
-	golden.RunScripts(t, "testdata/scenes/*.txt", runScript)
+	golden.RunScripts(t, "testdata/scripts/*.txt", runScript)
 }
 
 // runScript runs the test script in text and returns it with the expected

@@ -7,7 +7,7 @@ import (
 	"unsafe"
 )
 
-// This file tests the window arithmetic with tables, because scenes would need
+// This file tests the window arithmetic with tables, because scripts would need
 // megabytes of data to cover it.
 
 const (
