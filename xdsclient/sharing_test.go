@@ -52,8 +52,17 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 		res := &Resource{}
 		res.storeSerializedMessage(value, last)
 		clear(receiveBuffer)
-		if len(res.Fields) != len(parts) || res.Value != nil || !res.equalsBytes(message) || res.Len() != len(message) {
-			t.Fatalf("push %d: stored %d fields, want %d that equal the message", push, len(res.Fields), len(parts))
+		if got := len(res.Fields); got != len(parts) {
+			t.Fatalf("push %d: len(res.Fields) = %v, want %v", push, got, len(parts))
+		}
+		if got := res.Value; got != nil {
+			t.Fatalf("push %d: res.Value = %v, want nil", push, got)
+		}
+		if !res.equalsBytes(message) {
+			t.Fatalf("push %d: res.equalsBytes(message) = false, want true", push)
+		}
+		if got := res.Len(); got != len(message) {
+			t.Fatalf("push %d: res.Len() = %v, want %v", push, got, len(message))
 		}
 		if last != nil {
 			copied := 0
@@ -84,9 +93,14 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 		res.backing.sizeBytes != len(rest) {
 		t.Error("the new version shares the old backing array or has other contents, want an exact copy")
 	}
-	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) ||
-		!versions[0].equalsBytes(want[0]) {
-		t.Error("equalsBytes() does not match exactly the stored message")
+	if versions[0].equalsBytes(want[1]) {
+		t.Error("versions[0].equalsBytes(want[1]) = true, want false")
+	}
+	if versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) {
+		t.Error("versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) = true, want false")
+	}
+	if !versions[0].equalsBytes(want[0]) {
+		t.Error("versions[0].equalsBytes(want[0]) = false, want true")
 	}
 }
 
@@ -99,9 +113,17 @@ func TestSmallOrInvalidResourcesAreStoredAsPlainCopy(t *testing.T) {
 		r := &Resource{}
 		r.storeSerializedMessage(value, nil)
 		clear(value)
-		if r.Fields != nil || !bytes.Equal(r.Value, want) || !r.equalsBytes(want) || r.Len() != len(want) {
-			t.Errorf("stored %d bytes and %d fields, want a plain copy of %d bytes",
-				len(r.Value), len(r.Fields), len(want))
+		if got := r.Fields; got != nil {
+			t.Errorf("Fields = %v, want nil", got)
+		}
+		if !bytes.Equal(r.Value, want) {
+			t.Error("Value differs from the message")
+		}
+		if !r.equalsBytes(want) {
+			t.Error("equalsBytes(want) = false, want true")
+		}
+		if got := r.Len(); got != len(want) {
+			t.Errorf("Len() = %v, want %v", got, len(want))
 		}
 	}
 }

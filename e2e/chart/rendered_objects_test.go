@@ -332,9 +332,16 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 	if got.Metadata.Version != "9.8.7" || got.Metadata.AppVersion != "9.8.7" || got.Validate() != nil {
 		t.Errorf("chart metadata = %+v (error: %v), want a valid chart of version 9.8.7", got.Metadata, got.Validate())
 	}
-	if len(got.Templates) != len(want.Templates) || len(got.Files) != len(want.Files) ||
-		!reflect.DeepEqual(got.Values, want.Values) || string(got.Schema) != string(want.Schema) {
-		t.Errorf("%d templates and %d files, want %d and %d", len(got.Templates), len(got.Files), len(want.Templates),
-			len(want.Files))
+	if got := len(got.Templates); got != len(want.Templates) {
+		t.Errorf("got %d templates, want %v", got, len(want.Templates))
+	}
+	if got := len(got.Files); got != len(want.Files) {
+		t.Errorf("got %d files, want %v", got, len(want.Files))
+	}
+	if !reflect.DeepEqual(got.Values, want.Values) {
+		t.Errorf("Values = %v, want %v", got.Values, want.Values)
+	}
+	if got := string(got.Schema); got != string(want.Schema) {
+		t.Errorf("Schema = %v, want %v", got, string(want.Schema))
 	}
 }

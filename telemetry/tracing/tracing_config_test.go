@@ -25,8 +25,14 @@ func TestNoSpanWithoutTracingProvider(t *testing.T) {
 	out := headerMap{"b3": "1"}
 	span.Inject(out)
 	span.Finish(sampleTelemetryRecord(), "op")
-	if len(out) != 1 || span.TraceID() != "" || p.Counts() != (Counts{}) {
-		t.Errorf("headers = %v, want them unchanged, without a trace or a span", out)
+	if got := len(out); got != 1 {
+		t.Errorf("without tracing: len(out) = %v, want 1", got)
+	}
+	if got := span.TraceID(); got != "" {
+		t.Errorf(`without tracing: span.TraceID() = %q, want ""`, got)
+	}
+	if got := p.Counts(); got != (Counts{}) {
+		t.Errorf("without tracing: Counts() = %v, want %v", got, Counts{})
 	}
 	var none *Tracer
 	if got, r := none.Decide(headerMap{}, testRequestID); got != testRequestID || r != NotTraced {

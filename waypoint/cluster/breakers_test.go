@@ -21,8 +21,14 @@ func TestMaxRequests(t *testing.T) {
 		Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
 	})
 	a, b := c.Hosts()[0], c.Hosts()[1]
-	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
-		t.Error("TryBeginRequest() did not admit exactly two of three requests")
+	if !a.TryBeginRequest() {
+		t.Error("limit of two: TryBeginRequest() = false, want true")
+	}
+	if !b.TryBeginRequest() {
+		t.Error("limit of two: second TryBeginRequest() = false, want true")
+	}
+	if a.TryBeginRequest() {
+		t.Error("limit of two: third TryBeginRequest() = true, want false")
 	}
 	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlightCount() != 1 {
 		t.Errorf("got %d overflows and %d active requests, want 1 and 2",
@@ -39,13 +45,27 @@ func TestMaxConnectionsLimitsSessions(t *testing.T) {
 		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 	})
 	h := c.Hosts()[0]
-	if !h.TryBeginTCPSession() || h.TryBeginTCPSession() || c.Stats.TCPSessionOverflows.Load() != 1 {
-		t.Error("TryBeginTCPSession() did not admit exactly one of two sessions and count one overflow")
+	if !h.TryBeginTCPSession() {
+		t.Error("limit of one: TryBeginTCPSession() = false, want true")
+	}
+	if h.TryBeginTCPSession() {
+		t.Error("limit of one: second TryBeginTCPSession() = true, want false")
+	}
+	if got := c.Stats.TCPSessionOverflows.Load(); got != 1 {
+		t.Errorf("limit of one: Stats.TCPSessionOverflows = %v, want 1", got)
 	}
 	h.EndTCPSession()
-	if h.InFlightCount() != 0 || c.Stats.ConnectionsActive.Load() != 0 || h.Stats.ConnectActive.Load() != 0 ||
-		!h.TryBeginTCPSession() {
-		t.Error("an ended session is still counted, want zero counters and TryBeginTCPSession() = true")
+	if got := h.InFlightCount(); got != 0 {
+		t.Errorf("after the session: InFlightCount() = %v, want 0", got)
+	}
+	if got := c.Stats.ConnectionsActive.Load(); got != 0 {
+		t.Errorf("after the session: Stats.ConnectionsActive = %v, want 0", got)
+	}
+	if got := h.Stats.ConnectActive.Load(); got != 0 {
+		t.Errorf("after the session: Stats.ConnectActive = %v, want 0", got)
+	}
+	if !h.TryBeginTCPSession() {
+		t.Error("after the session: TryBeginTCPSession() = false, want true")
 	}
 }
 
@@ -54,9 +74,17 @@ func TestMaxRetries(t *testing.T) {
 		Endpoints:       makeEndpoints(1),
 		CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: noCircuitBreakerLimit},
 	})
-	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 ||
-		c.Stats.RetryOverflows.Load() != 1 {
-		t.Error("TryBeginRetry() did not admit exactly one of two retries and count one overflow")
+	if !c.TryBeginRetry() {
+		t.Error("limit of one: TryBeginRetry() = false, want true")
+	}
+	if c.TryBeginRetry() {
+		t.Error("limit of one: second TryBeginRetry() = true, want false")
+	}
+	if got := c.Stats.RetriesTotal.Load(); got != 1 {
+		t.Errorf("limit of one: Stats.RetriesTotal = %v, want 1", got)
+	}
+	if got := c.Stats.RetryOverflows.Load(); got != 1 {
+		t.Errorf("limit of one: Stats.RetryOverflows = %v, want 1", got)
 	}
 	c.EndRetry()
 	if !c.TryBeginRetry() {

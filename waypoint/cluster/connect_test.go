@@ -53,10 +53,17 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 				c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
 				f.t.Errorf("after %v: %#v, want %s", time.Since(f.startTime), err, c.want)
 			}
-			if h.Stats.ConnectFail.Load() != 1 || f.cluster.Stats.ConnectFailures.Load() != 1 ||
-				h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
-				f.t.Errorf("%s: ConnectFail = %d, want one failure and no connection",
-					c.want, h.Stats.ConnectFail.Load())
+			if got := h.Stats.ConnectFail.Load(); got != 1 {
+				f.t.Errorf("%s: Stats.ConnectFail = %v, want 1", c.want, got)
+			}
+			if got := f.cluster.Stats.ConnectFailures.Load(); got != 1 {
+				f.t.Errorf("%s: cluster.Stats.ConnectFailures = %v, want 1", c.want, got)
+			}
+			if got := h.Stats.ConnectTotal.Load(); got != 0 {
+				f.t.Errorf("%s: Stats.ConnectTotal = %v, want 0", c.want, got)
+			}
+			if !h.LastConnected().IsZero() {
+				f.t.Errorf("%s: LastConnected().IsZero() = false, want true", c.want)
 			}
 			f.checkConnectionStates(h, c.left...)
 		})
@@ -193,9 +200,20 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
-			if err != nil || h.InFlightCount() != 1 || h.Stats.RequestsTotal.Load() != i+1 ||
-				f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.monitored.Load() {
-				f.t.Fatalf("lease() = %v with %d in flight, want one counted request", err, h.InFlightCount())
+			if err != nil {
+				f.t.Fatalf("lease %d: err = %v, want nil", i, err)
+			}
+			if got := h.InFlightCount(); got != 1 {
+				f.t.Fatalf("lease %d: InFlightCount() = %v, want 1", i, got)
+			}
+			if got := h.Stats.RequestsTotal.Load(); got != i+1 {
+				f.t.Fatalf("lease %d: Stats.RequestsTotal = %v, want %v", i, got, i+1)
+			}
+			if got := f.cluster.Stats.RequestsTotal.Load(); got != i+1 {
+				f.t.Fatalf("lease %d: cluster.Stats.RequestsTotal = %v, want %v", i, got, i+1)
+			}
+			if !f.cluster.monitored.Load() {
+				f.t.Fatalf("lease %d: cluster.monitored = false, want true", i)
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrOverflow) {
 				f.t.Errorf("lease() over max_requests = %v, want ErrOverflow", err)

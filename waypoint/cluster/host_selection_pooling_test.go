@@ -165,8 +165,17 @@ func TestHostStateSurvivesPush(t *testing.T) {
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}},
 	})
-	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.InFlightCount() != 1 {
-		t.Error("the host's state was lost")
+	if c != m.Get("c") {
+		t.Errorf("after the update: c = %v, want %v", c, m.Get("c"))
+	}
+	if got := len(c.Hosts()); got != 2 {
+		t.Errorf("after the update: len(c.Hosts()) = %v, want 2", got)
+	}
+	if got := c.Hosts()[1]; got != h {
+		t.Errorf("after the update: Hosts()[1] = %v, want %v", got, h)
+	}
+	if got := h.InFlightCount(); got != 1 {
+		t.Errorf("after the update: InFlightCount() = %v, want 1", got)
 	}
 	empty := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
 	m.Update(empty)

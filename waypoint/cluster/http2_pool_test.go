@@ -221,11 +221,20 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 				}
 			}
 			f.clientConns[0].dropsWrites.Store(!responds)
-			if p.pingConnGroup("other") || p.isStalled("other") || p.pingConnGroup(key) ||
-				p.pingConnGroup(key) ||
-				len(p.pinged) != 1 {
-				f.t.Errorf("a group is reported unresponsive too early or %d connections await a ping, want none and 1",
-					len(p.pinged))
+			if p.pingConnGroup("other") {
+				f.t.Error(`before the timeout: pingConnGroup("other") = true, want false`)
+			}
+			if p.isStalled("other") {
+				f.t.Error(`before the timeout: isStalled("other") = true, want false`)
+			}
+			if p.pingConnGroup(key) {
+				f.t.Error("before the timeout: pingConnGroup(key) = true, want false")
+			}
+			if p.pingConnGroup(key) {
+				f.t.Error("before the timeout: second pingConnGroup(key) = true, want false")
+			}
+			if got := len(p.pinged); got != 1 {
+				f.t.Errorf("before the timeout: len(p.pinged) = %v, want 1", got)
 			}
 			if advanceTicks(livenessTicksPerSecond - 1); p.isStalled(key) {
 				f.t.Error("the group is unresponsive in less than a second, want a full second")

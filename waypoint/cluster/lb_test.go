@@ -243,9 +243,14 @@ func TestHashTablesMatchEnvoy(t *testing.T) {
 			t.Errorf("newHashRing() with minimum %d has %d points, want %v", size, n, want)
 		}
 	}
-	if len(newHashRing(hosts(1), 0)) != 1 || newHashRing(nil, 4).hostFor(0, 0) != nil ||
-		newMaglevTable(nil, 7).hostFor(0, 0) != nil {
-		t.Error("want a ring of one point for one host, and no host from empty tables")
+	if got := len(newHashRing(hosts(1), 0)); got != 1 {
+		t.Errorf("len(newHashRing(hosts(1), 0)) = %v, want 1", got)
+	}
+	if got := newHashRing(nil, 4).hostFor(0, 0); got != nil {
+		t.Errorf("newHashRing(nil, 4).hostFor(0, 0) = %v, want nil", got)
+	}
+	if got := newMaglevTable(nil, 7).hostFor(0, 0); got != nil {
+		t.Errorf("newMaglevTable(nil, 7).hostFor(0, 0) = %v, want nil", got)
 	}
 	for size, want := range map[uint64]uint64{0: 65537, 1: 65537, 2: 2, 8: 11, 1 << 40: maxMaglevSize} {
 		if got := maglevTableSize(size); got != want {
@@ -304,9 +309,21 @@ func TestEjectionLifecycle(t *testing.T) {
 			}
 			return d
 		}
-		if first, again := fail(a), fail(a); !first || !again || fail(b) || c.Stats.Ejections.Load() != 1 ||
-			c.Stats.EjectionsOverflow.Load() != 1 {
-			t.Error("want exactly one of four hosts ejected once, and one overflow")
+		first, again := fail(a), fail(a)
+		if !first {
+			t.Error("the first failure did not eject the host")
+		}
+		if !again {
+			t.Error("the host is not ejected after a second failure")
+		}
+		if fail(b) {
+			t.Error("a second host was ejected, want only one of four")
+		}
+		if got := c.Stats.Ejections.Load(); got != 1 {
+			t.Errorf("Stats.Ejections = %v, want 1", got)
+		}
+		if got := c.Stats.EjectionsOverflow.Load(); got != 1 {
+			t.Errorf("Stats.EjectionsOverflow = %v, want 1", got)
 		}
 		if m.Update(fourHostConfig(o)); fail(b) {
 			t.Error("a host was ejected over the limit after a push, want the limit kept")
@@ -333,8 +350,15 @@ func TestEjectionLifecycle(t *testing.T) {
 		fail(a)
 		m.Update(fourHostConfig(nil))
 		time.Sleep(time.Minute)
-		if m.Update(fourHostConfig(o)); !fail(a) || out(a) != 30*time.Second || !fail(b) {
-			t.Error("outlier detection kept old state when it was enabled again, want a fresh start")
+		m.Update(fourHostConfig(o))
+		if !fail(a) {
+			t.Error("after outlier detection was enabled again: fail(a) = false, want true")
+		}
+		if got := out(a); got != 30*time.Second {
+			t.Errorf("after outlier detection was enabled again: out(a) = %v, want %v", got, 30*time.Second)
+		}
+		if !fail(b) {
+			t.Error("after outlier detection was enabled again: fail(b) = false, want true")
 		}
 		m.Update(&compiled.Config{
 			Clusters: map[string]*compiled.Cluster{"c": {Endpoints: makeEndpoints(6)[2:], Outlier: o}},
@@ -445,8 +469,22 @@ func TestPartialUpdateLeavesOtherClustersUnchanged(t *testing.T) {
 	}
 	m.UpdateNamedClusters(next, slices.Values([]string{"gone", "a", "b", "c"}))
 	m.PruneRemovedClusters()
-	if len(before) != 1 || len(m.All()) != 3 || m.Get("c") != c || c.snapshot.Load() != view ||
-		len(m.Get("a").Hosts()) != 2 || len(m.Get("b").Hosts()) != 3 {
-		t.Errorf("clusters = %v before and %v after the update, want c unchanged, and a and b added", before, m.All())
+	if got := len(before); got != 1 {
+		t.Errorf("after the update: len(before) = %v, want 1", got)
+	}
+	if got := len(m.All()); got != 3 {
+		t.Errorf("after the update: len(m.All()) = %v, want 3", got)
+	}
+	if got := m.Get("c"); got != c {
+		t.Errorf(`after the update: Get("c") = %v, want %v`, got, c)
+	}
+	if got := c.snapshot.Load(); got != view {
+		t.Errorf("after the update: snapshot = %v, want %v", got, view)
+	}
+	if got := len(m.Get("a").Hosts()); got != 2 {
+		t.Errorf(`after the update: len(m.Get("a").Hosts()) = %v, want 2`, got)
+	}
+	if got := len(m.Get("b").Hosts()); got != 3 {
+		t.Errorf(`after the update: len(m.Get("b").Hosts()) = %v, want 3`, got)
 	}
 }

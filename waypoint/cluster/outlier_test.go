@@ -186,8 +186,14 @@ func TestMaxEjectionPercent(t *testing.T) {
 				n++
 			}
 		}
-		if n != 2 || c.Stats.Ejections.Load() != 2 || c.Stats.EjectionsOverflow.Load() != 2 {
+		if n != 2 {
 			t.Errorf("ejected %d of four hosts, want 2", n)
+		}
+		if got := c.Stats.Ejections.Load(); got != 2 {
+			t.Errorf("Stats.Ejections = %v, want 2", got)
+		}
+		if got := c.Stats.EjectionsOverflow.Load(); got != 2 {
+			t.Errorf("Stats.EjectionsOverflow = %v, want 2", got)
 		}
 	})
 }
@@ -200,8 +206,14 @@ func TestEjectionSurvivesPush(t *testing.T) {
 		reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 		reportOutcomes(other, OutcomeServerError, OutcomeServerError)
 		m.Update(fourHostConfig(testOutlierConfig()))
-		if c.Hosts()[0] != h || !h.Ejected() || measurePickDistribution(t, c, 200)[h.EndpointKey] != 0 {
-			t.Error("the push ended the host's ejection, want it kept")
+		if got := c.Hosts()[0]; got != h {
+			t.Errorf("after the update: Hosts()[0] = %v, want %v", got, h)
+		}
+		if !h.Ejected() {
+			t.Error("after the update: Ejected() = false, want true")
+		}
+		if got := measurePickDistribution(t, c, 200)[h.EndpointKey]; got != 0 {
+			t.Errorf("after the update: measurePickDistribution(t, c, 200)[h.EndpointKey] = %v, want 0", got)
 		}
 		reportOutcomes(other, OutcomeServerError)
 		if !other.Ejected() {

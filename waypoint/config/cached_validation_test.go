@@ -114,11 +114,17 @@ func TestValidationCacheIsBounded(t *testing.T) {
 	for i := range uint64(3 * maxValidationCacheEntries) {
 		va.markValid(i)
 	}
-	if len(va.validHashes)+len(va.olderValidConfigHashes) > 2*maxValidationCacheEntries ||
-		va.isKnownValid(0) ||
-		!va.isKnownValid(3*maxValidationCacheEntries-1) || !va.isKnownValid(2*maxValidationCacheEntries) {
-		t.Errorf("the cache has %d and %d entries, want only the most recent, at most %v",
-			len(va.validHashes), len(va.olderValidConfigHashes), 2*maxValidationCacheEntries)
+	if got := len(va.validHashes) + len(va.olderValidConfigHashes); got > 2*maxValidationCacheEntries {
+		t.Errorf("len(va.validHashes)+len(va.olderValidConfigHashes) = %v, want at most %v", got, 2*maxValidationCacheEntries)
+	}
+	if va.isKnownValid(0) {
+		t.Error("isKnownValid(0) = true, want false")
+	}
+	if !va.isKnownValid(3*maxValidationCacheEntries - 1) {
+		t.Error("isKnownValid(3*maxValidationCacheEntries-1) = false, want true")
+	}
+	if !va.isKnownValid(2 * maxValidationCacheEntries) {
+		t.Error("isKnownValid(2*maxValidationCacheEntries) = false, want true")
 	}
 }
 

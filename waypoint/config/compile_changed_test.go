@@ -56,10 +56,14 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 					firstDifference(dumpReport(rc), dumpReport(x)))
 			}
 		}
-		if !slices.Equal(hinted.EDSNames(), unhinted.EDSNames()) ||
-			!slices.Equal(hinted.SecretNames(), fresh.SecretNames()) ||
-			!slices.Equal(unhinted.SecretNames(), fresh.SecretNames()) {
-			t.Fatalf("step %d: names differ", step)
+		if got, want := hinted.EDSNames(), unhinted.EDSNames(); !slices.Equal(got, want) {
+			t.Fatalf("step %d: hinted.EDSNames() = %v, want %v", step, got, want)
+		}
+		if got, want := hinted.SecretNames(), fresh.SecretNames(); !slices.Equal(got, want) {
+			t.Fatalf("step %d: hinted.SecretNames() = %v, want %v", step, got, want)
+		}
+		if got, want := unhinted.SecretNames(), fresh.SecretNames(); !slices.Equal(got, want) {
+			t.Fatalf("step %d: unhinted.SecretNames() = %v, want %v", step, got, want)
 		}
 	}
 }

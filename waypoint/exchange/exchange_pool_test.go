@@ -33,8 +33,14 @@ func TestReleaseClearsRequestData(t *testing.T) {
 	if n := e.fwd.req.Fields.Len() + e.fwd.resp.Fields.Len(); n > 0 {
 		t.Errorf("%d header fields remain after the release, want 0", n)
 	}
-	if e.recheck.checkedChain != nil || e.recheck.chains != nil || e.x.Conn != nil {
-		t.Error("the pooled exchange references a config or a connection, want neither")
+	if got := e.recheck.checkedChain; got != nil {
+		t.Errorf("pooled exchange: recheck.checkedChain = %v, want nil", got)
+	}
+	if got := e.recheck.chains; got != nil {
+		t.Errorf("pooled exchange: recheck.chains = %v, want nil", got)
+	}
+	if got := e.x.Conn; got != nil {
+		t.Errorf("pooled exchange: x.Conn = %v, want nil", got)
 	}
 }
 

@@ -188,9 +188,14 @@ func (r fakeStreamResetNotifier) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestTakeReplyClearsLocalReply(t *testing.T) {
 	var x Exchange
-	if x.SendLocalReply(Reply{Status: 403}) != Stop || x.TakeReply().Status != 403 ||
-		x.TakeReply().Status != 0 {
-		t.Error("a reply must end the request, once")
+	if got := x.SendLocalReply(Reply{Status: 403}); got != Stop {
+		t.Errorf("SendLocalReply(Reply{Status: 403}) = %v, want %v", got, Stop)
+	}
+	if got := x.TakeReply().Status; got != 403 {
+		t.Errorf("TakeReply().Status = %v, want 403", got)
+	}
+	if got := x.TakeReply().Status; got != 0 {
+		t.Errorf("second TakeReply().Status = %v, want 0", got)
 	}
 }
 

@@ -27,8 +27,14 @@ func TestStoreAppliesXDSSecretUpdates(t *testing.T) {
 	defer cancel()
 	s.MarkSecretRequired("kubernetes://ns/cred")
 	s.MarkSecretRequired("invalid://backend")
-	if s.Ready("kubernetes://ns/cred") || s.Ready("invalid://backend") || s.Ready("never-heard-of") {
-		t.Error("a secret is ready before its update, want not ready")
+	if s.Ready("kubernetes://ns/cred") {
+		t.Error(`before the update: Ready("kubernetes://ns/cred") = true, want false`)
+	}
+	if s.Ready("invalid://backend") {
+		t.Error(`before the update: Ready("invalid://backend") = true, want false`)
+	}
+	if s.Ready("never-heard-of") {
+		t.Error(`before the update: Ready("never-heard-of") = true, want false`)
 	}
 	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	sec := newCertificateSecret("kubernetes://ns/cred", chain, key)

@@ -99,8 +99,14 @@ func TestUpdateAddsMovesAndRemovesWorkloads(t *testing.T) {
 			t.Errorf("ByAddr(%s) = %v, want %v", lookup, got, want)
 		}
 	}
-	if table.ByUID("b") != nil || table.ByUID("a") == nil || table.Len() != 2 {
-		t.Errorf("the table has %v workloads after the removal, want 2, with a and without b", table.Len())
+	if got := table.ByUID("b"); got != nil {
+		t.Errorf(`after the removal: table.ByUID("b") = %v, want nil`, got)
+	}
+	if table.ByUID("a") == nil {
+		t.Error(`after the removal: table.ByUID("a") = nil, want a value`)
+	}
+	if got := table.Len(); got != 2 {
+		t.Errorf("after the removal: table.Len() = %v, want 2", got)
 	}
 }
 

@@ -330,9 +330,14 @@ func TestClientFailuresDoNotFailOpen(t *testing.T) {
 	}
 	x = New("POST", "/")
 	GetFakeCallbacks(x).Body = make([]byte, 100)
-	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge ||
-		len(e.requests()) > 0 {
-		t.Error("Request() with an oversized body did not reply 413, want 413 without a check")
+	if got := f.Request(x); got != filter.Stop {
+		t.Errorf("oversized body: Request(x) = %v, want %v", got, filter.Stop)
+	}
+	if got := x.TakeReply().Status; got != http.StatusRequestEntityTooLarge {
+		t.Errorf("oversized body: TakeReply().Status = %v, want %v", got, http.StatusRequestEntityTooLarge)
+	}
+	if got := len(e.requests()); got > 0 {
+		t.Errorf("oversized body: got %d checks, want none", got)
 	}
 	hang := make(chan struct{})
 	e.service.mu.Lock()

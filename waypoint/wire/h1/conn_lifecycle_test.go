@@ -239,8 +239,14 @@ func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
 		t.Error("the connection holds a read buffer while awaiting the response, want none")
 	}
 	respondOK(s, h, true)
-	if !sc.FinishRequest() || sc.currentStream.reader.buf != nil || sc.currentStream.writer.buf != nil {
-		t.Error("the idle connection was closed or holds a buffer, want neither")
+	if !sc.FinishRequest() {
+		t.Error("idle connection: FinishRequest() = false, want true")
+	}
+	if got := sc.currentStream.reader.buf; got != nil {
+		t.Errorf("idle connection: currentStream.reader.buf = %v, want nil", got)
+	}
+	if got := sc.currentStream.writer.buf; got != nil {
+		t.Errorf("idle connection: currentStream.writer.buf = %v, want nil", got)
 	}
 }
 
@@ -446,8 +452,14 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 	conn := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 20}
 	c := newServerConn(conn, Options{})
-	if c.HeadersReady() || !c.ReadMoreHeaderBytes() || c.HeadersReady() {
-		t.Fatal("partial headers were reported as ready, want not ready")
+	if c.HeadersReady() {
+		t.Fatal("partial headers: HeadersReady() = true, want false")
+	}
+	if !c.ReadMoreHeaderBytes() {
+		t.Fatal("partial headers: ReadMoreHeaderBytes() = false, want true")
+	}
+	if c.HeadersReady() {
+		t.Fatal("partial headers: second HeadersReady() = true, want false")
 	}
 	if !c.HasPartialHeaders() || c.currentStream.reader.buf != nil {
 		t.Errorf("HasPartialHeaders() = %v with buffer %v, want true and no buffer",

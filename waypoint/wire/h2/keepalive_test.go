@@ -49,8 +49,14 @@ func TestIdleConnectionCloses(t *testing.T) {
 		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
-		if client.ActiveStreams() != 1 || client.Err() != nil || !client.CanOpenStream() {
-			t.Fatal("the connection closed with a stream open, want it kept")
+		if got := client.ActiveStreams(); got != 1 {
+			t.Fatalf("with an open stream: client.ActiveStreams() = %v, want 1", got)
+		}
+		if got := client.Err(); got != nil {
+			t.Fatalf("with an open stream: client.Err() = %v, want nil", got)
+		}
+		if !client.CanOpenStream() {
+			t.Fatal("with an open stream: client.CanOpenStream() = false, want true")
 		}
 		s.Reset(message.Cancel)
 		time.Sleep(50 * time.Second)

@@ -188,9 +188,21 @@ func TestInitialWindowAdaptsToNumberOfTunnels(t *testing.T) {
 
 func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	b := NewBudget(1)
-	if b.SetLimit(100); b.Limit() != 100 || b.TryReserve(51) || !b.TryReserve(49) || !b.TryReserve(1) ||
-		b.TryReserve(1) {
-		t.Errorf("holding %d bytes with limit %d, want reservations of exactly 50 of 100", b.HeldBytes(), b.Limit())
+	b.SetLimit(100)
+	if got := b.Limit(); got != 100 {
+		t.Errorf("limit of 100: Limit() = %v, want 100", got)
+	}
+	if b.TryReserve(51) {
+		t.Error("limit of 100: TryReserve(51) = true, want false")
+	}
+	if !b.TryReserve(49) {
+		t.Error("limit of 100: TryReserve(49) = false, want true")
+	}
+	if !b.TryReserve(1) {
+		t.Error("limit of 100: TryReserve(1) = false, want true")
+	}
+	if b.TryReserve(1) {
+		t.Error("limit of 100: second TryReserve(1) = true, want false")
 	}
 	if b.Release(1); b.HeldBytes() != 49 {
 		t.Errorf("HeldBytes() = %d, want 49", b.HeldBytes())

@@ -162,8 +162,14 @@ func TestWriterGoroutineTakesOverWhenFramesAreBatched(t *testing.T) {
 	withDirectWriteFixture(t, 2, func(f *directWriteFixture) {
 		f.enableDirectWrites()
 		f.setPeerStalled(true)
-		if !f.write("first ") || f.write("second ") || f.write("third ") {
-			f.t.Error("only the first write to a stalled peer should be direct")
+		if !f.write("first ") {
+			f.t.Error(`stalled peer: write("first ") = false, want true`)
+		}
+		if f.write("second ") {
+			f.t.Error(`stalled peer: write("second ") = true, want false`)
+		}
+		if f.write("third ") {
+			f.t.Error(`stalled peer: write("third ") = true, want false`)
 		}
 		f.setPeerStalled(false)
 		f.checkOutput()

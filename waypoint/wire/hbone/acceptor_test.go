@@ -174,9 +174,17 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		p.mustOpenTunnel(first)
 		p.mustOpenTunnel(first)
 		tunnel := p.mustOpenTunnel(second)
-		if p.ActiveStreams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 ||
-			p.Stats.HandshakeFailed.Load() != 0 {
-			p.t.Errorf("got %d streams on %d connections, want 3 on 2", p.ActiveStreams(), p.Stats.Active.Load())
+		if got := p.ActiveStreams(); got != 3 {
+			p.t.Errorf("ActiveStreams() = %v, want 3", got)
+		}
+		if got := p.Stats.Active.Load(); got != 2 {
+			p.t.Errorf("Stats.Active = %v, want 2", got)
+		}
+		if got := p.Stats.Accepted.Load(); got != 2 {
+			p.t.Errorf("Stats.Accepted = %v, want 2", got)
+		}
+		if got := p.Stats.HandshakeFailed.Load(); got != 0 {
+			p.t.Errorf("Stats.HandshakeFailed = %v, want 0", got)
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
@@ -259,10 +267,20 @@ func TestConnLimitCountsFromAcceptToClose(t *testing.T) {
 	withTestAcceptor(t, func(a *testAcceptor) { a.ConnLimit.Max = 2 }, func(p *testAcceptor) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
-			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) ||
-				p.ConnLimit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
-				p.t.Errorf("round %d: %d accepted and %d rejected, want %v and %v",
-					round, p.Stats.Accepted.Load(), p.ConnLimit.Rejected.Load(), 2*round+2, round+1)
+			if isClosed(first) {
+				p.t.Errorf("round %d: isClosed(first) = true, want false", round)
+			}
+			if isClosed(second) {
+				p.t.Errorf("round %d: isClosed(second) = true, want false", round)
+			}
+			if !isClosed(p.dial("10.0.0.1")) {
+				p.t.Errorf(`round %d: isClosed(p.dial("10.0.0.1")) = false, want true`, round)
+			}
+			if got := p.ConnLimit.Rejected.Load(); got != round+1 {
+				p.t.Errorf("round %d: ConnLimit.Rejected = %v, want %v", round, got, round+1)
+			}
+			if got := p.Stats.Accepted.Load(); got != 2*round+2 {
+				p.t.Errorf("round %d: Stats.Accepted = %v, want %v", round, got, 2*round+2)
 			}
 			_, _ = first.Close(), second.Close()
 			synctest.Wait()

@@ -120,8 +120,14 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	} {
 		local, peer := net.Pipe()
 		c := FromNetConn(local)
-		if !c.(*netConnAdapter).CanReadWithoutBlocking() || LocalAddr(c).IsValid() || ToNetConn(c) != local {
-			t.Error("a pipe is treated as a TCP connection, want the fallbacks")
+		if !c.(*netConnAdapter).CanReadWithoutBlocking() {
+			t.Error("pipe: (*netConnAdapter).CanReadWithoutBlocking() = false, want true")
+		}
+		if LocalAddr(c).IsValid() {
+			t.Error("pipe: LocalAddr(c).IsValid() = true, want false")
+		}
+		if got := ToNetConn(c); got != local {
+			t.Errorf("pipe: ToNetConn(c) = %v, want %v", got, local)
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
 			t.Errorf("the connection is open after %s, want it closed", name)
@@ -129,9 +135,22 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 	}
 	local, _ := net.Pipe()
 	c := TLSClient(local, &tls.Config{})
-	if !c.CanReadWithoutBlocking() || c.SupportsVectoredIO() || c.RoundTripTime() != 0 || c.NetConn() != local ||
-		ToNetConn(c) != net.Conn(c) ||
-		LocalAddr(&fakeTunnelRecordingReset{}).IsValid() {
-		t.Error("TLS over a pipe is treated as TLS over TCP, want the fallbacks")
+	if !c.CanReadWithoutBlocking() {
+		t.Error("TLS over a pipe: CanReadWithoutBlocking() = false, want true")
+	}
+	if c.SupportsVectoredIO() {
+		t.Error("TLS over a pipe: SupportsVectoredIO() = true, want false")
+	}
+	if got := c.RoundTripTime(); got != 0 {
+		t.Errorf("TLS over a pipe: RoundTripTime() = %v, want 0", got)
+	}
+	if got := c.NetConn(); got != local {
+		t.Errorf("TLS over a pipe: NetConn() = %v, want %v", got, local)
+	}
+	if got := ToNetConn(c); got != net.Conn(c) {
+		t.Errorf("TLS over a pipe: ToNetConn(c) = %v, want %v", got, net.Conn(c))
+	}
+	if LocalAddr(&fakeTunnelRecordingReset{}).IsValid() {
+		t.Error("TLS over a pipe: LocalAddr(&fakeTunnelRecordingReset{}).IsValid() = true, want false")
 	}
 }

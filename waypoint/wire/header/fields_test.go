@@ -15,8 +15,14 @@ func TestEveryNameHasItsID(t *testing.T) {
 			t.Errorf("Lookup(%q) = %d, want %d", name, got, id)
 		}
 	}
-	if Lookup("x-unheard-of") != Other || Lookup("") != Other || Lookup(strings.Repeat("a", 100)) != Other {
-		t.Error("Lookup() of an unlisted name returned a known ID, want Other")
+	if got := Lookup("x-unheard-of"); got != Other {
+		t.Errorf(`Lookup("x-unheard-of") = %v, want %v`, got, Other)
+	}
+	if got := Lookup(""); got != Other {
+		t.Errorf(`Lookup("") = %v, want %v`, got, Other)
+	}
+	if got := Lookup(strings.Repeat("a", 100)); got != Other {
+		t.Errorf(`Lookup(strings.Repeat("a", 100)) = %v, want %v`, got, Other)
 	}
 }
 

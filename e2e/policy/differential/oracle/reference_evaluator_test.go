@@ -79,7 +79,13 @@ func TestInlineHeadersMatchAuthz(t *testing.T) {
 			t.Errorf("authz.OneLine(%q) = false, want true", name)
 		}
 	}
-	if authz.OneLine("cookie") || authz.OneLine("x-a") || !authz.OneLine("User-Agent") {
-		t.Error("authz.OneLine() of cookie, x-a and User-Agent is not false, false and true")
+	if authz.OneLine("cookie") {
+		t.Error(`authz.OneLine("cookie") = true, want false`)
+	}
+	if authz.OneLine("x-a") {
+		t.Error(`authz.OneLine("x-a") = true, want false`)
+	}
+	if !authz.OneLine("User-Agent") {
+		t.Error(`authz.OneLine("User-Agent") = false, want true`)
 	}
 }
