@@ -33,11 +33,11 @@ import (
 )
 
 var (
-	proxyName = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
+	proxyName = flag.String("proxy", "gowaypoint", "waypoint proxy to test: gowaypoint or envoy")
 	reportDir = flag.String("reports", "",
-		"the folder that gets the suite's report, and a list of the tests; empty: none")
-	releaseVersion = flag.String("release", "0.1.0", "the version of our waypoint, for the report")
-	singleTestName = flag.String("test", "", "the short name of one test of the suite, instead of all")
+		"directory for the suite's report and the outcome of each test (default: none)")
+	releaseVersion = flag.String("release", "0.1.0", "gowaypoint version to state in the report")
+	singleTestName = flag.String("test", "", "short name of the only test to run (default: all)")
 )
 
 func TestMain(m *testing.M) {

@@ -59,15 +59,15 @@ type commandFlags struct {
 func main() {
 	log.SetFlags(0)
 	var o commandFlags
-	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
-	flag.IntVar(&o.mutationSampleSize, "n", 300, "how many faults in each group; 0: all")
-	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "how many at a time")
+	flag.Uint64Var(&o.seed, "seed", 1, "seed of the random sample")
+	flag.IntVar(&o.mutationSampleSize, "n", 300, "number of mutants in each group; 0 means all")
+	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "number of mutants to test in parallel")
 	flag.StringVar(&o.packageGroupNames, "in", "access,path,verdicts",
 		"package directories, or groups: access (authorization), path (the data path), verdicts (the commands' checks)")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
-		"run the short tests of the package alone: much quicker, and more survive")
+		"run only the short tests of the mutated package, which is faster but catches less")
 	flag.StringVar(&o.survivingMutantsFile, "again", "",
-		"a file with the output of another run: only its survivors are planted, as far as the code still has them")
+		"file with the output of an earlier run, whose survivors to test again")
 	flag.Parse()
 	if err := runMutationTests(o); err != nil {
 		log.Fatal(err)

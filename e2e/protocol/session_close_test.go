@@ -21,7 +21,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-var useFullSizeTransfers = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
+var useFullSizeTransfers = flag.Bool("full", false, "transfer 100 MB instead of small bodies")
 
 // maxCloseDelay is the longest allowed delay between the last byte of a session
 // and its close, on an idle machine.

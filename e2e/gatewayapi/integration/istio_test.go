@@ -22,10 +22,10 @@ import (
 )
 
 var (
-	proxyName   = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
-	testPattern = flag.String("which", "", "Istio's tests, as for go test -run; empty: all that are not left out")
+	proxyName   = flag.String("proxy", "gowaypoint", "waypoint proxy to test: gowaypoint or envoy")
+	testPattern = flag.String("which", "", "Istio tests to run, as for go test -run (default: all that are not excluded)")
 	reportDir   = flag.String("reports", "",
-		"the folder that gets what became of each test; empty: the run fails if one does")
+		"directory for the outcome of each test; without it, a failed test fails the run")
 )
 
 // testBinaryEnvVar is the environment variable that passes the path of Istio's

@@ -25,9 +25,9 @@ import (
 )
 
 func main() {
-	file := flag.String("config.file", "prometheus.yml", "its configuration")
-	data := flag.String("storage.tsdb.path", "data", "the folder of its database")
-	listen := flag.String("web.listen-address", ":9090", "where it answers")
+	file := flag.String("config.file", "prometheus.yml", "configuration file")
+	data := flag.String("storage.tsdb.path", "data", "database directory")
+	listen := flag.String("web.listen-address", ":9090", "address to listen on")
 	for _, name := range []string{"storage.tsdb.retention.time", "web.console.libraries", "web.console.templates"} {
 		flag.String(name, "", "not used")
 	}

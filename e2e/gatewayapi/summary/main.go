@@ -26,7 +26,7 @@ import (
 var pageTemplate string
 
 func main() {
-	out := flag.String("out", "", "the file to write")
+	out := flag.String("out", "", "output file")
 	flag.Parse()
 	if err := writeSummaryPage(*out, flag.Arg(0)); err != nil {
 		fmt.Fprintln(os.Stderr, "summary:", err)

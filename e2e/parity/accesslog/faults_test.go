@@ -33,7 +33,7 @@ import (
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 var printDifferences = flag.Bool("differences", false,
-	"print every difference, in the form of testdata/differences.txt, rather than fail")
+	"print every difference, in the form of testdata/differences.txt, instead of failing")
 
 // logOperatorsDescribingFailures lists the format operators that describe how a
 // request failed. Log lines are matched to requests by the client's port.

@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
-var recordFlag = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
+var recordFlag = flag.Bool("record", false, "write the values that both proxies log to testdata/operators.txt")
 
 // fixtureRequestNames names the test requests for which the golden file records
 // the output of every access log operator. The requests are defined in

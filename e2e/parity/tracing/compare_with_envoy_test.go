@@ -22,7 +22,7 @@ import (
 )
 
 var printDifferences = flag.Bool("differences", false,
-	"print every difference, in the form of testdata/differences.txt, rather than fail")
+	"print every difference, in the form of testdata/differences.txt, instead of failing")
 
 // A requestCase is a named HTTP request from testdata/requests.txt.
 type requestCase struct {

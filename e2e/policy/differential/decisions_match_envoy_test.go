@@ -10,8 +10,8 @@ import (
 )
 
 var (
-	comparisonCountFlag = flag.Int("pairs", 20_000, "how many pairs to compare")
-	seedFlag            = flag.Uint64("seed", 1, "what the pairs are made from")
+	comparisonCountFlag = flag.Int("pairs", 20_000, "number of policy and request pairs to compare")
+	seedFlag            = flag.Uint64("seed", 1, "seed of the generated pairs")
 )
 
 func TestHTTPDecisionsMatchEnvoy(t *testing.T) {

@@ -37,11 +37,11 @@ type commandFlags struct {
 func main() {
 	var o commandFlags
 	flag.StringVar(&o.listenAddr, "listen", "", "address of the HBONE port")
-	flag.StringVar(&o.podAddr, "pod", "", "address of the pod, ip:port; HBONE is spoken to port 15008")
+	flag.StringVar(&o.podAddr, "pod", "", "address of the pod, as IP:PORT; its HBONE port is 15008")
 	flag.StringVar(&o.certDir, "certs", "", "directory with cert-chain.pem, key.pem and root-cert.pem")
-	flag.StringVar(&o.allowedPrincipal, "principal", "", "the only client that is let in; empty: any")
-	flag.StringVar(&o.allowedMethod, "method", http.MethodGet, "the only method that is let in")
-	flag.StringVar(&o.protocol, "protocol", protocolHTTP, "what the service's port is: http, http2 or tcp")
+	flag.StringVar(&o.allowedPrincipal, "principal", "", "principal of the only allowed client (default: any)")
+	flag.StringVar(&o.allowedMethod, "method", http.MethodGet, "the only allowed method")
+	flag.StringVar(&o.protocol, "protocol", protocolHTTP, "protocol of the Service's port: http, http2 or tcp")
 	flag.Parse()
 	if err := run(o); err != nil {
 		log.Fatal(err)

@@ -21,7 +21,7 @@ import (
 )
 
 func main() {
-	page := flag.String("page", "", "the document that has the table between its markers")
+	page := flag.String("page", "", "Markdown file whose table to replace")
 	flag.Parse()
 	if err := updateResultsTable(*page, flag.Arg(0)); err != nil {
 		fmt.Fprintln(os.Stderr, "table:", err)

@@ -38,15 +38,15 @@ type commandFlags struct {
 
 func main() {
 	var o commandFlags
-	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with 1 if a target is missed")
-	flag.StringVar(&o.outFile, "out", "", "the file to write; \"\": BENCHMARKS-authz.md beside the library's go.mod")
-	flag.IntVar(&o.benchmarkCount, "count", 6, "how often each benchmark runs; benchstat wants 6 at least")
-	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "how long one run of a benchmark takes")
-	flag.IntVar(&o.envoyRounds, "rounds", 3, "how often each listener of Envoy is measured")
-	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "how long one round takes")
+	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with status 1 if a target is missed")
+	flag.StringVar(&o.outFile, "out", "", "output file (default: BENCHMARKS-authz.md in the repository root)")
+	flag.IntVar(&o.benchmarkCount, "count", 6, "number of runs of each benchmark; benchstat needs at least 6")
+	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "duration of each run")
+	flag.IntVar(&o.envoyRounds, "rounds", 3, "number of measurements of each Envoy listener")
+	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "duration of each Envoy measurement")
 	flag.IntVar(&o.subcommandRounds, "folders", 1, "runs of waypoint authz per policy directory")
 	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute,
-		"how long the whole may take; on two idle processors it is three minutes")
+		"time limit for all benchmarks, which take three minutes on two idle CPUs")
 	flag.Parse()
 	if err := runWithTimeout(&o); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-authz:", err)
