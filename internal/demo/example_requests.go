@@ -3,8 +3,12 @@ package demo
 import (
 	"cmp"
 	"encoding/json"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
+
+	securityv1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
@@ -90,6 +94,7 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 		if !isCurlFriendly(&q, len(rf.mesh.JWTRules(rf.service)) > 0) {
 			continue
 		}
+		q.Claims = withKnownIssuer(q.Claims, rf.mesh.JWTRules(rf.service))
 		q.ClientIdentity = clientPod.ServiceAccount.Principal()
 		q.SourceIP = clientPod.IP
 		q.RemoteIP = clientPod.IP
@@ -111,6 +116,18 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 		}
 	}
 	return nil
+}
+
+// withKnownIssuer returns claims with an issuer that one of rules accepts. A
+// policy may match any issuer, but the waypoint rejects an unknown one first.
+func withKnownIssuer(claims map[string]any, rules []*securityv1.JWTRule) map[string]any {
+	accepts := func(r *securityv1.JWTRule) bool { return claims["iss"] == r.GetIssuer() }
+	if claims == nil || len(rules) == 0 || slices.ContainsFunc(rules, accepts) {
+		return claims
+	}
+	claims = maps.Clone(claims)
+	claims["iss"] = rules[0].GetIssuer()
+	return claims
 }
 
 // isCurlFriendly reports whether q is a request that a user would plausibly

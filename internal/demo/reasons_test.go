@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+
+	securityv1 "istio.io/api/security/v1beta1"
 )
 
 func readReasonsManifest(t *testing.T, name string) map[string]string {
@@ -83,5 +85,14 @@ func TestDemoExplainsClientTimeout(t *testing.T) {
 	}
 	if got := (<-seen).explain(); !strings.Contains(got, "client") || !strings.Contains(got, "helloworld") {
 		t.Errorf("explanation = %q, want the waypoint's reason, with the client and the pod", got)
+	}
+}
+
+func TestExampleTokenHasConfiguredIssuer(t *testing.T) {
+	rules := []*securityv1.JWTRule{{Issuer: "first"}, {Issuer: "second"}}
+	for issuer, want := range map[string]string{"x": "first", "second": "second"} {
+		if got := withKnownIssuer(map[string]any{"iss": issuer}, rules)["iss"]; got != want {
+			t.Errorf("issuer %q became %q, want %q", issuer, got, want)
+		}
 	}
 }

@@ -103,6 +103,12 @@ func TestClosestRule(t *testing.T) {
 			"two mistakes in the client's own rule", backup, desk, "library/desk POST /books",
 			`method is "POST", expected "GET"; path is "/books", expected "/loans/*"`, "",
 		},
+		{
+			"another client's rule fits better than the client's own", desk,
+			newRule(fromAccount("ops/batch"), to("POST", "/books")), "library/desk POST /books",
+			`source principal is "cluster.local/ns/library/sa/desk", expected "cluster.local/ns/ops/sa/batch"`,
+			`method is "POST", expected "GET"; path is "/books", expected "/loans/*"`,
+		},
 		{"a health check", health, newRule(library, to("GET", "/loans/*")), "web/front GET /loans/1", wrongNamespace, ""},
 		{"only the method fits", health, newRule(library, to("GET", "")), "web/front GET /loans/1", wrongNamespace, ""},
 		{

@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/text/width"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Screen formats s as at most height lines of at most columns columns. Unlike
@@ -21,6 +23,12 @@ func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
 	for line := range strings.Lines(summary.String()) {
 		lines = append(lines, wrap(printable(strings.TrimSuffix(line, "\n")), columns, 2)...)
 	}
+
+	// Few routes may fit, so those with errors come first.
+	sorted := *s
+	sorted.Routes = slices.Clone(s.Routes)
+	slices.SortStableFunc(sorted.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Errors, a.Errors) })
+	s = &sorted
 
 	routes := s.routeTable()
 	for i := range s.Routes {
@@ -227,9 +235,8 @@ func ShortHost(host string) string {
 // ShortIdentity shortens spiffe://cluster.local/ns/shop/sa/web to shop/web. It
 // returns any other client, such as an address, unchanged.
 func ShortIdentity(client string) string {
-	rest, ok := strings.CutPrefix(client, "spiffe://")
-	if parts := strings.Split(rest, "/"); ok && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" {
-		return parts[2] + "/" + parts[4]
+	if p, ok := istioname.ParsePrincipal(client); ok {
+		return p.Namespace + "/" + p.ServiceAccount
 	}
 	return client
 }

@@ -55,3 +55,17 @@ func TestScreenFits(t *testing.T) {
 		}
 	}
 }
+
+func TestScreenListsFailingRoutesFirst(t *testing.T) {
+	s := IntervalStats{EndTime: time.Now(), DurationSeconds: 2, Routes: make([]RouteStats, 2)}
+	s.Routes[0].Service = "busy.shop"
+	s.Routes[1].Service = "failing.shop"
+	s.Routes[1].Errors = 1
+	text := strings.Join(s.Screen(80, 24, 1), "\n")
+	if !strings.Contains(text, "failing.shop") || strings.Contains(text, "busy.shop") {
+		t.Errorf("with room for one route, want only the failing one:\n%s", text)
+	}
+	if got := s.Routes[0].Service; got != "busy.shop" {
+		t.Errorf("Screen() reordered the routes for other outputs: the first is %s", got)
+	}
+}
