@@ -29,9 +29,13 @@ import (
 // format to the file at path.
 func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	t.Helper()
-	file := testutil.Any(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
-		LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
-			TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}}}}})
+	source := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}
+	file := testutil.Any(&filev3.FileAccessLog{
+		Path: path,
+		AccessLogFormat: &filev3.FileAccessLog_LogFormat{LogFormat: &corev3.SubstitutionFormatString{
+			Format: &corev3.SubstitutionFormatString_TextFormatSource{TextFormatSource: source},
+		}},
+	})
 	return &accesslogv3.AccessLog{
 		Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file},
 	}

@@ -148,8 +148,9 @@ func validateServiceName(service string) error {
 	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp().MatchString(ns) {
 		return bad
 	}
-	if first, rest, ok := strings.Cut(host, "."); host == "*" ||
-		ok && (first == "*" || dnsLabelRegexp().MatchString(first)) && isHostname(rest) && len(host) <= 255 {
+	first, rest, ok := strings.Cut(host, ".")
+	validFirst := first == "*" || dnsLabelRegexp().MatchString(first)
+	if host == "*" || (ok && validFirst && isHostname(rest) && len(host) <= 255) {
 		return nil
 	}
 	return bad

@@ -188,8 +188,8 @@ func (r *Redirect) locationHost(host, oldScheme, scheme string) string {
 		return host
 	}
 	port := host[i:]
-	if r.Port != 0 ||
-		oldScheme != scheme && (oldScheme == "https" && port == ":443" || oldScheme == "http" && port == ":80") {
+	isDefaultPort := (oldScheme == "https" && port == ":443") || (oldScheme == "http" && port == ":80")
+	if r.Port != 0 || (oldScheme != scheme && isDefaultPort) {
 		return host[:i]
 	}
 	return host
