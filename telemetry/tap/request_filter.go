@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
@@ -95,7 +96,7 @@ func (f Filter) matchIdentity(identity string) bool {
 		return true
 	}
 	namespace, account, ok := strings.Cut(f.Client, "/")
-	return ok && strings.HasSuffix(identity, "/ns/"+namespace+"/sa/"+account)
+	return ok && strings.HasSuffix(identity, istioname.Principal{Namespace: namespace, ServiceAccount: account}.Path())
 }
 
 func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {

@@ -2,8 +2,8 @@ package admin
 
 import (
 	"strconv"
-	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
@@ -58,16 +58,16 @@ func newServiceRule(chain string, r *route.Route) serviceRule {
 	return rule
 }
 
-// parseBackend parses a name of the form DIRECTION|PORT|PROTOCOL/SUBSET|HOST.
-// Any other name becomes the host.
+// parseBackend parses a cluster name. A name that istiod would not generate
+// becomes the host.
 func parseBackend(name string) ruleBackend {
-	parts := strings.Split(name, "|")
-	if len(parts) != 4 {
+	c, ok := istioname.ParseCluster(name)
+	if !ok {
 		return ruleBackend{Host: name}
 	}
-	subset := parts[2]
-	if parts[0] != "outbound" {
-		_, subset, _ = strings.Cut(subset, "/")
+	b := ruleBackend{Host: c.Host, Subset: c.Subset}
+	if c.Port != 0 {
+		b.Port = strconv.Itoa(int(c.Port))
 	}
-	return ruleBackend{Host: parts[3], Port: parts[1], Subset: subset}
+	return b
 }

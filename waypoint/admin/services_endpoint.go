@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -57,8 +58,8 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	wantHost := r.URL.Query().Get("host")
 	all := map[string]*serviceStatus{}
 	of := func(name string) *serviceStatus { // nil if name belongs to no requested Service
-		host := name[strings.LastIndexByte(name, '|')+1:] // DIRECTION|PORT|SUBSET|HOST
-		if host == name || host == "" || wantHost != "" && host != wantHost {
+		host := istioname.ClusterHost(name)
+		if host == "" || wantHost != "" && host != wantHost {
 			return nil
 		}
 		if all[host] == nil {

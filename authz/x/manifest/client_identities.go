@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A nameIndex holds the Pod addresses, ServiceEntry hosts and CronJobs from the
@@ -75,7 +76,9 @@ func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []str
 // Principal returns the identity of a service account in the format used in
 // policies.
 func (s *Set) Principal(namespace, serviceAccount string) string {
-	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
+	return istioname.Principal{
+		TrustDomain: s.TrustDomains()[0], Namespace: namespace, ServiceAccount: serviceAccount,
+	}.String()
 }
 
 // WaypointPrincipal returns the identity of a waypoint in the format used in

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -19,7 +20,8 @@ func (s *Set) ExpandClient(client string, trustDomains []string) string {
 	if m == nil {
 		return client
 	}
-	return slices.Concat(trustDomains, s.TrustDomains())[0] + "/ns/" + m[1] + "/sa/" + m[2]
+	domain := slices.Concat(trustDomains, s.TrustDomains())[0]
+	return istioname.Principal{TrustDomain: domain, Namespace: m[1], ServiceAccount: m[2]}.String()
 }
 
 // workloadKinds lists kubectl's names for the kinds that have pods.

@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A candidatePods describes pods that may be the destination of a request.
@@ -393,7 +394,9 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 		g.ServiceAccount != "" {
 		account = g.ServiceAccount
 	}
-	return fmt.Sprintf("%s/ns/%s/sa/%s", waypoint.Target.TrustDomains[0], waypoint.GatewayOrWorkload.Namespace, account)
+	return istioname.Principal{
+		TrustDomain: waypoint.Target.TrustDomains[0], Namespace: waypoint.GatewayOrWorkload.Namespace, ServiceAccount: account,
+	}.String()
 }
 
 // findInboundProxyOfPods returns the proxy that receives traffic for the

@@ -18,6 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A recoveredPolicy is an AuthorizationPolicy that was reconstructed from the
@@ -301,8 +302,8 @@ func filterChainTargetResource(c *manifest.FilterChain) istio.Object {
 	if o, err := manifest.ParseObject(c.Name); err == nil {
 		return o
 	}
-	if parts := strings.Split(c.Name, "|"); len(parts) == 4 {
-		name, rest, _ := strings.Cut(parts[3], ".")
+	if chain, ok := istioname.ParseCluster(c.Name); ok {
+		name, rest, _ := strings.Cut(chain.Host, ".")
 		namespace, domain, _ := strings.Cut(rest, ".")
 		if strings.HasPrefix(domain, "svc.") {
 			return istio.Object{Kind: "Service", Namespace: namespace, Name: name}

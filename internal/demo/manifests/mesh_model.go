@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -61,7 +62,7 @@ type ServiceAccount struct{ Namespace, Name string }
 
 // Principal returns the SPIFFE identity of the account.
 func (a ServiceAccount) Principal() string {
-	return "spiffe://" + TrustDomain + "/ns/" + a.Namespace + "/sa/" + a.Name
+	return istioname.Principal{TrustDomain: TrustDomain, Namespace: a.Namespace, ServiceAccount: a.Name}.URI()
 }
 
 var accountPattern = lazyregexp.New(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
