@@ -7,11 +7,11 @@
 //	go test ./faults -v   # every row, with its measurements
 //	go test ./faults -v -run 'TestFaultMatrix/endpoint/response/reset'   # one row
 //
-// Each party in the matrix (dependency_fault_scenarios_test.go,
-// control_plane_faults_test.go, client_faults_test.go,
-// log_and_cert_faults_test.go) gets a separate waypoint process, with the
+// Each party in the matrix (scenarios_test.go,
+// controlplane_test.go, client_faults_test.go,
+// files_test.go) gets a separate waypoint process, with the
 // configuration that istiod generates from testdata/mesh.yaml. Every peer of
-// the waypoint is behind a relay (fault_injecting_relay_test.go) that injects
+// the waypoint is behind a relay (relay_test.go) that injects
 // the faults. fault_matrix_test.go sends requests to an unaffected service
 // throughout, and resource_leaks_test.go compares the waypoint's resource usage
 // before and after.

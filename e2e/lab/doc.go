@@ -1,6 +1,6 @@
 // Package lab runs a real Istio control plane and real waypoint pods on one
 // machine, without containers or a cluster, and runs the scenarios of
-// ordered_waypoint_suite_test.go against them.
+// suite_test.go against them.
 //
 //	sudo make lab
 //

@@ -40,7 +40,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"curl localhost:8080/", "the same"},
 	{"curl -X POST localhost:8080/", "the same"},
 	{"make image", "release/image_test.go"},
-	{"skopeo copy ", "release/push_to_registry_test.go"},
+	{"skopeo copy ", "release/registry_test.go"},
 	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},
 	{"make test", "CI"},
 	{"cd e2e && go test -tags envoy ./faults/silent", "make e2e"},

@@ -5,7 +5,7 @@
 //
 // The stable interface is recorded in testdata/metrics.txt, which has every
 // label set that testdata/traffic.txt produces, and in the lists of
-// istio_metrics_contract_test.go, which are independent of the code under test.
+// contract_test.go, which are independent of the code under test.
 // Renaming a metric or label in either place breaks the dashboards and alerts
 // of all users.
 package metrics

@@ -1,4 +1,4 @@
-# The traffic to send through each filter chain. See group in compare_with_envoy_test.go.
+# The traffic to send through each filter chain. See group in envoy_test.go.
 - name: gzip
   filters:
   - &gzip

@@ -1,5 +1,5 @@
 # Each rate limit case has its own requests, which go through both proxies. See rateLimitCase in
-# compare_with_envoy_test.go. A limit that is checked in the request to the rate limit service ends with the
+# envoy_test.go. A limit that is checked in the request to the rate limit service ends with the
 # request ID.
 
 answers:

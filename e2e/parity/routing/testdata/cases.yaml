@@ -1,4 +1,4 @@
-# Connection manager settings. See setting in compare_with_envoy_test.go.
+# Connection manager settings. See setting in envoy_test.go.
 - name: istiod
   cases:
   - name: exact
