@@ -71,8 +71,8 @@ func (f *Failure) explainRemoteConnectFailure() (reason, hint string) {
 	case f.Hop == HopBehindGateway:
 		return fmt.Sprintf("%s accepted the tunnel, but no connection to a pod of %s behind it was established%s",
 				f.gateway(), f.Service, detail),
-			fmt.Sprintf("Check that %s has ready pods in the mesh, and that no NetworkPolicy or AuthorizationPolicy "+
-				"blocks the gateway (port 15008). The gateway's log names the pod.", service)
+			fmt.Sprintf("Check that %s has ready pods in the mesh, and that no policy on those pods or on the gateway blocks the connection (port 15008). "+
+				"The gateway's log has the reason.", service)
 	case f.Cause == PortClosed || f.Cause == EndpointDown:
 		return fmt.Sprintf("%s does not accept connections on the targetPort of %s", f.endpoint(), f.Service),
 			fmt.Sprintf("Check that the targetPort in %s is the container's port, and that the application is "+

@@ -214,7 +214,7 @@ kind: ProxyConfig
 metadata: {name: short-lived, namespace: istio-system}
 spec:
   selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: istio-eastwestgateway}}
-  environmentVariables: {SECRET_TTL: 30s}
+  environmentVariables: {SECRET_TTL: 30s, ECC_SIGNATURE_ALGORITHM: ECDSA} # RSA keys take too long on a busy machine
 `
 	if err := m.West.Apply(t.Context(), shortLived); err != nil {
 		t.Fatal(err)

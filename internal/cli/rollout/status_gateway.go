@@ -29,8 +29,16 @@ func (r *StatusReport) checkEastWestGateway(sn *Snapshot, g *kubeObject, proxies
 	case len(addresses) == 0:
 		r.addCheck("network", Failed, "the Gateway has no address", "Check the load balancer of its Service.")
 	default:
-		r.addPassedCheck("network", fmt.Sprintf("the Gateway leads into network %s at %s; it was not called from "+
-			"another network", network, stringAt(addresses[0], "value")))
+		r.addPassedCheck("network", fmt.Sprintf(
+			"the Gateway leads into network %s at %s; whether other networks can reach it was not checked",
+			network, stringAt(addresses[0], "value")))
+	}
+	for i := range sn.policies {
+		if p := &sn.policies[i]; p.targetsGateway(g.Metadata.Name) {
+			r.addCheck("policies", Warning,
+				fmt.Sprintf("%s %s targets the gateway, and its effect was not checked", p.Kind, p.Metadata.Name),
+				"A gateway sees only TCP tunnels, mostly from waypoints, so HTTP rules deny them all. Look for denials with waypoint tap.")
+		}
 	}
 	for _, p := range proxies {
 		if p.err != nil {

@@ -7,6 +7,20 @@ import (
 	"testing"
 )
 
+func TestStatusReportsPoliciesOfEastWestGateway(t *testing.T) {
+	sn := parseState(t, `{"kind":"Gateway","metadata":{"name":"ew","labels":{"topology.istio.io/network":"east"}},"status":{"addresses":[{"value":"10.0.0.1"}]}}
+		{"kind":"AuthorizationPolicy","metadata":{"name":"on-gateway"},"spec":{"targetRefs":[{"kind":"Gateway","name":"ew"}]}}
+		{"kind":"AuthorizationPolicy","metadata":{"name":"elsewhere"},"spec":{"targetRefs":[{"kind":"Gateway","name":"other"}]}}`)
+	r := &StatusReport{}
+	r.checkEastWestGateway(sn, &sn.gateways[0], nil)
+	if got, want := formatFailuresAndWarnings(t, r), "policies=warning"; got != want {
+		t.Errorf("failures and warnings = %q, want %q", got, want)
+	}
+	if text := fmt.Sprint(r.Checks); !strings.Contains(text, "on-gateway") || strings.Contains(text, "elsewhere") {
+		t.Errorf("checks = %s, want only the policy on-gateway", text)
+	}
+}
+
 func TestStatusOfEastWestGateway(t *testing.T) {
 	const (
 		gateway = `{"kind":"Gateway","metadata":{"labels":{"topology.istio.io/network":"east"}},"status":{"addresses":[{"value":"10.0.0.1"}]}}`
