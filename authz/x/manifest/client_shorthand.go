@@ -62,10 +62,15 @@ func ClientNamespace(client string) string {
 // FindClient returns the workload that client names as KIND/NAME or
 // KIND/NAMESPACE/NAME. Without a namespace, it looks in each of namespaces, in
 // which "" stands for all. It returns nil if client has another form, or if it
-// can be NAMESPACE/ACCOUNT too and names no workload.
+// may be NAMESPACE/ACCOUNT for a namespace that is named like a kind.
 func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, error) {
 	namespace, name, ok := parseWorkloadName(client)
 	if !ok {
+		return nil, nil
+	}
+	prefix, _, _ := strings.Cut(client, "/")
+	mayBeAccount := shorthandPattern().MatchString(client)
+	if mayBeAccount && s.HasNamespace(prefix) {
 		return nil, nil
 	}
 	if namespace != "" {
@@ -94,9 +99,8 @@ func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, 
 			return found[0], nil
 		}
 	}
-	prefix, _, _ := strings.Cut(client, "/")
-	hasWorkloads := len(s.Mesh.Workloads) > 0 || s.podWorkloads != nil
-	if shorthandPattern().MatchString(client) && (s.HasNamespace(prefix) || !hasWorkloads) {
+	// Only a cluster shows that there is no namespace such as "jobs".
+	if fromCluster := s.podWorkloads != nil; mayBeAccount && !fromCluster {
 		return nil, nil
 	}
 	return nil, fmt.Errorf("found no workload named %s; write it as KIND/NAMESPACE/NAME, or name its service account "+

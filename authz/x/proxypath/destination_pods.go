@@ -395,7 +395,9 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 		account = g.ServiceAccount
 	}
 	return istioname.Principal{
-		TrustDomain: waypoint.Target.TrustDomains[0], Namespace: waypoint.GatewayOrWorkload.Namespace, ServiceAccount: account,
+		TrustDomain:    waypoint.Target.TrustDomains[0],
+		Namespace:      waypoint.GatewayOrWorkload.Namespace,
+		ServiceAccount: account,
 	}.String()
 }
 

@@ -82,5 +82,11 @@ func TestInvalidSourceIsAnError(t *testing.T) {
 		{"host", files, "check . --source desk.library", exitError, "!DENY"},
 		{"other SPIFFE URI", files, "check . --source spiffe://example.org/desk", exitDenied, "DENY"},
 		{"namespace named like a kind", files, "check . --source job/runner", exitDenied, "ns/job/sa/runner"},
+		{
+			"such a namespace next to workloads",
+			filesFromManifests(policyYAML("front", cartTargetRef+onlyFront),
+				"---\napiVersion: v1\nkind: Pod\nmetadata: {name: other, namespace: shop}\n"),
+			"check . --source jobs/batch --waypoint shop/waypoint", exitDenied, "ns/jobs/sa/batch",
+		},
 	})
 }

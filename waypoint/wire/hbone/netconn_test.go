@@ -51,7 +51,9 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 		},
 		{
 			name: "as TLS ends its side", reset: -1, noWrite: true,
-			set: func(c net.Conn) error { return errors.Join(c.SetWriteDeadline(in(5)), c.SetWriteDeadline(in(0))) },
+			set: func(c net.Conn) error {
+				return errors.Join(c.SetWriteDeadline(in(5)), c.SetWriteDeadline(in(0)))
+			},
 		},
 		{
 			name: "… taken back", reset: -1, set: func(c net.Conn) error {
