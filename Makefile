@@ -178,7 +178,7 @@ bench: ## Benchmark against Envoy and HAProxy, and write BENCHMARKS.md; ARGS=-ch
 bench-full: ## Run bench with every scenario in every round, and the growth checks
 	cd e2e && go run ./bench/cmd/bench -set full -report ../BENCHMARKS.md $(ARGS)
 
-bench-short: ## Run a few benchmark scenarios; fails if a result misses its target by more than a third
+bench-short: ## Run a few benchmark scenarios; fails on a regression of more than a third
 	cd e2e && go run ./bench/cmd/bench -set short -rounds 1 -seconds 3 -check -slack $(ARGS)
 
 bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCHMARKS-authz.md
