@@ -34,7 +34,8 @@ func newCIDRTable(entries map[string]indexRef) *cidrTable {
 		for open >= 0 && !t.prefixes[open].Contains(rng.Addr()) {
 			open = t.parentCIDRIndexes[open]
 		}
-		t.parentCIDRIndexes[i], t.policiesByCIDRIndex[i] = open, entries[encodeCIDR(rng)]
+		t.parentCIDRIndexes[i] = open
+		t.policiesByCIDRIndex[i] = entries[encodeCIDR(rng)]
 		open = int32(i)
 	}
 	return t

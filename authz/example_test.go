@@ -58,7 +58,8 @@ func ExampleCompile() {
 	d := set.Decide(r)
 	fmt.Println(d.Allowed, d.Source.Namespace, d.Source.Name, d.Source.Rule)
 
-	r.Method, r.Path = "DELETE", "/orders/7"
+	r.Method = "DELETE"
+	r.Path = "/orders/7"
 	fmt.Println(set.Decide(r).Details)
 	fmt.Print(set.Explain(r))
 	// Output:

@@ -3,7 +3,8 @@ package authz
 // ForceLinearPolicyEvaluation removes all indexes from s, so that s is
 // evaluated linearly from then on.
 func ForceLinearPolicyEvaluation(s *PolicySet) {
-	s.index, s.attributes = nil, nil
+	s.index = nil
+	s.attributes = nil
 	for i := range s.policies {
 		s.policies[i].permissions, s.policies[i].principals = removeIndexesFromOrClauses(s.policies[i].permissions),
 			removeIndexesFromOrClauses(s.policies[i].principals)

@@ -48,7 +48,8 @@ func (e *requestEvaluator) headerValues(name string) (values []string, joined st
 		c.values = append(c.values, line)
 		c.joinedValues = appendHeaderLine(c.joinedValues, h.joinedStart, i, line, coalesced)
 	}
-	h.valuesEnd, h.joinedEnd = len(c.values), len(c.joinedValues)
+	h.valuesEnd = len(c.values)
+	h.joinedEnd = len(c.joinedValues)
 	c.headers = append(c.headers, h)
 	return c.lookup(&h)
 }

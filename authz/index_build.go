@@ -43,13 +43,15 @@ func (s *PolicySet) buildIndex(minPolicies, minAlternatives int) {
 	}
 	for i := range s.policies {
 		p := &s.policies[i]
-		p.permissions, p.principals = b.indexOrClauses(p.permissions), b.indexOrClauses(p.principals)
+		p.permissions = b.indexOrClauses(p.permissions)
+		p.principals = b.indexOrClauses(p.principals)
 	}
 	if len(s.policies) >= b.minPoliciesToIndex {
 		s.index = &policyLookupIndex{policies: s.policies}
 		whole := make(And, 2)
 		b.addPendingIndex(s.index, len(s.policies), func(i int) []indexCondition {
-			whole[0], whole[1] = s.policies[i].permissions, s.policies[i].principals
+			whole[0] = s.policies[i].permissions
+			whole[1] = s.policies[i].principals
 			return b.lookupKeyExtractor.extractAnd(whole)
 		})
 	}
@@ -94,7 +96,8 @@ func (b *policyIndexBuilder) addPendingIndex(x *policyLookupIndex, n int, read f
 	for i := range all {
 		all[i] = read(i)
 	}
-	b.pendingIndexes, b.conditions = append(b.pendingIndexes, x), append(b.conditions, all)
+	b.pendingIndexes = append(b.pendingIndexes, x)
+	b.conditions = append(b.conditions, all)
 }
 
 // chooseIndexedAttributes returns the request attributes that the policies test
@@ -183,7 +186,8 @@ func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]ind
 			}
 			n := tb.buildNode(g.policies)
 			for _, e := range g.referrers {
-				tb.policyGroups[^e].childNode, tb.policyGroups[^e].positions = n, nil
+				tb.policyGroups[^e].childNode = n
+				tb.policyGroups[^e].positions = nil
 			}
 		}
 	}

@@ -326,7 +326,8 @@ func (x *keyExtractor) singleCondition(a indexedAttribute, test keyComparisonKin
 		}
 		n = uint16(len(x.attributesSeen))
 		x.attributeIndexes[id] = n
-		x.attributesSeen, x.keyCounts = append(x.attributesSeen, a), append(x.keyCounts, 0)
+		x.attributesSeen = append(x.attributesSeen, a)
+		x.keyCounts = append(x.keyCounts, 0)
 	}
 	x.keyCounts[n]++
 	keys := x.arenaForKeys.alloc(1)

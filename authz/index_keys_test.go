@@ -187,7 +187,8 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 // policyLookupKey can overflow.
 func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
-	x.attributesSeen, x.keyCounts = make([]indexedAttribute, 1<<15), make([]int, 1<<15)
+	x.attributesSeen = make([]indexedAttribute, 1<<15)
+	x.keyCounts = make([]int, 1<<15)
 	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
 		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {

@@ -222,7 +222,9 @@ func listIndexBenchmarkScenarios() []indexBenchmarkScenario {
 	for _, base := range []string{"design", "principals-and-paths", "pairs", "namespaces"} {
 		for _, s := range all {
 			if s.name == base {
-				s.name, s.policyAction, s.wantNoPolicyToMatch = base+"-deny-miss", authz.Deny, true
+				s.name = base + "-deny-miss"
+				s.policyAction = authz.Deny
+				s.wantNoPolicyToMatch = true
 				hit := s.buildRequest
 				s.buildRequest = func(n int) *authz.Request {
 					r := hit(n)
@@ -260,7 +262,8 @@ type attributeAccessCounter struct {
 func withAccessCounter(r *authz.Request) (*authz.Request, *attributeAccessCounter) {
 	a := &attributeAccessCounter{request: r}
 	counted := *r
-	counted.Headers, counted.FilterState = a, a
+	counted.Headers = a
+	counted.FilterState = a
 	if r.Metadata != nil {
 		counted.Metadata = a
 	}
@@ -373,7 +376,9 @@ func BenchmarkManyAlternatives(b *testing.B) {
 			set := mustCompile(b, authz.Allow,
 				authz.Policy{Name: "p", Permissions: permissions, Principals: principals})
 			miss := *s.buildRequest(n)
-			miss.Path, miss.Authority, miss.DirectRemoteIP = "/x", "x", netip.MustParseAddr("192.0.2.1")
+			miss.Path = "/x"
+			miss.Authority = "x"
+			miss.DirectRemoteIP = netip.MustParseAddr("192.0.2.1")
 			miss.FilterState = fakeClientIdentityState("spiffe://cluster.local/ns/elsewhere/sa/x")
 			for outcome, r := range map[string]*authz.Request{"last": s.buildRequest(n), "none": &miss} {
 				if d := set.Decide(r); d.Allowed != (outcome == "last") {

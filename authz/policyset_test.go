@@ -213,9 +213,13 @@ func TestCompileDeepCopiesClauses(t *testing.T) {
 	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})
 	s := mustCompileSet(Allow,
 		policyWithClauses("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
-	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
+	name = Exact("b")
+	text.Pattern = Exact("b")
+	ranges[0] = netip.Prefix{}
+	claim.Path[0] = "other"
 	r := requestWithClaim("a")
-	r.Peer, r.FilterState = &Peer{Subject: "a"}, fakeFilterState{"k": "10.0.0.1"}
+	r.Peer = &Peer{Subject: "a"}
+	r.FilterState = fakeFilterState{"k": "10.0.0.1"}
 	if x := s.Explain(&r); !x.Decision.Allowed {
 		t.Errorf("Explain() after modifying the source clauses = %v, want allowed", x)
 	}

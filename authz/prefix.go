@@ -46,7 +46,8 @@ func newPrefixTable(entries map[string]indexRef, fold, backward bool) *affixTabl
 		for open >= 0 && !t.valueMatchesKey(text, t.keys[open]) {
 			open = t.parents[open]
 		}
-		t.parents[i], t.policiesByKeyIndex[i] = open, entries[text]
+		t.parents[i] = open
+		t.policiesByKeyIndex[i] = entries[text]
 		open = int32(i)
 	}
 	return t

@@ -111,7 +111,8 @@ func (s *reasonSet) add(reasons ...Reason) {
 			}
 			s.index[subject] = len(s.reasons)
 		}
-		s.reasons, s.expected = append(s.reasons, x), append(s.expected, []string{x.Wanted})
+		s.reasons = append(s.reasons, x)
+		s.expected = append(s.expected, []string{x.Wanted})
 	}
 }
 

@@ -59,7 +59,8 @@ func (r *regexIgnoreCaseRewriter) rewriteNextToken() error {
 		r.parseGroupOpenOrFlags()
 	case s[0] == ')':
 		if last := len(r.savedFlags) - 1; last >= 0 {
-			r.ignoreCase, r.savedFlags = r.savedFlags[last], r.savedFlags[:last]
+			r.ignoreCase = r.savedFlags[last]
+			r.savedFlags = r.savedFlags[:last]
 		}
 		r.copyBytes(1)
 	case 'a' <= s[0]|0x20 && s[0]|0x20 <= 'z':
@@ -141,7 +142,8 @@ func (r *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 	case strings.Contains(off, "i"):
 		r.ignoreCase = false
 	case strings.Contains(on, "i"):
-		r.ignoreCase, r.sawIgnoreCaseFlag = true, true
+		r.ignoreCase = true
+		r.sawIgnoreCaseFlag = true
 	}
 	r.out.WriteString("(?" + strings.ReplaceAll(on, "i", ""))
 	if off = strings.ReplaceAll(off, "i", ""); off != "" {

@@ -175,7 +175,8 @@ func newGlob(tokens []globToken) glob {
 		case afterGap:
 			g.minBytesPerWildcard[last-1] += t.minWildcardLength
 		default:
-			g.literals, g.minBytesPerWildcard = append(g.literals, ""), append(g.minBytesPerWildcard, t.minWildcardLength)
+			g.literals = append(g.literals, "")
+			g.minBytesPerWildcard = append(g.minBytesPerWildcard, t.minWildcardLength)
 			afterGap = true
 		}
 	}

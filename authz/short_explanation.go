@@ -47,7 +47,8 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	defer e.releaseHeaders()
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision, w.Looked = p.onMatch, 1
+		w.Decision = p.onMatch
+		w.Looked = 1
 		w.Policy = PolicyExplanation{
 			Policy:  p.name,
 			Source:  p.onMatch.Source,

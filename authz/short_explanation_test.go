@@ -138,7 +138,8 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 			}
 			want := Why{Decision: d, Policies: 1}
 			if d.Allowed { // the deciding policy is still named
-				want.Policy, want.Looked = PolicyExplanation{Policy: "p", Matched: true}, 1
+				want.Policy = PolicyExplanation{Policy: "p", Matched: true}
+				want.Looked = 1
 			}
 			for _, clauses := range []int{0, c.clauses - 1} {
 				if w := s.Why(r, clauses); !reflect.DeepEqual(w, want) {

@@ -33,7 +33,8 @@ func ParseSource(name string) (Source, bool) {
 		if at < 0 {
 			return Source{}, false
 		}
-		s.Provider, name = strings.TrimPrefix(custom[:at], "-"), custom[at+1:]
+		s.Provider = strings.TrimPrefix(custom[:at], "-")
+		name = custom[at+1:]
 	}
 	name = strings.TrimSuffix(name, "-deny-due-to-bad-CUSTOM-action")
 	rest, ok := strings.CutPrefix(name, "ns[")

@@ -62,9 +62,11 @@ func mustRun(t *testing.T, args ...string) string {
 func runInDir(t *testing.T, dir string, env []string, args ...string) (string, error) {
 	t.Helper()
 	c := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	c.Dir, c.Env = dir, append(os.Environ(), env...)
+	c.Dir = dir
+	c.Env = append(os.Environ(), env...)
 	var out, log bytes.Buffer
-	c.Stdout, c.Stderr = &out, &log
+	c.Stdout = &out
+	c.Stderr = &log
 	if err := c.Run(); err != nil {
 		return out.String(), errors.Join(errors.New(strings.Join(args, " ")+": "+out.String()+log.String()), err)
 	}

@@ -101,7 +101,8 @@ func runInChroot(t *testing.T, root, version string) {
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(t.Context(), "/usr/local/bin/pilot-agent", "version", "--short")
-	c.Dir, c.Env = "/", []string{}
+	c.Dir = "/"
+	c.Env = []string{}
 	c.SysProcAttr = &syscall.SysProcAttr{Chroot: root, Credential: &syscall.Credential{Uid: 1337, Gid: 1337}}
 	out, err := c.CombinedOutput()
 	if err != nil || string(out) != version+"\n" {

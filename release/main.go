@@ -144,7 +144,8 @@ func (r *releaseBuilder) runCommand(ctx context.Context, env []string, args ...s
 	c.Env = append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
 	c.Env = append(c.Env, env...)
 	var out bytes.Buffer
-	c.Stdout, c.Stderr = &out, os.Stderr
+	c.Stdout = &out
+	c.Stderr = os.Stderr
 	if err := c.Run(); err != nil {
 		return "", fmt.Errorf("%s: %w", strings.Join(args, " "), err)
 	}

@@ -32,7 +32,9 @@ func TestReadmeQuickStart(t *testing.T) {
 
 	var demoOutput strings.Builder
 	demo := exec.CommandContext(t.Context(), "make", "demo")
-	demo.Dir, demo.Stdout, demo.Stderr = clone, &demoOutput, &demoOutput
+	demo.Dir = clone
+	demo.Stdout = &demoOutput
+	demo.Stderr = &demoOutput
 	demo.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // the demo keeps its log file
 	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C signals the whole process group
 	if err := demo.Start(); err != nil {

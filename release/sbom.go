@@ -34,7 +34,8 @@ func (r *releaseBuilder) writeSBOM(ctx context.Context) error {
 		return err
 	}
 	product := newSPDXPackage("gowaypoint", r.version, "pkg:golang/github.com/gowaypoint/gowaypoint@v"+r.version)
-	product.PackageLicenseDeclared, product.PackageLicenseConcluded = "Apache-2.0", "Apache-2.0"
+	product.PackageLicenseDeclared = "Apache-2.0"
+	product.PackageLicenseConcluded = "Apache-2.0"
 	doc := &spdx.Document{
 		SPDXVersion:       spdx.Version,
 		DataLicense:       spdx.DataLicense,

@@ -162,7 +162,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	for _, holder := range bodyBufferingCases(t) {
 		t.Run(holder.name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-			m.maxTotalRecvWindowBytes, m.disableFailureLog = budget, true
+			m.maxTotalRecvWindowBytes = budget
+			m.disableFailureLog = true
 			var sent, failed atomic.Int32
 			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, _ = io.Copy(io.Discard, r.Body); holder.buffersResponse {

@@ -215,7 +215,8 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	// Now limit the age, with jitter, of both the HBONE connection and the
 	// connections inside its tunnels.
 	aged := options(func(o *corev3.HttpProtocolOptions) {
-		o.MaxRequestsPerConnection, o.MaxConnectionDuration = nil, durationpb.New(50*time.Millisecond)
+		o.MaxRequestsPerConnection = nil
+		o.MaxConnectionDuration = durationpb.New(50 * time.Millisecond)
 		o.MaxConnectionDurationJitter = &typev3.Percent{Value: 10}
 	})
 	m.editListener("connect_terminate", aged)

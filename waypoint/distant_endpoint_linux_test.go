@@ -91,7 +91,8 @@ func TestDownloadsFromDistantEndpointStayFast(t *testing.T) {
 	}
 	startDelayedLink(t)
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.maxTotalRecvWindowBytes, m.disableFailureLog = 32<<20, true
+	m.maxTotalRecvWindowBytes = 32 << 20
+	m.disableFailureLog = true
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "192.0.2.1:5000")
 	testutil.NoError(t, err)
 	mebibyte := make([]byte, 1<<20)

@@ -32,7 +32,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 						"%CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
 			}))
 			log := &testutil.Buffer{}
-			m.logger, m.disableFailureLog = slog.New(slog.NewTextHandler(log, nil)), quiet
+			m.logger = slog.New(slog.NewTextHandler(log, nil))
+			m.disableFailureLog = quiet
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

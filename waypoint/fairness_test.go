@@ -28,7 +28,8 @@ import (
 // response headers, and keeps the response open, like a streaming inference API.
 func startSlowBackendMesh(t *testing.T, podMiB int64, configure func(*fakeMeshEnvironment)) *fakeMeshEnvironment {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.maxTotalRecvWindowBytes, m.disableFailureLog = podMiB<<20/4, true
+	m.maxTotalRecvWindowBytes = podMiB << 20 / 4
+	m.disableFailureLog = true
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, _ = io.Copy(io.Discard, r.Body); r.URL.Path == "/hello/slow" {
 			_ = http.NewResponseController(w).Flush()

@@ -158,8 +158,8 @@ func TestResponseHeaderLimits(t *testing.T) {
 // request headers or body in time gets status 408 with "connection: close".
 func TestSlowRequestGets408(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond),
-			durationpb.New(200*time.Millisecond)
+		h.RequestHeadersTimeout = durationpb.New(200 * time.Millisecond)
+		h.RequestTimeout = durationpb.New(200 * time.Millisecond)
 	}))
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

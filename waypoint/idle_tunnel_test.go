@@ -94,7 +94,8 @@ func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 	for i := range cases {
 		conn, err := c.openTunnel(httpServiceAddr)
 		testutil.NoError(t, err)
-		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
+		cases[i].conn = conn
+		cases[i].in = bufio.NewReader(conn)
 		if status, last := send(i, begun+"\r\n"); status != 200 || last {
 			t.Fatalf("first request: status = %d with close = %t, want 200 and false", status, last)
 		}

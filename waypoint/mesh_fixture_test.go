@@ -278,7 +278,8 @@ func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} 
 
 func (m *fakeMeshEnvironment) issueCert(id string, life time.Duration) (certPEM, keyPEM []byte) {
 	template := testpki.WorkloadTemplate(id)
-	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(life)
+	template.NotBefore = time.Now().Add(-time.Minute)
+	template.NotAfter = time.Now().Add(life)
 	c := m.ca.Issue(template)
 	return c.PEM(), c.KeyPEM()
 }

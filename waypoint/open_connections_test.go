@@ -196,7 +196,8 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	}
 	deniedStreams, allowed := map[string]echoStream{}, map[string]echoStream{}
 	for kind, begin := range kinds {
-		deniedStreams[kind], allowed[kind] = begin("/hello/refused"), begin("/hello/allowed")
+		deniedStreams[kind] = begin("/hello/refused")
+		allowed[kind] = begin("/hello/allowed")
 		deniedStreams[kind].checkEcho(t)
 	}
 	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/refused")) })

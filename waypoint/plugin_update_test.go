@@ -243,7 +243,8 @@ func TestRateLimitEditKeepsStreams(t *testing.T) {
 				f := wasmFilter(`{"limits":[{"rate":"`+rate+`"}]}`, &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{
 					Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: "oci://gowaypoint.invalid/ratelimit"}},
 				}})
-				f.Config.Name, f.Config.FailurePolicy = "default.limits", wasmv3.FailurePolicy_FAIL_OPEN
+				f.Config.Name = "default.limits"
+				f.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 				m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
 			}
 			push("100/s")

@@ -71,7 +71,9 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	m.waitForReportedProblem(t, log, problems.CertificateRejected, "rejects the certificates of clients")
 
 	ours := m.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
-	ours.InsecureSkipVerify, ours.RootCAs, ours.ServerName = false, x509.NewCertPool(), "waypoint"
+	ours.InsecureSkipVerify = false
+	ours.RootCAs = x509.NewCertPool()
+	ours.ServerName = "waypoint"
 	dial(ours)
 	m.waitForReportedProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
 

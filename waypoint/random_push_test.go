@@ -138,7 +138,8 @@ func (ps *configPushSimulation) run() {
 	}
 	for push := range pushesPerSeed {
 		for _, s := range ps.services {
-			s.prevConfigFeatures, s.configFeatures = s.configFeatures, ps.randomlyChangeSettings(s.configFeatures)
+			s.prevConfigFeatures = s.configFeatures
+			s.configFeatures = ps.randomlyChangeSettings(s.configFeatures)
 		}
 		ps.prevConnectTerminateFeatures = ps.connectTerminateFeatures
 		if ps.rng.IntN(3) == 0 {
@@ -267,7 +268,8 @@ func (m *fakeMeshEnvironment) sampleListener(name string) *listenerv3.Listener {
 // endpoints echo requests and data.
 func (ps *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
 	m := newSampleMesh(ps.t)
-	m.logger, m.disableFailureLog = slog.New(slog.DiscardHandler), true
+	m.logger = slog.New(slog.DiscardHandler)
+	m.disableFailureLog = true
 	ps.filterCalls = m.countFilterCalls()
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

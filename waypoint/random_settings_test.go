@@ -201,7 +201,8 @@ var allFeaturesForServiceChains = []testListenerFeature{
 	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1])
 		if r.GetRoute() != nil {
-			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
+			r.Match = prefixMatch("/b")
+			r.GetRoute().MetadataMatch = &corev3.Metadata{}
 			prependRoute(h, r)
 		}
 	}, nil, effectFailsMatchingRoute},
@@ -270,7 +271,8 @@ func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
 func newRoutePrepender(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
 	return func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(r)
-		r.Name, r.Match = path, prefixMatch(path)
+		r.Name = path
+		r.Match = prefixMatch(path)
 		prependRoute(h, r)
 	}
 }

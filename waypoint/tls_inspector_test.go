@@ -61,7 +61,8 @@ func listenerEditDenyingSNI(name string) func(*listenerv3.Listener) {
 
 func withListenerFiltersTimeout(d time.Duration, continueOnTimeout bool) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
-		l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = durationpb.New(d), continueOnTimeout
+		l.ListenerFiltersTimeout = durationpb.New(d)
+		l.ContinueOnListenerFiltersTimeout = continueOnTimeout
 	}
 }
 

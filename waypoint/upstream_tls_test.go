@@ -41,7 +41,8 @@ func (m *fakeMeshEnvironment) startTLSPod(id string, behindHBONE bool, h http.Ha
 	plain = new(atomic.Int64)
 	cfg := m.tlsConfig(id, tls.NoClientCert)
 	// Envoy's default maximum version.
-	cfg.NextProtos, cfg.MinVersion = []string{"h2", "http/1.1"}, tls.VersionTLS12
+	cfg.NextProtos = []string{"h2", "http/1.1"}
+	cfg.MinVersion = tls.VersionTLS12
 	app := func(c net.Conn) {
 		r := bufio.NewReader(c)
 		first, err := r.Peek(1)

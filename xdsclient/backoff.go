@@ -42,7 +42,8 @@ func (b Backoff) withDefaults() Backoff {
 // received its first configuration. They equal b, except that delays are capped
 // at b.Waiting.
 func (b Backoff) cappedForStartup() Backoff {
-	b.Max, b.Initial = b.Waiting, min(b.Initial, b.Waiting)
+	b.Max = b.Waiting
+	b.Initial = min(b.Initial, b.Waiting)
 	return b
 }
 

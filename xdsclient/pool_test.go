@@ -31,7 +31,8 @@ func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
 			if len(*p) != n {
 				t.Fatalf("Get(%d) returned %d bytes, want %v", n, len(*p), n)
 			}
-			(*p)[0], (*p)[n-1] = byte(i), byte(i)
+			(*p)[0] = byte(i)
+			(*p)[n-1] = byte(i)
 			parts = append(parts, p)
 		}
 		if n := len(f.offHeapBlocks.blocks); n > 170/(blockBytesBeforeSwitching>>20)+1 {

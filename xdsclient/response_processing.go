@@ -196,7 +196,8 @@ func (m *stateMachine) finishResponse(rejected []Rejection, now time.Time, unapp
 	if !s.gotResponse && s.wildcard {
 		s.evictNeverAcceptedResources()
 	}
-	s.gotResponse, s.stats.Received = true, true
+	s.gotResponse = true
+	s.stats.Received = true
 	for _, r := range p.resourcesToCache {
 		if !s.isSubscribed(r.Name) {
 			continue // unsubscribed during Apply

@@ -330,7 +330,8 @@ func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	go func() { _ = server.Serve(l) }() // returns on Stop
 	defer server.Stop()
 	_, _, lines := startClient(t, &testPKI{}, l.Addr().String(), func(cfg *Config) {
-		cfg.Plaintext, cfg.RootCAs = true, nil
+		cfg.Plaintext = true
+		cfg.RootCAs = nil
 		cfg.Token = func() (string, error) { return "secret", nil }
 	})
 	if got := <-token; got != "" {

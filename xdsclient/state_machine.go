@@ -82,7 +82,8 @@ func (m *stateMachine) connect() {
 // disconnect records that the stream has ended. The cached resources remain
 // active.
 func (m *stateMachine) disconnect() {
-	m.streamOpen, m.pendingAcks = false, nil
+	m.streamOpen = false
+	m.pendingAcks = nil
 }
 
 // takePendingXDSRequests returns the xDS requests that are ready to be sent,
@@ -100,7 +101,8 @@ func (m *stateMachine) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryReq
 		out = append(out, s.takePendingXDSRequests()...)
 	}
 	if len(out) > 0 && !m.nodeSent {
-		out[0].Node, m.nodeSent = m.node, true
+		out[0].Node = m.node
+		m.nodeSent = true
 	}
 	return out
 }

@@ -89,7 +89,9 @@ func (s *subscription) remove(name string) {
 }
 
 func (s *subscription) resetStreamState() {
-	s.initialRequestSent, s.gotResponse, s.versionsOmitted = false, false, false
+	s.initialRequestSent = false
+	s.gotResponse = false
+	s.versionsOmitted = false
 	clear(s.namesKnownToServer)
 	clear(s.toSubscribe)
 	clear(s.toUnsubscribe)

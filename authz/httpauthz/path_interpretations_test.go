@@ -138,7 +138,8 @@ func serveRequestTarget(t *testing.T, source httpauthz.Source, target string) (i
 		t.Fatal(err)
 	}
 	r := httptest.NewRequest("GET", "/", nil)
-	r.URL, r.RequestURI = u, target
+	r.URL = u
+	r.RequestURI = target
 	w := httptest.NewRecorder()
 	o := httpauthz.Options{Log: slog.New(slog.DiscardHandler)}
 	o.Middleware(echoPathHandler, source).ServeHTTP(w, r)
@@ -160,7 +161,8 @@ func FuzzPath(f *testing.F) {
 			return
 		}
 		r := httptest.NewRequest("GET", "/", nil)
-		r.URL, r.RequestURI = u, target
+		r.URL = u
+		r.RequestURI = target
 		httpauthz.Options{
 			Log: slog.New(slog.DiscardHandler),
 		}.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -252,7 +254,9 @@ func TestRequestPassedToNextHandler(t *testing.T) {
 		},
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/a", nil)
-		r.URL, r.Header, got = &c.url, c.sent, nil
+		r.URL = &c.url
+		r.Header = c.sent
+		got = nil
 		guarded.ServeHTTP(httptest.NewRecorder(), r)
 		if got == nil || (got == r) != c.same || got.URL.String() != "/a" || !reflect.DeepEqual(got.Header, c.header) {
 			t.Errorf("%s: the handler got %+v (same request: %t), want /a with %v and same = %v",

@@ -116,7 +116,8 @@ func TestUnusableProviderDeniesRequests(t *testing.T) {
 		},
 	} {
 		target := helloworldTarget
-		target.Version, target.Providers = c.version, parseProviders(t, c.providers...)
+		target.Version = c.version
+		target.Providers = parseProviders(t, c.providers...)
 		target.Hosts = map[string][]string{"a.b": {"default"}, "twice.b": {"x", "y"}}
 		rules, err := Compile([]Policy{customPolicy("p")}, target)
 		if err != nil {
@@ -251,7 +252,8 @@ func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 		"UTF-8":              notText,
 	} {
 		target := helloworldTarget
-		target.Providers, target.Unvalidated = providers, true
+		target.Providers = providers
+		target.Unvalidated = true
 		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad,
 			want) || got.HTTP != nil {
 			t.Errorf("Bad = %q, want %q", got.Bad, want)
@@ -277,8 +279,9 @@ func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 // CUSTOM policy whose rules are all dropped produces no enforced rules.
 func TestDryRunCustomPolicyWithNoValidRulesEnforcesNothing(t *testing.T) {
 	target := helloworldTarget
-	target.Providers, target.Unvalidated = parseProviders(t,
-		`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
+	target.Providers = parseProviders(t,
+		`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
+	target.Unvalidated = true
 	p := customPolicy("p")
 	p.Annotations = map[string]string{DryRun: "true"}
 	p.Spec.Rules[0].When = []*securityv1beta1.Condition{{Key: "nothing", Values: []string{"a"}}}

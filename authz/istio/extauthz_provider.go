@@ -90,7 +90,8 @@ func (p *extAuthzProvider) resolveService(t *Target, service string, port uint32
 	if err != nil {
 		errs = append(errs, err)
 	}
-	p.hostname, p.cluster = host, outboundCluster(host, port)
+	p.hostname = host
+	p.cluster = outboundCluster(host, port)
 	if onError != "" {
 		code, err := strconv.ParseInt(onError, 10, 32)
 		if _, known := typev3.StatusCode_name[int32(code)]; err != nil || !known {

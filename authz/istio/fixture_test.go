@@ -55,7 +55,9 @@ func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 	}
 	if s.Workload != nil {
 		s.Workload.Mode = Ambient
-		out.Gateway, out.Objects, out.Workload = Object{}, nil, s.Workload
+		out.Gateway = Object{}
+		out.Objects = nil
+		out.Workload = s.Workload
 	}
 	if s.JWKS != nil {
 		out.JWKS = func(uri string) (string, error) {

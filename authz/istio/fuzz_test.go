@@ -46,7 +46,8 @@ func FuzzCompile(f *testing.F) {
 		target := helloworldTarget
 		target.Gateway = Object{Namespace: "default", Name: "waypoint"}
 		target.Version = []Version{V124, V127, V132}[choice%3]
-		target.TCP, target.Unvalidated = choice&4 != 0, choice&8 != 0
+		target.TCP = choice&4 != 0
+		target.Unvalidated = choice&8 != 0
 		if rules, err := Compile([]Policy{p}, target); err == nil {
 			if _, err := rules.Chain(); err != nil && !target.Unvalidated {
 				t.Errorf("Chain() failed for a valid policy: %v", err)

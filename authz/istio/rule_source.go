@@ -96,17 +96,22 @@ func (t *ruleTranslator) translatePrincipalCondition(
 		f.values = t.expandAliases(f.values)
 		f.notValues = t.expandAliases(f.notValues)
 	case key == "request.auth.principal":
-		f.httpOnly, f.buildListMatcher = true, jwtPrincipal
+		f.httpOnly = true
+		f.buildListMatcher = jwtPrincipal
 	case key == "request.auth.audiences":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedJWTClaimPath("aud"))
+		f.buildListMatcher = claimPrincipalBuilder(fixedJWTClaimPath("aud"))
+		f.httpOnly = true
 	case key == "request.auth.presenter":
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(fixedJWTClaimPath("azp"))
+		f.buildListMatcher = claimPrincipalBuilder(fixedJWTClaimPath("azp"))
+		f.httpOnly = true
 	case strings.HasPrefix(key, "request.headers"):
-		f.httpOnly, f.buildValueMatcher = true, t.newHeaderToPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
+		f.buildValueMatcher = t.newHeaderToPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
+		f.httpOnly = true
 	case strings.HasPrefix(key, "request.auth.claims"):
-		f.httpOnly, f.buildListMatcher = true, claimPrincipalBuilder(func() ([]string, error) {
+		f.buildListMatcher = claimPrincipalBuilder(func() ([]string, error) {
 			return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims"))
 		})
+		f.httpOnly = true
 	default:
 		return f, false
 	}

@@ -101,7 +101,8 @@ func TestInvalidValuesAreDropped(t *testing.T) {
 			`when[0]: invalid key "experimental.envoy.filters.a": expected experimental.envoy.filters.<filter>[<key>]`},
 	} {
 		target := helloworldTarget
-		target.Version, target.Unvalidated = c.version, true
+		target.Version = c.version
+		target.Unvalidated = true
 		rules := func(action, rule string) *Rules {
 			return mustCompile(t, target,
 				parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{`+rule+`}]`))
@@ -137,7 +138,8 @@ func TestNullRuleDoesNotAllow(t *testing.T) {
 // does not support is an error for every action, even with Target.Unvalidated.
 func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
 	target := helloworldTarget
-	target.Version, target.Unvalidated = V124, true
+	target.Version = V124
+	target.Unvalidated = true
 	for _, action := range []string{"ALLOW", "DENY", "AUDIT", "CUSTOM"} {
 		p := parsePolicy(t, "default",
 			helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)

@@ -29,7 +29,8 @@ var pathByteClasses = func() (t [256]pathByteClass) {
 		t[c] = byteClassPercentDecode
 	}
 	for c := 'a'; c <= 'z'; c++ {
-		t[c], t[c-'a'+'A'] = byteClassPercentDecode, byteClassPercentDecode
+		t[c] = byteClassPercentDecode
+		t[c-'a'+'A'] = byteClassPercentDecode
 	}
 	for _, c := range []byte("-_~") {
 		t[c] = byteClassPercentDecode

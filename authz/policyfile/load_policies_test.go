@@ -80,7 +80,8 @@ func TestPolicySelection(t *testing.T) {
 		{"a mistake", strings.Replace(cart, "paths", "path", 1), policyfile.Options{}, "", "p.yaml:4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			c.options.FS, c.options.Log = fstest.MapFS{"policies/p.yaml": {Data: []byte(c.files)}}, discardLogger
+			c.options.FS = fstest.MapFS{"policies/p.yaml": {Data: []byte(c.files)}}
+			c.options.Log = discardLogger
 			chain, err := c.options.Load("policies")
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) {

@@ -58,7 +58,8 @@ func translateAudit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 	case rbacv3.RBAC_AuditLoggingOptions_ON_ALLOW:
 		a.OnAllow = true
 	case rbacv3.RBAC_AuditLoggingOptions_ON_DENY_AND_ALLOW:
-		a.OnDeny, a.OnAllow = true, true
+		a.OnDeny = true
+		a.OnAllow = true
 	default:
 		return nil, wrapFieldError("audit_condition", fmt.Errorf("unknown value %d", options.GetAuditCondition()))
 	}

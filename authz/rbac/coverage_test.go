@@ -168,7 +168,8 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.Enforced, f.Shadow = nil, nil
+	f.Enforced = nil
+	f.Shadow = nil
 	if rules, ok := m.(*rbacv3.RBAC); ok {
 		return translateRules(rules, httpLayer)
 	}

@@ -256,7 +256,9 @@ func (tr unambiguousTestRequest) toAuthzRequest() *authz.Request {
 	if tr.headerY != nil {
 		u.headerYValues = []string{*tr.headerY}
 	}
-	u.sourceIP, u.sni, u.uriSANs = tr.sourceIP, tr.sni, tr.uriSANs
+	u.sourceIP = tr.sourceIP
+	u.sni = tr.sni
+	u.uriSANs = tr.uriSANs
 	return u.toAuthzRequest()
 }
 

@@ -68,9 +68,11 @@ func translateHeaderMatcher(m *routev3.HeaderMatcher) (authz.Clause, error) {
 	}
 	switch match := m.GetHeaderMatchSpecifier().(type) {
 	case nil: // a name without a matcher tests presence
-		h.Test, h.Present = authz.HeaderPresent, true
+		h.Test = authz.HeaderPresent
+		h.Present = true
 	case *routev3.HeaderMatcher_PresentMatch:
-		h.Test, h.Present = authz.HeaderPresent, match.PresentMatch
+		h.Test = authz.HeaderPresent
+		h.Present = match.PresentMatch
 	case *routev3.HeaderMatcher_RangeMatch:
 		h.Test = authz.HeaderInRange
 		h.From = match.RangeMatch.GetStart()

@@ -114,7 +114,8 @@ func writeTar(w io.Writer, files []tarEntry, modified time.Time) error {
 			if f.linkTarget >= f.path {
 				return fmt.Errorf("link %s must sort after its target %s", f.path, f.linkTarget)
 			}
-			h.Typeflag, h.Linkname = tar.TypeLink, f.linkTarget
+			h.Typeflag = tar.TypeLink
+			h.Linkname = f.linkTarget
 		}
 		if err := out.WriteHeader(h); err != nil {
 			return fmt.Errorf("%s: %w", f.path, err)

@@ -71,7 +71,8 @@ func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names [
 				t.Errorf("%s links to %s, want the target earlier in the archive", h.Name, h.Linkname)
 			}
 		}
-		files[h.Name], names = tarFile{h, data}, append(names, h.Name)
+		files[h.Name] = tarFile{h, data}
+		names = append(names, h.Name)
 	}
 }
 

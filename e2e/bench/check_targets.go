@@ -39,9 +39,11 @@ func (r *Report) EvaluateTargets() []TargetOutcome {
 			o.FloorMeasurement, _ = r.targetValue(t, ProxyHAProxy)
 		}
 		if v := o.WaypointMeasurement; o.HasMeasurement && t.HigherIsBetter {
-			o.TargetMet, o.MetWithinTolerance = v >= t.Limit, v >= t.Limit/(1+AllowedTargetMissFraction)
+			o.TargetMet = v >= t.Limit
+			o.MetWithinTolerance = v >= t.Limit/(1+AllowedTargetMissFraction)
 		} else if o.HasMeasurement {
-			o.TargetMet, o.MetWithinTolerance = v <= t.Limit, v <= t.Limit*(1+AllowedTargetMissFraction)
+			o.TargetMet = v <= t.Limit
+			o.MetWithinTolerance = v <= t.Limit*(1+AllowedTargetMissFraction)
 		}
 		outcomes = append(outcomes, o)
 	}

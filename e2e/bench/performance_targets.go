@@ -133,7 +133,8 @@ func envoyTarget(description, scenarioName string, m printableMetric, limit floa
 // of the machine determine much of the tail, so even the relay is close to that.
 func newLatencyTarget(description, scenarioName string, m metric) PerformanceTarget {
 	t := envoyTarget(description, scenarioName, newPrintableLatency(m), 1)
-	t.NeedsSustainedRate, t.NotEnforcedWithSlack = true, true
+	t.NeedsSustainedRate = true
+	t.NotEnforcedWithSlack = true
 	return t
 }
 

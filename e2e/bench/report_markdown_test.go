@@ -13,7 +13,9 @@ func newExampleReport() *Report {
 	r := &Report{ReferenceProxy: ProxyEnvoy, Machine: Machine{CPUs: 2, EnvoyVersion: "1.40.2", LoadAverage: "0.15"}}
 	openLoop := func(scenario, proxyName string, rate int, cpu, p99 float64) *Sample {
 		s := newSample(scenario, proxyName, cpu, float64(rate), 1e6)
-		s.OfferedRate, s.P99Micros, s.ProxyCPUPercent = rate, p99, cpu*float64(rate)/1e4
+		s.OfferedRate = rate
+		s.P99Micros = p99
+		s.ProxyCPUPercent = cpu * float64(rate) / 1e4
 		return s
 	}
 	for _, s := range []*Sample{

@@ -73,11 +73,15 @@ func (r *Report) AddSample(s *Sample) {
 // machine description and settings replace those of r, and so do its growth
 // results if it has any.
 func (r *Report) Merge(later *Report) {
-	r.Machine, r.Command = later.Machine, later.Command
-	r.MeasureSeconds, r.WarmupSeconds = later.MeasureSeconds, later.WarmupSeconds
-	r.LongSeconds, r.LongWarmupSeconds = later.LongSeconds, later.LongWarmupSeconds
+	r.Machine = later.Machine
+	r.Command = later.Command
+	r.MeasureSeconds = later.MeasureSeconds
+	r.WarmupSeconds = later.WarmupSeconds
+	r.LongSeconds = later.LongSeconds
+	r.LongWarmupSeconds = later.LongWarmupSeconds
 	r.TailRequests = later.TailRequests
-	r.ProxyNames, r.ReferenceProxy = later.ProxyNames, later.ReferenceProxy
+	r.ProxyNames = later.ProxyNames
+	r.ReferenceProxy = later.ReferenceProxy
 	for _, s := range later.Samples {
 		r.AddSample(s)
 	}

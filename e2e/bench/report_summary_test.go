@@ -10,7 +10,8 @@ import (
 
 func newSample(scenario, proxyName string, cpu, rate float64, workingSet int64) *Sample {
 	s := &Sample{Scenario: scenario, ProxyName: proxyName, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
-	s.Memory.WorkingSetBytes, s.Memory.PeakWorkingSetBytes = workingSet, workingSet
+	s.Memory.WorkingSetBytes = workingSet
+	s.Memory.PeakWorkingSetBytes = workingSet
 	return s
 }
 
@@ -57,7 +58,9 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 			newSample(ScenarioNoTraffic, ProxyEnvoy, 0, 0, 70e6),
 			newSample(ScenarioNoTraffic, ProxyWaypoint, 0, 0, 29e6),
 		}
-		s[1].AllocsPerReq, s[2].Memory.AnonymousBytes, s[3].Memory.AnonymousBytes = 1.5, 15e6, 9e6
+		s[1].AllocsPerReq = 1.5
+		s[2].Memory.AnonymousBytes = 15e6
+		s[3].Memory.AnonymousBytes = 9e6
 		return s
 	}
 	for name, c := range map[string]struct {

@@ -159,7 +159,8 @@ func meshService(service, version int) testmesh.Service {
 	}
 	routes := meshHTTPRoutes
 	if meshUsesGRPC(service) {
-		s.Protocol, routes = testmesh.HTTP2, meshGRPCRoutes
+		s.Protocol = testmesh.HTTP2
+		routes = meshGRPCRoutes
 	}
 	for _, r := range routes {
 		s.Routes = append(s.Routes, r.Route)
@@ -196,9 +197,11 @@ func meshCalls(tunnel int) func() *load.Call {
 		routes, pathCount := meshHTTPRoutes, 1_000_000
 		if meshUsesGRPC(service) {
 			routes, pathCount = meshGRPCRoutes, 10
-			call.Method, call.BodySize = "POST", meshBodySize(random)
+			call.BodySize = meshBodySize(random)
+			call.Method = "POST"
 		} else if random.IntN(4) == 0 {
-			call.Method, call.BodySize = "POST", meshBodySize(random)
+			call.BodySize = meshBodySize(random)
+			call.Method = "POST"
 			add("content-type", "application/octet-stream")
 		}
 		route := routes[random.IntN(len(routes))]

@@ -211,7 +211,8 @@ func (m *largeMeshBenchmark) run(
 	if err != nil {
 		return fmt.Errorf("adding a service: %w", err)
 	}
-	sample.EndpointUpdateLatencyMillis, sample.NewServiceLatencyMillis = medianMillis(endpoint), medianMillis(service)
+	sample.EndpointUpdateLatencyMillis = medianMillis(endpoint)
+	sample.NewServiceLatencyMillis = medianMillis(service)
 	slog.Debug("configuration", "scenario", sample.Scenario, "proxy", sample.ProxyName, "endpoint", endpoint,
 		"service", service)
 	return m.checkNoNACK()

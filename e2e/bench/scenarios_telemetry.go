@@ -69,7 +69,8 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 		if t.logLines, err = sink.NewLineCounter(); err != nil {
 			return nil, err
 		}
-		setup.Config.Telemetry.EnableAccessLog, setup.Stdout = true, t.logLines.PipeWriter()
+		setup.Stdout = t.logLines.PipeWriter()
+		setup.Config.Telemetry.EnableAccessLog = true
 	}
 	if scenario.Tracing {
 		collector := l.loopbackAddr(4)

@@ -42,7 +42,8 @@ func runWrk(ctx context.Context, s *scenarioRun) error {
 			return err
 		}
 		defer client.Close()
-		wrk.URL, wrk.RunInNamespace = "http://"+s.target.ConnectAuthority+"/", client.Do
+		wrk.URL = "http://" + s.target.ConnectAuthority + "/"
+		wrk.RunInNamespace = client.Do
 		r, err := wrk.Run(ctx, s.measurementWindow())
 		return s.recordResult(r, err)
 	}

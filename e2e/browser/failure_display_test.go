@@ -26,7 +26,8 @@ func fakeAdminResponsesWithFailures(t *testing.T) map[string]string {
 		host := fmt.Sprintf("team%d-api-%02d.default.svc.cluster.local", i%6, i)
 		services = append(services, fields{"host": host, "endpoints": 1, "healthy": 1})
 		if i < 40 {
-			services[i]["endpoints"], services[i]["healthy"] = 0, 0
+			services[i]["endpoints"] = 0
+			services[i]["healthy"] = 0
 			failures = append(failures, fields{
 				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host,
 				"reason":  fmt.Sprint("Service ", host, " has no endpoints"),
@@ -109,7 +110,8 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 // not break the rest of the page.
 func TestUIToleratesMissingAdminData(t *testing.T) {
 	responses := fakeAdminResponsesWithFailures(t)
-	responses["/census"], responses["/certs"] = "", `{}`
+	responses["/census"] = ""
+	responses["/certs"] = `{}`
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))
 	waitForText(ctx, t, "#load-errors", "Failed to load /census?format=json: it is out of order")

@@ -113,7 +113,8 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	gotC.Resources = corev1.ResourceRequirements{}
 	// The chart intentionally uses another image and sets Kubernetes' defaults
 	// explicitly.
-	wantC.Image, wantC.ImagePullPolicy = gotC.Image, corev1.PullIfNotPresent
+	wantC.Image = gotC.Image
+	wantC.ImagePullPolicy = corev1.PullIfNotPresent
 	thirty := int64(30)
 	want.Spec.TerminationGracePeriodSeconds = &thirty
 	// The chart's pod waits for istiod indefinitely and meets the "restricted"

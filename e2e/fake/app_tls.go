@@ -44,7 +44,8 @@ func serveLegacyTLS(p *Pod, l net.Listener) {
 		cfg.MaxVersion = tls.VersionTLS12
 		cfg.CipherSuites = []uint16{tls.TLS_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_RSA_WITH_AES_128_CBC_SHA}
 	case "cbc":
-		cfg.MaxVersion, cfg.CipherSuites = tls.VersionTLS12, []uint16{tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA}
+		cfg.MaxVersion = tls.VersionTLS12
+		cfg.CipherSuites = []uint16{tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA}
 	case "p384":
 		cfg.CurvePreferences = []tls.CurveID{tls.CurveP384}
 	case "sha1":
@@ -68,6 +69,7 @@ func serveLegacyTLS(p *Pod, l net.Listener) {
 func serveBehindSidecar(p *Pod, l net.Listener) {
 	id := testutil.Must(p.mesh.ca.Issue(p.Namespace, p.ServiceAccount))
 	cfg := id.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")
-	cfg.NextProtos, cfg.VerifyConnection = nil, nil // any client certificate, without HBONE's ALPN
+	cfg.NextProtos = nil
+	cfg.VerifyConnection = nil // any client certificate, without HBONE's ALPN
 	serveEcho(p, tls.NewListener(l, cfg))
 }

@@ -241,7 +241,8 @@ func parseRequest(line string) (*fixtureRequest, error) {
 	}
 	r := &fixtureRequest{sourceText: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
 	if len(words) > 0 && words[0] == "await" {
-		r.retryUntilExpectationsAreMet, words = true, words[1:]
+		r.retryUntilExpectationsAreMet = true
+		words = words[1:]
 	}
 	if len(words) > 0 && words[0][0] == 'x' {
 		if r.repeatCount, err = strconv.Atoi(words[0][1:]); err != nil {

@@ -146,13 +146,15 @@ func (fr *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*req
 	_ = resp.Body.Close()
 	if err != nil &&
 		slices.ContainsFunc(r.expectedOutcomes, func(e expectation) bool { return e.propertyToCheck == "cut" }) {
-		o.values["cut"], err = "yes", nil
+		o.values["cut"] = "yes"
+		err = nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	o.values["status"] = fmt.Sprint(resp.StatusCode)
-	o.values["body"], o.values["length"] = string(b), strconv.Itoa(len(b))
+	o.values["body"] = string(b)
+	o.values["length"] = strconv.Itoa(len(b))
 	o.values["pod"] = resp.Header.Get("X-Pod")
 	for k := range resp.Header {
 		o.values["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
@@ -338,7 +340,8 @@ func (fr *fixtureRunner) doTCP(r *fixtureRequest, from *Pod) (*requestOutcome, e
 	text, err := s.readN(want, limit)
 	o.values["recv"] = text
 	if err != nil && text == "" {
-		o.values["closed"], o.values["recv"] = "yes", "closed: "+err.Error()
+		o.values["recv"] = "closed: " + err.Error()
+		o.values["closed"] = "yes"
 	}
 	return o, nil
 }

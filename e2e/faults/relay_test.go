@@ -96,7 +96,8 @@ func (r *faultRelay) startListening() error {
 		return err
 	}
 	r.mu.Lock()
-	r.listener, r.addr = tcpListener{l.(*net.TCPListener)}, l.Addr().String()
+	r.listener = tcpListener{l.(*net.TCPListener)}
+	r.addr = l.Addr().String()
 	r.mu.Unlock()
 	r.wg.Go(func() {
 		for {
@@ -202,7 +203,8 @@ func (r *faultRelay) serve(accepted net.Conn) {
 		return // the target is unreachable too
 	}
 	if c.peerConn = dialed; r.sitsBetweenClientAndWaypoint.Load() {
-		c.waypointConn, c.peerConn = dialed, accepted
+		c.waypointConn = dialed
+		c.peerConn = accepted
 	}
 	r.mu.Lock()
 	if r.listener == nil {

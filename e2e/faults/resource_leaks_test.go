@@ -34,7 +34,8 @@ func (tm *faultTestMesh) measureResourceUsage() (h resourceUsage, err error) {
 	if err != nil {
 		return h, err
 	}
-	h.fileDescriptors, h.goroutinesByStack = len(fds), map[string]int{}
+	h.fileDescriptors = len(fds)
+	h.goroutinesByStack = map[string]int{}
 	if h.memoryBytes, err = tm.proxy.(proxyproc.MemoryReporter).BytesInUse(); err != nil {
 		return h, err
 	}

@@ -167,7 +167,8 @@ func buildPrograms(programs string, extraPrograms []GoBinary) (tools string, err
 		cmd := exec.Command("go", "build", "-trimpath", "-o", filepath.Join(programs, target.name), target.pkg)
 		cmd.Dir = target.dir
 		cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // a pod has no libc
-		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+		cmd.Stdout = os.Stderr
+		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("building %s: %w", target.pkg, err)
 		}
@@ -178,7 +179,8 @@ func buildPrograms(programs string, extraPrograms []GoBinary) (tools string, err
 		if program.ModuleDir != "" {
 			cmd.Dir = filepath.Join(e2e, program.ModuleDir)
 		}
-		cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+		cmd.Stdout = os.Stderr
+		cmd.Stderr = os.Stderr
 		if err := cmd.Run(); err != nil {
 			return "", fmt.Errorf("building %s: %w", program.GoPackagePath, err)
 		}

@@ -36,7 +36,8 @@ func startProcess(name string, cmd *exec.Cmd) (*controlPlaneProcess, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Stdout, cmd.Stderr = out, out
+	cmd.Stdout = out
+	cmd.Stderr = out
 	err = cmd.Start()
 	if closeErr := out.Close(); err == nil { // the child has a copy of the descriptor
 		err = closeErr

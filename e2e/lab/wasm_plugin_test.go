@@ -169,8 +169,8 @@ func (mt *meshTest) publishWasmPlugin(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "plugin.wasm")
 	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")
-	build.Dir, build.Env = "../parity/wasm/testdata/go",
-		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	build.Dir = "../parity/wasm/testdata/go"
+	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build failed: %v\n%s", err, out)
 	}

@@ -41,7 +41,8 @@ func newModule(ctx context.Context, dir string) (*goModule, error) {
 	}
 	list := exec.CommandContext(ctx, "go", "list", "-export", "-deps",
 		"-json=DepOnly,ImportPath,Dir,Export,GoFiles,Imports,TestImports,XTestImports", "./...")
-	list.Dir, list.Stderr = dir, os.Stderr
+	list.Dir = dir
+	list.Stderr = os.Stderr
 	out, err := list.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)

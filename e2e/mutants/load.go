@@ -51,8 +51,10 @@ func loadSourcePackage(
 		if f.syntax, err = s.parse(f.path, f.src); err != nil {
 			return nil, err
 		}
-		f.tokenFile, f.syntaxWithoutBodies = fileSet.File(f.syntax.Pos()), stripFuncBodies(f.syntax, token.NoPos)
-		s.files, trees = append(s.files, f), append(trees, f.syntax)
+		f.tokenFile = fileSet.File(f.syntax.Pos())
+		f.syntaxWithoutBodies = stripFuncBodies(f.syntax, token.NoPos)
+		s.files = append(s.files, f)
+		trees = append(trees, f.syntax)
 	}
 	var err error
 	s.typesPkg, err = (&types.Config{Importer: importer}).Check(p.ImportPath, fileSet, trees, &s.typeInfo)
@@ -82,7 +84,8 @@ func stripFuncBodies(tree *ast.File, keep token.Pos) *ast.File {
 	for _, d := range tree.Decls {
 		if f, ok := d.(*ast.FuncDecl); ok && (keep < f.Pos() || keep >= f.End()) {
 			bare := *f
-			bare.Body, d = nil, &bare
+			d = &bare
+			bare.Body = nil
 		}
 		out.Decls = append(out.Decls, d)
 	}

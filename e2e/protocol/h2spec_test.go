@@ -92,7 +92,10 @@ func TestH2specInsideATunnel(t *testing.T) {
 // does not use h2spec's runner, which prints to standard output and exits the
 // process if it cannot connect.
 func runHTTP2ConformanceCases(t *testing.T, c *config.Config, exceptions []h2specException) {
-	c.Path, c.Timeout, c.MaxHeaderLen, c.Strict = "/", 3*time.Second, 4000, true
+	c.Path = "/"
+	c.Timeout = 3 * time.Second
+	c.MaxHeaderLen = 4000
+	c.Strict = true
 	count, seen := 0, map[string]bool{}
 	t.Run("cases", func(t *testing.T) {
 		for _, g := range []*spec.TestGroup{generic.Spec(), http2.Spec(), hpack.Spec()} {

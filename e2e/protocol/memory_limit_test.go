@@ -231,7 +231,8 @@ func (e *proxyTestEnv) startSlowTransfers(t *testing.T) *slowTransfers {
 			c, err := e.openTunnel(h)
 			testutil.NoError(t, err)
 			moved := &atomic.Int64{}
-			s.names, s.bytesTransferred = append(s.names, kind.name), append(s.bytesTransferred, moved)
+			s.names = append(s.names, kind.name)
+			s.bytesTransferred = append(s.bytesTransferred, moved)
 			testutil.NoError(t, beginLargeTransfer(c, kind.path))
 			go func() {
 				p := bytes.Clone(bodyPattern[:slowTransferChunkSize])

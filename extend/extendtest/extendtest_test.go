@@ -60,7 +60,9 @@ func TestCommonMiddlewareWorksInWaypoint(t *testing.T) {
 		"changes the request": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			r.Header.Add("X-Test", "1")
 			r.Header.Add("X-Test", "2")
-			r.Method, r.Host, r.URL.Path = "PUT", "other.test", "/c d"
+			r.Method = "PUT"
+			r.Host = "other.test"
+			r.URL.Path = "/c d"
 			next.ServeHTTP(w, r)
 		}), 201, `PUT other.test /c%20d?b x=["1" "2"] body="hello"`, ""},
 		"writes into the map of headers": {

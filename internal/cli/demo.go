@@ -85,7 +85,8 @@ the complete mesh.`,
   waypoint demo -f policy.yaml --backend cart=localhost:3000`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.Out, o.ManifestPaths = cmd.OutOrStdout(), append(o.ManifestPaths, args...)
+			o.Out = cmd.OutOrStdout()
+			o.ManifestPaths = append(o.ManifestPaths, args...)
 			for _, path := range args {
 				if _, err := os.Stat(path); err != nil && path != "-" {
 					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory", path)}

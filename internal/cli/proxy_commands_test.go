@@ -154,7 +154,8 @@ func TestIgnoredSettingsAreReported(t *testing.T) {
 	if got := ignoredSettings(b); len(got) != 0 {
 		t.Errorf("ignoredSettings() without settings = %v, want none", got)
 	}
-	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
+	b.CompliancePolicy = "pqc"
+	b.Discovery.SendTokenInPlaintext = true
 	if got := ignoredSettings(b); len(got) != 2 {
 		t.Errorf("ignoredSettings() = %v, want two", got)
 	}
@@ -165,7 +166,8 @@ func TestIgnoredSettingsAreReported(t *testing.T) {
 // fewer pings than Istio's default.
 func TestXDSKeepaliveFromBootstrap(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
-	b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout = 5*time.Minute, 20*time.Second
+	b.Discovery.KeepaliveInterval = 5 * time.Minute
+	b.Discovery.KeepaliveTimeout = 20 * time.Second
 	if c := xdsConfig(b); c.Keepalive != 5*time.Minute || c.KeepaliveTimeout != 20*time.Second {
 		t.Errorf("keepalive interval and timeout = %v, %v, want 5m0s, 20s", c.Keepalive, c.KeepaliveTimeout)
 	}

@@ -111,7 +111,9 @@ func planConformanceRequests(t *testing.T, o conformance.Options) *conformance.T
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Gateway, o.SendAllRequests, o.SourceIP = "default/waypoint", true, testSourceIP
+	o.Gateway = "default/waypoint"
+	o.SendAllRequests = true
+	o.SourceIP = testSourceIP
 	plan, err := conformance.NewPlan(set, o)
 	if err != nil {
 		t.Fatal(err)

@@ -273,7 +273,8 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 		return err
 	}
 	d.mesh.Store(mesh)
-	d.xdsResources, d.xdsPublishTime = resources, time.Now()
+	d.xdsResources = resources
+	d.xdsPublishTime = time.Now()
 	return d.controlPlane.SetResources(resources)
 }
 

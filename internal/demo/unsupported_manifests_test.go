@@ -195,7 +195,8 @@ func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			c.files["allow.yaml"], c.files["sec/deny.yaml"] = allow, deny
+			c.files["allow.yaml"] = allow
+			c.files["sec/deny.yaml"] = deny
 			for name, text := range c.files {
 				name = filepath.Join(dir, name)
 				testutil.NoError(t, os.MkdirAll(filepath.Dir(name), 0o750))

@@ -66,7 +66,8 @@ type Outputs struct {
 // but a reported gap in the log is better than an outage.
 func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
-	o.Partial, o.Want = true, func(d telemetry.Details) { logs.optionalFieldsToCollect |= d }
+	o.Partial = true
+	o.Want = func(d telemetry.Details) { logs.optionalFieldsToCollect |= d }
 	if o.CEL == nil {
 		o.CEL = cel.NewEnv(nil)
 	}

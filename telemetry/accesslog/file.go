@@ -320,7 +320,8 @@ func (f *File) isStdStream() bool { return f.path == "/dev/stdout" || f.path == 
 func (f *File) flush(spare []byte) []byte {
 	f.mu.Lock()
 	full := f.buf
-	f.buf, f.flushTimerSet = spare[:0], false
+	f.buf = spare[:0]
+	f.flushTimerSet = false
 	f.mu.Unlock()
 	if len(full) > 0 {
 		if !f.writeToUnderlyingFile(full) {
@@ -369,6 +370,7 @@ func (f *File) reopen() error {
 	if f.osFile != nil {
 		_ = f.osFile.Close() // the old file has been rotated away
 	}
-	f.osFile, f.out = file, file
+	f.osFile = file
+	f.out = file
 	return nil
 }

@@ -62,7 +62,8 @@ func (o *otlpSink) log(r *telemetry.Record) {
 			}
 		}
 	}
-	rec.TraceId, rec.SpanId = decodeID(r.TraceID, 16), decodeID(r.SpanID, 8)
+	rec.TraceId = decodeID(r.TraceID, 16)
+	rec.SpanId = decodeID(r.SpanID, 8)
 	o.queue.Put(rec)
 }
 
@@ -124,8 +125,11 @@ func (s *Services) compileOTLPSink(
 	// The connection to the collector does not depend on the formats, so
 	// loggers that differ only in their formats share one.
 	shared := proto.Clone(c).(*otelv3.OpenTelemetryAccessLogConfig)
-	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil,
-		nil, nil, nil, nil
+	shared.Body = nil
+	shared.Attributes = nil
+	shared.FilterStateObjectsToLog = nil
+	shared.Formatters = nil
+	shared.CustomTags = nil
 	out.queue, err = s.ensureQueue(shared, func() *entryQueue {
 		flush, size := c.GetBufferFlushInterval(), c.GetBufferSizeBytes()
 		if flush == nil {

@@ -33,14 +33,18 @@ func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
 				runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, collected)
 				head := unsafe.String(&memory[0], len(memory))
 				r := sampleRecord()
-				r.Method, r.Path, r.Authority, r.Scheme, r.RequestID = head[:3], head[3:9], head[9:20],
-					head[20:24], head[24:60]
+				r.Method = head[:3]
+				r.Path = head[3:9]
+				r.Authority = head[9:20]
+				r.Scheme = head[20:24]
+				r.RequestID = head[24:60]
 				r.RequestHeaders = fakeHeaders{
 					"x-team": head[60:70], "user-agent": head[70:80], "referer": head[80:90],
 					"x-forwarded-for": head[90:99],
 				}
-				r.RequestedServerName, r.ResponseCodeDetails, r.ConnectionTerminationDetails = head[100:110],
-					head[110:120], head[120:130]
+				r.RequestedServerName = head[100:110]
+				r.ResponseCodeDetails = head[110:120]
+				r.ConnectionTerminationDetails = head[120:130]
 				r.FilterState = constantFilterState(head[130:140])
 				logs.Log(&r)
 			}()

@@ -13,7 +13,10 @@ import (
 // bytes.
 type Load struct{ Items, Bytes int }
 
-func (l *Load) increaseBy(items, bytes int) { l.Items, l.Bytes = l.Items+items, l.Bytes+bytes }
+func (l *Load) increaseBy(items, bytes int) {
+	l.Items += items
+	l.Bytes += bytes
+}
 
 func (l Load) hasReachedLimit(limit Load) bool {
 	return l.Items >= limit.Items || l.Bytes >= limit.Bytes
@@ -180,7 +183,8 @@ func (q *Queue[T]) releaseBufferSpace(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.totalSize.increaseBy(-sent.Items, -sent.Bytes)
-	dropped, q.unreportedDrops = q.unreportedDrops, 0
+	dropped = q.unreportedDrops
+	q.unreportedDrops = 0
 	return dropped
 }
 

@@ -39,7 +39,8 @@ type LossLogger struct {
 func (l *LossLogger) Waits(err error) {
 	if now := time.Now(); !l.deliveryFailing && now.Sub(l.lastRetryLogTime) >= Quiet {
 		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", err)
-		l.lastRetryLogTime, l.deliveryFailing = now, true
+		l.lastRetryLogTime = now
+		l.deliveryFailing = true
 	}
 }
 
@@ -51,7 +52,8 @@ func (l *LossLogger) Waits(err error) {
 // logs such warnings itself, at most once per [Quiet] interval.
 func (l *LossLogger) Add(n uint64, err error) {
 	if n > 0 {
-		l.lostItemCount, l.lastDeliveryErr = l.lostItemCount+n, err
+		l.lostItemCount += n
+		l.lastDeliveryErr = err
 	} else if now := time.Now(); err != nil && now.Sub(l.lastWarningLogTime) >= Quiet {
 		l.Log.Warn(l.Where+" accepted "+l.What+" with a warning", "warning", err)
 		l.lastWarningLogTime = now

@@ -45,7 +45,9 @@ func exampleFailures() map[Cause]*Failure {
 		BadAnswer:          {Said: "space in or after a header name"},
 	}
 	for c, f := range all {
-		f.Cause, f.Service, f.Endpoint = c, service, pod
+		f.Cause = c
+		f.Service = service
+		f.Endpoint = pod
 	}
 	return all
 }

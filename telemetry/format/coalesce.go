@@ -65,9 +65,11 @@ func parseCoalesceOperand(raw json.RawMessage) (formatToken, error) {
 	if long.Command == "" {
 		return p, errors.New(`"command" is missing`)
 	}
-	p.command, p.text = long.Command, long.Command
+	p.command = long.Command
+	p.text = long.Command
 	if long.Param != nil {
-		p.arg, p.hasArg = *long.Param, true
+		p.arg = *long.Param
+		p.hasArg = true
 	}
 	if long.MaxLength != nil {
 		p.maxOutputLength = max(*long.MaxLength, 0)

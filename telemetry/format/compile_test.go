@@ -181,7 +181,8 @@ func mustCompileJSON(t *testing.T, src string, omit bool) *JSON {
 		t.Fatal(err)
 	}
 	o := testOptions
-	o.OmitEmpty, o.Report = omit, func(string) {}
+	o.OmitEmpty = omit
+	o.Report = func(string) {}
 	j, err := CompileJSON(s, o)
 	if err != nil {
 		t.Fatal(err)

@@ -418,7 +418,8 @@ var operatorBuilders = map[string]func(formatToken, Options) (operator, error){
 	"RESPONSE_CODE_DETAILS": compileResponseCodeDetails,
 	"GRPC_STATUS":           compileGRPCStatus,
 	"GRPC_STATUS_NUMBER": func(p formatToken, o Options) (operator, error) {
-		p.arg, p.hasArg = "NUMBER", true
+		p.arg = "NUMBER"
+		p.hasArg = true
 		return compileGRPCStatus(p, o)
 	},
 	"XFCC_VALUE":                          compileXFCCValue,

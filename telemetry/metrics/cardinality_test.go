@@ -33,7 +33,10 @@ func recordsForEachClientAndService(clients, services int) []telemetry.Record {
 		}
 		for _, from := range peers {
 			r := sampleHTTPTelemetryRecord()
-			r.Source, r.Destination, r.Service, r.UpstreamCluster = from, to, service, ""
+			r.Source = from
+			r.Destination = to
+			r.Service = service
+			r.UpstreamCluster = ""
 			r.PeerPrincipal = "spiffe://cluster.local/ns/default/sa/" + from.Workload
 			out = append(out, r)
 		}

@@ -181,7 +181,8 @@ func (c *customMetricSeriesStore) writePrometheus(w *promWriter, now time.Time) 
 	all := make([]customKey, 0, len(c.series))
 	series := make(map[customKey]*customMetricTimeSeries, len(c.series))
 	for id, s := range c.series {
-		all, series[id] = append(all, id), s
+		all = append(all, id)
+		series[id] = s
 	}
 	c.mu.Unlock()
 	slices.SortFunc(all, func(a, b customKey) int {

@@ -45,7 +45,9 @@ func TestCustomMetricDefinitions(t *testing.T) {
 	for _, r := range []telemetry.Record{
 		{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201},
 	} {
-		r.Start, r.RequestHeaders, r.BytesReceived = testStartTime, fakeHeadersWithOneValue("1234567890"), 40
+		r.Start = testStartTime
+		r.RequestHeaders = fakeHeadersWithOneValue("1234567890")
+		r.BytesReceived = 40
 		c.ObserveHTTP(&r)
 	}
 	got := renderMetrics(t, m)

@@ -262,7 +262,8 @@ func (c *Connection) Report(r *telemetry.Record) {
 	}
 	c.series.valuePerMetric[2].sum.Add(r.WireBytesSent - c.reportedBytesSent)
 	c.series.valuePerMetric[3].sum.Add(r.WireBytesReceived - c.reportedBytesReceived)
-	c.reportedBytesSent, c.reportedBytesReceived = r.WireBytesSent, r.WireBytesReceived
+	c.reportedBytesSent = r.WireBytesSent
+	c.reportedBytesReceived = r.WireBytesReceived
 }
 
 // Close records the remaining bytes and counts the connection as closed.
@@ -300,7 +301,8 @@ func (c *Chain) seriesFor(
 		isMTLS:                 r.LocalPrincipal != "",
 	}
 	if sh == seriesKindHTTP && r.GRPC {
-		k.grpcStatus, k.isGRPC = grpc, true
+		k.grpcStatus = grpc
+		k.isGRPC = true
 	}
 	if r.Service == nil || c.config.hostFallback || isFallbackCluster(r.UpstreamCluster) {
 		_, k.destinationName, _ = destinationServiceLabels(r, c.config.hostFallback)

@@ -77,16 +77,19 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	c.ObserveHTTP(&r)
 
 	r = sampleHTTPTelemetryRecord() // denied; nothing was sent upstream
-	r.ResponseCode, r.Destination, r.Duration = 403, nil, telemetry.MillisOf(0)
+	r.ResponseCode = 403
+	r.Destination = nil
+	r.Duration = telemetry.MillisOf(0)
 	c.ObserveHTTP(&r)
 
 	r = sampleHTTPTelemetryRecord() // upstream connection failure
-	r.ResponseCode, r.Flags = 503,
-		telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
+	r.ResponseCode = 503
+	r.Flags = telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
 
 	r = sampleHTTPTelemetryRecord() // gRPC, with messages
-	r.GRPC, r.GRPCStatus = true, telemetry.GRPC(0)
+	r.GRPCStatus = telemetry.GRPC(0)
+	r.GRPC = true
 	c.ObserveMessages(&r, "", 2, 5)
 	c.ObserveHTTP(&r)
 
@@ -94,11 +97,14 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	c.ObserveHTTP(&r)
 
 	r = sampleHTTPTelemetryRecord()
-	r.WireBytesReceived, r.WireBytesSent = 0, 0
+	r.WireBytesReceived = 0
+	r.WireBytesSent = 0
 	conn := c.OpenTCP(&r)
-	r.WireBytesReceived, r.WireBytesSent = 10, 20
+	r.WireBytesReceived = 10
+	r.WireBytesSent = 20
 	conn.Report(&r)
-	r.WireBytesReceived, r.WireBytesSent = 15, 21
+	r.WireBytesReceived = 15
+	r.WireBytesSent = 21
 	conn.Close(&r)
 	conn.Close(&r) // the second Close has no effect
 

@@ -27,7 +27,8 @@ func TestLabelsFromCELExpressions(t *testing.T) {
 		}})
 	for i, host := range []string{"a", "a", "b", ""} {
 		r := sampleHTTPTelemetryRecord()
-		r.Authority, r.ResponseCode = host, 200+100*i
+		r.Authority = host
+		r.ResponseCode = 200 + 100*i
 		c.ObserveHTTP(&r)
 	}
 	got := renderMetrics(t, m)
@@ -110,7 +111,8 @@ func BenchmarkObserveWithExpressions(b *testing.B) {
 		{Name: "requests_total", Dimensions: map[string]string{"host": "request.host", "method": "request.method"}},
 	}})
 	r := sampleHTTPTelemetryRecord()
-	r.Authority, r.Method = "reviews", "GET"
+	r.Authority = "reviews"
+	r.Method = "GET"
 	b.ReportAllocs()
 	for b.Loop() {
 		c.ObserveHTTP(&r)

@@ -34,7 +34,9 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	c := mustCompileStatsFilter(t, r.Mesh, waypointStatsConfig)
 	observe := func(d time.Duration, trace string, sampled bool) {
 		x := sampleHTTPTelemetryRecord()
-		x.Duration, x.TraceID, x.Sampled = telemetry.MillisOf(d), trace, sampled
+		x.Duration = telemetry.MillisOf(d)
+		x.TraceID = trace
+		x.Sampled = sampled
 		c.ObserveHTTP(&x)
 	}
 	observe(12*time.Millisecond, "aaaa", true)
@@ -142,8 +144,10 @@ func TestExemplarsAreBounded(t *testing.T) {
 	for i := range 600 {
 		for _, d := range defaultBucketBounds {
 			x := sampleHTTPTelemetryRecord()
-			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true,
-				telemetry.MillisOf(time.Duration(d*float64(time.Millisecond)))
+			x.ResponseCode = i
+			x.TraceID = "aaaa"
+			x.Sampled = true
+			x.Duration = telemetry.MillisOf(time.Duration(d * float64(time.Millisecond)))
 			c.ObserveHTTP(&x)
 		}
 	}

@@ -175,7 +175,8 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	}
 	rs.mu.Lock()
 	if rs.countersByRoute == nil {
-		rs.countersByRoute, rs.countingStartedAt = map[RouteKey]*routeCounters{}, time.Now()
+		rs.countersByRoute = map[RouteKey]*routeCounters{}
+		rs.countingStartedAt = time.Now()
 		rs.clients = map[CallerKey]*callerCounters{}
 		rs.idleTimer = time.AfterFunc(routeCountingIdleTimeout, rs.stopCounting)
 		rs.countingEnabled.Store(true)
@@ -212,5 +213,6 @@ func (rs *Routes) stopCounting() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	rs.countingEnabled.Store(false)
-	rs.countersByRoute, rs.clients = nil, nil
+	rs.countersByRoute = nil
+	rs.clients = nil
 }

@@ -49,7 +49,10 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	request(200, 100*time.Microsecond)
 	request(404, 100*time.Microsecond)
 	request(503, time.Millisecond)
-	request(200, time.Millisecond, func(x *telemetry.Record) { x.GRPC, x.GRPCStatus = true, telemetry.GRPC(14) })
+	request(200, time.Millisecond, func(x *telemetry.Record) {
+		x.GRPCStatus = telemetry.GRPC(14)
+		x.GRPC = true
+	})
 	request(403, time.Second, func(x *telemetry.Record) { x.Authz = telemetry.Authz{Verdict: &telemetry.Verdict{}} })
 	request(0, time.Second, func(x *telemetry.Record) {
 		*x = telemetry.Record{
@@ -93,7 +96,8 @@ func TestRouteCountersAreKeyedByRequestedService(t *testing.T) {
 		PeerPrincipal: "web", Protocol: "HTTP/1.1", ResponseCode: 503,
 	}
 	r.Observe(&record)
-	record.ResponseCode, record.Authz.Verdict = 403, &telemetry.Verdict{Policy: "shop/deny"}
+	record.ResponseCode = 403
+	record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/deny"}
 	r.Observe(&record)
 
 	routes, _ := r.Snapshot()

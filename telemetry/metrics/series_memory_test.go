@@ -43,7 +43,9 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	for i := range combinations {
 		r := sampleHTTPTelemetryRecord()
 		r.Start = time.Now()
-		r.Source, r.PeerPrincipal, r.ResponseCode = peers[i%len(peers)], principals[i%len(peers)], 200+i/len(peers)
+		r.Source = peers[i%len(peers)]
+		r.PeerPrincipal = principals[i%len(peers)]
+		r.ResponseCode = 200 + i/len(peers)
 		r.Destination = peers[(i+i/7)%len(peers)]
 		c.ObserveHTTP(&r)
 	}

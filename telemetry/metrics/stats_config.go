@@ -229,7 +229,8 @@ func compileOverrideRule(
 		if a.value, ok = parseCELStringLiteral(source); !ok {
 			if a.celValueExprIndex, ok = add("dimensions["+name+"]", source, false); !ok {
 				// Istio's value for a failed expression.
-				a.value, a.celValueExprIndex = unknownLabelValue, noLabelExpression
+				a.value = unknownLabelValue
+				a.celValueExprIndex = noLabelExpression
 			}
 		}
 		r.setLabels = append(r.setLabels, a)

@@ -34,7 +34,9 @@ func TestCountersNeverDecrease(t *testing.T) {
 	))
 	observe := func(c *Chain, code int, path string) {
 		r := sampleHTTPTelemetryRecord()
-		r.Start, r.ResponseCode, r.Path = now, code, path
+		r.Start = now
+		r.ResponseCode = code
+		r.Path = path
 		c.ObserveHTTP(&r)
 	}
 	for range 100 {
@@ -83,7 +85,8 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	c := mustCompileStatsFilter(t, m, statsConfigWith())
 	observe := func(code int) {
 		r := sampleHTTPTelemetryRecord()
-		r.Start, r.ResponseCode = now, code
+		r.Start = now
+		r.ResponseCode = code
 		c.ObserveHTTP(&r)
 	}
 	for day := range 3 {
@@ -127,7 +130,8 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 			runtime.AddCleanup(service, func(ch chan struct{}) { close(ch) }, freed)
 		}
 		r := sampleHTTPTelemetryRecord()
-		r.Start, r.Service = now, service
+		r.Start = now
+		r.Service = service
 		c.ObserveHTTP(&r)
 		c.ObserveHTTP(&r)
 	}

@@ -199,13 +199,15 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 		{503, "soon", "again after 0s"}, {503, "-5", "again after 0s"},
 		{503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
 	} {
-		c.httpStatus, c.retryAfter = k.status, k.after
+		c.httpStatus = k.status
+		c.retryAfter = k.after
 		if got := describeExportResult(Logs(t.Context(), transport,
 			&logspb.ExportLogsServiceRequest{})); got != k.want {
 			t.Errorf("%d, Retry-After %q: %s, want %s", k.status, k.after, got, k.want)
 		}
 	}
-	c.httpStatus, c.retryAfter = 503, soon
+	c.httpStatus = 503
+	c.retryAfter = soon
 	var later *delivery.RetryableError
 	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) ||
 		later.After < 20*time.Second || later.After > 30*time.Second {

@@ -37,8 +37,12 @@ func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
 	for i := range 10_000 {
 		unique := strconv.Itoa(i) + long
 		recent.Add(deniedRecord(func(r *telemetry.Record) {
-			r.Method, r.Path, r.Authority, r.RequestID = unique, "/"+unique, unique, unique
-			r.PeerPrincipal, r.FilterChain = unique, "inbound-vip|80|http|"+unique
+			r.Method = unique
+			r.Path = "/" + unique
+			r.Authority = unique
+			r.RequestID = unique
+			r.PeerPrincipal = unique
+			r.FilterChain = "inbound-vip|80|http|" + unique
 			r.Authz.Detail = unique
 		}))
 	}
@@ -57,7 +61,10 @@ func TestRecentKeepsRareRequests(t *testing.T) {
 		flood func(*telemetry.Record, int)
 	}{
 		"a failure among denials from many clients": {
-			func(r *telemetry.Record) { r.Authz, r.Failure = telemetry.Authz{}, &failures.Failure{} },
+			func(r *telemetry.Record) {
+				r.Authz = telemetry.Authz{}
+				r.Failure = &failures.Failure{}
+			},
 			func(r *telemetry.Record, i int) { r.PeerPrincipal = strconv.Itoa(i) },
 		},
 		"another policy": {
@@ -134,11 +141,14 @@ func TestRecentFilter(t *testing.T) {
 	var recent tap.Recent
 	recent.Add(deniedRecord(func(r *telemetry.Record) { r.RequestID = "denied" }))
 	recent.Add(newTelemetryRecord(func(r *telemetry.Record) {
-		r.RequestID, r.ResponseCode, r.PeerPrincipal = "failed", 503, "spiffe://cluster.local/ns/web/sa/front-2"
+		r.RequestID = "failed"
+		r.ResponseCode = 503
+		r.PeerPrincipal = "spiffe://cluster.local/ns/web/sa/front-2"
 		r.Failure = &failures.Failure{Cause: failures.NoEndpoints}
 	}))
 	recent.Add(newTelemetryRecord(func(r *telemetry.Record) {
-		r.RequestID, r.Path = "retried", "/books"
+		r.RequestID = "retried"
+		r.Path = "/books"
 		r.Tolerated = &failures.Failure{Cause: failures.EndpointReset}
 	}))
 	for filter, want := range map[tap.Filter][]string{

@@ -144,7 +144,8 @@ func (w *Watcher) allowUnderRateLimit(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if now.Sub(w.rateWindowStart) >= time.Second {
-		w.rateWindowStart, w.windowCount = now, 0
+		w.rateWindowStart = now
+		w.windowCount = 0
 	}
 	w.windowCount++
 	return w.windowCount <= PerSecond

@@ -61,7 +61,10 @@ func generateRequestIDs(g *rand.ChaCha8) string {
 		copy(s[14:18], digits[12:16])
 		copy(s[19:23], digits[16:20])
 		copy(s[24:36], digits[20:32])
-		s[8], s[13], s[18], s[23] = '-', '-', '-', '-'
+		s[8] = '-'
+		s[13] = '-'
+		s[18] = '-'
+		s[23] = '-'
 	}
 	return string(text[:])
 }

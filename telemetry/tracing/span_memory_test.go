@@ -17,16 +17,20 @@ import (
 func TestQueuedSpansDoNotRetainHeaderMemory(t *testing.T) {
 	t.Run("request", func(t *testing.T) {
 		checkHeadersAreGarbageCollected(t, func(r *telemetry.Record, head string) {
-			r.Method, r.Authority, r.Path, r.RequestID, r.HeaderBytesReceived = head[:3], head[3:10], head[10:30],
-				head[30:66], uint64(len(head))
+			r.Method = head[:3]
+			r.Authority = head[3:10]
+			r.Path = head[10:30]
+			r.RequestID = head[30:66]
+			r.HeaderBytesReceived = uint64(len(head))
 			r.RequestHeaders = headerMap{"user-agent": head[70:80], "x-user": head[80:85]}
 		})
 	})
 	t.Run("answer", func(t *testing.T) {
 		checkHeadersAreGarbageCollected(t, func(r *telemetry.Record, head string) {
-			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headerMap{
+			r.ResponseHeaders = headerMap{
 				"grpc-status": head[:1], "grpc-message": head[1:20],
-			}, uint64(len(head))
+			}
+			r.UpstreamHeaderBytesReceived = uint64(len(head))
 		})
 	})
 }

@@ -211,7 +211,8 @@ func failureState(f *xdsclient.Failure) *adminv3.UpdateFailureState {
 	}
 	out := &adminv3.UpdateFailureState{Details: f.Details, LastUpdateAttempt: timestampOrNil(f.Time)}
 	if f.Resource != nil {
-		out.VersionInfo, out.FailedConfiguration = f.Resource.Version, redactResource(f.Resource.Any())
+		out.VersionInfo = f.Resource.Version
+		out.FailedConfiguration = redactResource(f.Resource.Any())
 	}
 	return out
 }

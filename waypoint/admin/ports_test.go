@@ -143,7 +143,8 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 			httptest.NewRequest(http.MethodPost, "/quitquitquit", nil),
 			httptest.NewRequest(http.MethodPost, "/drain", nil),
 		} {
-			r.RemoteAddr, r.Host = remote, "localhost:15020"
+			r.RemoteAddr = remote
+			r.Host = "localhost:15020"
 			r.Header.Set("X-Forwarded-For", "127.0.0.1")
 			out := httptest.NewRecorder()
 			if h.ServeHTTP(out, r); out.Code != http.StatusForbidden {
@@ -166,7 +167,8 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 	}
 	for _, local := range []string{"127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1"} {
 		r := httptest.NewRequest(http.MethodGet, "/debug/pprof/cmdline", nil)
-		r.RemoteAddr, r.Host = local, "localhost:15020"
+		r.RemoteAddr = local
+		r.Host = "localhost:15020"
 		out := httptest.NewRecorder()
 		if h.ServeHTTP(out, r); out.Code != http.StatusOK {
 			t.Errorf("pprof from %s: status = %d, want 200", local, out.Code)

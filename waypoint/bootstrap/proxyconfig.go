@@ -243,7 +243,8 @@ func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReportList
 			return true
 		}
 		if !known {
-			support.reason, support.warn = "unknown field", true
+			support.reason = "unknown field"
+			support.warn = true
 		}
 		rep.add(support.warn, "ProxyConfig."+fd.JSONName(), formatFieldValue(fd, v), support.reason)
 		return true

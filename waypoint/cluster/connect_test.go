@@ -188,7 +188,8 @@ func TestPoolKeysDifferByConnectionLayers(t *testing.T) {
 // and on every error path.
 func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	ejects := testOutlierConfig()
-	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
+	ejects.Consecutive5xx = 1
+	ejects.MaxEjectionPercent = 100
 	cfg := compiled.Cluster{
 		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
@@ -282,7 +283,8 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 		},
 	} {
 		ejects := testOutlierConfig()
-		ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
+		ejects.Consecutive5xx = 1
+		ejects.MaxEjectionPercent = 100
 		withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.RoundRobin}, Outlier: ejects},
 			func(p *fakePods, c *Cluster) {
 				for _, h := range c.Hosts()[1:] {

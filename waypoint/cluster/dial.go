@@ -83,7 +83,8 @@ func (m *Manager) dialAnyAddress(
 		var next <-chan time.Time
 		if len(addrs) > 0 && (err == nil && running == 0 || ctx.Err() == nil) {
 			one := slices.Clone(hops)
-			one[0].Dial, one[0].FallbackAddrs = addrs[0], nil
+			one[0].Dial = addrs[0]
+			one[0].FallbackAddrs = nil
 			addrs = addrs[1:]
 			running++
 			go func() {

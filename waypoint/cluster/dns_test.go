@@ -50,7 +50,9 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 				r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
 				r.ttl = ttl
 				cluster := newWildcardCluster(t, r, Options{}, func(d *compiled.DynamicDNS) {
-					d.Refresh, d.MinRefresh, d.MaxPendingRequests = time.Minute, 5*time.Second, 1
+					d.Refresh = time.Minute
+					d.MinRefresh = 5 * time.Second
+					d.MaxPendingRequests = 1
 				})
 				pickAddressOrError(cluster, "a.example.com")
 				r.setAddrs("a.example.com", "198.51.100.2")
@@ -73,7 +75,8 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 func TestDNSCacheEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newWildcardCluster(t, newFakeResolver(nil), Options{}, func(d *compiled.DynamicDNS) {
-			d.HostWildcard, d.HostTTL = "", time.Minute
+			d.HostWildcard = ""
+			d.HostTTL = time.Minute
 		})
 		hosts := map[int]*Host{}
 		use := func(numbers ...int) (err error) {

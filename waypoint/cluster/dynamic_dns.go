@@ -213,7 +213,8 @@ func (c *dnsCache) resolveEntry(e *dnsCacheEntry) {
 			validFor = max(ttl, c.cfg.MinRefresh)
 		}
 	} // on error, keep the addresses, like Envoy
-	e.err, e.expiresAt = err, time.Now().Add(validFor)
+	e.err = err
+	e.expiresAt = time.Now().Add(validFor)
 	close(e.lookupDone)
 	e.lookupDone = nil
 	if c.closed {

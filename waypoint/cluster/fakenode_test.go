@@ -123,7 +123,8 @@ func (f *fakeKubernetesNode) pushConfig(change func(*compiled.Cluster)) {
 func (f *fakeKubernetesNode) setTunnelBehavior(delay time.Duration, reject bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.connectResponseDelay, f.rejectTunnels = delay, reject
+	f.connectResponseDelay = delay
+	f.rejectTunnels = reject
 }
 
 func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (net.Conn, error) {
@@ -134,7 +135,8 @@ func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (
 	c, p := h2.NewServer(theirs, h2.Options{MaxConcurrentStreams: 1000}, f.acceptTunnel), &blackholeConn{Conn: ours}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.serverConns, f.clientConns = append(f.serverConns, c), append(f.clientConns, p)
+	f.serverConns = append(f.serverConns, c)
+	f.clientConns = append(f.clientConns, p)
 	go func() { _ = c.Serve() }()
 	return p, nil
 }

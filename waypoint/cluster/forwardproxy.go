@@ -108,7 +108,8 @@ func (h *Host) openHTTP1Tunnel(
 func sendTunnelRequest(s message.Stream, t *compiled.ConnectRequest) error {
 	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
 	if t.UsePost {
-		head.Method, head.Path = http.MethodPost, "/"
+		head.Method = http.MethodPost
+		head.Path = "/"
 	}
 	if err := s.WriteHead(&head, false); err != nil {
 		return err

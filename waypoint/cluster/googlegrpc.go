@@ -90,7 +90,8 @@ func (s *googleGRPCClusterSet) evictIdleConnsAndClusters(now time.Time, interval
 		c.closeExpired(now, interval)
 		c.timeSinceLastUse += interval
 		if c.usedSinceSweep || c.isBusy() {
-			c.usedSinceSweep, c.timeSinceLastUse = false, 0
+			c.usedSinceSweep = false
+			c.timeSinceLastUse = 0
 		}
 		if c.timeSinceLastUse >= googleGRPCIdleTimeout {
 			delete(s.byTarget, to)
@@ -105,5 +106,6 @@ func (s *googleGRPCClusterSet) close() {
 	for _, c := range s.byTarget {
 		c.close()
 	}
-	s.byTarget, s.closed = nil, true
+	s.byTarget = nil
+	s.closed = true
 }

@@ -207,7 +207,8 @@ func (t *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 func (t *dialTracker) checkStuck(graceTicks int) (unreachable bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	unreachable, t.dialTimedOut = t.dialTimedOut, false
+	unreachable = t.dialTimedOut
+	t.dialTimedOut = false
 	for _, c := range t.attempts {
 		c.ageInTimerTicks++
 		unreachable = unreachable || c.ageInTimerTicks > graceTicks

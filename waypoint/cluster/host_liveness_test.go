@@ -82,14 +82,17 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		p := &fakePods{behaviorsByAddr: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
-		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
+		cfg.Name = "c"
+		cfg.Endpoints = makeEndpoints(4)
+		cfg.ConnectTimeout = 10 * time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
 			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
 			MaxRequests: noCircuitBreakerLimit,
 			MaxRetries:  noCircuitBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
-			p.behaviorsByAddr[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
+			p.behaviorsByAddr[e.Key] = &atomic.Int32{}
+			p.dialCounts[e.Key] = &atomic.Int32{}
 		}
 		m := NewManager(Options{Dialer: p})
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -319,7 +322,8 @@ func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
 // skips, and that it skips none in panic mode.
 func TestMaxEjectionPercentLimitsSkippedHosts(t *testing.T) {
 	bound, free := testOutlierConfig(), testOutlierConfig()
-	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true
+	bound.MaxEjectionPercent = 25
+	bound.LimitsUnresponsive = true
 	for name, tt := range map[string]struct {
 		cfg  compiled.Cluster
 		want int

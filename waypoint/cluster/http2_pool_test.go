@@ -73,7 +73,8 @@ func TestTunnelsShareAConnection(t *testing.T) {
 // GOAWAY. The next tunnel then uses a new connection.
 func TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway(t *testing.T) {
 	limited := podEndpoint(1)
-	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
+	limited.Hops[1].MaxRequests = 2
+	limited.Hops[1].IdleTimeout = 5 * time.Minute
 	runWithFakeKubernetesNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}},
 		func(f *fakeKubernetesNode, h *Host) {
 			first, second := f.openTunnel(h), f.openTunnel(h)

@@ -108,7 +108,8 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.TriedHosts, p.MaxRepicks = []*Host{first}, 5
+			p.TriedHosts = []*Host{first}
+			p.MaxRepicks = 5
 			if second, _ := c.PickHost(&p); second == first {
 				stuck++
 			}
@@ -153,7 +154,8 @@ func TestHashRingLookup(t *testing.T) {
 func TestLocalityWeights(t *testing.T) {
 	in := func(addr, zone string, weight uint32, health compiled.Health) *compiled.Endpoint {
 		e := newTestEndpoint(addr, 1, 0, health)
-		e.Locality, e.LocalityWeight = compiled.Locality{Zone: zone}, weight
+		e.Locality = compiled.Locality{Zone: zone}
+		e.LocalityWeight = weight
 		return e
 	}
 	up, down := compiled.Healthy, compiled.Unhealthy

@@ -55,7 +55,8 @@ func (b *balancer) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uin
 			weight *= h.slowStartFactor(slowStart)
 		}
 		sum += weight / float64(h.InFlightCount()+1)
-		candidates[i], upTo[i] = h, sum
+		candidates[i] = h
+		upTo[i] = sum
 	}
 	// Multiples of the golden ratio cover [0, 1) evenly. Even a short run of
 	// requests is therefore split by weight, as it is by Envoy's scheduler.

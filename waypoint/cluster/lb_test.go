@@ -173,7 +173,8 @@ func TestLeastRequestInLargeCluster(t *testing.T) {
 func TestLocalityTrafficShares(t *testing.T) {
 	all := endpointsFromHealthPattern("+++-+- +")
 	for i, zone := range "aabbcda" {
-		all[i].Locality.Zone, all[i].LocalityWeight = string(zone), uint32(zone-'a'+1)
+		all[i].Locality.Zone = string(zone)
+		all[i].LocalityWeight = uint32(zone - 'a' + 1)
 	}
 	all[1].Weight = 3
 	_, c := newSingleCluster(t, &compiled.Cluster{
@@ -295,7 +296,9 @@ func TestComputeLoadWeights(t *testing.T) {
 // even across pushes.
 func TestEjectionLifecycle(t *testing.T) {
 	o := testOutlierConfig()
-	o.MaxEjectionPercent, o.SplitLocalOrigin, o.EnforceGatewayFailure = 25, true, 100
+	o.MaxEjectionPercent = 25
+	o.SplitLocalOrigin = true
+	o.EnforceGatewayFailure = 100
 	withFourHostCluster(t, o, func(m *Manager, c *Cluster) {
 		a, b := c.Hosts()[0], c.Hosts()[1]
 		fail := func(h *Host) bool {
@@ -377,7 +380,8 @@ func TestEjectionLifecycle(t *testing.T) {
 // kind of failure.
 func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 	o := testOutlierConfig()
-	o.Consecutive5xx, o.EnforceGatewayFailure = 0, 100
+	o.Consecutive5xx = 0
+	o.EnforceGatewayFailure = 100
 	withFourHostCluster(t, o, func(_ *Manager, c *Cluster) {
 		h := c.Hosts()[0]
 		for _, status := range []int{503, 200, 503, 500, 500, 500, 503} {
@@ -397,8 +401,11 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 // requests do not count toward failure_percentage_minimum_hosts.
 func TestFailurePercentageIsPerInterval(t *testing.T) {
 	o := testOutlierConfig()
-	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0,
-		0, true, 100, time.Hour
+	o.Consecutive5xx = 0
+	o.ConsecutiveLocalOriginFailure = 0
+	o.SplitLocalOrigin = true
+	o.MaxEjectionPercent = 100
+	o.BaseEjectionTime = time.Hour
 	o.FailurePercentage = &compiled.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
 	outcomes := map[rune]OutlierDetectionResult{
 		'a': OutcomeSucceeded, 'E': OutcomeServerError, 'G': OutcomeGatewayError, 'c': OutcomeConnected,

@@ -188,13 +188,15 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 			e.hasBeenCheckedOnce = true
 			e.requestsAtResponse = atLastResponse
 			e.ticksSinceResponse = 0
-			e.beforeResponse.own, e.beforeResponse.all = e.trafficCounts, was.trafficCounts
+			e.beforeResponse.own = e.trafficCounts
+			e.beforeResponse.all = was.trafficCounts
 			e.beforeResponse.activeElsewhere = was.active - e.prevInFlight
 		}
 		more := now.sub(e.trafficCounts)
 		c.prevCounts.startedRequests += more.startedRequests
 		c.prevCounts.respondedRequests += more.respondedRequests
-		e.trafficCounts, e.prevInFlight = now, h.InFlightCount()
+		e.trafficCounts = now
+		e.prevInFlight = h.InFlightCount()
 		active += e.prevInFlight
 		copy(e.recentRequestCounts[1:], e.recentRequestCounts[:])
 		e.recentRequestCounts[0] = now.startedRequests

@@ -81,7 +81,8 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		m := NewManager(Options{})
 		defer m.Close()
 		o := testOutlierConfig()
-		o.SplitLocalOrigin, o.EnforceLocalOrigin = true, 0
+		o.SplitLocalOrigin = true
+		o.EnforceLocalOrigin = 0
 		o.FailurePercentage = &compiled.FailurePercentage{
 			Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100,
 		}

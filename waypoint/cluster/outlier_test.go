@@ -44,7 +44,8 @@ func reportOutcomes(h *Host, outcomes ...OutlierDetectionResult) {
 func TestConsecutiveFailuresEject(t *testing.T) {
 	split, gateway := testOutlierConfig(), testOutlierConfig()
 	split.SplitLocalOrigin = true
-	gateway.EnforceGatewayFailure, gateway.EnforceConsecutive5xx = 100, 0
+	gateway.EnforceGatewayFailure = 100
+	gateway.EnforceConsecutive5xx = 0
 	for _, tt := range []struct {
 		name     string
 		cfg      *compiled.OutlierDetection

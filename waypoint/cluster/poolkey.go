@@ -74,7 +74,8 @@ func newConnPoolKey(cfg *compiled.Cluster, authority string, client, local netip
 		k.VerifyServerName = cfg.AutoSANValidation
 	}
 	if cfg.SendsProxyHeader {
-		k.ClientAddr, k.LocalAddr = client, local
+		k.ClientAddr = client
+		k.LocalAddr = local
 	}
 	return k
 }

@@ -59,7 +59,8 @@ func (f *livenessFixture) Write(p []byte) (int, error) {
 func (f *livenessFixture) setDialResult(takes time.Duration, fails error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.dialDelay, f.dialErr = takes, fails
+	f.dialDelay = takes
+	f.dialErr = fails
 }
 
 func (f *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {

@@ -124,7 +124,8 @@ func (t *ttlRecorder) recordResponseTTL(b []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.hasTTL || shortest < t.shortestTTLSeconds {
-		t.hasTTL, t.shortestTTLSeconds = true, shortest
+		t.hasTTL = true
+		t.shortestTTLSeconds = shortest
 	}
 }
 

@@ -29,7 +29,9 @@ func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 			t.Error(err)
 			return nil
 		}
-		m.Response, m.Truncated, m.Additionals = true, cut, nil
+		m.Response = true
+		m.Truncated = cut
+		m.Additionals = nil
 		q := m.Questions[0]
 		head := dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 7}
 		other := dnsmessage.MustNewName("other.example.")

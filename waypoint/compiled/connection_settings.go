@@ -21,8 +21,10 @@ type HTTP2Settings struct {
 // ApplyTo copies into o the settings that apply to both client and server
 // connections: the flow control windows and the keepalive.
 func (s *HTTP2Settings) ApplyTo(o *h2.Options) {
-	o.InitialWindow, o.ConnWindow = s.InitialStreamWindow, s.InitialConnectionWindow
-	o.KeepaliveInterval, o.KeepaliveTimeout = s.KeepaliveInterval, s.KeepaliveTimeout
+	o.InitialWindow = s.InitialStreamWindow
+	o.ConnWindow = s.InitialConnectionWindow
+	o.KeepaliveInterval = s.KeepaliveInterval
+	o.KeepaliveTimeout = s.KeepaliveTimeout
 }
 
 // HTTP2Options returns the HTTP/2 options for downstream connections: a copy of

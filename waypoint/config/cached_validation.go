@@ -81,7 +81,8 @@ func (va *Validator) isKnownValid(h uint64) bool {
 
 func (va *Validator) markValid(h uint64) {
 	if len(va.validHashes) >= maxValidationCacheEntries {
-		va.validHashes, va.olderValidConfigHashes = map[uint64]struct{}{}, va.validHashes
+		va.olderValidConfigHashes = va.validHashes
+		va.validHashes = map[uint64]struct{}{}
 	}
 	va.validHashes[h] = struct{}{}
 }
@@ -196,7 +197,8 @@ func (va *Validator) checkListener(ec *errorCollector, name string, r, old Resou
 			if h := va.validationCacheKey(validationCacheKindChain, raw); !va.isKnownValid(h) {
 				ch.validationErr = va.validateFilterChain(ec, i, raw, h)
 			}
-			ch.nameHash, ch.passedValidation = va.computeFilterChainNameHash(raw), ch.validationErr == nil
+			ch.nameHash = va.computeFilterChainNameHash(raw)
+			ch.passedValidation = ch.validationErr == nil
 		}
 		names[ch.nameHash] = struct{}{}
 	}

@@ -54,7 +54,8 @@ func (c *chainCompiler) compileAddressDetector(
 		}
 		return d, m.Validate()
 	case *xffv3.XffConfig:
-		d.TrustedHops, d.AppendPeer = int(m.GetXffNumTrustedHops()), !xdsvalue.ValueOr(m.GetSkipXffAppend(), true)
+		d.TrustedHops = int(m.GetXffNumTrustedHops())
+		d.AppendPeer = !xdsvalue.ValueOr(m.GetSkipXffAppend(), true)
 		for _, r := range m.GetXffTrustedCidrs().GetCidrs() {
 			p, err := netip.ParsePrefix(fmt.Sprintf("%s/%d", r.GetAddressPrefix(), r.GetPrefixLen().GetValue()))
 			if err != nil {

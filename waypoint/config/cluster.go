@@ -226,7 +226,8 @@ func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSe
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.TypeName))
 		}
 	}
-	cs.secrets, out.SendsProxyHeader = cs.defaultSocket.secrets, cs.defaultSocket.sendsProxyProtocolHeader()
+	cs.secrets = cs.defaultSocket.secrets
+	out.SendsProxyHeader = cs.defaultSocket.sendsProxyProtocolHeader()
 	for _, m := range cs.socketMatches {
 		cs.secrets = append(cs.secrets, m.secrets...)
 		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyProtocolHeader()

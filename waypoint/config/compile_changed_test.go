@@ -21,7 +21,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
-	hinted.noFallback, unhinted.noFallback = true, true
+	hinted.noFallback = true
+	unhinted.noFallback = true
 	hinted.Compile(res)
 	unhinted.Compile(res)
 	for step := range randomTestIterations(300) {
@@ -74,9 +75,9 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.FieldCounts, want.UnsupportedFields = fieldCounts{},
-		slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
-			func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
+	want.FieldCounts = fieldCounts{}
+	want.UnsupportedFields = slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
+		func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
 	if got := c.ReportConfigProblems(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
 		!slices.Equal(got.Unapplied, want.Unapplied) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||

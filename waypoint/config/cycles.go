@@ -61,7 +61,8 @@ func (co *compilation) findRoutingCycles(config *compiled.Config) {
 	for name, c := range co.internalClusters {
 		if canReachListener(c.InternalListener, c.InternalListener, successors, map[*compiled.InternalListener]bool{}) {
 			failed := *c
-			failed.InternalListener, failed.ConfigErr = nil, errors.Join(c.ConfigErr, errRoutingLoop)
+			failed.InternalListener = nil
+			failed.ConfigErr = errors.Join(c.ConfigErr, errRoutingLoop)
 			co.loops.failClosed[name] = &failed
 			co.changedClusterNames = append(co.changedClusterNames, name)
 		}

@@ -47,7 +47,8 @@ func (cs *clusterSettings) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluste
 // otherwise.
 func (cs *clusterSettings) configureDynamicDNSDialing() {
 	d := cs.clusterTemplate.DynamicDNS
-	d.Hops, d.DefaultPort = cs.defaultSocket.layers, 80
+	d.Hops = cs.defaultSocket.layers
+	d.DefaultPort = 80
 	for i := range d.Hops {
 		if d.Hops[i].TLS != nil {
 			d.DefaultPort = 443

@@ -46,7 +46,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 		common := c.GetCommonHttpProtocolOptions()
 		maxReq := c.GetMaxRequestsPerConnection()
 		if h2 != nil {
-			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(h2)
+			out.Protocol = compiled.UpstreamHTTP2
+			out.HTTP2 = compileHTTP2Settings(h2)
 		}
 		out.Headers.Case = d.compileHeaderCase(h1)
 		applyCommonHTTPOptions(out, common)
@@ -55,7 +56,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 			applyAutoSNI(out, names)
 		} else if c.GetClusterType() != nil {
 			// Host names that clients choose are verified by default.
-			out.AutoSNI, out.AutoSANValidation = true, true
+			out.AutoSNI = true
+			out.AutoSANValidation = true
 		}
 		return notes, nil
 	}
@@ -86,7 +88,8 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions:
 			out.Headers.Case = d.compileHeaderCase(e.HttpProtocolOptions)
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions:
-			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(e.Http2ProtocolOptions)
+			out.Protocol = compiled.UpstreamHTTP2
+			out.HTTP2 = compileHTTP2Settings(e.Http2ProtocolOptions)
 		default:
 			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
@@ -130,7 +133,8 @@ func parseErrorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 // each request determines the upstream SNI and the name expected in the
 // server's certificate.
 func applyAutoSNI(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
-	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()
+	out.AutoSNI = o.GetAutoSni()
+	out.AutoSANValidation = o.GetAutoSanValidation()
 	out.SNIHeader = strings.ToLower(o.GetOverrideAutoSniHeader())
 }
 

@@ -84,7 +84,8 @@ func (co *compilation) newestOrLastGoodCluster(previous, cs *clusterSettings) *c
 		}
 		u.awaitedSecrets = cs.secrets
 	}
-	out.fallback, out.xdsFieldStats = u, cs.xdsFieldStats
+	out.fallback = u
+	out.xdsFieldStats = cs.xdsFieldStats
 	out.secrets = slices.Clone(u.tlsSecretsInUse)
 	for _, s := range cs.secrets { // request them, to keep the wait short
 		if !slices.Contains(out.secrets, s) {
@@ -104,8 +105,10 @@ func (cs *clusterSettings) copySecuritySettingsFrom(newest *clusterSettings) boo
 	if cs.securitySettingsKey() == newest.securitySettingsKey() {
 		return true
 	}
-	cs.defaultSocket, cs.socketMatches = newest.defaultSocket, newest.socketMatches
-	cs.secrets, cs.clusterTemplate.SendsProxyHeader = newest.secrets, newest.clusterTemplate.SendsProxyHeader
+	cs.defaultSocket = newest.defaultSocket
+	cs.socketMatches = newest.socketMatches
+	cs.secrets = newest.secrets
+	cs.clusterTemplate.SendsProxyHeader = newest.clusterTemplate.SendsProxyHeader
 	cs.clusterTemplate.AutoSNI = newest.clusterTemplate.AutoSNI
 	cs.clusterTemplate.AutoSANValidation = newest.clusterTemplate.AutoSANValidation
 	cs.clusterTemplate.SNIHeader = newest.clusterTemplate.SNIHeader
@@ -127,7 +130,8 @@ func (cs *clusterSettings) securitySettingsKey() string {
 			if t := hops[i].TLS; t != nil {
 				c := proto.Clone(t.Context).(*tlsv3.UpstreamTlsContext)
 				if common := c.GetCommonTlsContext(); common != nil {
-					common.TlsCertificates, common.TlsCertificateSdsSecretConfigs = nil, nil
+					common.TlsCertificates = nil
+					common.TlsCertificateSdsSecretConfigs = nil
 				}
 				s.WriteString(protoContentKey(c))
 			}

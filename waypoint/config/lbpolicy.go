@@ -146,7 +146,8 @@ func (d *anyDecoder) compileLBExtension(
 	case *providedv3.ClusterProvided:
 		lb.Policy = compiled.ClusterProvided
 	case *byloadv3.ClientSideWeightedRoundRobin:
-		lb.Policy, lb.LoadReports = compiled.ClientSideWRR, compileLoadReports(m)
+		lb.Policy = compiled.ClientSideWRR
+		lb.LoadReports = compileLoadReports(m)
 		setSlowStart(m.GetSlowStartConfig())
 	case *wrrv3.WrrLocality:
 		// This picks a locality by weight, and then an endpoint by a nested

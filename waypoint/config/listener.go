@@ -229,7 +229,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	case len(chains) == 0:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasFilterChainMatch):
-		out.Chain, out.TLS = chains[0].runtimeChain, chains[0].tls
+		out.Chain = chains[0].runtimeChain
+		out.TLS = chains[0].tls
 	default:
 		errs = append(errs,
 			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port "+
@@ -329,7 +330,8 @@ func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs 
 	if out.Addresses == nil {
 		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.result.internalListener, c.result.ipRanges = out, m.ipRanges
+	c.result.internalListener = out
+	c.result.ipRanges = m.ipRanges
 	c.result.stats = slices.Concat(m.ipMatcherFieldStats,
 		[]*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)})
 	if len(m.errs) > 0 {

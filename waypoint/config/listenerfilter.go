@@ -46,9 +46,11 @@ func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *li
 		}
 		out.RestoresOriginalDst = true
 	case typeHTTPInspector:
-		out.HTTPInspector, out.HTTPInspectorDisabled = true, off
+		out.HTTPInspector = true
+		out.HTTPInspectorDisabled = off
 	case typeTLSInspector:
-		out.TLSInspector, out.TLSInspectorDisabled = true, off
+		out.TLSInspector = true
+		out.TLSInspectorDisabled = off
 	default:
 		return fmt.Errorf("%s is not supported", e.TypeName)
 	}

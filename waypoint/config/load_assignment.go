@@ -226,7 +226,8 @@ func (co *compilation) compileEndpointsIncrementally(
 				list.add(a.Endpoints[s.localityIndex], lb), co.fieldCounter.countFields(newAnyDecoder(), lb),
 			}
 		}
-		c.endpointCache[s.fullHash], usages = entry, append(usages, entry.xdsFieldStats)
+		c.endpointCache[s.fullHash] = entry
+		usages = append(usages, entry.xdsFieldStats)
 	}
 	if before != nil {
 		for _, t := range c.dependencies.listeners {

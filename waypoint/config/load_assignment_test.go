@@ -27,7 +27,8 @@ func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment 
 	}
 	one := cla.Endpoints[0].LbEndpoints[0]
 	other := proto.Clone(cla.Endpoints[0]).(*endpointv3.LocalityLbEndpoints)
-	other.Locality, other.Priority = &corev3.Locality{Region: "elsewhere"}, 1
+	other.Locality = &corev3.Locality{Region: "elsewhere"}
+	other.Priority = 1
 	cla.Endpoints = []*endpointv3.LocalityLbEndpoints{cla.Endpoints[0], other}
 	for i, loc := range cla.Endpoints {
 		loc.LbEndpoints = nil

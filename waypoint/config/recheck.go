@@ -95,7 +95,8 @@ func newFilterRecheckInfo(f any, e decodedAny, packed *anypb.Any) filterAccessCo
 		entry.accessControlRole = filterRolePassive
 	}
 	if p, ok := f.(filter.Reevaluator); ok {
-		entry.rbacPolicy, entry.accessControlRole = p, filterRolePassive
+		entry.rbacPolicy = p
+		entry.accessControlRole = filterRolePassive
 		if p.WritesRequestMetadata() {
 			entry.accessControlRole = filterRoleChangesAttributes
 		}
@@ -154,7 +155,8 @@ func (c *chainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *r
 	if len(c.disabledFilters) == 0 && len(c.perRouteFilters) == 0 {
 		return
 	}
-	h.RecheckPlan, h.Filters = new(recheck.Plan), slices.Clone(h.Filters)
+	h.RecheckPlan = new(recheck.Plan)
+	h.Filters = slices.Clone(h.Filters)
 	for i, entry := range c.accessInfo {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
@@ -164,7 +166,8 @@ func (c *chainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *r
 		if c.perRouteFilters[name] &&
 			(entry.accessControlRole != filterRolePassive || entry.rbacPolicy != nil) {
 			if entry.rbacPolicy != nil {
-				entry.rbacPolicy, entry.accessControlRole = nil, filterRoleAccessControl
+				entry.rbacPolicy = nil
+				entry.accessControlRole = filterRoleAccessControl
 			}
 			entry.configHash = hashFilter(entry.configHash, name, off, rc)
 		}

@@ -55,7 +55,8 @@ type serializedProtoSplitter struct{ selectedFields, remainingFields []byte }
 func (s *serializedProtoSplitter) partition(
 	raw []byte, numbers []protowire.Number,
 ) (selected, rest []byte, err error) {
-	s.selectedFields, s.remainingFields = s.selectedFields[:0], s.remainingFields[:0]
+	s.selectedFields = s.selectedFields[:0]
+	s.remainingFields = s.remainingFields[:0]
 	err = ForEachWireField(raw, func(f SerializedProtoField) {
 		if slices.Contains(numbers, f.Number) {
 			s.selectedFields = append(s.selectedFields, f.BytesWithTag...)

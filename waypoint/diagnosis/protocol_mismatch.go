@@ -29,7 +29,8 @@ func (fl *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
 	m := message.AsMalformed(fl.Err)
 	switch {
 	case fl.Cause == failures.WrongProtocol:
-		f.Protocol, f.Speaks = expected, fl.Detail
+		f.Protocol = expected
+		f.Speaks = fl.Detail
 	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
 		f.Cause = failures.WrongProtocol
 		f.Protocol = expected

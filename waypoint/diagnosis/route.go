@@ -72,7 +72,8 @@ func (fl *Failure) diagnoseNoRoute(f *failures.Failure) {
 		return
 	}
 	if r := host.FindRouteByPath(fl.Request); r != nil {
-		f.Cause, f.Rule = failures.NoMatch, RouteSource(r)
+		f.Cause = failures.NoMatch
+		f.Rule = RouteSource(r)
 		return
 	}
 	var from []failures.Object
@@ -91,7 +92,8 @@ func (fl *Failure) diagnoseNoRoute(f *failures.Failure) {
 		}
 	}
 	if len(from) > 0 {
-		f.Rule, f.Others = from[0], from[1:]
+		f.Rule = from[0]
+		f.Others = from[1:]
 	}
 }
 

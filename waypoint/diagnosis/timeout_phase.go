@@ -33,14 +33,16 @@ func (fl *Failure) identifyCauseOfDelay(f *failures.Failure) {
 	cause := f.Cause
 	switch {
 	case r.Flags.Has(telemetry.FlagDelayInjected) && (firstAttempt == 0 || firstAttempt.Offset() > f.After/2):
-		f.Phase, cause = failures.PhaseFaultDelay, failures.FaultInjected
+		f.Phase = failures.PhaseFaultDelay
+		cause = failures.FaultInjected
 	case f.Sent && firstSent.Offset() > f.After/2:
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
 	case fl.AwaitingRequestBody,
 		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
-		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
+		f.Phase = failures.PhaseUpload
+		cause = failures.SlowClient
 	}
 	if f.Cause == failures.NoAnswer {
 		f.Cause = cause

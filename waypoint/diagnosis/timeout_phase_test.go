@@ -35,7 +35,8 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 		},
 	} {
 		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(time.Second)}
-		r.Timing.PoolWait, r.Timing.UpstreamFirstTx = tt.lastAttempt, tt.sent
+		r.Timing.PoolWait = tt.lastAttempt
+		r.Timing.UpstreamFirstTx = tt.sent
 		if tt.delayed {
 			r.Flags.Set(telemetry.FlagDelayInjected)
 		}

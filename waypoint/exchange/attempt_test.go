@@ -48,7 +48,9 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 	for _, upgrade := range []string{"", "websocket"} {
 		up := &writeRecordingUpstream{}
 		fo := &forwarder{forwardState: forwardState{route: &route.Route{}}}
-		fo.lease.Stream, fo.body.none, fo.req.Upgrade = up, upgrade == "", upgrade
+		fo.lease.Stream = up
+		fo.body.none = upgrade == ""
+		fo.req.Upgrade = upgrade
 		if f := fo.sendRequest(); f != nil || up.String() != "(head)(flush)" || fo.deadlines.requestDuration() == 0 {
 			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
 				upgrade, up.String(), f)
@@ -77,7 +79,8 @@ func (*noResponseStream) ReadHead(*message.Head) (bool, error) { return false, i
 // response is reset, and that the failure identifies the endpoint.
 func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	fo, up, host := &forwarder{}, &noResponseStream{}, &cluster.Host{}
-	fo.lease.Stream, fo.lease.Host = up, host
+	fo.lease.Stream = up
+	fo.lease.Host = host
 	fo.deadlines.onDownstreamReset(&message.ResetError{})
 	if _, f := fo.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and EOF from the picked host", up.String(), f)

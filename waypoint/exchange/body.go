@@ -50,7 +50,8 @@ func (b *requestBody) release() {
 	b.bodyFilterChain.release()
 	if b.relay != nil {
 		b.relay.discard()
-		b.relay, b.pumpDone = nil, nil
+		b.relay = nil
+		b.pumpDone = nil
 	}
 	b.none = false
 	if b.errorReply.Load() != nil { // a load is cheaper than a store

@@ -101,7 +101,8 @@ func (c *bodyFilterChain) finalTrailers(received *header.Fields) *header.Fields 
 // markComplete records that the whole body has passed the filters, and stores
 // the resulting trailers.
 func (c *bodyFilterChain) markComplete(trailers *header.Fields) {
-	c.complete, c.trailer = true, trailers
+	c.complete = true
+	c.trailer = trailers
 	if trailers != nil && trailers.Len() == 0 && len(c.filters) > 0 {
 		c.trailer = nil
 	}
@@ -182,7 +183,8 @@ func (c *bodyFilterChain) readAhead(
 		chunks.Append(out)
 		chunk.Free()
 		if err == nil && !c.held.resize(budget, len(c.buffered)+chunks.Cap()) {
-			c.complete, c.trailer = false, nil // the buffer lacks these chunks
+			c.complete = false
+			c.trailer = nil // the buffer lacks these chunks
 			err = errNoMemory
 		}
 		if err != nil {
@@ -217,9 +219,14 @@ func (c *bodyFilterChain) release() {
 	c.freeBuffer()
 	clear(c.filters)
 	c.filters = c.filters[:0]
-	c.filtersApplied, c.sizeDelta = 0, 0
-	c.complete, c.truncated, c.filterFailed = false, false, false
-	c.trailer, c.readErr, c.detached = nil, nil, nil
+	c.filtersApplied = 0
+	c.sizeDelta = 0
+	c.complete = false
+	c.truncated = false
+	c.filterFailed = false
+	c.trailer = nil
+	c.readErr = nil
+	c.detached = nil
 }
 
 // freeBuffer empties c's buffer and returns its memory to the budget. It keeps

@@ -58,7 +58,8 @@ func (c *bodyFilterChain) takeBody(src filter.BodySource, onRead func()) *filter
 	if c.detached == nil {
 		c.detached = &filterOwnedBody{}
 	} else if c.detached.replacementBody != nil {
-		r.unbufferedSource, r.afterEachRead = c.detached.replacementBody, func() {}
+		r.unbufferedSource = c.detached.replacementBody
+		r.afterEachRead = func() {}
 	}
 	c.detached.readers = append(c.detached.readers, r)
 	return r
@@ -261,7 +262,8 @@ func (e *exchange) SetBody(b []byte) {
 	}
 	c := e.ensureResponseFilters()
 	if e.noResponseBody {
-		e.noResponseBody, c.complete = false, true
+		e.noResponseBody = false
+		c.complete = true
 	}
 	c.readErr = c.replaceBody(b, e.budget())
 }
@@ -273,7 +275,8 @@ func (c *bodyFilterChain) replaceBody(b []byte, budget clientBudget) error {
 		return nil
 	}
 	err := c.applyNewFilters()
-	c.buffered, c.filtersApplied = b, len(c.filters)
+	c.buffered = b
+	c.filtersApplied = len(c.filters)
 	return cmp.Or(err, c.reserveBuffer(budget))
 }
 
@@ -283,6 +286,7 @@ type bodyReplacingFilter struct{ body []byte }
 
 // Data implements [filter.BodyFilter].
 func (f *bodyReplacingFilter) Data([]byte, *header.Fields) (out []byte, _ error) {
-	out, f.body = f.body, nil
+	out = f.body
+	f.body = nil
 	return out, nil
 }

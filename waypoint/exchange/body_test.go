@@ -52,8 +52,8 @@ func (u *writeRecordingUpstream) Reset(message.ResetCode)         { u.WriteStrin
 // has not been read.
 func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.fwd.proxy, e.downstream = &Proxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger},
-		streamWithFullyReceivedBody{body: strings.NewReader(body)}
+	e.fwd.proxy = &Proxy{MemoryBudget: h2.NewBudget(1 << 20), Logger: discardLogger}
+	e.downstream = streamWithFullyReceivedBody{body: strings.NewReader(body)}
 	return e
 }
 

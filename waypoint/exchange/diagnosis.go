@@ -118,15 +118,18 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 	}
 	switch f.endReason {
 	case endReasonRetriableResponse:
-		c.Cause, r.ResponseCode = failures.EndpointError, e.fwd.resp.Status
+		c.Cause = failures.EndpointError
+		r.ResponseCode = e.fwd.resp.Status
 		if code, err := strconv.ParseUint(e.fwd.resp.Fields.Value(header.GRPCStatus), 10, 30); err == nil {
 			r.GRPCStatus = telemetry.GRPC(uint32(code))
 		}
 	case endReasonPerTryTimeout:
-		c.ExpiredTimeout, c.LimitSettingName = e.fwd.deadlines.perTryTimeout, f.explanationForLog
+		c.ExpiredTimeout = e.fwd.deadlines.perTryTimeout
+		c.LimitSettingName = f.explanationForLog
 	}
 	r.Tolerated = c.DiagnoseFailure()
-	r.ResponseCode, r.GRPCStatus = status, grpcStatus
+	r.ResponseCode = status
+	r.GRPCStatus = grpcStatus
 }
 
 // isAwaitingRequestBody reports whether the request ended while the proxy was

@@ -159,9 +159,11 @@ func (sr *testScriptRunner) pushClusters() {
 func (sr *testScriptRunner) startProxy() {
 	sr.compileConfiguredRoute()
 	sr.proxyEventLog = sr.addPeer("log", nil, nil)
-	sr.httpManager.AccessLogs, sr.chain.Name = []filter.AccessLogger{sr}, "chain"
+	sr.httpManager.AccessLogs = []filter.AccessLogger{sr}
+	sr.chain.Name = "chain"
 	sr.activeChain.Store(&sr.chain)
-	sr.cluster.AltStatName, sr.cluster.Service.Host = "short", "service"
+	sr.cluster.AltStatName = "short"
+	sr.cluster.Service.Host = "service"
 	for _, e := range sr.cluster.Endpoints {
 		addHBONETunnelToEndpoint(e)
 	}
@@ -194,8 +196,8 @@ func (sr *testScriptRunner) startProxy() {
 		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: sr.usesTLS,
 	}
 	if slices.Contains(sr.responseHeadersToPrint, "record") {
-		sr.connInfo.StartUnixNanos, sr.httpManager.LogDetails = time.Now().Add(-time.Second).UnixNano(),
-			telemetry.WantPolicyTime
+		sr.connInfo.StartUnixNanos = time.Now().Add(-time.Second).UnixNano()
+		sr.httpManager.LogDetails = telemetry.WantPolicyTime
 	}
 	local, remote := sr.newInMemoryConnPair()
 	sr.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, sr.serveHBONEStream)
@@ -287,7 +289,8 @@ func (sr *testScriptRunner) addPeer(name string, tunnel message.TransportConn, s
 	role, _, _ := strings.Cut(name, " ")
 	sr.mu.Lock()
 	defer sr.mu.Unlock()
-	sr.peers, sr.latestPeerByRole[role] = append(sr.peers, p), p
+	sr.peers = append(sr.peers, p)
+	sr.latestPeerByRole[role] = p
 	return p
 }
 
@@ -394,11 +397,13 @@ func (sr *testScriptRunner) pushConfig(spec string) {
 	case "tls":
 		c, e := *sr.cluster, *sr.cluster.Endpoints[0]
 		e.Hops = append(slices.Clone(e.Hops), compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
-		c.Endpoints, sr.cluster = []*compiled.Endpoint{&e}, &c
+		sr.cluster = &c
+		c.Endpoints = []*compiled.Endpoint{&e}
 		sr.pushClusters()
 	default:
 		next := *sr.httpManager
-		next.Filters, next.RecheckPlan = nil, nil
+		next.Filters = nil
+		next.RecheckPlan = nil
 		for name := range strings.SplitSeq(spec, ", ") {
 			if name != "" {
 				addTestFilterFromSpec(&next, name)

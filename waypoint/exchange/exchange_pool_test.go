@@ -17,7 +17,9 @@ import (
 func TestReleaseClearsRequestData(t *testing.T) {
 	env := &Proxy{}
 	e := env.pool.get()
-	e.fwd.proxy, e.downstream, e.chain = env, resetRecordingStream{}, &compiled.Chain{}
+	e.fwd.proxy = env
+	e.downstream = resetRecordingStream{}
+	e.chain = &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
 	e.fwd.req.Fields.AppendByID(header.Authorization, "Bearer somebody")

@@ -369,7 +369,8 @@ func (e *testEnv) sendRequests(requests []string) string {
 			for _, l := range slices.Concat(e.logLines, e.mirroredRequestLines) {
 				out.WriteString(l + "\n")
 			}
-			e.logLines, e.mirroredRequestLines = nil, nil
+			e.logLines = nil
+			e.mirroredRequestLines = nil
 			e.mu.Unlock()
 		}
 	})

@@ -135,7 +135,8 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			e := newTestEnv(t)
 			e.compileRoute(`"route":{"cluster":"c"}`, "")
-			e.endpointScript, e.clientUsesHTTP2 = []string{"200"}, true
+			e.endpointScript = []string{"200"}
+			e.clientUsesHTTP2 = true
 			e.httpManager.AccessLogs = []filter.AccessLogger{
 				accessLogFunc(func(r *telemetry.Record) { details = r.ResponseCodeDetails }),
 			}

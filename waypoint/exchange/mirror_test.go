@@ -11,8 +11,8 @@ import (
 // buffered bytes must then be released.
 func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.fwd.proxy, e.downstream = &Proxy{MemoryBudget: h2.NewBudget(1 << 30)},
-		&chunkedResponseStream{chunks: []string{"more", "to come"}}
+	e.fwd.proxy = &Proxy{MemoryBudget: h2.NewBudget(1 << 30)}
+	e.downstream = &chunkedResponseStream{chunks: []string{"more", "to come"}}
 	b := e.fwd.body.newMirrorBody()
 	b.enqueue(make([]byte, maxMirrorBacklogBytes-1))
 	if b.enqueue([]byte("x")); b.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {

@@ -271,11 +271,13 @@ func (e *exchange) malformedReply(m *message.MalformedError) filter.Reply {
 	}
 	// Envoy detects this in its connection manager, not in its codec.
 	if m.Details == endReasonMissingHost.responseCodeDetails {
-		r.Body, r.ResponseFlag = "", telemetry.FlagNone
+		r.Body = ""
+		r.ResponseFlag = telemetry.FlagNone
 	}
 	// The headers are valid, but there is no memory for them.
 	if m.Status == http.StatusServiceUnavailable {
-		r.ResponseFlag, r.Cause = endReasonOverloaded.responseFlag, failures.Overload
+		r.ResponseFlag = endReasonOverloaded.responseFlag
+		r.Cause = failures.Overload
 	}
 	return r
 }
@@ -481,7 +483,8 @@ func (e *exchange) abortResponse(err error) {
 		t := e.ensureOptional()
 		t.cause = failures.CutOff
 		if reason.hasFlag(reasonIsTimeout) {
-			t.cause, t.timeoutEndReason = reason.cause, reason
+			t.cause = reason.cause
+			t.timeoutEndReason = reason
 		}
 		if reason == endReasonConnTerminated && e.fwd.lease.Stream.Version() != message.HTTP2 {
 			reason = endReasonProtocolError // the HTTP/1.1 body ended prematurely
@@ -509,7 +512,8 @@ func (e *exchange) recordBodyFilterError(err error) {
 	}
 	e.recordReason(r.ResponseFlag, r.Details)
 	t := e.ensureOptional()
-	t.cause, t.reason = r.Cause, r.Reason
+	t.cause = r.Cause
+	t.reason = r.Reason
 }
 
 // recordDownstreamReset records that the client reset the request or

@@ -54,7 +54,8 @@ func TestDropOverloadDropsFraction(t *testing.T) {
 		const requests = 300
 		e := newTestEnv(t)
 		e.compileConfiguredRoute()
-		e.cluster.DropFraction, e.endpointScript = 0.25, slices.Repeat([]string{"200"}, requests)
+		e.cluster.DropFraction = 0.25
+		e.endpointScript = slices.Repeat([]string{"200"}, requests)
 		got := e.sendRequests(slices.Repeat([]string{"GET /"}, requests))
 		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 ||
 			strings.Count(got, "= 200") != requests-dropped {

@@ -161,7 +161,8 @@ func (e *exchange) recordRecheckEnd() *filter.Denial {
 	if denial == nil {
 		e.recordReason(endReasonConfigChanged.responseFlag, endReasonConfigChanged.responseCodeDetails)
 		t := e.ensureOptional()
-		t.cause, t.timeoutEndReason = endReasonConfigChanged.cause, endReasonConfigChanged
+		t.cause = endReasonConfigChanged.cause
+		t.timeoutEndReason = endReasonConfigChanged
 		return nil
 	}
 	e.recordReason(denial.ResponseFlag, denial.TerminationDetails)

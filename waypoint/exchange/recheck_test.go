@@ -117,7 +117,8 @@ func TestPolicyRecheckIgnoresReusedExchange(t *testing.T) {
 
 func TestOnlyForwardedRequestsAreReauthorized(t *testing.T) {
 	e := newExchange()
-	e.recheck.chains, e.fwd.deadlines.generation = newTestEnv(t), 5
+	e.recheck.chains = newTestEnv(t)
+	e.fwd.deadlines.generation = 5
 	if _, chains := e.beginRecheck(); chains != nil || e.fwd.deadlines.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}

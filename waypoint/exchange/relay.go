@@ -57,7 +57,8 @@ func newRelay(c *bodyFilterChain, budget clientBudget, limit int, retried *clust
 		trailer:   c.trailer,
 	}
 	r.changed.L = &r.mu
-	c.buffered, c.held = nil, reservation{}
+	c.buffered = nil
+	c.held = reservation{}
 	if r.discarded {
 		r.countAbandoned(&budget.proxy.Stats.BodiesTooLarge)
 	}
@@ -69,8 +70,10 @@ func newRelay(c *bodyFilterChain, budget clientBudget, limit int, retried *clust
 func (r *relay) attach(upstream message.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.upstream, r.writeFailed = upstream, false
-	r.replaying, r.paused = true, false
+	r.upstream = upstream
+	r.writeFailed = false
+	r.replaying = true
+	r.paused = false
 	if r.readFailed {
 		r.resetUpstreamLocked(message.Cancel)
 	}
@@ -125,7 +128,8 @@ func (r *relay) send(c message.Chunk, from *bodyFilterChain, source bodyReader) 
 	for r.paused || r.replaying {
 		r.changed.Wait()
 	}
-	r.complete, r.trailer = from.complete, from.trailer
+	r.complete = from.complete
+	r.trailer = from.trailer
 	r.keepLocked(c)
 	upstream := r.upstream
 	r.writing = upstream != nil
@@ -154,7 +158,8 @@ func (r *relay) send(c message.Chunk, from *bodyFilterChain, source bodyReader) 
 
 func (r *relay) finishWriteLocked(err error) {
 	if err != nil {
-		r.upstream, r.writeFailed = nil, true
+		r.upstream = nil
+		r.writeFailed = true
 	}
 	r.changed.Broadcast()
 }

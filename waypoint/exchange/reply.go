@@ -85,7 +85,8 @@ func (e *exchange) buildLocalReply(r *filter.Reply) (h *message.Head, body strin
 		if body != "" {
 			h.Fields.Set(header.GRPCMessage, message.EncodeGRPCMessage(body))
 		}
-		e.fwd.rec.GRPCStatus, e.fwd.rec.GRPCMessage = telemetry.GRPC(uint32(code)), body
+		e.fwd.rec.GRPCStatus = telemetry.GRPC(uint32(code))
+		e.fwd.rec.GRPCMessage = body
 		body = ""
 	} else if body != "" {
 		h.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
@@ -115,7 +116,8 @@ func (e *exchange) applyLocalReplyConfig(h *message.Head, r *filter.Reply) strin
 	}
 	body := e.hcm.LocalReplies.Rewrite(h, r.Body, &e.fwd.rec)
 	if h.Status != r.Status {
-		r.Status, r.GRPCStatus = h.Status, 0
+		r.Status = h.Status
+		r.GRPCStatus = 0
 	}
 	return body
 }

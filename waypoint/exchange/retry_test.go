@@ -58,7 +58,9 @@ func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 		},
 	} {
 		e := &exchange{}
-		e.fwd.proxy, e.fwd.body.none, e.fwd.req.Method = &Proxy{}, true, c.method
+		e.fwd.proxy = &Proxy{}
+		e.fwd.body.none = true
+		e.fwd.req.Method = c.method
 		if got := e.waitForRetry(&c.f); got != c.want {
 			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}

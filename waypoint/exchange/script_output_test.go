@@ -98,8 +98,9 @@ func (sr *testScriptRunner) formatClusterCounters(name, prefix string) string {
 // enableTelemetryObservers enables the route metrics, the tap and the failure
 // log.
 func (sr *testScriptRunner) enableTelemetryObservers() {
-	sr.env.RouteMetrics, sr.env.Tap, sr.env.FailureLog = &metrics.Routes{}, &tap.Tap{},
-		diagnosis.NewLog(eventlog.New(discardLogger))
+	sr.env.RouteMetrics = &metrics.Routes{}
+	sr.env.Tap = &tap.Tap{}
+	sr.env.FailureLog = diagnosis.NewLog(eventlog.New(discardLogger))
 	sr.env.RouteMetrics.Snapshot()
 	var err error
 	if sr.tapWatcher, err = sr.env.Tap.Watch(tap.Filter{}); err != nil {

@@ -22,7 +22,8 @@ import (
 var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"hcm envoy-headers": func(w *testEnv, _ string) { w.httpManager.SuppressEnvoyHeaders = false },
 	"hcm strip-port": func(w *testEnv, v string) {
-		w.httpManager.StripAnyPort, w.httpManager.StripMatchingPort = v == "any-port", v == "own-port"
+		w.httpManager.StripAnyPort = v == "any-port"
+		w.httpManager.StripMatchingPort = v == "own-port"
 	},
 	"hcm strip-host-dot": func(w *testEnv, _ string) { w.httpManager.StripHostDot = true },
 	"hcm escaped-slashes": func(w *testEnv, v string) {
@@ -33,7 +34,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 		}[v]
 	},
 	"hcm underscore-headers": func(w *testEnv, v string) {
-		w.httpManager.DropUnderscores, w.httpManager.RejectUnderscores = v == "dropped", v == "rejected"
+		w.httpManager.DropUnderscores = v == "dropped"
+		w.httpManager.RejectUnderscores = v == "rejected"
 	},
 	"hcm stream-idle-timeout": func(w *testEnv, v string) { w.httpManager.StreamIdleTimeout = mustParseDuration(v) },
 	"hcm max-stream-duration": func(w *testEnv, v string) { w.httpManager.MaxStreamDuration = mustParseDuration(v) },
@@ -42,10 +44,12 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 		w.httpManager.ClientCert = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
 	},
 	"hcm server-name": func(w *testEnv, v string) {
-		w.httpManager.ServerName, w.httpManager.ServerHeader = v, hcmv3.HttpConnectionManager_OVERWRITE
+		w.httpManager.ServerName = v
+		w.httpManager.ServerHeader = hcmv3.HttpConnectionManager_OVERWRITE
 	},
 	"hcm server-name-if-absent": func(w *testEnv, v string) {
-		w.httpManager.ServerName, w.httpManager.ServerHeader = v, hcmv3.HttpConnectionManager_APPEND_IF_ABSENT
+		w.httpManager.ServerName = v
+		w.httpManager.ServerHeader = hcmv3.HttpConnectionManager_APPEND_IF_ABSENT
 	},
 	"hcm return-request-id":     func(w *testEnv, _ string) { w.httpManager.ReturnRequestID = true },
 	"hcm append-forwarded-port": func(w *testEnv, _ string) { w.httpManager.AppendXForwardedPort = true },
@@ -79,7 +83,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"cluster connect-timeout": func(w *testEnv, v string) { w.cluster.ConnectTimeout = mustParseDuration(v) },
 	"cluster no-endpoints":    func(w *testEnv, _ string) { w.cluster.Endpoints = nil },
 	"hcm protocol": func(w *testEnv, v string) {
-		w.clientUsesHTTP2, w.onHBONEPort = v != "HTTP/1.1", v == "HBONE"
+		w.clientUsesHTTP2 = v != "HTTP/1.1"
+		w.onHBONEPort = v == "HBONE"
 	},
 	"hcm request-headers-timeout": func(w *testEnv, v string) {
 		w.httpManager.RequestHeadersTimeout = mustParseDuration(v)
@@ -90,10 +95,12 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	},
 	"hcm max-connection-duration": func(w *testEnv, v string) { w.httpManager.Lifetime.Duration = mustParseDuration(v) },
 	"hcm idle-timeout": func(w *testEnv, v string) {
-		w.httpManager.IdleTimeout, w.httpManager.DrainTimeout = mustParseDuration(v), 5*time.Second
+		w.httpManager.IdleTimeout = mustParseDuration(v)
+		w.httpManager.DrainTimeout = 5 * time.Second
 	},
 	"hcm generate-request-id": func(w *testEnv, v string) {
-		w.httpManager.GenerateRequestID, w.httpManager.PreserveRequestID = true, v == "if-none"
+		w.httpManager.GenerateRequestID = true
+		w.httpManager.PreserveRequestID = v == "if-none"
 	},
 	"hcm forward-client-cert": func(w *testEnv, _ string) {
 		w.httpManager.ClientCert = hcmv3.HttpConnectionManager_FORWARD_ONLY
@@ -105,7 +112,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"cluster protocol":     func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
 	"cluster max-pending": func(w *testEnv, v string) { // one connection, v pending requests
 		n, _ := strconv.Atoi(v)
-		w.cluster.CircuitBreakers.MaxConnections, w.cluster.CircuitBreakers.MaxPending = 1, uint32(n)
+		w.cluster.CircuitBreakers.MaxConnections = 1
+		w.cluster.CircuitBreakers.MaxPending = uint32(n)
 	},
 	"cluster failover-endpoint": func(w *testEnv, _ string) { // a second endpoint at the next priority
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
@@ -115,7 +123,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	// This adds an endpoint with the same priority, which receives every tenth
 	// request.
 	"cluster second-endpoint": func(w *testEnv, _ string) {
-		w.cluster.LB.Policy, w.cluster.Endpoints[0].Weight = compiled.RoundRobin, 9
+		w.cluster.LB.Policy = compiled.RoundRobin
+		w.cluster.Endpoints[0].Weight = 9
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
 			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1,
 		})
@@ -128,7 +137,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	},
 	"cluster dynamic-dns": func(w *testEnv, v string) { // dynamic DNS with up to v cached names
 		n, _ := strconv.Atoi(v)
-		w.cluster.Endpoints, w.cluster.DynamicDNS = nil, &compiled.DynamicDNS{HostWildcard: "*.example", MaxNames: n}
+		w.cluster.Endpoints = nil
+		w.cluster.DynamicDNS = &compiled.DynamicDNS{HostWildcard: "*.example", MaxNames: n}
 	},
 	// After two consecutive connect failures.
 	"cluster eject-on-connect-failure": func(w *testEnv, _ string) {

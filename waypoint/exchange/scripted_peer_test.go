@@ -89,7 +89,8 @@ func (p *scriptedPeer) takeEvents() (events []receivedStreamEvent) {
 	if p.resetEvent != nil {
 		events = append(events, *p.resetEvent)
 	}
-	p.receivedEvents, p.resetEvent = nil, nil
+	p.receivedEvents = nil
+	p.resetEvent = nil
 	return events
 }
 
@@ -212,7 +213,10 @@ func (p *scriptedPeer) runCommand(line string) {
 func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
 	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {
-		h.Method, h.Scheme, h.Authority, h.Path = first, "http", "a", strings.Fields(rest)[0]
+		h.Method = first
+		h.Scheme = "http"
+		h.Authority = "a"
+		h.Path = strings.Fields(rest)[0]
 	}
 	if first == "CONNECT" {
 		h = message.Head{Method: first, Authority: h.Path}

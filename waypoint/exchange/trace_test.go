@@ -112,9 +112,9 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			tracer, spans := newZipkinTracer(t)
 			w := newTestEnv(t)
 			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
-			w.httpManager.Tracer, w.responseHeadersToPrint, w.endpointScript = tracer,
-				[]string{"x-envoy-decorator-operation"},
-				[]string{"sees x-request-id x-b3-sampled"}
+			w.httpManager.Tracer = tracer
+			w.responseHeadersToPrint = []string{"x-envoy-decorator-operation"}
+			w.endpointScript = []string{"sees x-request-id x-b3-sampled"}
 			var callout message.Head
 			var e *exchange
 			w.httpManager.Filters = []compiled.Filter{

@@ -42,7 +42,8 @@ func (m *DynamicMetadata) Reset() {
 		m.entries = nil
 	}
 	clear(m.entries)
-	m.entries, m.structCache = m.entries[:0], nil
+	m.entries = m.entries[:0]
+	m.structCache = nil
 }
 
 // IsEmpty reports whether m has no values.
@@ -50,7 +51,8 @@ func (m *DynamicMetadata) IsEmpty() bool { return len(m.entries) == 0 }
 
 // CopyFrom replaces the contents of m with those of src. The values are shared.
 func (m *DynamicMetadata) CopyFrom(src *DynamicMetadata) {
-	m.entries, m.structCache = append(m.entries[:0], src.entries...), nil
+	m.entries = append(m.entries[:0], src.entries...)
+	m.structCache = nil
 }
 
 // Set stores v under key in namespace. v is not copied and may be shared by

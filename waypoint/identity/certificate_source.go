@@ -79,7 +79,8 @@ type SourceConfig struct {
 //     set.
 //   - A CSR to the CA, for any credentials that are not mounted.
 func NewSource(c SourceConfig) (CertificateSource, error) {
-	c.RootDir, c.Log = cmp.Or(c.RootDir, "."), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
+	c.RootDir = cmp.Or(c.RootDir, ".")
+	c.Log = cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	socket, useSDS, err := findSDSSocket(c)
 	if err != nil {
 		return nil, err

@@ -299,7 +299,10 @@ func TestCSRRejectsInvalidResponses(t *testing.T) {
 		_, err := src.renew(t.Context(), store)
 		wantError(t, err, tc.err)
 	}
-	ca.withLock(func() { ca.chainOverride, ca.ttl = nil, -time.Second })
+	ca.withLock(func() {
+		ca.chainOverride = nil
+		ca.ttl = -time.Second
+	})
 	_, err := src.renew(t.Context(), store)
 	wantError(t, err, "check for clock skew")
 	if store.Ready(WorkloadSecret) {

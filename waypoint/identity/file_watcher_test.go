@@ -22,11 +22,13 @@ func TestWatcherDebounceAndResync(t *testing.T) {
 		inotify := *testutil.Must(fsnotify.NewWatcher())
 		synctest.Test(t, func(t *testing.T) {
 			// The test generates the events.
-			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error)
+			inotify.Events = make(chan fsnotify.Event)
+			inotify.Errors = make(chan error)
 			var log testutil.Buffer
 			w := NewStore(StoreOptions{FileReloadDebounce: given, Log: log.Logger()}).watcher
 			defer w.close()
-			w.started, w.inotify = true, &inotify
+			w.started = true
+			w.inotify = &inotify
 			go w.run(w.inotify)
 			start, late := time.Now(), filepath.Join(t.TempDir(), "late")
 			var reads atomic.Int64

@@ -316,7 +316,9 @@ func TestCATransportCredentials(t *testing.T) {
 			if c.named != nil {
 				writeFile(t, c.named, root, "named.pem")
 			}
-			c.config.TrustDomain, c.config.Namespace, c.config.ServiceAccount = "a", "b", "c"
+			c.config.TrustDomain = "a"
+			c.config.Namespace = "b"
+			c.config.ServiceAccount = "c"
 			got, err := testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{
 				RootDir: root, CSR: c.config,
 			}))).transportCredentials()

@@ -67,14 +67,15 @@ func TestPeerVerifierEnforcesValidationContext(t *testing.T) {
 			c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(other[:])}
 		}, err: "pinned certificate"},
 		{name: "the system's roots", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa, c.SystemRootCerts = nil, &tlsv3.CertificateValidationContext_SystemRootCerts{}
+			c.TrustedCa = nil
+			c.SystemRootCerts = &tlsv3.CertificateValidationContext_SystemRootCerts{}
 		}, err: "rejected (chain)"},
 		{name: "root revoked by itself", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inlineDataSource(append(root.issueCRL(t, root.cert.SerialNumber), inter.issueCRL(t)...))
 		}, err: "was revoked"},
 		{name: "an anchor that is no root is not looked up", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa, c.Crl = inlineDataSource(inter.pem),
-				inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
+			c.TrustedCa = inlineDataSource(inter.pem)
+			c.Crl = inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
 		}},
 		{name: "a forged list is called so", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inlineDataSource(newTestCA(t, "intermediate", root).issueCRL(t))
@@ -86,7 +87,8 @@ func TestPeerVerifierEnforcesValidationContext(t *testing.T) {
 			c.TrustedCa = inlineDataSource(root.pem)
 		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
 		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl, c.OnlyVerifyLeafCertCrl = inlineDataSource(inter.issueCRL(t)), true
+			c.Crl = inlineDataSource(inter.issueCRL(t))
+			c.OnlyVerifyLeafCertCrl = true
 		}},
 		{name: "list out of date", after: 90 * time.Minute, ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inlineDataSource(append(root.issueCRL(t), inter.issueCRL(t)...))

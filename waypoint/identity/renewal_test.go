@@ -57,13 +57,15 @@ func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 		ln, options := newInMemoryListener()
 		ca, cfg := startCAOn(t, ln)
 		s := &csrSimulation{ca: ca}
-		cfg.Log, cfg.CSR.Address = s.log.Logger(), "localhost:15012"
+		cfg.Log = s.log.Logger()
+		cfg.CSR.Address = "localhost:15012"
 		cfg.CSR.OnRequestDone = func(latency time.Duration, err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.caAttempts = append(s.caAttempts, caAttempt{time.Now(), latency, status.Code(err)})
 		}
-		s.source, s.store = testutil.Must(newCSRSource(cfg)), newFilePollingStore(t, cfg.RootDir, &s.log)
+		s.source = testutil.Must(newCSRSource(cfg))
+		s.store = newFilePollingStore(t, cfg.RootDir, &s.log)
 		s.source.dialOptions = options
 		test(t, s)
 	})
@@ -309,7 +311,10 @@ func TestMissingInputsPreventCARequest(t *testing.T) {
 			"Unavailable desc = reading the service account token",
 		},
 		"an optional token that cannot be read": {
-			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.rootDir },
+			func(_ *testing.T, c *csrSource) {
+				c.TokenOptional = true
+				c.tokenPath = c.rootDir
+			},
 			"reading the service account token"},
 		"a named root that is not there": {
 			func(_ *testing.T, c *csrSource) { c.RootCAFile = "none.pem" }, "none.pem: no such file",
@@ -347,7 +352,8 @@ func TestCustomTokenFile(t *testing.T) {
 
 func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
-		s.source.ClusterID, s.source.CertSigner = "", ""
+		s.source.ClusterID = ""
+		s.source.CertSigner = ""
 		wantError(t, s.renew(t.Context()), "")
 		s.ca.withLock(func() {
 			if id, md := s.ca.receivedMetadata[0].Get("clusterid"),

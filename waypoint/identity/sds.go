@@ -124,7 +124,8 @@ func (s *sdsSource) streamSecret(
 			request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
 			continue
 		}
-		request.VersionInfo, applied = response.GetVersionInfo(), true
+		request.VersionInfo = response.GetVersionInfo()
+		applied = true
 	}
 }
 

@@ -52,7 +52,8 @@ func (s *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 	n := len(s.streamEndCodes)
 	if slices.Contains(request.GetResourceNames(), WorkloadSecret) {
 		s.mu.Lock()
-		n, s.requestTimes = len(s.requestTimes), append(s.requestTimes, time.Now())
+		n = len(s.requestTimes)
+		s.requestTimes = append(s.requestTimes, time.Now())
 		s.mu.Unlock()
 	}
 	switch {
@@ -87,7 +88,8 @@ func TestSDSReconnectDelays(t *testing.T) {
 		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadSecret, chain, key)}
 		var logged []string
 		for _, s := range steps {
-			a.streamEndCodes, logged = append(a.streamEndCodes, s.end), append(logged, s.log)
+			a.streamEndCodes = append(a.streamEndCodes, s.end)
+			logged = append(logged, s.log)
 		}
 		ln, options := newInMemoryListener()
 		server := grpc.NewServer()

@@ -58,7 +58,8 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		s.validationContext = in.GetValidationContext()
 		var v *peerVerifier
 		if v, err = newVerifier(root, "validation_context", s.validationContext); err == nil {
-			s.TrustedRoots, s.unparsableRoots = v.trustedRootCerts, v.unparsableRoots
+			s.TrustedRoots = v.trustedRootCerts
+			s.unparsableRoots = v.unparsableRoots
 		}
 	default:
 		err = fieldErrorf("type", "%T is not supported; the secret must be a certificate or a validation context", t)

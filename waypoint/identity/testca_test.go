@@ -69,7 +69,8 @@ type leafSpec struct {
 func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 	t.Helper()
 	template := testpki.WorkloadTemplate(l.uris...)
-	template.DNSNames, template.IPAddresses = l.dns, l.ips
+	template.DNSNames = l.dns
+	template.IPAddresses = l.ips
 	template.NotBefore = cmp.Or(l.notBefore, time.Now().Add(-2*time.Minute))
 	template.NotAfter = cmp.Or(l.notAfter, time.Now().Add(time.Hour))
 	if l.extKeyUsages != nil {

@@ -148,7 +148,8 @@ func (c *commonTLSContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*vali
 	case nil:
 		return nil, nil
 	case *tlsv3.CommonTlsContext_ValidationContext:
-		ref.fieldPath, ref.defaults = commonContextPath+".validation_context", t.ValidationContext
+		ref.fieldPath = commonContextPath + ".validation_context"
+		ref.defaults = t.ValidationContext
 	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
 		ref.fieldPath = commonContextPath + ".validation_context_sds_secret_config"
 		sds = t.ValidationContextSdsSecretConfig
@@ -192,7 +193,8 @@ func (p *validationContextProvider) checkDefaultValidationContext() error {
 		return nil
 	}
 	probe := proto.Clone(p.defaults).(*tlsv3.CertificateValidationContext)
-	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
+	probe.MatchTypedSubjectAltNames = nil
+	probe.Crl = nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, but still supported
 	if _, err := newVerifier(p.rootDir, p.fieldPath, probe); err != nil {
 		return err

@@ -136,7 +136,8 @@ func (s *SecretStore) updateTrustBundle(change func(*rootCertSources)) error {
 		t.hashInputs...)...), s.now(), newTrustAnchorSecret(TrustBundleSecretName, pem, t.crl))
 	changed := false
 	if err == nil {
-		s.rootCertSources, sec.rootsByTrustDomain = t, t.domainRoots
+		s.rootCertSources = t
+		sec.rootsByTrustDomain = t.domainRoots
 		// Set the secret while holding the lock, so that the later of two
 		// concurrent changes wins.
 		changed = s.ensureLocked(TrustBundleSecretName).set(sec)

@@ -79,10 +79,12 @@ func TestRetryPolicyBoundaryValues(t *testing.T) {
 		`num_retries: 0`: func(r *RetryPolicy) { r.MaxRetries = 0 },
 		`host_selection_retry_max_attempts: 1000000`: func(r *RetryPolicy) { r.MaxHostPicks = 65536 },
 		`retry_back_off: {base_interval: 1s}`: func(r *RetryPolicy) {
-			r.BackoffBase, r.BackoffMax = time.Second, 10*time.Second
+			r.BackoffBase = time.Second
+			r.BackoffMax = 10 * time.Second
 		},
 		`retry_back_off: {base_interval: 1s, max_interval: 1s}`: func(r *RetryPolicy) {
-			r.BackoffBase, r.BackoffMax = time.Second, time.Second
+			r.BackoffBase = time.Second
+			r.BackoffMax = time.Second
 		},
 		priorities: func(r *RetryPolicy) { r.PriorityUpdateFrequency = 1 },
 	} {

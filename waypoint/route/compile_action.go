@@ -41,7 +41,8 @@ func (c *compiler) compileRouteAction(
 	}
 	switch to := a.GetClusterSpecifier().(type) {
 	case *routev3.RouteAction_Cluster:
-		f.Clusters, f.TotalWeight = []WeightedCluster{{Name: to.Cluster, Weight: 1}}, 1
+		f.Clusters = []WeightedCluster{{Name: to.Cluster, Weight: 1}}
+		f.TotalWeight = 1
 	case *routev3.RouteAction_ClusterHeader:
 		f.ClusterHeader = strings.ToLower(to.ClusterHeader)
 	case *routev3.RouteAction_WeightedClusters:
@@ -201,12 +202,14 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 	f.MaxStreamDuration = timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
 	if a.GetMaxStreamDuration() == nil {
 		if t := a.GetMaxGrpcTimeout(); t != nil {
-			f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
+			f.MaxGRPCTimeout = t.AsDuration()
+			f.UseGRPCTimeout = true
 		}
 		return
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
-		f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
+		f.MaxGRPCTimeout = t.AsDuration()
+		f.UseGRPCTimeout = true
 		// The default route of older istiod releases sets neither limit. The
 		// call then ends at its own deadline under both settings.
 		if f.MaxGRPCTimeout != 0 || f.Timeout != 0 {

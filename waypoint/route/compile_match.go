@@ -29,11 +29,14 @@ func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) 
 	}
 	switch p := m.GetPathSpecifier().(type) {
 	case *routev3.RouteMatch_Prefix:
-		out.Kind, out.Path = PathPrefix, p.Prefix
+		out.Kind = PathPrefix
+		out.Path = p.Prefix
 	case *routev3.RouteMatch_Path:
-		out.Kind, out.Path = PathExact, p.Path
+		out.Kind = PathExact
+		out.Path = p.Path
 	case *routev3.RouteMatch_PathSeparatedPrefix:
-		out.Kind, out.Path = PathSeparatedPrefix, p.PathSeparatedPrefix
+		out.Kind = PathSeparatedPrefix
+		out.Path = p.PathSeparatedPrefix
 	case *routev3.RouteMatch_ConnectMatcher_:
 		out.Kind = PathConnect
 	case *routev3.RouteMatch_SafeRegex:
@@ -86,7 +89,8 @@ func optionalBool(b *wrapperspb.BoolValue) *bool {
 
 func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
 	h = newHeaderMatch(strings.ToLower(m.GetName()))
-	h.Invert, h.TreatMissingAsEmpty = m.GetInvertMatch(), m.GetTreatMissingHeaderAsEmpty()
+	h.Invert = m.GetInvertMatch()
+	h.TreatMissingAsEmpty = m.GetTreatMissingHeaderAsEmpty()
 	switch s := m.GetHeaderMatchSpecifier().(type) {
 	case nil: // a bare name tests for presence
 		h.presentMatch = new(true)

@@ -138,7 +138,8 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 				return nil, wrapFieldError(indexedField("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:
-			h.Cookie, h.CookiePath = s.Cookie.GetName(), s.Cookie.GetPath()
+			h.CookiePath = s.Cookie.GetPath()
+			h.Cookie = s.Cookie.GetName()
 			if t := s.Cookie.GetTtl(); t != nil {
 				h.CookieTTL = new(t.AsDuration().Truncate(time.Second)) // Max-Age is in seconds
 			}

@@ -89,8 +89,8 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 	}
 	of := func(name string, choice *WeightedCluster) []any {
 		r, x := cfg.VirtualHosts[0].Routes[0], filtertest.New("GET", "/")
-		filtertest.GetFakeCallbacks(x).MatchedRoute, filtertest.GetFakeCallbacks(x).PerRouteConfig = r,
-			r.FilterConfig(name, choice)
+		filtertest.GetFakeCallbacks(x).MatchedRoute = r
+		filtertest.GetFakeCallbacks(x).PerRouteConfig = r.FilterConfig(name, choice)
 		return FilterConfigs(x, name)
 	}
 	weighted := &WeightedCluster{}

@@ -165,7 +165,9 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			}
 			for range random.IntN(3) {
 				h := newHeaderMatch(pick(names...))
-				h.valueMatcher, h.Invert, h.TreatMissingAsEmpty = someText(), random.IntN(4) == 0, random.IntN(4) == 0
+				h.valueMatcher = someText()
+				h.Invert = random.IntN(4) == 0
+				h.TreatMissingAsEmpty = random.IntN(4) == 0
 				m.Headers = append(m.Headers, h)
 			}
 			if random.IntN(4) == 0 {

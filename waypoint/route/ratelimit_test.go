@@ -52,7 +52,8 @@ func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 	}
 	x.Metadata.Set("limits", "of", structpb.NewStructValue(limit))
 	life := filtertest.GetFakeCallbacks(x)
-	life.MatchedRoute, life.Cluster = r, "c"
+	life.MatchedRoute = r
+	life.Cluster = "c"
 	return x
 }
 

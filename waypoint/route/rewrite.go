@@ -45,8 +45,12 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
 	if rec != nil {
 		headers, code := rec.ResponseHeaders, rec.ResponseCode
-		rec.ResponseHeaders, rec.ResponseCode = h, h.Status
-		defer func() { rec.ResponseHeaders, rec.ResponseCode = headers, code }()
+		rec.ResponseHeaders = h
+		rec.ResponseCode = h.Status
+		defer func() {
+			rec.ResponseHeaders = headers
+			rec.ResponseCode = code
+		}()
 	}
 	if choice != nil {
 		choice.ResponseHeaders.Apply(h, rec)

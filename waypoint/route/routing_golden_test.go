@@ -183,7 +183,8 @@ func simulateRequest(t testing.TB, cfg *Config, s fixtureSection) string {
 			}
 			req.Scheme, rest, _ = strings.Cut(rest, "://")
 			slash := strings.IndexByte(rest, '/')
-			req.Authority, req.Path = rest[:slash], rest[slash:]
+			req.Authority = rest[:slash]
+			req.Path = rest[slash:]
 		case word == "@metadata":
 			namespace, text, _ := strings.Cut(rest, " ")
 			var v structpb.Value
@@ -198,7 +199,8 @@ func simulateRequest(t testing.TB, cfg *Config, s fixtureSection) string {
 			}
 			// Zero would generate a new number. Every denominator divides a
 			// million, so the offset is harmless.
-			r.Random, random = n+1_000_000, n
+			r.Random = n + 1_000_000
+			random = n
 		case word == "@cert":
 			r.HasClientCert = true
 		case word == "@filter":

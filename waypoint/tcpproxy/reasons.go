@@ -88,9 +88,11 @@ func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 		case failures.CircuitBreaker:
 			failure.LimitSettingName = diagnosis.MaxConnectionsSetting
 		case failures.IdleTimeout:
-			failure.ExpiredTimeout, failure.LimitSettingName = tcp.IdleTimeout, "connectionPool.tcp.idleTimeout"
+			failure.ExpiredTimeout = tcp.IdleTimeout
+			failure.LimitSettingName = "connectionPool.tcp.idleTimeout"
 		case failures.DurationLimit:
-			failure.ExpiredTimeout, failure.LimitSettingName = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
+			failure.ExpiredTimeout = tcp.MaxDuration
+			failure.LimitSettingName = "connectionPool.tcp.maxConnectionDuration"
 		}
 	}
 	if d == &reasonDrainTimeExpired {

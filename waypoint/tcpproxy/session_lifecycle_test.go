@@ -139,7 +139,8 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 		},
 	} {
 		withTestMesh(t, func(m *testMesh) {
-			m.tcpProxyConfig.IdleTimeout, m.tcpProxyConfig.MaxDuration = c.idle, c.longest
+			m.tcpProxyConfig.IdleTimeout = c.idle
+			m.tcpProxyConfig.MaxDuration = c.longest
 			m.startSession()
 			for i, p := range []*testPeer{m.client, m.server, m.client} {
 				time.Sleep(50 * time.Second)
@@ -176,10 +177,12 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 	for name, do := range map[string]func(m *testMesh){
 		"as many attempts as there may be": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcpProxyConfig.ConnectAttempts = []*compiled.Endpoint{
+			m.cluster.Endpoints = []*compiled.Endpoint{
 				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
-			}, 2
-			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
+			}
+			m.tcpProxyConfig.ConnectAttempts = 2
+			m.tunnelDelays[one] = -1
+			m.tunnelDelays[two] = -1
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				"after 0s UF,URX, port_closed CONNECT failed with status 503")
@@ -201,10 +204,12 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"the third one serves": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tcpProxyConfig.ConnectAttempts = []*compiled.Endpoint{
+			m.cluster.Endpoints = []*compiled.Endpoint{
 				newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2),
-			}, 9
-			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
+			}
+			m.tcpProxyConfig.ConnectAttempts = 9
+			m.tunnelDelays[one] = -1
+			m.tunnelDelays[two] = -1
 			m.startSession()
 			if m.checkTranscriptsAndAccessLog("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
 				m.t.Errorf("dialed pods = %v, want %v, %v and %v", m.dialedPods, one, two, three)
@@ -221,8 +226,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"a silent endpoint takes no attempt": func(m *testMesh) {
 			m.enableOutlierDetection(1)
-			m.cluster.Endpoints, m.tunnelDelays[one] = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)},
-				time.Minute
+			m.cluster.Endpoints = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)}
+			m.tunnelDelays[one] = time.Minute
 			// The probe of the unresponsive endpoint also uses a connection.
 			m.cluster.CircuitBreakers.MaxConnections = 2
 			m.startSession()
@@ -281,8 +286,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, "after 0s UH, endpoints_ejected")
 		},
 		"the name leads nowhere": func(m *testMesh) {
-			m.cluster.DynamicDNS, m.connInfo.ServerName = &compiled.DynamicDNS{HostWildcard: "*.example"},
-				"other"
+			m.cluster.DynamicDNS = &compiled.DynamicDNS{HostWildcard: "*.example"}
+			m.connInfo.ServerName = "other"
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				`after 0s DF, name_not_found name "other": does not match *.example`)
@@ -292,9 +297,11 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			}
 		},
 		"the client's address decides": func(m *testMesh) {
-			m.cluster.LB, m.cluster.Endpoints, m.tcpProxyConfig.HashSourceIP = compiled.LBConfig{
+			m.cluster.LB = compiled.LBConfig{
 				Policy: compiled.Maglev, MaglevTableSize: 251,
-			}, nil, true
+			}
+			m.cluster.Endpoints = nil
+			m.tcpProxyConfig.HashSourceIP = true
 			for n := range 200 {
 				m.cluster.Endpoints = append(m.cluster.Endpoints, newPodEndpoint(n+1, 0))
 			}
@@ -343,7 +350,8 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		client, verdict := &telemetry.Peer{Name: "client"},
 			telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
 		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
-			c.ClientWorkload, c.Authz = client, verdict
+			c.ClientWorkload = client
+			c.Authz = verdict
 			c.FilterState.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotShared)
 			c.FilterState.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotShared)
 			return nil
@@ -352,11 +360,14 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		m.setFilters(&recordingReporter{networkFilterFunc: finds, period: time.Hour}, often,
 			&recordingReporter{networkFilterFunc: finds, period: 3 * time.Second},
 			&recordingReporter{networkFilterFunc: finds})
-		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short",
-			"db", newTestMetadata("cluster"), newTestMetadata("endpoint")
-		m.tunnelDelays["10.0.0.1:80"], m.connInfo.StartUnixNanos = time.Second/2,
-			time.Now().Add(-time.Second).UnixNano()
-		m.env.RouteMetrics, m.env.LiveTrafficTap = &metrics.Routes{}, &tap.Tap{}
+		m.cluster.AltStatName = "short"
+		m.cluster.Service.Host = "db"
+		m.cluster.Metadata = newTestMetadata("cluster")
+		m.cluster.Endpoints[0].Metadata = newTestMetadata("endpoint")
+		m.tunnelDelays["10.0.0.1:80"] = time.Second / 2
+		m.connInfo.StartUnixNanos = time.Now().Add(-time.Second).UnixNano()
+		m.env.RouteMetrics = &metrics.Routes{}
+		m.env.LiveTrafficTap = &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()
 		watcher, err := m.env.LiveTrafficTap.Watch(tap.Filter{})
 		if err != nil {
@@ -411,7 +422,8 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 
 func TestFailuresAreLogged(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
-		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
+		m.env.FailureLog = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler)))
+		m.cluster.Endpoints = nil
 		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
 			m.accessLogRecords[0].Service != nil {
 			m.t.Errorf("failures = %v with record %+v, want one NoEndpoints failure without a Service",

@@ -88,7 +88,8 @@ func (f *echoServerFixture) ReportTCPSession(*telemetry.Record, filter.TCPSessio
 	f.reportCount++
 }
 func (f *echoServerFixture) Log(r *telemetry.Record) {
-	f.lastAccessLogRecord, f.logCount = *r, f.logCount+1
+	f.lastAccessLogRecord = *r
+	f.logCount++
 }
 
 // newTestCluster returns a cluster with the given endpoints that allows one
@@ -214,7 +215,8 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				m := env.Clusters
 				defer m.Close()
 				m.Get("full").Hosts()[0].TryBeginTCPSession()
-				tt.chain.NetworkFilters, tt.chain.TCP.AccessLogs = []filter.NetworkFilter{f}, []filter.AccessLogger{f}
+				tt.chain.NetworkFilters = []filter.NetworkFilter{f}
+				tt.chain.TCP.AccessLogs = []filter.AccessLogger{f}
 				local, client := newPipePair()
 				s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 					filterChainResolverFunc(func() *compiled.Chain { return tt.chain }))

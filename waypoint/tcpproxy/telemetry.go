@@ -92,10 +92,13 @@ func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (st
 }
 
 func (s *Session) fillTelemetryRecord(r *telemetry.Record) {
-	r.BytesReceived, r.BytesSent = s.bytesReceived.Load(), s.bytesSent.Load()
-	r.WireBytesReceived, r.WireBytesSent = r.BytesReceived, r.BytesSent
+	r.BytesReceived = s.bytesReceived.Load()
+	r.BytesSent = s.bytesSent.Load()
+	r.WireBytesReceived = r.BytesReceived
+	r.WireBytesSent = r.BytesSent
 	if r.Link != nil {
-		r.UpstreamWireBytesReceived, r.UpstreamWireBytesSent = r.BytesSent, r.BytesReceived
+		r.UpstreamWireBytesReceived = r.BytesSent
+		r.UpstreamWireBytesSent = r.BytesReceived
 	}
 	r.Duration = telemetry.MillisOf(time.Since(r.Start))
 	if name := s.serverName.Load(); name != nil {
@@ -116,7 +119,8 @@ func (s *Session) emitFinalTelemetry(chain *compiled.Chain) {
 	reason := s.reasonClosedByProxy
 	s.mu.Unlock()
 	if reason != nil {
-		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.TerminationDetails, reason.ResponseCodeDetails
+		r.ConnectionTerminationDetails = reason.TerminationDetails
+		r.ResponseCodeDetails = reason.ResponseCodeDetails
 		r.Flags.Set(reason.ResponseFlag)
 		if reason == &reasonConnectFailure { // all allowed connect attempts failed
 			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)

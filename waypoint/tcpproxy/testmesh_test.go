@@ -122,7 +122,8 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			t: t, startTime: time.Now(), done: make(chan struct{}), tunnelDelays: map[string]time.Duration{},
 			cluster: newTestCluster("c"),
 		}
-		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{newPodEndpoint(1, 0)}, compiled.RoundRobin
+		m.cluster.Endpoints = []*compiled.Endpoint{newPodEndpoint(1, 0)}
+		m.cluster.LB.Policy = compiled.RoundRobin
 		m.tcpProxyConfig = &compiled.TCPProxy{
 			Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLogger{m},
 		}

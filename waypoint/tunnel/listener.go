@@ -104,7 +104,8 @@ func (s *Server) listenLocked(a netip.AddrPort) error {
 	}
 	p := &listeningSocket{server: s, addr: a, listener: l}
 	p.acceptor = p.newAcceptor()
-	s.ports[a], s.acceptors = p, append(s.acceptors, p.acceptor)
+	s.ports[a] = p
+	s.acceptors = append(s.acceptors, p.acceptor)
 	s.Log.Info("listening", "address", l.Addr().String())
 	go func() {
 		if err := p.acceptor.Serve(context.Background(), l); err != nil {

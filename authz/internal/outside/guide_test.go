@@ -53,7 +53,9 @@ func startServer(t *testing.T, dir, program string) string {
 	address := testutil.UnusedAddress(t)
 	server := exec.Command(filepath.Join(dir, "bin", program), address)
 	var log strings.Builder
-	server.Dir, server.Stdout, server.Stderr = dir, &log, &log
+	server.Dir = dir
+	server.Stdout = &log
+	server.Stderr = &log
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}

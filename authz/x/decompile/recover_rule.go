@@ -266,7 +266,8 @@ func assignFields(items []condition, fieldKeys []string) (map[string]condition, 
 				if it.negated {
 					slot = "not " + slot
 				}
-				out[slot], found = it, true
+				out[slot] = it
+				found = true
 			}
 		}
 		if !found {
@@ -299,7 +300,8 @@ func appendCondition(list []*securityv1beta1.Condition, it *condition) []*securi
 	}
 	c := &securityv1beta1.Condition{Key: key, Values: it.candidates[key]}
 	if it.negated {
-		c.Values, c.NotValues = nil, c.Values
+		c.NotValues = c.Values
+		c.Values = nil
 	}
 	return append(list, c)
 }

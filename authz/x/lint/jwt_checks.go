@@ -152,7 +152,8 @@ func (l *linter) pairAuthzWithAuthnPolicies() (
 	var tokenPolicies, anywhere []*lintedPolicy
 	byNamespace := map[string][]*lintedPolicy{} // policies confined to their namespace
 	link := func(p *lintedPolicy, ra *manifest.RequestAuthentication) {
-		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
+		policies[p] = true
+		demanded[ra] = demanded[ra] || !p.dryRun
 	}
 	for _, p := range l.policies {
 		if !slices.ContainsFunc(l.constraints(p), constraintTestsJWT) {

@@ -54,7 +54,8 @@ func (r *manifestReader) recordDeployed(n *documentNode, kind string) {
 	pods := stringMap(n.memberValue("spec").memberValue("template").memberValue("metadata").memberValue("labels"))
 	if isWorkload && len(pods) > 0 {
 		key = fmt.Sprint("a ", kind, " in ", r.namespaceOf(n), " with the labels ", pods)
-		c.objects[key], c.applications[key] = [sha256.Size]byte{}, true
+		c.objects[key] = [sha256.Size]byte{}
+		c.applications[key] = true
 	}
 }
 

@@ -54,7 +54,8 @@ func GatewayAccount(g *istio.Gateway) string { return cmp.Or(g.ServiceAccount, g
 func (s *Set) GatewayLabels(namespace, name string) map[string]string {
 	out := map[string]string{}
 	maps.Copy(out, s.resources.podLabelsByGateway[istio.Object{Namespace: namespace, Name: name}])
-	out[GatewayNameLabel], out["service.istio.io/canonical-name"] = name, name
+	out[GatewayNameLabel] = name
+	out["service.istio.io/canonical-name"] = name
 	if g := s.GatewayByName(namespace, name); g != nil {
 		out["service.istio.io/canonical-name"] = name + "-" + g.Class
 	}

@@ -53,7 +53,8 @@ func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace stri
 func (s *Set) lazyLookupTables() *manifestLookupTables {
 	x := &s.lookupIndex
 	x.once.Do(func() {
-		x.serviceIndex, x.policyIndexByName = map[istio.Object]int{}, map[string]int{}
+		x.serviceIndex = map[istio.Object]int{}
+		x.policyIndexByName = map[string]int{}
 		x.policiesByScope = map[AttachmentScope][]int{}
 		x.selectorPolicies = map[string][]int{}
 		x.workloads = map[string][]int{}

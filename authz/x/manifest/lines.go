@@ -32,7 +32,8 @@ func (f *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 		f.cachedSpan.jsonIndex != p.jsonIndex {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
-		f.cachedSpan, f.lastParsedDocument = *p, &documentNode{}
+		f.cachedSpan = *p
+		f.lastParsedDocument = &documentNode{}
 		if !p.isJSON {
 			f.lastParsedDocument = parser.parseYAML(p.data)
 		} else if values, err := parser.parseJSON(p.data); err == nil {

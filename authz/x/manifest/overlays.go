@@ -173,14 +173,16 @@ func (l *multiEnvironmentLoader) recordOverlap(err error) bool {
 		if a == b {
 			a, b = "", ""
 		}
-		l.deployments[a], l.deployments[b] = true, true
+		l.deployments[a] = true
+		l.deployments[b] = true
 		a, b = cmp.Or(a, cutA), cmp.Or(b, cutB)
 		for _, f := range []string{a, b} {
 			if !slices.Contains(l.conflictingDirs, f) {
 				l.conflictingDirs = append(l.conflictingDirs, f)
 			}
 		}
-		l.overlappingDirs[[2]string{a, b}], l.overlappingDirs[[2]string{b, a}] = true, true
+		l.overlappingDirs[[2]string{a, b}] = true
+		l.overlappingDirs[[2]string{b, a}] = true
 	}
 	return true
 }

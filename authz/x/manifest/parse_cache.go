@@ -62,7 +62,8 @@ func decodeSpecWithCache[M proto.Message](c *ParseCache, n *documentNode, msg M,
 		return known
 	}
 	if decode(msg) {
-		c.decodedSpecs[n], n.objectMembers = msg, nil
+		c.decodedSpecs[n] = msg
+		n.objectMembers = nil
 	}
 	return msg
 }

@@ -230,14 +230,16 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	skipped := Skipped{File: file, Reason: reason}
 	switch {
 	case textDefinesIstioPolicies(text):
-		skipped.Impact, skipped.skippedPolicies = ImpactPolicy, r.summarizeTemplate(text)
+		skipped.Impact = ImpactPolicy
+		skipped.skippedPolicies = r.summarizeTemplate(text)
 		if skipped.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
 			skipped.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
 	case enforcingProxySettingsPattern().Match(text):
-		skipped.Impact, skipped.mayDefine = ImpactEnforcingProxies, guessObjects(text)
+		skipped.Impact = ImpactEnforcingProxies
+		skipped.mayDefine = guessObjects(text)
 	case reason == skipReasonInvalidYAML && guessObjects(text) != nil:
 		skipped.mayDefine = guessObjects(text)
 	default:

@@ -223,7 +223,8 @@ func (r *UndecodedResource) DecodePods() (*PodInfo, error) {
 		err = r.DecodeSpec(pod)
 	} else {
 		err = r.DecodeSpec(&spec)
-		info.Labels, path = spec.Template.Metadata.Labels, "spec.template.spec"
+		info.Labels = spec.Template.Metadata.Labels
+		path = "spec.template.spec"
 	}
 	if err != nil {
 		return nil, err

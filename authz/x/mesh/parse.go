@@ -134,7 +134,8 @@ func (r *Route) parseVirtualService(text []byte) error {
 		HTTP            []virtualServiceRule
 	}
 	err := json.Unmarshal(text, &spec)
-	r.Hosts, r.Gateways = spec.Hosts, r.qualifyGateways(spec.Gateways)
+	r.Gateways = r.qualifyGateways(spec.Gateways)
+	r.Hosts = spec.Hosts
 	if len(r.Gateways) == 0 {
 		r.Gateways = []string{"mesh"}
 	}
@@ -183,8 +184,10 @@ func (r *Route) virtualServiceAction(in *virtualServiceRule) Rule {
 		w.addHeader(&w.Add, name, headers.Add[name])
 	}
 	w.Remove = headers.Remove
-	w.Host, w.Prefix = cmp.Or(in.Rewrite.Authority, w.Host), in.Rewrite.URI
-	w.Regex, w.Substitution = in.Rewrite.URIRegexRewrite.Match, in.Rewrite.URIRegexRewrite.Rewrite
+	w.Host = cmp.Or(in.Rewrite.Authority, w.Host)
+	w.Prefix = in.Rewrite.URI
+	w.Regex = in.Rewrite.URIRegexRewrite.Match
+	w.Substitution = in.Rewrite.URIRegexRewrite.Rewrite
 	return rule
 }
 

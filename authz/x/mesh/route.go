@@ -179,7 +179,8 @@ func (r *Rule) Apply(q query.Query) query.Query {
 	}
 	w := &r.Rewrite
 	path, params, hasParams := strings.Cut(cmp.Or(q.Path, "/"), "?")
-	q.Host, q.Path = cmp.Or(w.Host, q.Host), strings.TrimLeft(r.rewritePath(path), " ")
+	q.Host = cmp.Or(w.Host, q.Host)
+	q.Path = strings.TrimLeft(r.rewritePath(path), " ")
 	if hasParams {
 		q.Path += "?" + params
 	}

@@ -111,7 +111,8 @@ func targetRefs(services []*backedService) (refs []*typev1beta1.PolicyTargetRefe
 func (p *migrationPlanner) copyRequestAuthnToWaypoint(s sidecarPolicy, covered []*backedService) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.requestAuthenticationSpec)
-		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
+		spec.TargetRefs = targetRefs(services)
+		spec.Selector = nil
 		p.files[WaypointFile].add(s, p.Namespace, p.unusedResourceName(s, "waypoint"), spec)
 	}
 }
@@ -188,7 +189,8 @@ func (p *migrationPlanner) addZtunnelPolicy(s sidecarPolicy, behindWaypoint bool
 			// ztunnel enforces the mesh-wide policy itself.
 			return
 		}
-		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
+		spec.Action = securityv1beta1.AuthorizationPolicy_DENY
+		spec.Rules = old.Rules
 		for _, r := range spec.Rules {
 			stripL7Conditions(r)
 			if behindWaypoint {

@@ -89,7 +89,9 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	if q.IsTCPConnection = q.Port == 5432; q.IsTCPConnection {
 		return target, q
 	}
-	q.Method, q.Path, q.Host = pick(r, "GET", "POST"), pick(r, "/", "/admin"), "cart"
+	q.Method = pick(r, "GET", "POST")
+	q.Path = pick(r, "/", "/admin")
+	q.Host = "cart"
 	if r.IntN(3) == 0 {
 		q.Headers = []query.Header{{Name: "x-role", Value: "admin"}}
 	}

@@ -13,7 +13,10 @@ import (
 func ruleSourceWithoutL7Fields(s *securityv1beta1.Source) *securityv1beta1.Source {
 	s = proto.CloneOf(s)
 	if s != nil {
-		s.RequestPrincipals, s.NotRequestPrincipals, s.RemoteIpBlocks, s.NotRemoteIpBlocks = nil, nil, nil, nil
+		s.RequestPrincipals = nil
+		s.NotRequestPrincipals = nil
+		s.RemoteIpBlocks = nil
+		s.NotRemoteIpBlocks = nil
 	}
 	return s
 }

@@ -64,5 +64,6 @@ func (ys *yamlStream) append(comment string, resource map[string]any) {
 	if len(ys.text) > 0 {
 		ys.text = append(ys.text, "---\n"...)
 	}
-	ys.text, ys.err = append(append(ys.text, comment...), text...), errors.Join(ys.err, err)
+	ys.text = append(append(ys.text, comment...), text...)
+	ys.err = errors.Join(ys.err, err)
 }

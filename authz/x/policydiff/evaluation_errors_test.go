@@ -43,7 +43,8 @@ spec:
 `
 	was, is := parsePolicyRevisionFromYAML(t, mesh), parsePolicyRevisionFromYAML(t, mesh)
 	is.PathOptions = pathnorm.MergeSlashes // makes the sides differ
-	was.Options.Port, is.Options.Port = 9090, 9090
+	was.Options.Port = 9090
+	is.Options.Port = 9090
 	_, err := policydiff.Compare(was, is, policydiff.Options{DefaultRequest: query.Query{Port: 80}})
 	if err == nil || !strings.Contains(err.Error(), `invalid port "http"`) {
 		t.Errorf("error = %v, want the invalid port", err)

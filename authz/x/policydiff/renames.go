@@ -24,7 +24,8 @@ func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
 		best := 0
 		for i := range deleted {
 			if n := added.similarity(&deleted[i]); n > best {
-				best, out[added.Object] = n, deleted[i].Object
+				best = n
+				out[added.Object] = deleted[i].Object
 			}
 		}
 	}

@@ -370,7 +370,10 @@ func (p *testTableParser) parseOperation(n *yaml.Node, at string) namedClientOrO
 	case len(words) == 1 && words[0] == "TCP":
 		f.appendSetter(func(c *Case) { c.Query.IsTCPConnection = true })
 	case len(words) == 2 && strings.HasPrefix(words[1], "/"):
-		f.appendSetter(func(c *Case) { c.Query.Method, c.Query.Path = words[0], words[1] })
+		f.appendSetter(func(c *Case) {
+			c.Query.Method = words[0]
+			c.Query.Path = words[1]
+		})
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
 		f.appendSetter(func(c *Case) { c.Query.Path = words[0] })
 	default:

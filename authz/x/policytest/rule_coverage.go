@@ -103,7 +103,8 @@ func (cr *ruleCoverageRecorder) recordHit(r *authz.Request, v *authz.Verdict) {
 		return
 	}
 	if v.Allowed || actionOrder(actionOfDecidingPolicy(v)) >= cr.actionEvaluationOrder {
-		*cr.ruleCoveredFlag, *cr.policyCoveredFlag = true, true
+		*cr.ruleCoveredFlag = true
+		*cr.policyCoveredFlag = true
 	}
 }
 

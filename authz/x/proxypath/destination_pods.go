@@ -293,7 +293,8 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				if t.rejectionReason != "" {
 					p.WaypointIdentity = "" // only the client itself sends plaintext
 				}
-				p.ReceivesPlaintext, p.RejectionReason = t.plaintext, t.rejectionReason
+				p.ReceivesPlaintext = t.plaintext
+				p.RejectionReason = t.rejectionReason
 				w := ProxySequence{
 					AppliesWhenText: c.warning, Proxies: slices.Clone(precedingProxies),
 				}

@@ -58,16 +58,20 @@ func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 	}
 	declared, known := set.FindServicePort(f.foundPaths.Destination, f.foundPaths.DestinationPort)
 	asTCP := known && !declared.HTTP && !f.TCP
-	f.TCP, f.httpOnTCPPort = f.TCP || asTCP, asTCP
+	f.TCP = f.TCP || asTCP
+	f.httpOnTCPPort = asTCP
 	f.foundPaths.IsPlainTCP = f.TCP
-	f.backend, f.port = f.foundPaths.Destination, f.foundPaths.DestinationPort
-	f.out, f.ignoreRoutes = &branch{}, true
+	f.backend = f.foundPaths.Destination
+	f.port = f.foundPaths.DestinationPort
+	f.out = &branch{}
+	f.ignoreRoutes = true
 	if err := f.findPaths(); err != nil {
 		return nil, err
 	}
 	f.foundPaths.Paths = f.out.paths
 	if f.foundPaths.routed != nil {
-		f.out, f.ignoreRoutes = f.foundPaths.routed, false
+		f.out = f.foundPaths.routed
+		f.ignoreRoutes = false
 		if err := f.findPaths(); err != nil {
 			return nil, err
 		}
@@ -177,7 +181,8 @@ func (f *pathFinder) addSequence(w ProxySequence) {
 	w.Rules = f.rules
 	w.Routing = cmp.Or(w.Routing, f.routing)
 	if len(f.rules) > 0 && f.reachesBackend {
-		w.Backend, w.BackendPort = f.backend, f.port
+		w.Backend = f.backend
+		w.BackendPort = f.port
 	}
 	w.Unknowns = slices.Concat(g.unknowns, w.Unknowns)
 	f.out.paths = append(f.out.paths, w)
@@ -195,7 +200,8 @@ func (f *pathFinder) findGatewayPaths() {
 		Target:            f.gatewayTarget(o, false),
 	}
 	if g := f.manifests.GatewayByName(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
-		p.Enforcer, p.Target = istio.ByGateway, f.gatewayTarget(o, true)
+		p.Enforcer = istio.ByGateway
+		p.Target = f.gatewayTarget(o, true)
 	} else if g == nil && o.Name != wildcardResourceName && !strings.Contains(o.Name, "waypoint") &&
 		!f.isGatewayUsedAsWaypoint(o) {
 		// Policies without targetRefs apply to an ingress gateway but not to a

@@ -185,7 +185,8 @@ func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 		q.ClientIdentity = ""
 	}
 	if p.WaypointIdentity != "" {
-		q.ClientIdentity, q.SourceIP = p.WaypointIdentity, netip.Addr{}
+		q.ClientIdentity = p.WaypointIdentity
+		q.SourceIP = netip.Addr{}
 	}
 	for _, rule := range p.PrecedingRules {
 		q = rule.Apply(q)

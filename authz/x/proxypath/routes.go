@@ -50,7 +50,8 @@ func (c *Chains) For(q *query.Query) *Chains {
 		return c
 	}
 	out := *c
-	out.Paths, out.routed = c.routed.appendPaths(nil, q), nil
+	out.Paths = c.routed.appendPaths(nil, q)
+	out.routed = nil
 	return &out
 }
 
@@ -184,7 +185,8 @@ func (f *pathFinder) addBackend(before []Proxy, rule *mesh.Rule, to mesh.Backend
 		g.addUnknowns(0, slices.DeleteFunc(f.manifests.ClientUnknowns(f.client.workload, service),
 			func(u *manifest.Unknown) bool { return u.Kind != "ServiceEntry" }))
 	}
-	g.backend, g.subset = service, f.manifests.Subset(to.Host, to.Subset)
+	g.backend = service
+	g.subset = f.manifests.Subset(to.Host, to.Subset)
 	g.port = cmp.Or(to.Port, f.manifests.SingleServicePort(service), f.port)
 	g.addPathsToPods(before, g.servicePods())
 }

@@ -97,7 +97,8 @@ func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		if len(row) > 0 {
 			line, _ = rows.FieldPos(0)
 		}
-		p.logReader.currentFileName, p.logReader.lineNumber = name, line
+		p.logReader.currentFileName = name
+		p.logReader.lineNumber = line
 		var wrong *csv.ParseError
 		if errors.As(err, &wrong) {
 			p.logReader.lineNumber = wrong.StartLine

@@ -35,7 +35,8 @@ func (r *LogReader) restoreOriginallyCalledService(e *LogEntry) {
 		}
 		if known != "" && known != e.ServiceHost {
 			r.Stats.ReroutedRequests++
-			e.ServiceHost, e.Port = known, e.dialedPort
+			e.ServiceHost = known
+			e.Port = e.dialedPort
 		}
 	}
 }

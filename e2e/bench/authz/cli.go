@@ -158,7 +158,8 @@ func generateAccessLog(lines int) string {
 func (c *CLIBenchmarkCase) run(ctx context.Context, binaryPath string, args []string) (CommandResourceUsage, error) {
 	cmd := exec.CommandContext(ctx, binaryPath, args...)
 	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	start := time.Now()
 	err := cmd.Run()
 	wall := time.Since(start)

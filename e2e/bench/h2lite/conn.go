@@ -224,7 +224,8 @@ func (c *Conn) handleFrames(h Handler) error {
 		if string(b[:n]) != c.prefaceLeft[:n] {
 			return fmt.Errorf("h2lite: invalid connection preface: %q", b[:n])
 		}
-		b, c.prefaceLeft = b[n:], c.prefaceLeft[n:]
+		b = b[n:]
+		c.prefaceLeft = c.prefaceLeft[n:]
 	}
 	for len(b) >= frameHeaderLen {
 		n := frameLen(b)

@@ -128,7 +128,8 @@ func (c *Caller) exchangeHTTP1(call *Call) error {
 		return fmt.Errorf("got %d body bytes after the headers %q", len(bodyStart), head)
 	}
 	r := &c.response
-	r.status, r.echo = strconv.Itoa(status), backend.HeaderValue(head, backend.EchoHeader)
+	r.status = strconv.Itoa(status)
+	r.echo = backend.HeaderValue(head, backend.EchoHeader)
 	r.draining = bytes.Contains(head, []byte("\r\nconnection: close"))
 	r.body = slices.Grow(r.body, int(length))[:length]
 	_, err = io.ReadFull(c.tunnel.connectStream, r.body[copy(r.body, bodyStart):])
@@ -137,7 +138,8 @@ func (c *Caller) exchangeHTTP1(call *Call) error {
 
 func (c *Caller) exchangeGRPC(call *Call) error {
 	if c.http2 == nil {
-		c.http2, c.streamID = h2lite.NewClient(c.tunnel.connectStream), 1
+		c.http2 = h2lite.NewClient(c.tunnel.connectStream)
+		c.streamID = 1
 		c.http2.OnGoAway = func() { c.response.draining = true }
 	}
 	c.fields = append(c.fields[:0],
@@ -159,14 +161,17 @@ func (c *Caller) exchangeGRPC(call *Call) error {
 
 func (r *callResponse) OnHeaders(_ uint32, fields []hpack.HeaderField, end bool) error {
 	if r.status == "" {
-		r.status, r.echo = h2lite.Value(fields, ":status"), h2lite.Value(fields, backend.EchoHeader)
+		r.status = h2lite.Value(fields, ":status")
+		r.echo = h2lite.Value(fields, backend.EchoHeader)
 	}
-	r.grpcStatus, r.done = h2lite.Value(fields, "grpc-status"), end
+	r.grpcStatus = h2lite.Value(fields, "grpc-status")
+	r.done = end
 	return nil
 }
 
 func (r *callResponse) OnData(_ uint32, p []byte, end bool) error {
-	r.body, r.done = append(r.body, p...), end
+	r.body = append(r.body, p...)
+	r.done = end
 	return nil
 }
 

@@ -120,7 +120,8 @@ func (c *HTTP2Conn) Do(m *HTTP2Request) error {
 }
 
 func (c *HTTP2Conn) setRequest(m *HTTP2Request, done func(*streamState)) {
-	c.request, c.onStreamDone = m, done
+	c.request = m
+	c.onStreamDone = done
 }
 
 // startStream sends the current request on a new stream. It resets e and uses

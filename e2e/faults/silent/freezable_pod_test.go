@@ -46,7 +46,8 @@ func startPod(t *testing.T, ut *sidebyside.ProxyUnderTest, addr string) *podProc
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
 	testutil.NoError(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stderr = append(os.Environ(), runAsPodEnvVar+"=1"), os.Stderr
+	cmd.Env = append(os.Environ(), runAsPodEnvVar+"=1")
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, err := cmd.StdinPipe()
 	testutil.NoError(t, err)
@@ -114,7 +115,9 @@ func (p *podProcess) stopDroppingPackets() error { return netlink.RuleDel(p.blac
 
 func (p *podProcess) blackholeRule() *netlink.Rule {
 	r := netlink.NewRule()
-	r.Priority, r.Type, r.Family = blackholeRulePriority, unix.RTN_BLACKHOLE, unix.AF_INET
+	r.Priority = blackholeRulePriority
+	r.Type = unix.RTN_BLACKHOLE
+	r.Family = unix.AF_INET
 	r.Src = &net.IPNet{IP: p.addr.AsSlice(), Mask: net.CIDRMask(32, 32)}
 	return r
 }
@@ -127,7 +130,9 @@ const blackholeRulePriority, localRulePriority = 5, 10
 
 func deprioritizeLocalRoutingTable() error {
 	local := netlink.NewRule()
-	local.Priority, local.Table, local.Family = localRulePriority, unix.RT_TABLE_LOCAL, unix.AF_INET
+	local.Priority = localRulePriority
+	local.Table = unix.RT_TABLE_LOCAL
+	local.Family = unix.AF_INET
 	if err := netlink.RuleAdd(local); err != nil {
 		return fmt.Errorf("moving the rule for local addresses: %w", err)
 	}

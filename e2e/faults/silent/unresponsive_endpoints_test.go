@@ -92,7 +92,8 @@ func rerunTestsInNetns() error {
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
 	cmd.Env = append(os.Environ(), insideNetnsEnvVar+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	return cmd.Run()
 }
@@ -208,7 +209,8 @@ func newOpenLoopClients(ut *sidebyside.ProxyUnderTest) *openLoopClients {
 	l := &openLoopClients{}
 	for i := range l {
 		c := ut.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
-		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
+		c.Timeout = 3 * time.Second
+		c.Transport.(*http.Transport).MaxIdleConnsPerHost = 100
 		l[i] = c
 	}
 	return l

@@ -70,7 +70,8 @@ func compileIstioTests(dir string) error {
 	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
 		"-ldflags=-s -w",
 		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+IstioTestPackagePath)
-	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
+	cmd.Stdout = os.Stderr
+	cmd.Stderr = os.Stderr
 	return cmd.Run()
 }
 
@@ -219,7 +220,8 @@ func runIstioTests(t *testing.T, l *lab.Lab, tests []string, flags ...string) {
 	root := strings.TrimSuffix(source, IstioTestPackagePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
 	var results TestOutputParser
-	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &results), os.Stderr
+	cmd.Stdout = io.MultiWriter(os.Stdout, &results)
+	cmd.Stderr = os.Stderr
 	failed := cmd.Run()
 	outcomes := results.OutcomesByTestName()
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {

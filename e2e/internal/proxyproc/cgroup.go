@@ -46,13 +46,15 @@ func NewCgroup(copyDir string) (*Cgroup, error) {
 	if _, rest, ok := strings.Cut(string(own), ":memory:"); ok {
 		path, _, _ := strings.Cut(rest, "\n")
 		parent = filepath.Join("/sys/fs/cgroup/memory", path)
-		c.usageFile, c.inactiveKey = "memory.usage_in_bytes", "total_inactive_file"
+		c.usageFile = "memory.usage_in_bytes"
+		c.inactiveKey = "total_inactive_file"
 	} else {
 		// In version 2, a cgroup that has processes cannot give controllers to
 		// its children, so the new cgroup is a sibling.
 		_, path, _ := strings.Cut(string(own), "0::")
 		parent = filepath.Join("/sys/fs/cgroup", filepath.Dir(strings.TrimSpace(path)))
-		c.usageFile, c.inactiveKey = "memory.current", "inactive_file"
+		c.usageFile = "memory.current"
+		c.inactiveKey = "inactive_file"
 	}
 	if c.dir, err = os.MkdirTemp(parent, "gowaypoint-bench-"); err != nil {
 		return nil, err

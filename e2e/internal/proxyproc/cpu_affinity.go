@@ -73,7 +73,8 @@ func forEachThread(f func(tid int) error) error {
 			if err := f(tid); err != nil && !errors.Is(err, unix.ESRCH) {
 				return err
 			}
-			done[tid], again = true, true
+			done[tid] = true
+			again = true
 		}
 	}
 	return nil

@@ -125,8 +125,9 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 		testutil.NoError(t, err)
 		return id
 	}
-	config.ListenIP, config.VIP, config.PodIP = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"),
-		netip.MustParseAddr("127.9.0.2")
+	config.ListenIP = netip.MustParseAddr("127.9.0.3")
+	config.VIP = netip.MustParseAddr("10.96.0.1")
+	config.PodIP = netip.MustParseAddr("127.9.0.2")
 	p := &testProxy{
 		t: t, config: config, clientIdentity: issue("client"), deniedClientIdentity: issue("stranger"),
 		waypointIdentity: issue("waypoint"),

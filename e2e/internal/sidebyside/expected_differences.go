@@ -65,7 +65,8 @@ func (d *ExpectedDifferences) MarkSeenIfExpected(caseName, key, envoyValue, wayp
 		}
 		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) &&
 			(l.waypointValue == "*" || l.waypointValue == waypointValue) {
-			l.wasObserved, found = true, true
+			l.wasObserved = true
+			found = true
 		}
 	}
 	return found

@@ -162,7 +162,8 @@ func Start(t testing.TB, o Options) *Lab {
 // are expected to present the proxy's certificate.
 func (ut *ProxyUnderTest) PodTLSConfig() *tls.Config {
 	c := ut.podTLSConfig.Clone()
-	c.NextProtos, c.VerifyConnection = nil, nil
+	c.NextProtos = nil
+	c.VerifyConnection = nil
 	return c
 }
 

@@ -63,10 +63,12 @@ func (ca *CA) certificateTemplate(lifetime time.Duration, uris ...*url.URL) x509
 	// Unlike a random serial number, this one always has the 16 hex digits that
 	// access log fixtures expect.
 	template.SerialNumber = big.NewInt(time.Now().UnixNano())
-	template.NotBefore, template.NotAfter = ca.root.Leaf.NotBefore, ca.root.Leaf.NotAfter
+	template.NotBefore = ca.root.Leaf.NotBefore
+	template.NotAfter = ca.root.Leaf.NotAfter
 	if now := time.Now(); lifetime > 0 && now.Add(lifetime).Before(template.NotAfter) {
 		// istiod backdates certificates by two minutes to allow for clock skew.
-		template.NotBefore, template.NotAfter = now.Add(-2*time.Minute), now.Add(lifetime)
+		template.NotBefore = now.Add(-2 * time.Minute)
+		template.NotAfter = now.Add(lifetime)
 	}
 	return template
 }

@@ -55,7 +55,8 @@ func NewServiceSet(c MultiServiceWaypointConfig, services []Service) (*ServiceSe
 // Set replaces service i. It does not push the change.
 func (s *ServiceSet) Set(i int, service Service) (err error) {
 	c := s.config
-	c.PortProtocol, c.EditResources = service.Protocol, service.apply
+	c.PortProtocol = service.Protocol
+	c.EditResources = service.apply
 	s.templates[i], err = c.Resources()
 	return err
 }

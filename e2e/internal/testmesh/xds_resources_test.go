@@ -90,7 +90,8 @@ func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
 func TestResourcesForEachPortProtocol(t *testing.T) {
 	for _, port := range []PortProtocol{HTTP, HTTP2, TCP} {
 		c := testConfig()
-		c.PortProtocol, c.Policy.UsePathTemplates = port, true
+		c.PortProtocol = port
+		c.Policy.UsePathTemplates = true
 		r, err := c.GenerateXDSResources()
 		if err != nil {
 			t.Fatal(err)

@@ -45,7 +45,8 @@ func Start(ctx context.Context) (*Server, error) {
 		"-XX:TieredStopAtLevel=1", "-jar", jar, // startup dominates, so skip JIT optimization
 		"--armeria.ports[0].ip=127.0.0.1") // Zipkin picks a free port
 	s.cmd.Env = append(os.Environ(), "SELF_TRACING_ENABLED=false", "STORAGE_TYPE=mem")
-	s.cmd.Stdout, s.cmd.Stderr = log, log
+	s.cmd.Stdout = log
+	s.cmd.Stderr = log
 	// Exit if the test process is killed.
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {

@@ -63,7 +63,8 @@ func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.
 		_ = outPipe.Close() // err is returned instead
 		return nil, err
 	}
-	cmd.Stdout, cmd.Stderr = outPipe, errPipe
+	cmd.Stdout = outPipe
+	cmd.Stderr = errPipe
 	err = sandbox.Do(func() error { return withHostname(s.hostname, cmd.Start) })
 	_ = outPipe.Close() // the child has copies of the descriptors
 	_ = errPipe.Close()

@@ -81,7 +81,8 @@ func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 		addr = p.sandbox.IP.String()
 	}
 	if addr != "" {
-		s.PodIP, s.PodIPs = addr, []corev1.PodIP{{IP: addr}}
+		s.PodIPs = []corev1.PodIP{{IP: addr}}
+		s.PodIP = addr
 	}
 
 	ready := true
@@ -134,7 +135,8 @@ func newPodCondition(
 ) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if !met {
-		c.Status, c.Message = corev1.ConditionFalse, message
+		c.Status = corev1.ConditionFalse
+		c.Message = message
 	}
 	for _, b := range previous {
 		if b.Type == kind && b.Status == c.Status {
@@ -160,7 +162,8 @@ func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 	switch {
 	case c.pod.isMirrorPod:
 		always := true
-		s.Ready, s.Started = true, &always
+		s.Ready = true
+		s.Started = &always
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: object.CreationTimestamp}
 	case c.process != nil:
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.lastStateChangeTime)}

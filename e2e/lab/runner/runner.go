@@ -74,7 +74,8 @@ type ContainerExit struct {
 // remaining processes.
 func (r *Runner) Run(ctx context.Context) error {
 	r.mu.Lock()
-	r.pods, r.lastContainerExitByPod = map[types.UID]*pod{}, map[string]ContainerExit{}
+	r.pods = map[types.UID]*pod{}
+	r.lastContainerExitByPod = map[string]ContainerExit{}
 	r.mu.Unlock()
 	defer r.wg.Wait()
 

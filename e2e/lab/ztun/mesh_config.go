@@ -45,7 +45,8 @@ func (cs *MeshConfigStore) Apply(u *xdsclient.Update) (rejected []xdsclient.Reje
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.services == nil {
-		cs.services, cs.workloads = map[string]*workloadapi.Service{}, map[string]*workloadapi.Workload{}
+		cs.services = map[string]*workloadapi.Service{}
+		cs.workloads = map[string]*workloadapi.Workload{}
 		cs.policies = map[string]*security.Authorization{}
 	}
 	for _, name := range u.Removed {

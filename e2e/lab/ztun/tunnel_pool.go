@@ -176,7 +176,8 @@ func (p *Pool) Close() {
 	for _, c := range p.conns {
 		c.Close()
 	}
-	p.connByAddress, p.conns = nil, nil
+	p.connByAddress = nil
+	p.conns = nil
 }
 
 // HTTPClient returns a client that sends every request through a tunnel to

@@ -140,7 +140,8 @@ func connectionManager(listener jsonObject) jsonObject {
 // loggers that the test needs.
 func addFaultRoutes(listener jsonObject, ut *sidebyside.ProxyUnderTest) {
 	hcm := connectionManager(listener)
-	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(ut), "ALWAYS_FORWARD_ONLY"
+	hcm["access_log"] = accessLoggers(ut)
+	hcm["forward_client_cert_details"] = "ALWAYS_FORWARD_ONLY"
 	hcm["tracing"] = jsonObject{"random_sampling": jsonObject{"value": 100},
 		"provider": jsonObject{"name": "zipkin", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector",
@@ -164,7 +165,8 @@ func addFaultRoutes(listener jsonObject, ut *sidebyside.ProxyUnderTest) {
 					},
 				}}}}, router)
 	vhost := hcm["route_config"].(jsonObject)["virtual_hosts"].([]any)[0].(jsonObject)
-	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleFilterMetadata("virtual host")
+	vhost["domains"] = []any{"helloworld:8080"}
+	vhost["metadata"] = sampleFilterMetadata("virtual host")
 	routes := vhost["routes"].([]any)
 	routes[0].(jsonObject)["metadata"] = sampleFilterMetadata("route")
 	pod := routes[0].(jsonObject)["route"].(jsonObject)["cluster"]
@@ -322,7 +324,8 @@ func addTCPServices(listener jsonObject, ut *sidebyside.ProxyUnderTest) {
 		}
 		match = append(match, m)
 	}
-	listener["filter_chains"], ranges["range_matchers"] = chains, match
+	listener["filter_chains"] = chains
+	ranges["range_matchers"] = match
 }
 
 func logFile(ut *sidebyside.ProxyUnderTest) string { return filepath.Join(ut.TempDir, "log") }

@@ -144,7 +144,8 @@ func compareFormatOperatorValues(
 	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
 		if *recordFlag {
-			f.envoyValueByRequest, f.waypointValueByRequest = map[string]string{}, map[string]string{}
+			f.envoyValueByRequest = map[string]string{}
+			f.waypointValueByRequest = map[string]string{}
 		}
 		for _, name := range fixtureRequestNames {
 			a := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name])

@@ -72,7 +72,9 @@ func (cc *filterChainCase) applyToResources(r *testmesh.XDSResources) {
 	routes := []any{jsonObject{"match": jsonObject{"prefix": "/direct"}, "direct_response": directResponse}}
 	for _, path := range slices.Sorted(maps.Keys(cc.PerRouteConfigs)) {
 		r := maps.Clone(baseRoute)
-		r["name"], r["match"], r["typed_per_filter_config"] = path, jsonObject{"prefix": path}, cc.PerRouteConfigs[path]
+		r["name"] = path
+		r["match"] = jsonObject{"prefix": path}
+		r["typed_per_filter_config"] = cc.PerRouteConfigs[path]
 		routes = append(routes, r)
 	}
 	host["routes"] = append(routes, baseRoute)

@@ -38,7 +38,9 @@ type extProcServer struct {
 func (p *extProcServer) setScriptedResponses(scripted map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.responsesByPhase, p.receivedMessages, p.streamStarted = scripted, nil, make(chan struct{}, 1)
+	p.responsesByPhase = scripted
+	p.receivedMessages = nil
+	p.streamStarted = make(chan struct{}, 1)
 }
 
 // awaitStream waits until a stream has started since the last call to

@@ -190,7 +190,9 @@ func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebysid
 				t.Fatalf("log line = %q, want four fields and a known request ID", line)
 			}
 			v := outcomes[f[0]].ObservedValues
-			v["details"], v["flags"], v["metadata"] = f[1], f[2], f[3]
+			v["details"] = f[1]
+			v["flags"] = f[2]
+			v["metadata"] = f[3]
 			var m any
 			if json.Unmarshal([]byte(f[3]), &m) == nil {
 				sorted, err := json.Marshal(m)

@@ -74,7 +74,8 @@ func (i tokenIssuer) jwks(t *testing.T, names string) string {
 			k = k.Public()
 		}
 		if bare != alg {
-			k.KeyID, k.Algorithm = "", ""
+			k.KeyID = ""
+			k.Algorithm = ""
 		}
 		set.Keys = append(set.Keys, k)
 	}

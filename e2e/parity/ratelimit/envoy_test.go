@@ -251,7 +251,8 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	}
 	for i := range got[lab.Envoy] {
 		a, b := got[lab.Envoy][i].ObservedValues, got[lab.Waypoint][i].ObservedValues
-		a["asked"], b["asked"] = envoyRequests[a["id"]], waypointRequests[b["id"]]
+		a["asked"] = envoyRequests[a["id"]]
+		b["asked"] = waypointRequests[b["id"]]
 	}
 	lab.CompareOutcomes(t, got, []string{".http_local_rate_limit.", ".ratelimit."}, "testdata/differences.txt")
 }

@@ -221,7 +221,9 @@ func observedHeadersAndSpans(
 		if i > 0 {
 			at = fmt.Sprintf("span %d ", i+1)
 		}
-		out[at+"trace"], out[at+"id"], out[at+"parent"] = n.traceID, n.id, n.parentID
+		out[at+"trace"] = n.traceID
+		out[at+"id"] = n.id
+		out[at+"parent"] = n.parentID
 		for k, v := range n.properties {
 			out[at+k] = v
 		}

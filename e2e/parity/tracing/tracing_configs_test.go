@@ -122,10 +122,12 @@ func addServicePerTracingConfig(r *testmesh.XDSResources, list []tracingConfig, 
 			address := getJSONObjectAtPath(m["ranges"].([]any)[0].(jsonObject))
 			address["address_prefix"], _, _ = strings.Cut(serviceAuthority(i), ":")
 			action := getJSONObjectAtPath(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
-			action["name"], getJSONObjectAtPath(action, "typed_config")["value"] = c.name, c.name
+			action["name"] = c.name
+			getJSONObjectAtPath(action, "typed_config")["value"] = c.name
 			match = append(match, m)
 		}
-		l["filter_chains"], ranges["range_matchers"] = chains, match
+		l["filter_chains"] = chains
+		ranges["range_matchers"] = match
 	}
 	for _, c := range r.Clusters {
 		if c["name"] == httpCluster {

@@ -79,8 +79,8 @@ func buildGoPlugin(t *testing.T) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "plugin.wasm")
 	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
-	c.Dir, c.Env = "testdata/go",
-		append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	c.Dir = "testdata/go"
+	c.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
 	if text, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("go build failed: %v\n%s", err, text)
 	}

@@ -20,7 +20,8 @@ func (we *MismatchWithEnvoy) Shrink(ctx context.Context, e *reference.Envoy) err
 			}
 			return i, err
 		})
-	we.PolicySet, we.Request = p.PolicySet, p.Request
+	we.PolicySet = p.PolicySet
+	we.Request = p.Request
 	return err
 }
 
@@ -92,6 +93,7 @@ func (we *MismatchWithEnvoy) ShrinkTCP(ctx context.Context) error {
 			}
 			return -1, nil
 		})
-	we.PolicySet, we.Request = p.PolicySet, p.Request
+	we.PolicySet = p.PolicySet
+	we.Request = p.Request
 	return err
 }

@@ -163,7 +163,8 @@ func (c *Cluster) deployGateway(o Object, podIP, serviceIP netip.Addr) Mesh {
 	p := &pod{namespace: o.Namespace(), name: o.Name(), ip: podIP, kind: waypointPod}
 	manager, port := "istio.io-mesh-controller", "name: mesh, port: 15008, targetPort: 15008, appProtocol: hbone"
 	if o.Text("spec.gatewayClassName") == "istio" {
-		p.name, p.kind = p.name+"-istio", gatewayPod
+		p.name += "-istio"
+		p.kind = gatewayPod
 		manager, port = "istio.io-gateway-controller", "name: http, port: 80, targetPort: 80"
 	}
 	p.account = p.name

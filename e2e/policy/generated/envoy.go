@@ -283,7 +283,8 @@ func (e *envoy) connect(c *clusterv3.Cluster, endpoint *endpointv3.LbEndpoint, f
 			p := e.cluster.podAt(testutil.Must(netip.ParseAddrPort(at)).Addr())
 			return []Outcome{e.cluster.sendToWaypoint(e.pod, p, f)}
 		}
-		f.transport, f.identity = hbone, e.pod.identity()
+		f.transport = hbone
+		f.identity = e.pod.identity()
 		return []Outcome{e.cluster.deliver(f)}
 	}
 	socket := c.GetTransportSocket()
@@ -297,7 +298,8 @@ func (e *envoy) connect(c *clusterv3.Cluster, endpoint *endpointv3.LbEndpoint, f
 		}
 	}
 	if strings.HasSuffix(socket.GetTypedConfig().GetTypeUrl(), ".UpstreamTlsContext") {
-		f.transport, f.identity = mutualTLS, e.pod.identity()
+		f.transport = mutualTLS
+		f.identity = e.pod.identity()
 	}
 	return e.cluster.sendOverNetwork(f)
 }

@@ -97,7 +97,8 @@ func runAuthz(stdin string, args ...string) (string, int) {
 	c.SetIn(strings.NewReader(stdin))
 	c.SetOut(&out)
 	c.SetErr(&notes)
-	c.SilenceUsage, c.SilenceErrors = true, true
+	c.SilenceUsage = true
+	c.SilenceErrors = true
 	var exit interface{ ExitCode() int }
 	switch err := c.Execute(); {
 	case errors.As(err, &exit):

@@ -110,8 +110,10 @@ func (s scrape) addInbound(c *Cluster, p *pod, f flow, o Outcome) {
 		"source_principal": "spiffe://" + f.identity, "connection_security_policy": "mutual_tls",
 	}
 	if client := c.pods[f.Client]; f.identity == "" {
-		labels["source_principal"], labels["connection_security_policy"] = "unknown", "none"
-		labels["source_workload"], labels["source_workload_namespace"] = client.name, client.namespace
+		labels["source_principal"] = "unknown"
+		labels["connection_security_policy"] = "none"
+		labels["source_workload"] = client.name
+		labels["source_workload_namespace"] = client.namespace
 	}
 	// Both proxies guess the Service from the port.
 	_, w := c.lookup(p.ip)

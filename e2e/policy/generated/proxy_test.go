@@ -113,7 +113,8 @@ func compareWithEnvoy(t *testing.T, c *Cluster, requests []Request) (n int, prob
 	envoys := map[*pod]*runningWaypoint{}
 	swap := func() {
 		for p, other := range envoys {
-			p.waypoint, envoys[p] = other, p.waypoint
+			envoys[p] = p.waypoint
+			p.waypoint = other
 		}
 	}
 	for _, r := range requests {

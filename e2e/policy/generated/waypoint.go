@@ -87,7 +87,8 @@ func (c *Cluster) waypointOf(p *pod) *runningWaypoint {
 		testutil.NoError(t, <-ended)
 	})
 	fake.Eventually(t, "waiting for the waypoint", server.Ready)
-	w.server, p.waypoint = server, w
+	p.waypoint = w
+	w.server = server
 	return w
 }
 

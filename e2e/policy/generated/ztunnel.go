@@ -75,7 +75,8 @@ func (c *Cluster) sendOverNetwork(f flow) []Outcome {
 func (c *Cluster) sendFromZtunnel(client *pod, f flow) []Outcome {
 	direct := func(w *workloadapi.Workload, f flow) Outcome {
 		if w.GetTunnelProtocol() == workloadapi.TunnelProtocol_HBONE {
-			f.transport, f.identity = hbone, client.identity()
+			f.transport = hbone
+			f.identity = client.identity()
 		}
 		return c.deliver(f)
 	}

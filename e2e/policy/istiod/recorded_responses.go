@@ -111,7 +111,8 @@ var yamlCommentRegexp = regexp.MustCompile(`(?m)^#.*\n`)
 // recording.
 func withoutYAMLComments(request *builder.Request) builder.Request {
 	r := *request
-	r.Objects, r.Cases = slices.Clone(r.Objects), slices.Clone(r.Cases)
+	r.Objects = slices.Clone(r.Objects)
+	r.Cases = slices.Clone(r.Cases)
 	for i, object := range r.Objects {
 		r.Objects[i] = yamlCommentRegexp.ReplaceAllString(object, "")
 	}

@@ -56,7 +56,8 @@ func (rel Release) RunIstiod(ctx context.Context, requests ...*builder.Request) 
 	run := exec.CommandContext(ctx, program)
 	run.Stdin = bytes.NewReader(in)
 	var out, log bytes.Buffer
-	run.Stdout, run.Stderr = &out, &log
+	run.Stdout = &out
+	run.Stderr = &log
 	if err := run.Run(); err != nil {
 		return nil, fmt.Errorf("istiod %s: %w\n%s", rel.Name, err, log.Bytes())
 	}

@@ -107,7 +107,8 @@ func (e *cliTestEnv) startPrometheus(config string, args ...string) {
 		"--web.listen-address="+address)
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
-	cmd.Dir, cmd.Stderr = e.dir, &log
+	cmd.Dir = e.dir
+	cmd.Stderr = &log
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		if _ = cmd.Wait(); t.Failed() { // the test's context has killed it

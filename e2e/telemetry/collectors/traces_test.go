@@ -110,7 +110,8 @@ func newZipkinApp(t *testing.T, c *collector) tracingLibraryAdapter {
 			var id pcommon.TraceID
 			tid := s.Context().TraceID
 			for i := range 8 {
-				id[i], id[8+i] = byte(tid.High>>(56-8*i)), byte(tid.Low>>(56-8*i))
+				id[i] = byte(tid.High >> (56 - 8*i))
+				id[8+i] = byte(tid.Low >> (56 - 8*i))
 			}
 			return zipkingo.NewContext(t.Context(), s), id, s.Finish
 		},

@@ -279,7 +279,8 @@ func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 				Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint",
 			}
 			if r.Namespace != "istio-system" {
-				class.Kind, class.Name = "Gateway", "waypoint"
+				class.Kind = "Gateway"
+				class.Name = "waypoint"
 			}
 			if o.Kind == "Gateway" && o.Namespace == r.Namespace {
 				class.Name = o.Name

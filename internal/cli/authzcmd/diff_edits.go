@@ -46,7 +46,8 @@ func (di *differ) aliasComparisons(targets []string) (out []comparison) {
 		}
 		for _, old := range aliases[added] {
 			for _, c := range di.preparePair(manifest.ObjectName(old), name) {
-				c.secondary, c.aliasOf = true, manifest.ObjectName(old)
+				c.secondary = true
+				c.aliasOf = manifest.ObjectName(old)
 				out = append(out, c)
 			}
 		}

@@ -17,7 +17,8 @@ func runForStdout(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	var out, rest bytes.Buffer
 	c := Command()
-	c.SilenceErrors, c.SilenceUsage = true, true
+	c.SilenceErrors = true
+	c.SilenceUsage = true
 	c.SetArgs(args)
 	c.SetOut(&out)
 	c.SetErr(&rest)

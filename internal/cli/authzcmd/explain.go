@@ -75,7 +75,8 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 	for _, k := range unappliedPolicies(all) {
 		n := inapplicablePolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.manifests.Policy(k.Namespace, k.Name); p != nil {
-			n.File, n.Line = p.FieldLocation("").File, p.FieldLocation("").Line
+			n.File = p.FieldLocation("").File
+			n.Line = p.FieldLocation("").Line
 		}
 		out.UnappliedPolicies = append(out.UnappliedPolicies, n)
 	}
@@ -152,11 +153,13 @@ func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, 
 			ReachedByRequest:  in.Reached,
 		}
 		if dry && in.Provider != "" {
-			r.Action, r.IsDryRun = "CUSTOM", false
+			r.Action = "CUSTOM"
+			r.IsDryRun = false
 		}
 		for j := range e.Policies {
 			p := ac.ruleResultFromExplanation(&e.Policies[j])
-			p.Action, p.IsClosestToMatching = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
+			p.Action = r.Action
+			p.IsClosestToMatching = j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
 			r.RuleResults = append(r.RuleResults, p)
 		}
 		r.NumRulesNotShown = e.Omitted

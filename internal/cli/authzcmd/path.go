@@ -193,7 +193,8 @@ func (ch *checker) describeURLRewritesAtGateways(c *cobra.Command, destination i
 			continue
 		}
 		rewrittenRun := *ch
-		rewrittenRun.request.Query, rewrittenRun.fromGateway = rule.Apply(ch.request.Query), true
+		rewrittenRun.request.Query = rule.Apply(ch.request.Query)
+		rewrittenRun.fromGateway = true
 		host, path := rewrittenRun.request.Host, rewrittenRun.request.Path
 		if host == ch.request.Host && path == ch.request.Path {
 			continue
@@ -225,13 +226,15 @@ func (ch *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, 
 	}
 	policies := ch.manifests.PoliciesFor(&p.Target.Target)
 	if first {
-		ac.notes, ac.servicePort = slices.Clone(plan.AssumptionNotes), plan.DestinationPort
+		ac.notes = slices.Clone(plan.AssumptionNotes)
+		ac.servicePort = plan.DestinationPort
 		policies = ch.manifests.IstioPolicies()
 	}
 	if err := ch.proxy.compilePolicies(ac, policies); err != nil {
 		return nil, err
 	}
-	d.request.authzContext, d.request.request.Query = ac, p.ToRequestAsReceived(ch.request.Query)
+	d.request.authzContext = ac
+	d.request.request.Query = p.ToRequestAsReceived(ch.request.Query)
 	if d.request.request.Path != ch.request.Path || d.request.request.Host != ch.request.Host {
 		ac.notes = append(ac.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
 			d.request.request.Path, cmp.Or(d.request.request.Host, "none")))
@@ -334,9 +337,11 @@ func (ch *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision
 	if err := ch.proxy.compilePolicies(ac, ch.manifests.IstioPolicies()); err != nil {
 		return nil, err
 	}
-	ac.authzChain, ac.noProxyEvaluatesRequest = nil, true
+	ac.authzChain = nil
+	ac.noProxyEvaluatesRequest = true
 	d := &proxyDecision{request: *ch}
-	d.request.authzContext, d.request.request.Port = ac, plan.DestinationPort
+	d.request.authzContext = ac
+	d.request.request.Port = plan.DestinationPort
 	var err error
 	d.checkResult, err = d.request.evaluateChain(nil)
 	return d, err
@@ -366,7 +371,8 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 	// A dry-run denial matters at any proxy, not only at the one that decides.
 	for _, a := range path.proxyDecisions {
 		if out.Decision == "ALLOW" && !out.deniedByDryRun() && a.deniedByDryRun() {
-			out.DryRunDenyResult, out.DryRunAllowResult = a.DryRunDenyResult, a.DryRunAllowResult
+			out.DryRunDenyResult = a.DryRunDenyResult
+			out.DryRunAllowResult = a.DryRunAllowResult
 		}
 	}
 	if pathsDisagree {
@@ -382,11 +388,13 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 			out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
 		}
 	}
-	out.Notes, out.Warnings = nil, nil
+	out.Notes = nil
+	out.Warnings = nil
 	for i := range all {
 		r := &all[i]
 		for _, a := range r.proxyDecisions {
-			out.Notes, out.Warnings = appendUnique(out.Notes, a.Notes), appendUnique(out.Warnings, a.Warnings)
+			out.Notes = appendUnique(out.Notes, a.Notes)
+			out.Warnings = appendUnique(out.Warnings, a.Warnings)
 		}
 		if len(all) > 1 {
 			d := r.finalDecision()

@@ -172,7 +172,8 @@ func (r *checkResult) markUncertain(condition, reason string) {
 		NearestAllow:     r.ClosestAllowRule,
 		ProxyThatDecided: r.DecidingProxy,
 	}}
-	r.Decision, r.Reason = undeterminedDecisionLabel, reason
+	r.Decision = undeterminedDecisionLabel
+	r.Reason = reason
 	r.HTTPStatus = 0
 	r.ResponseCodeDetails = ""
 	r.DecidingPolicy = nil

@@ -163,7 +163,8 @@ func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRe
 	switch {
 	case err == nil:
 		q := cc.generatedRequest.Query
-		q.Port, q.IsTCPConnection = check.Request.Port, check.Target.Protocol == "TCP"
+		q.Port = check.Request.Port
+		q.IsTCPConnection = check.Target.Protocol == "TCP"
 		r, err := q.ToAuthzRequest(pathnorm.Base)
 		if err != nil {
 			cc.t.Fatal(err)

@@ -129,7 +129,8 @@ func runAuthz(t *testing.T, args ...string) (string, int) {
 	c.SetArgs(args)
 	c.SetOut(&out)
 	c.SetErr(&problems)
-	c.SilenceErrors, c.SilenceUsage = true, true
+	c.SilenceErrors = true
+	c.SilenceUsage = true
 	err := c.Execute()
 	var code exitStatus
 	switch {

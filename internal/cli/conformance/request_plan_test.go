@@ -44,7 +44,8 @@ func mustPlan(t *testing.T, o Options) *TestRequestPlan {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Gateway, o.SourceIP = "shop/waypoint", netip.MustParseAddr("127.0.0.1")
+	o.Gateway = "shop/waypoint"
+	o.SourceIP = netip.MustParseAddr("127.0.0.1")
 	p, err := NewPlan(set, o)
 	if err != nil {
 		t.Fatal(err)

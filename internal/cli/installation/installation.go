@@ -203,7 +203,8 @@ func (i *Istio) findOnlyRevision(ctx context.Context, k kubectl.Command, notFoun
 		slices.ContainsFunc(pods.Items, func(p object) bool { return p.Metadata.Labels[revisionLabel] != revision }) {
 		return nil, notFound
 	}
-	i.Revision, i.NeedsLabel = revision, true
+	i.Revision = revision
+	i.NeedsLabel = true
 	return i.findPod(ctx, k)
 }
 

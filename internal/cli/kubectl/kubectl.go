@@ -42,7 +42,8 @@ func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte,
 	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
-	cmd.Stderr, cmd.Stdin = &stderr, strings.NewReader(stdin)
+	cmd.Stderr = &stderr
+	cmd.Stdin = strings.NewReader(stdin)
 	// A credential plugin may keep the output open after kubectl exits. A shorter
 	// delay also fails successful calls, if the machine is too busy to read them.
 	cmd.WaitDelay = 10 * time.Second

@@ -30,7 +30,8 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
-	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
+	cmd.Stderr = &stderr
+	cmd.WaitDelay = time.Second
 	exitWithParent(cmd)
 	out, err := cmd.StdoutPipe()
 	if err == nil {

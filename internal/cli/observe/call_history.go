@@ -177,7 +177,8 @@ func (h *CallHistory) queryPrometheusForIntervals(
 		if err != nil {
 			return err
 		}
-		results[i], warnings = result, append(warnings, more...)
+		results[i] = result
+		warnings = append(warnings, more...)
 	}
 	for i, result := range results {
 		for _, series := range result {

@@ -182,12 +182,14 @@ func (tr *Tracker) updateReplicas(ctx context.Context, pods []Pod) {
 		p := &pods[i]
 		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
 		r := cmp.Or(tr.replicas[id], &replica{podName: p.Name(), lastTopSnapshot: &admin.TopResponse{}})
-		current[id], r.terminating = r, p.Terminating()
+		current[id] = r
+		r.terminating = p.Terminating()
 		switch {
 		case r.stop != nil:
 		case p.Running():
 			running, stop := context.WithCancel(ctx)
-			r.stop, r.disconnectErr = stop, nil
+			r.stop = stop
+			r.disconnectErr = nil
 			tr.workers.Go(func() { tr.keepConnected(running, r) })
 		default:
 			r.disconnectErr = errors.New(p.NotReadyReason().String())
@@ -216,7 +218,8 @@ func (tr *Tracker) keepConnected(ctx context.Context, r *replica) {
 		if r.portForward != nil || !tr.counterTotals.hasBaselineSample || delay == maxRetryDelay {
 			r.lastTopSnapshot = nil
 		}
-		r.portForward, r.disconnectErr = nil, err
+		r.portForward = nil
+		r.disconnectErr = err
 		tr.notifyReplicaChange()
 		tr.mu.Unlock()
 		if time.Since(began) > maxRetryDelay {
@@ -243,7 +246,8 @@ func (tr *Tracker) forwardAdminPort(ctx context.Context, r *replica) error {
 		return err
 	}
 	tr.mu.Lock()
-	r.portForward, r.disconnectErr = tunnel, nil
+	r.portForward = tunnel
+	r.disconnectErr = nil
 	tr.notifyReplicaChange()
 	tr.mu.Unlock()
 	for {

@@ -64,7 +64,8 @@ func (tr *Tracker) Tap(ctx context.Context, filter url.Values, emit func(*admin.
 			refresh = true
 		case e := <-events:
 			previous, known := results[e.sourceReplica]
-			results[e.sourceReplica], refresh = e.err, !known || previous != nil || e.err != nil
+			results[e.sourceReplica] = e.err
+			refresh = !known || previous != nil || e.err != nil
 			if e.line != nil {
 				if err := emit(e.line); err != nil {
 					return err

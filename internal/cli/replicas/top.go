@@ -28,7 +28,8 @@ func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 	t.NodeID = tr.WaypointName()
 	t.TakenAt = at
 	t.QueriedReplicas = tr.summarize(results)
-	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.QueriedReplicas.IncludedPodCount > 0
+	t.Problems = []problems.Problem{}
+	t.ControlPlane.Connected = t.QueriedReplicas.IncludedPodCount > 0
 	for _, r := range tr.sortedReplicas() {
 		if err, tried := results[r]; tried && err == nil && r.lastTopSnapshot != nil && !r.terminating {
 			mergeHealth(t, r.podName, r.lastTopSnapshot)
@@ -47,7 +48,8 @@ func (tr *Tracker) MergedTopSnapshot(ctx context.Context) *admin.TopResponse {
 // and connected to istiod only if all replicas are.
 func mergeHealth(t *admin.TopResponse, pod string, one *admin.TopResponse) {
 	if t.ServerState != "LIVE" {
-		t.ServerState, t.NotReadyReason = one.ServerState, one.NotReadyReason
+		t.ServerState = one.ServerState
+		t.NotReadyReason = one.NotReadyReason
 	}
 	if t.ControlPlane.Connected {
 		t.ControlPlane = one.ControlPlane

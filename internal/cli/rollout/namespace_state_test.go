@@ -100,7 +100,8 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		for j := range marked {
 			marked[j].Args = append([]string{marked[j].Args[0], fmt.Sprintf("step-%d", j)}, marked[j].Args[1:]...)
 			// The fake kubectl records every step as a call.
-			marked[j].awaitedReadiness, marked[j].pauseDuration = nil, 0
+			marked[j].awaitedReadiness = nil
+			marked[j].pauseDuration = 0
 			if marked[j].RepeatUntil != nil {
 				marked[j].RepeatUntil = &ExpectedKubectlOutput{Substring: "done"}
 			}

@@ -60,7 +60,8 @@ func (sn *Snapshot) podLabelSteps(
 			if waypoint != "" {
 				step.undo = new(patchStep(templateOwner, nestJSONUnderPath(path, p.waypointMetadata())))
 			}
-			stepOf[key], steps = len(steps), append(steps, step)
+			stepOf[key] = len(steps)
+			steps = append(steps, step)
 		}
 		step := &steps[stepOf[key]]
 		step.podPatches = append(step.podPatches,

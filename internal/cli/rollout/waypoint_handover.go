@@ -51,7 +51,8 @@ func (p *waypointCutoverPlan) addStepsForService(
 		return nil, err
 	}
 	record := func(phase *[]KubectlStep, step KubectlStep) {
-		*phase, state = append(*phase, step), mergePatch(state, step.patch.mergePatch)
+		*phase = append(*phase, step)
+		state = mergePatch(state, step.patch.mergePatch)
 	}
 	prepare := func(waypoint waypointRef) {
 		labels := jsonObject{canaryLabel: waypoint.name}

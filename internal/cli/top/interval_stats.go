@@ -117,7 +117,8 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 		if r.Requests == 0 {
 			continue
 		}
-		r.RequestsPerSecond, r.DeniedPerSecond = s.perSecond(r.Requests), s.perSecond(r.DeniedRequests)
+		r.RequestsPerSecond = s.perSecond(r.Requests)
+		r.DeniedPerSecond = s.perSecond(r.DeniedRequests)
 		if passed := r.Requests - r.DeniedRequests; passed > 0 {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
 			r.AttemptErrorRatio = float64(r.Errors+r.Retries) / float64(passed+r.Retries)

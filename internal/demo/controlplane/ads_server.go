@@ -64,7 +64,8 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 	}
 	for _, t := range append([]string{xdsclient.TypeRoute, xdsclient.TypeSecret}, pushOrder...) {
 		c := cachev3.NewLinearCache(t)
-		s.cacheByTypeURL[t], mux.Caches[t] = c, c
+		s.cacheByTypeURL[t] = c
+		mux.Caches[t] = c
 	}
 	s.grpcServer = newGRPCServer(credentials.NewTLS(&tls.Config{
 		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,

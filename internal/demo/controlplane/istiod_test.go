@@ -70,7 +70,8 @@ func TestXDSResourcesMatchIstiod(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
 	first := netip.MustParseAddr("10.244.0.2") // as in the recorded cluster
 	for _, p := range mesh.Pods {
-		p.IP, first = first, first.Next()
+		p.IP = first
+		first = first.Next()
 	}
 	got, err := Build(mesh, Options{IstioVersion: istio.V131}) // the version that was recorded
 	if err != nil {

@@ -133,7 +133,8 @@ func (b *xdsBuilder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolic
 	if in.GetAttempts() <= 0 {
 		return nil
 	}
-	out.NumRetries, out.PerTryTimeout = uint32IfPositive(in.GetAttempts()), in.GetPerTryTimeout()
+	out.NumRetries = uint32IfPositive(in.GetAttempts())
+	out.PerTryTimeout = in.GetPerTryTimeout()
 	if in.GetBackoff() != nil {
 		out.RetryBackOff = &routev3.RetryPolicy_RetryBackOff{BaseInterval: in.GetBackoff()}
 	}

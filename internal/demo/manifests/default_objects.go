@@ -155,7 +155,8 @@ func (mi *manifestIndex) recordDefinition(r *manifest.UndecodedResource) {
 	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
 		return // Istio's own Gateway kind is always an ingress or egress gateway
 	}
-	mi.definedObjects[r.Kind], mi.definedObjects[r.String()] = true, true
+	mi.definedObjects[r.Kind] = true
+	mi.definedObjects[r.String()] = true
 	outline := decodePartialObject(r)
 	switch spec := &outline.Spec; {
 	case r.Kind == "Gateway":

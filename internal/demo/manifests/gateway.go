@@ -41,7 +41,8 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 	self, forServices := Waypoint{d.Namespace, d.Name}, isWaypointForServices(spec.GatewayClassName, d.Labels)
 	r.servesServices[self] = forServices
 	if forServices {
-		r.waypointNamespaces[d.Namespace], r.mesh.assumedWaypoint = true, d.file.BuiltIn
+		r.waypointNamespaces[d.Namespace] = true
+		r.mesh.assumedWaypoint = d.file.BuiltIn
 	}
 	switch w := r.mesh.Waypoint; {
 	case spec.GatewayClassName != istio.WaypointClass:

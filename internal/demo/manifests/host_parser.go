@@ -27,7 +27,8 @@ type hostParser struct {
 // addKnown records the namespace and the external hosts that r defines.
 func (p *hostParser) addKnown(r *manifest.UndecodedResource) {
 	if p.knownNamespaces == nil {
-		p.knownNamespaces, p.serviceEntryHosts = map[string]bool{}, map[string]bool{}
+		p.knownNamespaces = map[string]bool{}
+		p.serviceEntryHosts = map[string]bool{}
 	}
 	p.knownNamespaces[r.Namespace] = true
 	switch r.Kind {

@@ -244,7 +244,8 @@ func (r *meshReader) parsersByResourceKind() map[string]func(*manifestDocument) 
 	readElsewhere := func(*manifestDocument) error { return nil } // see readPolicies
 	return map[string]func(*manifestDocument) error{
 		"Namespace.": func(d *manifestDocument) error {
-			r.labelsByNamespace[d.Name], r.builtInNamespaces[d.Name] = d.Labels, d.file.BuiltIn
+			r.labelsByNamespace[d.Name] = d.Labels
+			r.builtInNamespaces[d.Name] = d.file.BuiltIn
 			return nil
 		},
 		"ServiceAccount.": func(d *manifestDocument) error {

@@ -170,7 +170,8 @@ func (r *meshReader) addPlugin(
 	case wasm.VMConfig != nil:
 		return d.Errorf(wasmPath+".vmConfig", unsupportedAuthzFeatureMessage)
 	default:
-		p.URL, p.ConfigJSON = wasm.URL, string(wasm.PluginConfig)
+		p.URL = wasm.URL
+		p.ConfigJSON = string(wasm.PluginConfig)
 		p.FailOpen = cmp.Or(wasm.FailStrategy, "FAIL_CLOSE") == "FAIL_OPEN"
 		if !strings.Contains(p.URL, "://") {
 			p.URL = "oci://" + p.URL // Istio's default scheme

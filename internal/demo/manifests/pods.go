@@ -116,7 +116,8 @@ func (r *meshReader) enrollPod(p *Pod) {
 func (r *meshReader) addClientPods() {
 	taken, has := map[netip.Addr]bool{}, map[ServiceAccount]bool{}
 	for _, p := range r.mesh.Pods {
-		taken[p.IP], has[p.ServiceAccount] = true, true
+		taken[p.IP] = true
+		has[p.ServiceAccount] = true
 	}
 	for _, a := range r.mesh.ServiceAccounts {
 		if !has[a] {

@@ -76,7 +76,8 @@ func SubdirectoriesWithErrors(files []File, loadErr error) map[string]bool {
 				if versions[key] == nil {
 					versions[key] = map[string]bool{}
 				}
-				versions[key][string(r.JSON())], places[key] = true, append(places[key], f.Subdir)
+				versions[key][string(r.JSON())] = true
+				places[key] = append(places[key], f.Subdir)
 			}
 		}
 	}

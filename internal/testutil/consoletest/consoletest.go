@@ -240,7 +240,8 @@ func (r *exampleRunner) runCommand(command string) (string, error) {
 	if into != "" {
 		stdout = &file
 	}
-	r.lastExitCode, r.unchecked = r.main(words[1:], stdin, stdout, &out), command
+	r.lastExitCode = r.main(words[1:], stdin, stdout, &out)
+	r.unchecked = command
 	if into != "" {
 		if err := os.WriteFile(into, file.Bytes(), 0o600); err != nil {
 			return "", err

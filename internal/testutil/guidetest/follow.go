@@ -48,7 +48,8 @@ func Follow(t *testing.T, root, page string) string {
 	for _, m := range commandPattern.FindAllStringSubmatch(string(text), -1) {
 		line, want := strings.ReplaceAll(m[1], printedAddress, address), m[2]
 		cmd := exec.Command("sh", "-c", line)
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "TMPDIR="+home)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "TMPDIR="+home)
 		if strings.HasPrefix(line, "go run ") && want == "" {
 			address = startServer(t, cmd, address)
 			continue

@@ -115,7 +115,8 @@ func (c *Certificate) Pool() *x509.CertPool {
 // verified against c.
 func (c *Certificate) ServerConfig() *tls.Config {
 	template := WorkloadTemplate()
-	template.DNSNames, template.IPAddresses = []string{"localhost"}, []net.IP{{127, 0, 0, 1}}
+	template.DNSNames = []string{"localhost"}
+	template.IPAddresses = []net.IP{{127, 0, 0, 1}}
 	return &tls.Config{
 		Certificates: []tls.Certificate{c.Issue(template).TLS()},
 		ClientCAs:    c.Pool(),

@@ -97,7 +97,8 @@ func (u *Updater) Problems() (all []problems.Problem) {
 			TrafficImpact: problems.ServesNone,
 		}
 		if b.ServesLastGood {
-			p.Kind, p.TrafficImpact = problems.ConfigStale, problems.ServesLastGoodConfig
+			p.Kind = problems.ConfigStale
+			p.TrafficImpact = problems.ServesLastGoodConfig
 		}
 		all = append(all, p)
 	}

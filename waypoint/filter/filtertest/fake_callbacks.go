@@ -86,7 +86,10 @@ func (c *FakeCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 func (c *FakeCallbacks) AddBodyFilter(b filter.BodyFilter) { c.BodyFilters = append(c.BodyFilters, b) }
 
 // SetBody stores b in c.Body and c.ReplacedBody.
-func (c *FakeCallbacks) SetBody(b []byte) { c.ReplacedBody, c.Body = b, b }
+func (c *FakeCallbacks) SetBody(b []byte) {
+	c.ReplacedBody = b
+	c.Body = b
+}
 
 // TakeBody returns a source that reads c.Body, or nil if there is no body.
 func (c *FakeCallbacks) TakeBody() filter.BodySource {

@@ -55,7 +55,8 @@ func NewExchangeOnConn(c *filter.Conn, method, path string, headers ...string) *
 	}
 	x.Record.PeerPrincipal, _ = c.FilterState.Get(filter.PeerPrincipalKey)
 	x.Record.LocalPrincipal, _ = c.FilterState.Get(filter.LocalPrincipalKey)
-	x.Record.Metadata, x.Record.FilterState = &x.Metadata, exchangeFilterState{x}
+	x.Record.FilterState = exchangeFilterState{x}
+	x.Record.Metadata = &x.Metadata
 	ct, _ := h.Get("content-type")
 	x.Record.GRPC = strings.HasPrefix(ct, "application/grpc")
 	return x

@@ -113,7 +113,8 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		x.State.ForUpstream(nil, &c.FilterState)
 		local, _ := c.FilterState.Get(filter.OriginalDstLocalKey)
 		remote, _ := c.FilterState.Get(filter.OriginalDstRemoteKey)
-		c.LocalAddr, c.RemoteAddr = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
+		c.LocalAddr = netip.MustParseAddrPort(local)
+		c.RemoteAddr = netip.MustParseAddrPort(remote)
 		return c
 	}
 	vip := ""
@@ -210,7 +211,8 @@ func BenchmarkRequest(b *testing.B) {
 		}
 	})
 	x := New("GET", "/")
-	x.Record.ResponseCode, x.Record.Duration = 200, telemetry.MillisOf(time.Millisecond)
+	x.Record.ResponseCode = 200
+	x.Record.Duration = telemetry.MillisOf(time.Millisecond)
 	b.ReportAllocs()
 	for b.Loop() {
 		for _, f := range chain.HTTP.Filters {

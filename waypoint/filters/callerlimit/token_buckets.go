@@ -92,7 +92,8 @@ func (t *tokenBucketTable) evictRefilledBuckets(now time.Duration) {
 			delete(t.ownerCounts, b.ownerHash)
 		}
 	}
-	t.lastSweep, t.nextSweepThreshold = now, 2*len(t.buckets)
+	t.lastSweep = now
+	t.nextSweepThreshold = 2 * len(t.buckets)
 }
 
 // takeToken removes a token from the bucket with the given key, and creates the
@@ -101,7 +102,8 @@ func (t *tokenBucketTable) takeToken(key bucketKey, r bucketRate, now time.Durat
 	b, ok := t.buckets[key.tokenBucketID]
 	if !ok {
 		if t.buckets == nil {
-			t.buckets, t.ownerCounts = map[uint64]tokenBucket{}, map[uint64]int{}
+			t.buckets = map[uint64]tokenBucket{}
+			t.ownerCounts = map[uint64]int{}
 		}
 		b.ownerHash = key.owner
 		t.ownerCounts[key.owner]++

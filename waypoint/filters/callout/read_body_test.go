@@ -42,7 +42,8 @@ func TestReadWholeBodyEnforcesSizeLimit(t *testing.T) {
 
 func TestReadWholeBodyReplies503WhenOutOfMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	x.Response, filtertest.GetFakeCallbacks(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
+	x.Response = &message.Head{Status: 200}
+	filtertest.GetFakeCallbacks(x).ReadErr = filter.ErrNoMemory
 	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
 		t.Errorf("action %v, want a 503 reply", action)
 	}

@@ -216,7 +216,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	c := NewHTTPCompiler(Options{Stats: metrics.NewStats()})
 	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	GetFakeCallbacks(x).Body, GetFakeCallbacks(x).OutOfMemory = []byte("some"), true
+	GetFakeCallbacks(x).Body = []byte("some")
+	GetFakeCallbacks(x).OutOfMemory = true
 	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("the body is compressed without free memory, want it unchanged")
 	}
@@ -229,7 +230,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	x = New("GET", "/", "accept-encoding: gzip")
 	SetPerRouteConfig(x, off)
 	f.Request(x)
-	x.Response, GetFakeCallbacks(x).Body = &message.Head{Status: 200}, []byte("some")
+	x.Response = &message.Head{Status: 200}
+	GetFakeCallbacks(x).Body = []byte("some")
 	if f.(filter.ResponseFilter).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("response headers with the filter disabled on the route = %v, want none", x.Response.Fields.All())
 	}

@@ -62,9 +62,11 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 	b.directionConfig.uncompressedBytes.Add(uint64(n))
 	switch lib := &b.filter.library; {
 	case b.compressedInput.err != nil:
-		n, b.err = 0, b.compressedInput.err
+		n = 0
+		b.err = b.compressedInput.err
 	case b.outputBytes > lib.maxInflateRatio*b.compressedInput.bytesRead+lib.chunkSize:
-		n, b.err = 0, &filter.Reply{
+		n = 0
+		b.err = &filter.Reply{
 			Status:  http.StatusRequestEntityTooLarge,
 			Details: "decompressor_ratio_exceeded",
 			Cause:   failures.FilterFailed,
@@ -84,7 +86,8 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 			Cause:        failures.Overload,
 		}
 	default:
-		n, b.err = 0, &filter.Reply{
+		n = 0
+		b.err = &filter.Reply{
 			Status:  http.StatusBadRequest,
 			Details: "decompressor_invalid_body",
 			Cause:   failures.FilterFailed,

@@ -71,7 +71,8 @@ func (z *zstdReader) Read(p []byte) (int, error) {
 		if err != io.EOF {
 			return n, err
 		}
-		z.decoder, z.saved = nil, nil
+		z.decoder = nil
+		z.saved = nil
 		if n > 0 {
 			return n, nil
 		}
@@ -109,7 +110,8 @@ func (z *zstdReader) nextFrame() error {
 		return zstd.ErrWindowSizeExceeded
 	}
 	z.frame = &zstdFrame{input: z.input, left: h.HeaderSize, checksum: h.HasCheckSum}
-	z.declared, z.output = int(window), 0
+	z.declared = int(window)
+	z.output = 0
 	z.window = min(z.declared, firstZstdWindow)
 	if h.SingleSegment { // the window is the frame's true size
 		z.window = z.declared

@@ -212,7 +212,8 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 		t.Error("policy time was measured without a consumer, want zero times")
 	}
 	earlier := telemetry.At(time.Millisecond)
-	x.Record.Wanted, x.Record.Timing.PolicyStart = telemetry.WantPolicyTime, earlier
+	x.Record.Wanted = telemetry.WantPolicyTime
+	x.Record.Timing.PolicyStart = earlier
 	if f.Request(x); x.Record.Timing.PolicyStart != earlier || x.Record.Timing.PolicyEnd <= earlier {
 		t.Errorf("policy time = %v to %v, want the start %v and a later end",
 			x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd, earlier)
@@ -303,7 +304,8 @@ func TestRequestBodyLimit(t *testing.T) {
 		if c.length != "" {
 			x.Request.Fields.Append("content-length", c.length)
 		}
-		x.Request.Upgrade, GetFakeCallbacks(x).Body = c.upgrade, []byte(c.body)
+		x.Request.Upgrade = c.upgrade
+		GetFakeCallbacks(x).Body = []byte(c.body)
 		got := "too long"
 		if e.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
 			checks := e.requests()

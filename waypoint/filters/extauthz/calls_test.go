@@ -192,7 +192,8 @@ func TestPrincipalsFromTLS(t *testing.T) {
 	cert := &x509.Certificate{Raw: []byte("the client's")}
 	for config, want := range map[string]string{``: "", `,"include_peer_certificate":true`: telemetry.PEMText(cert)} {
 		x := New("GET", "/")
-		x.Conn.PeerURISAN, x.Conn.LocalURISAN = "spiffe://client", "spiffe://server"
+		x.Conn.PeerURISAN = "spiffe://client"
+		x.Conn.LocalURISAN = "spiffe://server"
 		x.Conn.Handshake = &telemetry.TLS{
 			State: &tls.ConnectionState{PeerCertificates: []*x509.Certificate{cert}},
 		}

@@ -90,7 +90,8 @@ func TestConnectionCheckAttributes(t *testing.T) {
 			t.Error("ReadsServerName() = false, want true")
 		}
 		c := New("GET", "/").Conn
-		c.ServerName, c.RemoteAddr = "shop.example", netip.AddrPort{}
+		c.ServerName = "shop.example"
+		c.RemoteAddr = netip.AddrPort{}
 		c.Metadata.SetString("mine", "key", "value")
 		if f.Connect(c) != nil || len(c.PendingChecks) != 1 ||
 			c.PendingChecks[0].CallService(t.Context()) != nil {

@@ -124,7 +124,8 @@ func (f *httpFilter) applyMutations(x *filter.Exchange, r *checkResult) error {
 		if err != nil {
 			return err
 		}
-		x.Request.Path, changed = path, true
+		x.Request.Path = path
+		changed = true
 	}
 	if changed && f.clearRouteCache {
 		x.ClearRoute()

@@ -99,7 +99,8 @@ func (f *baseFilter) policyDecision(policy string, allowed, dryRun bool) *rbac.D
 	}
 	v := telemetry.Verdict{Policy: cmp.Or(policy, f.Name()), Action: "CUSTOM", Allowed: allowed}
 	if s, ok := authz.ParseSource(policy); ok {
-		v.Policy, v.Rule = s.Namespace+"/"+s.Name, strconv.Itoa(s.Rule)
+		v.Policy = s.Namespace + "/" + s.Name
+		v.Rule = strconv.Itoa(s.Rule)
 	}
 	stored, _ := f.decisionCache.LoadOrStore(k, rbac.NewExtAuthzDecision(v, dryRun, f.AuthzDecisionMetrics))
 	return stored.(*rbac.DecisionTelemetry)

@@ -82,7 +82,8 @@ func (s *scriptedAuthzService) Check(ctx context.Context, q *servicev3.CheckRequ
 		s.firstRequestAttributes = proto.CloneOf(a)
 	} else if proto.Equal(a.GetSource(), s.firstRequestAttributes.GetSource()) &&
 		proto.Equal(a.GetDestination(), s.firstRequestAttributes.GetDestination()) {
-		a.Source, a.Destination = nil, nil
+		a.Source = nil
+		a.Destination = nil
 	}
 	s.mu.Unlock()
 	s.lastRequest.Store(canonicalJSON(a))
@@ -206,8 +207,9 @@ func runParityCases(t *testing.T) {
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
 			x := newExchangeFromText(request)
-			GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster, GetFakeCallbacks(x).PerRouteConfig = r, "pod",
-				r.FilterConfig("authz", nil)
+			GetFakeCallbacks(x).MatchedRoute = r
+			GetFakeCallbacks(x).Cluster = "pod"
+			GetFakeCallbacks(x).PerRouteConfig = r.FilterConfig("authz", nil)
 			outcome := runFilterAndFormatResult(f, x)
 			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviateLongString(s.lastRequest.Load().(string)),
 				abbreviateLongString(outcome))

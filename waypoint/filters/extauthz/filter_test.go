@@ -389,7 +389,8 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	if p := e.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("source principal in the check = %q, want %q", p, Principal)
 	}
-	c.PendingChecks, c.PassedChecks = nil, []string{q.DeduplicationKey}
+	c.PendingChecks = nil
+	c.PassedChecks = []string{q.DeduplicationKey}
 	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
 		t.Error("a second Connect() denied or queued another check, want neither")
 	}

@@ -59,7 +59,8 @@ func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
 		a.queryParamsToRemove = ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
-		a.outcome, a.errorReason = outcomeError, "it returned an error response"
+		a.outcome = outcomeError
+		a.errorReason = "it returned an error response"
 		a.status = int(e.GetStatus().GetCode())
 		a.body = e.GetBody()
 		a.localReplyHeaders = parseReplyHeaders(e.GetHeaders())

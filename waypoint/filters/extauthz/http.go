@@ -164,7 +164,8 @@ func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, p *authzCa
 func (s *httpService) parseResponse(h *message.Head, body []byte) *checkResult {
 	r := &checkResult{outcome: outcomeDenied, status: h.Status, body: string(body)}
 	if h.Status == http.StatusOK {
-		r.outcome, r.body = outcomeAllowed, ""
+		r.outcome = outcomeAllowed
+		r.body = ""
 	}
 	for _, f := range h.Fields.All() {
 		set := headerMutation{name: f.Name, value: f.Value, action: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}

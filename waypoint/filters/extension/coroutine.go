@@ -93,7 +93,8 @@ func (c *call) pause(chunk []byte) {
 	if c.requestEnded || c.middlewareReturned {
 		return
 	}
-	c.middlewareRunning, c.pendingChunk = false, chunk
+	c.middlewareRunning = false
+	c.pendingChunk = chunk
 	c.mu.Unlock()
 	c.yieldCoroutine(true)
 	c.mu.Lock()

@@ -110,7 +110,8 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	}
 	x.SetPrivateData(m, c)
 	x.OnEnd(c.runMiddlewareToCompletion)
-	c.memoryReservation, c.maxReplyBytes = x.NewReservation(), max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
+	c.memoryReservation = x.NewReservation()
+	c.maxReplyBytes = max(x.BodyLimit(), maxMiddlewareReplyBodyBytes)
 	if !x.OnAbort(c.ctx.cancel) {
 		return filter.Abandon
 	}
@@ -165,7 +166,8 @@ func (m *middleware) outOfMemoryReply() filter.Reply {
 // run runs the middleware for this request on a coroutine, and recovers from
 // its panics. yield pauses the coroutine.
 func (c *call) run(yield func(paused bool) bool) {
-	c.yieldCoroutine, c.middlewareRunning = yield, true
+	c.yieldCoroutine = yield
+	c.middlewareRunning = true
 	defer func() {
 		v := recover()
 		c.mu.Lock()
@@ -305,7 +307,8 @@ func (c *call) deliverResponse() (passes bool) {
 	switch h := c.exchange.Response; {
 	case c.isLocalReply || c.middlewareReturned:
 	case c.passThrough || h.Status == http.StatusSwitchingProtocols:
-		c.passThrough, c.headersSent = true, true
+		c.passThrough = true
+		c.headersSent = true
 	default:
 		c.response = c.middleware.convertUpstreamResponse(h, c.exchange.TakeBody())
 	}

@@ -31,7 +31,9 @@ func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 		"8448eb211c80319c":                 "00000000000000008448eb211c80319c",
 	} {
 		x := filtertest.New("GET", "/")
-		x.Record.TraceID, x.Record.SpanID, x.Record.Sampled = traceID, "b7ad6b7169203331", true
+		x.Record.TraceID = traceID
+		x.Record.SpanID = "b7ad6b7169203331"
+		x.Record.Sampled = true
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("Request() replied %v, want Continue", x.TakeReply())
 		}

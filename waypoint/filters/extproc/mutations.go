@@ -159,7 +159,8 @@ func (a celAttributePrograms) evaluateForRequest(
 	}
 	if response != nil {
 		now := *r
-		now.ResponseCode, now.ResponseHeaders = response.Status, response
+		now.ResponseCode = response.Status
+		now.ResponseHeaders = response
 		r = &now
 	}
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}

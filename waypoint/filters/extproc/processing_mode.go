@@ -98,7 +98,8 @@ func (m processingMode) withOverride(c *extprocv3.ProcessingMode) processingMode
 			m[s].sendTrailers = requested[1] == extprocv3.ProcessingMode_SEND
 		}
 	}
-	m[dirRequest].bodyMode, m[dirResponse].bodyMode = c.GetRequestBodyMode(), c.GetResponseBodyMode()
+	m[dirRequest].bodyMode = c.GetRequestBodyMode()
+	m[dirResponse].bodyMode = c.GetResponseBodyMode()
 	return m
 }
 

@@ -159,7 +159,8 @@ func (se *session) close() {
 func (se *session) stop() (wasStopped bool) {
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	wasStopped, se.processingStopped = se.processingStopped, true
+	wasStopped = se.processingStopped
+	se.processingStopped = true
 	se.stateChanged.Broadcast()
 	return wasStopped
 }
@@ -186,7 +187,8 @@ func (se *session) closeStream() {
 		se.cancel(errRequestEnded)
 		return
 	}
-	se.sendClosed, se.closeTimer = true, time.AfterFunc(grace, func() { se.cancel(errRequestEnded) })
+	se.closeTimer = time.AfterFunc(grace, func() { se.cancel(errRequestEnded) })
+	se.sendClosed = true
 	_ = se.stream.CloseSend() // fails only if the stream has ended
 }
 
@@ -227,7 +229,8 @@ func (se *session) send(q *procRequest) error {
 		se.recordStreamEnd(err)
 		return err
 	}
-	se.stream, se.firstMessage = stream, q
+	se.stream = stream
+	se.firstMessage = q
 	go se.receiveLoop(stream)
 	return nil
 }
@@ -544,7 +547,8 @@ func (se *session) replyForError(err error, bodyLost bool) *filter.Reply {
 	var statusErr *rpc.StatusError
 	switch {
 	case errors.Is(err, errMessageTimeout):
-		r.Status, r.Details = 504, "ext_proc_error_per-message_timeout_exceeded"
+		r.Status = 504
+		r.Details = "ext_proc_error_per-message_timeout_exceeded"
 	case isInvalid, isSpurious:
 		r.Details = sanitizeResponseCodeDetails(err.Error())
 	case errors.As(err, &statusErr):

@@ -99,7 +99,8 @@ func (sb *streamedBody) bypassProcessor() (lost bool) {
 	se := sb.session
 	se.mu.Lock()
 	defer se.mu.Unlock()
-	sb.processorBypassed, se.discardReplies[sb.direction] = true, true
+	sb.processorBypassed = true
+	se.discardReplies[sb.direction] = true
 	for _, a := range se.queuedResponses[sb.direction] {
 		se.queuedResponseBytes -= estimateQueuedResponseBytes(a)
 		se.responseMemory.Grow(-estimateQueuedResponseBytes(a))
@@ -194,7 +195,8 @@ func (sb *streamedBody) sendChunk(b []byte, err error) (more bool) {
 			bodyChunk{bytes: bytes.Clone(b), sentToProcessor: sends, receivedAt: time.Now()})
 		sb.queuedBytes += len(b)
 	}
-	sb.sourceTrailers, sb.sourceEnded = tail, err == io.EOF
+	sb.sourceTrailers = tail
+	sb.sourceEnded = err == io.EOF
 	if err != nil && err != io.EOF {
 		sb.sourceErr = err
 		// The reader waits for the processor without a timeout.
@@ -299,7 +301,8 @@ func (sb *streamedBody) awaitProcessedChunk(p bodyChunk) ([]byte, error) {
 // trailers were sent to the external processor, it first waits for the
 // processor's response and applies the requested changes to them.
 func (sb *streamedBody) finishTrailers() error {
-	sb.done, sb.trailer = true, sb.sourceTrailers
+	sb.done = true
+	sb.trailer = sb.sourceTrailers
 	if sb.sourceTrailers == nil || !sb.sendTrailers || sb.processorBypassed || sb.session.isStopped() {
 		return nil
 	}
@@ -336,7 +339,8 @@ func (sb *streamedBody) nextDuplexChunk() error {
 	switch streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse(); {
 	case streamed != nil:
 		sb.session.parentFilter.incCounter("stream_msgs_received")
-		sb.unreadBytes, sb.done = streamed.GetBody(), streamed.GetEndOfStream()
+		sb.unreadBytes = streamed.GetBody()
+		sb.done = streamed.GetEndOfStream()
 	case t != nil:
 		sb.done = true
 		sb.session.mu.Lock()

@@ -74,8 +74,8 @@ func testServiceDescriptors(t testing.TB) []byte {
 func newTestServiceFilter(t testing.TB, options string) filter.HTTPFilter {
 	t.Helper()
 	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
-	c.Services, c.DescriptorSet = []string{"a.Shop"},
-		&transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: testServiceDescriptors(t)}
+	c.Services = []string{"a.Shop"}
+	c.DescriptorSet = &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: testServiceDescriptors(t)}
 	return MustCompile(t, NewHTTPCompiler(), "a", c)
 }
 
@@ -99,7 +99,9 @@ func filteredBody(x *filter.Exchange) (string, error) {
 // are trailers, or headers if body is nil.
 func simulateResponse(f filter.HTTPFilter, x *filter.Exchange, body []byte, fields ...string) string {
 	c := GetFakeCallbacks(x)
-	x.Response, c.Body, c.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
+	x.Response = &message.Head{Status: 200}
+	c.Body = body
+	c.Trailers = &header.Fields{}
 	x.Response.Fields.Append("content-type", "application/grpc")
 	into := c.Trailers
 	if body == nil {

@@ -82,7 +82,8 @@ func (rs *httpRuleSet) add(m protoreflect.MethodDescriptor, path string, annotat
 		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
 			return fmt.Errorf("response_body: %s is not a message field", annotation.GetResponseBody())
 		}
-		rs.rules, rs.customVerbs[r.customVerb] = append(rs.rules, r), true
+		rs.rules = append(rs.rules, r)
+		rs.customVerbs[r.customVerb] = true
 	}
 	for _, more := range annotation.GetAdditionalBindings() {
 		if err := rs.add(m, path, more); err != nil {

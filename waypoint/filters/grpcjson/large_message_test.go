@@ -133,7 +133,8 @@ func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 			newTranscodedTestCall(t, options, query, 8<<g.IntN(5))
 		for i := range whole.urlFieldBindings {
 			fromPath := g.IntN(2) == 0
-			whole.urlFieldBindings[i].fromURLPath, parts.urlFieldBindings[i].fromURLPath = fromPath, fromPath
+			whole.urlFieldBindings[i].fromURLPath = fromPath
+			parts.urlFieldBindings[i].fromURLPath = fromPath
 		}
 		body := []byte(g.randomTree(2))
 

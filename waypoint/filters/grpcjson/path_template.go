@@ -38,7 +38,8 @@ func parseTemplate(text string) (pathTemplate, error) {
 		return t, errInvalidTemplate
 	}
 	if i := strings.LastIndexByte(rest, ':'); i > strings.LastIndexAny(rest, "/}") {
-		rest, t.customVerb = rest[:i], rest[i+1:]
+		t.customVerb = rest[i+1:]
+		rest = rest[:i]
 	}
 	for rest != "" {
 		var part string

@@ -60,7 +60,8 @@ func (t *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, er
 	for _, c := range p {
 		switch {
 		case t.inString:
-			t.inString, t.afterBackslash = t.afterBackslash || c != '"', !t.afterBackslash && c == '\\'
+			t.inString = t.afterBackslash || c != '"'
+			t.afterBackslash = !t.afterBackslash && c == '\\'
 		case t.bracketDepth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
 			continue
 		case t.bracketDepth == 0 && (t.jsonArrayEnded || c != '['):
@@ -73,7 +74,8 @@ func (t *streamingRequestTranscoder) scanArrayElements(p []byte) (out []byte, er
 				return nil, err
 			}
 			if c == ']' {
-				t.bracketDepth, t.jsonArrayEnded = 0, true
+				t.bracketDepth = 0
+				t.jsonArrayEnded = true
 			}
 			continue
 		case c == '"':

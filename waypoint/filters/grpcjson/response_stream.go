@@ -66,7 +66,8 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 		if err != nil {
 			return nil, err
 		}
-		out, s.partialFrame = s.appendDelimitedMessage(out, text), s.partialFrame[n:]
+		out = s.appendDelimitedMessage(out, text)
+		s.partialFrame = s.partialFrame[n:]
 	}
 	if len(s.partialFrame) == 0 {
 		s.partialFrame = nil // an idle stream retains no memory

@@ -101,7 +101,8 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
 	x.Record.OriginalPathFromClient = false
 	h.Fields.SetByName("x-envoy-original-method", h.Method)
-	h.Method, h.Path = http.MethodPost, c.grpcPath
+	h.Method = http.MethodPost
+	h.Path = c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {
 		x.ClearRoute()
 	}

@@ -126,7 +126,10 @@ type frameCounter struct {
 	remaining        uint32
 }
 
-func (f *frameCounter) reset() { f.prefixLen, f.remaining = 0, 0 }
+func (f *frameCounter) reset() {
+	f.prefixLen = 0
+	f.remaining = 0
+}
 
 // Data counts the frames that start in body and returns body unchanged.
 func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
@@ -145,7 +148,8 @@ func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 		f.prefixLen += n
 		p = p[n:]
 		if f.prefixLen == len(f.framePrefix) {
-			f.remaining, f.prefixLen = binary.BigEndian.Uint32(f.framePrefix[1:]), 0
+			f.remaining = binary.BigEndian.Uint32(f.framePrefix[1:])
+			f.prefixLen = 0
 		}
 	}
 	if begun > 0 {

@@ -63,13 +63,15 @@ func TestCountsMessagesAcrossChunks(t *testing.T) {
 // and those that it adds for the response.
 func addedBodyFilters(f filter.HTTPFilter, x *filter.Exchange) (request, response []filter.BodyFilter) {
 	callbacks := GetFakeCallbacks(x)
-	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
+	request = callbacks.BodyFilters
+	callbacks.BodyFilters = nil
 	if x.Response == nil {
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, "application/grpc")
 	}
 	f.(filter.ResponseFilter).Response(x)
-	response, callbacks.BodyFilters = callbacks.BodyFilters, nil
+	response = callbacks.BodyFilters
+	callbacks.BodyFilters = nil
 	return request, response
 }
 

@@ -111,7 +111,8 @@ func (e *responseEncoder) encodeFrames(p []byte) {
 		e.pendingBase64Input = append(e.pendingBase64Input, part...)
 		n := len(e.pendingBase64Input) / 3 * 3
 		if e.frameHeaderLen == len(e.frameHeader) && e.remaining == 0 {
-			n, e.frameHeaderLen = len(e.pendingBase64Input), 0
+			n = len(e.pendingBase64Input)
+			e.frameHeaderLen = 0
 		}
 		e.encodedBuf = base64.StdEncoding.AppendEncode(e.encodedBuf, e.pendingBase64Input[:n])
 		e.pendingBase64Input = append(e.pendingBase64Input[:0], e.pendingBase64Input[n:]...)

@@ -109,7 +109,8 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 // body.
 func TestNonGRPCResponseBecomesStatus(t *testing.T) {
 	f, x := startCall(t, "application/grpc-web")
-	GetFakeCallbacks(x).BodyFilters, GetFakeCallbacks(x).Body = nil, []byte("100 % überlastet")
+	GetFakeCallbacks(x).BodyFilters = nil
+	GetFakeCallbacks(x).Body = []byte("100 % überlastet")
 	h := runResponseFilter(f, x, 503, "text/plain")
 	for name, want := range map[string]string{
 		"grpc-status": "14", "grpc-message": "100 %25 %C3%BCberlastet", "content-length": "0",

@@ -83,7 +83,8 @@ func (s *jwksFetchSimulation) configureJWKSCluster(name string) {
 func (s *jwksFetchSimulation) setResponse(status int, body string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.responseStatus, s.responseBody = status, body
+	s.responseStatus = status
+	s.responseBody = body
 }
 
 // DialContext returns an in-memory connection on which the JWKS endpoint serves

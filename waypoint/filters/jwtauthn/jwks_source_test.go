@@ -26,22 +26,32 @@ func TestNewJWKSSource(t *testing.T) {
 		`,"cache_duration":"7s"`: with(func(s *jwksSource) { s.cacheDuration = 7 * time.Second }),
 		`,"async_fetch":{}`:      with(func(s *jwksSource) { s.asyncFetch = true }),
 		`,"async_fetch":{"failed_refetch_duration":"3s"}`: with(func(s *jwksSource) {
-			s.asyncFetch, s.refetchDelay = true, 3*time.Second
+			s.asyncFetch = true
+			s.refetchDelay = 3 * time.Second
 		}),
 		`,"async_fetch":{"failed_refetch_duration":"0s"}`: with(func(s *jwksSource) {
-			s.asyncFetch, s.refetchDelay = true, time.Millisecond
+			s.asyncFetch = true
+			s.refetchDelay = time.Millisecond
 		}),
 		`,"retry_policy":{}`: with(func(s *jwksSource) {
-			s.maxRetries, s.baseBackoff, s.maxBackoff = 1, time.Second, 10*time.Second
+			s.maxRetries = 1
+			s.baseBackoff = time.Second
+			s.maxBackoff = 10 * time.Second
 		}),
 		`,"retry_policy":{"num_retries":0}`: with(func(s *jwksSource) {
-			s.maxRetries, s.baseBackoff, s.maxBackoff = 0, time.Second, 10*time.Second
+			s.maxRetries = 0
+			s.baseBackoff = time.Second
+			s.maxBackoff = 10 * time.Second
 		}),
 		`,"retry_policy":{"num_retries":4,"retry_back_off":{"base_interval":"0.2s"}}`: with(func(s *jwksSource) {
-			s.maxRetries, s.baseBackoff, s.maxBackoff = 4, 200*time.Millisecond, 2*time.Second
+			s.maxRetries = 4
+			s.baseBackoff = 200 * time.Millisecond
+			s.maxBackoff = 2 * time.Second
 		}),
 		`,"retry_policy":{"retry_back_off":{"base_interval":"0.2s","max_interval":"0.3s"}}`: with(func(s *jwksSource) {
-			s.maxRetries, s.baseBackoff, s.maxBackoff = 1, 200*time.Millisecond, 300*time.Millisecond
+			s.maxRetries = 1
+			s.baseBackoff = 200 * time.Millisecond
+			s.maxBackoff = 300 * time.Millisecond
 		}),
 	} {
 		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},

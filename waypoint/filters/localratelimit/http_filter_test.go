@@ -315,7 +315,8 @@ func TestDescriptorsSelectTokenBuckets(t *testing.T) {
 				for i := 0; i < len(headers); i += 2 {
 					x.Request.Fields.Append(headers[i], headers[i+1])
 				}
-				GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = routes.VirtualHosts[0].Routes[0], "c"
+				GetFakeCallbacks(x).MatchedRoute = routes.VirtualHosts[0].Routes[0]
+				GetFakeCallbacks(x).Cluster = "c"
 				return x
 			}
 		}

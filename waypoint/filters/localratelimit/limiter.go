@@ -306,12 +306,14 @@ func (l *limiter) matchDescriptor(d *route.Descriptor, now time.Duration) (match
 	var keyBuf [128]byte
 	key := appendDescriptorKey(keyBuf[:0], d.Entries)
 	if i, ok := l.limitIndexByKey[string(key)]; ok && !l.descriptorLimits[i].hasWildcard {
-		m.bucket, m.shadowMode = l.fixedBucket(i, now), l.descriptorLimits[i].shadowMode
+		m.bucket = l.fixedBucket(i, now)
+		m.shadowMode = l.descriptorLimits[i].shadowMode
 		return m, true
 	}
 	for _, i := range l.wildcards {
 		if c := &l.descriptorLimits[i]; c.matches(d.Entries) {
-			m.bucket, m.shadowMode = l.wildcardBucket(i, key, now), c.shadowMode
+			m.bucket = l.wildcardBucket(i, key, now)
+			m.shadowMode = c.shadowMode
 			return m, true
 		}
 	}

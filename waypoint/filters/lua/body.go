@@ -58,7 +58,8 @@ func bufferMethods() vm.NativeFuncsByName {
 		"setBytes": func(t *vm.Thread) int {
 			b, text := selfBuffer(t), t.CheckString(2)
 			b.call.chargeMemory(t, len(text)-b.replacementSize())
-			b.bytes, b.changedByScript = []byte(text), true
+			b.bytes = []byte(text)
+			b.changedByScript = true
 			return t.Return(vm.Int(len(text)))
 		},
 	}

@@ -61,7 +61,8 @@ func (in *invocation) detachFromRequest() {
 		}
 		x.SetPrivateData(in.luaFilter, in.pendingMetadata)
 	}
-	in.exchange, in.head = clone, head
+	in.exchange = clone
+	in.head = head
 }
 
 // A requestStateKey identifies an entry of the dynamic metadata or of the

@@ -54,7 +54,8 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if in == nil {
 		return nil, errRequestEnded
 	}
-	s.bodyEnded, s.trailers = trailers != nil, trailers
+	s.bodyEnded = trailers != nil
+	s.trailers = trailers
 	if s.scriptWaitsFor == awaitsNothing || s.scriptWaitsFor == awaitsTrailers && !s.bodyEnded {
 		return p, nil
 	}
@@ -72,8 +73,10 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 			in.pushTrailers(t, trailers)
 		}
 	})
-	p, s.lastReplacementChunkSize = chunk.bytes, chunk.replacementSize()
-	chunk.bytes, chunk.alreadyForwarded = nil, true
+	p = chunk.bytes
+	s.lastReplacementChunkSize = chunk.replacementSize()
+	chunk.bytes = nil
+	chunk.alreadyForwarded = true
 	if s.err != nil {
 		if reply := in.handleError(s.err); reply != nil {
 			return nil, reply

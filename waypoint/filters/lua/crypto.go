@@ -38,7 +38,8 @@ func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
 	if der := bytesArgWithLength(t, 2); len(der) <= maxKeyBytes {
 		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
-			imported.key, imported.sizeBytes = key, len(der)
+			imported.key = key
+			imported.sizeBytes = len(der)
 		}
 	}
 	return t.Return(t.NewUserdata(imported, selfInvocation(t).luaState.metatable(publicKeyClass),

@@ -48,7 +48,8 @@ func (ls *loadedScript) newState(
 		return nil, err
 	}
 	s.lock.script = ls
-	s.Locker, s.OnTick = &s.lock, s.lock.onTick
+	s.Locker = &s.lock
+	s.OnTick = s.lock.onTick
 	return s, nil
 }
 

@@ -37,7 +37,8 @@ func ParseBaggage(s string) *telemetry.Peer {
 		case "cloud.availability_zone":
 			p.Zone = value
 		case "k8s.deployment.name", "k8s.pod.name", "k8s.job.name", "k8s.cronjob.name":
-			p.Workload, p.Type = value, strings.Split(key, ".")[1]
+			p.Workload = value
+			p.Type = strings.Split(key, ".")[1]
 		// The service.* and app.* keys each default to the value of their
 		// counterpart.
 		case "service.name":
@@ -152,7 +153,8 @@ func (c *baggageCache) lookup(baggage string) *telemetry.Peer {
 	}
 	c.totalKeyBytes += len(baggage)
 	if c.peers == nil || c.totalKeyBytes > maxCacheBytes {
-		c.peers, c.totalKeyBytes = map[string]*telemetry.Peer{}, len(baggage)
+		c.peers = map[string]*telemetry.Peer{}
+		c.totalKeyBytes = len(baggage)
 	}
 	c.peers[baggage] = peer
 	return peer

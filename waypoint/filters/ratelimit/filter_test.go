@@ -76,7 +76,10 @@ func (s *fakeService) mutateUnderLock(change func(s *fakeService)) {
 }
 
 func (s *fakeService) setResponse(response string) {
-	s.mutateUnderLock(func(s *fakeService) { s.responseJSON, s.err = response, nil })
+	s.mutateUnderLock(func(s *fakeService) {
+		s.responseJSON = response
+		s.err = nil
+	})
 }
 
 // requestCount returns the number of requests that the service has received.
@@ -182,7 +185,8 @@ func (f *rateLimitFixture) newRequest(rateLimits string, headers ...string) *fil
 		f.t.Fatalf("compiling the routes: error = %v, warnings = %v, want neither", err, notes)
 	}
 	x := New("GET", "/", headers...)
-	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
+	GetFakeCallbacks(x).MatchedRoute = routes.VirtualHosts[0].Routes[0]
+	GetFakeCallbacks(x).Cluster = "shop"
 	return x
 }
 
@@ -248,7 +252,8 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Error("a request without descriptors was limited or sent to the service, want neither")
 	}
 	x = w.newRequest(perUserLimits, "x-user: joe")
-	GetFakeCallbacks(x).MatchedRoute, GetFakeCallbacks(x).Cluster = nil, ""
+	GetFakeCallbacks(x).MatchedRoute = nil
+	GetFakeCallbacks(x).Cluster = ""
 	if r, _ := runFilter(f, x); r != nil || w.service.requestCount() != 1 {
 		t.Error("a request without a route was limited or sent to the service, want neither")
 	}

@@ -43,7 +43,8 @@ func (f *httpFilter) buildQuery(x *filter.Exchange, done bool) (q rateLimitServi
 	if matched == nil || matched.Forward == nil || f.Clusters.Get(clusterName) == nil {
 		return q
 	}
-	q.domain, q.upstreamCluster = f.domain, clusterName
+	q.domain = f.domain
+	q.upstreamCluster = clusterName
 	rateLimits, hosts := f.rateLimits, route.HostLimitsFallback
 	if routeConfig, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); ok {
 		hosts = routeConfig.vhostMode

@@ -74,7 +74,8 @@ func (d *DryRuns) counter(call dryRunCall) *atomic.Uint64 {
 	if d.counters[call] == nil && len(d.counters) >= maxDryRunSeries {
 		d.overflow.Add(1)
 		call.client = dryrun.Overflow
-		call.namespace, call.workload = "", ""
+		call.namespace = ""
+		call.workload = ""
 	}
 	if d.counters[call] == nil {
 		d.counters[call] = new(atomic.Uint64)

@@ -151,7 +151,8 @@ func TestPolicySeesUpgradeHeaders(t *testing.T) {
 			t.Error("Request() without an upgrade was denied, want Continue")
 		}
 		x = New("GET", "/")
-		x.Request.Upgrade, x.Request.ConnectionHeader = "websocket", "Upgrade"
+		x.Request.Upgrade = "websocket"
+		x.Request.ConnectionHeader = "Upgrade"
 		if f.Request(x) != filter.Stop {
 			t.Errorf("a WebSocket request passed a DENY on %s, want Stop", header)
 		}
@@ -259,8 +260,8 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 		"remote_ip is the client's": {
 			principal: `{"remote_ip":{"address_prefix":"192.0.2.1","prefix_len":32}}`,
 			change: func(x *filter.Exchange) {
-				x.Record.DownstreamRemote, x.Record.DownstreamDirectRemote = netip.MustParseAddrPort("192.0.2.1:0"),
-					x.Conn.RemoteAddr
+				x.Record.DownstreamRemote = netip.MustParseAddrPort("192.0.2.1:0")
+				x.Record.DownstreamDirectRemote = x.Conn.RemoteAddr
 			},
 		},
 		"destination_ip": {
@@ -297,7 +298,10 @@ func TestRulesMatchEachRequestAttribute(t *testing.T) {
 		},
 		"authenticated": {
 			principal: `{"authenticated":{"principal_name":{"exact":"spiffe://td/ns/a/sa/b"}}}`,
-			change:    func(x *filter.Exchange) { x.Conn.TLS, x.Conn.PeerURISAN = true, "spiffe://td/ns/a/sa/b" },
+			change: func(x *filter.Exchange) {
+				x.Conn.TLS = true
+				x.Conn.PeerURISAN = "spiffe://td/ns/a/sa/b"
+			},
 			// Set, but the connection has no TLS.
 			mismatch: func(x *filter.Exchange) { x.Conn.PeerURISAN = "spiffe://td/ns/a/sa/b" },
 		},

@@ -104,7 +104,8 @@ func TestDenialReasonKeepsTrailingDotOfSNI(t *testing.T) {
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
 			singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
-	conn.ServerName, conn.LogFieldsToCollect = "shop.example.", telemetry.WantReasons
+	conn.ServerName = "shop.example."
+	conn.LogFieldsToCollect = telemetry.WantReasons
 	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
 		t.Errorf(`denial %v, reason %q, want no denial and a reason that quotes "shop.example."`,
 			d, conn.Authz.Detail)
@@ -121,7 +122,9 @@ func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 					`{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+
 				`}`))
 		conn := New("GET", "/").Conn
-		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
+		conn.TLS = true
+		conn.PeerDNSSANs = []string{"web.example"}
+		conn.PeerSubject = "CN=web"
 		if d := f.Connect(conn); (d == nil) != passes {
 			t.Errorf("policy for %s: Connect() = %v, want allowed = %v", name, d, passes)
 		}
@@ -179,17 +182,25 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
 		{
 			"TLS outside of it", func(c *filter.Conn) {
-				c.FilterState, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x"
+				c.FilterState = filter.State{}
+				c.TLS = true
+				c.PeerURISAN = "spiffe://elsewhere/x"
 			}, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1",
 		},
 		{
-			"a certificate without a URI", func(c *filter.Conn) { c.FilterState, c.TLS = filter.State{}, true }, "",
+			"a certificate without a URI", func(c *filter.Conn) {
+				c.FilterState = filter.State{}
+				c.TLS = true
+			}, "",
 			"10.0.0.1", "10.0.0.1",
 		},
 		{"nobody known", func(c *filter.Conn) { c.FilterState = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
 		{
 			"an address that is not known",
-			func(c *filter.Conn) { c.FilterState, c.RemoteAddr = filter.State{}, netip.AddrPort{} }, "", "", "",
+			func(c *filter.Conn) {
+				c.FilterState = filter.State{}
+				c.RemoteAddr = netip.AddrPort{}
+			}, "", "", "",
 		},
 	} {
 		var audit, log strings.Builder

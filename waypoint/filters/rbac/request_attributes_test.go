@@ -19,7 +19,9 @@ func TestEveryAuthzRequestFieldIsPopulated(t *testing.T) {
 		"OtherPaths",  // the endpoint gets the path that was checked
 	}
 	x := filtertest.New("GET", "/a")
-	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.ServerName = true, filtertest.Principal, "shop.example"
+	x.Conn.TLS = true
+	x.Conn.PeerURISAN = filtertest.Principal
+	x.Conn.ServerName = "shop.example"
 	x.IgnorePathParameters = true
 	x.UntrustedClientAddr = netip.MustParseAddr("192.0.2.1")
 	a := newHTTPRequestAttributes(x)

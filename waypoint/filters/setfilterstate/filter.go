@@ -243,7 +243,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	// The principals belong to this TLS connection, and nothing has copied them
 	// to the record yet.
 	if x.Conn.TLS {
-		x.Record.PeerPrincipal, x.Record.LocalPrincipal = x.Conn.PeerURISAN, x.Conn.LocalURISAN
+		x.Record.PeerPrincipal = x.Conn.PeerURISAN
+		x.Record.LocalPrincipal = x.Conn.LocalURISAN
 	}
 	existing := func(b []byte) string {
 		return internString(b, x.Request.Authority, x.Conn.RemoteAddrString, x.Conn.PeerURISAN, x.Conn.LocalURISAN)

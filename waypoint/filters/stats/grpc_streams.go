@@ -65,7 +65,8 @@ var (
 // track starts tracking the gRPC request x and returns its stream.
 func (t *streamTracker) track(x *filter.Exchange) *grpcStream {
 	s := streamPool.Get().(*grpcStream)
-	s.tracker, s.exchange = t, x
+	s.tracker = t
+	s.exchange = x
 	s.messageCounts = x.GRPCMessages
 	s.messageCountsGeneration = x.GRPCMessages.ReuseGeneration.Load()
 	s.labelsEvaluated = !t.filterChainMetrics.Dynamic()
@@ -106,7 +107,8 @@ func (o *requestObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	w.Source = r.Source
 	w.Destination = r.Destination
 	w.Service = r.Service
-	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
+	w.PeerPrincipal = r.PeerPrincipal
+	w.LocalPrincipal = r.LocalPrincipal
 	w.UpstreamCluster = r.UpstreamCluster
 	w.RouteName = r.RouteName
 	w.Authority = o.exchange.Request.Authority
@@ -126,7 +128,8 @@ func (o *responseObserver) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	v := o.tracker.filterChainMetrics.Values(o.exchange.Record)
 	sh := &o.tracker.shards[o.shardIndex]
 	sh.mu.Lock()
-	o.labelValues, o.labelsEvaluated = v, true
+	o.labelValues = v
+	o.labelsEvaluated = true
 	sh.mu.Unlock()
 	return p, nil
 }
@@ -164,7 +167,8 @@ func (t *streamTracker) untrack(s *grpcStream, r *telemetry.Record, requests, re
 		s.sentUpstream.Store(false)
 		s.labeledRecord = telemetry.Record{}
 	}
-	s.labelValues, s.labelsEvaluated = "", false
+	s.labelValues = ""
+	s.labelsEvaluated = false
 	streamPool.Put(s)
 }
 
@@ -231,5 +235,6 @@ func (t *streamTracker) reportStream(s *grpcStream, now time.Time) {
 	s.labeledRecord.Duration = telemetry.MillisOf(now.Sub(s.labeledRecord.Start))
 	t.filterChainMetrics.ObserveMessages(&s.labeledRecord, s.labelValues, requests-s.reportedRequests,
 		responses-s.reportedResponses)
-	s.reportedRequests, s.reportedResponses = requests, responses
+	s.reportedRequests = requests
+	s.reportedResponses = responses
 }

@@ -64,7 +64,8 @@ func TestLongStreamIsReportedInFlight(t *testing.T) {
 	x.GRPCMessages.Requests.Store(100)
 	f.grpcStreamTracker.reportAllStreams(time.Now())
 	x.GRPCMessages = nil
-	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
+	x.Record.RequestMessages = 2
+	x.Record.ResponseMessages = 4
 	f.Finish(x)
 	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
 	if x.PrivateData(f) != nil || f.grpcStreamTracker.reportAllStreams(time.Now()) {
@@ -137,7 +138,8 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 					sendChunk(t, x)
 					messages.Requests.Add(1)
 				}
-				x.Record.RequestMessages, x.GRPCMessages = messages.Requests.Load(), nil
+				x.Record.RequestMessages = messages.Requests.Load()
+				x.GRPCMessages = nil
 				messages.ReuseGeneration.Add(1)
 				messages.Requests.Store(0)
 				f.Finish(x)
@@ -198,7 +200,8 @@ func BenchmarkCall(b *testing.B) {
 			}
 		}
 		GetFakeCallbacks(x).BodyFilters = GetFakeCallbacks(x).BodyFilters[:0]
-		x.Record.RequestMessages, x.Record.ResponseMessages = 1, 1
+		x.Record.RequestMessages = 1
+		x.Record.ResponseMessages = 1
 		x.GRPCMessages = nil
 		s.Finish(x)
 	}

@@ -158,7 +158,8 @@ func (b *pluginBody) processNextChunk(size int) {
 		b.pausedBytes = append(b.pausedBytes, chunk...)
 		b.releasePaused()
 	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
-		b.err, b.pausedBytes = callErr, nil
+		b.err = callErr
+		b.pausedBytes = nil
 		b.reservation.Resize(cap(b.ready))
 		return
 	}
@@ -173,7 +174,8 @@ func (b *pluginBody) releasePaused() {
 	} else {
 		b.ready = append(b.ready, b.pausedBytes...)
 	}
-	b.pausedBytes, b.areHeadersPaused = nil, false
+	b.pausedBytes = nil
+	b.areHeadersPaused = false
 }
 
 // invokeBodyCallbacks passes body data to the Wasm plugin: the bytes that were
@@ -203,7 +205,8 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 			s.filter.plugin.name))
 	}
 	s.visibleBody += len(chunk)
-	d.body, d.bodyMemoryReservation = &b.pausedBytes, b.reservation
+	d.body = &b.pausedBytes
+	d.bodyMemoryReservation = b.reservation
 	defer func() {
 		d.body = nil
 		d.trailers = nil

@@ -86,7 +86,8 @@ func (in *moduleInstance) startCallout(
 		ctx, cancel = context.WithCancel(context.Background())
 	}
 	if cs != nil {
-		cs.cancel, in.grpcCalls[uint64(token)] = cancel, cs
+		in.grpcCalls[uint64(token)] = cs
+		cs.cancel = cancel
 	}
 	go func() {
 		defer p.host.Budget.Release(int64(size))
@@ -121,7 +122,8 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 		case key == ":path":
 			q.Path = h[1]
 		case key == ":authority", key == "host":
-			q.Authority, hasAuthority = h[1], true // may be empty, as in Envoy
+			q.Authority = h[1]
+			hasAuthority = true // may be empty, as in Envoy
 		case callout.CanSendHeader(key, h[1]):
 			q.Fields.Append(key, h[1])
 		}

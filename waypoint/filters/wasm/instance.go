@@ -170,13 +170,15 @@ func (in *moduleInstance) instantiateModule() error {
 	if in.linearMemory, err = newLinearMemory(in.plugin.host.memory, in.plugin.module.size); err != nil {
 		return err
 	}
-	in.isStartingUp, in.copyQuota = true, maxStartupCopyBytes
+	in.isStartingUp = true
+	in.copyQuota = maxStartupCopyBytes
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
 		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig().WithRandSource(pluginRandomReader{in}))
 	if err != nil {
 		return in.describeError(err)
 	}
-	in.wazeroModule, in.memory = mod, mod.Memory()
+	in.wazeroModule = mod
+	in.memory = mod.Memory()
 	in.cpuBudgetGlobal, _ = mod.ExportedGlobal(meter.CPUBudgetGlobalName).(api.MutableGlobal)
 	in.stackSizeGlobal, _ = mod.ExportedGlobal(meter.StackSizeGlobalName).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
@@ -188,8 +190,10 @@ func (in *moduleInstance) instantiateModule() error {
 		return errors.New("not a Proxy-Wasm module: it does not export proxy_on_memory_allocate")
 	}
 	err = in.initialize()
-	in.callbacks[onVMStart], in.callbacks[onConfigure] = nil, nil // They are not called again.
-	in.isStartingUp, in.startupMemoryBytes = false, in.linearMemory.reservedBytes
+	in.callbacks[onVMStart] = nil
+	in.callbacks[onConfigure] = nil // They are not called again.
+	in.isStartingUp = false
+	in.startupMemoryBytes = in.linearMemory.reservedBytes
 	return err
 }
 
@@ -214,7 +218,11 @@ func (in *moduleInstance) terminate() {
 	// Long-lived requests may still point to the instance.
 	clear(in.streamContextsByID)
 	clear(in.callbacks[:])
-	in.wazeroModule, in.memory, in.allocFunc, in.cpuBudgetGlobal, in.stackSizeGlobal = nil, nil, nil, nil, nil
+	in.wazeroModule = nil
+	in.memory = nil
+	in.allocFunc = nil
+	in.cpuBudgetGlobal = nil
+	in.stackSizeGlobal = nil
 }
 
 // terminatedError returns the error for a request whose instance has
@@ -288,13 +296,16 @@ func (in *moduleInstance) initialize() error {
 	if _, err := in.invoke(nil, onContextCreate, rootContextID, 0); err != nil {
 		return err
 	}
-	in.currentConfigBuffer, in.configBufferType = in.plugin.vmConfig, bufferVMConfig
+	in.currentConfigBuffer = in.plugin.vmConfig
+	in.configBufferType = bufferVMConfig
 	ok, err := in.invoke(nil, onVMStart, rootContextID, uint64(len(in.currentConfigBuffer)))
 	if err == nil && (ok != 0 || !in.plugin.module.hasCallback[onVMStart]) {
-		in.currentConfigBuffer, in.configBufferType = in.plugin.config, bufferPluginConfig
+		in.currentConfigBuffer = in.plugin.config
+		in.configBufferType = bufferPluginConfig
 		ok, err = in.invoke(nil, onConfigure, rootContextID, uint64(len(in.currentConfigBuffer)))
 	}
-	in.currentConfigBuffer, in.configBufferType = nil, 0
+	in.currentConfigBuffer = nil
+	in.configBufferType = 0
 	if err == nil && ok == 0 && in.plugin.module.hasCallback[onConfigure] {
 		return errors.New("plugin rejected its configuration")
 	}

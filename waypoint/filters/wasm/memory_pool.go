@@ -205,5 +205,6 @@ func (*linearMemory) Free() {}
 
 func (m *linearMemory) release() {
 	m.pool.release(m.reservedBytes)
-	m.buffer, m.reservedBytes = nil, 0
+	m.buffer = nil
+	m.reservedBytes = 0
 }

@@ -66,7 +66,8 @@ func defineMetric(in *moduleInstance, a []uint64) abiStatus {
 	case 1:
 		m.gauge = stats.Gauge(strings.NewReplacer("{", "_", "}", "_").Replace(name))
 	case 2:
-		m.counter, m.sampleCount = stats.EnvoyCounter(name+"_sum"), stats.EnvoyCounter(name+"_count")
+		m.counter = stats.EnvoyCounter(name + "_sum")
+		m.sampleCount = stats.EnvoyCounter(name + "_count")
 	default:
 		return statusBadArgument
 	}

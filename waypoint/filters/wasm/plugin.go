@@ -201,7 +201,8 @@ func (p *configuredPlugin) addInstanceLocked() (*moduleInstance, error) {
 		return nil, p.startErr
 	}
 	in, err := newInstance(p)
-	p.startErr, p.startFailedAt = err, time.Now()
+	p.startErr = err
+	p.startFailedAt = time.Now()
 	if err != nil {
 		return nil, err
 	}

@@ -46,7 +46,8 @@ func (s *Secrets) store(secret string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.secretsByName == nil {
-		s.hmacKey, s.secretsByName = make([]byte, 32), map[string]string{}
+		s.hmacKey = make([]byte, 32)
+		s.secretsByName = map[string]string{}
 		_, _ = rand.Read(s.hmacKey) // never fails
 	}
 	h := hmac.New(sha256.New, s.hmacKey)

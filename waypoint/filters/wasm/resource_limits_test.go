@@ -141,7 +141,9 @@ func TestBufferedBodyRespectsSizeAndMemoryLimits(t *testing.T) {
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
 		life := filtertest.GetFakeCallbacks(x)
-		x.Conn.BufferLimit, life.Body, life.OutOfMemory = c.bufferLimit, []byte(body), c.noMemory
+		x.Conn.BufferLimit = c.bufferLimit
+		life.Body = []byte(body)
+		life.OutOfMemory = c.noMemory
 		f.Request(x)
 		if got := readBodyOrError(t, life.BodySource); got != c.want {
 			t.Errorf("limit %d: got %.30q, want %.30q", c.bufferLimit, got, c.want)

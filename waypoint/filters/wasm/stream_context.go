@@ -81,7 +81,8 @@ var errInstanceTerminated = errors.New("the plugin instance terminated and lost 
 // must hold the instance's lock.
 func (s *streamContext) createContext(in *moduleInstance) error {
 	in.lastContextID++
-	s.instance, s.contextID = in, in.lastContextID
+	s.instance = in
+	s.contextID = in.lastContextID
 	in.streamContextsByID[s.contextID] = s
 	_, err := in.invoke(s, onContextCreate, uint64(s.contextID), rootContextID)
 	return err
@@ -111,7 +112,8 @@ func (s *streamContext) lockHealthyInstance() (*streamContext, error) {
 		migrated.stateByDirection[directionRequest].head = head
 		_, err = in.invoke(migrated, onRequestHeaders, uint64(migrated.contextID), countHeaders(head), 1)
 		migrated.stateByDirection[directionRequest] = httpMessageState{}
-		migrated.pendingLocalReply, migrated.closeRequested = nil, false
+		migrated.pendingLocalReply = nil
+		migrated.closeRequested = false
 	}
 	if err != nil {
 		in.unlock()
@@ -157,7 +159,8 @@ func (s *streamContext) invokeHTTP(
 // message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	d := &s.stateByDirection[direction]
-	d.head, d.resumedByPlugin = h, false
+	d.head = h
+	d.resumedByPlugin = false
 	paused, err := s.invokeHTTP(direction, httpCallbacks[direction].head, countHeaders(h),
 		!s.exchange.HasBody())
 	switch {
@@ -171,7 +174,8 @@ func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 			return callout.WaitUnlessAborted(s.exchange, woken)
 		})
 	}
-	d.head, d.resumedByPlugin = nil, false
+	d.head = nil
+	d.resumedByPlugin = false
 	return err
 }
 
@@ -200,7 +204,8 @@ func (s *streamContext) interceptBody(direction int) *pluginBody {
 // returns when the plugin resumes or ends the request or response.
 func (s *streamContext) feedBody(direction int) error {
 	b := s.interceptBody(direction)
-	b.areHeadersPaused, b.resumeSignal = true, s.wakeChannel(direction)
+	b.resumeSignal = s.wakeChannel(direction)
+	b.areHeadersPaused = true
 	if !s.exchange.OnAbort(b.Close) {
 		return callout.ErrAborted
 	}
@@ -337,7 +342,8 @@ func (s *streamContext) telemetryRecord() *telemetry.Record {
 		return s.exchange.Record
 	}
 	r := *s.exchange.Record
-	r.ResponseCode, r.ResponseHeaders = h.Status, h
+	r.ResponseCode = h.Status
+	r.ResponseHeaders = h
 	return &r
 }
 
@@ -363,7 +369,8 @@ func (s *streamContext) snapshotTelemetry() {
 // It returns a 503 if the plugin has closed the stream without a reply, and nil
 // if the request continues.
 func (s *streamContext) takeLocalReply() (r *filter.Reply) {
-	r, s.pendingLocalReply = s.pendingLocalReply, nil
+	r = s.pendingLocalReply
+	s.pendingLocalReply = nil
 	if r == nil && s.closeRequested {
 		r = newLocalReply(s.filter.plugin, http.StatusServiceUnavailable, "wasm_close_stream", "", nil, 14)
 	}
@@ -417,7 +424,9 @@ func (s *streamContext) finish(log bool) {
 		return
 	}
 	defer s.instance.unlock()
-	s.finished, s.synchronous, s.inLogPhase = true, true, true
+	s.finished = true
+	s.synchronous = true
+	s.inLogPhase = true
 	for _, e := range []pluginCallback{onLog, onDone, onDelete} {
 		if e == onLog && !log {
 			continue

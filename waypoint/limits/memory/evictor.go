@@ -101,7 +101,8 @@ const recountInterval = 250 * time.Millisecond
 // that already have too many tunnels to be given memory at another connection's
 // expense. The caller must hold e.mu.
 func (e *Evictor) recountTunnelsLocked() {
-	e.tunnelCountsByConn, e.loadByClient = map[netip.AddrPort]*tunnelCountsForConn{}, map[string]*clientTunnelCounts{}
+	e.tunnelCountsByConn = map[netip.AddrPort]*tunnelCountsForConn{}
+	e.loadByClient = map[string]*clientTunnelCounts{}
 	for _, c := range e.listConnections() {
 		l := e.addConnLocked(c)
 		l.busyStreams, l.stalledStreams = c.TunnelShedder.CountStreamsForLoadShedding()
@@ -268,7 +269,8 @@ func (e *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tu
 func (e *Evictor) evictTunnelLocked(victim *tunnelCountsForConn) bool {
 	if !victim.TunnelShedder.ShedStream() {
 		victim.totalsForClient.busyTunnelCount -= victim.busyStreams
-		victim.busyStreams, victim.stalledStreams = 0, 0
+		victim.busyStreams = 0
+		victim.stalledStreams = 0
 		return false
 	}
 	victim.busyStreams--

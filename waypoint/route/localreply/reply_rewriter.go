@@ -108,7 +108,8 @@ func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bo
 // access log filters and formats can use them.
 func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
-	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
+	rec.ResponseCode = h.Status
+	rec.ResponseHeaders = h
 	defer func() {
 		rec.ResponseCode = status
 		rec.ResponseHeaders = headers
@@ -121,7 +122,8 @@ func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 		m := &r.mappers[i]
 		m.headers.Apply(h, rec) // the headers see the original status
 		if m.statusOverride != 0 {
-			h.Status, rec.ResponseCode = m.statusOverride, m.statusOverride
+			h.Status = m.statusOverride
+			rec.ResponseCode = m.statusOverride
 		}
 		if m.bodyOverride != nil {
 			text = *m.bodyOverride

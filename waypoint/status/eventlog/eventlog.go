@@ -141,7 +141,8 @@ func (l *Log) CountEvent(k Key) *Counter {
 func (c *Counter) Enqueue(e LoggableEvent) {
 	l := c.log
 	l.mu.Lock()
-	c.nextEventToLog, c.latestSampleEvent = e, e
+	c.nextEventToLog = e
+	c.latestSampleEvent = e
 	l.pending = append(l.pending, c)
 	l.mu.Unlock()
 	select {

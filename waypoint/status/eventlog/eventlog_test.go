@@ -22,7 +22,8 @@ type lineRecorder struct {
 func (r *lineRecorder) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.lines, r.times = append(r.lines, string(p)), append(r.times, time.Now())
+	r.lines = append(r.lines, string(p))
+	r.times = append(r.times, time.Now())
 	return len(p), nil
 }
 

@@ -45,7 +45,8 @@ func (c *benchmarkConn) Write(b []byte) (int, error) { c.writeCount++; return le
 
 func newProxyBenchmark() *proxyBenchmark {
 	b := &proxyBenchmark{downstreamConn: &benchmarkConn{}, upstreamConn: &benchmarkConn{}}
-	b.server, b.client = newServerConn(b.downstreamConn, Options{}), NewClientConn(b.upstreamConn, Options{})
+	b.server = newServerConn(b.downstreamConn, Options{})
+	b.client = NewClientConn(b.upstreamConn, Options{})
 	b.requestBytes = []byte(sampleRequest)
 	b.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
 	return b

@@ -56,7 +56,8 @@ func (c *scriptConn) runPeerAction(description string) {
 		})
 	case "breaks": // writes fail after the given number
 		c.mutateAndWakeWaiters(func(c *scriptConn) {
-			c.writeErr, c.writesBeforeError = errConnBroken, c.runner.parseInt(arg)
+			c.writeErr = errConnBroken
+			c.writesBeforeError = c.runner.parseInt(arg)
 		})
 	case "mends":
 		c.mutateAndWakeWaiters(func(c *scriptConn) { c.writeErr = nil })
@@ -69,7 +70,10 @@ func (c *scriptConn) runPeerAction(description string) {
 		if f != nil {
 			f(&message.ResetError{Code: message.Cancel, ResetByPeer: verb == "resets", ConnLost: verb == "vanishes"})
 		}
-		c.mutateAndWakeWaiters(func(c *scriptConn) { c.readErr, c.writeErr = errConnBroken, errConnBroken })
+		c.mutateAndWakeWaiters(func(c *scriptConn) {
+			c.readErr = errConnBroken
+			c.writeErr = errConnBroken
+		})
 	default:
 		c.runner.t.Fatal("unknown line ", description)
 	}
@@ -167,7 +171,10 @@ func (c fakeZeroCopyTunnel) CanReadWithoutBlocking() bool {
 }
 
 func (c fakeZeroCopyTunnel) StopReading() bool {
-	c.mutateAndWakeWaiters(func(c *scriptConn) { c.unreadInput, c.readErr = nil, io.ErrClosedPipe })
+	c.mutateAndWakeWaiters(func(c *scriptConn) {
+		c.unreadInput = nil
+		c.readErr = io.ErrClosedPipe
+	})
 	return true
 }
 
@@ -177,7 +184,8 @@ func (c fakeZeroCopyTunnel) ReadBlock(limit int64) (b message.Block, err error) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err = c.awaitInputLocked(); err == nil && int64(len(c.unreadInput)) <= limit {
-		b, c.unreadInput = c.runner.newZeroCopyBuffer(c.unreadInput), nil
+		b = c.runner.newZeroCopyBuffer(c.unreadInput)
+		c.unreadInput = nil
 	}
 	return b, err
 }

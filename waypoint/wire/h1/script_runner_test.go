@@ -186,7 +186,8 @@ func (sc *scriptRunner) takeOutput() []string {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	lines := sc.output
-	sc.output, sc.lineStartTime = nil, time.Now()
+	sc.output = nil
+	sc.lineStartTime = time.Now()
 	slices.SortStableFunc(lines, func(a, b string) int { // concurrent calls return in any order
 		if a[2] == '=' && b[2] == '=' {
 			return cmp.Compare(a, b)

@@ -32,12 +32,16 @@ func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes in
 	s.opts = *o
 	s.opts.setDefaults(defaultHeaderBytes)
 	s.opts.Prefix = nil
-	s.conn, s.version = c, message.HTTP11
-	s.reader.conn, s.reader.opts = c, &s.opts
+	s.conn = c
+	s.version = message.HTTP11
+	s.reader.conn = c
+	s.reader.opts = &s.opts
 	s.reader.readWaiter, _ = c.(ConnWithWaitReadable)
-	s.writer.conn, s.writer.opts = c, &s.opts
+	s.writer.conn = c
+	s.writer.opts = &s.opts
 	s.resetErr.Store(nil)
-	s.onReset, s.resetCallbackDone = nil, nil
+	s.onReset = nil
+	s.resetCallbackDone = nil
 	if c == nil {
 		return
 	}
@@ -55,7 +59,8 @@ func (s *stream) init(c message.TransportConn, o *Options, defaultHeaderBytes in
 func (s *stream) beginExchange() {
 	s.reader.beginBody(&framing{bodyKind: bodyUntilEOF})
 	s.writer.beginMessage()
-	s.version, s.keepAlive = message.HTTP11, false
+	s.version = message.HTTP11
+	s.keepAlive = false
 }
 
 // isComplete reports whether both the request and the response are complete.

@@ -49,7 +49,8 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 	w := recvWindow{initialSize: 1 << 16, size: 1 << 16}
 	// half simulates reading half the window within the last round trip.
 	half := func(queued int) {
-		w.availableBytes, w.sampleBytes = w.size/2-int64(queued), 0
+		w.availableBytes = w.size/2 - int64(queued)
+		w.sampleBytes = 0
 		w.sampleStartNanos = int64(time.Since(c.startTime) - time.Second/2)
 		w.autotune(queued, c)
 	}

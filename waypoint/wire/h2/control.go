@@ -231,7 +231,9 @@ func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
 	}
 	var refused []*Stream
 	c.mu.Lock()
-	c.rejectsNewStreams, c.goAwayReceived, c.draining = true, true, true
+	c.rejectsNewStreams = true
+	c.goAwayReceived = true
+	c.draining = true
 	for id, s := range c.streams {
 		if id > last {
 			refused = append(refused, s)

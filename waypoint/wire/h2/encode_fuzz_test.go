@@ -46,7 +46,8 @@ func FuzzHeads(f *testing.F) {
 						t.Fatalf("field %d is %v, want %v", i, got[i+1], f)
 					}
 				}
-				fw.buf.b, resized = fw.buf.b[:0], false
+				fw.buf.b = fw.buf.b[:0]
+				resized = false
 				h.Reset()
 			case kind == 255:
 				// Resize at most once per block. Package hpack's decoder treats

@@ -144,9 +144,11 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 		case "raw":
 			raw = true
 		case "resets":
-			o.AbuseLimits.MaxStreamResetBurst, o.AbuseLimits.ResetsPerSecond = n, 1
+			o.AbuseLimits.MaxStreamResetBurst = n
+			o.AbuseLimits.ResetsPerSecond = 1
 		case "controls":
-			o.AbuseLimits.ControlFrameBurst, o.AbuseLimits.ControlFramesPerSecond = n, 1
+			o.AbuseLimits.ControlFrameBurst = n
+			o.AbuseLimits.ControlFramesPerSecond = 1
 		case "continuations":
 			o.AbuseLimits.MaxContinuations = n
 		case "informational":
@@ -325,7 +327,8 @@ func (f *frameFixture) runClientAction(words []string) {
 	}
 	h := &message.Head{Method: words[0], Scheme: "http", Authority: "a", Path: words[1]}
 	if words[0] == "CONNECT" {
-		h.Authority, h.Path = words[1], ""
+		h.Authority = words[1]
+		h.Path = ""
 	}
 	end := true
 	for _, w := range words[2:] {
@@ -333,7 +336,8 @@ func (f *frameFixture) runClientAction(words []string) {
 		case "open":
 			end = false
 		case "upgrade":
-			h.Upgrade, end = v, false
+			h.Upgrade = v
+			end = false
 		default:
 			h.Fields.Append(k, v)
 		}

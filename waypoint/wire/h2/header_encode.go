@@ -28,7 +28,10 @@ type headerEncoder struct {
 	resizePending bool
 }
 
-func (e *headerEncoder) init(fw *frameWriter) { e.hpack, e.out = hpack.NewEncoder(fw), fw }
+func (e *headerEncoder) init(fw *frameWriter) {
+	e.hpack = hpack.NewEncoder(fw)
+	e.out = fw
+}
 
 func (e *headerEncoder) setTableSize(n uint32) {
 	e.hpack.SetMaxDynamicTableSize(min(n, encoderTableSize))
@@ -228,7 +231,8 @@ type hpackIndexCacheSlot struct {
 // header; use slotMatchesHeader to check.
 func (c *encodedHeaderCache) slotFor(name, value string) *hpackIndexCacheSlot {
 	if c.slots == nil {
-		c.slots, c.tableGeneration = new([indexCacheSlots]hpackIndexCacheSlot), c.tableGeneration+1
+		c.slots = new([indexCacheSlots]hpackIndexCacheSlot)
+		c.tableGeneration++
 	}
 	h := mixStringIntoHash(mixStringIntoHash(0, name), value)
 	return &c.slots[h>>(32-indexCacheBits)]

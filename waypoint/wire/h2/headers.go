@@ -251,7 +251,8 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	s.isConnect = head.Method == "CONNECT" || head.Upgrade != ""
 	s.isExtendedConnect = head.Upgrade != ""
 	v := &s.recv
-	v.nextUnreadHeaders, v.headersEndStream = head, b.endStream
+	v.nextUnreadHeaders = head
+	v.headersEndStream = b.endStream
 	v.endStream = b.endStream
 	v.finalHeadersSeen = true
 	v.handlerNotStarted = true
@@ -334,7 +335,8 @@ func (c *Conn) handleResponse(b *headerBlock, head *message.Head) (*message.Head
 	switch {
 	case v.err != nil: // the stream was reset concurrently
 	case v.nextUnreadHeaders == nil:
-		v.nextUnreadHeaders, v.headersEndStream = head, b.endStream
+		v.nextUnreadHeaders = head
+		v.headersEndStream = b.endStream
 	default:
 		v.queuedHeads = append(v.queuedHeads, queuedHeaderBlock{head, b.endStream})
 	}

@@ -51,9 +51,11 @@ func newChunk(n int) *chunk {
 		c = &chunk{buf: make([]byte, chunkSizes[class])}
 	}
 	if class == len(chunkSizes)-1 {
-		c.readPos, c.writePos = chunkHeadroom, chunkHeadroom
+		c.readPos = chunkHeadroom
+		c.writePos = chunkHeadroom
 	} else {
-		c.readPos, c.writePos = 0, 0
+		c.readPos = 0
+		c.writePos = 0
 	}
 	return c
 }

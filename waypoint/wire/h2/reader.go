@@ -62,7 +62,8 @@ type readBuffer [largeReadBufferSize]byte
 var readBufferPool = sync.Pool{New: func() any { return new(readBuffer) }}
 
 func (r *frameReader) init(c *Conn) {
-	r.ackedWindow, r.connRecvWindow = defaultWindow, int64(c.opts.ConnWindow)
+	r.ackedWindow = defaultWindow
+	r.connRecvWindow = int64(c.opts.ConnWindow)
 	r.block.maxSize = int(min(c.opts.MaxHeaderListSize, maxWindow))
 	r.block.maxFields = c.opts.AbuseLimits.MaxHeaderFields
 	r.block.allowExtendedConnect = c.opts.EnableConnectProtocol

@@ -87,7 +87,10 @@ type streamEventCounts struct {
 // recordReset counts a reset of the stream. It also sets the count of received
 // body bytes to zero, because the test cannot predict how much of the body was
 // read before the reset.
-func (c *streamEventCounts) recordReset() { c.bodyBytes, c.resetCount = 0, c.resetCount+1 }
+func (c *streamEventCounts) recordReset() {
+	c.bodyBytes = 0
+	c.resetCount++
+}
 
 // A scriptedPeerInput holds the bytes that a peer sends and their expected
 // effects.

@@ -149,7 +149,8 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 		r.err = e
 	}
 	if keep == keepNothing {
-		r.nextUnreadHeaders, r.queuedHeads = nil, nil
+		r.nextUnreadHeaders = nil
+		r.queuedHeads = nil
 	}
 	r.mu.Unlock()
 	s.wakeReader()

@@ -90,7 +90,10 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "read-buffer":
 		sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { result = mt.lastReadSize })
 	case "pieces":
-		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) { result, w.lastWriteSizes = w.lastWriteSizes, nil })
+		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
+			result = w.lastWriteSizes
+			w.lastWriteSizes = nil
+		})
 	default:
 		sc.t.Fatal("unknown call ", verb)
 	}

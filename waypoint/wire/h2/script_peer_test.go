@@ -46,8 +46,10 @@ func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
 		decoder: hpack.NewDecoder(4096, nil),
 	}
 	f := &frameFixture{t: sc.t, peerConn: &p.undeliveredOutput, framer: http2.NewFramer(&p.undeliveredOutput, nil)}
-	f.enc, f.framer.AllowIllegalWrites = hpack.NewEncoder(&f.headerBlockBuf), true
-	p.fixture, p.framer = f, http2.NewFramer(nil, &p.receivedBytes)
+	f.enc = hpack.NewEncoder(&f.headerBlockBuf)
+	f.framer.AllowIllegalWrites = true
+	p.fixture = f
+	p.framer = http2.NewFramer(nil, &p.receivedBytes)
 	return p
 }
 
@@ -99,8 +101,9 @@ func (sc *scriptRunner) runPeerLine(words []string) {
 	}
 	sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
 		now := len(p.undeliveredOutput.bufferedBytes) - late
-		w.unreadInput, p.undeliveredOutput.bufferedBytes = append(w.unreadInput,
-			p.undeliveredOutput.bufferedBytes[:now]...), p.undeliveredOutput.bufferedBytes[now:]
+		w.unreadInput = append(w.unreadInput,
+			p.undeliveredOutput.bufferedBytes[:now]...)
+		p.undeliveredOutput.bufferedBytes = p.undeliveredOutput.bufferedBytes[now:]
 		if then != nil {
 			then(w)
 		}

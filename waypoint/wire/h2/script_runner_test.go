@@ -200,7 +200,8 @@ func (sc *scriptRunner) takeOutputLines() (lines []string) {
 	synctest.Wait()
 	sc.mu.Lock()
 	pending := sc.output
-	sc.output, sc.lineStartTime = nil, time.Now()
+	sc.output = nil
+	sc.lineStartTime = time.Now()
 	sc.mu.Unlock()
 	slices.SortStableFunc(pending, func(a, b scriptOutputLine) int {
 		order := cmp.Or(cmp.Compare(a.elapsed, b.elapsed), cmp.Compare(a.text[0], b.text[0]),
@@ -268,8 +269,8 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	}
 	sc.changedCounters()
 	sc.conn.mu.Lock()
-	sc.lastCounterValues["handlers"], sc.lastCounterValues["known streams"] = int64(sc.conn.runningHandlerCount),
-		int64(len(sc.conn.streams))
+	sc.lastCounterValues["handlers"] = int64(sc.conn.runningHandlerCount)
+	sc.lastCounterValues["known streams"] = int64(len(sc.conn.streams))
 	sc.conn.mu.Unlock()
 	sc.conn.writer.mu.Lock()
 	sc.lastCounterValues["waiting writers"] = int64(sc.conn.writer.blockedDataWriters +

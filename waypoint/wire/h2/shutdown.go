@@ -63,14 +63,16 @@ func (c *Conn) Shutdown(grace time.Duration) {
 		c.mu.Unlock()
 		return
 	}
-	c.rejectsNewStreams, c.draining = true, true
+	c.rejectsNewStreams = true
+	c.draining = true
 	now := time.Now()
 	if grace > 0 {
 		c.lifecycle.graceDeadline = now.Add(grace)
 	}
 	server := !c.isClient
 	if server {
-		c.lifecycle.finalGoAwayPending, c.lifecycle.finalGoAwayDeadline = true, now.Add(drainTimeout)
+		c.lifecycle.finalGoAwayDeadline = now.Add(drainTimeout)
+		c.lifecycle.finalGoAwayPending = true
 	}
 	finish := !server && c.openStreamCount == 0
 	c.scheduleTimer(now)
@@ -230,7 +232,8 @@ func (c *Conn) startTimer() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
-	c.lifecycle.lastKeepaliveAt, c.lifecycle.settingsSentAt = now, now
+	c.lifecycle.lastKeepaliveAt = now
+	c.lifecycle.settingsSentAt = now
 	c.lifecycleTimer = time.AfterFunc(time.Hour, c.onTimer)
 	c.scheduleTimer(now)
 }
@@ -304,7 +307,8 @@ func (c *Conn) onTimer() {
 	if c.opts.KeepaliveInterval > 0 && c.lifecycle.pingSentAt.IsZero() &&
 		due(c.lifecycle.lastKeepaliveAt, c.opts.KeepaliveInterval) {
 		ping = true
-		c.lifecycle.pingSentAt, c.lifecycle.lastKeepaliveAt = now, now
+		c.lifecycle.pingSentAt = now
+		c.lifecycle.lastKeepaliveAt = now
 	}
 	if end == nil {
 		c.scheduleTimer(now)

@@ -63,7 +63,8 @@ func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool)
 	for wouldBlock() && !p.suspendRequested {
 		r.readCond.Wait()
 	}
-	p.waitingForPeerData, suspended = false, wouldBlock()
+	suspended = wouldBlock()
+	p.waitingForPeerData = false
 	r.mu.Unlock()
 	if !suspended {
 		return false
@@ -126,7 +127,8 @@ func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
 			}
 		}
 		if idle {
-			r.readClosed, r.readShutdown = true, true
+			r.readClosed = true
+			r.readShutdown = true
 		}
 		if p.waitingForPeerData {
 			p.suspendRequested = p.wasIdle

@@ -121,7 +121,8 @@ func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()
 	if !r.readClosed {
-		r.readClosed, r.readShutdown = true, true
+		r.readClosed = true
+		r.readShutdown = true
 	}
 	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
@@ -147,7 +148,8 @@ func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
 	alreadyClosed := r.readClosed && !r.readShutdown
-	r.readClosed, r.readShutdown = true, false
+	r.readClosed = true
+	r.readShutdown = false
 	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()

@@ -82,7 +82,9 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		s.conn.writer.sendWindowFairness.update(16 * mib)
 		s.conn.writer.connSendWindow = c.left
 		s.send.initWindow(4 * mib)
-		s.send.window, s.send.peerReadBytes, s.send.windowUpdateReceived = 4*mib-c.sent, c.read, c.credited
+		s.send.window = 4*mib - c.sent
+		s.send.peerReadBytes = c.read
+		s.send.windowUpdateReceived = c.credited
 		if got := s.windowShare(); got != c.want {
 			t.Errorf("%s: windowShare() = %d, want %d", c.name, got, c.want)
 		}

@@ -78,7 +78,8 @@ func (w *WorkerPool) runWorker(t task) {
 		}
 		w.idleWorkers = append(w.idleWorkers, self)
 		if !w.trimScheduled {
-			w.trimScheduled, w.minIdle = true, 0
+			w.trimScheduled = true
+			w.minIdle = 0
 			time.AfterFunc(workerTrimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
@@ -110,7 +111,8 @@ func (w *WorkerPool) trimIdle() {
 func (w *WorkerPool) Close() {
 	w.mu.Lock()
 	idle := w.idleWorkers
-	w.idleWorkers, w.closed = nil, true
+	w.idleWorkers = nil
+	w.closed = true
 	w.mu.Unlock()
 	for _, s := range idle {
 		close(s)

@@ -65,7 +65,8 @@ func (s *inlineWriteState) updateAllowanceOnFlush() {
 	default:
 		s.singleFlushes = 0
 	}
-	s.queuedFrames, s.inlineWritesAllowed = 0, max(s.singleFlushes-batchesBeforeDirectWrites, 0)
+	s.queuedFrames = 0
+	s.inlineWritesAllowed = max(s.singleFlushes-batchesBeforeDirectWrites, 0)
 }
 
 // canWriteDirectly reports whether a stream that has just appended a frame to
@@ -88,7 +89,8 @@ func (fw *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
 	fw.buf = nil
 	fw.bufferSwapCount++
 	s.inlineWritesAllowed--
-	s.queuedFrames, s.isWriteInProgress = 0, true
+	s.queuedFrames = 0
+	s.isWriteInProgress = true
 	fw.mu.Unlock()
 	sent := s.transport.WriteNonBlocking(buf.b)
 	bytesWritten.Add(int64(len(buf.b)))
@@ -110,7 +112,8 @@ func (fw *frameWriter) writeDirectly(bytesWritten *atomic.Int64) {
 // goroutine if frames were queued in the meantime, or if the write has failed.
 // The caller must hold fw.mu.
 func (fw *frameWriter) endDirectWrite(err error) {
-	fw.inlineWrites.isWriteInProgress, fw.inlineWrites.err = err != nil, err
+	fw.inlineWrites.isWriteInProgress = err != nil
+	fw.inlineWrites.err = err
 	if fw.buf != nil || err != nil {
 		fw.wakeWriter()
 	}

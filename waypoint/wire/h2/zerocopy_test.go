@@ -102,7 +102,8 @@ func TestVectoredWriteDoesNotOverflowBufferHeadroom(t *testing.T) {
 		{0, 1, 0, []int{tlsRecordSize, tlsRecordSize, 1}},
 	} {
 		first, second := newChunk(largeChunkSize), newChunk(largeChunkSize)
-		first.writePos, second.writePos = len(first.buf), len(second.buf)
+		first.writePos = len(first.buf)
+		second.writePos = len(second.buf)
 		var got []int
 		for _, p := range buildVectoredWriteBuffers(nil, make([]byte, c.beyond+c.between+c.trailing),
 			[]zeroCopyPayload{{c.beyond, first}, {c.beyond + c.between, second}}) {

@@ -38,7 +38,8 @@ func Connect(
 func sendConnect(
 	ctx context.Context, s *h2.Stream, head *message.Head, authority string, headers []header.Field, usePost bool,
 ) (message.TransportConn, error) {
-	head.Method, head.Authority = "CONNECT", authority
+	head.Method = "CONNECT"
+	head.Authority = authority
 	if usePost {
 		head.Method = "POST"
 		head.Path = "/"

@@ -35,7 +35,9 @@ func TestIdleTimeoutFiresWhileAllTunnelsAreSuspended(t *testing.T) {
 			tunnel.SetIdleTimeout(timeout)
 			tunnel.WaitOrSuspend(tunnelResumeCallback(func() { a.recordEvent(timeout) }))
 		}
-		timeouts[1], timeouts[2], timeouts[3] = time.Hour, time.Minute, 0
+		timeouts[1] = time.Hour
+		timeouts[2] = time.Minute
+		timeouts[3] = 0
 	}, func(p *testAcceptor) {
 		start := time.Now()
 		for range timeouts {

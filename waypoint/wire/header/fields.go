@@ -55,7 +55,8 @@ func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 // values can then be garbage collected.
 func (f *Fields) Reset() {
 	clear(f.list)
-	f.list, f.presentIDs = f.list[:0], 0
+	f.list = f.list[:0]
+	f.presentIDs = 0
 }
 
 // Len returns the number of header lines, including repeated names.
@@ -251,7 +252,8 @@ func (f *Fields) deleteFrom(i int, drop func(*Field) bool) {
 // CopyFrom replaces the contents of f with a copy of src, reusing the memory of
 // f.
 func (f *Fields) CopyFrom(src *Fields) {
-	f.list, f.presentIDs = append(f.list[:0], src.list...), src.presentIDs
+	f.list = append(f.list[:0], src.list...)
+	f.presentIDs = src.presentIDs
 }
 
 // Clone returns a copy of f that has no spare capacity.

@@ -6,7 +6,8 @@ import "encoding/binary"
 // 9110, 5.6.2: token) to its lower-case form, and every other byte to 0.
 var lowercaseTokenByteTable = func() (t [256]byte) {
 	for c := byte('a'); c <= 'z'; c++ {
-		t[c], t[c-'a'+'A'] = c, c
+		t[c] = c
+		t[c-'a'+'A'] = c
 	}
 	for _, c := range []byte("0123456789!#$%&'*+-.^_`|~") {
 		t[c] = c

@@ -150,7 +150,9 @@ func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 func newReverseProxy(o commandFlags, dial dialFunc) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", o.podAddr, r.In.Host
+			r.Out.Host = r.In.Host
+			r.Out.URL.Host = o.podAddr
+			r.Out.URL.Scheme = "http"
 		},
 		FlushInterval: -1,
 		Transport: &http.Transport{

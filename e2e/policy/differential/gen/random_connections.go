@@ -63,7 +63,8 @@ func (g Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSettings {
 		return c
 	}
 	for {
-		c.Source, c.Destination = pickRandom(g, loopbackAddrs), pickRandom(g, loopbackAddrs)
+		c.Source = pickRandom(g, loopbackAddrs)
+		c.Destination = pickRandom(g, loopbackAddrs)
 		if c.Source.Is6() == c.Destination.Is6() {
 			break
 		}
@@ -81,7 +82,8 @@ func (g Generator) RandomConn(l *pair.EnvoyListener) *pair.ConnSettings {
 		}
 	case l == nil || g.chanceOneIn(2):
 		v6 := g.chanceOneIn(3)
-		c.ProxyProtocolSource, c.ProxyProtocolDestination = g.randomProxyProtocolAddr(v6), g.randomProxyProtocolAddr(v6)
+		c.ProxyProtocolSource = g.randomProxyProtocolAddr(v6)
+		c.ProxyProtocolDestination = g.randomProxyProtocolAddr(v6)
 	}
 	return c
 }

@@ -105,11 +105,13 @@ func (g rbacGenerator) randomMetadataMatcher() *matcherv3.MetadataMatcher {
 	}
 	switch g.IntN(8) {
 	case 0:
-		m.Filter, m.Path = pair.NonJWTMetadataNamespace, metadataPath(pair.NonJWTMetadataKey)
+		m.Filter = pair.NonJWTMetadataNamespace
+		m.Path = metadataPath(pair.NonJWTMetadataKey)
 	case 1:
 		m.Path = metadataPath(pair.JWTPayloadKey, "nested", pickRandom(g.Generator, claimNames))
 	case 2:
-		m.Filter, m.Path = "differential.absent", metadataPath("a")
+		m.Path = metadataPath("a")
+		m.Filter = "differential.absent"
 	default:
 		m.Path = metadataPath(pair.JWTPayloadKey, pickRandom(g.Generator, claimNames))
 	}

@@ -116,7 +116,8 @@ type FilterOutcome struct {
 func (r *ChainResult) ClearUnobservable(lastFilterIndex int, network bool) {
 	if network {
 		for i := range r.OutcomePerFilter {
-			r.OutcomePerFilter[i].MatchedPolicy, r.OutcomePerFilter[i].Result = "", ""
+			r.OutcomePerFilter[i].MatchedPolicy = ""
+			r.OutcomePerFilter[i].Result = ""
 		}
 	} else if !r.Allowed {
 		r.OutcomePerFilter[lastFilterIndex] = FilterOutcome{}
@@ -135,17 +136,20 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainResult,
 		f := &a.OutcomePerFilter[i]
 		if stage.Shadow != nil {
 			d := stage.Shadow.Decide(r)
-			f.ShadowPolicy, f.ShadowResult = d.Policy, rbac.Result(d)
+			f.ShadowPolicy = d.Policy
+			f.ShadowResult = rbac.Result(d)
 		}
 		if stage.Enforced == nil {
 			continue
 		}
 		d := stage.Enforced.Decide(r)
 		if !d.Allowed {
-			a.Allowed, a.ResponseCodeDetails = false, d.Details
+			a.Allowed = false
+			a.ResponseCodeDetails = d.Details
 			break
 		}
-		f.MatchedPolicy, f.Result = d.Policy, rbac.Result(d)
+		f.MatchedPolicy = d.Policy
+		f.Result = rbac.Result(d)
 	}
 	a.ClearUnobservable(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)

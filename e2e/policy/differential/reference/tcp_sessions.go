@@ -214,7 +214,8 @@ func fillOutcomesFromAccessLog(path string, outcomes []pair.ChainResult) error {
 		if err != nil || i >= len(outcomes) || seen[i] {
 			return fmt.Errorf("access log %q: not one of the sessions, or twice", lines.Bytes())
 		}
-		seen[i], outcomes[i].ResponseCodeDetails = true, line.Details
+		seen[i] = true
+		outcomes[i].ResponseCodeDetails = line.Details
 		if err := fillOutcomeFromMetadata(&outcomes[i], line.RBAC); err != nil {
 			return err
 		}

@@ -110,7 +110,8 @@ func (s *Server) updateStore(o *unstructured.Unstructured, present bool) error {
 	case !present:
 		return store.Delete(c.GroupVersionKind, c.Name, c.Namespace, nil)
 	case old != nil:
-		c.ResourceVersion, c.CreationTimestamp = old.ResourceVersion, old.CreationTimestamp
+		c.ResourceVersion = old.ResourceVersion
+		c.CreationTimestamp = old.CreationTimestamp
 		_, err = store.Update(c)
 	default:
 		c.CreationTimestamp = time.Now()

@@ -190,7 +190,8 @@ func (t *Thread) enterCall(slot, args int, results returnTarget) {
 	if p != nil {
 		return
 	}
-	t.argBase, t.argCount = base, args
+	t.argBase = base
+	t.argCount = args
 	scratch := t.scratchBytes
 	n := fn.native(t)
 	t.scratchBytes = scratch
@@ -304,7 +305,8 @@ func (t *Thread) catchError(i int, value Value) {
 		// traceback. If they have filled the stack, half of them make room.
 		full := t.stackTop > maxStackSlots/2 || len(t.frames) > maxFrames/2
 		if keep := (i + 1 + len(t.frames)) / 2; full && keep < len(t.frames) {
-			t.frames, t.stackTop = t.frames[:keep], int(t.frames[keep].functionStackSlot)
+			t.stackTop = int(t.frames[keep].functionStackSlot)
+			t.frames = t.frames[:keep]
 		}
 		t.stackTop = t.usedStackSlots()
 		nested := t.nativeDepth
@@ -321,7 +323,8 @@ func (t *Thread) catchError(i int, value Value) {
 			value = t.String("error in error handling")
 		}
 	}
-	t.frames, t.stackTop = t.frames[:i+1], base
+	t.frames = t.frames[:i+1]
+	t.stackTop = base
 	t.Push(Bool(false))
 	t.Push(value)
 	t.returnFromCall(base, 2)
@@ -392,7 +395,8 @@ func (t *Thread) tryCallWithPushedArgs(slot int) (Value, *Error) {
 // stack, and t.yieldedValueCount is their number.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.runningThread, t.goStackDepth
-	t.runningThread, t.status = t, statusRunning
+	t.runningThread = t
+	t.status = statusRunning
 	err := t.runFrames(0, func() {
 		first := t.stackTop
 		push()
@@ -402,9 +406,11 @@ func (t *Thread) resume(push func()) *Error {
 			t.enterCall(0, t.stackTop-1, returnTarget{wantResults: multiResults})
 		}
 	})
-	t.runningThread, t.goStackDepth = previous, depth
+	t.runningThread = previous
+	t.goStackDepth = depth
 	if t.status != statusSuspended {
-		t.status, t.yieldedValueCount = statusDead, t.stackTop
+		t.status = statusDead
+		t.yieldedValueCount = t.stackTop
 	}
 	return err
 }
@@ -415,6 +421,7 @@ func (t *Thread) Yield(n int) int {
 	if t.nativeDepth > 0 {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
-	t.status, t.yieldedValueCount = statusSuspended, n
+	t.status = statusSuspended
+	t.yieldedValueCount = n
 	return unknownResults
 }

@@ -85,7 +85,8 @@ func (c *compiler) compileFunction(node *functionNode) *funcProto {
 		variadic:       node.variadic,
 		operandNames:   []string{""},
 	}
-	c.functionNode, c.proto = node, p
+	c.functionNode = node
+	c.proto = p
 	c.constantIndexes = map[Value]int32{}
 	c.upvalueIndexes = map[*variable]int32{}
 	c.operandNameIndexes = map[string]int32{"": 0}
@@ -96,7 +97,8 @@ func (c *compiler) compileFunction(node *functionNode) *funcProto {
 	c.closeBlock()
 	c.emit(opReturn, 0, 0, 0, node.endLine)
 
-	p.code, p.sourcePositions = slices.Clone(p.code), slices.Clone(p.sourcePositions)
+	p.code = slices.Clone(p.code)
+	p.sourcePositions = slices.Clone(p.sourcePositions)
 	p.sizeBytes += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.operandNames)*16 +
 		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) +
 		8*(cap(p.nestedFunctions)+cap(p.upvalueSources))
@@ -171,7 +173,8 @@ func (c *compiler) constantOperand(v Value) int32 {
 	index, ok := c.constantIndexes[v]
 	if !ok {
 		index = int32(len(c.proto.constants))
-		c.constantIndexes[v], c.proto.constants = index, append(c.proto.constants, v)
+		c.constantIndexes[v] = index
+		c.proto.constants = append(c.proto.constants, v)
 	}
 	return ^index
 }
@@ -199,7 +202,8 @@ func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 	if index = int32(len(c.proto.upvalueSources)); index == maxLocals {
 		c.errorAt(line, "function at line %d has more than %d upvalues", c.functionNode.line, maxLocals)
 	}
-	c.upvalueIndexes[v], c.proto.upvalueSources = index, append(c.proto.upvalueSources, from)
+	c.upvalueIndexes[v] = index
+	c.proto.upvalueSources = append(c.proto.upvalueSources, from)
 	return index
 }
 
@@ -211,7 +215,8 @@ func (c *compiler) openBlock(loop bool) {
 // next instruction, and its unresolved gotos move to the enclosing block.
 func (c *compiler) closeBlock() {
 	b := c.currentBlock
-	c.currentBlock, c.firstFreeRegister = b.parent, b.firstRegister
+	c.currentBlock = b.parent
+	c.firstFreeRegister = b.firstRegister
 	c.patchJumps(c.nextPC(), b.breakJumps...)
 	for label, jumps := range b.unresolvedGotos {
 		for _, j := range jumps {

@@ -283,7 +283,8 @@ func (c *compiler) compileTable(e *expr) {
 		}
 		c.firstFreeRegister = table + 1
 	}
-	c.proto.code[create].b, c.proto.code[create].c = items, entries
+	c.proto.code[create].b = items
+	c.proto.code[create].c = entries
 }
 
 func conditionalJumpOp(truthy bool) opcode {

@@ -110,7 +110,8 @@ func (t *Thread) executeFrame(f *frame) {
 		case opConcat:
 			last := base + int(in.b)
 			if f.concatSlot != 0 {
-				last, f.concatSlot = int(f.concatSlot), 0
+				last = int(f.concatSlot)
+				f.concatSlot = 0
 			}
 			if !t.concat(base+a, last) {
 				return
@@ -173,7 +174,8 @@ func (t *Thread) executeFrame(f *frame) {
 			return
 		case opGenericForLoop:
 			if !r[a+3].IsNil() {
-				r[a+2], f.pc = r[a+3], in.c
+				r[a+2] = r[a+3]
+				f.pc = in.c
 			}
 		case opClosure:
 			r[a] = s.newClosure(fn, fn.proto.nestedFunctions[in.b], r)

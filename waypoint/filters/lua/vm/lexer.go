@@ -106,9 +106,11 @@ func (l *lexer) next() {
 	case isIdentifierByte(c):
 		l.readName()
 	case c == '"', c == '\'':
-		l.token, l.tokenText = tokenString, l.readQuotedString(c)
+		l.tokenText = l.readQuotedString(c)
+		l.token = tokenString
 	case l.longBracketLevel() >= 0:
-		l.token, l.tokenText = tokenString, l.readLongString(l.longBracketLevel(), "string")
+		l.tokenText = l.readLongString(l.longBracketLevel(), "string")
+		l.token = tokenString
 	default:
 		size := 1
 		for _, operator := range [...]string{"...", "..", "==", "~=", "<=", ">=", "::"} {

@@ -71,7 +71,8 @@ func (s *State) newPairsFunction(mi metamethodID, iterator, start Value) Value {
 		// The metamethod takes the place of this call, and returns its results.
 		f, object := *t.frameAt(0), t.Arg(1)
 		t.incGoStackDepth()
-		t.frames, t.stackTop = t.frames[:len(t.frames)-1], int(f.functionStackSlot)
+		t.frames = t.frames[:len(t.frames)-1]
+		t.stackTop = int(f.functionStackSlot)
 		t.Return(handler, object)
 		t.enterCall(int(f.functionStackSlot), 1, f.resultTarget)
 		t.decGoStackDepth()

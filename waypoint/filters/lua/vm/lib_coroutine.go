@@ -58,9 +58,11 @@ func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	}
 	args := t.stack[t.argBase+first-1 : t.argBase+t.argCount]
 	t.incGoStackDepth()
-	co.rootThread, t.status = t.rootThread, statusNormal
+	co.rootThread = t.rootThread
+	t.status = statusNormal
 	err := co.resume(func() { co.Return(args...) })
-	co.rootThread, t.status = nil, statusRunning
+	co.rootThread = nil
+	t.status = statusRunning
 	t.decGoStackDepth()
 	if err != nil {
 		if err.AbortReason != nil {

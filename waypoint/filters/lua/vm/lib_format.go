@@ -22,7 +22,8 @@ func (s formatSpec) hasFlag(flag string) bool { return strings.Contains(s.flags,
 // a percent sign. It also returns the specification's length.
 func parseFormatSpec(text string) (s formatSpec, length int) {
 	length = len(text) - len(strings.TrimLeft(text, "-+ #0"))
-	s.flags, s.precision = text[:length], -1
+	s.flags = text[:length]
+	s.precision = -1
 	number := func() (n int) {
 		for end := min(length+2, len(text)); length < end && isDigit(text[length]); length++ {
 			n = 10*n + int(text[length]-'0')

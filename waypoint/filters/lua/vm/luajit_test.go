@@ -30,7 +30,8 @@ func TestSameAsLuaJIT(t *testing.T) {
 			sources = append(sources, generateProgram(seed))
 		}
 		luajit := exec.CommandContext(t.Context(), "luajit", "-joff", "-e", luajitDriverScript)
-		luajit.Stdin, luajit.Stderr = strings.NewReader(strings.Join(sources, "\f")+"\f"), os.Stderr
+		luajit.Stdin = strings.NewReader(strings.Join(sources, "\f") + "\f")
+		luajit.Stderr = os.Stderr
 		output, err := luajit.Output()
 		if err != nil {
 			t.Fatalf("running luajit (make luajit installs it): %v", err)

@@ -127,7 +127,8 @@ func (s *State) measureReachable() {
 	w.visitGrayObjects()
 	w.clearWeakEntries()
 	if s.lastConcatResult != nil && s.lastConcatResult.gcMark != s.gcMarkEpoch {
-		s.lastConcatResult, s.concatBuf = nil, nil
+		s.lastConcatResult = nil
+		s.concatBuf = nil
 	}
 	if cap(w.grayObjects) <= 256 {
 		clear(w.grayObjects[:cap(w.grayObjects)])
@@ -290,7 +291,8 @@ func (w *heapWalker) clearWeakEntries() {
 		t.trimArray()
 		for i := range t.hashEntries {
 			if e := &t.hashEntries[i]; unreachable(e.key) {
-				e.key, e.value = Value{}, Value{}
+				e.key = Value{}
+				e.value = Value{}
 			} else if unreachable(e.value) {
 				e.value = Value{}
 			}

@@ -372,6 +372,7 @@ func (s *State) joinStrings(parts []Value) Value {
 		b = append(b, v.asLuaString().text...)
 	}
 	result := newStringNoCopy(b)
-	s.lastConcatResult, s.concatBuf = result.asLuaString(), b
+	s.lastConcatResult = result.asLuaString()
+	s.concatBuf = b
 	return result
 }

@@ -185,7 +185,8 @@ func (p *parser) parseStatement(s *stmt) {
 		}
 		p.expectClosing("end", opening, s.line)
 	case p.accept("while"):
-		s.kind, s.values = stmtWhile, []*expr{p.parseExpr()}
+		s.kind = stmtWhile
+		s.values = []*expr{p.parseExpr()}
 		p.parseLoopBody(s, opening)
 	case p.accept("do"):
 		s.kind = stmtDo
@@ -196,7 +197,8 @@ func (p *parser) parseStatement(s *stmt) {
 		p.parseLoopBody(s, opening)
 	case p.accept("repeat"):
 		outer := len(p.visibleVariables)
-		s.kind, s.blocks = stmtRepeat, [][]*stmt{p.parseStatements()}
+		s.kind = stmtRepeat
+		s.blocks = [][]*stmt{p.parseStatements()}
 		p.expectClosing("until", opening, s.line)
 		s.values = []*expr{p.parseExpr()}
 		p.visibleVariables = p.visibleVariables[:outer]
@@ -212,11 +214,13 @@ func (p *parser) parseStatement(s *stmt) {
 	case p.accept("break"):
 		s.kind = stmtBreak
 	case p.accept("::"):
-		s.kind, s.label = stmtLabel, p.parseName()
+		s.kind = stmtLabel
+		s.label = p.parseName()
 		p.expect("::")
 	case p.token == tokenName && p.tokenText == "goto" && p.lookahead() == tokenName:
 		p.next()
-		s.kind, s.label = stmtGoto, p.parseName()
+		s.kind = stmtGoto
+		s.label = p.parseName()
 	default:
 		p.parseCallOrAssignment(s)
 	}
@@ -232,7 +236,8 @@ func (p *parser) parseForHeader(s *stmt) {
 	s.variables = p.parseVariables()
 	switch {
 	case len(s.variables) == 1 && p.accept("="):
-		s.kind, s.values = stmtNumericFor, []*expr{p.parseExpr()}
+		s.kind = stmtNumericFor
+		s.values = []*expr{p.parseExpr()}
 		p.expect(",")
 		s.values = append(s.values, p.parseExpr())
 		if p.accept(",") {
@@ -241,7 +246,8 @@ func (p *parser) parseForHeader(s *stmt) {
 			s.values = append(s.values, p.newExpr(expr{constantValue: Int(1)}))
 		}
 	case p.accept("in"):
-		s.kind, s.values = stmtGenericFor, p.parseExprList()
+		s.kind = stmtGenericFor
+		s.values = p.parseExprList()
 	default:
 		p.raiseSyntaxError("'=' or 'in' expected")
 	}
@@ -263,12 +269,14 @@ func (p *parser) parseFunctionStatement(s *stmt) {
 
 func (p *parser) parseLocalStatement(s *stmt) {
 	if p.accept("function") {
-		s.kind, s.variables = stmtLocalFunction, []*variable{p.newVariable(p.parseName())}
+		s.kind = stmtLocalFunction
+		s.variables = []*variable{p.newVariable(p.parseName())}
 		p.declareLocals(s.variables...)
 		s.values = []*expr{p.parseFunctionBody(s.line, false)}
 		return
 	}
-	s.kind, s.variables = stmtLocal, p.parseVariables()
+	s.kind = stmtLocal
+	s.variables = p.parseVariables()
 	if p.accept("=") {
 		s.values = p.parseExprList()
 	}
@@ -278,7 +286,8 @@ func (p *parser) parseLocalStatement(s *stmt) {
 func (p *parser) parseCallOrAssignment(s *stmt) {
 	e := p.parseSuffixedExpr()
 	if e.kind == exprCall {
-		s.kind, s.values = stmtCall, []*expr{e}
+		s.kind = stmtCall
+		s.values = []*expr{e}
 		return
 	}
 	for s.kind = stmtAssign; ; e = p.parseSuffixedExpr() {
@@ -303,7 +312,8 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	f := &functionNode{line: line}
 	outer := p.fn
 	first := p.firstLocalIndex
-	p.fn, p.firstLocalIndex = f, len(p.visibleVariables)
+	p.fn = f
+	p.firstLocalIndex = len(p.visibleVariables)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
@@ -316,7 +326,8 @@ func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	}
 	p.expect(")")
 	p.declareLocals(f.params...)
-	f.body, f.endLine = p.parseStatements(), p.line
+	f.body = p.parseStatements()
+	f.endLine = p.line
 	p.expectClosing("end", "function", line)
 	p.fn = outer
 	p.visibleVariables = p.visibleVariables[:p.firstLocalIndex]
@@ -395,7 +406,8 @@ func (p *parser) parseOperand() *expr {
 	case tokenNumber:
 		e.constantValue = NumberValue(p.tokenNumber)
 	case tokenString:
-		e.kind, e.literalOrName = exprString, p.tokenText
+		e.kind = exprString
+		e.literalOrName = p.tokenText
 	case "...":
 		e.kind = exprVarargs
 		if !p.fn.variadic {

@@ -37,7 +37,8 @@ const noMatch = -1
 // matchAt matches the whole pattern at position s of the subject. It returns
 // the end of the match, or noMatch.
 func (p *patternMatcher) matchAt(s int) int {
-	p.captureCount, p.recursionDepth = 0, 0
+	p.captureCount = 0
+	p.recursionDepth = 0
 	return p.match(s, 0)
 }
 

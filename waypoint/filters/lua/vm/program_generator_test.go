@@ -255,7 +255,8 @@ func (g *programGenerator) writeLoop(depth int, header, end string, variables ..
 // and after it.
 func (g *programGenerator) writeFunction(depth int, before, after string) {
 	inLoop, variadic := g.inLoop, g.inVariadicFunction
-	g.inLoop, g.inVariadicFunction = false, g.IntN(2) == 0
+	g.inVariadicFunction = g.IntN(2) == 0
+	g.inLoop = false
 	first, number, text := g.newVariable('A'), g.newVariable('N'), g.newVariable('S')
 	rest := map[bool]string{true: ", ..."}[g.inVariadicFunction]
 	g.writeLine(fmt.Sprintf("%s(%s, %s, %s%s) tick()", before, first.name, number.name, text.name, rest))
@@ -263,7 +264,8 @@ func (g *programGenerator) writeFunction(depth int, before, after string) {
 		number.name, text.name))
 	result := pickRandom(g, []string{"", "return", "return $M", "return $M", "return $A"})
 	g.writeBlock(depth, []scopedVariable{first, number, text}, result)
-	g.inLoop, g.inVariadicFunction = inLoop, variadic
+	g.inLoop = inLoop
+	g.inVariadicFunction = variadic
 	g.writeLine("end" + after)
 }
 

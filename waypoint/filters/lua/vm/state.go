@@ -149,7 +149,8 @@ func (t *Thread) IsRootThread() bool { return t.rootThread == t }
 // that the pending yield returns.
 func (t *Thread) Resume(limit time.Duration, push func(*Thread)) (yielded bool, _ error) {
 	s := t.State
-	s.remainingTime, s.goStackDepth = limit, 0
+	s.remainingTime = limit
+	s.goStackDepth = 0
 	t.allocatedBytes -= s.totalAllocatedBytes
 	err := t.resume(func() { push(t) })
 	s.stopMeasuring()
@@ -203,7 +204,9 @@ func (s *State) CloseRootThread(t *Thread) {
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
 		clear(stack)
 		clear(frames)
-		t.stack, t.frames, s.reusableRootThread = stack, frames[:0], t
+		s.reusableRootThread = t
+		t.frames = frames[:0]
+		t.stack = stack
 	}
 	if s.closedThreadBytes > max(s.reachableBytes/4, maxBytesBeyondReservation) || s.reservedBytes == 0 {
 		s.measureReachable()

@@ -228,7 +228,8 @@ func debugLibrary() NativeFuncsByName {
 			case KindUserdata:
 				v.Userdata().Metatable = meta
 			case KindFalse, KindTrue:
-				t.typeMetatables[KindFalse], t.typeMetatables[KindTrue] = meta, meta
+				t.typeMetatables[KindFalse] = meta
+				t.typeMetatables[KindTrue] = meta
 			default:
 				t.typeMetatables[v.Kind()] = meta
 			}

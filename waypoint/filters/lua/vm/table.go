@@ -228,7 +228,8 @@ func (t *Table) removeNumericKey(key Value) Value {
 		return Value{}
 	}
 	v := t.hashEntries[i].value
-	t.hashEntries[i].key, t.hashEntries[i].value = Value{}, Value{}
+	t.hashEntries[i].key = Value{}
+	t.hashEntries[i].value = Value{}
 	t.numericKeyCount--
 	return v
 }

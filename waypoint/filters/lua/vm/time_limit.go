@@ -57,7 +57,8 @@ func (s *State) handleTick() {
 	}
 	if !s.measuring {
 		runtime.LockOSThread()
-		s.measuring, s.startCPUTime = true, threadCPUTime()
+		s.startCPUTime = threadCPUTime()
+		s.measuring = true
 		return
 	}
 	used := threadCPUTime() - s.startCPUTime

@@ -202,7 +202,8 @@ func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 func (s *State) newShortString(text string) *luaString {
 	s.chargeAllocation(stringSize + len(inlineShortString{}.bytes))
 	o := &inlineShortString{}
-	o.text, o.retainedBytes = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
+	o.text = unsafeString(o.bytes[:copy(o.bytes[:], text)])
+	o.retainedBytes = len(o.bytes)
 	return &o.luaString
 }
 

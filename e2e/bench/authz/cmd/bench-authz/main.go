@@ -199,7 +199,8 @@ func moduleDir(ctx context.Context, path string) (string, error) {
 func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) {
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Stderr = dir, os.Stderr
+	cmd.Dir = dir
+	cmd.Stderr = os.Stderr
 	// Kill the whole process group. If only go test is killed, the test binary
 	// keeps running and holds the output pipe open.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
