@@ -123,7 +123,7 @@ func (x *keyExtractor) extractFromClause(c Clause) []indexCondition {
 	case *indexedOr:
 		return x.extractFromClause(c.Or)
 	case *Header:
-		if c.Test != HeaderMatches || c.Invert || c.MissingIsEmpty && c.Pattern.Match("") {
+		if c.Test != HeaderMatches || c.Invert || (c.MissingIsEmpty && c.Pattern.Match("")) {
 			// With MissingIsEmpty, an absent header can match but has no value
 			// to look up.
 			return nil
@@ -214,7 +214,7 @@ func (x *keyExtractor) extractOr(n int, part func(i int) []indexCondition) []ind
 	var all []indexCondition
 	for i := range parts[0] {
 		attr := parts[0][i].attribute
-		if attr == multipleAttributesSentinel || i > 0 && hasConditionOnAttribute(parts[0][:i], attr) {
+		if attr == multipleAttributesSentinel || (i > 0 && hasConditionOnAttribute(parts[0][:i], attr)) {
 			continue
 		}
 		if c, ok := x.mergeOr(parts, attr); ok {

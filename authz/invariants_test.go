@@ -72,8 +72,8 @@ func TestChainExplainAgreesWithDecide(t *testing.T) {
 				return fmt.Sprintf("stage %d decides %+v, explained as %+v", i, d, all.Decision)
 			}
 			first := slices.IndexFunc(all.Policies, func(p PolicyExplanation) bool { return p.Matched })
-			if first >= 0 && all.Policies[first].Policy != all.Decision.Policy ||
-				first < 0 && all.Decision.Policy != "" {
+			if (first >= 0 && all.Policies[first].Policy != all.Decision.Policy) ||
+				(first < 0 && all.Decision.Policy != "") {
 				return fmt.Sprintf("stage %d: %q decides, but policy %d is the first that matched", i,
 					all.Decision.Policy, first)
 			}

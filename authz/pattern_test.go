@@ -254,7 +254,7 @@ func FuzzParseInt64(f *testing.F) {
 	f.Add("-12")
 	f.Fuzz(func(t *testing.T, s string) {
 		want, err := strconv.ParseInt(strings.Trim(s, " \t\n\v\f\r"), 10, 64)
-		if got, ok := parseInt64(s); ok != (err == nil) || ok && got != want {
+		if got, ok := parseInt64(s); ok != (err == nil) || (ok && got != want) {
 			t.Errorf("parseInt64(%q) = %d, %v, want %d, %v, as strconv returns", s, got, ok, want, err)
 		}
 	})

@@ -87,7 +87,7 @@ func (t *affixTable) longestMatch(v string) int32 {
 		middle := int(uint(from+to) / 2)
 		text := t.keys[middle]
 		n := t.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
-		if n == len(text) || n < len(v) && t.byteAt(text, n) < t.foldedByteAt(v, n) {
+		if n == len(text) || (n < len(v) && t.byteAt(text, n) < t.foldedByteAt(v, n)) {
 			from, sharedFrom = middle+1, n
 		} else {
 			to, sharedTo = middle, n

@@ -68,7 +68,7 @@ func simplifyClauses(parts []Clause) ([]Clause, error) {
 // isNil reports whether v is nil or holds a nil pointer.
 func isNil(v any) bool {
 	x := reflect.ValueOf(v)
-	return !x.IsValid() || x.Kind() == reflect.Pointer && x.IsNil()
+	return !x.IsValid() || (x.Kind() == reflect.Pointer && x.IsNil())
 }
 
 func isMatchAllClause(c Clause) bool {
@@ -116,7 +116,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		return &p, nil
 	case *AddressText:
 		a := *c
-		if a.Of > DestinationIP || a.Port && a.Of != DestinationIP {
+		if a.Of > DestinationIP || (a.Port && a.Of != DestinationIP) {
 			return nil, errors.New("AddressText: unknown address kind, or Port set for an address other than the " +
 				"destination")
 		}
@@ -133,7 +133,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 		return &a, nil
 	case *Certificate:
 		x := *c
-		if x.Names > Subject || x.Host != "" && (x.Names != DNSNames || x.Joined) {
+		if x.Names > Subject || (x.Host != "" && (x.Names != DNSNames || x.Joined)) {
 			return nil, errors.New("certificate: Names is invalid, or Host is set without Names = DNSNames and " +
 				"Joined = false")
 		}

@@ -197,7 +197,7 @@ func consumeWildcard(s string) (segment []string, rest string) {
 
 func consumeLiteral(s string) (segment []string, rest string, err error) {
 	n := segmentLen(s)
-	if n == 0 || n < len(s) && s[n] != '/' {
+	if n == 0 || (n < len(s) && s[n] != '/') {
 		return nil, "", fmt.Errorf("%q is not allowed in a literal", s[n:n+1])
 	}
 	// A "*" here follows a wildcard. Envoy accepts it and treats it as a
@@ -245,8 +245,8 @@ func parseURITemplateVariable(s string) (name string, segment []string, rest str
 func isValidVariableName(s string) bool {
 	for i := range len(s) {
 		c := s[i]
-		letter := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
-		if !letter && (i == 0 || c != '_' && (c < '0' || c > '9')) {
+		letter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+		if !letter && (i == 0 || (c != '_' && (c < '0' || c > '9'))) {
 			return false
 		}
 	}

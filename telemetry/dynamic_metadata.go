@@ -40,7 +40,8 @@ func convertFailureToMetadata(f *failures.Failure) *structpb.Struct {
 // [AuthzNamespace] has data if an authorization decision was made.
 // [FailureNamespace] has data if the request failed.
 func (r *Record) hasBuiltinMetadata(namespace string) bool {
-	return namespace == AuthzNamespace && r.Authz.Verdict != nil || namespace == FailureNamespace && r.Failure != nil
+	return (namespace == AuthzNamespace && r.Authz.Verdict != nil) ||
+		(namespace == FailureNamespace && r.Failure != nil)
 }
 
 // buildMetadataForNamespace returns the contents of the metadata namespace

@@ -211,7 +211,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					defer func() { _ = resp.Body.Close() }()
 					// A response that has begun can only be reset.
 					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == http.StatusServiceUnavailable ||
-						resp.StatusCode == http.StatusOK && err != nil {
+						(resp.StatusCode == http.StatusOK && err != nil) {
 						failed.Add(1)
 					} else {
 						t.Errorf("got status %d, want 503 or no response", resp.StatusCode)
@@ -222,7 +222,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
 				if peak = max(peak, liveHeapAndStackBytes()-before); !done ||
-					!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2 {
+					(!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2) {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -241,7 +241,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				// Lua states are kept for the next request.
 				const luaStates = 2 << 20
 				held, heap := m.server.BufferBudget().HeldBytes(), liveHeapAndStackBytes()-before
-				if held > 0 && !strings.HasPrefix(holder.name, "Lua") || held > luaStates || heap > budget/2 {
+				if (held > 0 && !strings.HasPrefix(holder.name, "Lua")) || held > luaStates || heap > budget/2 {
 					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)
 				}
 				if active, queued := m.server.ActiveRequests(),

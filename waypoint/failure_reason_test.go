@@ -68,7 +68,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 					return nil
 				})
 			}
-			if n := strings.Count(log.String(), "request failed"); n > 1 || quiet && n > 0 ||
+			if n := strings.Count(log.String(), "request failed"); n > 1 || (quiet && n > 0) ||
 				strings.Contains(log.String(), "token=x") {
 				t.Errorf("log:\n%s\nwant at most one failure line (none if quiet), without the query", log.String())
 			}

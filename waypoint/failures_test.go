@@ -122,7 +122,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 		found := false
 		for _, r := range m.server.ConfigReport().FailClosedResources {
 			found = found ||
-				strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor")
+				(strings.Contains(r.KindAndName, httpFilterChainName) && strings.Contains(r.Reason, "my.processor"))
 		}
 		if !found {
 			t.Errorf("fail-closed resources = %v, want the invalid one listed",

@@ -71,8 +71,8 @@ func TestPeerForEndpoint(t *testing.T) {
 		case c.want == nil || got == nil:
 			t.Errorf("%s: findWorkload() = %+v, want %+v", name, got, c.want)
 		case got.Workload != c.want.Workload || got.CanonicalService != c.want.CanonicalService ||
-			c.want.Cluster != "" && *got != *c.want ||
-			c.want.CanonicalRevision != "" && got.CanonicalRevision != c.want.CanonicalRevision:
+			(c.want.Cluster != "" && *got != *c.want) ||
+			(c.want.CanonicalRevision != "" && got.CanonicalRevision != c.want.CanonicalRevision):
 			t.Errorf("%s: findWorkload() = %+v, want %+v", name, got, c.want)
 		}
 		if again := p.findWorkload(&c.ep, c.info); again != got {

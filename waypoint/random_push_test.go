@@ -389,7 +389,7 @@ func (ps *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings)
 // connect_terminate listener.
 func (ps *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
 	for i := range allFeaturesForHBONEListener {
-		if p := &allFeaturesForHBONEListener[i]; p.supportLevel != featureUnsupported && ps.rng.IntN(3) == 0 ||
+		if p := &allFeaturesForHBONEListener[i]; (p.supportLevel != featureUnsupported && ps.rng.IntN(3) == 0) ||
 			ps.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}

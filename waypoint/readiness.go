@@ -30,7 +30,7 @@ func (s *Server) Ready() error {
 	config := s.activeConfig.Load()
 	// One invalid resource causes a NACK of the whole response, but the other
 	// resources are still applied. So also check the active configuration.
-	if cds.Accepted == 0 && len(config.Clusters) == 0 || lds.Accepted == 0 && len(config.Listeners) == 0 {
+	if (cds.Accepted == 0 && len(config.Clusters) == 0) || (lds.Accepted == 0 && len(config.Listeners) == 0) {
 		counts := fmt.Sprintf("cds updates: %d successful, %d rejected; lds updates: %d successful, %d rejected",
 			cds.Accepted, cds.Rejected, lds.Accepted, lds.Rejected)
 		if cds.Rejected+lds.Rejected > 0 {

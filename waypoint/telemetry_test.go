@@ -182,7 +182,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			tags, _ := s["tags"].(map[string]any)
 			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" ||
 				tags["istio.source_workload"] != "sleep" ||
-				tags["http.status_code"] != "200" && tags["http.status_code"] != "403" {
+				(tags["http.status_code"] != "200" && tags["http.status_code"] != "403") {
 				t.Errorf("span = %v, want a SERVER span from sleep to helloworld with status 200 or 403", s)
 			}
 			var hops []string

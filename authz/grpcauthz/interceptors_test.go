@@ -103,7 +103,7 @@ func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 			ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(context.Background(), "x-team", c.team))
 			defer cancel()
 			_, err := client.Check(ctx, &healthpb.HealthCheckRequest{})
-			if status.Code(err) != c.check || err != nil && status.Convert(err).Message() != "RBAC: access denied" {
+			if status.Code(err) != c.check || (err != nil && status.Convert(err).Message() != "RBAC: access denied") {
 				t.Errorf("Check: %v, want %v", err, c.check)
 			}
 			stream, err := client.Watch(ctx, &healthpb.HealthCheckRequest{})

@@ -82,11 +82,11 @@ func isUnambiguousPath(p string) bool {
 			return false
 		}
 	}
-	return len(p) < 2 || p[len(p)-1] != '/' && !strings.Contains(p, "//")
+	return len(p) < 2 || (p[len(p)-1] != '/' && !strings.Contains(p, "//"))
 }
 
 func isUnreserved(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.IndexByte("-._~", c) >= 0
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9') || strings.IndexByte("-._~", c) >= 0
 }
 
 // addEncodingVariants appends several spellings of one path to f.encodings,

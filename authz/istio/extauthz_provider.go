@@ -146,7 +146,7 @@ func validateServiceName(service string) error {
 		return bad
 	}
 	ns := strings.TrimPrefix(namespace, "~")
-	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp().MatchString(ns) {
+	if namespace == "" || (ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp().MatchString(ns)) {
 		return bad
 	}
 	first, rest, ok := strings.Cut(host, ".")

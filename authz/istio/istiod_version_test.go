@@ -35,7 +35,7 @@ func TestEffectiveVersion(t *testing.T) {
 		"": "", "1.27": "", "1.32": "", "1.32.0": "", "v1.32.1-distroless": "", "1.32.2": "", "1.33": "1.32",
 		"v1.40.2": "1.32", "latest": "",
 	} {
-		if got, ok := EffectiveVersion(s); got != want && ok || ok != (want != "") {
+		if got, ok := EffectiveVersion(s); (got != want && ok) || ok != (want != "") {
 			t.Errorf("%q: taken as %q, %v, want %q", s, got, ok, want)
 		}
 	}

@@ -160,7 +160,7 @@ func TestParseClaimPath(t *testing.T) {
 		"[[a][b]": {"[a][b"}, "[a[b]]": {"a[b]"},
 		"a": nil, "[a": nil, "a]": nil, "[a][b": nil,
 	} {
-		if got, err := parseClaimPath(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
+		if got, err := parseClaimPath(path); (err != nil) != (want == nil) || (err == nil && !slices.Equal(got, want)) {
 			t.Errorf("parseClaimPath(%q) = %q, %v, want %q", path, got, err, want)
 		}
 	}

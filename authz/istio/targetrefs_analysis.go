@@ -117,7 +117,7 @@ func (an *analyzer) analyzeWaypointWidePolicy(g *Gateway) {
 		an.addWarning(pitfallWaypointBypass, "", s.Object, g.principal())
 	}
 	used := len(an.mesh.servicesByWaypoint[g]) > 0 ||
-		an.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload")
+		(an.mesh.waypointsUsedByWorkloads[g.Namespace+"/"+g.Name] && g.Takes("workload"))
 	if !used && !an.mesh.mayLack("Service", g.Namespace) {
 		an.addWarning(pitfallWaypointUnused, "", g.toObject(), g.Name)
 	}

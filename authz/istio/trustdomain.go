@@ -18,7 +18,7 @@ func (t *ruleTranslator) expandAliases(principals []string) []string {
 	for _, p := range principals {
 		td, rest, _ := strings.Cut(p, "/")
 		if strings.Count(p, "/") != 4 || td == "*" ||
-			td != defaultTrustDomain && !matchesAnyTrustDomain(td, t.target.TrustDomains) {
+			(td != defaultTrustDomain && !matchesAnyTrustDomain(td, t.target.TrustDomains)) {
 			out = append(out, p)
 			continue
 		}

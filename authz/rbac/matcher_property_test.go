@@ -336,7 +336,7 @@ func (tr ambiguousTestRequest) expandToUnambiguousRequests() []unambiguousTestRe
 		}
 	}
 	// A single value equals the joined value.
-	if len(tr.headerXValues) == 1 && len(tr.headerYValues) <= 1 || len(tr.headerXValues) == 0 {
+	if (len(tr.headerXValues) == 1 && len(tr.headerYValues) <= 1) || len(tr.headerXValues) == 0 {
 		all = slices.CompactFunc(all, func(a, b unambiguousTestRequest) bool { return a.String() == b.String() })
 	}
 	return all

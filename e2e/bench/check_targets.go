@@ -63,7 +63,7 @@ func (r *Report) targetValue(t PerformanceTarget, proxyName string) (float64, bo
 func (r *Report) isOverloaded(t PerformanceTarget, proxyName string) bool {
 	return t.NeedsSustainedRate && slices.ContainsFunc(t.ScenarioNames, func(scenarioName string) bool {
 		return r.wasProxyOverloaded(scenarioName, proxyName) ||
-			t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy)
+			(t.RelativeToEnvoy && r.wasProxyOverloaded(scenarioName, ProxyEnvoy))
 	})
 }
 
@@ -107,7 +107,7 @@ func (r *Report) missedTargets(scenarios []Scenario, allowSlack bool) []TargetOu
 		selected := !slices.ContainsFunc(o.ScenarioNames, func(name string) bool {
 			return !slices.ContainsFunc(scenarios, func(s Scenario) bool { return s.Name == name })
 		})
-		if selected && !o.TargetMet && (!allowSlack || !o.MetWithinTolerance && !o.NotEnforcedWithSlack) {
+		if selected && !o.TargetMet && (!allowSlack || (!o.MetWithinTolerance && !o.NotEnforcedWithSlack)) {
 			missed = append(missed, o)
 		}
 	}

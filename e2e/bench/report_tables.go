@@ -215,7 +215,7 @@ func (r *Report) formatRange(scenarioName, proxyName string, q printableMetric) 
 		values = append(values, q.valueFromSample(s))
 	}
 	if len(values) < 2 || slices.Max(values) == 0 ||
-		q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName) {
+		(q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName)) {
 		return noValue
 	}
 	return formatNumber(slices.Min(values), q.decimalPlaces) + "–" + formatNumber(slices.Max(values), q.decimalPlaces)

@@ -63,13 +63,13 @@ func runInDemo(t *testing.T, f *fixture) (lines int32) {
 	// The base manifests have a GatewayClass, and a backend outside the mesh.
 	warnings = slices.DeleteFunc(warnings, func(w string) bool {
 		return strings.HasPrefix(w, "GatewayClass ") ||
-			!strings.Contains(w, "the demo ") && !strings.Contains(w, "skipped")
+			(!strings.Contains(w, "the demo ") && !strings.Contains(w, "skipped"))
 	})
 	if err != nil || len(warnings) > 0 {
 		t.Logf("not compared: %v %q", err, warnings)
 		return 0
 	}
-	if backends == nil || strings.Contains(own, "gowaypoint.invalid/") && !strings.Contains(own, ".invalid/ratelimit") {
+	if backends == nil || (strings.Contains(own, "gowaypoint.invalid/") && !strings.Contains(own, ".invalid/ratelimit")) {
 		return 0 // it needs an application or a filter that only this package has
 	}
 	d := demorun.Start(t, text, backends)
@@ -159,7 +159,7 @@ func checkInDemo(t *testing.T, d *demorun.Demo, r *fixtureRequest, account strin
 		for _, e := range r.expectedOutcomes {
 			name := strings.ToLower(e.propertyToCheck)
 			checked := slices.Contains([]string{"status", "pod", "body", "length", "grpc"}, name) ||
-				strings.HasPrefix(name, "header ") && !strings.HasPrefix(name, "header x-conn-")
+				(strings.HasPrefix(name, "header ") && !strings.HasPrefix(name, "header x-conn-"))
 			if checked && !e.matches(got[name]) {
 				return fmt.Sprintf("%s is %.200q, want %q", name, got[name], e.wantValue)
 			}

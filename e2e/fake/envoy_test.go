@@ -75,7 +75,7 @@ func selectedFixtures(t *testing.T) (names []string) {
 	for _, f := range files {
 		name := strings.TrimSuffix(filepath.Base(f), ".txt")
 		fixture, err := readFixture(f)
-		if err != nil || fixture.skipEnvoyReason != "" && !slices.Contains(dumpOnly, name) {
+		if err != nil || (fixture.skipEnvoyReason != "" && !slices.Contains(dumpOnly, name)) {
 			continue // TestFixtures reports parse errors
 		}
 		names = append(names, name)

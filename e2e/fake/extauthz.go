@@ -52,7 +52,7 @@ func (extAuthzService) Check(_ context.Context, q *servicev3.CheckRequest) (*ser
 		{Header: &corev3.HeaderValue{Key: "x-ext-authz-check-result", Value: "allowed"}},
 	}
 	if http.GetHeaders()["x-ext-authz"] == "allow" ||
-		http == nil && strings.HasSuffix(a.GetSource().GetPrincipal(), "/sa/sleep") {
+		(http == nil && strings.HasSuffix(a.GetSource().GetPrincipal(), "/sa/sleep")) {
 		return &servicev3.CheckResponse{
 			HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{Headers: result}},
 		}, nil

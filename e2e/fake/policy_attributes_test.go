@@ -138,7 +138,7 @@ func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool 
 	}
 	matches := f.usesMatchingValue && (!f.tlsOnly || kind == "TLS")
 	if behind := kind == "gateway"; f.addressMatchedBehindGateway == "client" ||
-		behind && f.addressMatchedBehindGateway == "peer" {
+		(behind && f.addressMatchedBehindGateway == "peer") {
 		matches = matches && behind == (f.addressMatchedBehindGateway == "client")
 		if f.isDenyPolicy && !f.usesNegatedField && f.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses

@@ -119,7 +119,7 @@ func runFixtures(t *testing.T, pattern string) (total int, failed map[string]str
 			logs[current] += line
 		}
 	}
-	if total == 0 || err != nil && len(failed) == 0 {
+	if total == 0 || (err != nil && len(failed) == 0) {
 		t.Fatalf("running the fixtures: %v\n%s", err, out[max(0, len(out)-10000):])
 	}
 	return total, failed

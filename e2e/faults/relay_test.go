@@ -176,7 +176,7 @@ func (r *faultRelay) endFault() error {
 	f := r.fault
 	r.fault = nil
 	reopen := f != nil && f.timing == faultOnConnect &&
-		(f.kind == faultRefused || f.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint.Load())
+		(f.kind == faultRefused || (f.kind == faultUnresponsive && !r.sitsBetweenClientAndWaypoint.Load()))
 	r.mu.Unlock()
 	if f != nil {
 		close(f.faultEnded)
@@ -259,7 +259,7 @@ func (r *faultRelay) copyToWaypoint(c *relayedConn) {
 		case t != nil && t.kind == faultSlow:
 			err = errors.Join(err, writeSlowly(c.waypointConn, b[:n]))
 		case t != nil &&
-			(t.timing == faultOnNextData || t.timing == faultMidBody && passed > bytesRelayedBeforeBodyFault):
+			(t.timing == faultOnNextData || (t.timing == faultMidBody && passed > bytesRelayedBeforeBodyFault)):
 			before := 0
 			if t.timing == faultMidBody {
 				before = max(n-(passed-bytesRelayedBeforeBodyFault), 0)

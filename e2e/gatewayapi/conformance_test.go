@@ -122,7 +122,7 @@ func wrapTestsToRecordOutcomes() (tests []suite.ConformanceTest, outcomes map[st
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
 		if !sets.New(supportedFeatures()...).HasAll(test.Features...) ||
-			*singleTestName != "" && *singleTestName != test.ShortName {
+			(*singleTestName != "" && *singleTestName != test.ShortName) {
 			continue
 		}
 		outcomes[test.ShortName] = "fails" // overwritten on success

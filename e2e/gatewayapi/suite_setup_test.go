@@ -40,9 +40,9 @@ func backendManifests(t *testing.T) string {
 	var chosen []string
 	for part := range strings.SplitSeq(string(text), "\n---\n") {
 		for _, name := range []string{suite.AppBackendNamespace, suite.WebBackendNamespace} {
-			if strings.Contains(part, "kind: Namespace\n") && strings.Contains(part, "  name: "+name+"\n") ||
-				strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") &&
-					!strings.Contains(part, "volumes:") {
+			if (strings.Contains(part, "kind: Namespace\n") && strings.Contains(part, "  name: "+name+"\n")) ||
+				(strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") &&
+					!strings.Contains(part, "volumes:")) {
 				chosen = append(chosen, part)
 			}
 		}

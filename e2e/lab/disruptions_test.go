@@ -303,6 +303,6 @@ func (mt *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) 
 //   - DPE (downstream protocol error) with status 400 is caused by the
 //     malformed requests that `waypoint conformance` sends.
 func hasBenignResponseFlags(code, flags string) bool {
-	return flags == "-" || flags == "DC" || flags == "DR" || code == "101" && flags == "UC" ||
-		code == "400" && flags == "DPE"
+	return flags == "-" || flags == "DC" || flags == "DR" || (code == "101" && flags == "UC") ||
+		(code == "400" && flags == "DPE")
 }

@@ -121,7 +121,7 @@ func (m *goModule) testsKillMutation(ctx context.Context, mu mutation, args ...s
 		return false, err
 	}
 	out, err := m.goTest(ctx, append([]string{"-overlay", overlay, "-failfast", "-parallel", "8"}, args...)...)
-	if _, failed := errors.AsType[*exec.ExitError](err); ctx.Err() != nil || err != nil && !failed {
+	if _, failed := errors.AsType[*exec.ExitError](err); ctx.Err() != nil || (err != nil && !failed) {
 		return false, cmp.Or(ctx.Err(), err)
 	}
 	// A build failure, such as an import that the mutation left unused, does

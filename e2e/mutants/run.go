@@ -149,7 +149,7 @@ func (b *mutantTestBinary) killsMutation(ctx context.Context, mu mutation) (bool
 			out, err = b.runTests(ctx, batch, 20*time.Second+2*timeout, "MUTANT="+strconv.Itoa(n))
 		}
 		_, failed := errors.AsType[*exec.ExitError](err)
-		if ctx.Err() != nil || err != nil && !failed {
+		if ctx.Err() != nil || (err != nil && !failed) {
 			return false, cmp.Or(ctx.Err(), err)
 		}
 		if failed {

@@ -63,7 +63,7 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 			open = true
 			continue
 		}
-		if len(blocks) == 0 || len(blocks) == 1 && len(data) > 0 {
+		if len(blocks) == 0 || (len(blocks) == 1 && len(data) > 0) {
 			blocks = append(blocks, nil)
 		}
 		name, omitted := strings.CutPrefix(s, "-")

@@ -38,7 +38,7 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 	}
 	number, err := strconv.ParseUint(port, 10, 16)
 	_, ipErr := netip.ParseAddr(host)
-	if rest == "" || err != nil || ipErr != nil && strings.ContainsAny(host, ":/?#@ ") {
+	if rest == "" || err != nil || (ipErr != nil && strings.ContainsAny(host, ":/?#@ ")) {
 		return "", fmt.Errorf("invalid address %q: expected host:port, such as 127.0.0.1:%d", text, max(defaultPort, 1))
 	}
 	return net.JoinHostPort(host, strconv.FormatUint(number, 10)), nil
@@ -49,7 +49,7 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 // a path, such as that of a reverse proxy in front of the admin port.
 func parseBaseURL(text string, defaultPort uint16) (string, error) {
 	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
-		(u.Scheme == "https" || u.Port() != "" && strings.Trim(u.Path, "/") != "") {
+		(u.Scheme == "https" || (u.Port() != "" && strings.Trim(u.Path, "/") != "")) {
 		return strings.TrimSuffix(text, "/"), nil
 	}
 	address, err := parseHostPort(text, defaultPort)

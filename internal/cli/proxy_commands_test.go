@@ -38,8 +38,8 @@ func TestRequestCommand(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		err := sendAdminRequest(context.Background(), &out, s.URL, c.method, c.path, c.body)
-		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) ||
-			c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+		if (c.err == "" && (err != nil || !strings.Contains(out.String(), c.want))) ||
+			(c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err))) {
 			t.Errorf("sendAdminRequest(%s %s) = %q, %v, want output %q and error %q",
 				c.method, c.path, out.String(), err, c.want, c.err)
 		}

@@ -100,7 +100,7 @@ func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Write
 	deadline, last := time.Now().Add(timeout), ""
 	for {
 		report, err := fetchReport()
-		if err != nil || report.OK && !report.RolloutInProgress || !time.Now().Before(deadline) {
+		if err != nil || (report.OK && !report.RolloutInProgress) || !time.Now().Before(deadline) {
 			return report, err
 		}
 		reason := "pods are being replaced"

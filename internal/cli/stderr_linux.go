@@ -20,7 +20,7 @@ func setStderrNonblocking() {
 	if unix.Fstat(stdout, &out) != nil || unix.Fstat(stderr, &err) != nil {
 		return
 	}
-	if err.Mode&unix.S_IFMT != unix.S_IFIFO || err.Dev == out.Dev && err.Ino == out.Ino {
+	if err.Mode&unix.S_IFMT != unix.S_IFIFO || (err.Dev == out.Dev && err.Ino == out.Ino) {
 		return
 	}
 	_, _ = unix.FcntlInt(stderr, unix.F_SETPIPE_SZ, stderrPipeSize)

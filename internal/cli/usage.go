@@ -76,7 +76,7 @@ func checkHelpTopic(help *cobra.Command, args []string) error {
 // argumentError replaces cobra's errors about the number of arguments with ones
 // that name the argument. It returns any other err unchanged.
 func argumentError(c *cobra.Command, args []string, err error) error {
-	if err == nil || c.HasSubCommands() && unknownCommandPattern.MatchString(err.Error()) {
+	if err == nil || (c.HasSubCommands() && unknownCommandPattern.MatchString(err.Error())) {
 		return err
 	}
 	usage := c.Parent().CommandPath() + " " + c.Use

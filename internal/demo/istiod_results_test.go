@@ -157,7 +157,7 @@ func TestResultsMatchIstiod(t *testing.T) {
 				t.Errorf("GET %s = %d %q, want %d and %q", c.path, status, body, c.status, c.body)
 			}
 			if got := strings.Join(d.mesh.Load().Warnings, "\n"); !strings.Contains(got, c.warning) ||
-				c.warning == "" && got != "" {
+				(c.warning == "" && got != "") {
 				t.Errorf("warnings = %q, want %q", got, c.warning)
 			}
 			if c.output == "" {

@@ -158,7 +158,7 @@ func TestUnsupportedManifestsFailClosed(t *testing.T) {
 				t.Errorf("response = %d %s, want %d", status, body, c.status)
 			}
 			got := strings.Join(d.mesh.Load().Warnings, "\n")
-			if !strings.Contains(got, c.warning) || c.warning == "" && got != "" {
+			if !strings.Contains(got, c.warning) || (c.warning == "" && got != "") {
 				t.Errorf("warnings = %q, want %q", got, c.warning)
 			}
 		})

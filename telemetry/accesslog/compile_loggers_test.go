@@ -165,7 +165,7 @@ func TestFiltersSelectRecords(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: logged %q, want %q", c.name, got, c.want)
 		}
-		if all := strings.Join(unsupported, "\n"); c.report == "" && all != "" || !strings.Contains(all, c.report) {
+		if all := strings.Join(unsupported, "\n"); (c.report == "" && all != "") || !strings.Contains(all, c.report) {
 			t.Errorf("%s: reported %q, want %q in it", c.name, all, c.report)
 		}
 	}

@@ -100,7 +100,7 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 			return nil
 		}, func(t *testing.T, c *scriptedCollector, err error) {
 			if len(c.attemptTimes) != attempts || (err == nil) != (attempts == 2) ||
-				attempts == 2 && c.attemptTimes[1] != after {
+				(attempts == 2 && c.attemptTimes[1] != after) {
 				t.Errorf("Retry-After %v: attempts at %v, error = %v, want %v attempts",
 					after, c.attemptTimes, err, attempts)
 			}

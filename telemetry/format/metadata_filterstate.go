@@ -137,7 +137,7 @@ func compileFilterState(p formatToken, _ Options) (operator, error) {
 		default:
 			v, ok = r.StateText(key)
 		}
-		if !ok || form == "TYPED" && telemetry.StateIsAddress(key) {
+		if !ok || (form == "TYPED" && telemetry.StateIsAddress(key)) {
 			return dst, kindAbsent
 		}
 		if form == "TYPED" {

@@ -200,7 +200,7 @@ func parsePaddedConversion(s string) (timeAppender, int) {
 // modifier, such as %E3S or %Ez. It returns the formatting function, or nil if
 // the conversion is invalid, and the number of bytes consumed.
 func parseStrftimeEModifier(s string) (timeAppender, int) {
-	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
+	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || (s[1] >= '0' && s[1] <= '9')) {
 		part := appendTrimmedFraction
 		if s[1] != '*' {
 			part = fractionalSecondFormatter(int(s[1] - '0'))

@@ -248,7 +248,7 @@ func parseCELStringLiteral(expr string) (string, bool) {
 	}
 	q := expr[0]
 	body := expr[1 : len(expr)-1]
-	if q != '"' && q != '\'' || expr[len(expr)-1] != q || strings.ContainsAny(body, string(q)+`\`) {
+	if (q != '"' && q != '\'') || expr[len(expr)-1] != q || strings.ContainsAny(body, string(q)+`\`) {
 		return "", false
 	}
 	return body, true
@@ -260,7 +260,7 @@ func parseCELStringLiteral(expr string) (string, bool) {
 // stats configuration.
 func (r *metricOverrideRule) conditionMatches(values []string) bool {
 	return r.celConditionIndex == noMatchCondition ||
-		r.celConditionIndex < len(values) && values[r.celConditionIndex] == celTrueAsString
+		(r.celConditionIndex < len(values) && values[r.celConditionIndex] == celTrueAsString)
 }
 
 // isMetricDropped reports whether a metric must not be recorded for a request

@@ -182,9 +182,9 @@ func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 	conn := c.OpenTCP(&r)
 	conn.Close(&r)
 	for line := range strings.Lines(renderMetrics(t, m)) {
-		if strings.HasPrefix(line, "istio_tcp") &&
-			(strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`)) ||
-			strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`) {
+		if (strings.HasPrefix(line, "istio_tcp") &&
+			(strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`))) ||
+			(strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`)) {
 			t.Errorf(`series = %v, want response_code="2xx" on HTTP metrics, and mine="1" but no response_code on `+
 				"TCP metrics", line)
 		}

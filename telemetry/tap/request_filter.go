@@ -69,7 +69,7 @@ func CauseNames() []string {
 // Match reports whether the request or TCP session r passes the filter.
 func (f Filter) Match(r *telemetry.Record) bool {
 	failed := r.Failure != nil || r.Tolerated != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
-		r.Protocol != "" && r.ResponseCode == 0
+		(r.Protocol != "" && r.ResponseCode == 0)
 	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
 		(f.matchIdentity(r.PeerPrincipal) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
@@ -100,8 +100,8 @@ func (f Filter) matchIdentity(identity string) bool {
 }
 
 func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {
-	return f.Cause == "" || failure != nil && failure.Cause.String() == f.Cause ||
-		tolerated != nil && tolerated.Cause.String() == f.Cause
+	return f.Cause == "" || (failure != nil && failure.Cause.String() == f.Cause) ||
+		(tolerated != nil && tolerated.Cause.String() == f.Cause)
 }
 
 func (f Filter) matchStatus(status int, denied, failed bool) bool {
@@ -115,5 +115,5 @@ func (f Filter) matchStatus(status int, denied, failed bool) bool {
 	}
 	code := strconv.Itoa(status)
 	class, isClass := strings.CutSuffix(strings.ToLower(f.Status), "xx")
-	return code == f.Status || isClass && strings.HasPrefix(code, class)
+	return code == f.Status || (isClass && strings.HasPrefix(code, class))
 }

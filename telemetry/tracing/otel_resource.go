@@ -62,7 +62,7 @@ func lookupResourceDetector(
 ) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
 	name := strings.TrimPrefix(c.GetName(), "envoy.tracers.opentelemetry.resource_detectors.")
 	is := func(m proto.Message, short string) bool {
-		return c.GetTypedConfig().MessageIs(m) || c.GetTypedConfig() == nil && name == short
+		return c.GetTypedConfig().MessageIs(m) || (c.GetTypedConfig() == nil && name == short)
 	}
 	switch {
 	case is((*detectorsv3.EnvironmentResourceDetectorConfig)(nil), "environment"):

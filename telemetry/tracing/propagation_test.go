@@ -50,7 +50,8 @@ func TestSamplingDecision(t *testing.T) {
 		{"no number, but a reason", `{}`, headerMap{}, "zzzzzzzz-0b1c-9f3a-8f7e-1c2b3a4d5e6f", NotTraced, 0},
 	} {
 		got, reason := newTracer(t, p, c.config).Decide(c.headers, c.id)
-		if reason != c.want || c.digit != 0 && got[traceReasonDigitIndex] != c.digit || c.digit == 0 && got != c.id {
+		if reason != c.want || (c.digit != 0 && got[traceReasonDigitIndex] != c.digit) ||
+			(c.digit == 0 && got != c.id) {
 			t.Errorf("%s: Decide() = %s, %v, want reason %v and the matching request ID", c.name, got, reason, c.want)
 		}
 	}

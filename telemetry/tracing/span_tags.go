@@ -128,7 +128,7 @@ func (t *spanTag) computeSpanErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":
 		code, err := strconv.Atoi(t.value)
-		return wasFailed || err == nil && code >= 500
+		return wasFailed || (err == nil && code >= 500)
 	case "grpc.status_code":
 		code, err := strconv.Atoi(t.value)
 		// ResourceExhausted (8) may be the client's fault.

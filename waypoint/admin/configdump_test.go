@@ -171,7 +171,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 			t.Error("the dump includes endpoints, want them only on request")
 		}
 		for _, l := range c.Listeners {
-			found = found || l.Active.Listener.Address.Socket.Port == 15008 && len(l.Active.Listener.Chains) == 1
+			found = found || (l.Active.Listener.Address.Socket.Port == 15008 && len(l.Active.Listener.Chains) == 1)
 		}
 	}
 	if !found {

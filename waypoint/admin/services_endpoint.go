@@ -59,7 +59,7 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 	all := map[string]*serviceStatus{}
 	of := func(name string) *serviceStatus { // nil if name belongs to no requested Service
 		host := istioname.ClusterHost(name)
-		if host == "" || wantHost != "" && host != wantHost {
+		if host == "" || (wantHost != "" && host != wantHost) {
 			return nil
 		}
 		if all[host] == nil {

@@ -239,7 +239,7 @@ func reportUnsupportedProxyConfig(pc *meshv1.ProxyConfig, rep *settingReportList
 	def := defaultProxyConfig().ProtoReflect()
 	pc.ProtoReflect().Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		support, known := proxyConfigFieldSupport[string(fd.Name())]
-		if known && support.reason == "" || v.Equal(def.Get(fd)) {
+		if (known && support.reason == "") || v.Equal(def.Get(fd)) {
 			return true
 		}
 		if !known {

@@ -81,7 +81,7 @@ func (m *Manager) dialAnyAddress(
 	var err error
 	for {
 		var next <-chan time.Time
-		if len(addrs) > 0 && (err == nil && running == 0 || ctx.Err() == nil) {
+		if len(addrs) > 0 && ((err == nil && running == 0) || ctx.Err() == nil) {
 			one := slices.Clone(hops)
 			one[0].Dial = addrs[0]
 			one[0].FallbackAddrs = nil

@@ -146,7 +146,7 @@ func markDownHostsAsExcluded(hosts []*Host, ejected int, o *compiled.OutlierDete
 		allowed = int(min(o.MaxEjectionPercent, 100))*len(hosts)/100 - ejected
 	}
 	for _, h := range hosts {
-		hasResponsiveHost = hasResponsiveHost || h.isAvailable() && h.Liveness() == Responsive
+		hasResponsiveHost = hasResponsiveHost || (h.isAvailable() && h.Liveness() == Responsive)
 	}
 	for _, h := range hosts {
 		avoid := h.Liveness() != Responsive && hasResponsiveHost && allowed > 0 && h.isAvailable()
@@ -196,7 +196,7 @@ func (t *dialTracker) endAttempt(c *dialAttempt, timedOut bool) (canceled error)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.attempts = slices.DeleteFunc(t.attempts, func(e *dialAttempt) bool { return e == c })
-	t.dialTimedOut = t.dialTimedOut || timedOut && c.cancelCause == nil
+	t.dialTimedOut = t.dialTimedOut || (timedOut && c.cancelCause == nil)
 	return c.cancelCause
 }
 

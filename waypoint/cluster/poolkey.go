@@ -109,7 +109,7 @@ func (k *PoolKey) clone() *PoolKey {
 // and client addresses. If so, requests with these constraints may share an
 // upstream connection.
 func equalPoolKeys(a, b *PoolKey) bool {
-	return a == b || a != nil && b != nil && *a == *b
+	return a == b || (a != nil && b != nil && *a == *b)
 }
 
 // poolKey encodes the server name settings and client addresses in k as a

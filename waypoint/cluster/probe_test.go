@@ -368,7 +368,7 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
 			f.simulateRequestsWithoutResponse(5, 100, 0)
 			f.advanceUntilLivenessState(Unresponsive)
-			for i := 0; i < 4 || i == 4 && !waits; i++ {
+			for i := 0; i < 4 || (i == 4 && !waits); i++ {
 				f.hostUnderTest.EndRequest()
 			}
 			var tried []string

@@ -288,7 +288,7 @@ func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 		}
 		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
 		for i, family := range []string{"IPv4", "IPv6"} { // retransmissions may add queries
-			if n := queries[i].Load(); !isNameNotFound(err) || n < want[i] || want[i] == 0 && n > 0 {
+			if n := queries[i].Load(); !isNameNotFound(err) || n < want[i] || (want[i] == 0 && n > 0) {
 				t.Errorf("%s: %d questions for %s, want %d; %v", network, n, family, want[i], err)
 			}
 		}

@@ -50,7 +50,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	defer h.mu.Unlock()
 	oldHops := h.endpoint.Swap(ep)
 	if oldHops == nil ||
-		!sanCheckAdded && computeConnPoolKey(oldHops.Hops) == computeConnPoolKey(ep.Hops) {
+		(!sanCheckAdded && computeConnPoolKey(oldHops.Hops) == computeConnPoolKey(ep.Hops)) {
 		return
 	}
 	// Increment after storing the endpoint, so that a reader of the new

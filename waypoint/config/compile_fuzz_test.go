@@ -143,7 +143,7 @@ func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 func assertFailedResourcesCannotServe(t *testing.T, config *compiled.Config) {
 	for _, c := range config.Clusters {
 		for _, ep := range c.Endpoints {
-			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {
+			if (ep.ConfigErr == nil && len(ep.Hops) == 0) || (ep.ConfigErr != nil && len(ep.Hops) > 0) {
 				t.Errorf("cluster %s, endpoint %s: ConfigErr = %v with hops %v, want exactly one of them",
 					c.Name, ep.DisplayName, ep.ConfigErr, ep.Hops)
 			}
@@ -157,7 +157,7 @@ func assertFailedResourcesCannotServe(t *testing.T, config *compiled.Config) {
 					if ch == nil {
 						continue
 					}
-					if ch.ConfigErr != nil && (ch.TCP != nil || ch.HTTP != nil && ch.HTTP.Routes != nil) {
+					if ch.ConfigErr != nil && (ch.TCP != nil || (ch.HTTP != nil && ch.HTTP.Routes != nil)) {
 						t.Errorf("chain %q has a ConfigErr and can serve, want it to fail closed", ch.Name)
 					}
 					if ch.ConfigErr == nil && ch.TCP == nil && ch.HTTP == nil {

@@ -21,7 +21,7 @@ func TestEveryCompiledXDSSettingIsReadAtRuntime(t *testing.T) {
 	read := func(where string, hook bool) bool {
 		pkg, field, _ := strings.Cut(where, ".")
 		for path, used := range si.symbolsUsedByEachPackage {
-			if path == modulePath+"waypoint/config" || hook && path == modulePath+"waypoint/"+pkg {
+			if path == modulePath+"waypoint/config" || (hook && path == modulePath+"waypoint/"+pkg) {
 				continue
 			}
 			if used[modulePath+"waypoint/"+pkg+"."+field] {

@@ -52,7 +52,7 @@ func parseFormatString(s string) (substitutionFormatString, error) {
 		case op == "DOWNSTREAM_LOCAL_ADDRESS":
 		case name == "DYNAMIC_METADATA" && strings.HasSuffix(op, ")"):
 		case name == "FILTER_STATE" && strings.HasSuffix(op, ")") &&
-			(len(p.args) == 1 || len(p.args) == 2 && p.args[1] == "PLAIN"):
+			(len(p.args) == 1 || (len(p.args) == 2 && p.args[1] == "PLAIN")):
 		default:
 			return nil, fmt.Errorf("format operator %%%s%% is not supported for endpoints", op)
 		}

@@ -19,7 +19,7 @@ func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 		}
 		for _, c := range now {
 			if got := pi.findByKey([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
-				got != nil && *got != string(c) {
+				(got != nil && *got != string(c)) {
 				t.Errorf("%s: findByKey(%c) = %v, want a match only for a previous key", now, c, got)
 			}
 		}

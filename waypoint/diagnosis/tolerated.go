@@ -42,7 +42,7 @@ func (l *Log) Finish(r *telemetry.Record) {
 	if f := r.Tolerated; f != nil {
 		l.countTolerated(r, f)
 	}
-	if r.Failure == nil && (r.Denied() || r.Tolerated != nil && !IsApplicationError(r)) {
+	if r.Failure == nil && (r.Denied() || (r.Tolerated != nil && !IsApplicationError(r))) {
 		l.Recent.Add(r)
 	}
 }

@@ -314,7 +314,7 @@ func (b *requestBody) isPartiallyRead() bool {
 		return true
 	case b.relay != nil:
 		return false
-	case b.complete || len(b.buffered) == 0 && !b.truncated: // the codec handles an unread body
+	case b.complete || (len(b.buffered) == 0 && !b.truncated): // the codec handles an unread body
 		return false
 	}
 	_, all := b.e.downstream.Buffered()

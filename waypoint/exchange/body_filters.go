@@ -113,7 +113,7 @@ func (c *bodyFilterChain) markComplete(trailers *header.Fields) {
 func (c *bodyFilterChain) applyNewFilters() error {
 	from := c.filtersApplied
 	c.filtersApplied = len(c.filters)
-	if from == c.filtersApplied || len(c.buffered) == 0 && !c.complete {
+	if from == c.filtersApplied || (len(c.buffered) == 0 && !c.complete) {
 		return nil
 	}
 	var trailers *header.Fields

@@ -208,7 +208,7 @@ func (c *bodyFilterChain) isLocalError(err error) bool {
 	}
 	b := c.detached
 	return c.filterFailed || errors.Is(err, errNoMemory) ||
-		b != nil && len(b.readers) > 0 && !b.readers[0].sourceReadFailed.Load()
+		(b != nil && len(b.readers) > 0 && !b.readers[0].sourceReadFailed.Load())
 }
 
 // A streamBodySource adapts a [message.Stream] to [filter.BodySource].

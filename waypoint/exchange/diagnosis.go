@@ -101,7 +101,7 @@ func (e *exchange) diagnoseFailure() {
 func (e *exchange) recordRetriedAttempt(f *failure) {
 	// A retry without a slot replaces a stale connection, which is routine. A
 	// filter that failed open matters more than a retry.
-	if !e.fwd.retry.holdsSlot || e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen {
+	if !e.fwd.retry.holdsSlot || (e.fwd.rec.Tolerated != nil && e.fwd.rec.Tolerated.FailedOpen) {
 		return
 	}
 	// The record cannot be copied, because the pump may be counting bytes in it.
@@ -136,7 +136,7 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 // waiting for more of its body, and not for the endpoint to accept the data.
 func (e *exchange) isAwaitingRequestBody() bool {
 	if e.noRequestBody || e.fwd.deadlines.requestDuration() > 0 || e.fwd.req.Upgrade != "" ||
-		e.fwd.req.Fields.Has(header.Expect) && e.fwd.rec.BytesReceived == 0 {
+		(e.fwd.req.Fields.Has(header.Expect) && e.fwd.rec.BytesReceived == 0) {
 		return false
 	}
 	if e.fwd.body.relay != nil {

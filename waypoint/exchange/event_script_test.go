@@ -82,7 +82,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 			continue
 		}
 		out.WriteString(line)
-		if word == "#" || sr.env == nil && sr.applyConfigLine(word, rest) {
+		if word == "#" || (sr.env == nil && sr.applyConfigLine(word, rest)) {
 			continue
 		}
 		if sr.env == nil {

@@ -348,7 +348,7 @@ func (f failingRequestBodyFilter) Request(x *filter.Exchange) filter.Action {
 	return filter.Continue
 }
 func (failingRequestBodyFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	if bytes.Contains(p, []byte("bad")) || trailers != nil && trailers.Len() > 0 && trailers.At(0).Name == "bad" {
+	if bytes.Contains(p, []byte("bad")) || (trailers != nil && trailers.Len() > 0 && trailers.At(0).Name == "bad") {
 		return nil, errors.New("it cannot go on")
 	}
 	return p, nil

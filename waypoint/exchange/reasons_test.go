@@ -17,8 +17,8 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		if r == endReasonRetriableResponse { // the upstream response is forwarded
 			continue
 		}
-		if r.responseCodeDetails == "" || r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError ||
-			r.responseCodeDetails == "{}" && r.replyBody == "" {
+		if r.responseCodeDetails == "" || (r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError) ||
+			(r.responseCodeDetails == "{}" && r.replyBody == "") {
 			t.Errorf("end reason %d = %+v, want details, and a cause for an error status", k, r)
 		}
 	}

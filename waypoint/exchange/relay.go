@@ -252,7 +252,7 @@ func (r *relay) detach(upstream message.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.upstream = nil
-	if r.writing || r.replaying || !r.complete && !r.readFailed {
+	if r.writing || r.replaying || (!r.complete && !r.readFailed) {
 		upstream.Reset(message.Cancel) // interrupts a blocked write
 	}
 	for r.writing || r.replaying {

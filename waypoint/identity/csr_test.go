@@ -69,8 +69,8 @@ func (s *fakeCAServer) CreateCertificate(
 			return nil, err
 		}
 	}
-	if got := md.Get("authorization"); s.expectedToken == "" && len(got) > 0 ||
-		s.expectedToken != "" && (len(got) != 1 || got[0] != "Bearer "+s.expectedToken) {
+	if got := md.Get("authorization"); (s.expectedToken == "" && len(got) > 0) ||
+		(s.expectedToken != "" && (len(got) != 1 || got[0] != "Bearer "+s.expectedToken)) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
 	}
 	if s.chainOverride != nil {

@@ -173,7 +173,7 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 			checkTrustedRootNames(t, s, TrustBundleSecretName, "mesh")
 			for name, data := range files {
 				got, err := os.ReadFile(filepath.Join(root, c.output, name))
-				if (err == nil) != c.written || c.written && string(got) != string(data) {
+				if (err == nil) != c.written || (c.written && string(got) != string(data)) {
 					t.Errorf("ReadFile(%q) = %q, %v, want a copy written = %v", name, got, err, c.written)
 				}
 			}

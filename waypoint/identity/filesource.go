@@ -68,8 +68,8 @@ func (f *fileSource) filePath(name string) string { return filepath.Join(f.dir, 
 func (f *fileSource) load(store *SecretStore) error {
 	var files [3][]byte
 	for i, name := range []string{certChainFile, keyFile, rootCertFile} {
-		if name == rootCertFile && !f.credentialsToLoad.includesRoots ||
-			name != rootCertFile && !f.credentialsToLoad.includesKeyPair {
+		if (name == rootCertFile && !f.credentialsToLoad.includesRoots) ||
+			(name != rootCertFile && !f.credentialsToLoad.includesKeyPair) {
 			continue
 		}
 		var err error

@@ -293,7 +293,7 @@ func (v *peerVerifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) 
 			err = fmt.Errorf("revocation list of %q: %w", issuer.Subject, e)
 			continue
 		}
-		if now.Before(l.ThisUpdate) || !l.NextUpdate.IsZero() && now.After(l.NextUpdate) {
+		if now.Before(l.ThisUpdate) || (!l.NextUpdate.IsZero() && now.After(l.NextUpdate)) {
 			err = fmt.Errorf("revocation list of %q is only valid from %s to %s", issuer.Subject,
 				l.ThisUpdate.Format(time.RFC3339), l.NextUpdate.Format(time.RFC3339))
 			continue

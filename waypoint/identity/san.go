@@ -35,7 +35,7 @@ func (m sanMatcher) matches(c *x509.Certificate) bool {
 	for _, kind := range m.sanTypes {
 		for _, name := range sansOfType(c, kind) {
 			if m.pattern.Match(name) ||
-				kind == tlsv3.SubjectAltNameMatcher_DNS && m.exactName != "" && dnsNameMatch(m.exactName, name) {
+				(kind == tlsv3.SubjectAltNameMatcher_DNS && m.exactName != "" && dnsNameMatch(m.exactName, name)) {
 				return true
 			}
 		}

@@ -79,7 +79,7 @@ func TestCompileTLSParams(t *testing.T) {
 				version := func(v uint16) string { return strings.TrimPrefix(tls.VersionName(v), "TLS ") }
 				got = fmt.Sprintf("%s-%s %v %v", version(out.minVersion), version(out.maxVersion), out.curves, suites)
 			}
-			if err == nil && got != want || !strings.Contains(got, want) {
+			if (err == nil && got != want) || !strings.Contains(got, want) {
 				t.Errorf("%s, server %v: %s, want %s", c.params, server, got, want)
 			}
 		}

@@ -155,7 +155,7 @@ func TestFileBodySizeLimit(t *testing.T) {
 		}
 		cfg, _, err := compileYAML(t, fmt.Sprintf(`{virtual_hosts: [{name: v, domains: ["*"], routes: [
 			{match: {prefix: /}, direct_response: {status: 200, body: {filename: %q}}}]}]}`, name))
-		if (err == nil) != accepted || accepted && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size {
+		if (err == nil) != accepted || (accepted && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size) {
 			t.Errorf("compiling a body of %d bytes: error = %v, want accepted = %v", size, err, accepted)
 		}
 	}

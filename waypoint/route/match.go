@@ -93,8 +93,8 @@ func (m *Match) matches(r *Request, path string) bool {
 			return false
 		}
 	}
-	if m.CertPresented != nil && *m.CertPresented != r.HasClientCert ||
-		m.CertValidated != nil && *m.CertValidated != r.HasClientCert {
+	if (m.CertPresented != nil && *m.CertPresented != r.HasClientCert) ||
+		(m.CertValidated != nil && *m.CertValidated != r.HasClientCert) {
 		return false
 	}
 	for i := range m.Metadata {

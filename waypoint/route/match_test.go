@@ -165,7 +165,7 @@ func FuzzMatch(f *testing.F) {
 	f.Add("GET", ":", "/user/1?", "x-range", "-", "99999999999999999999")
 	f.Add("POST", "*.example", "/\xff;?#", "content-type", "application/grpc+", "x")
 	f.Fuzz(func(t *testing.T, method, authority, path, name, first, second string) {
-		if path != "" && path[0] != '/' || name == "" {
+		if (path != "" && path[0] != '/') || name == "" {
 			return // rejected before routing
 		}
 		for _, cfg := range configs {

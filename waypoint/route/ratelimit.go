@@ -87,7 +87,7 @@ func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 		return nil, nil
 	}
 	own = r.Forward.RateLimits
-	if r.Forward.IncludeHostLimits || o == HostLimitsInclude || o == HostLimitsFallback && len(own) == 0 {
+	if r.Forward.IncludeHostLimits || o == HostLimitsInclude || (o == HostLimitsFallback && len(own) == 0) {
 		host = r.VirtualHost.RateLimits
 	}
 	return own, host

@@ -201,7 +201,7 @@ func TestRateLimitDescriptorsWithIPv6OrMissingInputs(t *testing.T) {
 		x.Record.Metadata = fakeRouteMetadata("gold")
 		c.change(x)
 		got := compileOneLimit(t, `{"actions":[{`+c.action+`}]}`).AppendDescriptor(nil, x)
-		if formatDescriptors(got) != c.want || c.want == "" && got != nil {
+		if formatDescriptors(got) != c.want || (c.want == "" && got != nil) {
 			t.Errorf("case %d, %s: descriptors = %+v, want %q", i, c.action, got, c.want)
 		}
 	}

@@ -23,7 +23,7 @@ func (c *Config) RedirectsForever(r *Request) bool {
 			return false
 		}
 		to, err := url.Parse(rule.Redirect.Location(&head))
-		if err != nil || head.Scheme != "" && to.Scheme != head.Scheme ||
+		if err != nil || (head.Scheme != "" && to.Scheme != head.Scheme) ||
 			!strings.EqualFold(strings.TrimSuffix(to.Host, ":80"), strings.TrimSuffix(head.Authority, ":80")) {
 			return false
 		}

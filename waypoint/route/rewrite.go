@@ -129,7 +129,7 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 // applyPathRewrite returns path after a prefix_rewrite or regex_rewrite. It
 // returns false if no rewrite applies or, as in Envoy, if the result is empty.
 func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {
-	if path == "" || prefix == "" && re == nil {
+	if path == "" || (prefix == "" && re == nil) {
 		return "", false
 	}
 	if re != nil {
@@ -222,7 +222,7 @@ func (r *Redirect) locationPath(path string) string {
 // status 201 or 3xx. As in Envoy, it is the URL of the request h. It returns ""
 // for other statuses.
 func (d *DirectResponse) Location(h *message.Head) string {
-	if h.Path == "" || d.Status != http.StatusCreated && d.Status/100 != 3 {
+	if h.Path == "" || (d.Status != http.StatusCreated && d.Status/100 != 3) {
 		return ""
 	}
 	return (&Redirect{}).Location(h)

@@ -309,7 +309,7 @@ func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 		if cfg.VirtualHosts[0].Routes[0].Match.Kind == PathConnect {
 			r.Head = &message.Head{Method: "CONNECT", Authority: "10.96.0.10:5000"}
 		}
-		if got := cfg.Match(r); got == nil || got.Forward.Timeout == defaultTimeout && got.Match.Kind != PathConnect {
+		if got := cfg.Match(r); got == nil || (got.Forward.Timeout == defaultTimeout && got.Match.Kind != PathConnect) {
 			t.Errorf("%s: Match() = %+v, want a route that is for CONNECT or overrides the default timeout",
 				rc.GetName(), got)
 		}

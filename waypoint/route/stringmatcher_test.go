@@ -34,7 +34,7 @@ func TestRegexLiteralsPreserveResults(t *testing.T) {
 		for range 10 {
 			v := randomString(texts, 6)
 			want := e.Match(v)
-			if got := e.match(v); got != want || want && !strings.HasPrefix(v, e.requiredPrefix) {
+			if got := e.match(v); got != want || (want && !strings.HasPrefix(v, e.requiredPrefix)) {
 				t.Fatalf("pattern %q with prefix %q: match(%q) = %v, want %v", expr, e.requiredPrefix, v, got, want)
 			}
 			if want {

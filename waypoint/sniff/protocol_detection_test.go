@@ -103,7 +103,7 @@ func FuzzProtocol(f *testing.F) {
 			maxFirstLineBytes))); err == nil &&
 			isMethod(r.Method) &&
 			(whole == compiled.UnknownProtocol ||
-				whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
+				(whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1")) {
 			t.Errorf("%s %s selects the TCP chain, want HTTP", r.Method, r.RequestURI)
 		}
 	})

@@ -163,7 +163,7 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 					m.client.Reset(message.Cancel)
 				}
 				if synctest.Wait(); m.accessLogRecords[0].RequestedServerName != c.named ||
-					c.log == "" && m.accessLogRecords[0].BytesReceived != uint64(len(c.input)) {
+					(c.log == "" && m.accessLogRecords[0].BytesReceived != uint64(len(c.input))) {
 					m.t.Errorf("record has server name %q and %d bytes, want %q and the whole input",
 						m.accessLogRecords[0].RequestedServerName, m.accessLogRecords[0].BytesReceived, c.named)
 				}

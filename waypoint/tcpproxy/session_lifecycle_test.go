@@ -253,7 +253,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.session.Recheck()
 			time.Sleep(time.Second)
 			if synctest.Wait(); m.client.transcript() != resetTranscriptText ||
-				m.server != nil && m.server.transcript() != "<CANCEL>" ||
+				(m.server != nil && m.server.transcript() != "<CANCEL>") ||
 				m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
 				m.t.Errorf("client received %q and server %q, want both reset by the denial",
 					m.client.transcript(), m.server.transcript())

@@ -235,7 +235,7 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				r := &f.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
 				if f.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
-					tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) || lasted != tt.lasts {
+					(tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag)) || lasted != tt.lasts {
 					t.Errorf("logged %d times: %q, flags %v, after %v, want once with %q and flag %v after %v",
 						f.logCount, r.ConnectionTerminationDetails, r.Flags, lasted, tt.details, tt.flag, tt.lasts)
 				}

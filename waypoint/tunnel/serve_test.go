@@ -26,7 +26,7 @@ func TestOriginalDstRejectsAmbiguousAddresses(t *testing.T) {
 	} {
 		var state filter.State
 		state.Set(filter.OriginalDstLocalKey, text, filter.NotShared)
-		if got := originalDst(&state); got.IsValid() != valid || valid && got.String() != text {
+		if got := originalDst(&state); got.IsValid() != valid || (valid && got.String() != text) {
 			t.Errorf("originalDst(%q) = %v, want valid = %v", text, got, valid)
 		}
 	}

@@ -117,7 +117,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		text := func(name protoreflect.Name) string { return m.Get(desc.Fields().ByName(name)).String() }
 		if err != nil {
-			if strings.HasPrefix(err.Error(), "uid: must not be empty") && text("uid") == "" ||
+			if (strings.HasPrefix(err.Error(), "uid: must not be empty") && text("uid") == "") ||
 				strings.HasPrefix(err.Error(), "addresses: ") {
 				return
 			}

@@ -78,7 +78,7 @@ func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []Recov
 		}
 		p.OriginalRBACPolicies[name] = rbac.GetPolicies()[name]
 		bad := strings.HasSuffix(name, "-deny-due-to-bad-CUSTOM-action")
-		if f.IsCustomAction && shadow || bad || source.Provider != "" {
+		if (f.IsCustomAction && shadow) || bad || source.Provider != "" {
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_CUSTOM
 			p.Spec.ActionDetail = &securityv1beta1.AuthorizationPolicy_Provider{
 				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: source.Provider},

@@ -33,7 +33,7 @@ func FuzzToken(f *testing.F) {
 		for _, known := range [][]jwtsim.JWTRuleSettings{nil, rules} {
 			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
 			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden
-			if rejected == (claims != nil) || rejected == (reason == "") || !rejected && status != 0 {
+			if rejected == (claims != nil) || rejected == (reason == "") || (!rejected && status != 0) {
 				t.Errorf("Authenticate(%q) = %v, %d, %q, want either claims or a 401 or 403 with a reason",
 					payload, claims, status, reason)
 			}

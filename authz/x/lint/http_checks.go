@@ -40,7 +40,7 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 					"/api/{**})")
 		}
 		return
-	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern().MatchString(v):
+	case strings.ContainsAny(v, "{}") || (strings.Contains(v, "/:") && pathVariablePattern().MatchString(v)):
 		x.suggest(l, "path-form",
 			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
 				"number of segments), %s", v, x.unmatchableEffect()),
@@ -290,7 +290,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	if p.isAllow() {
 		list, field = t.NotValues, t.NotValuesPath
 	}
-	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
+	if len(list) == 0 || (!p.isAllow() && !p.isDeny()) || t.Name != "paths" {
 		return
 	}
 	// A request bypasses a DENY rule if it does not match the paths. It
@@ -313,7 +313,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 			literal = "/" + literal
 		}
 		r, err := newPathRequest(literal, l.pathNormalization)
-		if err != nil || matcher.Match(r) == p.isAllow() || p.isAllow() && l.anyRuleMatches(p, r) {
+		if err != nil || matcher.Match(r) == p.isAllow() || (p.isAllow() && l.anyRuleMatches(p, r)) {
 			// Another check reports this value, or the path is open to all
 			// clients anyway.
 			continue

@@ -101,9 +101,9 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		switch t.ID {
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
 			if !l.hasEvidence(t.ID, ra.Namespace) || l.manifests.HasUnnamespaced("Workload", "") ||
-				len(labels) > 0 &&
+				(len(labels) > 0 &&
 					(l.manifests.IsGateway(ra.Namespace, labels) ||
-						l.manifests.SelectsGateway(ra.Namespace, labels)) {
+						l.manifests.SelectsGateway(ra.Namespace, labels))) {
 				// The missing resource may be defined elsewhere.
 				continue
 			}

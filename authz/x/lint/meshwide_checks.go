@@ -19,7 +19,7 @@ func (l *linter) findMeshAllowAll(p *lintedPolicy) int {
 		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
 	})
 	if !p.isAllow() || p.dryRun || p.Namespace != l.manifests.RootNamespace() ||
-		len(p.Spec.GetSelector().GetMatchLabels()) > 0 || len(p.targetRefs) > 0 && !forClass {
+		len(p.Spec.GetSelector().GetMatchLabels()) > 0 || (len(p.targetRefs) > 0 && !forClass) {
 		return -1
 	}
 	for i := range p.expandedRules {
@@ -37,7 +37,7 @@ func isRestrictiveConstraint(t dnf.Constraint) bool {
 	always := t.Attribute.Kind == dnf.Method || t.Attribute.Kind == dnf.Host ||
 		t.Attribute.Kind == dnf.Path
 	return !always || len(t.NotValues) > 0 ||
-		!slices.Contains(t.Values, "*") && (t.Attribute.Kind != dnf.Path || !slices.Contains(t.Values, "/*"))
+		(!slices.Contains(t.Values, "*") && (t.Attribute.Kind != dnf.Path || !slices.Contains(t.Values, "/*")))
 }
 
 // checkMeshWideAllowAll reports a root namespace policy that allows every
@@ -110,7 +110,7 @@ func (l *linter) sidecarTCPPorts(p *lintedPolicy) map[string][]string {
 	ports := map[string][]string{}
 	for i := range l.manifests.Mesh.Services {
 		s := &l.manifests.Mesh.Services[i]
-		if len(s.Selector) == 0 || s.Namespace != p.Namespace && p.Namespace != l.manifests.RootNamespace() {
+		if len(s.Selector) == 0 || (s.Namespace != p.Namespace && p.Namespace != l.manifests.RootNamespace()) {
 			continue
 		}
 		pods := l.manifests.WorkloadsWithLabels(s.Namespace, s.Selector)

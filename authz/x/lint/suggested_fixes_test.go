@@ -60,8 +60,8 @@ func TestFixesResolveFindings(t *testing.T) {
 			changes := diffDecisions(t, text, fixed)
 			name := strings.TrimPrefix(f.Object, "AuthorizationPolicy ")
 			for _, c := range changes {
-				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy,
-					name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy") {
+				if strings.HasPrefix(f.Fix, "remove") || (!strings.Contains(c.Before.DecidedBy+c.After.DecidedBy,
+					name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy")) {
 					t.Errorf("%s: the fix %q of\n%v\nchanges an unrelated decision: %v", file, f.Fix, f, c)
 				}
 			}

@@ -84,7 +84,7 @@ func (c *deploymentContent) sharedObject(other *deploymentContent) string {
 	for key := range c.objects {
 		_, both := other.objects[key]
 		if both && (c.applications[key] ||
-			len(c.applications)+len(other.applications) == 0 && !strings.HasPrefix(key, "Namespace ")) {
+			(len(c.applications)+len(other.applications) == 0 && !strings.HasPrefix(key, "Namespace "))) {
 			shared = max(shared, key)
 		}
 	}

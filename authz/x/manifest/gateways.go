@@ -85,7 +85,7 @@ func (r *resources) isIstioGatewayPod(podLabels labels) bool {
 // "ingressgateway" and "egressgateway" as single words.
 func isGatewayName(name string) bool {
 	rest, isIstio := strings.CutPrefix(name, "istio-")
-	return isIstio && slices.Contains(istioGatewayLabelValues, rest) || strings.Contains(name, "ingressgateway") ||
+	return (isIstio && slices.Contains(istioGatewayLabelValues, rest)) || strings.Contains(name, "ingressgateway") ||
 		strings.Contains(name, "egressgateway")
 }
 

@@ -246,7 +246,7 @@ var otherChartName = lazyregexp.New(`ztunnel|gateway|ingress|egress|cni|csr|kial
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
-		strings.Contains(chart, "istio") && !otherChartName().MatchString(name)
+		(strings.Contains(chart, "istio") && !otherChartName().MatchString(name))
 }
 
 // chartNameOf returns the chart of a Flux HelmRelease or an Argo CD
@@ -272,7 +272,7 @@ func isOtherChartValues(file string, n *documentNode) bool {
 	}
 	name := filepath.Base(filepath.Dir(file)) + "/" + filepath.Base(file)
 	return !slices.ContainsFunc(mesh.objectMembers, isMeshConfigField) ||
-		!strings.Contains(name, "istiod") && strings.Contains(name, "ztunnel")
+		(!strings.Contains(name, "istiod") && strings.Contains(name, "ztunnel"))
 }
 
 // embeddedPolicyPattern matches a policy in the values of a Helm release, for

@@ -33,8 +33,8 @@ func (s *Set) HasKind(kind, namespace string) bool {
 	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool {
 		return o.Kind == kind && o.Namespace == namespace
 	}) ||
-		kind == "Gateway" &&
-			slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace })
+		(kind == "Gateway" &&
+			slices.ContainsFunc(s.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == namespace }))
 }
 
 // HasWorkloadPolicies reports whether any policy has no targetRefs and
@@ -77,7 +77,7 @@ func SuggestName(name string, knownNames []string) string {
 			k == name+"s" || name == k+"s" {
 			return k
 		}
-		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || d == distance && best == "" {
+		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || (d == distance && best == "") {
 			best, distance = k, d
 		}
 	}

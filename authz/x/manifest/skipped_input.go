@@ -139,7 +139,7 @@ func (s *Set) MayAffectNamespace(skipped *Skipped, namespace string) bool {
 func (s *Set) InvalidObjectIn(namespace string) error {
 	for _, e := range s.InvalidObjects {
 		for o, own := range s.resources.objectErrors {
-			if own == e && (o.Namespace == namespace || o.Kind == "Namespace" && o.Name == namespace) {
+			if own == e && (o.Namespace == namespace || (o.Kind == "Namespace" && o.Name == namespace)) {
 				return e
 			}
 		}
@@ -178,7 +178,7 @@ func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 	}
 	for _, ref := range refs {
 		name, kind := untemplated(ref.stringField("name")), ref.stringField("kind")
-		if name == "" || kind != "Service" && kind != "ServiceEntry" {
+		if name == "" || (kind != "Service" && kind != "ServiceEntry") {
 			scope.targetServiceNames = nil
 			break
 		}

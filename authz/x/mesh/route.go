@@ -89,7 +89,7 @@ type StringMatch struct {
 func (m *StringMatch) isZero() bool { return m.Exact+m.Prefix+m.Regex == "" }
 
 func (m *StringMatch) matches(s string) bool {
-	same := func(a, b string) bool { return a == b || m.ignoreCase && strings.EqualFold(a, b) }
+	same := func(a, b string) bool { return a == b || (m.ignoreCase && strings.EqualFold(a, b)) }
 	switch {
 	case m.Exact != "":
 		return same(s, m.Exact)
@@ -112,7 +112,7 @@ func (m *Match) Matches(q *query.Query) bool {
 	for _, h := range m.Headers {
 		value, found := q.Header(h.Name)
 		// A negated condition on the value treats a missing header as empty.
-		found = found || h.Negated && !h.isZero() && h.Regex != "*"
+		found = found || (h.Negated && !h.isZero() && h.Regex != "*")
 		if h.Negated == (found && h.matches(value)) {
 			return false
 		}

@@ -124,7 +124,8 @@ func describeNewBypass(q *query.Query, was, is *evaluator) string {
 		}
 		isSame := func(o delivery) bool {
 			return o.request.String() == d.request.String() && (o.path.Backend == d.path.Backend ||
-				is.Manifests.Service(o.path.Backend) == nil && was.Manifests.Service(d.path.Backend) == nil) // renamed
+				(is.Manifests.Service(o.path.Backend) == nil &&
+					was.Manifests.Service(d.path.Backend) == nil)) // renamed
 		}
 		if result.Decision() == proxypath.Deny && !slices.ContainsFunc(was.deliveries(q), isSame) {
 			return fmt.Sprintf("%s sends it to %s, whose policies would deny it (%s) but do not apply on this path",

@@ -41,7 +41,7 @@ func Renames(before, after *manifest.Set) map[istio.Object]istio.Object {
 // the result is empty.
 func StandIns(set, other *manifest.Set) map[istio.Object]*manifest.Set {
 	absent := destinationsOnlyIn(other, set)
-	if len(absent) == 0 || len(set.Policies) > 0 && len(Destinations(set)) == 0 {
+	if len(absent) == 0 || (len(set.Policies) > 0 && len(Destinations(set)) == 0) {
 		return nil
 	}
 	standIn := other.WithPolicies(set.Policies)
@@ -76,7 +76,7 @@ func Aliases(before, after *manifest.Set) map[istio.Object][]istio.Object {
 					_, shared := before.FindServicePort(old.Object, p.Number)
 					return shared
 				})
-			if samePort || old.Waypoint != nil && sharesPodPort(after, added, old.Object) {
+			if samePort || (old.Waypoint != nil && sharesPodPort(after, added, old.Object)) {
 				out[added.Object] = append(out[added.Object], old.Object)
 			}
 		}
@@ -141,7 +141,7 @@ func destinationsOnlyIn(set, other *manifest.Set) []destination {
 // similarity returns 0 if d does not replace old, and otherwise a number that is
 // higher for a better candidate.
 func (d *destination) similarity(old *destination) int {
-	if d.Kind != old.Kind || d.Namespace != old.Namespace && d.Name != old.Name {
+	if d.Kind != old.Kind || (d.Namespace != old.Namespace && d.Name != old.Name) {
 		return 0
 	}
 	score := 0

@@ -161,8 +161,8 @@ func (s *requestSet) matchedConstants(value string) string {
 		switch prefix, isPrefix := strings.CutSuffix(c, "*"); {
 		case isTemplate && strings.HasPrefix(value, start):
 			key += value
-		case value != "" && (c == value || isPrefix && strings.HasPrefix(value, prefix) ||
-			strings.HasPrefix(c, "*") && strings.HasSuffix(value, c[1:])):
+		case value != "" && (c == value || (isPrefix && strings.HasPrefix(value, prefix)) ||
+			(strings.HasPrefix(c, "*") && strings.HasSuffix(value, c[1:]))):
 			key += fmt.Sprint(i, ",")
 		}
 	}

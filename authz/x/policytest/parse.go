@@ -59,7 +59,7 @@ func Parse(file string, data []byte) ([]Case, error) {
 	}
 	var doc, second yaml.Node
 	d := yaml.NewDecoder(bytes.NewReader(data))
-	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
+	if err := d.Decode(&doc); err == io.EOF || (err == nil && len(doc.Content) == 0) {
 		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
 		if line, cause := manifest.FindInvalidChar(data); line > 0 {

@@ -84,7 +84,7 @@ func (p *testTableParser) parseField(key string, n *yaml.Node, at string, f *fie
 				"scheme": &c.Query.Scheme,
 				"sni":    &c.Query.ServerName,
 			}[key] = text
-			c.Anonymous = c.Anonymous && key != "source" || anonymous
+			c.Anonymous = (c.Anonymous && key != "source") || anonymous
 		})
 	}
 }

@@ -194,7 +194,7 @@ func hasTargetRefs(p *istio.Policy) bool {
 func fieldPathOfRuleBranch(r *dnf.ExpandedRule) string {
 	f := fmt.Sprintf("spec.rules[%d]", r.RuleIndex)
 	switch {
-	case r.ToIndex > 0 || r.FromIndex < 0 && r.ToIndex >= 0:
+	case r.ToIndex > 0 || (r.FromIndex < 0 && r.ToIndex >= 0):
 		return fmt.Sprintf("%s.to[%d]", f, r.ToIndex)
 	case r.FromIndex >= 0:
 		return fmt.Sprintf("%s.from[%d]", f, r.FromIndex)

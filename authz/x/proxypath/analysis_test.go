@@ -85,7 +85,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 					led = g.For != "workload"
 				}
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool {
-					return e.Enforcer == istio.ByWaypoint && (e.Guards == s.Object || led && e.Guards == *s.Waypoint)
+					return e.Enforcer == istio.ByWaypoint && (e.Guards == s.Object || (led && e.Guards == *s.Waypoint))
 				})
 				if decides != enforces {
 					t.Fatalf("seed %d: policy %s/%s for %v: on the path = %v, but enforced = %v: %v\n%s",

@@ -208,7 +208,7 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	routes := f.manifests.MeshRoutes(destination)
 	for _, r := range routes {
 		own := r.Namespace == destination.Namespace || r.Namespace == proxyNamespace
-		if !own && (len(before) > 0 || r.Kind == "HTTPRoute") ||
+		if (!own && (len(before) > 0 || r.Kind == "HTTPRoute")) ||
 			len(mesh.NewTable([]*mesh.Route{r}, "mesh", f.port)) == 0 {
 			continue
 		}

@@ -90,7 +90,7 @@ func (a *Attribution) Serves(waypoint string, service istio.Object) bool {
 	}
 	namespace, name, _ := strings.Cut(waypoint, "/")
 	return waypoint == "" ||
-		s.Waypoint.Namespace == namespace && (s.Waypoint.Name == name || a.set.GatewayByName(namespace, name) == nil)
+		(s.Waypoint.Namespace == namespace && (s.Waypoint.Name == name || a.set.GatewayByName(namespace, name) == nil))
 }
 
 // IsPodAddress reports whether e is a call to a pod's address through a waypoint.

@@ -44,7 +44,7 @@ func (r *LogReader) detectCSV(start []byte) *csvParser {
 		for i := 0; !plain || i < 3 || p.columnNames != nil; i++ {
 			row, err := rows.Read()
 			// The sniffed bytes may end in the middle of a row.
-			if errors.Is(err, io.EOF) || err != nil && rows.InputOffset() >= int64(len(start)) {
+			if errors.Is(err, io.EOF) || (err != nil && rows.InputOffset() >= int64(len(start))) {
 				if quiet == 0 && !plain && len(p.columnNames) > 1 && len(start) >= formatDetectionBytes/2 {
 					quiet = comma
 				}
@@ -176,7 +176,7 @@ func (p *csvParser) isHeader(row []string) bool {
 		}
 		all := splitColumnName(name)
 		_, known := p.logReader.jsonFieldMapper.fieldsByName[normalizeKey(all[len(all)-1])]
-		return known && !strings.Contains(name, " ") || strings.HasSuffix(plain, "srcaddr")
+		return (known && !strings.Contains(name, " ")) || strings.HasSuffix(plain, "srcaddr")
 	})
 }
 

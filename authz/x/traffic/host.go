@@ -22,7 +22,7 @@ const maxTrackedServices = 100_000
 func (r *LogReader) restoreOriginallyCalledService(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
 	switch {
-	case !e.DestinationIP.IsValid() || e.ServiceHost != "" && !e.hostFromRoute:
+	case !e.DestinationIP.IsValid() || (e.ServiceHost != "" && !e.hostFromRoute):
 	case e.ServiceHost == "":
 		e.ServiceHost = known // empty for a pod's address
 	case qualifyServiceHost(e.Host, e.ServiceHost) == e.ServiceHost:
@@ -56,7 +56,7 @@ func qualifyServiceHost(host, nearbyService string) string {
 	}
 	parts := strings.SplitN(strings.TrimSuffix(host, "."), ".", 3)
 	switch {
-	case !isDNSLabel(parts[0]) || host == "localhost" || len(parts) > 1 && !isDNSLabel(parts[1]):
+	case !isDNSLabel(parts[0]) || host == "localhost" || (len(parts) > 1 && !isDNSLabel(parts[1])):
 		return ""
 	case len(parts) == 1:
 		return parts[0] + "." + of[1] + "." + of[2]

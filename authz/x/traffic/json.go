@@ -140,8 +140,8 @@ func (m *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 	path, hasPath := all[fieldPath]
 	if _, has := all[fieldCluster]; !has &&
 		// A collector's "path" key is the path of the log file.
-		(!hasPath || !hasMethod && path.keyPreferenceRank > 0 &&
-			httpRequestLinePattern.MatchString(m.longestValue)) {
+		(!hasPath || (!hasMethod && path.keyPreferenceRank > 0 &&
+			httpRequestLinePattern.MatchString(m.longestValue))) {
 		return false, m.longestValue // the line can be under any key
 	}
 	if host := all[fieldHost]; host.keyPreferenceRank > 0 &&
@@ -218,7 +218,7 @@ func (m *jsonFieldMapper) addFieldCandidate(key, within, name, value string, int
 		}
 	}
 	if had, ok := into[p.targetField]; !ok || p.keyPreferenceRank < had.keyPreferenceRank ||
-		p.keyPreferenceRank == had.keyPreferenceRank && name < had.name {
+		(p.keyPreferenceRank == had.keyPreferenceRank && name < had.name) {
 		into[p.targetField] = candidateKey{p.keyPreferenceRank, name, value, within}
 	}
 }

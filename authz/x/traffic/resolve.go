@@ -34,7 +34,7 @@ func (e *LogEntry) ResolveClient(set *manifest.Set) bool {
 // name.
 func (e *LogEntry) Destination(set *manifest.Set) (istio.Object, bool) {
 	o, isService := e.ServiceObject()
-	if set == nil || isService && set.Service(o) != nil {
+	if set == nil || (isService && set.Service(o) != nil) {
 		return o, isService
 	}
 	if serviceEntry, ok := set.ServiceEntryFor(e.ServiceHost, e.destinationNamespace); ok {
@@ -117,7 +117,7 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 		return o, ok
 	}
 	if s := set.Service(o); e.ServiceHost == "" ||
-		s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint)) {
+		(s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint))) {
 		if w := e.Workload(set); w != nil {
 			return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}, true
 		}

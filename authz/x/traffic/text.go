@@ -101,12 +101,12 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			f.needsRegexpParsing = true
 		}
 		if name == "REQ" && (argument == "user-agent" ||
-			f.untrustedField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			(f.untrustedField < 0 && field == fieldOther && !strings.HasPrefix(argument, ":"))) {
 			f.untrustedField = len(f.fields)
 		}
 		form := fieldValueRegexp(field, name)
 		f.needsRegexpParsing = f.needsRegexpParsing ||
-			form == nonGreedyAnyTextRegexp && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
+			(form == nonGreedyAnyTextRegexp && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "["))
 		f.separatorLiterals = append(f.separatorLiterals, literal)
 		f.fields = append(f.fields, field)
 		f.fieldMaxLengths = append(f.fieldMaxLengths, limit)
@@ -196,7 +196,7 @@ func (f *TextLogFormat) parseLine(line string, e *LogEntry) bool {
 func (f *TextLogFormat) setField(e *LogEntry, i int, value string) {
 	field := f.fields[i]
 	if f.fieldMaxLengths[i] > 0 && len(value) >= f.fieldMaxLengths[i] &&
-		(field == fieldPath && !strings.Contains(value, "?") || field == fieldHost || field == fieldIdentity) {
+		((field == fieldPath && !strings.Contains(value, "?")) || field == fieldHost || field == fieldIdentity) {
 		e.malformed = true
 	}
 	e.setField(field, value)

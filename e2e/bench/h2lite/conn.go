@@ -155,7 +155,7 @@ func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 // queueFrame appends a frame to the write buffer. If the peer's window is too
 // small, the frame and all later frames are held in blocked.
 func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
-	if len(c.blocked) > 0 || typ == frameData && !c.takeWindow(stream, int64(len(p))) {
+	if len(c.blocked) > 0 || (typ == frameData && !c.takeWindow(stream, int64(len(p)))) {
 		c.blocked = appendFrame(c.blocked, typ, flags, stream, p)
 		return
 	}

@@ -29,7 +29,7 @@ func TestQuantilesAgainstSorting(t *testing.T) {
 func TestBucketsAreContiguous(t *testing.T) {
 	for _, v := range []uint64{0, 1, 127, 128, 129, 255, 256, 257, 1 << 20, 1<<20 + 1, 1<<40 - 1, 1<<63 - 1} {
 		b := histogramBucketIndex(v)
-		if bucketUpperBound(b) < v || b > 0 && bucketUpperBound(b-1) >= v {
+		if bucketUpperBound(b) < v || (b > 0 && bucketUpperBound(b-1) >= v) {
 			t.Errorf("value %d is in bucket %d, which covers %d to %d, want a bucket that contains the value",
 				v, b, bucketUpperBound(b-1)+1, bucketUpperBound(b))
 		}

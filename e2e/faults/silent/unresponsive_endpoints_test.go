@@ -154,7 +154,7 @@ func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 				defer mu.Unlock()
 				slow[s] = slowFraction
 			})
-			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
+			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || (ours > 0 && ours >= theirs) {
 				t.Errorf("%.2f%% of the waypoint's requests are slow, want less than 0.5%% and less than Envoy's "+
 					"%.2f%%", 100*ours, 100*theirs)
 			}

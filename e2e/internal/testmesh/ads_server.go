@@ -384,7 +384,7 @@ func (p *ControlPlane) responseFor(
 	req *discoveryv3.DeltaDiscoveryRequest, first bool,
 ) *discoveryv3.DeltaDiscoveryResponse {
 	names := req.GetResourceNamesSubscribe()
-	wildcard := first && len(names) == 0 || slices.Contains(names, "*")
+	wildcard := (first && len(names) == 0) || slices.Contains(names, "*")
 	if !wildcard && len(names) == 0 {
 		return nil
 	}

@@ -52,7 +52,7 @@ func (c *container) supervise(ctx context.Context) {
 		}
 		policy := c.pod.downwardValues().pod.Spec.RestartPolicy
 		restart := policy == corev1.RestartPolicyAlways ||
-			policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
+			(policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil))
 		if !restart {
 			select {
 			case <-ctx.Done():

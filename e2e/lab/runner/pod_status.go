@@ -94,7 +94,7 @@ func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 		s.ContainerStatuses = append(s.ContainerStatuses, status)
 		ready = ready && status.Ready
 		switch {
-		case status.State.Running != nil || status.State.Waiting != nil && c.lastTermination != nil:
+		case status.State.Running != nil || (status.State.Waiting != nil && c.lastTermination != nil):
 			running++
 		case status.State.Terminated != nil && status.State.Terminated.ExitCode == 0:
 			done++

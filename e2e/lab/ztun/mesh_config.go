@@ -218,8 +218,8 @@ func (cs *MeshConfigStore) routeViaWaypoint(
 ) (OutboundRoute, error) {
 	for _, s := range cs.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
-		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace ||
-			ip != nil && containsAddress(s.Addresses, ip.Address) {
+		if (host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace) ||
+			(ip != nil && containsAddress(s.Addresses, ip.Address)) {
 			hop, err := cs.routeToEndpoint(s, waypoint.HboneMtlsPort)
 			if err != nil {
 				return OutboundRoute{}, fmt.Errorf("waypoint of %v: %w", to, err)

@@ -101,8 +101,8 @@ func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 		if len(differ) > 0 {
 			t.Errorf("filter %q differs from Envoy: %s", f.name, strings.Join(differ, "; "))
 		}
-		if len(all) == 0 && !strings.HasPrefix(f.name, "none") ||
-			len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all") {
+		if (len(all) == 0 && !strings.HasPrefix(f.name, "none")) ||
+			(len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all")) {
 			t.Errorf("filter %q: Envoy logged %d of %d requests, want some but not all",
 				f.name, len(all), len(ports[lab.Envoy]))
 		}

@@ -265,13 +265,13 @@ func (f *formatOperatorFixture) normalizedValue(
 	if !ok {
 		return "left out"
 	}
-	if f.nameOfOutputNormalizer == "packed" && http2Requests[request] ||
-		(f.nameOfOutputNormalizer == "size" || f.nameOfOutputNormalizer == "tunnel") && request == "connect" {
+	if (f.nameOfOutputNormalizer == "packed" && http2Requests[request]) ||
+		((f.nameOfOutputNormalizer == "size" || f.nameOfOutputNormalizer == "tunnel") && request == "connect") {
 		return logValueNormalizers["number"](v)
 	}
 	if f.nameOfOutputNormalizer == "size" ||
-		f.nameOfOutputNormalizer == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
-			strings.HasSuffix(f.format, "_SENT%") {
+		(f.nameOfOutputNormalizer == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") &&
+			strings.HasSuffix(f.format, "_SENT%")) {
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)

@@ -138,7 +138,7 @@ func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
 		zeroLength := k == "Content-Length" && h.Get(k) == "0" // Envoy omits it in HTTP/2
-		if k == "Date" && len(h[k]) == 1 && h.Get(k) != "now" || zeroLength || slices.Contains(ignoredHeaders, k) {
+		if (k == "Date" && len(h[k]) == 1 && h.Get(k) != "now") || zeroLength || slices.Contains(ignoredHeaders, k) {
 			continue
 		}
 		lines = append(lines, k+"="+strings.Join(h[k], "|"))

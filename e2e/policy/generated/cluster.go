@@ -139,7 +139,7 @@ func (p *pod) enroll(namespace map[string]string) {
 		p.kind = sidecarPod
 		p.labels["security.istio.io/tlsMode"] = "istio"
 		p.labels["networking.istio.io/tunnel"] = "http" // with the ambient profile
-	case mode == "ambient" || namespace["istio.io/dataplane-mode"] == "ambient" && mode != "none":
+	case mode == "ambient" || (namespace["istio.io/dataplane-mode"] == "ambient" && mode != "none"):
 		p.kind = ambientPod
 	}
 }

@@ -79,8 +79,8 @@ func compareDemo(t *testing.T, m Mesh, requests []Request) (results []string, pr
 		return slices.ContainsFunc(m, func(o Object) bool {
 			switch o.Kind() {
 			case "Deployment":
-				return o.ID() == r.Client && warned(o, "in a cluster") ||
-					o.Namespace() == "shop" && warned(o, "sidecar")
+				return (o.ID() == r.Client && warned(o, "in a cluster")) ||
+					(o.Namespace() == "shop" && warned(o, "sidecar"))
 			case "Service":
 				return o.ID() == r.Target && warned(o, "in a cluster", "cannot be called", "skipped")
 			case "Namespace", "Gateway":
@@ -133,7 +133,7 @@ func compareRequest(t *testing.T, c *Cluster, d *demorun.Demo, r Request, first 
 		}
 		// Only port 80 is always HTTP. On a TCP port, the demo's client stays with
 		// one pod, because it keeps its connection.
-		if maps.Equal(got, want) || r.Port != 80 && want[first] {
+		if maps.Equal(got, want) || (r.Port != 80 && want[first]) {
 			return ""
 		}
 		got[sendToDemo(t, d, r)] = true

@@ -145,7 +145,7 @@ func (e *envoy) receive(f *flow) Outcome {
 	switch {
 	case f.transport == mutualTLS && chain.GetTransportSocket() == nil:
 		return Outcome{Decision: Unreachable, By: "a sidecar that does not expect TLS"}
-	case chain == nil || f.transport == plaintext && chain.GetTransportSocket() != nil:
+	case chain == nil || (f.transport == plaintext && chain.GetTransportSocket() != nil):
 		return Outcome{Decision: Deny, By: "a sidecar that requires TLS"}
 	}
 	f.Header = f.Header.Clone()

@@ -203,7 +203,7 @@ func matchesRoute(m *routev3.RouteMatch, f *flow) bool {
 		if h.GetName() == ":method" {
 			value = f.Method
 		}
-		if value == "" && !h.GetTreatMissingHeaderAsEmpty() ||
+		if (value == "" && !h.GetTreatMissingHeaderAsEmpty()) ||
 			matchesString(h.GetStringMatch(), value) == h.GetInvertMatch() {
 			return false
 		}

@@ -146,7 +146,7 @@ func Shrink(m Mesh, fails func(Mesh) bool) Mesh {
 func smallerMeshes(m Mesh) (out []Mesh) {
 	// Policies and routes come last in a mesh, and are the most likely to go.
 	for _, o := range slices.Backward(m) {
-		if kind := o.Kind(); kind != "Namespace" && o.Namespace() != "istio-system" || strings.Contains(kind, "Auth") {
+		if kind := o.Kind(); (kind != "Namespace" && o.Namespace() != "istio-system") || strings.Contains(kind, "Auth") {
 			out = append(out, m.Without(o.ID()))
 		}
 	}

@@ -100,7 +100,7 @@ func (s scrape) addWaypoint(t *testing.T, w *runningWaypoint) {
 
 // addInbound counts f as the ztunnel or sidecar of p would.
 func (s scrape) addInbound(c *Cluster, p *pod, f flow, o Outcome) {
-	if p.kind != ambientPod && p.kind != sidecarPod || o.Decision == Unreachable {
+	if (p.kind != ambientPod && p.kind != sidecarPod) || o.Decision == Unreachable {
 		return
 	}
 	labels := map[string]string{

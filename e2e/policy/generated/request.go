@@ -74,7 +74,7 @@ func Requests(m Mesh, seed uint64, n int) []Request {
 		r.Identity = "cluster.local/ns/" + client.Namespace() + "/sa/" +
 			client.Text("spec.template.spec.serviceAccountName")
 		r.Port = ports[target.Name()][g.IntN(len(ports[target.Name()]))]
-		r.TCP = r.Port == 5432 && g.chance(80) || r.Port == 7070 && g.chance(50)
+		r.TCP = (r.Port == 5432 && g.chance(80)) || (r.Port == 7070 && g.chance(50))
 		r.Host = map[string]string{
 			"Service": target.Name() + ".shop.svc.cluster.local", "ServiceEntry": "legacy.example", "Deployment": "pod",
 		}[target.Kind()]

@@ -103,7 +103,7 @@ func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 	for _, one := range c.istiod.Env().Policies(nil) {
 		a := one.Authorization
 		applies := a.GetScope() == security.Scope_GLOBAL ||
-			a.GetScope() == security.Scope_NAMESPACE && a.GetNamespace() == p.namespace ||
+			(a.GetScope() == security.Scope_NAMESPACE && a.GetNamespace() == p.namespace) ||
 			slices.Contains(w.GetAuthorizationPolicies(), a.GetNamespace()+"/"+a.GetName())
 		if a == nil || !applies || a.GetDryRun() {
 			continue

@@ -139,7 +139,7 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		sendRequests(30)
 		// Status 500 and RESOURCE_EXHAUSTED without RetryInfo are permanent
 		// errors.
-		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorResourceExhausted {
+		if p.protocol == "zipkin" || (p.protocol == "grpc" && behavior == behaviorResourceExhausted) {
 			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error {
 				return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30})
 			})

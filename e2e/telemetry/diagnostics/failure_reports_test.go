@@ -115,7 +115,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	case r.wantCause != "":
 		logged, series = " failed\" .* cause="+r.wantCause+" ", `waypoint_failures_total{cause="`+r.wantCause+`"}`
 		for _, f := range top.FailureCounts {
-			shown = shown || f.Cause.String() == r.wantCause && matchesRow(f.Reason, f.TroubleshootingHint)
+			shown = shown || (f.Cause.String() == r.wantCause && matchesRow(f.Reason, f.TroubleshootingHint))
 		}
 	case r.wantDenyingPolicy != "":
 		logged, series = " denied\" .* policy="+r.wantDenyingPolicy+" ",
@@ -143,7 +143,7 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	default:
 		logged, series = "problem="+r.wantConfigProblem+" ", `waypoint_problems{problem="`+r.wantConfigProblem+`"}`
 		for _, p := range top.Problems {
-			shown = shown || string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint)
+			shown = shown || (string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint))
 		}
 	}
 	if r.calledService != "" && r.wantDenyingPolicy == "" {
@@ -173,8 +173,8 @@ func (w *meshWithDiagnostics) checkRecent(c *failureCase) error {
 		return err
 	}
 	for _, got := range recent.Requests {
-		if got.RespondedBy == "application" && strconv.Itoa(got.Status) == c.applicationStatus ||
-			got.Cause == c.wantCause && strings.Contains(got.Reason+got.Retried+got.FailedOpen, c.wantReason) {
+		if (got.RespondedBy == "application" && strconv.Itoa(got.Status) == c.applicationStatus) ||
+			(got.Cause == c.wantCause && strings.Contains(got.Reason+got.Retried+got.FailedOpen, c.wantReason)) {
 			return nil
 		}
 	}

@@ -58,7 +58,7 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 		}
 	}
 	if got.Backend != host(r.wantTapBackend) || got.RewrittenPath != r.wantTapRewrittenPath ||
-		r.applicationStatus != "" && got.RespondedBy != "application" {
+		(r.applicationStatus != "" && got.RespondedBy != "application") {
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {

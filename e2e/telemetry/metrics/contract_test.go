@@ -133,8 +133,8 @@ func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	}
 	for name, v := range value {
 		grpc := name == "grpc_response_status"
-		if v == "" && (!grpc || value["request_protocol"] == "grpc") ||
-			grpc && v != "" && value["request_protocol"] != "grpc" {
+		if (v == "" && (!grpc || value["request_protocol"] == "grpc")) ||
+			(grpc && v != "" && value["request_protocol"] != "grpc") {
 			t.Errorf("%s: label %s = %q in %v, want it set exactly when it applies", metric, name, v, m)
 		}
 	}

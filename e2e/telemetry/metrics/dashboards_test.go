@@ -141,7 +141,7 @@ func reasonPromQLSelectorHasNoData(v *parser.VectorSelector) string {
 				return "of an ingress gateway"
 			}
 		case "pod", "app":
-			if !m.Matches("waypoint-abc") && m.Name == "pod" || m.Type == labels.MatchEqual && m.Value == "ztunnel" {
+			if (!m.Matches("waypoint-abc") && m.Name == "pod") || (m.Type == labels.MatchEqual && m.Value == "ztunnel") {
 				return "of ztunnel"
 			}
 		case "component":

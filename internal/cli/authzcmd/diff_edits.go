@@ -41,7 +41,7 @@ func (di *differ) aliasComparisons(targets []string) (out []comparison) {
 	aliases := policydiff.Aliases(di.sets[0], di.sets[1])
 	for _, added := range policydiff.Destinations(di.sets[1]) {
 		name := manifest.ObjectName(added)
-		if di.oldNames[name] != "" || di.TargetName != "" && di.parseTarget(targets[0]) != added {
+		if di.oldNames[name] != "" || (di.TargetName != "" && di.parseTarget(targets[0]) != added) {
 			continue
 		}
 		for _, old := range aliases[added] {

@@ -99,7 +99,7 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 // rejects the request before authorization, for example because of an invalid
 // token.
 func (d *proxyDecision) explainPolicyActions() error {
-	if d.HTTPStatus == 400 || d.HTTPStatus == 401 || d.proxy != nil && d.proxy.RejectionReason != "" {
+	if d.HTTPStatus == 400 || d.HTTPStatus == 401 || (d.proxy != nil && d.proxy.RejectionReason != "") {
 		return nil
 	}
 	request, err := d.request.request.ToAuthzRequest(

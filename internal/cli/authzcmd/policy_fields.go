@@ -129,7 +129,7 @@ func fieldPathsForAttribute(r *securityv1beta1.Rule, attribute, expectedValue st
 		all = append(all, f.path)
 		if slices.ContainsFunc(f.values, func(v string) bool {
 			return strings.Contains(expectedValue, strconv.Quote(v)) ||
-				strings.Contains(expectedValue, v) && isAddressAttribute(attribute)
+				(strings.Contains(expectedValue, v) && isAddressAttribute(attribute))
 		}) {
 			exact = append(exact, f.path)
 		}

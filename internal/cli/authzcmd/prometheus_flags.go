@@ -85,7 +85,7 @@ func (p *prometheusFlags) readCallHistory(
 
 func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 	u, err := url.Parse(p.url)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		// The error omits the URL because it may contain a password.
 		return nil, errors.New("--prometheus must be an http or https URL, such as http://localhost:9090")
 	}

@@ -125,7 +125,7 @@ func writeEnforcingProxies(w io.Writer, r *checkResult, set *manifest.Set) {
 	unknown := unresolvedPolicyGroups{}
 	for i := range r.Enforcement {
 		e := &r.Enforcement[i]
-		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Misconfigurations) == 0 || unknown.add(e) {
+		if other := others[e.Namespace+"/"+e.Name]; (other && len(e.Misconfigurations) == 0) || unknown.add(e) {
 			continue
 		} else if other {
 			withPitfalls++

@@ -36,7 +36,7 @@ func listSkippedManifestFiles(set *manifest.Set, targets ...istio.Object) skippe
 	var out skippedFiles
 	for i := range set.SkippedInputs {
 		skipped := &set.SkippedInputs[i]
-		affects := len(targets) == 0 && skipped.Impact >= manifest.ImpactUnknown ||
+		affects := (len(targets) == 0 && skipped.Impact >= manifest.ImpactUnknown) ||
 			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.MayAffectTarget(skipped, o) })
 		out = append(out, skippedFile{Skipped: *skipped, MayAffectResult: affects})
 	}
@@ -135,7 +135,7 @@ func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 	explicit := denied && r.DecidingPolicy != nil && r.DecidingPolicy.Action == "DENY"
 	for i := range set.SkippedInputs {
 		skipped := &set.SkippedInputs[i]
-		isFinal := denied && skipped.OnlyRestricts() || explicit && skipped.CannotPatchLoadedPolicies()
+		isFinal := (denied && skipped.OnlyRestricts()) || (explicit && skipped.CannotPatchLoadedPolicies())
 		r.SkippedFiles = append(r.SkippedFiles, skippedFile{
 			Skipped: *skipped, MayAffectResult: !isFinal &&
 				set.MayAffectTarget(skipped, target.Object, target.Gateway),

@@ -102,7 +102,7 @@ func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	}
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
 		Name: strings.TrimPrefix(cc.generatedRequest.TargetResource, "Service/shop/")}); s != nil {
-		cc.portIsKnown = cc.generatedRequest.Port == 0 && len(s.Ports) == 1 ||
+		cc.portIsKnown = (cc.generatedRequest.Port == 0 && len(s.Ports) == 1) ||
 			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == cc.generatedRequest.Port })
 	}
 	judge := proxypath.Evaluator{Manifests: set, Normalization: pathnorm.Base}

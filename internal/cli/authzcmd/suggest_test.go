@@ -111,7 +111,7 @@ func matchesPattern(patterns []loggedRequest, r loggedRequest) bool {
 		want, got := strings.Split(h.path, "/"), strings.Split(r.path, "/")
 		same := len(want) == len(got) && h.client == r.client && h.service == r.service && h.method == r.method
 		for i := 0; same && i < len(want); i++ {
-			same = want[i] == got[i] || want[i] == "#" && strings.Trim(got[i], "0123456789") == ""
+			same = want[i] == got[i] || (want[i] == "#" && strings.Trim(got[i], "0123456789") == "")
 		}
 		if same {
 			return true

@@ -37,7 +37,7 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 				continue
 			}
 			for _, k := range d.request.authzContext.compiledRules.Skipped {
-				if (i > 0 || j > 0) && isOtherTarget(k.Why) ||
+				if ((i > 0 || j > 0) && isOtherTarget(k.Why)) ||
 					enforcedElsewhere(all, d.request.authzContext, &k) {
 					continue
 				}

@@ -118,7 +118,7 @@ func culprit(policies []traffic.GeneratedPolicy, w widening) int {
 	for _, matches := range []func(p traffic.GeneratedPolicy) bool{
 		func(p traffic.GeneratedPolicy) bool {
 			return p.Service.Namespace == by.Namespace && p.Name == by.Name &&
-				(p.KeptRules == nil && len(p.Replaces)+len(p.Overlaps) > 0 || p.Service.Kind == "Gateway")
+				((p.KeptRules == nil && len(p.Replaces)+len(p.Overlaps) > 0) || p.Service.Kind == "Gateway")
 		},
 		func(p traffic.GeneratedPolicy) bool {
 			return p.Service.Namespace == w.target.Namespace && p.UsesWorkloadSelector && len(p.Overlaps) > 0

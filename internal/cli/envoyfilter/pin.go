@@ -62,7 +62,7 @@ type address struct{ Type string }
 // Gateways have a Hostname address.
 func (g *Gateway) Managed() bool {
 	all := g.Spec.Addresses
-	return len(all) == 0 || len(all) == 1 && (all[0].Type == "" || all[0].Type == "IPAddress")
+	return len(all) == 0 || (len(all) == 1 && (all[0].Type == "" || all[0].Type == "IPAddress"))
 }
 
 // PinCommand returns the command that makes the pods of g report the given

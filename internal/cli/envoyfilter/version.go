@@ -114,8 +114,8 @@ func (f *envoyFilter) appliesTo(w Waypoint, istio *installation.Istio) bool {
 		return true
 	}
 	for _, ref := range f.Spec.TargetRefs {
-		if ref.Kind == "Gateway" && ref.Name == w.Gateway && f.Metadata.Namespace == w.Namespace ||
-			ref.Kind == "GatewayClass" && ref.Name == "istio-waypoint" && f.Metadata.Namespace == istio.RootNamespace {
+		if (ref.Kind == "Gateway" && ref.Name == w.Gateway && f.Metadata.Namespace == w.Namespace) ||
+			(ref.Kind == "GatewayClass" && ref.Name == "istio-waypoint" && f.Metadata.Namespace == istio.RootNamespace) {
 			return true
 		}
 	}

@@ -39,9 +39,10 @@ func TestParseResponse(t *testing.T) {
 		{status: 504, body: `<html>`, err: "504", split: true},
 	} {
 		result, warnings, err := parseResponse(tt.status, []byte(tt.body))
-		if tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings) ||
-			tt.err != "" &&
-				(err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errQueryTooLarge) != tt.split) {
+		if (tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings)) ||
+			(tt.err != "" &&
+				(err == nil || !strings.Contains(err.Error(), tt.err) ||
+					errors.Is(err, errQueryTooLarge) != tt.split)) {
 			t.Errorf("parseResponse(%d, %s) = %v, %q, %v, want %v warnings and error %q",
 				tt.status, tt.body, result, warnings, err, tt.warnings, tt.err)
 		}

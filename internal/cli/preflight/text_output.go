@@ -123,8 +123,8 @@ func formatFindings(list []IncompatibleSetting) string {
 // formatting characters in s with spaces, so that s prints on one line.
 func stripControlChars(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029' || r >= 0x202a && r <= 0x202e ||
-			r >= 0x2066 && r <= 0x2069 {
+		if r < ' ' || (r >= 0x7f && r < 0xa0) || r == '\u2028' || r == '\u2029' || (r >= 0x202a && r <= 0x202e) ||
+			(r >= 0x2066 && r <= 0x2069) {
 			return ' '
 		}
 		return r

@@ -133,7 +133,7 @@ func (p *Pod) Terminating() bool { return p.Metadata.DeletionTimestamp != "" }
 // Finished reports whether the pod has stopped permanently, as an evicted pod
 // has.
 func (p *Pod) Finished() bool {
-	return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" || p.Terminating() && !p.Running()
+	return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" || (p.Terminating() && !p.Running())
 }
 
 // Ready reports whether the pod receives new connections.

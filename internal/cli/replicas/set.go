@@ -138,7 +138,7 @@ func (tr *Tracker) awaitFirstConnectAttempts(ctx context.Context) error {
 		changed := tr.replicaChanged
 		var errs []error
 		for _, r := range tr.sortedReplicas() {
-			pending = pending || r.portForward == nil && r.disconnectErr == nil
+			pending = pending || (r.portForward == nil && r.disconnectErr == nil)
 			connected = connected || r.portForward != nil
 			errs = append(errs, fmt.Errorf("pod %s: %w", r.podName, r.disconnectErr))
 		}

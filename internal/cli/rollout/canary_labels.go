@@ -40,7 +40,7 @@ func (s objectSet) object(key string) *kubeObject {
 // and the percentage of connections that it gets. It returns zero values if
 // there is none, or if istiod would ignore it.
 func (sn *Snapshot) canaryOf(s objectSet, key string) (canary waypointRef, percent int) {
-	if kind := s[key]["kind"]; kind != "Service" && kind != "ServiceEntry" || sn.istio.OlderThan(firstCanaryRelease) {
+	if kind := s[key]["kind"]; (kind != "Service" && kind != "ServiceEntry") || sn.istio.OlderThan(firstCanaryRelease) {
 		return waypointRef{}, 0
 	}
 	o := s.object(key)

@@ -99,7 +99,7 @@ func (sn *Snapshot) detachNamespace(
 			steps = slices.Insert(steps, 0, waitProgrammedStep(rest))
 		}
 		uses := sn.effectiveWaypoint(&o) == deleted
-		if o.Kind != "Service" && o.Kind != "ServiceEntry" || len(relabeled) == 0 && !uses {
+		if (o.Kind != "Service" && o.Kind != "ServiceEntry") || (len(relabeled) == 0 && !uses) {
 			continue
 		}
 		waits = append(waits, waitBindingStep(&o, deleted, true))

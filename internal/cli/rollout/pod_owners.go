@@ -80,7 +80,7 @@ func (sn *Snapshot) detachPods(
 	for i := range sn.Pods {
 		p := &sn.Pods[i]
 		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
-		if own != w || p.isFinished() || account != "" && p.serviceAccount() != account {
+		if own != w || p.isFinished() || (account != "" && p.serviceAccount() != account) {
 			continue
 		}
 		pods = append(pods, p)

@@ -163,7 +163,7 @@ func (s sample) faults() (out []diagnosis.FailureCount) {
 				continue
 			}
 			seen[k] = true
-			if share := s.share(&f); share >= 0.1 || share > 0 && f.Cause == failures.EndpointDenied {
+			if share := s.share(&f); share >= 0.1 || (share > 0 && f.Cause == failures.EndpointDenied) {
 				out = append(out, f)
 			}
 		}

@@ -124,7 +124,7 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 			}
 		}
 		if r.OK != (c.failure == "") || !strings.Contains(fmt.Sprint(failures), c.failure) ||
-			r.OK && (formatFailuresAndWarnings(t, r) != "") != c.warns {
+			(r.OK && (formatFailuresAndWarnings(t, r) != "") != c.warns) {
 			t.Errorf("%s: got %+v, want failure %q and warnings %v", c.name, r.Checks, c.failure, c.warns)
 		}
 	}
@@ -147,7 +147,7 @@ func TestCanaryMayRestoreEnforcement(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e := sn.Effects(nil, "second", steps); (len(e.Unsafe) > 0) != c.unsafe || !c.unsafe && len(e.Intended) == 0 {
+		if e := sn.Effects(nil, "second", steps); (len(e.Unsafe) > 0) != c.unsafe || (!c.unsafe && len(e.Intended) == 0) {
 			t.Errorf("%s, from 50%% to %d%%: got %+v, want unsafe %v", c.name, c.percent, e, c.unsafe)
 		}
 	}

@@ -42,7 +42,7 @@ func (p *waypointCutoverPlan) addStepsForService(
 	_, inheritsCanary := sn.Namespace.Metadata.Labels[canaryLabel]
 	resumed := own == newWaypoint && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
 	if rest.namespace != sn.namespaceName() || sn.findGateway(rest.name) == nil || inheritsCanary ||
-		shared && canary != newWaypoint && !resumed {
+		(shared && canary != newWaypoint && !resumed) {
 		// There is no second waypoint, or the canary label is in use.
 		return s, nil
 	}
@@ -110,5 +110,5 @@ func isCanaryRollback(s *kubeObject, newWaypoint waypointRef, percent int) bool 
 	canary, _ := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	// Istio ignores an invalid weight, too.
 	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation])
-	return own == newWaypoint && percent < 100 || canary == newWaypoint && percent < current
+	return (own == newWaypoint && percent < 100) || (canary == newWaypoint && percent < current)
 }

@@ -187,7 +187,7 @@ type waypointReadinessStatus struct {
 func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.anyPod || d == nil && r.requiredImage == nil):
+	case ready > 0 && (r.anyPod || (d == nil && r.requiredImage == nil)):
 		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{

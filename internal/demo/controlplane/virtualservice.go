@@ -125,7 +125,7 @@ func redirectAction(in *networkingv1.HTTPRedirect, port uint16) *routev3.Redirec
 		out.PortRedirect = uint32(port)
 	}
 	https := in.GetScheme() == "https"
-	if out.GetPortRedirect() == 80 && !https || out.GetPortRedirect() == 443 && https {
+	if (out.GetPortRedirect() == 80 && !https) || (out.GetPortRedirect() == 443 && https) {
 		out.PortRedirect = 0
 	}
 	return out

@@ -87,7 +87,7 @@ func (m *Mesh) isVisible(exportTo []string, namespace, serviceNamespace string) 
 		}
 		// A waypoint that the manifests do not define may really be in the
 		// Service's namespace.
-		return to == "*" || to == m.Waypoint.Namespace || m.assumedWaypoint && to == serviceNamespace
+		return to == "*" || to == m.Waypoint.Namespace || (m.assumedWaypoint && to == serviceNamespace)
 	})
 }
 

@@ -46,7 +46,7 @@ func (r *meshReader) labeledWaypoint(s serviceWithSourceManifest) (w Waypoint, o
 func (r *meshReader) findAlternativeWaypoint(s serviceWithSourceManifest) (Waypoint, bool) {
 	var elsewhere Waypoint
 	for _, w := range r.targetedGateways {
-		if forServices, defined := r.servesServices[w]; w == r.mesh.Waypoint || defined && !forServices {
+		if forServices, defined := r.servesServices[w]; w == r.mesh.Waypoint || (defined && !forServices) {
 			continue
 		}
 		if w.Namespace == s.Namespace {
@@ -82,7 +82,7 @@ func (r *meshReader) enrollServices() error {
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
 		if forServices, defined := r.servesServices[other]; forServices ||
-			!defined && r.mesh.assumedWaypoint {
+			(!defined && r.mesh.assumedWaypoint) {
 			r.otherWaypoints = cmp.Or(r.otherWaypoints, other)
 		}
 	}

@@ -52,7 +52,7 @@ func (p *hostParser) parseServiceHost(host, defaultNamespace string) (namespace,
 		return "", host, false
 	case namespace != "" && suffix == "":
 		if p.serviceEntryHosts[host] ||
-			!p.knownNamespaces[namespace] && strings.Contains(wellKnownInternetTLDs, " "+namespace+" ") {
+			(!p.knownNamespaces[namespace] && strings.Contains(wellKnownInternetTLDs, " "+namespace+" ")) {
 			return "", host, false
 		}
 	}

@@ -75,7 +75,7 @@ func (r *meshReader) serviceParents(d *manifestDocument, refs []parentRef) []mes
 		case p.Kind != "Service":
 			r.warnf(d, "skipped for %s %s because the demo only simulates routes for Services",
 				cmp.Or(p.Kind, "Gateway"), p.Name)
-		case p.Group == nil || *p.Group != "" && *p.Group != "core":
+		case p.Group == nil || (*p.Group != "" && *p.Group != "core"):
 			r.warnf(d, `skipped for Service %s because spec.parentRefs[%d].group must be ""`, p.Name, i)
 		default:
 			if p.SectionName != "" {

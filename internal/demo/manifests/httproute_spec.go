@@ -144,7 +144,7 @@ func (r *meshReader) checkRule(d *manifestDocument, path string, in *routeRule) 
 		v.filter(at, &f, in)
 		seen[f.Type] = true
 	}
-	v.check(!seen["RequestRedirect"] || !seen["URLRewrite"] && len(in.BackendRefs) == 0, path,
+	v.check(!seen["RequestRedirect"] || (!seen["URLRewrite"] && len(in.BackendRefs) == 0), path,
 		"RequestRedirect cannot be combined with URLRewrite or backendRefs")
 	for i, b := range in.BackendRefs {
 		at := fmt.Sprintf("%s.backendRefs[%d]", path, i)

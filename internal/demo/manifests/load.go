@@ -65,7 +65,7 @@ func ReadPath(root string) ([]File, error) {
 			return nil
 		}
 		// Use Stat because the files of a mounted ConfigMap are symbolic links.
-		if info, err := os.Stat(path); err != nil || info.IsDir() || path != root && !IsManifest(path) {
+		if info, err := os.Stat(path); err != nil || info.IsDir() || (path != root && !IsManifest(path)) {
 			return err
 		}
 		b, err := os.ReadFile(path)

@@ -106,7 +106,7 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 	needed := map[string]bool{"": true}
 	for _, f := range files {
 		resources, err := f.resources()
-		if err != nil && !isToolFile(&f, resources, err) && securityPolicyKeywordsRegexp().Match(f.Data) ||
+		if (err != nil && !isToolFile(&f, resources, err) && securityPolicyKeywordsRegexp().Match(f.Data)) ||
 			slices.ContainsFunc(resources, func(r *manifest.UndecodedResource) bool {
 				return resourceCanDenyRequests(r) && !inTop[objectKey(r)]
 			}) {

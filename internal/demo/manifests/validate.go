@@ -189,7 +189,7 @@ func (v *validator) match(path string, m *networkingv1.HTTPMatchRequest) {
 func (v *validator) headers(path string, h *networkingv1.Headers_HeaderOperations, request bool) {
 	for _, values := range []map[string]string{h.GetSet(), h.GetAdd()} {
 		for name, value := range values {
-			v.check(request && IsHostHeader(name) || isOrdinaryHeader(name), path, "cannot set the header %q", name)
+			v.check((request && IsHostHeader(name)) || isOrdinaryHeader(name), path, "cannot set the header %q", name)
 			v.check(httpguts.ValidHeaderFieldValue(value), path, "the value of %s has a control character", name)
 			v.check(strings.Count(value, "%")%2 == 0, path, "the value of %s has a single %%; write %%%%", name)
 		}
@@ -219,7 +219,7 @@ var retryConditions = strings.Fields(`5xx gateway-error reset reset-before-reque
 	deadline-exceeded internal resource-exhausted unavailable`)
 
 func (v *validator) retries(path string, m *networkingv1.HTTPRetry) {
-	v.check(m.GetAttempts() != 0 || m.GetRetryOn() == "" && m.GetPerTryTimeout() == nil, path,
+	v.check(m.GetAttempts() != 0 || (m.GetRetryOn() == "" && m.GetPerTryTimeout() == nil), path,
 		"retryOn and perTryTimeout require attempts")
 	for condition := range strings.SplitSeq(cmp.Or(m.GetRetryOn(), "5xx"), ",") {
 		code, _ := strconv.Atoi(condition)
@@ -282,6 +282,6 @@ func (v *validator) status(path string, status int64) {
 }
 
 func (v *validator) duration(path string, d *durationpb.Duration) {
-	v.check(d == nil || d.AsDuration() > 0 && d.AsDuration()%time.Millisecond == 0, path,
+	v.check(d == nil || (d.AsDuration() > 0 && d.AsDuration()%time.Millisecond == 0), path,
 		"invalid duration %v: must be a positive number of whole milliseconds", d.AsDuration())
 }

@@ -91,8 +91,8 @@ func (r *meshReader) readAction(d *manifestDocument, path string, in *networking
 	r.warnUnsupported(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
 	delay, abort := in.GetFault().GetDelay(), in.GetFault().GetAbort()
 	//nolint:staticcheck // percent is deprecated, but istiod honors it
-	if delay != nil && delay.GetPercentage() == nil && delay.GetPercent() == 0 ||
-		abort != nil && abort.GetPercentage() == nil {
+	if (delay != nil && delay.GetPercentage() == nil && delay.GetPercent() == 0) ||
+		(abort != nil && abort.GetPercentage() == nil) {
 		r.warnf(d, "%s.fault has no percentage, so it affects no request", path)
 	}
 	for i, to := range in.GetRoute() {

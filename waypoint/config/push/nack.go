@@ -42,7 +42,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
 	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), u.listUnappliedResources()...) {
-		if x.TypeURL != typeURL || !x.ServesLastGood && !x.ShouldReportToIstiod {
+		if x.TypeURL != typeURL || (!x.ServesLastGood && !x.ShouldReportToIstiod) {
 			continue
 		}
 		details := x.Reason + " (it fails closed)"

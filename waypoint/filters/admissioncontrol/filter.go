@@ -134,7 +134,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // given the numbers of requests and successes observed over the given number of
 // seconds.
 func (f *httpFilter) rejectionProbability(requests, successes float64, seconds float64) float64 {
-	if requests == 0 || f.rpsThreshold > 0 && requests/max(seconds, 1) < float64(f.rpsThreshold) {
+	if requests == 0 || (f.rpsThreshold > 0 && requests/max(seconds, 1) < float64(f.rpsThreshold)) {
 		return 0
 	}
 	p := (requests - successes/f.successThreshold) / (requests + 1)

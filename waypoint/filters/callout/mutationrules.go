@@ -64,7 +64,7 @@ func (r *MutationRules) AllowsHeaderChange(name string, remove bool) (bool, erro
 		ok = true
 	case r.disallowAll, r.disallowSystemHeaders && system, !r.allowEnvoyHeaders && strings.HasPrefix(name, "x-envoy"):
 	default:
-		ok = r.allowRoutingHeaders || name != "host" && name != ":authority" && name != ":scheme" && name != ":method"
+		ok = r.allowRoutingHeaders || (name != "host" && name != ":authority" && name != ":scheme" && name != ":method")
 	}
 	if !ok && r.disallowIsError {
 		verb := "set"

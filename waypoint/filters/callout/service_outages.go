@@ -42,7 +42,7 @@ const outageExpiry = 5 * time.Minute
 // is true if the calling filter fails closed, so that clients' requests are
 // rejected during the outage.
 func (t *OutageTracker) RecordCall(description, cluster string, denied bool, err error) {
-	if t == nil || err == nil && t.outageCount.Load() == 0 {
+	if t == nil || (err == nil && t.outageCount.Load() == 0) {
 		return
 	}
 	t.mu.Lock()

@@ -173,7 +173,8 @@ func (n *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 	}
 	best := offer{}
 	for _, o := range offers {
-		if o.weight < best.weight || o.weight == best.weight && (o.weight == 0 || !slices.Contains(preferred, o.name)) {
+		if o.weight < best.weight ||
+			(o.weight == best.weight && (o.weight == 0 || !slices.Contains(preferred, o.name))) {
 			continue
 		}
 		if o.name == "identity" || o.name == "*" || slices.Contains(candidates, o.name) {

@@ -151,7 +151,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		x.SetPrivateData(f, &allowedOrigin{p, o})
 	}
 	requestedMethod, _ := x.Request.Get("access-control-request-method")
-	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatchedPreflights {
+	if x.Request.Method != http.MethodOptions || requestedMethod == "" || (!ok && p.forwardUnmatchedPreflights) {
 		return filter.Continue
 	}
 	return x.SendLocalReply(filter.Reply{

@@ -123,7 +123,7 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	}
 	codings := headerTokens(fields, "content-encoding")
 	if !d.enabled || len(codings) == 0 || !strings.EqualFold(codings[0], f.library.encoding) ||
-		!d.ignoreNoTransform && hasNoTransform(fields) {
+		(!d.ignoreNoTransform && hasNoTransform(fields)) {
 		d.notDecompressedCount.Inc()
 		return
 	}

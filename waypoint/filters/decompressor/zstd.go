@@ -82,7 +82,7 @@ func (z *zstdReader) Read(p []byte) (int, error) {
 // ignoreTrailer converts an error from nextFrame to io.EOF if the bytes after
 // the last frame are not a frame at all.
 func (z *zstdReader) ignoreTrailer(err error) error {
-	if errors.Is(err, zstd.ErrMagicMismatch) || err == io.EOF && z.input.Buffered() < 4 {
+	if errors.Is(err, zstd.ErrMagicMismatch) || (err == io.EOF && z.input.Buffered() < 4) {
 		return discardTrailer(z.input)
 	}
 	if err == io.EOF {

@@ -143,8 +143,8 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	c.responseHandled = true
-	if c.recoveredPanic != nil && c.recoveredPanic.isErrAbortHandler() ||
-		c.recoveredPanic == nil && c.ctx.Err() != nil {
+	if (c.recoveredPanic != nil && c.recoveredPanic.isErrAbortHandler()) ||
+		(c.recoveredPanic == nil && c.ctx.Err() != nil) {
 		return filter.Abandon
 	}
 	return x.SendLocalReply(c.localReply())

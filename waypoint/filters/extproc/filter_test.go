@@ -187,7 +187,7 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 				t.Errorf("the record has the tolerated failure %+v; want one: %t", got, want)
 			}
 			GetFakeCallbacks(x).EndRequest()
-			if status != c.status || !strings.HasPrefix(body, c.body) || c.body == "" && body != "" {
+			if status != c.status || !strings.HasPrefix(body, c.body) || (c.body == "" && body != "") {
 				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,
 					p.receivedMessages)
 			}

@@ -74,7 +74,7 @@ func (se *session) observabilityStreamError() error {
 	defer se.mu.Unlock()
 	byAddress := se.grpcService != nil && se.grpcService.DirectTarget != nil
 	if se.err == nil &&
-		(se.parentFilter.Clusters == nil || !byAddress && se.parentFilter.Clusters.Get(se.clusterName()) == nil) {
+		(se.parentFilter.Clusters == nil || (!byAddress && se.parentFilter.Clusters.Get(se.clusterName()) == nil)) {
 		return errors.New("cluster does not exist")
 	}
 	return se.err

@@ -34,7 +34,7 @@ func (se *session) sendAndApply(s httpDirection, h *message.Head) filter.Action 
 	var early *streamedBody
 	if p.sendHeaders {
 		startBody := func() {
-			if early == nil && hasBody && (p.isDuplex() || se.parentFilter.eagerBody && p.isStreamed()) {
+			if early == nil && hasBody && (p.isDuplex() || (se.parentFilter.eagerBody && p.isStreamed())) {
 				early = se.newStreamedBody(s)
 			}
 		}
@@ -52,7 +52,7 @@ func (se *session) sendAndApply(s httpDirection, h *message.Head) filter.Action 
 	if h.Upgrade != "" && !p.isStreamed() && early == nil {
 		hasBody = false // the processor has overridden the mode
 	}
-	if !hasBody || se.isStopped() && early == nil {
+	if !hasBody || (se.isStopped() && early == nil) {
 		return filter.Continue
 	}
 	if p.bodyMode != extprocv3.ProcessingMode_NONE && !se.parentFilter.allowContentLengthHeader &&
@@ -389,7 +389,7 @@ func (se *session) applyBodyResponse(
 		return rpc.ErrNoMemory
 	}
 	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&
-		(changed && n != len(body) || !changed && n != sentBytes) {
+		((changed && n != len(body)) || (!changed && n != sentBytes)) {
 		return invalidMutationError("mismatch between content length and the length of the mutated body")
 	}
 	switch {

@@ -339,7 +339,7 @@ func (se *session) enqueueResponse(a *procResponse) {
 		s = dirResponse
 	}
 	// The waiter will reject it as spurious.
-	if !se.startedSendingByDirection[s] || a.GetResponse() == nil && se.waiters[s] == nil {
+	if !se.startedSendingByDirection[s] || (a.GetResponse() == nil && se.waiters[s] == nil) {
 		s = 1 - s
 	}
 	if se.discardReplies[s] {

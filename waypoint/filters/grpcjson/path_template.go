@@ -48,7 +48,7 @@ func parseTemplate(text string) (pathTemplate, error) {
 			t.segments = append(t.segments, part)
 			continue
 		}
-		if part, rest, ok = strings.Cut(rest[1:], "}"); !ok || rest != "" && rest[0] != '/' {
+		if part, rest, ok = strings.Cut(rest[1:], "}"); !ok || (rest != "" && rest[0] != '/') {
 			return t, errInvalidTemplate
 		}
 		rest = strings.TrimPrefix(rest, "/")
@@ -62,7 +62,7 @@ func parseTemplate(text string) (pathTemplate, error) {
 	}
 	t.multiWildcardIndex = slices.Index(t.segments, multiSegmentWildcard)
 	for i, s := range t.segments {
-		if s == "" || strings.ContainsAny(s, "{}") || s == multiSegmentWildcard && i != t.multiWildcardIndex {
+		if s == "" || strings.ContainsAny(s, "{}") || (s == multiSegmentWildcard && i != t.multiWildcardIndex) {
 			return t, errInvalidTemplate
 		}
 	}

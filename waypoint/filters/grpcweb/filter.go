@@ -106,7 +106,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 		return // any gRPC status is in the headers
 	}
 	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK &&
-		(message.IsGRPC(contentType) || web && !text) {
+		(message.IsGRPC(contentType) || (web && !text)) {
 		x.AddBodyFilter(&responseEncoder{useBase64: a.useBase64})
 		return
 	}

@@ -98,7 +98,7 @@ func TestInvalidBase64IsRejected(t *testing.T) {
 		_, x := startCall(t, "application/grpc-web-text")
 		_, err := RunBodyFilters(x, nil, body)
 		var r *filter.Reply
-		if errors.As(err, &r) != (want != "") || r != nil && (r.Details != want || r.Status != 400) {
+		if errors.As(err, &r) != (want != "") || (r != nil && (r.Details != want || r.Status != 400)) {
 			t.Errorf("body %q: error = %v, want details %q (a 400 reply unless empty)", body, err, want)
 		}
 	}

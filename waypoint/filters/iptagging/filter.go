@@ -85,8 +85,8 @@ type httpFilter struct {
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v, _ := x.Request.Get("x-envoy-internal")
-	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" ||
-		f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
+	if (f.requestType == tagv3.IPTagging_INTERNAL && v != "true") ||
+		(f.requestType == tagv3.IPTagging_EXTERNAL && v == "true") {
 		return filter.Continue
 	}
 	client := x.Record.DownstreamRemote.Addr().Unmap()

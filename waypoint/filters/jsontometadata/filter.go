@@ -156,8 +156,8 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) filter.Action
 	w := pendingMetadataWrites{dynamicMetadata: &x.Metadata}
 	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
-	if t == "" && !s.allowEmptyContentType ||
-		t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
+	if (t == "" && !s.allowEmptyContentType) ||
+		(t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t)) {
 		s.contentTypeMismatches.Inc()
 		w.queueWriteForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.entryOnError })
 		return filter.Continue
@@ -180,7 +180,7 @@ func (s *ruleSet) applyToBody(x *filter.Exchange, h *message.Head) filter.Action
 		s.invalidJSONCount.Inc()
 	}
 	for i := range s.rules {
-		if r := &s.rules[i]; !valid || scan.irregular && r.entryOnError != nil {
+		if r := &s.rules[i]; !valid || (scan.irregular && r.entryOnError != nil) {
 			w.queueWrite(r.entryOnError, nil)
 		} else {
 			w.applyRule(r, root)

@@ -100,7 +100,7 @@ func TestTokenSegmentBase64Decoding(t *testing.T) {
 		"Y": "none", "YQ=a": "none",
 	} {
 		got, ok := decodeTokenSegment(text)
-		if ok != (want != "none") || ok && string(got) != want {
+		if ok != (want != "none") || (ok && string(got) != want) {
 			t.Errorf("decodeTokenSegment(%q) = %q, %t, want %q", text, got, ok, want)
 		}
 	}

@@ -94,7 +94,7 @@ func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	if k.keyType == "EC" { // Envoy does not require crv
 		curve = cmp.Or(curve, a.curve, "P-256")
 	}
-	if k.alg != "" && (!known || a.keyType != k.keyType || a.curve != "" && a.curve != curve) {
+	if k.alg != "" && (!known || a.keyType != k.keyType || (a.curve != "" && a.curve != curve)) {
 		return k, fmt.Errorf("algorithm %q does not match key type %q and curve %q", k.alg, k.keyType, curve)
 	}
 	switch {

@@ -56,7 +56,7 @@ type jwksSource struct {
 
 func newJWKSSource(c *jwtv3.RemoteJwks) (s jwksSource, err error) {
 	at, err := url.Parse(c.GetHttpUri().GetUri())
-	if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
+	if err != nil || at.Host == "" || (at.Scheme != "http" && at.Scheme != "https") {
 		return s, fmt.Errorf("http_uri.uri: %q is not a valid server URL", c.GetHttpUri().GetUri())
 	}
 	s = jwksSource{

@@ -250,7 +250,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v := s.limiters.limiterFor(w, s.limitConfig, now).takeTokens(s.requestDescriptors(x), now)
 	if v.reported != nil &&
 		(v.headerMode == route.LimitHeadersOn ||
-			v.headerMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders) {
+			(v.headerMode == route.LimitHeadersDefault && s.sendXRateLimitHeaders)) {
 		x.SetPrivateData(f, v.reported)
 	}
 	if !v.limited && !v.limitedInShadowMode {

@@ -38,7 +38,7 @@ func (in *invocation) startBodyStream() {
 	// The headers are sent before the script sees a chunk. On Envoy, a script
 	// that changes the body's size must therefore change content-length first.
 	ls := in.luaState.script
-	if in.changesLength || in.isResponse && ls.rewritesResponse || !in.isResponse && ls.rewritesRequest {
+	if in.changesLength || (in.isResponse && ls.rewritesResponse) || (!in.isResponse && ls.rewritesRequest) {
 		in.head.Fields.Del(header.ContentLength)
 	}
 	in.exchange.AddBodyFilter(in.bodyStream)
@@ -56,7 +56,7 @@ func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	}
 	s.bodyEnded = trailers != nil
 	s.trailers = trailers
-	if s.scriptWaitsFor == awaitsNothing || s.scriptWaitsFor == awaitsTrailers && !s.bodyEnded {
+	if s.scriptWaitsFor == awaitsNothing || (s.scriptWaitsFor == awaitsTrailers && !s.bodyEnded) {
 		return p, nil
 	}
 	in.luaState.Lock()

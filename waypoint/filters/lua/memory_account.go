@@ -32,7 +32,7 @@ func (b *memoryBudget) maxGlobalsBytes(states int) int {
 
 func (b *memoryBudget) Reserve(n int) bool {
 	if b.reservedBytes.Add(int64(n)) > b.maxScriptBytes() ||
-		!b.checkLimitsWithoutReserving && !b.budget.TryReserve(int64(n)) {
+		(!b.checkLimitsWithoutReserving && !b.budget.TryReserve(int64(n))) {
 		b.reservedBytes.Add(-int64(n))
 		return false
 	}

@@ -40,7 +40,7 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	}
 	defer a.release()
 	d := authorizeSNIForms(f.Enforced, &a.authzRequest)
-	if a.wasRouteMetadataRead || stale && a.readMutable {
+	if a.wasRouteMetadataRead || (stale && a.readMutable) {
 		return nil, false
 	}
 	if d.Allowed {

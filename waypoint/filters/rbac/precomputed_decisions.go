@@ -118,5 +118,5 @@ func (t *policyDecisionTable) evaluateCounted(a *requestAttributes) (authz.Decis
 // or if there is no earlier decision. A decision of rules with the action LOG
 // is never stored, because such rules do not affect access.
 func (t *DecisionTelemetry) shouldReplaceRecordedDecision(current *telemetry.Authz, action authz.Action) bool {
-	return !t.Allowed || action != authz.Log && (current.Verdict == nil || t.Policy != telemetry.NoPolicy)
+	return !t.Allowed || (action != authz.Log && (current.Verdict == nil || t.Policy != telemetry.NoPolicy))
 }

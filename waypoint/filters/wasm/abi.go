@@ -197,7 +197,7 @@ func copyToPlugin[T string | []byte](in *moduleInstance, b T, ptrAddr, lengthAdd
 		at = uint32(in.allocFuncArgsBuf[0]) // the upper half is undefined
 	}
 	dst, ok := in.memory.Read(at, length)
-	if !ok || at == 0 && length > 0 || in.writeUint32(ptrAddr, at) != statusOK {
+	if !ok || (at == 0 && length > 0) || in.writeUint32(ptrAddr, at) != statusOK {
 		return statusInvalidMemoryAccess
 	}
 	copy(dst, b)

@@ -56,7 +56,7 @@ func compilePlugin(
 		if a, ok := f.(*noopPluginPlaceholder); ok && a.moduleStillLoading != nil {
 			waitErr = &pluginNotReadyError{awaitedResource: a.moduleStillLoading}
 		}
-		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.awaitedResource.DelaysActivation {
+		if (waitErr == nil && !errors.As(err, &waitErr)) || !waitErr.awaitedResource.DelaysActivation {
 			return f, err
 		}
 		for !waitErr.awaitedResource.IsDoneLoading() {
@@ -112,7 +112,7 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 			}
 			return true
 		})
-		if !strings.Contains(got, want) || do == "remove" && got != "" {
+		if !strings.Contains(got, want) || (do == "remove" && got != "") {
 			t.Errorf("action %s: result = %s, want %s", do, got, want)
 		}
 	}

@@ -46,7 +46,7 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 	} {
 		f, err := compilePlugin(t, NewHTTPCompiler(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm",
 			filePluginConfig(t, "wat/"+c.module+".wasm", ""))
-		if (err != nil) != (c.wantErr != "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
+		if (err != nil) != (c.wantErr != "") || (err != nil && !strings.Contains(err.Error(), c.wantErr)) {
 			t.Errorf("%s: got error %v, want %q", c.module, err, c.wantErr)
 		} else if err == nil && replyStatus(f, filtertest.New("GET", "/")) != c.wantStatus {
 			t.Errorf("%s: the status is not %d", c.module, c.wantStatus)

@@ -123,7 +123,7 @@ func (pm *pluginManager) attemptStart(s *startup, create func(*startup) (filter.
 			pm.startingPluginCount.Add(-1)
 			close(s.firstAttemptDone)
 		}
-		if first && s.isAwaitedByFilterChain.Load() || !first && !retry {
+		if (first && s.isAwaitedByFilterChain.Load()) || (!first && !retry) {
 			pm.notifyChange()
 		}
 	}()

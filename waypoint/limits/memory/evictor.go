@@ -208,7 +208,7 @@ func (e *Evictor) evictFor(requesterAddr netip.AddrPort, wait bool) bool {
 	}
 	for {
 		busiest, victim := e.busiestClientLocked()
-		if busiest == nil || victim.stalledStreams == 0 && !e.isBelowFairShareLocked(requesterAddr, busiest, victim) {
+		if busiest == nil || (victim.stalledStreams == 0 && !e.isBelowFairShareLocked(requesterAddr, busiest, victim)) {
 			return false
 		}
 		if e.evictTunnelLocked(victim) {
@@ -255,7 +255,7 @@ func (e *Evictor) busiestClientLocked() (busiest *clientTunnelCounts, victim *tu
 	}
 	for _, l := range busiest.conns {
 		if victim == nil || l.stalledStreams > victim.stalledStreams ||
-			l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams {
+			(l.stalledStreams == victim.stalledStreams && l.busyStreams > victim.busyStreams) {
 			victim = l
 		}
 	}

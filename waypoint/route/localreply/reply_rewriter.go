@@ -137,7 +137,7 @@ func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	}
 	// The original content type does not apply to a changed body, but one that
 	// the mapper has set does.
-	if newType := h.Fields.Value(header.ContentType); newType == "" || text != body && newType == oldType {
+	if newType := h.Fields.Value(header.ContentType); newType == "" || (text != body && newType == oldType) {
 		h.Fields.Set(header.ContentType, contentType)
 	}
 	return text

@@ -250,7 +250,7 @@ func (l *Log) dequeueLogLine(now time.Time) (c *Counter, times int, event Loggab
 			wait = min(wait, left)
 		case now.Sub(*t.lastLogged) > eventKeyTTL && first < 0:
 			first = i
-		case next < 0 || t.lastLoggedAt.IsZero() && !l.pending[next].lastLoggedAt.IsZero():
+		case next < 0 || (t.lastLoggedAt.IsZero() && !l.pending[next].lastLoggedAt.IsZero()):
 			next = i
 		}
 	}

@@ -42,7 +42,7 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			if logged := log.String(); polls != wantPolls || !strings.Contains(logged, want) ||
-				want == "" && logged != "" {
+				(want == "" && logged != "") {
 				t.Errorf("%d looks, want %d; the log has %q, want %q", polls, wantPolls, logged, want)
 			}
 			polls = 0

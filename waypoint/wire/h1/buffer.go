@@ -109,7 +109,7 @@ func findHeaderSectionEnd(b []byte, scanPos *int) (end int, bareLF bool) {
 		if i == 0 || b[i-1] != '\r' {
 			return 0, true
 		}
-		if i == 1 || i >= 3 && b[i-2] == '\n' {
+		if i == 1 || (i >= 3 && b[i-2] == '\n') {
 			return i + 1, false
 		}
 		i++

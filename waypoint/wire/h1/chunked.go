@@ -85,7 +85,7 @@ func (d *chunkDecoder) decodeFramingByte(c byte) error {
 	case chunkInExtension:
 		if c == '\r' {
 			d.state = chunkAtSizeLF
-		} else if c < ' ' && c != '\t' || c == 0x7f {
+		} else if (c < ' ' && c != '\t') || c == 0x7f {
 			return badRequest("control character in a chunk extension")
 		}
 	case chunkAtSizeLF:

@@ -225,7 +225,7 @@ func FuzzResponses(f *testing.F) {
 		}
 		h, body, err := parse(0)
 		h2, body2, err2 := parse(3)
-		if (err == nil) != (err2 == nil) || h.Status != h2.Status && err == nil || body != body2 {
+		if (err == nil) != (err2 == nil) || (h.Status != h2.Status && err == nil) || body != body2 {
 			t.Fatalf("response read in pieces = %v %q %v, want %v %q %v", h2, body2, err2, h, body, err)
 		}
 		var r *message.ResetError
@@ -250,7 +250,7 @@ func FuzzResponses(f *testing.F) {
 			got, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
 			if resp.StatusCode != h.Status || string(got) != body ||
-				err != nil && !strings.Contains(err.Error(), "trailer") {
+				(err != nil && !strings.Contains(err.Error(), "trailer")) {
 				t.Fatalf("response = %d %q, want net/http's %d %q %v\n%q",
 					h.Status, body, resp.StatusCode, got, err, in)
 			}
@@ -295,7 +295,7 @@ func FuzzChunks(f *testing.F) {
 		}
 		a, sa, ba := decode(len(in) + 1)
 		b, sb, bb := decode(int(step)%32 + 1)
-		if !bytes.Equal(a, b) || ba != bb || !ba && sa != sb {
+		if !bytes.Equal(a, b) || ba != bb || (!ba && sa != sb) {
 			t.Fatalf("decoded in pieces = %q %v %v, want %q %v %v", b, sb, bb, a, sa, ba)
 		}
 	})

@@ -85,7 +85,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 			err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true)
 			_, rerr := s.ReadHead(&message.Head{})
 			m := message.AsMalformed(rerr)
-			if err != nil || c.ok != (rerr == nil) || !c.ok && (m == nil || m.Status != 502) {
+			if err != nil || c.ok != (rerr == nil) || (!c.ok && (m == nil || m.Status != 502)) {
 				t.Errorf("request error = %v, response error = %v, want success = %v, or else a 502", err, rerr, c.ok)
 			}
 		})

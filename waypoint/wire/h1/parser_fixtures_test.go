@@ -271,7 +271,7 @@ type streamVerifyingBufferedLen struct{ message.Stream }
 func (l streamVerifyingBufferedLen) Read(p []byte) (int, error) {
 	want, complete := l.Buffered()
 	n, err := l.Stream.Read(p)
-	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
+	if (want > 0 && n == 0) || (n > 0 && want > 0 && n < want && n < len(p)) {
 		return n, fmt.Errorf("Buffered said %d, Read gave %d of %d", want, n, len(p))
 	}
 	if complete && want == 0 && err == nil {

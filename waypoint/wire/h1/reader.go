@@ -168,7 +168,7 @@ func (r *messageReader) beginBody(fr *framing) (end bool) {
 	r.isMessageFullyRead.Store(false)
 	r.hasBodyFramingError.Store(false)
 	r.isConnUpgraded.Store(fr.bodyKind == upgradedConnectionBody)
-	if r.bodyKind == noBody || r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0 {
+	if r.bodyKind == noBody || (r.bodyKind == fixedLengthBody && r.remainingBodyBytes == 0) {
 		r.finish()
 		return true
 	}

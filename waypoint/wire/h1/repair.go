@@ -63,7 +63,7 @@ func repairResponse(b []byte) ([]byte, error) {
 // has rejected with err. It returns the length of the header section on the
 // wire, or err itself if the headers cannot be repaired.
 func (c *ClientConn) readRepairedResponse(h *message.Head, err error) (int, framing, error) {
-	if m := message.AsMalformed(err); m == nil || m.Reason != reasonBareLF && m.Reason != reasonObsFold {
+	if m := message.AsMalformed(err); m == nil || (m.Reason != reasonBareLF && m.Reason != reasonObsFold) {
 		return 0, framing{}, err
 	}
 	c.reader.acceptsBareLF = true

@@ -23,7 +23,7 @@ func readRequestHeaders(t testing.TB, in string, o Options) error {
 func checkStatus(t testing.TB, name string, err error, status int, details string) {
 	t.Helper()
 	m := message.AsMalformed(err)
-	if status == 0 && err == nil || m != nil && m.Status == status && m.Details == details {
+	if (status == 0 && err == nil) || (m != nil && m.Status == status && m.Details == details) {
 		return
 	}
 	t.Errorf("%s: error = %v (%+v), want %d %s", name, err, m, status, details)

@@ -55,7 +55,7 @@ func (b *headerBuilder) addFields(f *header.Fields) {
 		if e.IsConnectionSpecific() || e.WellKnownID == header.ContentLength {
 			continue
 		}
-		b.invalid = b.invalid || e.WellKnownID == header.Other && !header.ValidName(e.Name)
+		b.invalid = b.invalid || (e.WellKnownID == header.Other && !header.ValidName(e.Name))
 		b.addField(e.Name, e.Value)
 	}
 }

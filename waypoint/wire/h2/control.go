@@ -15,7 +15,7 @@ import (
 const settingCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
-	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
+	if (h.has(flagAck) && len(p) > 0) || len(p)%6 != 0 {
 		return newConnError(message.FrameSizeError, "SETTINGS frame has an invalid length")
 	}
 	if h.has(flagAck) {
@@ -65,7 +65,7 @@ func (c *Conn) applySetting(s setting) error {
 	case settingHeaderTableSize:
 		fw.headerEncoder.setTableSize(s.value)
 	case settingEnablePush:
-		if s.value > 1 || c.isClient && s.value != 0 {
+		if s.value > 1 || (c.isClient && s.value != 0) {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")
 		}
 	case settingMaxConcurrentStreams:
@@ -83,7 +83,7 @@ func (c *Conn) applySetting(s setting) error {
 		}
 		fw.peerMaxFrameSize = int(min(s.value, maxSendFrameSize))
 	case settingEnableConnectProtocol:
-		if s.value > 1 || s.value == 0 && fw.extendedConnect {
+		if s.value > 1 || (s.value == 0 && fw.extendedConnect) {
 			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
 		fw.extendedConnect = s.value == 1

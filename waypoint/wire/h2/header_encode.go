@@ -138,7 +138,7 @@ func (e *headerEncoder) writeFields(f *header.Fields, noLength bool) {
 	list := f.All()
 	for i := range list {
 		l := &list[i]
-		if l.IsConnectionSpecific() || noLength && l.WellKnownID == header.ContentLength {
+		if l.IsConnectionSpecific() || (noLength && l.WellKnownID == header.ContentLength) {
 			continue
 		}
 		if strings.HasPrefix(l.Name, ":") {

@@ -370,7 +370,7 @@ func (c *Conn) acceptData(s *Stream, frame, data int, end bool) (bool, error) {
 		return false, c.resetForPeerError(s, message.ProtocolError, "DATA before the response headers")
 	case overflow && avail+c.unackedInitialWindowDelta(s) < 0:
 		return false, c.resetForPeerError(s, message.FlowControlError, "stream flow-control window exceeded")
-	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || end && v.bodyBytes != v.contentLength):
+	case v.contentLength >= 0 && (v.bodyBytes > v.contentLength || (end && v.bodyBytes != v.contentLength)):
 		return false, c.resetForPeerError(s, message.ProtocolError, "body length does not match content-length")
 	case v.bodyForbidden && data > 0:
 		return false, c.resetForPeerError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")

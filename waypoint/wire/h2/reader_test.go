@@ -349,7 +349,7 @@ func (st *scriptTransport) Read(b []byte) (int, error) {
 
 func (st *scriptTransport) isPaused() bool {
 	return st.inputByteOffset == len(st.wireBytes) ||
-		len(st.pauseReadsAtOffsets) > 0 && st.pauseReadsAtOffsets[0] == st.inputByteOffset
+		(len(st.pauseReadsAtOffsets) > 0 && st.pauseReadsAtOffsets[0] == st.inputByteOffset)
 }
 
 func (st *scriptTransport) readNext(b []byte) int {

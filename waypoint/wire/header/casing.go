@@ -64,4 +64,4 @@ func (nc *NameCasing) Format(name string) string {
 	return string(b)
 }
 
-func isLowerAlphanumeric(c byte) bool { return 'a' <= c && c <= 'z' || '0' <= c && c <= '9' }
+func isLowerAlphanumeric(c byte) bool { return ('a' <= c && c <= 'z') || ('0' <= c && c <= '9') }

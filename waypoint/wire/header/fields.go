@@ -20,7 +20,7 @@ func (f *Field) hasName(id ID, name string) bool {
 func (f *Field) IsConnectionSpecific() bool {
 	const framing IDSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection |
 		1<<TransferEncoding | 1<<Upgrade
-	return framing.Has(f.WellKnownID) || f.WellKnownID == TE && f.Value != "trailers"
+	return framing.Has(f.WellKnownID) || (f.WellKnownID == TE && f.Value != "trailers")
 }
 
 // Fields is an ordered list of headers. The zero value is empty and ready for

@@ -74,7 +74,7 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				}
 				for i := range len(values) + 1 {
 					v, ok := f.NthValue(name, i)
-					if ok != (i < len(values)) || ok && v != values[i] {
+					if ok != (i < len(values)) || (ok && v != values[i]) {
 						t.Fatalf("round %d, step %d: value %d of %s is %q, %v; want %q", round, step, i,
 							name, v, ok, values)
 					}

@@ -62,7 +62,7 @@ func ValidValue(b []byte) bool {
 
 func validValueBytes(b []byte) bool {
 	for _, c := range b {
-		if c < ' ' && c != '\t' || c == 0x7f {
+		if (c < ' ' && c != '\t') || c == 0x7f {
 			return false
 		}
 	}

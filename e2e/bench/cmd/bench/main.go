@@ -94,7 +94,7 @@ func run(ctx context.Context, o commandFlags) error {
 		printScenarios()
 		return nil
 	}
-	if o.rounds < 0 || o.rounds == 0 && o.savedResultFiles == "" {
+	if o.rounds < 0 || (o.rounds == 0 && o.savedResultFiles == "") {
 		return fmt.Errorf("invalid -rounds %d: must be at least 1, or 0 together with -from", o.rounds)
 	}
 	var scenarios []bench.Scenario

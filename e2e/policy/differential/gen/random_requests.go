@@ -81,7 +81,7 @@ func (g Generator) fillHTTPRequest(c *valuesUsedInPolicies, r *pair.Request) {
 // occasionally otherwise. The header usually has one line, and rarely several.
 func (g Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name string) {
 	values, referenced := c.headers[strings.ToLower(name)]
-	if !referenced && !g.chanceOneIn(10) ||
+	if (!referenced && !g.chanceOneIn(10)) ||
 		slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
 		return
 	}
@@ -125,7 +125,7 @@ func (g Generator) randomMethod(c *valuesUsedInPolicies) string {
 		m = g.mutateString(pickRandom(g, from))
 	}
 	m = strings.Map(func(c rune) rune {
-		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("-._!", c) {
+		if ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || (c >= '0' && c <= '9') || strings.ContainsRune("-._!", c) {
 			return c
 		}
 		return -1
@@ -140,7 +140,7 @@ func (g Generator) randomMethod(c *valuesUsedInPolicies) string {
 // host before any filter sees it.
 func sanitizeHost(s string) string {
 	return strings.Map(func(c rune) rune {
-		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' ||
+		if ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9') ||
 			strings.ContainsRune("-._~:[]!$&'()*+,;=%", c) {
 			return c
 		}
@@ -181,7 +181,7 @@ func (g Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
 			b = append(b, c)
 		}
 	}
-	if s = string(b); s == "" || s[0] != '/' && s[0] != '*' {
+	if s = string(b); s == "" || (s[0] != '/' && s[0] != '*') {
 		return "/" + s
 	} else if s[0] == '*' && s != "*" {
 		return "/" + s

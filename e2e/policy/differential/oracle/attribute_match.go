@@ -112,7 +112,7 @@ func (e *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	bits := min(int(m.GetPrefixLen().GetValue()), prefix.BitLen())
 	rng := netip.PrefixFrom(prefix, bits).Masked()
 	return rng.Contains(addr) ||
-		e.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
+		(e.enabledDeviations&DeviationIPv4MappedAddress != 0 && !certain && rng.Contains(addr.Unmap()))
 }
 
 // matchUnknownAddr returns the result of an IP address or port condition when

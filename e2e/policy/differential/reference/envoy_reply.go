@@ -66,7 +66,7 @@ func (c *Conn) readReply(head bool) (*Reply, error) {
 // rejected the request as invalid before evaluating any RBAC policy. It returns
 // "" if the RBAC filters allowed or denied the request.
 func (r *Reply) MalformedReason() string {
-	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[echoDetailsHeader], "rbac_") {
+	if r.status == 200 || (r.status == 403 && strings.HasPrefix(r.headers[echoDetailsHeader], "rbac_")) {
 		return ""
 	}
 	return fmt.Sprintf("%d %s", r.status, r.headers[echoDetailsHeader])

@@ -271,7 +271,7 @@ func getMetatable(t *Thread) int {
 
 func setMetatable(t *Thread) int {
 	table, meta := t.CheckTable(1), t.Arg(2)
-	if t.argCount < 2 || meta.Table() == nil && !meta.IsNil() {
+	if t.argCount < 2 || (meta.Table() == nil && !meta.IsNil()) {
 		t.ArgError(2, "nil or table expected")
 	}
 	if !t.metamethod(table.Value(), eventMetatable).IsNil() {

@@ -98,10 +98,10 @@ func toInt(n float64) int {
 
 const spaceChars = " \t\n\v\f\r"
 
-func isSpace(c byte) bool  { return c == ' ' || '\t' <= c && c <= '\r' }
+func isSpace(c byte) bool  { return c == ' ' || ('\t' <= c && c <= '\r') }
 func isDigit(c byte) bool  { return '0' <= c && c <= '9' }
 func isLetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
-func isHex(c byte) bool    { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'f' }
+func isHex(c byte) bool    { return isDigit(c) || ('a' <= c|0x20 && c|0x20 <= 'f') }
 
 func toLowerASCII(c byte) byte {
 	if 'A' <= c && c <= 'Z' {

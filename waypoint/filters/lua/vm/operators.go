@@ -234,7 +234,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	}
 	switch op {
 	case opEqual:
-		if k := x.Kind(); x == y || k != y.Kind() || k != KindTable && k != KindUserdata {
+		if k := x.Kind(); x == y || k != y.Kind() || (k != KindTable && k != KindUserdata) {
 			return x == y, true
 		}
 		if handler = t.metamethod(x, eventEqual); handler.IsNil() || !rawEqual(handler, t.metamethod(y, eventEqual)) {

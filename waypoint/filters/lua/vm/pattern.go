@@ -367,7 +367,7 @@ func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 // start, or -1 if there is no such byte.
 func (p *patternMatcher) requiredFirstByte() int {
 	if p.pattern == "" || strings.IndexByte(patternSpecialChars+")", p.pattern[0]) >= 0 ||
-		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {
+		(len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0) {
 		return -1
 	}
 	return int(p.pattern[0])

@@ -22,7 +22,7 @@ func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 	} {
 		var forbidden *forbiddenAddressError
 		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want ||
-			!want && err != nil {
+			(!want && err != nil) {
 			t.Errorf("checkAddress(%q) = %v, want forbidden = %v", address, err, want)
 		}
 	}

@@ -43,7 +43,7 @@ func TestLayerDigestIsVerified(t *testing.T) {
 			_, err := fetchModule(ModuleSource{
 				URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest))),
 			})
-			if (err != nil) != tampered || tampered && !strings.Contains(err.Error(), "checksum") {
+			if (err != nil) != tampered || (tampered && !strings.Contains(err.Error(), "checksum")) {
 				t.Errorf("%s, tampered = %t: got error %v, want a checksum error only if tampered",
 					mediaType, tampered, err)
 			}
@@ -117,7 +117,7 @@ func TestFetcherEnforcesBlockedRangesAndSize(t *testing.T) {
 	} {
 		c.fetcher.RetryDelay = time.Millisecond
 		_, err := c.fetcher.FetchModule(t.Context(), ModuleSource{URL: server.URL})
-		if c.want == nil && err != nil || c.want != nil && !errors.As(err, c.want) {
+		if (c.want == nil && err != nil) || (c.want != nil && !errors.As(err, c.want)) {
 			t.Errorf("%+v: got error %v, want %T", c.fetcher, err, c.want)
 		}
 	}

@@ -92,8 +92,8 @@ func TestFetchOverHTTP(t *testing.T) {
 	} {
 		requests = 0
 		got, err := fetchModule(ModuleSource{URL: server.URL + path, SHA256: c.sha})
-		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
-			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
+		if (c.want == "" && (err != nil || !bytes.Equal(got, emptyModule))) ||
+			(c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) || requests != c.requests {
 			t.Errorf("fetchModule(%s) = %q, %v after %d requests, want error %q after %v",
 				path, got, err, requests, c.want, c.requests)
 		}
@@ -110,8 +110,8 @@ func TestFetchFromRegistry(t *testing.T) {
 	const user, password = "reader", "open"
 	testRegistry := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if u, p, _ := r.BasicAuth(); strings.Contains(r.URL.Path, "private") && (u != user || p != password) ||
-			r.URL.Path == "/v2/" && u == "" {
+		if u, p, _ := r.BasicAuth(); (strings.Contains(r.URL.Path, "private") && (u != user || p != password)) ||
+			(r.URL.Path == "/v2/" && u == "") {
 			w.Header().Set("WWW-Authenticate", "Basic")
 			w.WriteHeader(http.StatusUnauthorized)
 			return
@@ -155,8 +155,8 @@ func TestFetchFromRegistry(t *testing.T) {
 		"oci:1?": {"{", "", "pull secret"},
 	} {
 		got, err := fetchModule(ModuleSource{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
-		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) ||
-			c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+		if (c.want == "" && (err != nil || !bytes.Equal(got, emptyModule))) ||
+			(c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("fetchModule(%q) = %q, %v, want error %q (the module if empty)", image, got, err, c.want)
 		}
 	}

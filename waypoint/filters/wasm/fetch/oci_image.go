@@ -87,7 +87,7 @@ func extractModule(img v1.Image, limit int64) ([]byte, error) {
 		}
 	}
 	if packed {
-		if t, err := layer.MediaType(); err != nil || t != types.OCILayer && t != types.DockerLayer {
+		if t, err := layer.MediaType(); err != nil || (t != types.OCILayer && t != types.DockerLayer) {
 			return nil, fmt.Errorf("%w: its last layer has media type %s", errNotPluginImage, t)
 		}
 	}

@@ -179,7 +179,7 @@ func (f *funcRewriter) skipBulkOperands(r *binaryReader, subOpcode uint32) bool 
 	default:
 		r.fail(fmt.Errorf("unsupported instruction 0xfc %d", subOpcode))
 	}
-	return subOpcode == 8 || subOpcode >= 10 && subOpcode <= 12 || subOpcode == 14 || subOpcode == 17
+	return subOpcode == 8 || (subOpcode >= 10 && subOpcode <= 12) || subOpcode == 14 || subOpcode == 17
 }
 
 // skipOperands advances r past the immediate operands of the Wasm instruction
