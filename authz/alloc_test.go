@@ -50,8 +50,9 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := &authz.Request{
-		SourceIP: netip.MustParseAddr("10.1.1.1"), Destination: netip.MustParseAddrPort("10.2.2.2:80"),
-		Peer: &authz.Peer{URISANs: []string{"a", "b"}, DNSSANs: []string{"*.EXAMPLE.com"}, Subject: "CN=x"},
+		SourceIP:    netip.MustParseAddr("10.1.1.1"),
+		Destination: netip.MustParseAddrPort("10.2.2.2:80"),
+		Peer:        &authz.Peer{URISANs: []string{"a", "b"}, DNSSANs: []string{"*.EXAMPLE.com"}, Subject: "CN=x"},
 	}
 	if d := set.Decide(r); !d.Allowed {
 		t.Fatalf("Decide() denied the request, want it allowed:\n%v", set.Explain(r))

@@ -77,9 +77,14 @@ func policySetWithNPolicies(tb testing.TB, n int) *authz.PolicySet {
 }
 
 var sampleRequest = &authz.Request{
-	HTTP: true, Method: "GET", Path: "/service0/item?id=1", PathNormalized: true, Authority: "shop:8080",
+	HTTP:           true,
+	Method:         "GET",
+	Path:           "/service0/item?id=1",
+	PathNormalized: true,
+	Authority:      "shop:8080",
 	FilterState:    fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/client0"),
-	DirectRemoteIP: netip.MustParseAddr("10.1.2.3"), Destination: netip.MustParseAddrPort("10.96.0.7:8080"),
+	DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
+	Destination:    netip.MustParseAddrPort("10.96.0.7:8080"),
 }
 
 func mustRegex(tb testing.TB, expr string) authz.Pattern {
@@ -99,22 +104,27 @@ func policySetWithEveryClauseType(tb testing.TB) *authz.PolicySet {
 		tb.Fatal(err)
 	}
 	suffix := authz.Suffix("/x")
-	return mustCompile(tb, authz.Deny, authz.Policy{Name: "all", Permissions: []authz.Clause{authz.And{
-		&authz.URITemplate{Template: template},
-		&authz.Path{Pattern: authz.Contains("ITEM").IgnoreCase()},
-		&authz.IP{Of: authz.DirectRemoteIP, Range: netip.MustParsePrefix("10.0.0.0/8")},
-		&authz.DestinationPort{From: 8080, To: 8081},
-		&authz.ServerName{Pattern: authz.Exact("")},
-		&authz.FilterStateIs{
-			Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?"),
-		},
-		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://[^/]*/.*")},
-		&authz.Not{Clause: &authz.Authenticated{Pattern: &suffix}},
-		&authz.Not{Clause: &authz.FilterStateIP{Key: "k", Ranges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}},
-		&authz.Not{Clause: &authz.Header{Name: "x-n", Test: authz.HeaderInRange, From: 1, To: 2}},
-		&authz.Header{Name: "x-role", Pattern: authz.Exact("guest,admin")},
-		&authz.MetadataIs{Filter: "f", Path: []string{"iss"}, Value: &authz.ValueString{Pattern: authz.Exact("i")}},
-	}}, Principals: []authz.Clause{authz.Always{}}})
+	return mustCompile(tb, authz.Deny, authz.Policy{
+		Name: "all",
+		Permissions: []authz.Clause{authz.And{
+			&authz.URITemplate{Template: template},
+			&authz.Path{Pattern: authz.Contains("ITEM").IgnoreCase()},
+			&authz.IP{Of: authz.DirectRemoteIP, Range: netip.MustParsePrefix("10.0.0.0/8")},
+			&authz.DestinationPort{From: 8080, To: 8081},
+			&authz.ServerName{Pattern: authz.Exact("")},
+			&authz.FilterStateIs{
+				Key:     authz.PeerPrincipal,
+				Pattern: mustRegex(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?"),
+			},
+			&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://[^/]*/.*")},
+			&authz.Not{Clause: &authz.Authenticated{Pattern: &suffix}},
+			&authz.Not{Clause: &authz.FilterStateIP{Key: "k", Ranges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}},
+			&authz.Not{Clause: &authz.Header{Name: "x-n", Test: authz.HeaderInRange, From: 1, To: 2}},
+			&authz.Header{Name: "x-role", Pattern: authz.Exact("guest,admin")},
+			&authz.MetadataIs{Filter: "f", Path: []string{"iss"}, Value: &authz.ValueString{Pattern: authz.Exact("i")}},
+		}},
+		Principals: []authz.Clause{authz.Always{}},
+	})
 }
 
 func requestForEveryClauseType(tb testing.TB) *authz.Request {

@@ -17,7 +17,9 @@ func TestPooledBuffersAreCleared(t *testing.T) {
 		{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal},
 	}
 	e := s.newEvaluation(&Request{
-		HTTP: true, Path: "/a", Headers: fakeHeaders{"x-a": {"1", "2"}},
+		HTTP:        true,
+		Path:        "/a",
+		Headers:     fakeHeaders{"x-a": {"1", "2"}},
 		FilterState: fakeFilterState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"},
 	})
 	e.attributeCache = &attributeCache{attributes: s.attributes}

@@ -79,7 +79,8 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	other := []netip.Prefix{netip.MustParsePrefix("11.0.0.0/8")}
 	r := &Request{
-		RemoteIP: mapped, FilterState: fakeFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"},
+		RemoteIP:    mapped,
+		FilterState: fakeFilterState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"},
 	}
 	for _, c := range []struct {
 		name                string

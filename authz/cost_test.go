@@ -155,7 +155,8 @@ func BenchmarkRepeatedHeaders(b *testing.B) {
 	s := mustCompileSet(Deny, all...)
 	for _, lines := range []int{1, 10, 50} {
 		r := &Request{
-			HTTP: true, Headers: fakeHeaders{
+			HTTP: true,
+			Headers: fakeHeaders{
 				"x-a": numberedHeaderLines("a", lines), "x-b": numberedHeaderLines("b", lines),
 			},
 		}

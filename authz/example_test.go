@@ -44,7 +44,8 @@ func ExampleCompile() {
 			&authz.Path{Pattern: authz.Prefix("/products/")},
 		}},
 		Principals: []authz.Clause{&authz.FilterStateIs{
-			Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local/ns/shop/sa/web"),
+			Key:     authz.PeerPrincipal,
+			Pattern: authz.Exact("spiffe://cluster.local/ns/shop/sa/web"),
 		}},
 	}})
 	if err != nil {
@@ -52,7 +53,9 @@ func ExampleCompile() {
 		return
 	}
 	r := &authz.Request{
-		HTTP: true, Method: "GET", Path: "/products/7?full=1",
+		HTTP:        true,
+		Method:      "GET",
+		Path:        "/products/7?full=1",
 		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	d := set.Decide(r)
@@ -121,7 +124,8 @@ spec: {rules: [{to: [{operation: {methods: [GET]}}]}]}
 func namedPolicy(name string, permission, principal authz.Clause) authz.Policy {
 	return authz.Policy{
 		Name:        "ns[shop]-policy[" + name + "]-rule[0]",
-		Permissions: []authz.Clause{permission}, Principals: []authz.Clause{principal},
+		Permissions: []authz.Clause{permission},
+		Principals:  []authz.Clause{principal},
 	}
 }
 
@@ -152,7 +156,9 @@ func ExampleChain() {
 		},
 	}
 	r := &authz.Request{
-		HTTP: true, Method: "GET", FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/web"),
+		HTTP:        true,
+		Method:      "GET",
+		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	for _, r.Path = range []string{"/admin/users", "/account/7"} {
 		v := chain.Decide(r)
@@ -217,7 +223,9 @@ func ExamplePolicySet_ExplainTop() {
 	}
 	set := compileSet(authz.Allow, policies...)
 	fmt.Print(set.ExplainTop(&authz.Request{
-		HTTP: true, Method: "POST", Path: "/team0042/x",
+		HTTP:        true,
+		Method:      "POST",
+		Path:        "/team0042/x",
 		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:

@@ -36,9 +36,12 @@ func BenchmarkCrossover(b *testing.B) {
 			}
 			last := fmt.Sprint(n - 1)
 			r := &Request{
-				HTTP: true, Method: "GET", Path: "/service" + last + "/x", PathNormalized: true,
-				Authority:   "shop" + last + ".example.com",
-				FilterState: fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
+				HTTP:           true,
+				Method:         "GET",
+				Path:           "/service" + last + "/x",
+				PathNormalized: true,
+				Authority:      "shop" + last + ".example.com",
+				FilterState:    fakeFilterState{PeerPrincipal: "spiffe://cluster.local/ns/shop/sa/client" + last},
 			}
 			for _, indexed := range []bool{false, true} {
 				least := math.MaxInt

@@ -164,7 +164,9 @@ type policyGroupToSplit struct {
 
 func (b *policyIndexBuilder) buildLookupTree(x *policyLookupIndex, reads [][]indexCondition) {
 	tb := &treeBuilder{
-		policyLookupIndex: x, slots: b.slots, conditionsByPolicy: reads,
+		policyLookupIndex:  x,
+		slots:              b.slots,
+		conditionsByPolicy: reads,
 	}
 	all := make([]policyToIndex, len(reads))
 	for i := range all {
@@ -238,7 +240,9 @@ func (tb *treeBuilder) buildNode(candidates []policyToIndex) *policyLookupTreeNo
 	keys := make(map[lookupTableID]map[string]indexRef, len(sizes))
 	for id, size := range sizes {
 		tables[id] = &policyLookupTable{
-			attribute: id.attribute, matchType: id.matchType, earliest: -1,
+			attribute: id.attribute,
+			matchType: id.matchType,
+			earliest:  -1,
 		}
 		keys[id] = make(map[string]indexRef, size)
 	}

@@ -332,7 +332,10 @@ func (x *keyExtractor) singleCondition(a indexedAttribute, test keyComparisonKin
 	x.keyCounts[n]++
 	keys := x.arenaForKeys.alloc(1)
 	keys[0] = policyLookupKey{
-		attributeValue: text, hash: hashKey(text, uint32(n)<<8|uint32(test)), attributeIndex: n, matchType: test,
+		attributeValue: text,
+		hash:           hashKey(text, uint32(n)<<8|uint32(test)),
+		attributeIndex: n,
+		matchType:      test,
 	}
 	return x.newConditionFromKeys(keys)
 }

@@ -18,14 +18,26 @@ func formatConditions(t *testing.T, c Clause) string {
 		t.Fatal(err)
 	}
 	kinds := [...]string{
-		attrPath: "path", attrHeader: "header", attrFilterState: "state", attrNamespace: "namespace",
-		attrServiceAccount: "account",
-		attrServerName:     "sni", attrPeerCertificateName: "peer", attrMetadata: "metadata", attrIPAddress: "address",
-		attrPort: "port",
+		attrPath:                "path",
+		attrHeader:              "header",
+		attrFilterState:         "state",
+		attrNamespace:           "namespace",
+		attrServiceAccount:      "account",
+		attrServerName:          "sni",
+		attrPeerCertificateName: "peer",
+		attrMetadata:            "metadata",
+		attrIPAddress:           "address",
+		attrPort:                "port",
 	}
 	tests := [...]string{
-		keyExact: "is", keyExactIgnoreCase: "is~", keyPrefix: "begins", keyPrefixIgnoreCase: "begins~",
-		keySuffix: "ends", keySuffixIgnoreCase: "ends~", keyCIDR: "in", keyPort: "is",
+		keyExact:            "is",
+		keyExactIgnoreCase:  "is~",
+		keyPrefix:           "begins",
+		keyPrefixIgnoreCase: "begins~",
+		keySuffix:           "ends",
+		keySuffixIgnoreCase: "ends~",
+		keyCIDR:             "in",
+		keyPort:             "is",
 	}
 	x := newIndexKeyExtractor()
 	var all []string

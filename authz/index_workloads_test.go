@@ -43,7 +43,8 @@ func pathPrefixClause(format string, args ...any) authz.Clause {
 
 func principalClause(format string, args ...any) authz.Clause {
 	return &authz.FilterStateIs{
-		Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local" + fmt.Sprintf(format, args...)),
+		Key:     authz.PeerPrincipal,
+		Pattern: authz.Exact("spiffe://cluster.local" + fmt.Sprintf(format, args...)),
 	}
 }
 
@@ -58,19 +59,26 @@ func hostClause(p authz.Pattern) authz.Clause {
 func newJWTClaimClause(name, value string) authz.Clause {
 	test := &authz.ValueString{Pattern: authz.Exact(value)}
 	return &authz.MetadataIs{
-		Filter: "envoy.filters.http.jwt_authn", Path: []string{"payload", name},
-		Value: authz.ValueAnyOf{test, &authz.ValueListHas{Element: test}},
+		Filter: "envoy.filters.http.jwt_authn",
+		Path:   []string{"payload", name},
+		Value:  authz.ValueAnyOf{test, &authz.ValueListHas{Element: test}},
 	}
 }
 
 func newGetRequest(path, identity string) *authz.Request {
 	return &authz.Request{
-		HTTP: true, Method: "GET", Scheme: "http", Path: path, PathNormalized: true, Authority: "shop.example.com:8080",
-		Headers:     &fakeMultiValueHeader{},
-		FilterState: fakeClientIdentityState("spiffe://cluster.local" + identity),
-		SourceIP:    netip.MustParseAddr("10.1.2.3"), DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
-		RemoteIP:    netip.MustParseAddr("10.1.2.3"),
-		Destination: netip.MustParseAddrPort("10.96.0.1:8080"),
+		HTTP:           true,
+		Method:         "GET",
+		Scheme:         "http",
+		Path:           path,
+		PathNormalized: true,
+		Authority:      "shop.example.com:8080",
+		Headers:        &fakeMultiValueHeader{},
+		FilterState:    fakeClientIdentityState("spiffe://cluster.local" + identity),
+		SourceIP:       netip.MustParseAddr("10.1.2.3"),
+		DirectRemoteIP: netip.MustParseAddr("10.1.2.3"),
+		RemoteIP:       netip.MustParseAddr("10.1.2.3"),
+		Destination:    netip.MustParseAddrPort("10.96.0.1:8080"),
 	}
 }
 
@@ -89,135 +97,207 @@ func listIndexBenchmarkScenarios() []indexBenchmarkScenario {
 	web := "/ns/shop/sa/web"
 	all := []indexBenchmarkScenario{
 		// Method, path, principal.
-		{name: "design", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
-				principalClause("/ns/shop/sa/client%d", i)
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
-		}},
+		{
+			name: "design",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return authz.And{getMethodClause(), pathPrefixClause("/service%d/", i)},
+					principalClause("/ns/shop/sa/client%d", i)
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest(fmt.Sprintf("/service%d/items?x=1", n-1), fmt.Sprintf("/ns/shop/sa/client%d", n-1))
+			},
+		},
 		// Ten paths for each principal.
-		{name: "principals-and-paths", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
-				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
-		}},
-		{name: "one-principal", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return authz.And{getMethodClause(), exactPathClause("/service/%d", i)}, principalClause("%s", web)
-		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) }},
-		{name: "one-path", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return authz.And{getMethodClause(), exactPathClause("/service")}, principalClause("/ns/shop/sa/client%d", i)
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
-		}},
+		{
+			name: "principals-and-paths",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return exactPathClause("/service%d/%d", i/10, i%10), principalClause("/ns/shop/sa/client%d", i/10)
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest(fmt.Sprintf("/service%d/%d", (n-1)/10, (n-1)%10),
+					fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/10))
+			},
+		},
+		{
+			name: "one-principal",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return authz.And{getMethodClause(), exactPathClause("/service/%d", i)}, principalClause("%s", web)
+			},
+			buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d", n-1), web) },
+		},
+		{
+			name: "one-path",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return authz.And{getMethodClause(), exactPathClause("/service")}, principalClause("/ns/shop/sa/client%d", i)
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest("/service", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
+			},
+		},
 		// Many policies share each path and client.
-		{name: "pairs", buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
-			return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
-				fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
-		}},
-		{name: "one-prefix", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return pathPrefixClause("/api/"), principalClause("/ns/shop/sa/client%d", i)
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
-		}},
-		{name: "prefixes", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return pathPrefixClause("/service/%d/", i), principalClause("%s", web)
-		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) }},
-		{name: "suffixes", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return &authz.Path{Pattern: authz.Suffix(fmt.Sprintf("/%d.html", i))}, authz.Always{}
-		}, buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) }},
-		{name: "namespaces", buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1))
-		}},
-		{name: "service-accounts", buildClausesOfNthPolicy: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
-			return pathPrefixClause("/"),
-				principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web%d", (n-1)/ceilSqrt(n), (n-1)%ceilSqrt(n)))
-		}},
-		{name: "trust-domains", buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(),
-				&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
-		}, buildRequest: func(n int) *authz.Request {
-			r := newGetRequest("/x", web)
-			r.FilterState = fakeClientIdentityState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
-			return r
-		}},
-		{name: "hosts", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			host := fmt.Sprintf("Shop%d.Example.com", i)
-			return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))},
-				principalClause("%s", web)
-		}, buildRequest: func(n int) *authz.Request {
-			r := newGetRequest("/x", web)
-			r.Authority = fmt.Sprintf("shop%d.example.COM:8080", n-1)
-			return r
-		}},
-		{name: "cidrs", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			a := netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)})
-			return getMethodClause(), &authz.IP{Of: authz.DirectRemoteIP, Range: netip.PrefixFrom(a, 30)}
-		}, buildRequest: func(n int) *authz.Request {
-			r, i := newGetRequest("/x", web), n-1
-			r.DirectRemoteIP = netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i<<2) + 1})
-			return r
-		}},
-		{name: "claims", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(), authz.And{
-				newJWTClaimClause("iss", "https://issuer.example.com"), newJWTClaimClause("sub", fmt.Sprintf("user%d", i)),
-			}
-		}, buildRequest: func(n int) *authz.Request {
-			r := newGetRequest("/x", web)
-			payload := &structpb.Struct{Fields: map[string]*structpb.Value{
-				"iss": structpb.NewStringValue("https://issuer.example.com"),
-				"sub": structpb.NewStringValue(fmt.Sprintf("user%d", n-1)),
-			}}
-			r.Metadata = claimsMetadata{
-				&structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}},
-			}
-			return r
-		}},
-		{name: "headers", buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
-			return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-		}, buildRequest: func(n int) *authz.Request {
-			r := newGetRequest("/x", web)
-			r.Headers = &fakeMultiValueHeader{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
-			return r
-		}},
-		{name: "repeated-header", policyAction: authz.Deny,
+		{
+			name: "pairs",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+				return exactPathClause("/service/%d", i%ceilSqrt(n)), principalClause("/ns/shop/sa/client%d", i/ceilSqrt(n))
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest(fmt.Sprintf("/service/%d", (n-1)%ceilSqrt(n)),
+					fmt.Sprintf("/ns/shop/sa/client%d", (n-1)/ceilSqrt(n)))
+			},
+		},
+		{
+			name: "one-prefix",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return pathPrefixClause("/api/"), principalClause("/ns/shop/sa/client%d", i)
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest("/api/x", fmt.Sprintf("/ns/shop/sa/client%d", n-1))
+			},
+		},
+		{
+			name: "prefixes",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return pathPrefixClause("/service/%d/", i), principalClause("%s", web)
+			},
+			buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/service/%d/x", n-1), web) },
+		},
+		{
+			name: "suffixes",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return &authz.Path{Pattern: authz.Suffix(fmt.Sprintf("/%d.html", i))}, authz.Always{}
+			},
+			buildRequest: func(n int) *authz.Request { return newGetRequest(fmt.Sprintf("/a/%d.html", n-1), web) },
+		},
+		{
+			name: "namespaces",
+			buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return pathPrefixClause("/"), principalRegexClause(tb, ".*/ns/shop%d/.*", i)
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web", n-1))
+			},
+		},
+		{
+			name: "service-accounts",
+			buildClausesOfNthPolicy: func(tb testing.TB, i, n int) (authz.Clause, authz.Clause) {
+				return pathPrefixClause("/"),
+					principalRegexClause(tb, "spiffe://.+/ns/shop%d/(.+/|)sa/web%d(/.+)?", i/ceilSqrt(n), i%ceilSqrt(n))
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest("/x", fmt.Sprintf("/ns/shop%d/sa/web%d", (n-1)/ceilSqrt(n), (n-1)%ceilSqrt(n)))
+			},
+		},
+		{
+			name: "trust-domains",
+			buildClausesOfNthPolicy: func(tb testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return getMethodClause(),
+					&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Prefix(fmt.Sprintf("spiffe://td%d/", i))}
+			},
+			buildRequest: func(n int) *authz.Request {
+				r := newGetRequest("/x", web)
+				r.FilterState = fakeClientIdentityState(fmt.Sprintf("spiffe://td%d/ns/shop/sa/web", n-1))
+				return r
+			},
+		},
+		{
+			name: "hosts",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				host := fmt.Sprintf("Shop%d.Example.com", i)
+				return authz.Or{hostClause(authz.Exact(host)), hostClause(authz.Prefix(host + ":"))},
+					principalClause("%s", web)
+			},
+			buildRequest: func(n int) *authz.Request {
+				r := newGetRequest("/x", web)
+				r.Authority = fmt.Sprintf("shop%d.example.COM:8080", n-1)
+				return r
+			},
+		},
+		{
+			name: "cidrs",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				a := netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i << 2)})
+				return getMethodClause(), &authz.IP{Of: authz.DirectRemoteIP, Range: netip.PrefixFrom(a, 30)}
+			},
+			buildRequest: func(n int) *authz.Request {
+				r, i := newGetRequest("/x", web), n-1
+				r.DirectRemoteIP = netip.AddrFrom4([4]byte{10, byte(i >> 14), byte(i >> 6), byte(i<<2) + 1})
+				return r
+			},
+		},
+		{
+			name: "claims",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return getMethodClause(), authz.And{
+					newJWTClaimClause("iss", "https://issuer.example.com"), newJWTClaimClause("sub", fmt.Sprintf("user%d", i)),
+				}
+			},
+			buildRequest: func(n int) *authz.Request {
+				r := newGetRequest("/x", web)
+				payload := &structpb.Struct{Fields: map[string]*structpb.Value{
+					"iss": structpb.NewStringValue("https://issuer.example.com"),
+					"sub": structpb.NewStringValue(fmt.Sprintf("user%d", n-1)),
+				}}
+				r.Metadata = claimsMetadata{
+					&structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}},
+				}
+				return r
+			},
+		},
+		{
+			name: "headers",
 			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
-			}, buildRequest: func(n int) *authz.Request {
+			},
+			buildRequest: func(n int) *authz.Request {
+				r := newGetRequest("/x", web)
+				r.Headers = &fakeMultiValueHeader{"x-user", []string{fmt.Sprintf("user%d", n-1)}}
+				return r
+			},
+		},
+		{
+			name:         "repeated-header",
+			policyAction: authz.Deny,
+			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
+				return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact(fmt.Sprintf("user%d", i))}
+			},
+			buildRequest: func(n int) *authz.Request {
 				r := newGetRequest("/x", web)
 				r.Headers = &fakeMultiValueHeader{
 					"x-user", append(strings.Split(strings.Repeat("x", 20), ""), fmt.Sprintf("user%d", n-1)),
 				}
 				return r
-			}},
-		{name: "repeated-header-elsewhere", policyAction: authz.Deny,
+			},
+		},
+		{
+			name:         "repeated-header-elsewhere",
+			policyAction: authz.Deny,
 			// Most policies test another attribute.
 			buildClausesOfNthPolicy: func(_ testing.TB, i, _ int) (authz.Clause, authz.Clause) {
 				if i == 0 {
 					return getMethodClause(), &authz.Header{Name: "x-user", Pattern: authz.Exact("root")}
 				}
 				return exactPathClause("/service/%d", i), principalClause("%s", web)
-			}, buildRequest: func(n int) *authz.Request {
+			},
+			buildRequest: func(n int) *authz.Request {
 				r := newGetRequest(fmt.Sprintf("/service/%d", n-1), web)
 				r.Headers = &fakeMultiValueHeader{"x-user", strings.Split(strings.Repeat("x", 20), "")}
 				return r
-			}},
+			},
+		},
 		// All policies list the same 100 principals.
-		{name: "many-values", buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
-			var or authz.Or
-			for j := range min(n, 100) {
-				or = append(or, principalClause("/ns/shop/sa/client%d", j))
-			}
-			return exactPathClause("/service/%d", i), or
-		}, buildRequest: func(n int) *authz.Request {
-			return newGetRequest(fmt.Sprintf("/service/%d", n-1), fmt.Sprintf("/ns/shop/sa/client%d", min(n, 100)-1))
-		}},
+		{
+			name: "many-values",
+			buildClausesOfNthPolicy: func(_ testing.TB, i, n int) (authz.Clause, authz.Clause) {
+				var or authz.Or
+				for j := range min(n, 100) {
+					or = append(or, principalClause("/ns/shop/sa/client%d", j))
+				}
+				return exactPathClause("/service/%d", i), or
+			},
+			buildRequest: func(n int) *authz.Request {
+				return newGetRequest(fmt.Sprintf("/service/%d", n-1), fmt.Sprintf("/ns/shop/sa/client%d", min(n, 100)-1))
+			},
+		},
 	}
 	for _, base := range []string{"design", "principals-and-paths", "pairs", "namespaces"} {
 		for _, s := range all {
@@ -246,7 +326,8 @@ func (s *indexBenchmarkScenario) generatePolicies(tb testing.TB, n int) []authz.
 		permission, principal := s.buildClausesOfNthPolicy(tb, i, n)
 		all[i] = authz.Policy{
 			Name:        fmt.Sprintf("ns[shop]-policy[p%06d]-rule[0]", i),
-			Permissions: []authz.Clause{permission}, Principals: []authz.Clause{principal},
+			Permissions: []authz.Clause{permission},
+			Principals:  []authz.Clause{principal},
 		}
 	}
 	return all

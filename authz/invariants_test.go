@@ -17,7 +17,9 @@ func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(g la
 	for seed := range propertyTestIterations(rounds) {
 		w := largePolicySetGenerator{
 			policyGenerator{
-				Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, generateMalformedInput: true,
+				Rand:                   rand.New(rand.NewPCG(seed, 4)),
+				repeatHeaders:          true,
+				generateMalformedInput: true,
 			},
 		}
 		if problem := check(w); problem != "" {

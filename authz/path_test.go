@@ -73,8 +73,9 @@ func singleClausePolicyAllows(a Action, c Clause, n int, r *Request) (allowed bo
 	for i := 1; i < n; i++ {
 		other := &Path{Exact(fmt.Sprint("/other/", i))}
 		policies = append(policies, Policy{
-			Name: fmt.Sprint(i), Permissions: []Clause{And{&Header{Name: ":method", Pattern: Exact("PUT")}, other}},
-			Principals: []Clause{Always{}},
+			Name:        fmt.Sprint(i),
+			Permissions: []Clause{And{&Header{Name: ":method", Pattern: Exact("PUT")}, other}},
+			Principals:  []Clause{Always{}},
 		})
 	}
 	return mustCompileSet(a, policies...).Decide(r).Allowed
@@ -143,8 +144,11 @@ func TestDenyMatchesAlternativePaths(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := &Request{
-		HTTP: true, Method: "GET", Path: "/caf%C3%A9?q", PathNormalized: true,
-		OtherPaths: []string{"/café", "/admin/x"},
+		HTTP:           true,
+		Method:         "GET",
+		Path:           "/caf%C3%A9?q",
+		PathNormalized: true,
+		OtherPaths:     []string{"/café", "/admin/x"},
 	}
 	for _, c := range []struct {
 		clause                  Clause

@@ -161,7 +161,11 @@ func (p *Pattern) matchIgnoringCase(v string) bool {
 // "/api".
 func (p *Pattern) String() string {
 	form := [...]string{
-		opExact: "", opPrefix: "prefix ", opSuffix: "suffix ", opContains: "containing ", opRegex: "regex ",
+		opExact:    "",
+		opPrefix:   "prefix ",
+		opSuffix:   "suffix ",
+		opContains: "containing ",
+		opRegex:    "regex ",
 	}
 	if p.matchOp == opAddressInRanges {
 		return "an address in " + p.textToMatch

@@ -34,8 +34,9 @@ func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 
 func TestExplanationStartsWithDecision(t *testing.T) {
 	get := Policy{
-		Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}},
-		Principals: []Clause{Always{}},
+		Name:        "get",
+		Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}},
+		Principals:  []Clause{Always{}},
 	}
 	allow, deny := mustCompileSet(Allow, get), mustCompileSet(Deny, get)
 	for _, c := range []struct {
@@ -96,7 +97,10 @@ func TestReasonFormatting(t *testing.T) {
 			t.Fatal(err)
 		}
 		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{
-			HTTP: true, Path: "/", Headers: fakeHeaders{}, Metadata: fixedMetadata{s},
+			HTTP:     true,
+			Path:     "/",
+			Headers:  fakeHeaders{},
+			Metadata: fixedMetadata{s},
 		})
 		var got []string
 		for _, r := range x.Policies[0].Reasons {

@@ -5,19 +5,30 @@ import "testing"
 func TestParseSource(t *testing.T) {
 	for name, want := range map[string]Source{
 		"ns[shop]-policy[read.only]-rule[0]": {
-			Namespace: "shop", Name: "read.only",
+			Namespace: "shop",
+			Name:      "read.only",
 		},
 		"ns[shop]-policy[x]-rule[12]": {
-			Namespace: "shop", Name: "x", Rule: 12,
+			Namespace: "shop",
+			Name:      "x",
+			Rule:      12,
 		},
 		"istio-ext-authz-my-provider-ns[shop]-policy[x]-rule[1]": {
-			Namespace: "shop", Name: "x", Rule: 1, Provider: "my-provider",
+			Namespace: "shop",
+			Name:      "x",
+			Rule:      1,
+			Provider:  "my-provider",
 		},
 		"istio-ext-authz-p-ns[a]-policy[x]-rule[1]-deny-due-to-bad-CUSTOM-action": {
-			Namespace: "a", Name: "x", Rule: 1, Provider: "p",
+			Namespace: "a",
+			Name:      "x",
+			Rule:      1,
+			Provider:  "p",
 		},
 		"istio-ext-authz-ns[shop]-policy[x]-rule[1]": {
-			Namespace: "shop", Name: "x", Rule: 1,
+			Namespace: "shop",
+			Name:      "x",
+			Rule:      1,
 		},
 		"ns[a]-policy[x]-rule[1]-deny-due-to-bad-CUSTOM-action": {Namespace: "a", Name: "x", Rule: 1},
 	} {

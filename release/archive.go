@@ -53,7 +53,11 @@ func (r *releaseBuilder) packTarball(dir, binaryName string, binary []byte, docs
 	w := tar.NewWriter(&plain)
 	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
 		err := w.WriteHeader(&tar.Header{
-			Name: dir + "/" + name, Mode: int64(mode), Size: int64(len(data)), ModTime: r.date, Typeflag: tar.TypeReg,
+			Name:     dir + "/" + name,
+			Mode:     int64(mode),
+			Size:     int64(len(data)),
+			ModTime:  r.date,
+			Typeflag: tar.TypeReg,
 		})
 		if err != nil {
 			return err

@@ -75,60 +75,88 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 		testutil.NoError(t, err)
 		return func(m *fakeMeshEnvironment) {
 			m.prependHTTPFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
-				AutoMapping: true, Services: []string{"hello.Shop"},
+				AutoMapping:   true,
+				Services:      []string{"hello.Shop"},
 				DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set},
 			})
 		}
 	}
 	return []bodyBufferingCase{
 		{name: "buffer", configureMesh: with(&bufferv3.Buffer{}, `{"max_request_bytes": 4000000}`)},
-		{name: "ext_authz", configureMesh: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
-			"with_request_body": {"max_request_bytes": 2000000}, "grpc_service": {"envoy_grpc": {"cluster_name": "a"}}}`)},
-		{name: "json_to_metadata", configureMesh: with(&jsonv3.JsonToMetadata{},
-			`{"request_rules": {"rules": [{"selectors": [{"key": "a"}], "on_present": {"key": "a"}}]}}`)},
+		{
+			name: "ext_authz",
+			configureMesh: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
+			"with_request_body": {"max_request_bytes": 2000000}, "grpc_service": {"envoy_grpc": {"cluster_name": "a"}}}`),
+		},
+		{
+			name: "json_to_metadata",
+			configureMesh: with(&jsonv3.JsonToMetadata{},
+				`{"request_rules": {"rules": [{"selectors": [{"key": "a"}], "on_present": {"key": "a"}}]}}`),
+		},
 		{name: "Lua request", configureMesh: script(`function envoy_on_request(h) h:body() end`)},
-		{name: "Lua chunks", configureMesh: script(`function envoy_on_request(h)
+		{
+			name: "Lua chunks",
+			configureMesh: script(`function envoy_on_request(h)
 			local t = {}
 			for c in h:bodyChunks() do t[#t+1] = c:getBytes(0, c:length()) end
-		end`)},
+		end`),
+		},
 		{
-			name: "Lua response", configureMesh: script(`function envoy_on_response(h) h:body() end`),
+			name:            "Lua response",
+			configureMesh:   script(`function envoy_on_response(h) h:body() end`),
 			buffersResponse: true,
 		},
 		{name: "Wasm request", configureMesh: plugin},
 		{name: "Wasm response", configureMesh: plugin, buffersResponse: true},
 		{name: "ext_proc request", configureMesh: processor(`"request_body_mode": "BUFFERED"`, "")},
 		{
-			name: "ext_proc response", configureMesh: processor(`"response_body_mode": "BUFFERED"`, ""),
+			name:            "ext_proc response",
+			configureMesh:   processor(`"response_body_mode": "BUFFERED"`, ""),
 			buffersResponse: true,
 		},
-		{name: "ext_proc streamed", wantSuccessAtMemoryLimit: true,
-			configureMesh: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
-		{name: "ext_proc observing", wantSuccessAtMemoryLimit: true,
+		{
+			name:                     "ext_proc streamed",
+			wantSuccessAtMemoryLimit: true,
+			configureMesh:            processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`),
+		},
+		{
+			name:                     "ext_proc observing",
+			wantSuccessAtMemoryLimit: true,
 			configureMesh: processor(`"request_body_mode": "STREAMED"`,
-				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
+				`, "observability_mode": true, "deferred_close_timeout": "0.1s"`),
+		},
 		{name: "transcoder request", configureMesh: transcoder(false)},
 		{name: "transcoder response", configureMesh: transcoder(false), buffersResponse: true},
 		{name: "transcoder request stream", configureMesh: transcoder(true)},
 		{name: "transcoder response stream", configureMesh: transcoder(true), buffersResponse: true},
-		{name: "Go request", configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			// Ignoring the error must not let the request through.
-			_, _ = io.ReadAll(r.Body)
-			next.ServeHTTP(w, r)
-		})},
-		{name: "Go response", buffersResponse: true,
+		{
+			name: "Go request",
+			configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				// Ignoring the error must not let the request through.
+				_, _ = io.ReadAll(r.Body)
+				next.ServeHTTP(w, r)
+			}),
+		},
+		{
+			name:            "Go response",
+			buffersResponse: true,
 			configureMesh: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
-			})},
-		{name: "retries", wantSuccessAtMemoryLimit: true, configureMesh: func(m *fakeMeshEnvironment) {
-			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
-					for _, r := range host.GetRoutes() {
-						r.GetRoute().RetryPolicy = &routev3.RetryPolicy{RetryOn: "5xx"}
+			}),
+		},
+		{
+			name:                     "retries",
+			wantSuccessAtMemoryLimit: true,
+			configureMesh: func(m *fakeMeshEnvironment) {
+				m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+					for _, host := range h.GetRouteConfig().GetVirtualHosts() {
+						for _, r := range host.GetRoutes() {
+							r.GetRoute().RetryPolicy = &routev3.RetryPolicy{RetryOn: "5xx"}
+						}
 					}
-				}
-			}))
-		}},
+				}))
+			},
+		},
 	}
 }
 

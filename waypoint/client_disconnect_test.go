@@ -97,7 +97,8 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 		{when: "after HTTP/2's preface", payload: preface},
 		{when: "in HTTP/2's SETTINGS", payload: preface + "\x00\x00\x06\x04"},
 		{
-			when: "after HTTP/2's SETTINGS", payload: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00",
+			when:     "after HTTP/2's SETTINGS",
+			payload:  preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00",
 			response: "\x00\x00\x00\x04\x01",
 		},
 		{when: "after some bytes", payload: "bytes", response: ""},

@@ -27,7 +27,8 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
 		none := testutil.Any(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
 		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{
-			Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none},
+			Name:       "authz",
+			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none},
 		})
 	}))
 	log := &testutil.Buffer{}

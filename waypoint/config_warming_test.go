@@ -98,13 +98,16 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 // that an extension config was deleted.
 func TestDeletedExtensionIsForgotten(t *testing.T) {
 	withScript := editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
-			ConfigDiscovery: &corev3.ExtensionConfigSource{
-				ConfigSource: &corev3.ConfigSource{
-					ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
-				},
-				TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
-			}}}}, h.HttpFilters...)
+		h.HttpFilters = append([]*hcmv3.HttpFilter{{
+			Name: "ext",
+			ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
+				ConfigDiscovery: &corev3.ExtensionConfigSource{
+					ConfigSource: &corev3.ConfigSource{
+						ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+					},
+					TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
+				}},
+		}}, h.HttpFilters...)
 	})
 	m := newSampleMesh(t, removeRBACFilters, withScript)
 	respond := func(status string) {

@@ -29,7 +29,8 @@ func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 					ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
 				},
 				TlsContext: &routev3.RouteMatch_TlsContextMatchOptions{
-					Presented: wrapperspb.Bool(certificate), Validated: wrapperspb.Bool(certificate),
+					Presented: wrapperspb.Bool(certificate),
+					Validated: wrapperspb.Bool(certificate),
 				},
 			},
 			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},

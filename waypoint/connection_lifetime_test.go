@@ -59,10 +59,13 @@ func (z *fakeZtunnel) openTunnel() (net.Conn, error) {
 }
 
 func (z *fakeZtunnel) newTunneledHTTPClient() *http.Client {
-	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
-		DialContext:       func(context.Context, string, string) (net.Conn, error) { return z.openTunnel() },
-		DisableKeepAlives: true,
-	}}
+	return &http.Client{
+		Timeout: 10 * time.Second,
+		Transport: &http.Transport{
+			DialContext:       func(context.Context, string, string) (net.Conn, error) { return z.openTunnel() },
+			DisableKeepAlives: true,
+		},
+	}
 }
 
 // TestConnectionRotationSpreadsLoad verifies that a client loses no requests

@@ -37,7 +37,8 @@ func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 		}},
 	})
 	return &accesslogv3.AccessLog{
-		Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file},
+		Name:       "envoy.access_loggers.file",
+		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file},
 	}
 }
 

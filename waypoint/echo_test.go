@@ -49,7 +49,9 @@ var sessionOpenFuncsByKind = map[string]func(c *hboneClient, service int) (*echo
 			return nil, sessionDenied
 		}
 		return (&echoSession{
-			w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() },
+			w:     conn,
+			r:     bufio.NewReader(conn),
+			close: func() { _ = conn.Close() },
 		}).sendLineAndCheckEcho()
 	},
 	"WebSocket to /":  newHTTP1EchoSessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),

@@ -168,8 +168,9 @@ func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken coll
 // greeting.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: name, Configuration: testutil.Any(wrapperspb.String(name)),
-		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: code}},
+		Name:          name,
+		Configuration: testutil.Any(wrapperspb.String(name)),
+		Vm:            &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: code}},
 	}}
 }
 
@@ -210,10 +211,14 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
 			Specifier: &corev3.AsyncDataSource_Remote{
-				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
-					Uri: url + path, Timeout: durationpb.New(time.Minute),
-					HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
-				}},
+				Remote: &corev3.RemoteDataSource{
+					Sha256: "nil",
+					HttpUri: &corev3.HttpUri{
+						Uri:              url + path,
+						Timeout:          durationpb.New(time.Minute),
+						HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+					},
+				},
 			},
 		}))
 		return func(l *listenerv3.Listener) {
@@ -283,7 +288,8 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	m.startNonHBONEPod("10.244.0.79:80",
 		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
 	m.ads.setResource("service", &clusterv3.Cluster{
-		Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
+		Name:           "service",
+		LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
 	})
 	m.prependHTTPFilter("wasm", wasmFilter("xds", wasmModuleFileSource("wat/xds.wasm")))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -74,7 +74,8 @@ func (m *fakeMeshEnvironment) addExtProcFilter(fields string, responses ...strin
 	m.t.Cleanup(server.Stop)
 	m.mapPodAddrToLoopback("10.244.0.78:9000", l.Addr().String())
 	m.ads.setResource("processor", &clusterv3.Cluster{
-		Name: "processor", LoadAssignment: newLoadAssignment("processor", "10.244.0.78", 9000),
+		Name:                 "processor",
+		LoadAssignment:       newLoadAssignment("processor", "10.244.0.78", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
 	})
 	m.prependHTTPFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},

@@ -396,7 +396,9 @@ func newLoadAssignment(name, addr string, port uint32) *endpointv3.ClusterLoadAs
 				Endpoint: &endpointv3.Endpoint{
 					Address: &corev3.Address{
 						Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-							Address: addr, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port}}},
+							Address:       addr,
+							PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port},
+						}},
 					},
 				},
 			},

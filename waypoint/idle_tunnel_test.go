@@ -68,7 +68,8 @@ func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 	m.startHelloPods()
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
-			MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5),
+			MaxRequestsPerConnection: wrapperspb.UInt32(2),
+			MaxHeadersCount:          wrapperspb.UInt32(5),
 		}
 	}))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -53,7 +53,8 @@ func (m *fakeMeshEnvironment) startExtAuthzServer(check authzCheckFunc) {
 	m.t.Cleanup(server.Stop)
 	m.mapPodAddrToLoopback("10.244.0.77:9000", l.Addr().String())
 	m.ads.setResource("authorizer", &clusterv3.Cluster{
-		Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
+		Name:                 "authorizer",
+		LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
 	})
 }
@@ -116,7 +117,9 @@ func waitForReadError(t *testing.T, r io.Reader) {
 // redirect instead would place its order twice.
 func TestConfigPushDoesNotReplaceUpstreamResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
-		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
+		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT,
+		HostRedirect: "other",
+	}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
 		"a redirect":    editHTTPConnManager(newRoutePrepender("/hello/order", redirect)),
 		"a DENY policy": withDenyPolicyForPath(t, "/hello/order"),

@@ -76,7 +76,10 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 		s, err := c.dialHTTP2InsideTunnel(t, httpServiceAddr).Open()
 		testutil.NoError(t, err)
 		testutil.NoError(t, s.WriteHead(&message.Head{
-			Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff",
+			Method:    "GET",
+			Scheme:    "http",
+			Authority: "helloworld:5000",
+			Path:      "/hello\xff",
 		}, true))
 		expectErrorStatusOrReset(t, s)
 	})

@@ -73,8 +73,10 @@ type fakeMeshEnvironment struct {
 
 func newTestMesh(t *testing.T) *fakeMeshEnvironment {
 	m := &fakeMeshEnvironment{
-		t: t, ca: testpki.NewCA("test"), loopbackAddrByPodAddr: map[string]string{},
-		waypointExitErr: make(chan error, 1),
+		t:                     t,
+		ca:                    testpki.NewCA("test"),
+		loopbackAddrByPodAddr: map[string]string{},
+		waypointExitErr:       make(chan error, 1),
 	}
 	m.ads = newFakeADS(t)
 	return m
@@ -113,10 +115,15 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 			}
 			return l, err
 		},
-		Dialer: m,
-		Drain:  drain, DrainTime: m.drainTime, ReceiveWindowBudgetBytes: m.maxTotalRecvWindowBytes,
-		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog,
-		ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
+		Dialer:                   m,
+		Drain:                    drain,
+		DrainTime:                m.drainTime,
+		ReceiveWindowBudgetBytes: m.maxTotalRecvWindowBytes,
+		Logger:                   m.logger,
+		LogDenialReasons:         m.logDenialReasons,
+		DisableFailureLog:        m.disableFailureLog,
+		ConnectionLifetime:       m.connLifetime,
+		Extensions:               m.extensions,
 	})
 	testutil.NoError(m.t, err)
 	m.server = s
@@ -170,7 +177,8 @@ func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbon
 	a := &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
 		H2Options: func() h2.Options { return h2.Options{} },
-		OnOpen:    func(*hbone.Conn) { p.connectionCount.Add(1) }, Logger: slog.Default(),
+		OnOpen:    func(*hbone.Conn) { p.connectionCount.Add(1) },
+		Logger:    slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err != nil {
@@ -289,8 +297,11 @@ func (m *fakeMeshEnvironment) tlsConfig(id string, auth tls.ClientAuthType) *tls
 	pair, err := tls.X509KeyPair(c, k)
 	testutil.NoError(m.t, err)
 	return &tls.Config{
-		Certificates: []tls.Certificate{pair}, ClientCAs: m.ca.Pool(), ClientAuth: auth, NextProtos: []string{"h2"},
-		MinVersion: tls.VersionTLS13,
+		Certificates: []tls.Certificate{pair},
+		ClientCAs:    m.ca.Pool(),
+		ClientAuth:   auth,
+		NextProtos:   []string{"h2"},
+		MinVersion:   tls.VersionTLS13,
 	}
 }
 
@@ -317,7 +328,9 @@ func newFakeADS(t *testing.T) *fakeADS {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	a := &fakeADS{
-		t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{},
+		t:                t,
+		addr:             l.Addr().String(),
+		resources:        map[string]map[string]*anypb.Any{},
 		resourcesChanged: make(chan struct{}),
 		ackCounts:        map[string]int{},
 	}
@@ -378,7 +391,9 @@ func (m *fakeMeshEnvironment) setEndpoints(cluster string, pods ...string) {
 				Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
 					AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{
 						ServerListenerName: "connect_originate",
-					}, EndpointId: p}}}}},
+					},
+					EndpointId: p,
+				}}}}},
 		})
 	}
 	m.ads.setResource(cluster, cla)
@@ -531,8 +546,12 @@ func (a *fakeADS) DeltaAggregatedResources(
 			}
 			w := watches[r.GetTypeUrl()]
 			if w == nil {
-				w = &watch{names: map[string]bool{}, sent: map[string]string{}, first: true,
-					wildcard: len(r.GetResourceNamesSubscribe()) == 0}
+				w = &watch{
+					names:    map[string]bool{},
+					sent:     map[string]string{},
+					first:    true,
+					wildcard: len(r.GetResourceNamesSubscribe()) == 0,
+				}
 				watches[r.GetTypeUrl()] = w
 			}
 			for _, n := range r.GetResourceNamesSubscribe() {

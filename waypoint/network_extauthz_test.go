@@ -84,12 +84,15 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 				if s := get(); s != 200 {
 					t.Fatalf("GET status = %v, want 200", s)
 				}
-				packed := testutil.Any(&networkauthzv3.ExtAuthz{StatPrefix: "x",
-					TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
+				packed := testutil.Any(&networkauthzv3.ExtAuthz{
+					StatPrefix:          "x",
+					TransportApiVersion: corev3.ApiVersion_V3,
+					GrpcService: &corev3.GrpcService{
 						Timeout: durationpb.New(time.Minute),
 						TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
 							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"},
-						}}})
+						}},
+				})
 				m.pushConfigAndWait(t, func() {
 					m.editListener(listener, func(l *listenerv3.Listener) {
 						for _, c := range l.GetFilterChains() {

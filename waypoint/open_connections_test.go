@@ -49,9 +49,12 @@ func denyRules(path string) *rbacv3.RBAC {
 		what.Rule = &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
 			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: path}}}}}
 	}
-	return &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"no": {
-		Permissions: []*rbacv3.Permission{what},
-		Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
+	return &rbacv3.RBAC{
+		Action: rbacv3.RBAC_DENY,
+		Policies: map[string]*rbacv3.Policy{"no": {
+			Permissions: []*rbacv3.Permission{what},
+			Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}},
+	}
 }
 
 // withDenyPolicyForPath returns a function that modifies a listener so that

@@ -19,8 +19,11 @@ func TestPeerForEndpoint(t *testing.T) {
 	p := &peerResolver{workloadTable: table}
 	table.Update([]*wds.Workload{
 		{
-			UID: "a", WorkloadName: "cart", CanonicalName: "cart", CanonicalRevision: "v1",
-			Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")},
+			UID:               "a",
+			WorkloadName:      "cart",
+			CanonicalName:     "cart",
+			CanonicalRevision: "v1",
+			Addresses:         []netip.Addr{netip.MustParseAddr("10.0.0.1")},
 		},
 	}, nil)
 	known, stranger := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
@@ -36,8 +39,11 @@ func TestPeerForEndpoint(t *testing.T) {
 		"by metadata": {
 			ep: compiled.Endpoint{Address: stranger, Workload: "cart-v2;shop;cart;v2;west"},
 			want: &telemetry.Peer{
-				Workload: "cart-v2", Namespace: "shop", CanonicalService: "cart", CanonicalRevision: "v2",
-				Cluster: "west",
+				Workload:          "cart-v2",
+				Namespace:         "shop",
+				CanonicalService:  "cart",
+				CanonicalRevision: "v2",
+				Cluster:           "west",
 			},
 		},
 		"revision left out": {
@@ -50,17 +56,24 @@ func TestPeerForEndpoint(t *testing.T) {
 		},
 		"a gateway, no more": {ep: compiled.Endpoint{Address: known, ViaNetworkGateway: true}},
 		"told, and known": {
-			ep: compiled.Endpoint{Address: known}, info: &hbone.PeerInfo{Baggage: "app.name=x"},
+			ep:   compiled.Endpoint{Address: known},
+			info: &hbone.PeerInfo{Baggage: "app.name=x"},
 			want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart"},
 		},
 		"told by the far end": {ep: compiled.Endpoint{Address: known, ViaNetworkGateway: true, Workload: ";;;;east"},
 			info: &hbone.PeerInfo{Baggage: "k8s.cluster.name=east,k8s.pod.name=p,app.name=x", Identity: "spiffe://x"},
 			want: &telemetry.Peer{
-				Cluster: "east", Workload: "p", Type: "pod", App: "x", CanonicalService: "x", Identity: "spiffe://x",
+				Cluster:          "east",
+				Workload:         "p",
+				Type:             "pod",
+				App:              "x",
+				CanonicalService: "x",
+				Identity:         "spiffe://x",
 			}},
 		"told nothing": {
 			ep:   compiled.Endpoint{Address: known, ViaNetworkGateway: true, Workload: ";;;;east"},
-			info: &hbone.PeerInfo{Baggage: "user=x"}, want: &telemetry.Peer{Cluster: "east"},
+			info: &hbone.PeerInfo{Baggage: "user=x"},
+			want: &telemetry.Peer{Cluster: "east"},
 		},
 		"other metadata": {ep: compiled.Endpoint{Address: stranger, Workload: "cart"}},
 		"a name":         {},

@@ -67,8 +67,10 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 	for seed := from; seed < from+max(1, n/(pushesPerSeed*servicesPerSeed)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			ps := &configPushSimulation{
-				t: t, rng: rand.New(rand.NewPCG(uint64(seed), 24)), scenarioCoverageCounts: total,
-				isDrainTimeoutShort: seed%2 == 1,
+				t:                      t,
+				rng:                    rand.New(rand.NewPCG(uint64(seed), 24)),
+				scenarioCoverageCounts: total,
+				isDrainTimeoutShort:    seed%2 == 1,
 			}
 			ps.run()
 		})

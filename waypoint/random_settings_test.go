@@ -164,7 +164,8 @@ var allFeaturesForServiceChains = []testListenerFeature{
 	{"403 for all", featureSupported, newRoutePrepender("/", directResponseRoute(403)), nil, effectUnclassified},
 	{
 		"DENY of all connections", featureSupported, nil, newNetworkFilterBuilder(&netrbacv3.RBAC{
-			StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
+			StatPrefix: "x",
+			Rules:      &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()},
 		}), effectUnclassified,
 	},
 
@@ -225,9 +226,12 @@ var allFeaturesForServiceChains = []testListenerFeature{
 	},
 
 	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
-		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch,
+		prependRoute(h, &routev3.Route{
+			Name:  "mistake",
+			Match: invalidRegexMatch,
 			Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}}})
+				ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpClusterName}}},
+		})
 	}, nil, effectUnclassified},
 	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(firstVirtualHostRoutes(h)[0])
@@ -296,7 +300,8 @@ func withHTTPFilterPrepended(config proto.Message) func(*hcmv3.HttpConnectionMan
 func newNetworkFilterBuilder(config proto.Message) func() *listenerv3.Filter {
 	return func() *listenerv3.Filter {
 		return &listenerv3.Filter{
-			Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(config)},
+			Name:       "network",
+			ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: testutil.Any(config)},
 		}
 	}
 }
@@ -326,7 +331,9 @@ func headerEqualsPermission(name, value string) *rbacv3.Permission {
 
 func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
-		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
+		Name:                 name,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value},
+	}}}
 }
 
 // newHeaderMutationConfig returns a filter configuration that sets the x-who
@@ -344,13 +351,18 @@ func newHeaderMutationConfig(who string) proto.Message {
 // counts its calls under the given name.
 func newConfigForCallCountingFilter(name string) proto.Message {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: "count", Configuration: testutil.Any(wrapperspb.String(`{"Part": "` + name + `"}`)),
+		Name:          "count",
+		Configuration: testutil.Any(wrapperspb.String(`{"Part": "` + name + `"}`)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
 			Specifier: &corev3.AsyncDataSource_Remote{
-				Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
-					Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
-					HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
-				}},
+				Remote: &corev3.RemoteDataSource{
+					Sha256: "nil",
+					HttpUri: &corev3.HttpUri{
+						Uri:              "oci://gowaypoint.invalid/count",
+						Timeout:          durationpb.New(time.Minute),
+						HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+					},
+				},
 			},
 		}}},
 	}}

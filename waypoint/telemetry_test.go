@@ -65,18 +65,26 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	})
 	logFile := filepath.Join(t.TempDir(), "access.log")
 	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-		zipkin := testutil.Any(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
-			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true,
-			CollectorHostname: "zipkin.test:9411"})
+		zipkin := testutil.Any(&tracev3.ZipkinConfig{
+			CollectorCluster:         "zipkin",
+			CollectorEndpoint:        "/api/v2/spans",
+			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON,
+			TraceId_128Bit:           true,
+			CollectorHostname:        "zipkin.test:9411",
+		})
 		h.Tracing.Provider = &tracev3.Tracing_Http{
-			Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin},
+			Name:       "envoy.tracers.zipkin",
+			ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin},
 		}
 		h.Tracing.RandomSampling = &typev3.Percent{Value: 100}
-		file := testutil.Any(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
-			LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
-				TextFormatSource: &corev3.DataSource{
-					Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat},
-				}}}}})
+		file := testutil.Any(&filev3.FileAccessLog{
+			Path: logFile,
+			AccessLogFormat: &filev3.FileAccessLog_LogFormat{
+				LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
+					TextFormatSource: &corev3.DataSource{
+						Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat},
+					}}}},
+		})
 		h.AccessLog = []*accesslogv3.AccessLog{
 			{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}},
 		}

@@ -32,7 +32,8 @@ import (
 func addTLSInspector(l *listenerv3.Listener) {
 	a, _ := anypb.New(&tlsinspectorv3.TlsInspector{}) // an empty message
 	l.ListenerFilters = append(l.ListenerFilters, &listenerv3.ListenerFilter{
-		Name: "tls", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
+		Name:       "tls",
+		ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
 	})
 }
 
@@ -41,13 +42,16 @@ func addTLSInspector(l *listenerv3.Listener) {
 // SNI is name.
 func listenerEditDenyingSNI(name string) func(*listenerv3.Listener) {
 	a := testutil.Any(&networkrbacv3.RBAC{StatPrefix: "tcp.",
-		Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"name": {
-			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
-				RequestedServerName: &matcherv3.StringMatcher{
-					MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name},
-				}}}},
-			Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
-		}}}})
+		Rules: &rbacv3.RBAC{
+			Action: rbacv3.RBAC_DENY,
+			Policies: map[string]*rbacv3.Policy{"name": {
+				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_RequestedServerName{
+					RequestedServerName: &matcherv3.StringMatcher{
+						MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name},
+					}}}},
+				Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
+			}},
+		}})
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			if strings.Contains(c.GetName(), "|tcp|") {

@@ -94,9 +94,12 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	before = m.server.CompiledConfig().Version
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters[0] = httpFilter(t, "new.deny",
-			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
-				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
-				Principals:  []*rbacv3.Principal{secret}}}}})
+			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{
+				Action: rbacv3.RBAC_DENY,
+				Policies: map[string]*rbacv3.Policy{"p": {
+					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+					Principals:  []*rbacv3.Principal{secret}}},
+			}})
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
@@ -149,7 +152,8 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = append([]*hcmv3.HttpFilter{
 				{
-					Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
+					Name: name,
+					ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
 						ConfigDiscovery: &corev3.ExtensionConfigSource{
 							ConfigSource: &corev3.ConfigSource{
 								ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
@@ -177,7 +181,8 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		return nil
 	}
 	m.ads.setResource("comes", &corev3.TypedExtensionConfig{
-		Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig(),
+		Name:        "comes",
+		TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig(),
 	})
 	testutil.Eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {

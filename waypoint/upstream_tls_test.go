@@ -109,7 +109,8 @@ func (m *fakeMeshEnvironment) enableUpstreamTLS(cluster string, edit func(*tlsv3
 	}
 	a := testutil.Any(o)
 	outer.TransportSocket = &corev3.TransportSocket{
-		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
+		Name:       "tls",
+		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
 	}
 	a, err = anypb.New(&outer)
 	testutil.NoError(m.t, err)
@@ -269,14 +270,18 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
 	m.ads.setResource(name, &tlsv3.Secret{
-		Name: name, Type: &tlsv3.Secret_TlsCertificate{
+		Name: name,
+		Type: &tlsv3.Secret_TlsCertificate{
 			TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: inline(cert), PrivateKey: inline(key)},
 		},
 	})
 	m.enableUpstreamTLS(httpClusterName, func(o *tlsv3.UpstreamTlsContext) {
 		o.CommonTlsContext.TlsCertificateSdsSecretConfigs = []*tlsv3.SdsSecretConfig{
-			{Name: name, SdsConfig: &corev3.ConfigSource{
-				ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}}},
+			{
+				Name: name,
+				SdsConfig: &corev3.ConfigSource{
+					ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
+			},
 		}
 	})
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -26,12 +26,15 @@ import (
 func addWasmPluginFilter(l *listenerv3.Listener) {
 	editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{
-			{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
-				ConfigSource: &corev3.ConfigSource{
-					ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
-				},
-				TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm"},
-			}}},
+			{
+				Name: "ext",
+				ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
+					ConfigSource: &corev3.ConfigSource{
+						ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+					},
+					TypeUrls: []string{"type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm"},
+				}},
+			},
 		}, h.HttpFilters...)
 	})(l)
 }
@@ -43,14 +46,17 @@ func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 	m.t.Helper()
 	config := testutil.Any(wrapperspb.String(greeting))
 	plugin := testutil.Any(&wasmhttpv3.Wasm{
-		Config: &wasmv3.PluginConfig{Name: "p", Configuration: config,
+		Config: &wasmv3.PluginConfig{
+			Name:          "p",
+			Configuration: config,
 			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
 				Code: &corev3.AsyncDataSource{
 					Specifier: &corev3.AsyncDataSource_Remote{
 						Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: url}},
 					},
 				},
-			}}},
+			}},
+		},
 	})
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
@@ -170,13 +176,16 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 func TestPullSecretIsRedacted(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	plugin := testutil.Any(&wasmhttpv3.Wasm{
-		Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN,
+		Config: &wasmv3.PluginConfig{
+			Name:          "p",
+			FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN,
 			Vm: &wasmv3.PluginConfig_VmConfig{
 				VmConfig: &wasmv3.VmConfig{
 					EnvironmentVariables: &wasmv3.EnvironmentVariables{
 						KeyValues: map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame"},
 					},
-				}}},
+				}},
+		},
 	})
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -76,7 +76,8 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 	tr := &http.Transport{DialContext: dial, DisableCompression: true}
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{
-		Transport: tr, Timeout: 10 * time.Second,
+		Transport:     tr,
+		Timeout:       10 * time.Second,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

@@ -15,7 +15,8 @@ import (
 
 func TestNewRejectsInvalidConfig(t *testing.T) {
 	good := Config{
-		Target: "istiod:15012", Node: &corev3.Node{Id: "n"},
+		Target:  "istiod:15012",
+		Node:    &corev3.Node{Id: "n"},
 		RootCAs: func() (*x509.CertPool, error) { return x509.NewCertPool(), nil },
 	}
 	if _, err := New(good, &recordingHandler{}); err != nil {

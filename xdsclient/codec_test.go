@@ -15,12 +15,18 @@ import (
 
 func responseWithResourceSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 	r := &discoveryv3.DeltaDiscoveryResponse{
-		SystemVersionInfo: "7", TypeUrl: TypeListener, Nonce: "n", RemovedResources: []string{"gone", "too"},
-		ControlPlane: nil,
+		SystemVersionInfo: "7",
+		TypeUrl:           TypeListener,
+		Nonce:             "n",
+		RemovedResources:  []string{"gone", "too"},
+		ControlPlane:      nil,
 	}
 	for i, n := range sizes {
 		r.Resources = append(r.Resources, &discoveryv3.Resource{
-			Name: string(rune('a' + i)), Version: "v", Aliases: []string{"x"}, Ttl: durationpb.New(3),
+			Name:     string(rune('a' + i)),
+			Version:  "v",
+			Aliases:  []string{"x"},
+			Ttl:      durationpb.New(3),
 			Resource: &anypb.Any{TypeUrl: TypeListener, Value: bytes.Repeat([]byte{byte(i + 1)}, n)},
 		})
 	}
@@ -66,7 +72,8 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	}
 	// A field that occurs twice within a resource is merged.
 	one, err := proto.Marshal(&discoveryv3.Resource{
-		Name: "m", Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)},
+		Name:     "m",
+		Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,8 @@ type testADSServer struct {
 
 func newControlPlane() *testADSServer {
 	return &testADSServer{
-		cache: cache.NewSnapshotCache(true, cache.IDHash{}, nil), token: "secret",
+		cache:  cache.NewSnapshotCache(true, cache.IDHash{}, nil),
+		token:  "secret",
 		nodeID: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local",
 	}
 }
@@ -232,7 +233,8 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 		p, cp := newTestPKI(), newControlPlane()
 		l := bufconn.Listen(1 << 16)
 		serveADSOn(t, p, l, cp.newADSServer(t), grpc.KeepaliveParams(keepalive.ServerParameters{
-			MaxConnectionAge: 200 * time.Millisecond, MaxConnectionAgeGrace: 50 * time.Millisecond,
+			MaxConnectionAge:      200 * time.Millisecond,
+			MaxConnectionAgeGrace: 50 * time.Millisecond,
 		}))
 		cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a")}, newListener("l1"))
 		c, h, lines := startClient(t, p, "192.0.2.1:15012", func(cfg *Config) {

@@ -105,12 +105,16 @@ func TestMessagesAreReadWithoutCopying(t *testing.T) {
 		{what: "short", sizes: []int{300}},
 		{what: "a short end, and room for it", sizes: []int{fullDataFrameSize, fullDataFrameSize, 700}},
 		{
-			what: "a short end, and no room", sizes: []int{fullDataFrameSize, fullDataFrameSize, 700},
-			after: fullDataFrameSize, last: 700,
+			what:  "a short end, and no room",
+			sizes: []int{fullDataFrameSize, fullDataFrameSize, 700},
+			after: fullDataFrameSize,
+			last:  700,
 		},
 		{
-			what: "the end of a block", before: largeBlockSize - fullDataFrameSize - 9,
-			sizes: []int{fullDataFrameSize, fullDataFrameSize, fullDataFrameSize}, last: 2 * fullDataFrameSize,
+			what:   "the end of a block",
+			before: largeBlockSize - fullDataFrameSize - 9,
+			sizes:  []int{fullDataFrameSize, fullDataFrameSize, fullDataFrameSize},
+			last:   2 * fullDataFrameSize,
 		},
 	} {
 		f := newFramePool()

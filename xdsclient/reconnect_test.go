@@ -110,8 +110,12 @@ func measureReconnectDelays(t *testing.T, target string, attempts []reconnectTes
 		ended, lastEnd = ended+1, time.Now()
 	}
 	c, err := New(Config{
-		Target: target, Plaintext: true, Node: &corev3.Node{Id: "waypoint"}, Wildcard: []string{TypeListener},
-		Logger: slog.New(slog.DiscardHandler), Changed: changed,
+		Target:    target,
+		Plaintext: true,
+		Node:      &corev3.Node{Id: "waypoint"},
+		Wildcard:  []string{TypeListener},
+		Logger:    slog.New(slog.DiscardHandler),
+		Changed:   changed,
 	}, &recordingHandler{})
 	testutil.NoError(t, err)
 	if err := c.Run(ctx); !errors.Is(err, context.Canceled) || len(waits) != len(attempts) {

@@ -39,11 +39,15 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		return nil
 	}
 	s.stats.Attempts++
-	p := &responseBeingProcessed{subscription: s, response: resp, update: &Update{
-		TypeURL:       s.typeURL,
-		First:         !s.stats.Received,
-		SystemVersion: resp.GetSystemVersionInfo(),
-	}}
+	p := &responseBeingProcessed{
+		subscription: s,
+		response:     resp,
+		update: &Update{
+			TypeURL:       s.typeURL,
+			First:         !s.stats.Received,
+			SystemVersion: resp.GetSystemVersionInfo(),
+		},
+	}
 	m.inflightResponse = p
 	if m.sanitizeResource != nil {
 		for _, r := range resp.GetResources() {
@@ -62,7 +66,9 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 		}
 		if name == "" {
 			p.rejected = append(p.rejected, Rejection{
-				Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty",
+				Name:   fmt.Sprintf("(resource %d)", i),
+				Field:  "name",
+				Reason: "must not be empty",
 			})
 			continue
 		}

@@ -27,7 +27,8 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	m.takePendingXDSRequests()
 	send := func(value string) *Update {
 		return m.receiveResponse(&discoveryv3.DeltaDiscoveryResponse{
-			TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{
+			TypeUrl: TypeCluster,
+			Resources: []*discoveryv3.Resource{
 				{Name: "a", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(value)}},
 			},
 		})

@@ -60,13 +60,16 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 	p := newTestPKI()
 	truncated := packResource(t, "truncated", edsCluster("truncated"))
 	truncated.Resource.Value = truncated.Resource.Value[:len(truncated.Resource.Value)-3]
-	response := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n1",
+	response := &discoveryv3.DeltaDiscoveryResponse{
+		TypeUrl: TypeCluster,
+		Nonce:   "n1",
 		Resources: []*discoveryv3.Resource{
 			{Name: "garbage", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte("\xff\xff\xff garbage")}},
 			packResource(t, "good", edsCluster("good")),
 			truncated,
 			{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
-		}}
+		},
+	}
 	nackMessage := make(chan string, 1)
 	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
@@ -119,7 +122,9 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 			return streamErrors[n-1]
 		}
 		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{
-			TypeUrl: TypeCluster, Nonce: "n", ControlPlane: &corev3.ControlPlane{Identifier: "istiod-1"},
+			TypeUrl:      TypeCluster,
+			Nonce:        "n",
+			ControlPlane: &corev3.ControlPlane{Identifier: "istiod-1"},
 		}); err != nil {
 			return err
 		}
@@ -230,10 +235,13 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
-		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n",
+		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{
+			TypeUrl: TypeCluster,
+			Nonce:   "n",
 			Resources: []*discoveryv3.Resource{
 				{Name: "large", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: want}},
-			}}); err != nil {
+			},
+		}); err != nil {
 			return err
 		}
 		<-s.Context().Done()
@@ -260,10 +268,13 @@ func TestSubscribeConcurrently(t *testing.T) {
 	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
 		go func() {
 			for i := 0; s.Context().Err() == nil; i++ {
-				if s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: fmt.Sprint(i),
+				if s.Send(&discoveryv3.DeltaDiscoveryResponse{
+					TypeUrl: TypeListener,
+					Nonce:   fmt.Sprint(i),
 					Resources: []*discoveryv3.Resource{
 						packResource(t, "l", newListener("l")),
-					}}) != nil {
+					},
+				}) != nil {
 					return
 				}
 			}

@@ -41,7 +41,8 @@ func TestStateMachineScripts(t *testing.T) {
 // its output lines regenerated.
 func replayScript(t *testing.T, text string) string {
 	sr := &scriptRunner{
-		t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload},
+		t: t,
+		machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload},
 			[]string{TypeWorkload}),
 	}
 	var out strings.Builder
@@ -151,7 +152,9 @@ func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscover
 		name, kind, value := a[:i], a[i], a[i+1:]
 		value, version, _ := strings.Cut(value, "@")
 		r := &discoveryv3.Resource{
-			Name: name, Version: version, Resource: &anypb.Any{TypeUrl: url, Value: []byte(value)},
+			Name:     name,
+			Version:  version,
+			Resource: &anypb.Any{TypeUrl: url, Value: []byte(value)},
 		}
 		switch kind {
 		case '!':

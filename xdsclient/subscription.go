@@ -124,7 +124,8 @@ func (s *subscription) takePendingXDSRequests() []*discoveryv3.DeltaDiscoveryReq
 			// would cancel out. Unsubscribe in a separate request first, so
 			// that the server sees the subscription as a change.
 			first := &discoveryv3.DeltaDiscoveryRequest{
-				TypeUrl: s.typeURL, ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe,
+				TypeUrl:                  s.typeURL,
+				ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe,
 			}
 			req.ResourceNamesUnsubscribe = nil
 			out = []*discoveryv3.DeltaDiscoveryRequest{first, req}

@@ -180,12 +180,13 @@ func startClient(
 	t.Helper()
 	lines := &testutil.Buffer{}
 	cfg := Config{
-		Target: target, ServerName: testServerName,
-		RootCAs:  func() (*x509.CertPool, error) { return p.roots, nil },
-		Node:     &corev3.Node{Id: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"},
-		Wildcard: []string{TypeCluster, TypeListener},
-		Backoff:  Backoff{Initial: 10 * time.Millisecond, Max: 50 * time.Millisecond},
-		Logger:   slog.New(slog.NewTextHandler(lines, nil)),
+		Target:     target,
+		ServerName: testServerName,
+		RootCAs:    func() (*x509.CertPool, error) { return p.roots, nil },
+		Node:       &corev3.Node{Id: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"},
+		Wildcard:   []string{TypeCluster, TypeListener},
+		Backoff:    Backoff{Initial: 10 * time.Millisecond, Max: 50 * time.Millisecond},
+		Logger:     slog.New(slog.NewTextHandler(lines, nil)),
 	}
 	if change != nil {
 		change(&cfg)
@@ -221,7 +222,8 @@ func packResource(t *testing.T, name string, m proto.Message) *discoveryv3.Resou
 
 func edsCluster(name string) *clusterv3.Cluster {
 	return &clusterv3.Cluster{
-		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS},
+		Name:                 name,
+		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS},
 		EdsClusterConfig: &clusterv3.Cluster_EdsClusterConfig{EdsConfig: &corev3.ConfigSource{
 			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
 		}},
@@ -229,9 +231,13 @@ func edsCluster(name string) *clusterv3.Cluster {
 }
 
 func newListener(name string) *listenerv3.Listener {
-	return &listenerv3.Listener{Name: name, Address: &corev3.Address{Address: &corev3.Address_SocketAddress{
-		SocketAddress: &corev3.SocketAddress{
-			Address: "0.0.0.0", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 15008},
-		},
-	}}}
+	return &listenerv3.Listener{
+		Name: name,
+		Address: &corev3.Address{Address: &corev3.Address_SocketAddress{
+			SocketAddress: &corev3.SocketAddress{
+				Address:       "0.0.0.0",
+				PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 15008},
+			},
+		}},
+	}
 }

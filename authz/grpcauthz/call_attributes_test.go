@@ -57,7 +57,9 @@ func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 func TestAttributesAreDerivedFromCall(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
 	r, err := grpcauthz.Options{
-		Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return webIdentity, nil },
+		Port:     443,
+		Claims:   claims,
+		Identity: func(context.Context) (string, error) { return webIdentity, nil },
 	}.
 		Request(incomingContext(tcpPeer(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team",
 			"dev", "x-bin", "\x00\xff"), cartAddMethod)
@@ -91,7 +93,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	// closed.
 	for name, client := range map[string]*peer.Peer{
 		"nobody": nil, "no addresses": {}, "a Unix socket": {
-			Addr: &net.UnixAddr{Name: "@", Net: "unix"}, LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"},
+			Addr:      &net.UnixAddr{Name: "@", Net: "unix"},
+			LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"},
 		},
 	} {
 		r, err := grpcauthz.Options{Port: 443}.Request(incomingContext(client), cartAddMethod)
@@ -129,7 +132,8 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 		URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/a"}, {Scheme: "spiffe", Host: "td", Path: "/b"}},
 	}
 	two := &tls.ConnectionState{
-		PeerCertificates: []*x509.Certificate{both}, VerifiedChains: [][]*x509.Certificate{{both}},
+		PeerCertificates: []*x509.Certificate{both},
+		VerifiedChains:   [][]*x509.Certificate{{both}},
 	}
 	for _, c := range []struct {
 		name       string
@@ -140,41 +144,56 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 		{name: "a good one", ctx: incomingContext(tcpPeer(nil))},
 		{name: "no host", ctx: context.Background(), wantReason: "must have exactly one host"},
 		{
-			name: "two hosts", ctx: incomingContext(nil, ":authority", "other.example"),
+			name:       "two hosts",
+			ctx:        incomingContext(nil, ":authority", "other.example"),
 			wantReason: "must have exactly one host",
 		},
 		{
-			name: "an identity", o: grpcauthz.Options{Identity: identity(webIdentity, nil)},
-			ctx: incomingContext(tcpPeer(nil)),
+			name: "an identity",
+			o:    grpcauthz.Options{Identity: identity(webIdentity, nil)},
+			ctx:  incomingContext(tcpPeer(nil)),
 		},
 		{name: "nobody", o: grpcauthz.Options{Identity: identity("", nil)}, ctx: incomingContext(tcpPeer(nil))},
 		{
-			name: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)},
-			ctx: incomingContext(tcpPeer(nil)), wantReason: "front",
+			name:       "an identity of another form",
+			o:          grpcauthz.Options{Identity: identity("front", nil)},
+			ctx:        incomingContext(tcpPeer(nil)),
+			wantReason: "front",
 		},
 		{
-			name: "no answer about the identity", o: grpcauthz.Options{Identity: identity(webIdentity, failed)},
-			ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error(),
+			name:       "no answer about the identity",
+			o:          grpcauthz.Options{Identity: identity(webIdentity, failed)},
+			ctx:        incomingContext(tcpPeer(nil)),
+			wantReason: failed.Error(),
 		},
 		{
 			name: "an identity with an unverified certificate",
-			o:    grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(unverified)),
+			o:    grpcauthz.Options{Identity: identity(webIdentity, nil)},
+			ctx:  incomingContext(tcpPeer(unverified)),
 		},
 		{name: "a certificate of two identities", ctx: incomingContext(tcpPeer(two)), wantReason: "2 SPIFFE IDs"},
 		{
-			name: "claims", o: grpcauthz.Options{
+			name: "claims",
+			o: grpcauthz.Options{
 				Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil },
-			}, ctx: incomingContext(tcpPeer(nil)),
+			},
+			ctx: incomingContext(tcpPeer(nil)),
 		},
 		{
-			name: "claims that are none", o: grpcauthz.Options{
+			name: "claims that are none",
+			o: grpcauthz.Options{
 				Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil },
-			}, ctx: incomingContext(tcpPeer(nil)), wantReason: "claim",
+			},
+			ctx:        incomingContext(tcpPeer(nil)),
+			wantReason: "claim",
 		},
 		{
-			name: "no answer about claims", o: grpcauthz.Options{
+			name: "no answer about claims",
+			o: grpcauthz.Options{
 				Claims: func(context.Context) (map[string]any, error) { return nil, failed },
-			}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error(),
+			},
+			ctx:        incomingContext(tcpPeer(nil)),
+			wantReason: failed.Error(),
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -30,16 +30,20 @@ func parseProviders(t *testing.T, providers ...string) []*extensionProvider {
 // customPolicy returns a CUSTOM policy that delegates requests for port 80 to
 // the named provider.
 func customPolicy(provider string) Policy {
-	return Policy{Namespace: "default", Name: "ask", Spec: &securityv1beta1.AuthorizationPolicy{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
-		Action:     securityv1beta1.AuthorizationPolicy_CUSTOM,
-		ActionDetail: &securityv1beta1.AuthorizationPolicy_Provider{
-			Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: provider},
+	return Policy{
+		Namespace: "default",
+		Name:      "ask",
+		Spec: &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
+			Action:     securityv1beta1.AuthorizationPolicy_CUSTOM,
+			ActionDetail: &securityv1beta1.AuthorizationPolicy_Provider{
+				Provider: &securityv1beta1.AuthorizationPolicy_ExtensionProvider{Name: provider},
+			},
+			Rules: []*securityv1beta1.Rule{
+				{To: []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Ports: []string{"80"}}}}},
+			},
 		},
-		Rules: []*securityv1beta1.Rule{
-			{To: []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Ports: []string{"80"}}}}},
-		},
-	}}
+	}
 }
 
 var helloworldTarget = Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}}}
@@ -213,7 +217,8 @@ func TestChainReportsCustomActionProvider(t *testing.T) {
 				t.Fatal(err)
 			}
 			v := chain.Decide(&authz.Request{
-				HTTP: !tcp, Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port),
+				HTTP:        !tcp,
+				Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port),
 			})
 			called := ""
 			if v.Custom != nil {

@@ -51,7 +51,10 @@ func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
 		an.rootNamespace = "istio-system"
 	}
 	an.analysisResult.Policy = Object{
-		Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name,
+		Group:     "security.istio.io",
+		Kind:      "AuthorizationPolicy",
+		Namespace: p.Namespace,
+		Name:      p.Name,
 	}
 	if len(targetRefs(p.Spec)) > 0 {
 		an.analyzeTargetRefsPolicy()

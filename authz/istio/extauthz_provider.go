@@ -235,11 +235,14 @@ func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3
 
 func (p *extAuthzProvider) httpService() *httpextauthzv3.HttpService {
 	c := p.httpConfig
-	out := &httpextauthzv3.HttpService{PathPrefix: c.GetPathPrefix(), ServerUri: &corev3.HttpUri{
-		Uri:              "http://" + p.hostname,
-		HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster},
-		Timeout:          timeoutOrDefault(c.GetTimeout()),
-	}}
+	out := &httpextauthzv3.HttpService{
+		PathPrefix: c.GetPathPrefix(),
+		ServerUri: &corev3.HttpUri{
+			Uri:              "http://" + p.hostname,
+			HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster},
+			Timeout:          timeoutOrDefault(c.GetTimeout()),
+		},
+	}
 	more := c.GetIncludeAdditionalHeadersInCheck()
 	for _, name := range slices.Sorted(maps.Keys(more)) {
 		if out.AuthorizationRequest == nil {

@@ -37,11 +37,14 @@ func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 		t.Fatal(err)
 	}
 	out := Target{
-		Version:      v,
-		Gateway:      Object{Namespace: "default", Name: "waypoint"},
-		Objects:      []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
-		TrustDomains: s.TrustDomains, Unvalidated: s.Unvalidated, Hosts: s.Hosts,
-		MultipleProviders: s.MultipleProviders, JWKSFetch: s.JWKSFetch,
+		Version:           v,
+		Gateway:           Object{Namespace: "default", Name: "waypoint"},
+		Objects:           []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}},
+		TrustDomains:      s.TrustDomains,
+		Unvalidated:       s.Unvalidated,
+		Hosts:             s.Hosts,
+		MultipleProviders: s.MultipleProviders,
+		JWKSFetch:         s.JWKSFetch,
 	}
 	if s.WaypointNamespace != "" {
 		out.Gateway.Namespace = s.WaypointNamespace
@@ -191,13 +194,17 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 		var spec proto.Message
 		if o.Kind == "RequestAuthentication" {
 			a := RequestAuthentication{
-				Namespace: ns, Name: o.Metadata.Name, Spec: &securityv1beta1.RequestAuthentication{},
+				Namespace: ns,
+				Name:      o.Metadata.Name,
+				Spec:      &securityv1beta1.RequestAuthentication{},
 			}
 			authentications, spec = append(authentications, a), a.Spec
 		} else {
 			p := Policy{
-				Namespace: ns, Name: o.Metadata.Name, Annotations: o.Metadata.Annotations,
-				Spec: &securityv1beta1.AuthorizationPolicy{},
+				Namespace:   ns,
+				Name:        o.Metadata.Name,
+				Annotations: o.Metadata.Annotations,
+				Spec:        &securityv1beta1.AuthorizationPolicy{},
 			}
 			policies, spec = append(policies, p), p.Spec
 		}

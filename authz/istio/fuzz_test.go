@@ -55,7 +55,8 @@ func FuzzCompile(f *testing.F) {
 			rules.HTTPFilters()
 		}
 		m := Mesh{
-			Version: target.Version, Partial: choice&16 != 0,
+			Version:  target.Version,
+			Partial:  choice&16 != 0,
 			Gateways: []Gateway{{Namespace: "default", Name: "waypoint"}},
 		}
 		m.WhoEnforces(&p)

@@ -23,8 +23,9 @@ func TestGatewayClassAttachment(t *testing.T) {
 		{V124, "istio-system", WaypointClass, false},
 	} {
 		waypoint := Target{
-			Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"},
-			Version: c.version, RootNamespace: "istio-system",
+			Gateway:       Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "waypoint"},
+			Version:       c.version,
+			RootNamespace: "istio-system",
 		}
 		got := waypoint.skipReason("AuthorizationPolicy", c.namespace, &securityv1beta1.AuthorizationPolicy{
 			TargetRefs: []*typev1beta1.PolicyTargetReference{
@@ -56,8 +57,10 @@ func TestWhichPoliciesApplyToGatewayAndApplicationPods(t *testing.T) {
 	}
 	pods := &Workload{Namespace: "infra", Labels: map[string]string{"app": "gw"}, Mode: HasSidecar}
 	gateway := Target{
-		Workload: pods, Gateway: Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "gw"},
-		Version: Newest, RootNamespace: "istio-system",
+		Workload:      pods,
+		Gateway:       Object{Group: gatewayGroup, Kind: "Gateway", Namespace: "infra", Name: "gw"},
+		Version:       Newest,
+		RootNamespace: "istio-system",
 	}
 	alone := Target{Workload: pods, Version: Newest, RootNamespace: "istio-system"}
 	for _, c := range []struct {
@@ -115,7 +118,9 @@ func TestGatewayAttachment(t *testing.T) {
 		{V124, tokens, service, "shop", "", false},
 	} {
 		waypoint := Target{
-			Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version,
+			Gateway:       Object{Namespace: "infra", Name: "waypoint"},
+			Objects:       c.objects,
+			Version:       c.version,
 			RootNamespace: "istio-system",
 		}
 		got := waypoint.skipReason(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{

@@ -12,16 +12,21 @@ import (
 
 func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 	tokens := []RequestAuthentication{
-		{Namespace: "default", Name: "tokens", Spec: &securityv1beta1.RequestAuthentication{
-			TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "db"}},
-			JwtRules: []*securityv1beta1.JWTRule{
-				{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"},
+		{
+			Namespace: "default",
+			Name:      "tokens",
+			Spec: &securityv1beta1.RequestAuthentication{
+				TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "db"}},
+				JwtRules: []*securityv1beta1.JWTRule{
+					{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"},
+				},
 			},
-		}},
+		},
 	}
 	for _, tcp := range []bool{false, true} {
 		a, err := Authenticate(tokens, Target{
-			Objects: []Object{{Kind: "Service", Namespace: "default", Name: "db"}}, TCP: tcp,
+			Objects: []Object{{Kind: "Service", Namespace: "default", Name: "db"}},
+			TCP:     tcp,
 		})
 		if err != nil {
 			t.Fatal(err)

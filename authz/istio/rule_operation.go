@@ -192,10 +192,12 @@ func withIgnoreCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 func headerMatcher(name, v string) *routev3.HeaderMatcher {
 	if v == "*" {
 		return &routev3.HeaderMatcher{
-			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true},
+			Name:                 name,
+			HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true},
 		}
 	}
 	return &routev3.HeaderMatcher{
-		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: wildcardMatcher(v)},
+		Name:                 name,
+		HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: wildcardMatcher(v)},
 	}
 }

@@ -65,7 +65,9 @@ func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []
 			buildValueMatcher: remoteIPPrincipal,
 		},
 		t.withSourceIPConverter(ruleField[*rbacv3.Principal]{
-			fieldPath: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks(),
+			fieldPath: path + ".ipBlocks",
+			values:    s.GetIpBlocks(),
+			notValues: s.GetNotIpBlocks(),
 		}),
 	}
 }
@@ -187,7 +189,8 @@ func parseClaimPath(s string) ([]string, error) {
 
 func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key: peerPrincipalKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: m},
+		Key:     peerPrincipalKey,
+		Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: m},
 	}}}, nil
 }
 

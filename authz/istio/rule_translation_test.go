@@ -246,7 +246,8 @@ func TestExpandPrincipalAliases(t *testing.T) {
 // means that the whole rule is dropped.
 func TestRulesReducedForZtunnel(t *testing.T) {
 	ztunnel := Target{
-		Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"},
+		Workload:     &Workload{Namespace: "default", Mode: Ambient},
+		TrustDomains: []string{"cluster.local", "old.test"},
 	}
 	plain := helloworldTarget
 	plain.TCP = true

@@ -163,7 +163,10 @@ func (an *analyzer) checkServiceWaypoint(s *Service, path string) {
 	switch {
 	case g == nil && an.mesh.mayLack("Gateway", s.Waypoint.Namespace):
 		an.recordMissingObject(Object{
-			Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name,
+			Group:     gatewayGroup,
+			Kind:      "Gateway",
+			Namespace: s.Waypoint.Namespace,
+			Name:      s.Waypoint.Name,
 		})
 		return
 	case g == nil:

@@ -81,7 +81,8 @@ func ExampleOptions_Watch() {
 	save(allowGetPolicy)
 	changed := make(chan error)
 	watcher, err := policyfile.Options{
-		Every: 10 * time.Millisecond, Log: slog.New(slog.DiscardHandler),
+		Every:   10 * time.Millisecond,
+		Log:     slog.New(slog.DiscardHandler),
 		Changed: func(err error) { changed <- err },
 	}.Watch(dir)
 	if err != nil {

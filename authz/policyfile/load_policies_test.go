@@ -157,7 +157,9 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 	}
 	changes := make(chan error)
 	w, err := policyfile.Options{
-		Every: 5 * time.Millisecond, Log: discardLogger, Changed: func(err error) { changes <- err },
+		Every:   5 * time.Millisecond,
+		Log:     discardLogger,
+		Changed: func(err error) { changes <- err },
 	}.Watch(dir)
 	if err != nil {
 		t.Fatal(err)

@@ -42,8 +42,9 @@ func TestFromHTTP(t *testing.T) {
 	}
 	d := f.Enforced.Decide(&authz.Request{HTTP: true, Method: "GET"})
 	want := authz.Decision{
-		Allowed: true, Policy: "ns[default]-policy[allow-get]-rule[0]",
-		Source: authz.Source{Namespace: "default", Name: "allow-get"},
+		Allowed: true,
+		Policy:  "ns[default]-policy[allow-get]-rule[0]",
+		Source:  authz.Source{Namespace: "default", Name: "allow-get"},
 	}
 	if d != want || Result(d) != "allowed" {
 		t.Errorf("Decide(GET) = %+v, want %+v", d, want)
@@ -205,7 +206,8 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	any := []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}
 	for i := range 3000 {
 		rules.Policies[fmt.Sprint("p", i)] = &rbacv3.Policy{
-			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: any,
+			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+			Principals:  any,
 		}
 	}
 	if _, err := Compile(rules); err != nil {

@@ -243,11 +243,18 @@ func parseRequest(t testing.TB, text string) *authz.Request {
 		state = testFilterState{authz.PeerPrincipal: y.Principal}
 	}
 	r := &authz.Request{
-		HTTP:   y.Method != "" || y.Path != "" || y.Authority != "" || y.Headers != nil,
-		Method: y.Method, Scheme: y.Scheme, Authority: y.Authority, Path: y.Path,
-		Headers: newHeaders(t, y.Headers), FilterState: state, Peer: y.Peer, ServerName: y.SNI,
-		SourceIP: parseOptionalAddr(t, y.Source), DirectRemoteIP: parseOptionalAddr(t, y.Direct),
-		RemoteIP: parseOptionalAddr(t, y.Remote),
+		HTTP:           y.Method != "" || y.Path != "" || y.Authority != "" || y.Headers != nil,
+		Method:         y.Method,
+		Scheme:         y.Scheme,
+		Authority:      y.Authority,
+		Path:           y.Path,
+		Headers:        newHeaders(t, y.Headers),
+		FilterState:    state,
+		Peer:           y.Peer,
+		ServerName:     y.SNI,
+		SourceIP:       parseOptionalAddr(t, y.Source),
+		DirectRemoteIP: parseOptionalAddr(t, y.Direct),
+		RemoteIP:       parseOptionalAddr(t, y.Remote),
 		Metadata: testMetadata{
 			authz.DynamicMetadata: toProtobufStructs(t, y.Metadata),
 			authz.RouteMetadata:   toProtobufStructs(t, y.RouteMetadata),

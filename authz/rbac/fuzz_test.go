@@ -58,7 +58,10 @@ func FuzzCompile(f *testing.F) {
 			t.Fatalf("compiled %d policies, want %d", filter.Enforced.Len(), len(rules.GetPolicies()))
 		}
 		r := &authz.Request{
-			HTTP: true, Method: method, Path: path, Authority: "h",
+			HTTP:        true,
+			Method:      method,
+			Path:        path,
+			Authority:   "h",
 			Headers:     testHeaders{"x-role": strings.SplitN(header, "|", 3)},
 			FilterState: testFilterState{authz.PeerPrincipal: principal},
 		}

@@ -123,7 +123,8 @@ func (g matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
 		list := &xdsmatcherv3.Matcher_MatcherList{}
 		for range 1 + g.IntN(3) {
 			list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
-				Predicate: g.randomPredicate(2), OnMatch: g.randomOnMatch(depth - 1),
+				Predicate: g.randomPredicate(2),
+				OnMatch:   g.randomOnMatch(depth - 1),
 			})
 		}
 		m.MatcherType = &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}
@@ -160,7 +161,8 @@ func (g matcherTreeGenerator) randomMatcher(depth int) *xdsmatcherv3.Matcher {
 			for _, d := range domains[:1+g.IntN(4)] {
 				names.DomainMatchers = append(names.DomainMatchers,
 					&xdsmatcherv3.ServerNameMatcher_DomainMatcher{
-						Domains: []string{d}, OnMatch: g.randomOnMatch(depth - 1),
+						Domains: []string{d},
+						OnMatch: g.randomOnMatch(depth - 1),
 					})
 			}
 			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}

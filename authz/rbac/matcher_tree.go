@@ -184,9 +184,14 @@ func (f *flattener) denyMissing(path []authz.Clause, unavailable authz.Clause) {
 
 func (f *flattener) addRule(action authz.Action, name string, path []authz.Clause) {
 	f.flattenedRules.matcherTreeRules = append(f.flattenedRules.matcherTreeRules,
-		authz.Rule{Action: action, Policy: authz.Policy{
-			Name: name, Permissions: []authz.Clause{authz.And(path)}, Principals: []authz.Clause{authz.Always{}},
-		}})
+		authz.Rule{
+			Action: action,
+			Policy: authz.Policy{
+				Name:        name,
+				Permissions: []authz.Clause{authz.And(path)},
+				Principals:  []authz.Clause{authz.Always{}},
+			},
+		})
 }
 
 // concatClauses returns a new slice with the conditions in path followed by the

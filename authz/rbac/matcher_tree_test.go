@@ -83,7 +83,9 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 // formats it.
 func TestMatcherTreeExactValues(t *testing.T) {
 	request := &authz.Request{
-		HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80"),
+		HTTP:        true,
+		Headers:     testHeaders{"x": {"Abc"}},
+		Destination: netip.MustParseAddrPort("[2001:db8::1]:80"),
 	}
 	for _, c := range []struct {
 		input, test string

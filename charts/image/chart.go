@@ -78,13 +78,15 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
 	image, err := partial.CompressedToImage(helmChartOCIArtifact{
-		configBlob: config, chartLayer: static.NewLayer(packed, chartLayerMediaType),
+		configBlob: config,
+		chartLayer: static.NewLayer(packed, chartLayerMediaType),
 	})
 	if err != nil {
 		return nil, nil, err
 	}
 	top := mutate.IndexAddendum{
-		Add: image, Descriptor: v1.Descriptor{Annotations: imageNameAnnotations(repository, version)},
+		Add:        image,
+		Descriptor: v1.Descriptor{Annotations: imageNameAnnotations(repository, version)},
 	}
 	artifact, err = ociLayoutTarball(top, nil, created)
 	return packed, artifact, err
@@ -118,6 +120,9 @@ func (a helmChartOCIArtifact) RawManifest() ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(v1.Manifest{
-		SchemaVersion: 2, MediaType: types.OCIManifestSchema1, Config: *config, Layers: []v1.Descriptor{*content},
+		SchemaVersion: 2,
+		MediaType:     types.OCIManifestSchema1,
+		Config:        *config,
+		Layers:        []v1.Descriptor{*content},
 	})
 }

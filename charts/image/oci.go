@@ -64,7 +64,8 @@ func buildImage(o imageOptions) ([]byte, error) {
 			tags = append(tags, o.imageReference+"-"+arch)
 		}
 		images = append(images, mutate.IndexAddendum{
-			Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+			Add:        image,
+			Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
 		})
 		docker = append(docker, tarball.Descriptor{
 			Config:   blobPath(manifest.Config.Digest.String()),
@@ -117,7 +118,8 @@ func newImage(binary []byte, arch, version string, o imageOptions) (v1.Image, er
 		return nil, err
 	}
 	return mutate.Append(base, mutate.Addendum{
-		Layer: layer, History: v1.History{Created: created, CreatedBy: "gowaypoint charts/image"},
+		Layer:   layer,
+		History: v1.History{Created: created, CreatedBy: "gowaypoint charts/image"},
 	})
 }
 

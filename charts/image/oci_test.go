@@ -26,9 +26,13 @@ func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) strin
 		Ident: [elf.EI_NIDENT]byte{
 			0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT),
 		},
-		Type: uint16(elf.ET_EXEC), Machine: uint16(machine), Version: uint32(elf.EV_CURRENT),
-		Ehsize: uint16(binary.Size(elf.Header64{})), Phoff: uint64(binary.Size(elf.Header64{})),
-		Phentsize: uint16(binary.Size(elf.Prog64{})), Phnum: 1,
+		Type:      uint16(elf.ET_EXEC),
+		Machine:   uint16(machine),
+		Version:   uint32(elf.EV_CURRENT),
+		Ehsize:    uint16(binary.Size(elf.Header64{})),
+		Phoff:     uint64(binary.Size(elf.Header64{})),
+		Phentsize: uint16(binary.Size(elf.Prog64{})),
+		Phnum:     1,
 	}
 	var b bytes.Buffer
 	if err := errors.Join(binary.Write(&b, binary.LittleEndian, head),

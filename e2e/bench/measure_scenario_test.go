@@ -33,7 +33,9 @@ func TestScenariosWithEnvoy(t *testing.T) {
 			{Name: "downloads", runLoad: concurrentDownloads(2, 5_000_000, 0)},
 			{Name: "fresh", runLoad: newConnectionChurnWorkload(2)},
 			{
-				Name: "uploads", Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"}, warmUp: warmUpWithUploads,
+				Name:    "uploads",
+				Policy:  testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+				warmUp:  warmUpWithUploads,
 				runLoad: uploadLoop(1, 2, 1<<20),
 			},
 		})

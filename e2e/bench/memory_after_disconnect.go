@@ -28,27 +28,30 @@ func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKin
 		InputSizes:  [3]int{99, 990, 9900},
 	}
 	_, err := l.measureOnCPUs(ctx, kind,
-		Scenario{Name: "retained-memory", runLoad: func(ctx context.Context, s *scenarioRun) error {
-			// Take the baseline after a first round of clients. The code and
-			// the pools that serve them stay resident by design.
-			if err := s.openUseAndCloseTunnels(ctx, r.InputSizes[0]); err != nil {
-				return err
-			}
-			time.Sleep(memorySettleTime)
-			baseline, err := proxyproc.MemoryOf(s.proxy.PID())
-			if err != nil {
-				return err
-			}
-			for i, n := range r.InputSizes {
-				if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
+		Scenario{
+			Name: "retained-memory",
+			runLoad: func(ctx context.Context, s *scenarioRun) error {
+				// Take the baseline after a first round of clients. The code and
+				// the pools that serve them stay resident by design.
+				if err := s.openUseAndCloseTunnels(ctx, r.InputSizes[0]); err != nil {
 					return err
 				}
-				if r.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
+				time.Sleep(memorySettleTime)
+				baseline, err := proxyproc.MemoryOf(s.proxy.PID())
+				if err != nil {
 					return err
 				}
-			}
-			return nil
-		}}, l.ProxyCPUs, false)
+				for i, n := range r.InputSizes {
+					if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
+						return err
+					}
+					if r.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
+						return err
+					}
+				}
+				return nil
+			},
+		}, l.ProxyCPUs, false)
 	return r, err
 }
 

@@ -122,7 +122,10 @@ func (r *Report) Summarize() {
 			continue
 		}
 		s := Summary{
-			Scenario: scenario, ProxyName: proxy, RoundCount: len(samples), MedianSample: medianSample(samples),
+			Scenario:     scenario,
+			ProxyName:    proxy,
+			RoundCount:   len(samples),
+			MedianSample: medianSample(samples),
 		}
 		if proxy != reference {
 			s.CPURatioToReference = r.metricRatio(scenario, proxy, reference, cpuMicros)

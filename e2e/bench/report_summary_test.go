@@ -16,12 +16,15 @@ func newSample(scenario, proxyName string, cpu, rate float64, workingSet int64) 
 }
 
 func TestSummaryIsMedianAndRatio(t *testing.T) {
-	r := &Report{ReferenceProxy: "envoy", Samples: []*Sample{
-		newSample("4x99", "envoy", 90, 10_000, 100), newSample("4x99", "waypoint", 9, 100_000, 40),
-		// An outlier round.
-		newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50),
-		newSample("4x99", "envoy", 110, 10_500, 120), newSample("4x99", "waypoint", 10, 105_000, 44),
-	}}
+	r := &Report{
+		ReferenceProxy: "envoy",
+		Samples: []*Sample{
+			newSample("4x99", "envoy", 90, 10_000, 100), newSample("4x99", "waypoint", 9, 100_000, 40),
+			// An outlier round.
+			newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50),
+			newSample("4x99", "envoy", 110, 10_500, 120), newSample("4x99", "waypoint", 10, 105_000, 44),
+		},
+	}
 	r.Summarize()
 	if len(r.Summary) != 2 || r.Summary[0].ProxyName != "envoy" {
 		t.Fatalf("summary = %+v, want two rows with envoy first", r.Summary)

@@ -130,9 +130,13 @@ func (s *scenarioRun) checkSmallRequestsNotStarved(t *load.Tunnel) error {
 				return err
 			}
 		case <-time.After(timeout):
-			return &SkipError{Scenario: s.sample.Scenario, ProxyName: s.sample.ProxyName, Reason: fmt.Sprintf(
-				"the stalled downloads fill the connection's window, and small requests get no response within %v",
-				timeout)}
+			return &SkipError{
+				Scenario:  s.sample.Scenario,
+				ProxyName: s.sample.ProxyName,
+				Reason: fmt.Sprintf(
+					"the stalled downloads fill the connection's window, and small requests get no response within %v",
+					timeout),
+			}
 		}
 	}
 	return nil

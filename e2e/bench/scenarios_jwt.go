@@ -80,12 +80,16 @@ func addJWTAuthentication(config *testmesh.Config, request *load.Request) error 
 // an issuer with the JWKS keys.
 func jwtFilter(keys string) (map[string]any, error) {
 	a, err := istio.Authenticate([]istio.RequestAuthentication{
-		{Namespace: "default", Name: "users", Spec: &securityv1beta1.RequestAuthentication{
-			TargetRefs: []*typev1beta1.PolicyTargetReference{
-				{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+		{
+			Namespace: "default",
+			Name:      "users",
+			Spec: &securityv1beta1.RequestAuthentication{
+				TargetRefs: []*typev1beta1.PolicyTargetReference{
+					{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+				},
+				JwtRules: []*securityv1beta1.JWTRule{{Issuer: "https://login.example", Jwks: keys}},
 			},
-			JwtRules: []*securityv1beta1.JWTRule{{Issuer: "https://login.example", Jwks: keys}},
-		}},
+		},
 	}, istio.Target{Gateway: istio.Object{Kind: "Gateway", Namespace: "default", Name: "waypoint"}})
 	if err != nil {
 		return nil, err

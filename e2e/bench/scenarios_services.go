@@ -93,7 +93,9 @@ func (l *Lab) measureManyServices(
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Minute)
 	defer cancel()
 	m := &largeMeshBenchmark{
-		lab: l, serviceCount: n, runningBackendIPs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
+		lab:               l,
+		serviceCount:      n,
+		runningBackendIPs: [2]netip.Addr{l.loopbackAddr(2), l.loopbackAddr(4)},
 	}
 	for i, pod := range m.runningBackendIPs {
 		m.backends[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(),
@@ -111,13 +113,19 @@ func (l *Lab) measureManyServices(
 		Policy:   scenario.Policy,
 	}
 	m.resources, err = testmesh.MultiServiceWaypointConfig{
-		Config: config, ServiceCount: n, PodAddr: m.podIPForService, OmitIstioExtensions: kind.IsEnvoy,
+		Config:              config,
+		ServiceCount:        n,
+		PodAddr:             m.podIPForService,
+		OmitIstioExtensions: kind.IsEnvoy,
 	}.Resources()
 	if err != nil {
 		return nil, err
 	}
 	m.controlPlane, err = m.resources.StartControlPlane(testmesh.Workload{
-		Name: "client-1", Address: l.loopbackAddr(1), ServiceAccount: "client", CanonicalName: "client",
+		Name:           "client-1",
+		Address:        l.loopbackAddr(1),
+		ServiceAccount: "client",
+		CanonicalName:  "client",
 	})
 	if err != nil {
 		return nil, err

@@ -35,7 +35,9 @@ func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 		"limits.memory": fmt.Sprint(c.Resources.Limits.Memory().Value()),
 	}
 	o := bootstrap.Options{
-		RootDir: t.TempDir(), Version: "0.1.0", InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
+		RootDir:        t.TempDir(),
+		Version:        "0.1.0",
+		InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },
 	}
 	env := map[string]string{}
 	for _, e := range c.Env {

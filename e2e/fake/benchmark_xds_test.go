@@ -69,7 +69,8 @@ func TestBenchmarkXDSResourcesEqualIstiodOutput(t *testing.T) {
 	m := Start(t, Options{Manifests: b.String() + benchmarkPolicyYAML})
 	many, err := testmesh.MultiServiceWaypointConfig{
 		Config:       testmesh.Config{ListenIP: pod(0), PodIP: pod(0), VIP: testmesh.ServiceVIP(0)},
-		ServiceCount: n, PodAddr: pod,
+		ServiceCount: n,
+		PodAddr:      pod,
 	}.Resources()
 	testutil.NoError(t, err)
 	l, err := many.Listener(n)

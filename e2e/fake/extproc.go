@@ -124,7 +124,8 @@ func (ps llmRouterExtProcServer) Process(s servicev3.ExternalProcessor_ProcessSe
 						Status: &typev3.HttpStatus{Code: typev3.StatusCode(doc.Refuse)},
 						Headers: &servicev3.HeaderMutation{
 							SetHeaders: set("content-type", "application/json", "x-refused-by", ps.name),
-						}, Body: []byte(`{"error":"no"}`),
+						},
+						Body: []byte(`{"error":"no"}`),
 					},
 				}
 				break

@@ -61,7 +61,8 @@ func TestFaultTestXDSConfigIsUpToDate(t *testing.T) {
 		fmt.Fprintf(got, "%c%q: [", "{,,"[i], kind.name)
 		for j, e := range m.Waypoint.XDSClient().Snapshot(kind.url).Entries {
 			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{
-				TypeUrl: kind.url, Value: e.Accepted.Value,
+				TypeUrl: kind.url,
+				Value:   e.Accepted.Value,
 			})
 			testutil.NoError(t, err)
 			got.WriteString([]string{"\n", ",\n"}[min(j, 1)])

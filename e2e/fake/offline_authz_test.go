@@ -48,8 +48,12 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 			for _, request := range []string{"GET /a", "POST /a", "GET /b", "POST /b", "GET /secret", "GET /class"} {
 				method, path, _ := strings.Cut(request, " ")
 				q := query.Query{
-					ClientIdentity: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount, Method: method,
-					Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
+					ClientIdentity: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.ServiceAccount,
+					Method:         method,
+					Path:           path,
+					Host:           fmt.Sprintf("way-%d", i),
+					Port:           80,
+					SourceIP:       netip.MustParseAddr(pod.IP),
 				}
 				result, err := judge.Evaluate(proxypath.Options{
 					TargetOptions: manifest.TargetOptions{TargetName: fmt.Sprintf("Service/default/way-%d", i)},
@@ -73,8 +77,11 @@ func TestOfflineAuthzDecisionsAgreeWithRunningMesh(t *testing.T) {
 				}
 				m.RunFixtureLine(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))
 				connection := query.Query{
-					IsTCPConnection: true, ClientIdentity: "cluster.local/ns/default/sa/waypoint",
-					SourceIP: netip.MustParseAddr(waypointIP), DestinationIP: proxyPathTestPodIP(i), Port: 8080,
+					IsTCPConnection: true,
+					ClientIdentity:  "cluster.local/ns/default/sa/waypoint",
+					SourceIP:        netip.MustParseAddr(waypointIP),
+					DestinationIP:   proxyPathTestPodIP(i),
+					Port:            8080,
 				}
 				if got := ztunnelAllows(attached, &connection); got != reached {
 					t.Errorf("way-%d: ztunnel allows the waypoint = %v, but the library predicts %v\npolicies: %v",

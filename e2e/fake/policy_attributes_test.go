@@ -36,7 +36,8 @@ const (
 
 var policyAttributes = []authzPolicyFieldCase{
 	{
-		name: "principals", matchingValue: "[cluster.local/ns/default/sa/sleep]",
+		name:             "principals",
+		matchingValue:    "[cluster.local/ns/default/sa/sleep]",
 		nonMatchingValue: "[cluster.local/ns/default/sa/curl]",
 	},
 	{name: "namespaces", matchingValue: "[default]", nonMatchingValue: "[other]"},
@@ -44,7 +45,9 @@ var policyAttributes = []authzPolicyFieldCase{
 	{name: "ipBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
 	{name: "remoteIpBlocks", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addressMatchedBehindGateway: "peer"},
 	{
-		name: "remoteIpBlocks", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
+		name:                        "remoteIpBlocks",
+		matchingValue:               externalClientCIDR,
+		nonMatchingValue:            unrelatedCIDR,
 		addressMatchedBehindGateway: "client",
 	},
 	{name: "hosts", matchingValue: "[shop.example]", nonMatchingValue: "[other.example]", httpOnly: true},
@@ -53,22 +56,29 @@ var policyAttributes = []authzPolicyFieldCase{
 	{name: "paths", matchingValue: "[/a/b]", nonMatchingValue: "[/a]", httpOnly: true},
 	{name: "request.headers[x-team]", matchingValue: "[web]", nonMatchingValue: "[shop]", httpOnly: true},
 	{
-		name: "request.headers[:authority]", matchingValue: "[shop.example]",
-		nonMatchingValue: "[other.example]", httpOnly: true,
+		name:             "request.headers[:authority]",
+		matchingValue:    "[shop.example]",
+		nonMatchingValue: "[other.example]",
+		httpOnly:         true,
 	},
 	{
-		name: "request.headers[:authority]", matchingValue: "[SHOP.example]",
-		nonMatchingValue: "[OTHER.example]", httpOnly: true,
+		name:             "request.headers[:authority]",
+		matchingValue:    "[SHOP.example]",
+		nonMatchingValue: "[OTHER.example]",
+		httpOnly:         true,
 	},
 	{name: "source.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR},
 	{name: "remote.ip", matchingValue: podCIDR, nonMatchingValue: unrelatedCIDR, addressMatchedBehindGateway: "peer"},
 	{
-		name: "remote.ip", matchingValue: externalClientCIDR, nonMatchingValue: unrelatedCIDR,
+		name:                        "remote.ip",
+		matchingValue:               externalClientCIDR,
+		nonMatchingValue:            unrelatedCIDR,
 		addressMatchedBehindGateway: "client",
 	},
 	{name: "source.namespace", matchingValue: "[default]", nonMatchingValue: "[other]"},
 	{
-		name: "source.principal", matchingValue: "[cluster.local/ns/default/sa/sleep]",
+		name:             "source.principal",
+		matchingValue:    "[cluster.local/ns/default/sa/sleep]",
 		nonMatchingValue: "[cluster.local/ns/default/sa/curl]",
 	},
 	{name: "destination.ip", matchingValue: "[VIP]", nonMatchingValue: unrelatedCIDR},
@@ -156,8 +166,10 @@ func TestDecisionsForEveryPolicyAttribute(t *testing.T) {
 	for _, a := range policyAttributes {
 		for form := range 8 {
 			f := &serviceTestingOnePolicyField{
-				authzPolicyFieldCase: a, isDenyPolicy: form&1 != 0, usesNegatedField: form&2 != 0,
-				usesMatchingValue: form&4 != 0,
+				authzPolicyFieldCase: a,
+				isDenyPolicy:         form&1 != 0,
+				usesNegatedField:     form&2 != 0,
+				usesMatchingValue:    form&4 != 0,
 			}
 			n := len(services)
 			f.serviceIP = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
@@ -224,7 +236,8 @@ func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error)
 	c := from.HTTPClient(addr, h2)
 	defer c.CloseIdleConnections()
 	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
-		InsecureSkipVerify: true, ServerName: "shop.example",
+		InsecureSkipVerify: true,
+		ServerName:         "shop.example",
 	} // the application's test certificate
 	scheme := "http"
 	if kind == "TLS" {

@@ -54,7 +54,8 @@ func (s *rateLimitService) checkDescriptor(
 		limit = 1
 	}
 	status.CurrentLimit = &servicev3.RateLimitResponse_RateLimit{
-		RequestsPerUnit: limit, Unit: servicev3.RateLimitResponse_RateLimit_MINUTE,
+		RequestsPerUnit: limit,
+		Unit:            servicev3.RateLimitResponse_RateLimit_MINUTE,
 	}
 	if s.countByPath[path] == limit {
 		status.Code = servicev3.RateLimitResponse_OVER_LIMIT

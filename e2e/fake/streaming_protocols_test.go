@@ -51,11 +51,14 @@ status: {podIP: 10.244.0.50}
 func TestGRPCInterop(t *testing.T) {
 	t.Parallel()
 	m := Start(t,
-		Options{Manifests: grpcInteropServiceYAML, Images: map[string]Image{"interop": func(_ *Pod, l net.Listener) {
-			s := grpc.NewServer()
-			testgrpc.RegisterTestServiceServer(s, interop.NewTestServer())
-			_ = s.Serve(l) // returns when the listener closes
-		}}})
+		Options{
+			Manifests: grpcInteropServiceYAML,
+			Images: map[string]Image{"interop": func(_ *Pod, l net.Listener) {
+				s := grpc.NewServer()
+				testgrpc.RegisterTestServiceServer(s, interop.NewTestServer())
+				_ = s.Serve(l) // returns when the listener closes
+			}},
+		})
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
@@ -157,12 +160,15 @@ func TestLargeBodiesArriveIntact(t *testing.T) {
 		_, _ = io.CopyN(w, &patternReader{}, size) // an error shows up in the checksum
 	})
 	m := Start(t,
-		Options{Manifests: largeBodyServiceYAML, Images: map[string]Image{"bulk": func(_ *Pod, l net.Listener) {
-			p := new(http.Protocols)
-			p.SetHTTP1(true)
-			p.SetUnencryptedHTTP2(true)
-			_ = (&http.Server{Handler: h, Protocols: p}).Serve(l)
-		}}})
+		Options{
+			Manifests: largeBodyServiceYAML,
+			Images: map[string]Image{"bulk": func(_ *Pod, l net.Listener) {
+				p := new(http.Protocols)
+				p.SetHTTP1(true)
+				p.SetUnencryptedHTTP2(true)
+				_ = (&http.Server{Handler: h, Protocols: p}).Serve(l)
+			}},
+		})
 	for _, c := range []struct {
 		addr string
 		h2   bool

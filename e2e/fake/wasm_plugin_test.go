@@ -113,7 +113,9 @@ spec:
 	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(t.Context())
 	testutil.NoError(t, err)
 	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{
-		Node: m.xdsNode(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin},
+		Node:                   m.xdsNode(),
+		TypeUrl:                xdsclient.TypeExtensionConfig,
+		ResourceNamesSubscribe: []string{plugin},
 	}))
 	sent, err := stream.Recv()
 	testutil.NoError(t, err)

@@ -101,8 +101,11 @@ func buildSampleConnections() []query.Query {
 		for _, port := range []uint16{80, 8080} {
 			for _, ip := range []string{"10.1.2.3", "192.0.2.7"} {
 				out = append(out, query.Query{
-					IsTCPConnection: true, ClientIdentity: source, Port: port, SourceIP: netip.MustParseAddr(ip),
-					DestinationIP: netip.MustParseAddr("10.9.9.9"),
+					IsTCPConnection: true,
+					ClientIdentity:  source,
+					Port:            port,
+					SourceIP:        netip.MustParseAddr(ip),
+					DestinationIP:   netip.MustParseAddr("10.9.9.9"),
 				})
 			}
 		}

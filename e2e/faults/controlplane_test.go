@@ -22,11 +22,14 @@ func init() {
 			"first configuration": startupFaultScenario(meshOptions{},
 				func(tm *faultTestMesh) *faultRelay { return tm.istiodRelay }),
 		}},
-		"CA": {meshOptions: shortLivedCertOptions, scenariosByFaultTiming: map[string]faultScenario{
-			"certificate": runCertRenewalScenario,
-			"first certificate": startupFaultScenario(shortLivedCertOptions,
-				func(s *faultTestMesh) *faultRelay { return s.caRelay }),
-		}},
+		"CA": {
+			meshOptions: shortLivedCertOptions,
+			scenariosByFaultTiming: map[string]faultScenario{
+				"certificate": runCertRenewalScenario,
+				"first certificate": startupFaultScenario(shortLivedCertOptions,
+					func(s *faultTestMesh) *faultRelay { return s.caRelay }),
+			},
+		},
 		"JWKS": {scenariosByFaultTiming: map[string]faultScenario{"first keys": runFirstJWKSFetchScenario}},
 	})
 }
@@ -46,9 +49,12 @@ const certRenewalTime = 4 * time.Second
 
 // shortLivedCertOptions configures a waypoint whose certificates expire within
 // seconds. It uses ECDSA keys, which are cheap to generate.
-var shortLivedCertOptions = meshOptions{useCA: true, env: []string{
-	"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
-}}
+var shortLivedCertOptions = meshOptions{
+	useCA: true,
+	env: []string{
+		"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
+	},
+}
 
 // runConfigPushScenario injects a fault into the connection to istiod while
 // istiod pushes a change that restores a service's endpoint. Clients of other

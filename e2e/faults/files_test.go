@@ -15,10 +15,13 @@ import (
 
 func init() {
 	faultSuitesByDependency["log"] = dependencyFaultSuite{scenariosByFaultTiming: map[string]faultScenario{"standard output": runStdoutScenario}}
-	faultSuitesByDependency["disk"] = dependencyFaultSuite{mustRunSequentially: true, scenariosByFaultTiming: map[string]faultScenario{
-		"log file":                runLogFileScenario,
-		"file of the certificate": runCertFileScenario,
-	}}
+	faultSuitesByDependency["disk"] = dependencyFaultSuite{
+		mustRunSequentially: true,
+		scenariosByFaultTiming: map[string]faultScenario{
+			"log file":                runLogFileScenario,
+			"file of the certificate": runCertFileScenario,
+		},
+	}
 }
 
 // runStdoutScenario injects a fault into the reader of the pipe that is the
@@ -59,7 +62,8 @@ func runLogFileScenario(t *testing.T, _ *faultTestMesh, fault string) clientOutc
 	pipe := filepath.Join(t.TempDir(), "log")
 	testutil.NoError(t, unix.Mkfifo(pipe, 0o600))
 	tm := startFaultTestMesh(t, meshOptions{
-		pods: []string{service}, xdsConfigReplacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
+		pods:                  []string{service},
+		xdsConfigReplacements: []string{`"/no/such/directory/log"`, `"` + pipe + `"`},
 	})
 	return sendRequest(tm.clientPool, service, "/", clientTimeout)
 }

@@ -110,8 +110,12 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 		o.beforeStart(tm)
 	}
 	setup := proxyproc.ProxySetup{
-		RootPEM: ca.RootPEM, ControlPlane: tm.controlPlane, DiscoveryAddress: tm.istiodRelay.addr, Stdout: o.stdout,
-		LogLevel: "info", Env: o.env,
+		RootPEM:          ca.RootPEM,
+		ControlPlane:     tm.controlPlane,
+		DiscoveryAddress: tm.istiodRelay.addr,
+		Stdout:           o.stdout,
+		LogLevel:         "info",
+		Env:              o.env,
 	}
 	if o.useCA {
 		_, port, err := net.SplitHostPort(tm.caRelay.addr)
@@ -183,10 +187,13 @@ func (tm *faultTestMesh) startPod(name, network, appAddr string) {
 	}
 	target := appAddr
 	if p.port == ztun.HBONEPort {
-		server := &ztun.Server{IP: ip, Identity: tm.issueIdentity("default"),
+		server := &ztun.Server{
+			IP:       ip,
+			Identity: tm.issueIdentity("default"),
 			Dial: func(ctx context.Context, _ string) (net.Conn, error) {
 				return new(net.Dialer).DialContext(ctx, "tcp", appAddr)
-			}}
+			},
+		}
 		target = startServer(tm.t, server.Serve)
 	}
 	tm.podRelays[name] = tm.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(),
@@ -205,7 +212,8 @@ func (tm *faultTestMesh) issueIdentity(account string) *ztun.Identity {
 // connects to the waypoint at address. The caller must close it.
 func (tm *faultTestMesh) newClient(account, address string) *ztun.Pool {
 	return &ztun.Pool{
-		Identity: tm.issueIdentity(account), PeerIdentity: "spiffe://cluster.local/ns/default/sa/waypoint",
+		Identity:       tm.issueIdentity(account),
+		PeerIdentity:   "spiffe://cluster.local/ns/default/sa/waypoint",
 		ResolveNextHop: func(context.Context) (string, error) { return address, nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)

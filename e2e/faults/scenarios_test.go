@@ -51,13 +51,16 @@ var faultSuitesByDependency = map[string]dependencyFaultSuite{
 			"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", faultOnNextData),
 		},
 	},
-	"collector": {meshOptions: meshOptions{
-		pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
-	}, scenariosByFaultTiming: map[string]faultScenario{
-		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
-		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
-		"access logs":      collectorScenario("log-service", "logged"),
-	}},
+	"collector": {
+		meshOptions: meshOptions{
+			pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"},
+		},
+		scenariosByFaultTiming: map[string]faultScenario{
+			"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
+			"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
+			"access logs":      collectorScenario("log-service", "logged"),
+		},
+	},
 }
 
 // podFaultScenario returns a test scenario that injects a fault into the

@@ -22,11 +22,16 @@ func startWaypoint(t *testing.T, binary, network string, stdout *os.File) proxyp
 	testutil.NoError(t, err)
 	proxy, err := proxyproc.Waypoint(binary).Start(t.Context(), proxyproc.ProxySetup{
 		Config: testmesh.Config{
-			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
-			PodIP: netip.MustParseAddr(network + ".2"), PortProtocol: testmesh.HTTP,
+			ListenIP:     netip.MustParseAddr(network + ".3"),
+			VIP:          netip.MustParseAddr("10.96.0.1"),
+			PodIP:        netip.MustParseAddr(network + ".2"),
+			PortProtocol: testmesh.HTTP,
 		},
-		Identity: id, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr(network + ".1"), Stdout: stdout,
-		LogLevel: "debug",
+		Identity:   id,
+		RootPEM:    ca.RootPEM,
+		ClientAddr: netip.MustParseAddr(network + ".1"),
+		Stdout:     stdout,
+		LogLevel:   "debug",
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {

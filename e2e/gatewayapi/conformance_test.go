@@ -177,12 +177,17 @@ func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 			},
 			NamespaceLabels: map[string]string{"istio.io/dataplane-mode": "ambient"},
 			Implementation: confv1.Implementation{
-				Organization: "gowaypoint", Project: *proxyName, URL: "https://github.com/gowaypoint/gowaypoint",
-				Version: version,
-				Contact: []string{"https://github.com/gowaypoint/gowaypoint/issues"},
+				Organization: "gowaypoint",
+				Project:      *proxyName,
+				URL:          "https://github.com/gowaypoint/gowaypoint",
+				Version:      version,
+				Contact:      []string{"https://github.com/gowaypoint/gowaypoint/issues"},
 			},
 		},
-		Client: c, ClientOptions: with, Clientset: plain, RestConfig: config,
-		ManifestFS: []fs.FS{&conformance.Manifests},
+		Client:        c,
+		ClientOptions: with,
+		Clientset:     plain,
+		RestConfig:    config,
+		ManifestFS:    []fs.FS{&conformance.Manifests},
 	}
 }

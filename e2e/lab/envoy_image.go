@@ -15,7 +15,9 @@ import (
 // Only the module gatewayapi has the dependencies of Istio's agent.
 var (
 	agentProgram = GoBinary{
-		Name: "pilot-agent", GoPackagePath: "istio.io/istio/pilot/cmd/pilot-agent", ModuleDir: "gatewayapi",
+		Name:          "pilot-agent",
+		GoPackagePath: "istio.io/istio/pilot/cmd/pilot-agent",
+		ModuleDir:     "gatewayapi",
 	}
 	stockProgram = GoBinary{Name: "stock", GoPackagePath: "./stock", ModuleDir: "gatewayapi"}
 )

@@ -228,14 +228,17 @@ func newCA(name string, parent *certificateAuthority) (*certificateAuthority, er
 	if err != nil {
 		return nil, err
 	}
-	ca := &certificateAuthority{key: key, cert: &x509.Certificate{
-		Subject:               pkix.Name{Organization: []string{"lab"}, CommonName: name},
-		NotBefore:             time.Now().Add(-time.Hour),
-		NotAfter:              time.Now().Add(365 * 24 * time.Hour),
-		IsCA:                  true,
-		BasicConstraintsValid: true,
-		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
-	}}
+	ca := &certificateAuthority{
+		key: key,
+		cert: &x509.Certificate{
+			Subject:               pkix.Name{Organization: []string{"lab"}, CommonName: name},
+			NotBefore:             time.Now().Add(-time.Hour),
+			NotAfter:              time.Now().Add(365 * 24 * time.Hour),
+			IsCA:                  true,
+			BasicConstraintsValid: true,
+			KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		},
+	}
 	if parent == nil {
 		parent = ca
 	}

@@ -27,7 +27,10 @@ var logDir = filepath.Join(stateDir, "logs")
 // that the log survives restarts.
 func startProcess(name string, cmd *exec.Cmd) (*controlPlaneProcess, error) {
 	p := &controlPlaneProcess{
-		name: name, logFile: filepath.Join(logDir, name+".log"), cmd: cmd, done: make(chan struct{}),
+		name:    name,
+		logFile: filepath.Join(logDir, name+".log"),
+		cmd:     cmd,
+		done:    make(chan struct{}),
 	}
 	if err := os.MkdirAll(logDir, 0o755); err != nil {
 		return nil, err

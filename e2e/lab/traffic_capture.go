@@ -60,7 +60,11 @@ func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: identity, IP: sandbox.IP, MeshConfig: &l.ztunnelConfig, Logf: l.logf, Dial: l.directDialer(sandbox),
+		Identity:   identity,
+		IP:         sandbox.IP,
+		MeshConfig: &l.ztunnelConfig,
+		Logf:       l.logf,
+		Dial:       l.directDialer(sandbox),
 	}
 	endOutbound, err := l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 	if err != nil {
@@ -85,7 +89,9 @@ func (l *Lab) startKubeProxy(sandbox *runner.Sandbox) (release func(), err error
 		return nil, err
 	}
 	outbound := &ztun.Outbound{
-		Identity: &ztun.Identity{}, Logf: l.logf, Dial: l.directDialer(sandbox),
+		Identity: &ztun.Identity{},
+		Logf:     l.logf,
+		Dial:     l.directDialer(sandbox),
 	}
 	return l.serveInPod(sandbox, ztun.OutboundPort, outbound.Serve)
 }

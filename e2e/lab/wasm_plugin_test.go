@@ -183,7 +183,8 @@ func (mt *meshTest) publishWasmPlugin(t *testing.T) string {
 		t.Fatal(err)
 	}
 	server := &http.Server{
-		Handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), ReadHeaderTimeout: time.Minute,
+		Handler:           registry.New(registry.Logger(log.New(io.Discard, "", 0))),
+		ReadHeaderTimeout: time.Minute,
 	}
 	go func() { _ = server.Serve(listener) }() // runs until the step ends
 	t.Cleanup(func() { _ = server.Close() })

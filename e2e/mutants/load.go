@@ -70,7 +70,8 @@ func (s *sourcePackage) parse(path string, text []byte) (*ast.File, error) {
 func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
 	c := types.Config{
 		//nolint:errorlint // go/types documents this type
-		Importer: s.importer, Error: func(err error) { all = append(all, err.(types.Error)) },
+		Importer: s.importer,
+		Error:    func(err error) { all = append(all, err.(types.Error)) },
 	}
 	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil) // errors are collected by c.Error
 	return all

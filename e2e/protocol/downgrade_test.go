@@ -87,7 +87,10 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	for i, block := range blocks {
 		last := i == len(blocks)-1 && (i == 1 || len(data) == 0)
 		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{
-			StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: encodeHeaders(block...),
+			StreamID:      1,
+			EndHeaders:    true,
+			EndStream:     last && !open,
+			BlockFragment: encodeHeaders(block...),
 		}))
 		for k := 0; i == 0 && k < len(data); k++ {
 			testutil.NoError(t, f.WriteData(1, k == len(data)-1 && len(blocks) == 1 && !open, []byte(data[k])))

@@ -46,7 +46,8 @@ func TestDrainLosesNoRequests(t *testing.T) {
 	var sent, lost atomic.Int64
 	for i := range clients {
 		client := &http.Client{
-			Timeout: defaultTimeout, Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0},
+			Timeout:   defaultTimeout,
+			Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0},
 		}
 		workers.Go(func() {
 			defer client.CloseIdleConnections()
@@ -104,7 +105,9 @@ func (e *proxyTestEnv) newZtunnelPool() *ztun.Pool {
 	p := &ztun.Pool{
 		TunnelOpenDelay: 2 * time.Millisecond,
 		Identity: &ztun.Identity{
-			SPIFFE: e.clientIdentity.SPIFFE, Certificate: e.clientIdentity.Certificate, Roots: roots,
+			SPIFFE:      e.clientIdentity.SPIFFE,
+			Certificate: e.clientIdentity.Certificate,
+			Roots:       roots,
 		},
 		ResolveNextHop: func(context.Context) (string, error) { return e.config.HBONEAddress(), nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {

@@ -63,33 +63,62 @@ func (f *floodConn) writeRequest(id uint32, path string) error {
 const maxFloodIterations = 5_000_000
 
 var floodAttacks = []http2FloodTestCase{
-	{name: "rapid reset (CVE-2023-44487)", maxStreamsBeforeClose: 3000, maxRequests: 700,
+	{
+		name:                  "rapid reset (CVE-2023-44487)",
+		maxStreamsBeforeClose: 3000,
+		maxRequests:           700,
 		sendAttackFrames: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
-		}},
-	{name: "making the proxy reset (CVE-2025-8671)", maxStreamsBeforeClose: 3000, maxRequests: 700,
+		},
+	},
+	{
+		name:                  "making the proxy reset (CVE-2025-8671)",
+		maxStreamsBeforeClose: 3000,
+		maxRequests:           700,
 		sendAttackFrames: func(f *floodConn, i uint32) error {
 			return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
-		}},
-	{name: "CONTINUATION (CVE-2024-27316)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendAttackFrames: func(f *floodConn, _ uint32) error {
-		return f.WriteContinuation(1, false, encodeHeaders("x", "y"))
-	}},
-	{name: "empty CONTINUATION", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
-	}, sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
-	{name: "RST_STREAM of a stream that has ended", maxStreamsBeforeClose: 1, maxRequests: 1,
+		},
+	},
+	{
+		name:                  "CONTINUATION (CVE-2024-27316)",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
+		setup: func(f *floodConn) error {
+			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
+		},
+		sendAttackFrames: func(f *floodConn, _ uint32) error {
+			return f.WriteContinuation(1, false, encodeHeaders("x", "y"))
+		},
+	},
+	{
+		name:                  "empty CONTINUATION",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
+		setup: func(f *floodConn) error {
+			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
+		},
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) },
+	},
+	{
+		name:                  "RST_STREAM of a stream that has ended",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
 		setup: func(f *floodConn) error {
 			return f.writeRequest(1, "/wait")
 		},
-		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
-	{name: "HEADERS on a stream that was reset", maxStreamsBeforeClose: 1, maxRequests: 1,
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) },
+	},
+	{
+		name:                  "HEADERS on a stream that was reset",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
 		setup: func(f *floodConn) error {
 			return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
-		}, sendAttackFrames: func(f *floodConn, _ uint32) error {
+		},
+		sendAttackFrames: func(f *floodConn, _ uint32) error {
 			return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
-		}},
+		},
+	},
 	{
 		name:             "PING acknowledgements",
 		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) },
@@ -102,22 +131,38 @@ var floodAttacks = []http2FloodTestCase{
 		name:             "PING (CVE-2019-9512)",
 		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) },
 	},
-	{name: "SETTINGS (CVE-2019-9515)", sendAttackFrames: func(f *floodConn, i uint32) error {
-		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
-	}},
-	{name: "PRIORITY (CVE-2019-9513)", sendAttackFrames: func(f *floodConn, i uint32) error {
-		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
-	}},
-	{name: "WINDOW_UPDATE", sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
-	{name: "empty DATA (CVE-2019-9518)", maxStreamsBeforeClose: 1, maxRequests: 1, setup: func(f *floodConn) error {
-		return f.writeRequest(1, "/wait")
+	{
+		name: "SETTINGS (CVE-2019-9515)",
+		sendAttackFrames: func(f *floodConn, i uint32) error {
+			return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
+		},
 	},
-		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
-	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreamsBeforeClose: 1, maxRequests: 1,
+	{
+		name: "PRIORITY (CVE-2019-9513)",
+		sendAttackFrames: func(f *floodConn, i uint32) error {
+			return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
+		},
+	},
+	{name: "WINDOW_UPDATE", sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
+	{
+		name:                  "empty DATA (CVE-2019-9518)",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
+		setup: func(f *floodConn) error {
+			return f.writeRequest(1, "/wait")
+		},
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) },
+	},
+	{
+		name:                  "an answer taken byte by byte (CVE-2019-9511)",
+		maxStreamsBeforeClose: 1,
+		maxRequests:           1,
 		setup: func(f *floodConn) error {
 			return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}),
 				f.writeRequest(1, "/endless"))
-		}, sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+		},
+		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) },
+	},
 	{
 		name:             "frames of unknown type",
 		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) },
@@ -140,10 +185,13 @@ func encodeHeaders(pairs ...string) []byte {
 // the stream open. The more argument holds additional header name and value
 // pairs.
 func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string) error {
-	return f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
+	return f.WriteHeaders(http2.HeadersFrameParam{
+		StreamID:   id,
+		EndHeaders: true,
 		BlockFragment: encodeHeaders(append([]string{
 			":method", "POST", ":scheme", "http", ":authority", "helloworld:8080", ":path", path,
-		}, more...)...)})
+		}, more...)...),
+	})
 }
 
 // http2Dialers returns, by name, a dial function for each place where the proxy
@@ -237,7 +285,9 @@ func runFlood(
 			frame, err := r.ReadFrame()
 			if g, ok := frame.(*http2.GoAwayFrame); ok {
 				goAways <- &http2.GoAwayFrame{
-					FrameHeader: g.FrameHeader, LastStreamID: g.LastStreamID, ErrCode: g.ErrCode,
+					FrameHeader:  g.FrameHeader,
+					LastStreamID: g.LastStreamID,
+					ErrCode:      g.ErrCode,
 				}
 				return
 			}
@@ -400,7 +450,10 @@ func TestHugeHeaderLists(t *testing.T) {
 				for i := range uint32(times) {
 					first := block[:min(len(block), 16<<10)]
 					testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{
-						StreamID: 2*i + 1, EndStream: true, BlockFragment: first, EndHeaders: len(first) == len(block),
+						StreamID:      2*i + 1,
+						EndStream:     true,
+						BlockFragment: first,
+						EndHeaders:    len(first) == len(block),
 					}))
 					if rest := block[len(first):]; len(rest) > 0 {
 						testutil.NoError(t, f.WriteContinuation(2*i+1, true, rest))

@@ -71,8 +71,12 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	})
 	dir := t.TempDir()
 	c := &config.Config{
-		Host: e.config.ListenIP.String(), Port: 15008, TLS: true, Insecure: true,
-		CertFile: filepath.Join(dir, "cert.pem"), CertKeyFile: filepath.Join(dir, "key.pem"),
+		Host:        e.config.ListenIP.String(),
+		Port:        15008,
+		TLS:         true,
+		Insecure:    true,
+		CertFile:    filepath.Join(dir, "cert.pem"),
+		CertKeyFile: filepath.Join(dir, "key.pem"),
 	}
 	testutil.NoError(t, os.WriteFile(c.CertFile, e.clientIdentity.CertPEM, 0o600))
 	testutil.NoError(t, os.WriteFile(c.CertKeyFile, e.clientIdentity.KeyPEM, 0o600))

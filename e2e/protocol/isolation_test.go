@@ -37,13 +37,18 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	var all sync.WaitGroup
 	for i := range 16 {
 		var rt http.RoundTripper = &http.Transport{
-			DialContext: dial, DisableCompression: true, ExpectContinueTimeout: time.Millisecond,
+			DialContext:           dial,
+			DisableCompression:    true,
+			ExpectContinueTimeout: time.Millisecond,
 		}
 		if i%2 == 0 {
-			rt = &http2.Transport{AllowHTTP: true, DisableCompression: true,
+			rt = &http2.Transport{
+				AllowHTTP:          true,
+				DisableCompression: true,
 				DialTLSContext: func(ctx context.Context, network, addr string, _ *tls.Config) (net.Conn, error) {
 					return dial(ctx, network, addr)
-				}}
+				},
+			}
 		}
 		for range 2 {
 			all.Go(func() {

@@ -94,7 +94,10 @@ func sendLargeHeaderRequests(t *testing.T, e *proxyTestEnv) {
 func sendLargeTrailerRequests(t *testing.T, e *proxyTestEnv) {
 	writeStreamsInManyTunnels(t, e, func(f *http2.Framer, id uint32) error {
 		return errors.Join(writeRequestHeaders(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{
-			StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: encodeHeaders("x", largeHeaderValue),
+			StreamID:      id,
+			EndStream:     true,
+			EndHeaders:    true,
+			BlockFragment: encodeHeaders("x", largeHeaderValue),
 		}))
 	})
 }

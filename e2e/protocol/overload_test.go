@@ -197,7 +197,9 @@ func (e *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 		return nil, err
 	}
 	c := h2.NewClient(raw, h2.Options{
-		InitialWindow: 16 << 10, MaxWindow: 16 << 10, Logger: slog.New(slog.DiscardHandler),
+		InitialWindow: 16 << 10,
+		MaxWindow:     16 << 10,
+		Logger:        slog.New(slog.DiscardHandler),
 	})
 	done := make(chan struct{})
 	go func() { defer close(done); _ = c.Serve() }()

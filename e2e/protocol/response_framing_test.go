@@ -24,10 +24,13 @@ import (
 // another method if the case has a line "< METHOD". The pod keeps its
 // connection open unless the case has a line ">.". After each case, another
 // client sends a different request and must receive its own response.
-var responseFramingCases = caseFile{path: "testdata/answers.txt", minCaseCount: 40,
+var responseFramingCases = caseFile{
+	path:         "testdata/answers.txt",
+	minCaseCount: 40,
 	encodeCaseToWireBytes: func(t *testing.T, prose, path string) []byte {
 		return encodeHTTP1Case(t, strings.ReplaceAll(prose, closeConnectionDirective, ""), path)
-	}}
+	},
+}
 
 const closeConnectionDirective = "\n>."
 

@@ -80,16 +80,26 @@ func startEnvWithPortProtocol(
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
-	e := &proxyTestEnv{t: t, ca: ca, clientIdentity: client, clientTLS: client.TLSConfig(waypoint.SPIFFE),
+	e := &proxyTestEnv{
+		t:              t,
+		ca:             ca,
+		clientIdentity: client,
+		clientTLS:      client.TLSConfig(waypoint.SPIFFE),
 		config: testmesh.Config{
-			ListenIP: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"),
+			ListenIP:      netip.MustParseAddr(network + ".3"),
+			VIP:           netip.MustParseAddr("10.96.0.1"),
 			PodIP:         netip.MustParseAddr(network + ".2"),
-			EditResources: edit, PortProtocol: port,
-		}}
+			EditResources: edit,
+			PortProtocol:  port,
+		},
+	}
 	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
 	e.proxy, err = k.Start(ctx, proxyproc.ProxySetup{
-		Config: e.config, Identity: waypoint, RootPEM: ca.RootPEM,
-		ClientAddr: netip.MustParseAddr(network + ".1"), Env: env,
+		Config:     e.config,
+		Identity:   waypoint,
+		RootPEM:    ca.RootPEM,
+		ClientAddr: netip.MustParseAddr(network + ".1"),
+		Env:        env,
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {

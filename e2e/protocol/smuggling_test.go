@@ -268,7 +268,9 @@ func (r *recordingBackend) serve(c net.Conn) {
 			left := wire.recorded[from:]
 			line, _, _ := strings.Cut(string(left), "\r\n")
 			r.recordRequest(receivedRequest{
-				wireBytes: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line,
+				wireBytes: left,
+				summary:   fmt.Sprintf("%s, not a request: %v", line, err),
+				path:      line,
 			})
 			// Without a response, the proxy would retry.
 			_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")

@@ -119,8 +119,11 @@ func runFakeZtunnelAndCountResets(c net.Conn, tunnelCount, maxPendingResets *ato
 			!maxPendingResets.CompareAndSwap(old, resets); old = maxPendingResets.Load() {
 		}
 		for id := range unseen {
-			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
-				BlockFragment: encodeHeaders(":status", "200")}) != nil {
+			if f.WriteHeaders(http2.HeadersFrameParam{
+				StreamID:      id,
+				EndHeaders:    true,
+				BlockFragment: encodeHeaders(":status", "200"),
+			}) != nil {
 				return
 			}
 		}

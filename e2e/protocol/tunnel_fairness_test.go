@@ -35,7 +35,10 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 		app(&writeCountingConn{Conn: c, bytesWritten: &bytesMoved})
 	})
 	target := load.Target{
-		Addr: e.config.HBONEAddress(), TLS: e.clientTLS, ConnectAuthority: e.config.Authority(), Host: "helloworld",
+		Addr:              e.config.HBONEAddress(),
+		TLS:               e.clientTLS,
+		ConnectAuthority:  e.config.Authority(),
+		Host:              "helloworld",
 		GrantWindowOnRead: true,
 	}
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
@@ -86,7 +89,10 @@ func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
 	machine := machineload.Start(t)
 	target := load.Target{
-		Addr: e.config.HBONEAddress(), TLS: e.clientTLS, ConnectAuthority: e.config.Authority(), Host: "helloworld",
+		Addr:              e.config.HBONEAddress(),
+		TLS:               e.clientTLS,
+		ConnectAuthority:  e.config.Authority(),
+		Host:              "helloworld",
 		GrantWindowOnRead: true,
 	}
 	c, err := load.Dial(t.Context(), target)

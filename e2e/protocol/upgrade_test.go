@@ -132,7 +132,10 @@ func TestHugeTrailers(t *testing.T) {
 			for i := range uint32(times) {
 				testutil.NoError(t, errors.Join(writeRequestHeaders(f, 2*i+1, "/wait"),
 					f.WriteHeaders(http2.HeadersFrameParam{
-						StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block,
+						StreamID:      2*i + 1,
+						EndStream:     true,
+						EndHeaders:    true,
+						BlockFragment: block,
 					})))
 			}
 			testutil.NoError(t, f.WritePing(false, [8]byte{1}))

@@ -66,20 +66,26 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &testWaypoint{compiledFilterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
-		Routes:                routes,
-		Filters:               []compiled.Filter{compiled.NewFilter(f)},
-		MaxRequestHeaders:     100,
-		MaxRequestHeaderBytes: 60 << 10,
-		ServerHeader:          hcmv3.HttpConnectionManager_PASS_THROUGH,
-		SuppressEnvoyHeaders:  true,
-	}}, endpointServer: &http.Server{Handler: endpoint}} // only the test waypoint connects to it
+	w := &testWaypoint{
+		compiledFilterChain: &compiled.Chain{HTTP: &compiled.HTTPManager{
+			Routes:                routes,
+			Filters:               []compiled.Filter{compiled.NewFilter(f)},
+			MaxRequestHeaders:     100,
+			MaxRequestHeaderBytes: 60 << 10,
+			ServerHeader:          hcmv3.HttpConnectionManager_PASS_THROUGH,
+			SuppressEnvoyHeaders:  true,
+		}},
+		endpointServer: &http.Server{Handler: endpoint},
+	} // only the test waypoint connects to it
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const unlimited = 1 << 30
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
 		Name: "endpoint",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited,
+			MaxConnections: unlimited,
+			MaxPending:     unlimited,
+			MaxRequests:    unlimited,
+			MaxRetries:     unlimited,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
@@ -155,7 +161,8 @@ func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 // copies the response to out.
 func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	info := &filter.Conn{
-		LocalAddr: netip.MustParseAddrPort("10.96.0.1:80"), RemoteAddr: netip.MustParseAddrPort("10.0.0.9:1234"),
+		LocalAddr:  netip.MustParseAddrPort("10.96.0.1:80"),
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:1234"),
 	}
 	from, _ := r.Context().Value(clientIdentityKey{}).(string)
 	if from == "" {
@@ -165,7 +172,9 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	client, server := net.Pipe()
 	w.goroutines.Go(func() {
 		_ = w.exchangeEnv.ServeConn(&exchange.DownstreamConn{
-			Conn: hbone.FromNetConn(server), ConnInfo: info, ChainResolver: w,
+			Conn:          hbone.FromNetConn(server),
+			ConnInfo:      info,
+			ChainResolver: w,
 		})
 	}) // the client observes how the connection ends
 	tr := &http.Transport{

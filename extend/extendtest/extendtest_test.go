@@ -199,7 +199,10 @@ var tenantFilter = extend.Filter("tenant", func(c tenantConfig) extend.Hooks {
 			tenantName := r.Header(c.Header)
 			if len(tenantName) <= c.Least {
 				return &extend.Reply{
-					Status: 400, Body: "which tenant?", Why: "no tenant", Header: http.Header{"X-Why": {"a"}},
+					Status: 400,
+					Body:   "which tenant?",
+					Why:    "no tenant",
+					Header: http.Header{"X-Why": {"a"}},
 				}
 			}
 			r.SetPath("/" + tenantName + r.Path())

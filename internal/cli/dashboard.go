@@ -37,7 +37,8 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 			defer func() { _ = listener.Close() }()
 			return f.withPods(c, args, func(ctx context.Context, set *replicas.Tracker) error {
 				server := &http.Server{
-					Handler: admin.NewMultiReplicaUIHandler(set), ReadHeaderTimeout: 10 * time.Second,
+					Handler:           admin.NewMultiReplicaUIHandler(set),
+					ReadHeaderTimeout: 10 * time.Second,
 				}
 				defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 				fmt.Fprintf(c.OutOrStdout(), "Waypoint %s: %s\nDashboard: http://%s/\nPress Ctrl+C to stop.\n",

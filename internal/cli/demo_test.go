@@ -26,7 +26,11 @@ func TestDemoScenarioSucceeds(t *testing.T) {
 	var out bytes.Buffer
 	log := filepath.Join(t.TempDir(), "access.log")
 	err := demo.RunScenarioOnce(ctx, demo.Options{
-		UseFreePorts: true, Out: &out, Version: version, NewAdminDataSources: adminEndpointSources, AccessLogPath: log,
+		UseFreePorts:        true,
+		Out:                 &out,
+		Version:             version,
+		NewAdminDataSources: adminEndpointSources,
+		AccessLogPath:       log,
 	})
 	t.Log(out.String())
 	if err != nil {
@@ -95,7 +99,10 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	done := make(chan error, 1)
 	go func() {
 		done <- demo.Run(ctx, demo.Options{
-			ManifestPaths: []string{dir}, UseFreePorts: true, Out: out, Version: version,
+			ManifestPaths:       []string{dir},
+			UseFreePorts:        true,
+			Out:                 out,
+			Version:             version,
 			NewAdminDataSources: adminEndpointSources,
 		})
 	}()

@@ -25,12 +25,15 @@ func TestMemoryLimitFollowsPodResize(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var container atomic.Uint64 // 0 means that the limit was removed
 			container.Store(1000 << 20)
-			m := &containerMemoryLimitTracker{readLimit: func() (uint64, error) {
-				if n := container.Load(); n > 0 {
-					return n, nil
-				}
-				return 0, errors.New("no limit")
-			}, log: slog.New(slog.DiscardHandler)}
+			m := &containerMemoryLimitTracker{
+				readLimit: func() (uint64, error) {
+					if n := container.Load(); n > 0 {
+						return n, nil
+					}
+					return 0, errors.New("no limit")
+				},
+				log: slog.New(slog.DiscardHandler),
+			}
 			debug.SetMemoryLimit(c.environment)
 			m.setInitialGCLimit()
 			ctx, stop := context.WithCancel(t.Context())

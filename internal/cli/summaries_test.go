@@ -14,10 +14,14 @@ func TestStatusSummary(t *testing.T) {
 		"has failed checks": {FailingServices: hosts{"cart"}},
 		"passed the checks that could run; 1 not checked": {OK: true, NotChecked: 1},
 		"has no failed check, but requests to cart have failed, and none succeeded during the check": {
-			OK: true, FailingServices: hosts{"cart", "web"}, IdleServices: hosts{"web"},
+			OK:              true,
+			FailingServices: hosts{"cart", "web"},
+			IdleServices:    hosts{"web"},
 		},
 		"has no failed check. Requests to web failed in the last minute, and there was no new request to show whether they still do": {
-			OK: true, FailingServices: hosts{"web"}, IdleServices: hosts{"web"},
+			OK:              true,
+			FailingServices: hosts{"web"},
+			IdleServices:    hosts{"web"},
 		},
 	} {
 		r.Namespace = "shop"

@@ -127,7 +127,8 @@ func (d *runningDemo) runConformance(
 	t.Helper()
 	client := &conformance.Client{
 		WaypointAddr:     "10.245.0.1:15008",
-		WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: d.ca,
+		WaypointIdentity: "spiffe://cluster.local/ns/default/sa/waypoint",
+		Issuer:           d.ca,
 		Dial: func(ctx context.Context, to string) (net.Conn, error) {
 			return d.network.DialFrom(ctx, testSourceIP, to)
 		},

@@ -51,12 +51,14 @@ func TestResultsMatchIstiod(t *testing.T) {
 			manifests: manifestYAML("DestinationRule", "other/echo",
 				"host: "+echoHost+", subsets: [{name: v1, labels: {version: v1}}]") +
 				echoVirtualService("{route: [{destination: {host: echo, subset: v1}}]}"),
-			status: 503, warning: "DestinationRule other/echo: skipped",
+			status:  503,
+			warning: "DestinationRule other/echo: skipped",
 		},
 		"extension for the GatewayClass outside the root namespace": {
 			manifests: manifestYAML("TrafficExtension", "other/guard", "targetRefs: [{kind: GatewayClass, "+
 				"group: gateway.networking.k8s.io, name: istio-waypoint}], "+respond401),
-			status: 200, warning: "TrafficExtension other/guard: skipped",
+			status:  200,
+			warning: "TrafficExtension other/guard: skipped",
 		},
 		"extension for the GatewayClass": {
 			manifests: manifestYAML("TrafficExtension", "istio-system/guard", "targetRefs: [{kind: GatewayClass, "+
@@ -65,72 +67,99 @@ func TestResultsMatchIstiod(t *testing.T) {
 		},
 		"extension without a target": {
 			manifests: manifestYAML("TrafficExtension", "default/guard", respond401),
-			status:    200, warning: "TrafficExtension default/guard: skipped",
+			status:    200,
+			warning:   "TrafficExtension default/guard: skipped",
 		},
 		"fault without a percentage": {
 			manifests: echoVirtualService("{fault: {abort: {httpStatus: 503}}, " + toEcho + "}"),
-			status:    200, warning: "VirtualService default/echo: spec.http[0].fault has no percentage",
+			status:    200,
+			warning:   "VirtualService default/echo: spec.http[0].fault has no percentage",
 		},
 		"delay with the deprecated percent": {
 			manifests: echoVirtualService("{fault: {delay: {fixedDelay: 1ms, percent: 100}}, " + toEcho + "}"),
-			status:    200, output: "(DI)",
+			status:    200,
+			output:    "(DI)",
 		},
 		"x-forwarded-for": {
 			manifests: echoPolicy("action: DENY, rules: [{from: [{source: {remoteIpBlocks: [203.0.113.0/24]}}]}]"),
-			header:    "x-forwarded-for: 203.0.113.7", status: 403, output: "denied: DENY policy default/echo rules[0]",
+			header:    "x-forwarded-for: 203.0.113.7",
+			status:    403,
+			output:    "denied: DENY policy default/echo rules[0]",
 		},
 		"x-forwarded-proto": {
 			manifests: echoVirtualService("{match: [{headers: {x-forwarded-proto: {exact: http}}}], " +
 				"redirect: {scheme: https}}, {" + toEcho + "}"),
-			header: "x-forwarded-proto: https", status: 200,
+			header: "x-forwarded-proto: https",
+			status: 200,
 		},
 		"default port in the host": {
-			manifests: echoPolicy("action: DENY, rules: [{to: [{operation: {hosts: [echo]}}]}]"), status: 403,
+			manifests: echoPolicy("action: DENY, rules: [{to: [{operation: {hosts: [echo]}}]}]"),
+			status:    403,
 		},
 		"semicolon in the query": {
-			manifests: echoVirtualService("{" + toEcho + "}"), path: "/x?b=1;2&a=1",
-			status: 200, body: "GET /x?b=1;2&a=1\n",
+			manifests: echoVirtualService("{" + toEcho + "}"),
+			path:      "/x?b=1;2&a=1",
+			status:    200,
+			body:      "GET /x?b=1;2&a=1\n",
 		},
 		"match without a path": {
 			manifests: echoHTTPRoute("echo", "",
 				"{matches: [{path: {value: /}}], backendRefs: [{name: v1, port: 80}]}, "+
 					"{matches: [{headers: [{name: x-canary, value: a}]}], backendRefs: [{name: v2, port: 80}]}"),
-			header: "x-canary: a", status: 200, body: "instance: v2",
+			header: "x-canary: a",
+			status: 200,
+			body:   "instance: v2",
 		},
 		"routes with and without a port": {
 			manifests: echoHTTPRoute("a", "", "{matches: [{path: {value: /a}}], backendRefs: [{name: v1, port: 80}]}") +
 				echoHTTPRoute("b", ", port: 80", "{backendRefs: [{name: v2, port: 80}]}"),
-			path: "/a", status: 200, body: "instance: v2", warning: "HTTPRoute default/a: the demo tries",
+			path:    "/a",
+			status:  200,
+			body:    "instance: v2",
+			warning: "HTTPRoute default/a: the demo tries",
 		},
 		"backend with the wrong port": {
 			manifests: serviceObject("default/echo") +
 				echoHTTPRoute("a", "", "{backendRefs: [{name: echo, port: 8080}]}"),
-			status: 500, output: "8080", warning: "it has no port 8080",
+			status:  500,
+			output:  "8080",
+			warning: "it has no port 8080",
 		},
 		"Service without a TCP port": {
 			manifests: serviceObject("default/echo") +
 				manifestYAML("Service", "default/syslog", "ports: [{port: 514, protocol: UDP}]"),
-			status: 503, warning: "Service default/syslog: port 514 is skipped",
+			status:  503,
+			warning: "Service default/syslog: port 514 is skipped",
 		},
 		"header variable": {
 			manifests: echoVirtualService("{headers: {request: {set: {x-t: '%REQ(x-user)%'}}}, " + toEcho + "}"),
-			header:    "x-user: ann", status: 200, body: "X-T: ann\n",
+			header:    "x-user: ann",
+			status:    200,
+			body:      "X-T: ann\n",
 		},
 		"host header": {
 			manifests: echoVirtualService("{headers: {request: {set: {host: api.example}}}, " + toEcho + "}"),
-			status:    200, body: "host: api.example\n",
+			status:    200,
+			body:      "host: api.example\n",
 		},
 		"token in a header": {
-			manifests: tokenPolicies("echo", "fromHeaders: [{name: x-token, prefix: 'Key '}]"), header: claims,
-			status: 200, output: "allowed: ",
+			manifests: tokenPolicies("echo", "fromHeaders: [{name: x-token, prefix: 'Key '}]"),
+			header:    claims,
+			status:    200,
+			output:    "allowed: ",
 		},
 		"token in the query": {
-			manifests: tokenPolicies("echo", "fromParams: [token]"), path: "/?a=b", header: claims, status: 200,
+			manifests: tokenPolicies("echo", "fromParams: [token]"),
+			path:      "/?a=b",
+			header:    claims,
+			status:    200,
 		},
 		"token in a cookie": {manifests: tokenPolicies("echo", "fromCookies: [token]"), header: claims, status: 200},
 		"token without authentication": {
-			manifests: tokenPolicies("other", ""), header: claims, status: 403,
-			output: "no RequestAuthentication applies to echo",
+			manifests: tokenPolicies("other", ""),
+			header:    claims,
+			status:    403,
+			output:    "no RequestAuthentication applies to echo",
 		},
 		"dry run and audit": {
 			manifests: manifestYAML("AuthorizationPolicy", `default/try, annotations: {istio.io/dry-run: "true"}`,

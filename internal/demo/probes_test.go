@@ -20,7 +20,10 @@ import (
 
 func testOptions(out *bytes.Buffer) Options {
 	return Options{
-		UseFreePorts: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
+		UseFreePorts: true,
+		Out:          out,
+		Version:      "0.1.0",
+		Log:          slog.New(slog.DiscardHandler),
 		NewAdminDataSources: func(
 			s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func(),
 		) admin.DataSources {

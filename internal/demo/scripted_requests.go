@@ -71,16 +71,23 @@ func withClientServiceAccount(account string, p scriptedRequest) scriptedRequest
 }
 
 var scriptedDemoSteps = []scenarioStep{
-	{title: "allow GET from all clients (policy.yaml)", requests: []scriptedRequest{
-		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingDenial("POST"),
-		requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),
-		requestExpectingDenial("PATCH"), requestExpectingDenial("HEAD"),
-	}},
-	{title: "no policy", manifestFileToRemove: "policy.yaml", requests: []scriptedRequest{
-		requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingAllow("POST"),
-		requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
-		requestExpectingAllow("HEAD"),
-	}},
+	{
+		title: "allow GET from all clients (policy.yaml)",
+		requests: []scriptedRequest{
+			requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingDenial("POST"),
+			requestExpectingDenial("PUT"), requestExpectingDenial("DELETE"),
+			requestExpectingDenial("PATCH"), requestExpectingDenial("HEAD"),
+		},
+	},
+	{
+		title:                "no policy",
+		manifestFileToRemove: "policy.yaml",
+		requests: []scriptedRequest{
+			requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingAllow("POST"),
+			requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
+			requestExpectingAllow("HEAD"),
+		},
+	},
 	{
 		title:              "also allow POST from admin (admin-may-post.yaml)",
 		extraManifestFiles: []string{"admin-may-post.yaml"},

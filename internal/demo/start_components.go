@@ -260,7 +260,9 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 			old.Waypoint.Namespace, old.Waypoint.Name)
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{
-		AccessLogPath: d.accessLogPath(), TraceCollectorAddr: d.traceCollector.addr(), JWKS: d.tokenIssuer.jwks,
+		AccessLogPath:      d.accessLogPath(),
+		TraceCollectorAddr: d.traceCollector.addr(),
+		JWKS:               d.tokenIssuer.jwks,
 	})
 	if err != nil {
 		return err

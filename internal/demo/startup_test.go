@@ -176,7 +176,8 @@ func parseCurlArgs(line, address string) (method, path string, header map[string
 func TestDefaultDestinationPrefersUserService(t *testing.T) {
 	files, _ := manifests.AddDefaultManifests([]manifests.File{
 		{
-			Name: "own.yaml", Data: []byte(
+			Name: "own.yaml",
+			Data: []byte(
 				"apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n"),
 		},
 	}, mustDefaultManifests(t), manifests.Waypoint{})

@@ -73,12 +73,16 @@ func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v,
 func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
 		{
-			Path: "/ok", ResponseCode: 200, Duration: telemetry.MillisOf(time.Second),
+			Path:           "/ok",
+			ResponseCode:   200,
+			Duration:       telemetry.MillisOf(time.Second),
 			RequestHeaders: headerMap{"x-team": "blue"},
 		},
 		{Path: "/nr", ResponseCode: 404, Flags: telemetry.FlagsOf(telemetry.FlagNoRouteFound)},
 		{
-			Path: "/uf", ResponseCode: 503, Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
+			Path:         "/uf",
+			ResponseCode: 503,
+			Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
 				telemetry.FlagUpstreamRetryLimitExceeded),
 		},
 		{Path: "/hc", ResponseCode: 200, HealthCheck: true, RequestHeaders: headerMap{"x-team": "Blue-2"}},

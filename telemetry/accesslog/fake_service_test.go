@@ -83,7 +83,8 @@ func (c *fakeCollector) Export(
 	}
 	return &logspb.ExportLogsServiceResponse{
 		PartialSuccess: &logspb.ExportLogsPartialSuccess{
-			RejectedLogRecords: c.rejectedRecordsPerExport, ErrorMessage: "too old",
+			RejectedLogRecords: c.rejectedRecordsPerExport,
+			ErrorMessage:       "too old",
 		},
 	}, nil
 }
@@ -201,22 +202,34 @@ func (fakeRequestMetadata) Namespaces(yield func(string, *structpb.Struct) bool)
 
 func sampleRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: time.Unix(1_700_000_000, 5), Duration: telemetry.MillisOf(3 * time.Millisecond),
-		Protocol: telemetry.HTTP11,
-		Method:   "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503,
+		Start:               time.Unix(1_700_000_000, 5),
+		Duration:            telemetry.MillisOf(3 * time.Millisecond),
+		Protocol:            telemetry.HTTP11,
+		Method:              "POST",
+		Path:                "/a\xff",
+		Authority:           "reviews",
+		RequestID:           "id-1",
+		ResponseCode:        503,
 		ResponseCodeDetails: "via_upstream",
 		RequestHeaders:      fakeHeaders{"x-team": "blue", "user-agent": "curl"},
-		ResponseHeaders:     fakeHeaders{"content-type": "text/plain"}, ResponseTrailers: fakeHeaders{"x-sum": "1"},
+		ResponseHeaders:     fakeHeaders{"content-type": "text/plain"},
+		ResponseTrailers:    fakeHeaders{"x-sum": "1"},
 		Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure,
 			telemetry.FlagUnauthorizedExternalService),
 		DownstreamRemote: netip.MustParseAddrPort("10.0.0.1:4321"),
 		DownstreamLocal:  netip.MustParseAddrPort("10.96.0.1:80"),
 		UpstreamHost:     "envoy://connect_originate/10.0.0.2:8080",
-		UpstreamAddress:  netip.MustParseAddrPort("10.0.0.2:8080"), UpstreamCluster: "c", Attempts: 2,
-		BytesReceived: 11, BytesSent: 22, PeerPrincipal: "spiffe://x",
-		Destination: &telemetry.Peer{Workload: "reviews-v1"},
-		TraceID:     "0102030405060708090a0b0c0d0e0f10", SpanID: "0102030405060708", Metadata: fakeRequestMetadata{},
-		Timing: telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond)},
+		UpstreamAddress:  netip.MustParseAddrPort("10.0.0.2:8080"),
+		UpstreamCluster:  "c",
+		Attempts:         2,
+		BytesReceived:    11,
+		BytesSent:        22,
+		PeerPrincipal:    "spiffe://x",
+		Destination:      &telemetry.Peer{Workload: "reviews-v1"},
+		TraceID:          "0102030405060708090a0b0c0d0e0f10",
+		SpanID:           "0102030405060708",
+		Metadata:         fakeRequestMetadata{},
+		Timing:           telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond)},
 	}
 }
 

@@ -160,7 +160,8 @@ func addressProto(a netip.AddrPort) *corev3.Address {
 		return nil
 	}
 	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-		Address: a.Addr().String(), PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(a.Port())},
+		Address:       a.Addr().String(),
+		PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(a.Port())},
 	}}}
 }
 
@@ -271,7 +272,8 @@ func filterStateObject(r *telemetry.Record, key string) proto.Message {
 			return nil
 		}
 		return &grpcstatsv3.FilterObject{
-			RequestMessageCount: r.RequestMessages, ResponseMessageCount: r.ResponseMessages,
+			RequestMessageCount:  r.RequestMessages,
+			ResponseMessageCount: r.ResponseMessages,
 		}
 	}
 	if v, ok := r.StateText(key); ok {

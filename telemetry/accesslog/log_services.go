@@ -173,7 +173,9 @@ func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durati
 		Keep:    s.opts.Keep,
 		Counts:  &s.deliveryCounts,
 		Losses: delivery.LossLogger{
-			Log: s.opts.Log.With("service", cmp.Or(istioname.ClusterHost(cluster), cluster)), What: "log entries", Where: "the log service",
+			Log:   s.opts.Log.With("service", cmp.Or(istioname.ClusterHost(cluster), cluster)),
+			What:  "log entries",
+			Where: "the log service",
 		},
 	})
 }

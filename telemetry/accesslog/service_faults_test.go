@@ -56,7 +56,9 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 		} {
 			out := &testutil.Buffer{}
 			s := newTestServices(t, "", ServiceOptions{
-				Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil)),
+				Timeout: 200 * time.Millisecond,
+				Keep:    time.Second,
+				Log:     slog.New(slog.NewTextHandler(out, nil)),
 			})
 			s.opts.Dial = func(string) (Dialer, error) {
 				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil

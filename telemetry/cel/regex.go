@@ -112,20 +112,23 @@ func compileRegex(function, expression string) (*regexp.Regexp, error) {
 // evaluation.
 func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.RegexOptimization, err error) {
 	for name, apply := range regexFunctions {
-		err = d.Add(&functions.Overload{Operator: name, Function: func(values ...ref.Val) ref.Val {
-			if len(values) < 2 {
-				return types.NoSuchOverloadErr()
-			}
-			expression, ok := values[1].(types.String)
-			if !ok {
-				return types.NoSuchOverloadErr()
-			}
-			re, err := compileRegex(name, string(expression))
-			if err != nil {
-				return types.WrapErr(err)
-			}
-			return apply(re, values)
-		}})
+		err = d.Add(&functions.Overload{
+			Operator: name,
+			Function: func(values ...ref.Val) ref.Val {
+				if len(values) < 2 {
+					return types.NoSuchOverloadErr()
+				}
+				expression, ok := values[1].(types.String)
+				if !ok {
+					return types.NoSuchOverloadErr()
+				}
+				re, err := compileRegex(name, string(expression))
+				if err != nil {
+					return types.WrapErr(err)
+				}
+				return apply(re, values)
+			},
+		})
 		if err != nil {
 			return nil, err
 		}

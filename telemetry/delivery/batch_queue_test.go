@@ -26,10 +26,18 @@ func newStringQueue(
 	buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error,
 ) *Queue[string] {
 	return NewQueue(QueueOptions[string]{
-		Send: send, Close: func() {}, Size: func(s string) int { return len(s) }, Buffer: buffer, Batch: batch,
+		Send:    send,
+		Close:   func() {},
+		Size:    func(s string) int { return len(s) },
+		Buffer:  buffer,
+		Batch:   batch,
 		Message: message,
-		Flush:   time.Second, Idle: time.Minute, Timeout: time.Hour, Keep: time.Second, Counts: counts,
-		Losses: LossLogger{Log: slog.New(slog.NewTextHandler(log, nil)), What: "spans", Where: "the trace collector"},
+		Flush:   time.Second,
+		Idle:    time.Minute,
+		Timeout: time.Hour,
+		Keep:    time.Second,
+		Counts:  counts,
+		Losses:  LossLogger{Log: slog.New(slog.NewTextHandler(log, nil)), What: "spans", Where: "the trace collector"},
 	})
 }
 
@@ -121,10 +129,16 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 		closed, sent := 0, 0
 		any := Load{math.MaxInt, math.MaxInt}
 		q := NewQueue(QueueOptions[int]{
-			Send:  func(_ context.Context, batch []int) error { sent += len(batch); return nil },
-			Close: func() { closed++ }, Size: func(int) int { return 1 },
-			Buffer: any, Batch: any, Message: any, Flush: time.Second, Idle: time.Minute, Timeout: time.Second,
-			Losses: LossLogger{Log: slog.New(slog.DiscardHandler)},
+			Send:    func(_ context.Context, batch []int) error { sent += len(batch); return nil },
+			Close:   func() { closed++ },
+			Size:    func(int) int { return 1 },
+			Buffer:  any,
+			Batch:   any,
+			Message: any,
+			Flush:   time.Second,
+			Idle:    time.Minute,
+			Timeout: time.Second,
+			Losses:  LossLogger{Log: slog.New(slog.DiscardHandler)},
 		})
 		for i := range 3 {
 			q.Put(i)

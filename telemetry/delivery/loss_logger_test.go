@@ -16,14 +16,17 @@ import (
 func TestLossesAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		l := LossLogger{What: "spans", Where: "the trace collector",
+		l := LossLogger{
+			What:  "spans",
+			Where: "the trace collector",
 			Log: slog.New(slog.NewTextHandler(&log,
 				&slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 					if a.Key == slog.TimeKey {
 						return slog.Attr{}
 					}
 					return a
-				}}))}
+				}})),
+		}
 		began := time.Now()
 		expectLog := func(want string) {
 			t.Helper()

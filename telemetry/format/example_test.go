@@ -13,8 +13,10 @@ func ExampleCompile() {
 		panic(err)
 	}
 	line := f.Append(nil, &telemetry.Record{
-		Method: "GET", Path: "/hello", ResponseCode: 503,
-		Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded),
+		Method:       "GET",
+		Path:         "/hello",
+		ResponseCode: 503,
+		Flags:        telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded),
 	})
 	fmt.Println(string(line))
 	// Output: GET /hello 503 UF,URX

@@ -41,9 +41,15 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 		grpc.WithNoProxy(),
 		// With its default backoff, gRPC would wait up to two minutes before
 		// reconnecting to a collector.
-		grpc.WithConnectParams(grpc.ConnectParams{MinConnectTimeout: DefaultTimeout, Backoff: backoff.Config{
-			BaseDelay: FirstRetry, Multiplier: 2, Jitter: 0.2, MaxDelay: LongestRetry,
-		}}),
+		grpc.WithConnectParams(grpc.ConnectParams{
+			MinConnectTimeout: DefaultTimeout,
+			Backoff: backoff.Config{
+				BaseDelay:  FirstRetry,
+				Multiplier: 2,
+				Jitter:     0.2,
+				MaxDelay:   LongestRetry,
+			},
+		}),
 	)
 	return g, err
 }

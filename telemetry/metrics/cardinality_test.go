@@ -20,16 +20,26 @@ func recordsForEachClientAndService(clients, services int) []telemetry.Record {
 	for i := range peers {
 		name := fmt.Sprintf("client-%d", i)
 		peers[i] = &telemetry.Peer{
-			Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name,
-			Version: "v1", Cluster: "Kubernetes",
+			Workload:          name,
+			Namespace:         "default",
+			CanonicalService:  name,
+			CanonicalRevision: "v1",
+			App:               name,
+			Version:           "v1",
+			Cluster:           "Kubernetes",
 		}
 	}
 	for s := range services {
 		name := fmt.Sprintf("service-%d", s)
 		service := &telemetry.Service{Host: name + ".default.svc.cluster.local", Name: name, Namespace: "default"}
 		to := &telemetry.Peer{
-			Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name,
-			Version: "v1", Cluster: "Kubernetes",
+			Workload:          name,
+			Namespace:         "default",
+			CanonicalService:  name,
+			CanonicalRevision: "v1",
+			App:               name,
+			Version:           "v1",
+			Cluster:           "Kubernetes",
 		}
 		for _, from := range peers {
 			r := sampleHTTPTelemetryRecord()
@@ -72,7 +82,9 @@ func BenchmarkObserveManyPeerPairs(b *testing.B) {
 func TestOverflowCountsEveryRequest(t *testing.T) {
 	var log strings.Builder
 	m := NewMesh(MeshOptions{
-		MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		MaxSeries: 1000,
+		Now:       fixedClock(testStartTime),
+		Logger:    slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	all := recordsForEachClientAndService(100, 100)

@@ -51,7 +51,10 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 			report("%s.value: attribute %s is not supported and is always unset", where, attribute)
 		}
 		out := &customMetric{
-			name: name, metricType: d.GetType(), valueExpression: d.GetValue(), compiledValueExpr: program,
+			name:              name,
+			metricType:        d.GetType(),
+			valueExpression:   d.GetValue(),
+			compiledValueExpr: program,
 		}
 		for _, m := range c.GetMetrics() {
 			if m.GetName() != "" && m.GetName() != d.GetName() {

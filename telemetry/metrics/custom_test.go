@@ -16,8 +16,10 @@ import (
 func TestCustomMetricDefinitions(t *testing.T) {
 	now := testStartTime
 	m := NewMesh(MeshOptions{
-		Now: func() time.Time { return now }, Idle: 10 * time.Minute, MaxSeries: 3,
-		Buckets: map[string][]float64{"istiocustom.istio_upload": {10, 100}},
+		Now:       func() time.Time { return now },
+		Idle:      10 * time.Minute,
+		MaxSeries: 3,
+		Buckets:   map[string][]float64{"istiocustom.istio_upload": {10, 100}},
 	})
 	c, unsupported := m.Chain(&stats.PluginConfig{
 		Reporter: stats.Reporter_SERVER_GATEWAY,

@@ -20,15 +20,28 @@ import (
 
 var (
 	productpagePeer = &telemetry.Peer{
-		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
-		App: "productpage", Version: "v1", Cluster: "Kubernetes",
+		Workload:          "productpage-v1",
+		Namespace:         "default",
+		CanonicalService:  "productpage",
+		CanonicalRevision: "v1",
+		App:               "productpage",
+		Version:           "v1",
+		Cluster:           "Kubernetes",
 	}
 	reviewsPeer = &telemetry.Peer{
-		Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews", CanonicalRevision: "v1",
-		App: "reviews", Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/default/sa/reviews",
+		Workload:          "reviews-v1",
+		Namespace:         "default",
+		CanonicalService:  "reviews",
+		CanonicalRevision: "v1",
+		App:               "reviews",
+		Version:           "v1",
+		Cluster:           "Kubernetes",
+		Identity:          "spiffe://cluster.local/ns/default/sa/reviews",
 	}
 	reviewsService = &telemetry.Service{
-		Host: "reviews.default.svc.cluster.local", Name: "reviews", Namespace: "default",
+		Host:      "reviews.default.svc.cluster.local",
+		Name:      "reviews",
+		Namespace: "default",
 	}
 	testStartTime       = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
 	waypointStatsConfig = &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY}
@@ -36,13 +49,18 @@ var (
 
 func sampleHTTPTelemetryRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: testStartTime, Duration: telemetry.MillisOf(12 * time.Millisecond), Protocol: telemetry.HTTP11,
+		Start:             testStartTime,
+		Duration:          telemetry.MillisOf(12 * time.Millisecond),
+		Protocol:          telemetry.HTTP11,
 		ResponseCode:      200,
-		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpagePeer, Destination: reviewsPeer,
-		Service:         reviewsService,
-		UpstreamCluster: "inbound-vip|9080|http|reviews.default.svc.cluster.local",
-		PeerPrincipal:   "spiffe://cluster.local/ns/frontend/sa/productpage",
-		LocalPrincipal:  "spiffe://cluster.local/ns/default/sa/waypoint",
+		WireBytesReceived: 180,
+		WireBytesSent:     1200,
+		Source:            productpagePeer,
+		Destination:       reviewsPeer,
+		Service:           reviewsService,
+		UpstreamCluster:   "inbound-vip|9080|http|reviews.default.svc.cluster.local",
+		PeerPrincipal:     "spiffe://cluster.local/ns/frontend/sa/productpage",
+		LocalPrincipal:    "spiffe://cluster.local/ns/default/sa/waypoint",
 	}
 }
 
@@ -260,7 +278,9 @@ func TestIdleSeriesExpire(t *testing.T) {
 func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	var log strings.Builder
 	m := NewMesh(MeshOptions{
-		Now: fixedClock(testStartTime), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil)),
+		Now:       fixedClock(testStartTime),
+		MaxSeries: 3,
+		Logger:    slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	for i := range 10 {
@@ -295,13 +315,15 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 func TestMetricOverrides(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, unsupported := m.Chain(&stats.PluginConfig{
-		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY,
-		TcpReportingDuration: durationpb.New(7 * time.Second),
+		DisableHostHeaderFallback: true,
+		Reporter:                  stats.Reporter_SERVER_GATEWAY,
+		TcpReportingDuration:      durationpb.New(7 * time.Second),
 		Metrics: []*stats.MetricConfig{
 			{Name: "request_bytes", Drop: true},
 			{
-				Name: "requests_total", TagsToRemove: []string{"source_app", "response_flags"},
-				Dimensions: map[string]string{"team": `"blue"`, "source_cluster": "'c1'", "path": "request.path +"},
+				Name:         "requests_total",
+				TagsToRemove: []string{"source_app", "response_flags"},
+				Dimensions:   map[string]string{"team": `"blue"`, "source_cluster": "'c1'", "path": "request.path +"},
 			},
 			{Name: "response_bytes", Match: "x.lower()", Drop: true},
 			{Name: "no_such", Drop: true},
@@ -310,8 +332,12 @@ func TestMetricOverrides(t *testing.T) {
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
 	r.Source = &telemetry.Peer{
-		Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1",
-		App: "other", Version: "v1",
+		Workload:          "productpage-v1",
+		Namespace:         "default",
+		CanonicalService:  "productpage",
+		CanonicalRevision: "v1",
+		App:               "other",
+		Version:           "v1",
 	}
 	// This request differs only in labels that the overrides hide in
 	// requests_total.
@@ -348,7 +374,8 @@ func TestSimilarConfigsAreNotMerged(t *testing.T) {
 	r := sampleHTTPTelemetryRecord()
 	for _, labels := range []map[string]string{{"x": "'1 -1} {y 2'"}, {"x": "'1'", "y": "'2'"}} {
 		mustCompileStatsFilter(t, m, &stats.PluginConfig{
-			Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}},
+			Reporter: stats.Reporter_SERVER_GATEWAY,
+			Metrics:  []*stats.MetricConfig{{Dimensions: labels}},
 		}).ObserveHTTP(&r)
 	}
 	if got := renderMetrics(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
@@ -473,8 +500,9 @@ func TestLaterOverrideWins(t *testing.T) {
 				},
 			},
 			{
-				Name: "requests_total", TagsToRemove: []string{"mine"},
-				Dimensions: map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"},
+				Name:         "requests_total",
+				TagsToRemove: []string{"mine"},
+				Dimensions:   map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"},
 			},
 		}})
 	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") ||
@@ -500,10 +528,13 @@ func TestLaterOverrideWins(t *testing.T) {
 }
 
 func TestCustomHistogramBuckets(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), Buckets: map[string][]float64{
-		"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1},
-		"istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
-	}})
+	m := NewMesh(MeshOptions{
+		Now: fixedClock(testStartTime),
+		Buckets: map[string][]float64{
+			"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1},
+			"istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
+		},
+	})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)

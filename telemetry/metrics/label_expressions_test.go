@@ -17,14 +17,20 @@ import (
 func TestLabelsFromCELExpressions(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), CEL: cel.NewEnv(&corev3.Node{Id: "waypoint~1"})})
 	c := mustCompileStatsFilter(t, m,
-		&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-			{Name: "requests_total", Dimensions: map[string]string{
-				"request_host": "request.host", "app": "downstream_peer.labels['app'].value",
-				"peer": "filter_state.upstream_peer.workload",
-				"node": "node.id", "source_version": "request.headers['x-version']",
-				"class": "response.code >= 500 ? 'bad' : 'good'",
-			}},
-		}})
+		&stats.PluginConfig{
+			Reporter: stats.Reporter_SERVER_GATEWAY,
+			Metrics: []*stats.MetricConfig{
+				{
+					Name: "requests_total",
+					Dimensions: map[string]string{
+						"request_host": "request.host", "app": "downstream_peer.labels['app'].value",
+						"peer": "filter_state.upstream_peer.workload",
+						"node": "node.id", "source_version": "request.headers['x-version']",
+						"class": "response.code >= 500 ? 'bad' : 'good'",
+					},
+				},
+			},
+		})
 	for i, host := range []string{"a", "a", "b", ""} {
 		r := sampleHTTPTelemetryRecord()
 		r.Authority = host
@@ -94,9 +100,12 @@ func TestMatchRestrictsOverride(t *testing.T) {
 func TestExpressionValuesAreSanitized(t *testing.T) {
 	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m,
-		&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-			{Dimensions: map[string]string{"a": "request.path", "b": "request.method"}},
-		}})
+		&stats.PluginConfig{
+			Reporter: stats.Reporter_SERVER_GATEWAY,
+			Metrics: []*stats.MetricConfig{
+				{Dimensions: map[string]string{"a": "request.path", "b": "request.method"}},
+			},
+		})
 	r := telemetry.Record{Start: testStartTime, Path: "/\x00x", Method: strings.Repeat("é", 1000)}
 	c.ObserveHTTP(&r)
 	got := renderMetrics(t, m)
@@ -107,9 +116,12 @@ func TestExpressionValuesAreSanitized(t *testing.T) {
 
 func BenchmarkObserveWithExpressions(b *testing.B) {
 	m := NewMesh(MeshOptions{})
-	c, _ := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
-		{Name: "requests_total", Dimensions: map[string]string{"host": "request.host", "method": "request.method"}},
-	}})
+	c, _ := m.Chain(&stats.PluginConfig{
+		Reporter: stats.Reporter_SERVER_GATEWAY,
+		Metrics: []*stats.MetricConfig{
+			{Name: "requests_total", Dimensions: map[string]string{"host": "request.host", "method": "request.method"}},
+		},
+	})
 	r := sampleHTTPTelemetryRecord()
 	r.Authority = "reviews"
 	r.Method = "GET"

@@ -69,9 +69,13 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	}
 
 	for accept, open := range map[string]bool{
-		"": false, "*/*": false, "text/plain": false, "text/html,*/*;q=0.8": false,
+		"":                    false,
+		"*/*":                 false,
+		"text/plain":          false,
+		"text/html,*/*;q=0.8": false,
 		"text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.4": false,
-		"application/openmetrics-text":                                      true, prometheusAcceptHeader: true,
+		"application/openmetrics-text":                                      true,
+		prometheusAcceptHeader:                                              true,
 		// With native histograms enabled, Prometheus prefers protobuf, which is
 		// not supported.
 		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," +
@@ -99,7 +103,8 @@ func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
 	r.Proxy.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "waypoint_things_total", Help: `Things, "quoted".`,
+		Name: "waypoint_things_total",
+		Help: `Things, "quoted".`,
 	}),
 		prometheus.NewGauge(prometheus.GaugeOpts{Name: "waypoint_size", Help: "Size."}))
 	_, text := scrapeWithAccept(t, r.MergedHandler(), prometheusAcceptHeader)

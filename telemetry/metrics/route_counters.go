@@ -188,7 +188,10 @@ func (rs *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	rs.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{
-			RouteKey: k, Errors: c.failedRequests.Load(), Denied: c.deniedRequests.Load(), Durations: []DurationCount{},
+			RouteKey:  k,
+			Errors:    c.failedRequests.Load(),
+			Denied:    c.deniedRequests.Load(),
+			Durations: []DurationCount{},
 		}
 		r.Retries = c.retries.Load()
 		// Load requests last. Observe increments it first, so a snapshot never

@@ -31,10 +31,14 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	r := &Routes{}
 	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
-		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0",
+		x := telemetry.Record{
+			Protocol:        telemetry.HTTP11,
+			ResponseCode:    code,
+			RouteName:       "cart.0",
 			Duration:        telemetry.MillisOf(d),
 			Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"},
-			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80")}
+			DownstreamLocal: netip.MustParseAddrPort("10.0.0.1:80"),
+		}
 		for _, c := range change {
 			c(&x)
 		}
@@ -92,8 +96,11 @@ func TestRouteCountersAreKeyedByRequestedService(t *testing.T) {
 	r.Snapshot()
 	defer r.stopCounting()
 	record := telemetry.Record{
-		FilterChain: "inbound-vip|80|http|payments", Service: &telemetry.Service{Host: "canary"},
-		PeerPrincipal: "web", Protocol: "HTTP/1.1", ResponseCode: 503,
+		FilterChain:   "inbound-vip|80|http|payments",
+		Service:       &telemetry.Service{Host: "canary"},
+		PeerPrincipal: "web",
+		Protocol:      "HTTP/1.1",
+		ResponseCode:  503,
 	}
 	r.Observe(&record)
 	record.ResponseCode = 403

@@ -28,9 +28,16 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	peers := make([]*telemetry.Peer, 1000)
 	for i := range peers {
 		name := fmt.Sprintf("workload-number-%d", i)
-		peers[i] = &telemetry.Peer{Workload: name + "-v1", Namespace: "shop-production", CanonicalService: name,
-			CanonicalRevision: "v1", App: name,
-			Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/shop-production/sa/" + name}
+		peers[i] = &telemetry.Peer{
+			Workload:          name + "-v1",
+			Namespace:         "shop-production",
+			CanonicalService:  name,
+			CanonicalRevision: "v1",
+			App:               name,
+			Version:           "v1",
+			Cluster:           "Kubernetes",
+			Identity:          "spiffe://cluster.local/ns/shop-production/sa/" + name,
+		}
 	}
 	principals := make([]string, len(peers))
 	for i, p := range peers {

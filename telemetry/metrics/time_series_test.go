@@ -15,7 +15,9 @@ import (
 
 func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
 	return &stats.PluginConfig{
-		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: metrics,
+		DisableHostHeaderFallback: true,
+		Reporter:                  stats.Reporter_SERVER_GATEWAY,
+		Metrics:                   metrics,
 	}
 }
 
@@ -63,7 +65,8 @@ func TestCountersNeverDecrease(t *testing.T) {
 	// The counter also survives a configuration change that does not affect its
 	// metric.
 	c = mustCompileStatsFilter(t, m, statsConfigWith(&stats.MetricConfig{
-		Name: "requests_total", TagsToRemove: []string{"response_code"},
+		Name:         "requests_total",
+		TagsToRemove: []string{"response_code"},
 	}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
 	for i := range 15 {
 		now = now.Add(time.Minute)
@@ -124,7 +127,9 @@ func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped b
 	freed := make(chan struct{})
 	observe := func(watch bool) {
 		service := &telemetry.Service{
-			Host: reviewsService.Host, Name: reviewsService.Name, Namespace: reviewsService.Namespace,
+			Host:      reviewsService.Host,
+			Name:      reviewsService.Name,
+			Namespace: reviewsService.Namespace,
 		}
 		if watch {
 			runtime.AddCleanup(service, func(ch chan struct{}) { close(ch) }, freed)

@@ -68,10 +68,14 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 	if err != nil {
 		return nil, fmt.Errorf("grpc_service: %w", err)
 	}
-	return &Collector{Timeout: remote.Timeout, Close: remote.Close, getTransport: func() (Transport, error) {
-		conn, err := remote.Conn()
-		return GRPC{conn, remote.Headers}, err
-	}}, nil
+	return &Collector{
+		Timeout: remote.Timeout,
+		Close:   remote.Close,
+		getTransport: func() (Transport, error) {
+			conn, err := remote.Conn()
+			return GRPC{conn, remote.Headers}, err
+		},
+	}, nil
 }
 
 // export implements [Transport].

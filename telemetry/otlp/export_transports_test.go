@@ -42,7 +42,8 @@ type fakeCollector struct {
 func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
 	return &logspb.ExportLogsServiceResponse{
 		PartialSuccess: &logspb.ExportLogsPartialSuccess{
-			RejectedLogRecords: c.rejectedItemCount, ErrorMessage: c.errorMessage,
+			RejectedLogRecords: c.rejectedItemCount,
+			ErrorMessage:       c.errorMessage,
 		},
 	}
 }
@@ -50,7 +51,8 @@ func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
 func (c *fakeCollector) traceResponse() *tracepb.ExportTraceServiceResponse {
 	return &tracepb.ExportTraceServiceResponse{
 		PartialSuccess: &tracepb.ExportTracePartialSuccess{
-			RejectedSpans: c.rejectedItemCount, ErrorMessage: c.errorMessage,
+			RejectedSpans: c.rejectedItemCount,
+			ErrorMessage:  c.errorMessage,
 		},
 	}
 }

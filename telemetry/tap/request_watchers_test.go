@@ -13,11 +13,16 @@ import (
 
 func newTelemetryRecord(change func(*telemetry.Record)) *telemetry.Record {
 	r := &telemetry.Record{
-		Start: time.Unix(1, 0), Duration: telemetry.MillisOf(1500 * time.Microsecond), Protocol: telemetry.HTTP11,
-		Method: "GET", Path: "/cart/7", Authority: "cart",
+		Start:           time.Unix(1, 0),
+		Duration:        telemetry.MillisOf(1500 * time.Microsecond),
+		Protocol:        telemetry.HTTP11,
+		Method:          "GET",
+		Path:            "/cart/7",
+		Authority:       "cart",
 		PeerPrincipal:   "spiffe://cluster.local/ns/web/sa/front",
 		DownstreamLocal: netip.MustParseAddrPort("10.96.0.7:80"),
-		Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"}, ResponseCode: 200,
+		Service:         &telemetry.Service{Host: "cart.shop.svc.cluster.local"},
+		ResponseCode:    200,
 	}
 	if change != nil {
 		change(r)
@@ -28,7 +33,8 @@ func newTelemetryRecord(change func(*telemetry.Record)) *telemetry.Record {
 func markRecordDenied(r *telemetry.Record) {
 	r.ResponseCode = 403
 	r.Authz = telemetry.Authz{
-		Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"}, Detail: `method is "POST", wanted "GET"`,
+		Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"},
+		Detail:  `method is "POST", wanted "GET"`,
 	}
 }
 

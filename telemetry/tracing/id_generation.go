@@ -18,7 +18,9 @@ type randomIDPool struct {
 
 func newIDPool(length int, fill func(g *rand.ChaCha8) string) *randomIDPool {
 	return &randomIDPool{
-		idLength: length, generateConcatenatedIDs: fill, unusedIDs: sync.Pool{New: func() any { return new(string) }},
+		idLength:                length,
+		generateConcatenatedIDs: fill,
+		unusedIDs:               sync.Pool{New: func() any { return new(string) }},
 	}
 }
 

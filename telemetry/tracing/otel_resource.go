@@ -48,7 +48,8 @@ func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.
 	r := &resourcepb.Resource{}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
 		r.Attributes = append(r.Attributes, &commonpb.KeyValue{
-			Key: toValidUTF8(name), Value: toOTLPAttributeValue(spanTag{value: attributes[name]}),
+			Key:   toValidUTF8(name),
+			Value: toOTLPAttributeValue(spanTag{value: attributes[name]}),
 		})
 	}
 	return r, nil

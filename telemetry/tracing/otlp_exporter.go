@@ -97,7 +97,8 @@ func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 		if e.duration >= 0 {
 			event.Attributes = []*commonpb.KeyValue{
 				{
-					Key: "duration_us", Value: &commonpb.AnyValue{
+					Key: "duration_us",
+					Value: &commonpb.AnyValue{
 						Value: &commonpb.AnyValue_IntValue{IntValue: e.duration.Microseconds()},
 					},
 				},

@@ -199,7 +199,8 @@ func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 	}
 	srv := grpc.NewServer()
 	s = &otlpServer{
-		requests: make(chan *coltracepb.ExportTraceServiceRequest, 4), requestMetadata: make(chan metadata.MD, 4),
+		requests:        make(chan *coltracepb.ExportTraceServiceRequest, 4),
+		requestMetadata: make(chan metadata.MD, 4),
 	}
 	coltracepb.RegisterTraceServiceServer(srv, s)
 	go func() { _ = srv.Serve(l) }()

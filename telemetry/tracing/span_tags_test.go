@@ -20,8 +20,10 @@ func TestGRPCStatusTags(t *testing.T) {
 	}{
 		{head: headerMap{"content-type": "application/json"}},
 		{
-			head: headerMap{"grpc-status": "13", "grpc-message": "so it is"}, status: "13",
-			message: "so it is", fail: "true",
+			head:    headerMap{"grpc-status": "13", "grpc-message": "so it is"},
+			status:  "13",
+			message: "so it is",
+			fail:    "true",
 		},
 		{head: headerMap{"grpc-status": "0"}, trailer: headerMap{"grpc-status": "5"}, status: "5"},
 		{head: headerMap{"grpc-status": "2"}, trailer: headerMap{"checksum": "1"}, status: "2", fail: "true"},

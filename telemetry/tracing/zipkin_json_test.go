@@ -27,7 +27,10 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 		"no local": {zipkinEndpoint{}, finishedSpan{spanContext: root, start: start}},
 		"IPv4": {
 			four, finishedSpan{
-				spanContext: root, name: "Echo.Default:80/*", start: start, duration: 1499 * time.Nanosecond,
+				spanContext: root,
+				name:        "Echo.Default:80/*",
+				start:       start,
+				duration:    1499 * time.Nanosecond,
 			},
 		},
 		"IPv6": {
@@ -39,19 +42,27 @@ func TestZipkinJSONMatchesLibrary(t *testing.T) {
 		},
 		"short id": {
 			four, finishedSpan{
-				spanContext: spanContext{traceIDLow: 0xdef, id: 1, parentID: 0x00c0ffee}, start: start,
-				duration: time.Hour,
+				spanContext: spanContext{traceIDLow: 0xdef, id: 1, parentID: 0x00c0ffee},
+				start:       start,
+				duration:    time.Hour,
 			},
 		},
 		"own texts": {four, finishedSpan{spanContext: randomRootSpanContext(), start: start, duration: time.Hour}},
-		"texts": {four, finishedSpan{spanContext: root, name: "ÄÖ <a&b>", start: start, duration: time.Second,
+		"texts": {four, finishedSpan{
+			spanContext: root,
+			name:        "ÄÖ <a&b>",
+			start:       start,
+			duration:    time.Second,
 			tags: []spanTag{
 				{name: "z", value: "\x00\xff\"\\\n\u2028"}, {name: "a", value: "plain"}, {name: "ü<", value: "~ "},
-			}}},
+			},
+		}},
 		"events": {
 			four, finishedSpan{
-				spanContext: root, start: start, duration: time.Second,
-				events: []spanEvent{{"policy", start.Add(499), 1200}, {"pool", start.Add(1501), 0}},
+				spanContext: root,
+				start:       start,
+				duration:    time.Second,
+				events:      []spanEvent{{"policy", start.Add(499), 1200}, {"pool", start.Add(1501), 0}},
 			},
 		},
 		"no time": {
@@ -86,8 +97,12 @@ func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 			TraceID: model.TraceID{High: f.spanContext.traceIDHigh, Low: f.spanContext.traceIDLow},
 			ID:      model.ID(f.spanContext.id),
 		},
-		Name: f.name, Kind: model.Server, Shared: f.spanContext.sharesSpanIDWithCaller, Timestamp: f.start,
-		Duration: max(f.duration, time.Microsecond), Tags: map[string]string{},
+		Name:      f.name,
+		Kind:      model.Server,
+		Shared:    f.spanContext.sharesSpanIDWithCaller,
+		Timestamp: f.start,
+		Duration:  max(f.duration, time.Microsecond),
+		Tags:      map[string]string{},
 	}
 	if f.spanContext.parentID != 0 {
 		parent := model.ID(f.spanContext.parentID)
@@ -104,7 +119,8 @@ func toZipkinModel(local zipkinEndpoint, f *finishedSpan) *model.SpanModel {
 	for _, e := range f.events {
 		if !f.start.IsZero() {
 			s.Annotations = append(s.Annotations, model.Annotation{
-				Timestamp: e.timestamp, Value: e.name + " " + e.duration.Round(time.Microsecond).String(),
+				Timestamp: e.timestamp,
+				Value:     e.name + " " + e.duration.Round(time.Microsecond).String(),
 			})
 		}
 	}
@@ -125,8 +141,10 @@ func mustDecodeJSON(t *testing.T, text []byte) (v any) {
 func BenchmarkZipkinJSON(b *testing.B) {
 	local := zipkinEndpoint{"waypoint.default", netip.MustParseAddr("10.0.0.1")}
 	f := finishedSpan{
-		spanContext: randomRootSpanContext(), name: "echo.default.svc.cluster.local:80/*", start: time.Now(),
-		duration: time.Millisecond,
+		spanContext: randomRootSpanContext(),
+		name:        "echo.default.svc.cluster.local:80/*",
+		start:       time.Now(),
+		duration:    time.Millisecond,
 	}
 	for _, name := range []string{"component", "node_id", "guid:x-request-id", "http.url", "http.method",
 		"http.protocol", "http.status_code", "user_agent",

@@ -72,7 +72,9 @@ func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
 func NewCertRequestMetricsRecorder(agent prometheus.Registerer) func(latency time.Duration, err error) {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{
-			Name: name, Help: help, ConstLabels: prometheus.Labels{"request_type": "csr"},
+			Name:        name,
+			Help:        help,
+			ConstLabels: prometheus.Labels{"request_type": "csr"},
 		})
 		agent.MustRegister(c)
 		return c

@@ -19,7 +19,8 @@ func (s *Server) serveCerts(w http.ResponseWriter, _ *http.Request) {
 			continue
 		}
 		out.Certificates = append(out.Certificates, &adminv3.Certificate{
-			CaCert: certificateDetails(sec.Name, sec.TrustedRoots), CertChain: certificateDetails(sec.Name, sec.Chain),
+			CaCert:    certificateDetails(sec.Name, sec.TrustedRoots),
+			CertChain: certificateDetails(sec.Name, sec.Chain),
 		})
 	}
 	writeProtoJSON(w, out)

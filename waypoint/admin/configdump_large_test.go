@@ -25,8 +25,9 @@ import (
 func TestDumpStreamsLargeListener(t *testing.T) {
 	const key = "a private key"
 	l := &listenerv3.Listener{
-		Name: "main_internal", PerConnectionBufferLimitBytes: wrapperspb.UInt32(1 << 20),
-		TrafficDirection: corev3.TrafficDirection_INBOUND,
+		Name:                          "main_internal",
+		PerConnectionBufferLimitBytes: wrapperspb.UInt32(1 << 20),
+		TrafficDirection:              corev3.TrafficDirection_INBOUND,
 	}
 	for i := range 1500 {
 		c := &listenerv3.FilterChain{
@@ -86,7 +87,8 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 			l := &listenerv3.Listener{Name: "main_internal"}
 			for i := range n {
 				l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{
-					Name: fmt.Sprint(i), FilterChainMatch: &listenerv3.FilterChainMatch{
+					Name: fmt.Sprint(i),
+					FilterChainMatch: &listenerv3.FilterChainMatch{
 						ServerNames: []string{strings.Repeat("s", 4000)},
 					},
 				})

@@ -26,13 +26,15 @@ func (s *Server) buildRoutesDump(includeName nameFilter) proto.Message {
 		}
 		for _, r := range inlineRoutes(l, includeName) {
 			d.StaticRouteConfigs = append(d.StaticRouteConfigs, &adminv3.RoutesConfigDump_StaticRouteConfig{
-				RouteConfig: redactResource(r), LastUpdated: timestampOrNil(e.LastUpdated),
+				RouteConfig: redactResource(r),
+				LastUpdated: timestampOrNil(e.LastUpdated),
 			})
 		}
 	}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeRoute), includeName) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{
-			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState:  failureState(e.Failure),
+			LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		r.VersionInfo, r.RouteConfig = lastAcceptedXDSVersion(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)

@@ -65,7 +65,8 @@ func (s *Server) buildBootstrapDump(nameFilter) proto.Message {
 			LdsConfig: ads,
 			CdsConfig: ads,
 			AdsConfig: &corev3.ApiConfigSource{
-				ApiType: corev3.ApiConfigSource_DELTA_GRPC, TransportApiVersion: corev3.ApiVersion_V3,
+				ApiType:             corev3.ApiConfigSource_DELTA_GRPC,
+				TransportApiVersion: corev3.ApiVersion_V3,
 			},
 		},
 	}
@@ -83,7 +84,8 @@ func (s *Server) buildClustersDump(names nameFilter) proto.Message {
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{
-			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState:  failureState(e.Failure),
+			LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.Cluster = lastAcceptedXDSVersion(e)
 		// istioctl assumes that every active cluster has a resource.
@@ -107,7 +109,8 @@ func (s *Server) buildECDSDump(names nameFilter) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{
-			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState:  failureState(e.Failure),
+			LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		f.VersionInfo, f.EcdsFilter = lastAcceptedXDSVersion(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
@@ -121,7 +124,8 @@ func (s *Server) buildEndpointsDump(names nameFilter) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
 	for _, e := range filterXDSEntries(s.dataSources.XDSClient().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			ErrorState: failureState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated),
+			ErrorState:  failureState(e.Failure),
+			LastUpdated: timestampOrNil(e.LastUpdated),
 		}
 		c.VersionInfo, c.EndpointConfig = lastAcceptedXDSVersion(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
@@ -136,7 +140,8 @@ func (s *Server) buildEndpointsDump(names nameFilter) proto.Message {
 			continue // cannot fail for a decoded message
 		}
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, &adminv3.EndpointsConfigDump_DynamicEndpointConfig{
-			EndpointConfig: redactResource(a), LastUpdated: timestampOrNil(e.LastUpdated),
+			EndpointConfig: redactResource(a),
+			LastUpdated:    timestampOrNil(e.LastUpdated),
 		})
 	}
 	return d
@@ -147,7 +152,8 @@ func (s *Server) buildListenersDump(names nameFilter) proto.Message {
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range filterXDSEntries(snap, names) {
 		l := &adminv3.ListenersConfigDump_DynamicListener{
-			Name: e.Name, ErrorState: failureState(e.Failure),
+			Name:       e.Name,
+			ErrorState: failureState(e.Failure),
 		}
 		if e.Accepted != nil {
 			l.ActiveState = &adminv3.ListenersConfigDump_DynamicListenerState{

@@ -269,7 +269,8 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 		t.Fatalf("filtered dump = %v, want one cluster", one)
 	}
 	if m, err := c.GetCluster().UnmarshalNew(); err != nil || !proto.Equal(m, &clusterv3.Cluster{
-		Name: "main_internal", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+		Name:                 "main_internal",
+		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 	}) {
 		t.Errorf("masked cluster = %v, %v, want only the name main_internal and the type STATIC", m, err)
 	}

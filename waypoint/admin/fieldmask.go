@@ -93,7 +93,8 @@ func (m fieldMask) trimResource(msg protoreflect.Message) bool {
 				return false
 			}
 			msg.Set(fd, protoreflect.ValueOfMessage((&anypb.Any{
-				TypeUrl: a.GetTypeUrl(), Value: trimmed,
+				TypeUrl: a.GetTypeUrl(),
+				Value:   trimmed,
 			}).ProtoReflect()))
 		}
 	}

@@ -36,15 +36,19 @@ func FuzzQueries(f *testing.F) {
 	resource := testutil.Any(&clusterv3.Cluster{Name: "a", AltStatName: "b"})
 	logger := slog.New(slog.DiscardHandler)
 	client, err := xdsclient.New(xdsclient.Config{ // the client is never run
-		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
-		Wildcard: []string{xdsclient.TypeCluster},
+		Target:    "127.0.0.1:1",
+		Plaintext: true,
+		Node:      &corev3.Node{Id: nodeID},
+		Logger:    logger,
+		Wildcard:  []string{xdsclient.TypeCluster},
 	}, &testEnv{})
 	if err != nil {
 		f.Fatal(err)
 	}
 	empty := &testEnv{
-		xdsClient: client, secrets: identity.NewStore(identity.StoreOptions{}),
-		clusters: cluster.NewManager(cluster.Options{Logger: logger}),
+		xdsClient: client,
+		secrets:   identity.NewStore(identity.StoreOptions{}),
+		clusters:  cluster.NewManager(cluster.Options{Logger: logger}),
 	}
 	f.Cleanup(empty.clusters.Close)
 	empty.unsupportedConfigReport.Store(&config.Report{})
@@ -56,7 +60,11 @@ func FuzzQueries(f *testing.F) {
 		}
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, &http.Request{
-			Method: http.MethodGet, URL: u, Host: "localhost", Header: http.Header{}, RemoteAddr: "127.0.0.1:1",
+			Method:     http.MethodGet,
+			URL:        u,
+			Host:       "localhost",
+			Header:     http.Header{},
+			RemoteAddr: "127.0.0.1:1",
 		})
 		if w.Code >= http.StatusInternalServerError && w.Code != http.StatusServiceUnavailable {
 			t.Errorf("status = %d, want no server error: %s", w.Code, w.Body)

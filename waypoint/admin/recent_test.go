@@ -14,9 +14,16 @@ import (
 func TestExplainArgsSurviveTheShell(t *testing.T) {
 	const path = "/a b'$(echo x)`echo y`\"; echo z #!*\\"
 	args := explainArgs(&tap.Request{
-		Verdict: "denied", Action: "ALLOW", Protocol: "HTTP/1.1", Method: "P|&'",
-		Path: path + "?token=1", Host: "$HOME",
-		Client: "10.0.0.1", ClientIP: "10.0.0.1", Service: "cart.shop.svc.cluster.local", Port: 80,
+		Verdict:  "denied",
+		Action:   "ALLOW",
+		Protocol: "HTTP/1.1",
+		Method:   "P|&'",
+		Path:     path + "?token=1",
+		Host:     "$HOME",
+		Client:   "10.0.0.1",
+		ClientIP: "10.0.0.1",
+		Service:  "cart.shop.svc.cluster.local",
+		Port:     80,
 	})
 	out, err := exec.CommandContext(t.Context(), "sh", "-c", `printf '%s\n' `+args).Output()
 	want := []string{

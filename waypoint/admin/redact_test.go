@@ -24,7 +24,8 @@ func inlineDataSource(s string) *corev3.DataSource {
 func upstreamTLSWithSecrets() *tlsv3.UpstreamTlsContext {
 	return &tlsv3.UpstreamTlsContext{Sni: "shown",
 		CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
-			CertificateChain: inlineDataSource("chain"), PrivateKey: inlineDataSource("hidden key"),
+			CertificateChain: inlineDataSource("chain"),
+			PrivateKey:       inlineDataSource("hidden key"),
 			Password: &corev3.DataSource{
 				Specifier: &corev3.DataSource_InlineBytes{InlineBytes: []byte("hidden password")},
 			},
@@ -32,9 +33,13 @@ func upstreamTLSWithSecrets() *tlsv3.UpstreamTlsContext {
 }
 
 func clusterWithTransportSocket(a *anypb.Any) *clusterv3.Cluster {
-	return &clusterv3.Cluster{Name: "c", TransportSocket: &corev3.TransportSocket{
-		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
-	}}
+	return &clusterv3.Cluster{
+		Name: "c",
+		TransportSocket: &corev3.TransportSocket{
+			Name:       "tls",
+			ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
+		},
+	}
 }
 
 // TestRedactNestedSecrets verifies that a key nested in two Anys is redacted,
@@ -51,7 +56,8 @@ func TestRedactNestedSecrets(t *testing.T) {
 	for name, socket := range map[string]*anypb.Any{
 		"message": testutil.Any(upstreamTLSWithSecrets()),
 		"typed struct": testutil.Any(&udpav1.TypedStruct{
-			TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st,
+			TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+			Value:   st,
 		}),
 	} {
 		original := testutil.Any(clusterWithTransportSocket(socket))
@@ -90,7 +96,8 @@ func TestRedactKeepsResourceWithoutSecrets(t *testing.T) {
 // "undecoded" placeholder.
 func TestDumpToleratesMalformedExtension(t *testing.T) {
 	broken := testutil.Any(clusterWithTransportSocket(&anypb.Any{
-		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff},
+		TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+		Value:   []byte{0xff},
 	}))
 	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(broken)})
 	if err != nil {

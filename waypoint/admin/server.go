@@ -73,7 +73,9 @@ func New(src DataSources, o Options) *Server {
 	s.statusPort = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
 	s.healthPort = portServer{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
 	s.prometheusPort = portServer{
-		name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log),
+		name:    "prometheus",
+		address: o.PrometheusAddr,
+		server:  newHTTPServer(s.prometheusHandler(), s.log),
 	}
 	s.registerStats()
 	s.registerOptionalStats()

@@ -60,8 +60,9 @@ func TestStatsInclusionPatterns(t *testing.T) {
 	}
 	src := e.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
-		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
-		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
+		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"},
+		Suffixes: []string{"downstream_cx_active"},
+		Regexps:  []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
 	}
 	s := New(src, Options{})
 	var text, prom strings.Builder

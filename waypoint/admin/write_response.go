@@ -24,7 +24,9 @@ const jsonIndent = " "
 func marshalProtoJSON(m proto.Message) (b []byte, err error) {
 	for _, depth := range fallbackProtoTypeAllowlists {
 		b, err = protojson.MarshalOptions{
-			UseProtoNames: true, AllowPartial: true, Resolver: fallbackTypeResolver{protoregistry.GlobalTypes, depth},
+			UseProtoNames: true,
+			AllowPartial:  true,
+			Resolver:      fallbackTypeResolver{protoregistry.GlobalTypes, depth},
 		}.Marshal(m)
 		if err == nil {
 			break
@@ -50,7 +52,9 @@ func staticHandler(status int, contentType, text string) http.HandlerFunc {
 // values, because scripts read them, for example "state": "LIVE".
 func writeProtoJSON(w http.ResponseWriter, m proto.Message) {
 	b, err := protojson.MarshalOptions{
-		UseProtoNames: true, EmitDefaultValues: true, Resolver: fallbackTypeResolver{Types: protoregistry.GlobalTypes},
+		UseProtoNames:     true,
+		EmitDefaultValues: true,
+		Resolver:          fallbackTypeResolver{Types: protoregistry.GlobalTypes},
 	}.Marshal(m)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

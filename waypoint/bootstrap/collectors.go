@@ -79,7 +79,8 @@ func zipkinTracer() *tracev3.Tracing_Http {
 		SharedSpanContext:        wrapperspb.Bool(false),
 	})
 	return &tracev3.Tracing_Http{
-		Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config},
+		Name:       "envoy.tracers.zipkin",
+		ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config},
 	}
 }
 
@@ -194,7 +195,8 @@ func validationContext(roots string, names []string) *tlsv3.CommonTlsContext_Com
 	}
 	return &tlsv3.CommonTlsContext_CombinedValidationContext{
 		CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
-			DefaultValidationContext: v, ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: roots},
+			DefaultValidationContext:         v,
+			ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: roots},
 		},
 	}
 }

@@ -30,7 +30,9 @@ type Flags struct {
 // skips them, because charts may pass flags that only newer versions support.
 func ParseFlags(args []string) (Flags, []SettingReport, error) {
 	f := Flags{
-		MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning",
+		MeshConfigFile: "./etc/istio/config/mesh",
+		ServiceCluster: defaultServiceCluster,
+		ProxyLogLevel:  "warning",
 	}
 	var rep settingReportList
 	texts := map[string]*string{

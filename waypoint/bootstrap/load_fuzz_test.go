@@ -40,7 +40,9 @@ func FuzzLoad(f *testing.F) {
 	f.Add(`{"proxyStatsMatcher": {"inclusionRegexps": ["("]}}`, "", "ISTIO_CPU_LIMIT=-1")
 	f.Fuzz(func(t *testing.T, proxyConfig, flags, env string) {
 		b, err := Load(Options{
-			RootDir: "testdata/none", Version: "1.0.0", Args: append([]string{
+			RootDir: "testdata/none",
+			Version: "1.0.0",
+			Args: append([]string{
 				"proxy", "waypoint", "--domain", "shop.svc.cluster.local",
 			}, strings.Fields(flags)...),
 			InterfaceAddrs: func() ([]net.Addr, error) { return nil, nil },

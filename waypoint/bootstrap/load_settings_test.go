@@ -50,12 +50,16 @@ func TestFixtures(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			o := Options{RootDir: t.TempDir(), Version: "0.1.0", InterfaceAddrs: func() ([]net.Addr, error) {
-				return []net.Addr{
-					&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
-					&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
-				}, nil
-			}}
+			o := Options{
+				RootDir: t.TempDir(),
+				Version: "0.1.0",
+				InterfaceAddrs: func() ([]net.Addr, error) {
+					return []net.Addr{
+						&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
+						&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
+					}, nil
+				},
+			}
 			var input strings.Builder
 			for i, s := range parseFixture(string(raw)) {
 				switch s.name {
@@ -179,7 +183,8 @@ func TestParseFlags(t *testing.T) {
 		},
 		{
 			args: "proxy|--unknown|value|waypoint|--other=1",
-			want: func(f Flags) bool { return f.Role == "waypoint" }, rep: 2,
+			want: func(f Flags) bool { return f.Role == "waypoint" },
+			rep:  2,
 		},
 		{args: "proxy|sidecar", err: `role "sidecar" is not supported`},
 		{args: "proxy", err: `role "" is not supported`},
@@ -220,22 +225,26 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 		{env: "A=b", life: life(0, 0, 20)},
 		{env: "GOWAYPOINT_ACCESS_LOG_REASON=true", reasons: true, life: life(0, 0, 20)},
 		{
-			env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_ACCESS_LOG_REASON":"true"}}`, reasons: true,
-			life: life(0, 0, 20),
+			env:     `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_ACCESS_LOG_REASON":"true"}}`,
+			reasons: true,
+			life:    life(0, 0, 20),
 		},
 		{env: "GOWAYPOINT_LOG_FAILURES=false", quiet: true, life: life(0, 0, 20)},
 		{
-			env:  `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_LOG_FAILURES":"maybe"}}`,
-			life: life(0, 0, 20), reported: true,
+			env:      `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_LOG_FAILURES":"maybe"}}`,
+			life:     life(0, 0, 20),
+			reported: true,
 		},
 		{env: "GOWAYPOINT_MAX_CONNECTION_AGE=10m", life: life(10*time.Minute, 0, 20)},
 		{
-			env: `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_MAX_CONNECTION_STREAMS":"5000","GOWAYPOINT_CONNECTION_JITTER":"0"}}`, life: life(0, 5000, 0),
+			env:  `PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_MAX_CONNECTION_STREAMS":"5000","GOWAYPOINT_CONNECTION_JITTER":"0"}}`,
+			life: life(0, 5000, 0),
 		},
 		{env: "GOWAYPOINT_MAX_CONNECTION_AGE=10", life: life(0, 0, 20), reported: true},
 		{env: "GOWAYPOINT_MAX_CONNECTION_STREAMS=-1", life: life(0, 0, 20), reported: true},
 		{
-			env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=127.0.0.1, fe80::/10", life: life(0, 0, 20),
+			env:     "GOWAYPOINT_DYNAMIC_DNS_ALLOW=127.0.0.1, fe80::/10",
+			life:    life(0, 0, 20),
 			allowed: "[127.0.0.1/32 fe80::/10]",
 		},
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=localhost", life: life(0, 0, 20), reported: true},
@@ -295,10 +304,13 @@ func TestMaxConnectionsSettingPrecedence(t *testing.T) {
 func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	t.Helper()
 	b, err := Load(Options{
-		RootDir: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"},
-		Version: "1.0.0", InterfaceAddrs: func() ([]net.Addr, error) {
+		RootDir: t.TempDir(),
+		Args:    []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"},
+		Version: "1.0.0",
+		InterfaceAddrs: func() ([]net.Addr, error) {
 			return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
-		}, Env: []string{
+		},
+		Env: []string{
 			env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1",
 			"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true",
 		},

@@ -172,19 +172,24 @@ var proxyConfigFieldSupport = map[string]struct {
 	"drain_duration":           {},
 	"zipkin_address":           {reason: "Istio does not use this field; set tracing.zipkin.address", warn: true},
 	"statsd_udp_address": {
-		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+		reason: "not supported; metrics are only exposed for Prometheus",
+		warn:   true,
 	},
 	"envoy_metrics_service_address": {
-		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+		reason: "not supported; metrics are only exposed for Prometheus",
+		warn:   true,
 	},
 	"envoy_metrics_service": {
-		reason: "not supported; metrics are only exposed for Prometheus", warn: true,
+		reason: "not supported; metrics are only exposed for Prometheus",
+		warn:   true,
 	},
 	"custom_config_file": {
-		reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true,
+		reason: "gowaypoint does not use an Envoy bootstrap configuration",
+		warn:   true,
 	},
 	"proxy_bootstrap_template_path": {
-		reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true,
+		reason: "gowaypoint does not use an Envoy bootstrap configuration",
+		warn:   true,
 	},
 	"runtime_values": {reason: "Envoy runtime values are not supported", warn: true},
 	"private_key_provider": {

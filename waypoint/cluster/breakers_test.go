@@ -18,7 +18,8 @@ import (
 
 func TestMaxRequests(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
+		Endpoints:       makeEndpoints(2),
+		CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
 	})
 	a, b := c.Hosts()[0], c.Hosts()[1]
 	if !a.TryBeginRequest() {
@@ -42,7 +43,8 @@ func TestMaxRequests(t *testing.T) {
 
 func TestMaxConnectionsLimitsSessions(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+		Endpoints:       makeEndpoints(1),
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 	})
 	h := c.Hosts()[0]
 	if !h.TryBeginTCPSession() {
@@ -94,9 +96,14 @@ func TestMaxRetries(t *testing.T) {
 
 func TestRetryBudget(t *testing.T) {
 	_, c := newSingleCluster(t,
-		&compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
-			MaxRequests: noCircuitBreakerLimit, MaxRetries: 1,
-			RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
+		&compiled.Cluster{
+			Endpoints: makeEndpoints(1),
+			CircuitBreakers: compiled.CircuitBreakers{
+				MaxRequests: noCircuitBreakerLimit,
+				MaxRetries:  1,
+				RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3},
+			},
+		})
 	retries := func() (n int) {
 		for c.TryBeginRetry() {
 			n++
@@ -194,7 +201,9 @@ func TestMaxConnections(t *testing.T) {
 	addr, peakConns := startHTTP1Backend(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: 2, MaxPending: 100, MaxRequests: noCircuitBreakerLimit,
+			MaxConnections: 2,
+			MaxPending:     100,
+			MaxRequests:    noCircuitBreakerLimit,
 		}})
 	var wg sync.WaitGroup
 	for range 40 {
@@ -221,7 +230,9 @@ func TestMaxPendingRequests(t *testing.T) {
 	addr, _ := startHTTP1Backend(t)
 	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: 1, MaxPending: 1, MaxRequests: noCircuitBreakerLimit,
+			MaxConnections: 1,
+			MaxPending:     1,
+			MaxRequests:    noCircuitBreakerLimit,
 		}})
 	h := c.Hosts()[0]
 	l, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
@@ -277,11 +288,16 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 			if protocol == compiled.UpstreamHTTP1 {
 				addr, _ = startHTTP1Backend(t)
 			}
-			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol,
-				Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
+			_, c := newSingleCluster(t, &compiled.Cluster{
+				Protocol:    protocol,
+				Endpoints:   []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+				MaxRequests: 2,
 				CircuitBreakers: compiled.CircuitBreakers{
-					MaxConnections: 1, MaxPending: 1, MaxRequests: noCircuitBreakerLimit,
-				}})
+					MaxConnections: 1,
+					MaxPending:     1,
+					MaxRequests:    noCircuitBreakerLimit,
+				},
+			})
 			const requests = 10
 			done := make(chan error, 1)
 			go func() {

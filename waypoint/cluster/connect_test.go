@@ -38,13 +38,16 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 		{hops: []compiled.Hop{closedPort, podEndpoint(1).Hops[1]}, want: "dial nobody: connection refused"},
 		{hops: podEndpoint(1).Hops, rejects: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
 		{
-			hops: podEndpoint(1).Hops, delay: time.Second,
-			want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true,
+			hops:    podEndpoint(1).Hops,
+			delay:   time.Second,
+			want:    "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded",
+			timeout: true,
 		},
 		{hops: podEndpoint(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
 	} {
 		withBothHTTPVersions(t, compiled.Cluster{
-			ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}},
+			ConnectTimeout: 200 * time.Millisecond,
+			Endpoints:      []*compiled.Endpoint{{Key: "e", Hops: c.hops}},
 		}, func(f *fakeKubernetesNode, h *Host) {
 			f.setTunnelBehavior(c.delay, c.rejects)
 			_, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
@@ -100,9 +103,12 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	})})
 	defer m.Close()
 	m.Update(&compiled.Config{
-		Clusters: map[string]*compiled.Cluster{"c": {SendsProxyHeader: true, Endpoints: []*compiled.Endpoint{
-			{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {ProxyProtocol: compiled.ProxyV1}}},
-		}}},
+		Clusters: map[string]*compiled.Cluster{"c": {
+			SendsProxyHeader: true,
+			Endpoints: []*compiled.Endpoint{
+				{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {ProxyProtocol: compiled.ProxyV1}}},
+			},
+		}},
 	})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
 	for k, want := range map[*PoolKey]string{
@@ -145,7 +151,8 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 	} {
 		_, cluster := newSingleCluster(t, &c.cfg)
 		k := cluster.RequestPoolKey(&message.Head{
-			Authority: "a.example", Fields: *makeHeaders("x-empty", ""),
+			Authority: "a.example",
+			Fields:    *makeHeaders("x-empty", ""),
 		},
 			client, client)
 		if names := k.tlsOptions("pod"); *k != c.want || names.HostName != "pod" || (names.SNI != "") != k.SendSNI ||
@@ -191,7 +198,8 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	ejects.Consecutive5xx = 1
 	ejects.MaxEjectionPercent = 100
 	cfg := compiled.Cluster{
-		Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
+		Outlier:         ejects,
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1},
 	}
 	lease := func(f *fakeKubernetesNode, within time.Duration) (Lease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
@@ -310,7 +318,8 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
 		runWithFakeKubernetesNode(t, compiled.Cluster{
-			MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3},
+			MaxRequests:     reuses,
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3},
 		}, func(f *fakeKubernetesNode, h *Host) {
 			first := f.acquireUpstreamStream(h, nil)
 			served := make(chan string, 3)

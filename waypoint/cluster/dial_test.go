@@ -36,13 +36,15 @@ func TestFallbackBetweenAddresses(t *testing.T) {
 		{addresses: "[six] [six] good", want: "[six] at 0s, good at 0s: connected at 0s"},
 		{addresses: "silent good", timeout: 30 * time.Millisecond, want: "silent at 0s, good at 15ms: connected at 15ms"},
 		{
-			addresses: "silent silent", timeout: 800 * time.Millisecond,
-			want: "silent at 0s, silent at 300ms: dial silent: context deadline exceeded",
+			addresses: "silent silent",
+			timeout:   800 * time.Millisecond,
+			want:      "silent at 0s, silent at 300ms: dial silent: context deadline exceeded",
 		},
 		{addresses: "closes refuses", tls: true, want: "closes at 0s, refuses at 0s: dial refuses: connection refused"},
 		{
-			addresses: "192.0.2.1:80 192.0.2.9:80", chosen: true,
-			want: "192.0.2.1:80 at 0s: dial 192.0.2.1:80: connection refused",
+			addresses: "192.0.2.1:80 192.0.2.9:80",
+			chosen:    true,
+			want:      "192.0.2.1:80 at 0s: dial 192.0.2.1:80: connection refused",
 		},
 		{addresses: "192.0.2.9:80 nonsense", chosen: true, want: ": dial 192.0.2.9:80: 192.0.2.9 is an address of this node"},
 	} {
@@ -118,8 +120,9 @@ func TestLogicalDNSIsOneHost(t *testing.T) {
 		m := NewManager(Options{Resolver: r})
 		defer m.Close()
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {DNS: &compiled.DNS{
-			Logical: true, RefreshRate: time.Second,
-			Names: []compiled.DNSName{{Host: "a", Port: 80, Template: compiled.Endpoint{Weight: 1}}},
+			Logical:     true,
+			RefreshRate: time.Second,
+			Names:       []compiled.DNSName{{Host: "a", Port: 80, Template: compiled.Endpoint{Weight: 1}}},
 		}}}})
 		h := testutil.Must(m.Get("c").PickHost(&PickContext{}))
 		version := h.SettingsVersion()

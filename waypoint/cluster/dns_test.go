@@ -164,7 +164,9 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 			}
 			for _, n := range names {
 				cfg.DNS.Names = append(cfg.DNS.Names, compiled.DNSName{
-					Host: n, Port: 443, Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}},
+					Host:     n,
+					Port:     443,
+					Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}},
 				})
 			}
 			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -241,11 +243,15 @@ func TestRequestWaitsForFirstLookup(t *testing.T) {
 func TestShortestAddressTTLIsRecorded(t *testing.T) {
 	message := func(h dnsmessage.Header, ttl uint32, body dnsmessage.ResourceBody) []byte {
 		m := dnsmessage.Message{
-			Header: h, Answers: []dnsmessage.Resource{
+			Header: h,
+			Answers: []dnsmessage.Resource{
 				{
 					Header: dnsmessage.ResourceHeader{
-						Name: dnsmessage.MustNewName("a."), Class: dnsmessage.ClassINET, TTL: ttl,
-					}, Body: body,
+						Name:  dnsmessage.MustNewName("a."),
+						Class: dnsmessage.ClassINET,
+						TTL:   ttl,
+					},
+					Body: body,
 				},
 			},
 		}
@@ -276,7 +282,8 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 				Conn: readOnlyConn{
 					source: strings.NewReader(string(message(good, 30, four)) + string(c.second)),
 				},
-				ttlRecorder: &ttlRecorder{}, isTCP: true,
+				ttlRecorder: &ttlRecorder{},
+				isTCP:       true,
 			}
 			for err := error(nil); err == nil; {
 				_, err = l.Read(make([]byte, readSize))

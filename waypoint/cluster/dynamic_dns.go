@@ -154,11 +154,15 @@ func (c *dnsCache) getOrCreateEntryLocked(host string, port uint16) (*dnsCacheEn
 	}
 	if len(c.entries) >= c.cfg.MaxNames && !c.evictOldestLocked() {
 		return nil, &DNSNameError{
-			Name: host, IsDNSCacheOverflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(c.entries)),
+			Name:               host,
+			IsDNSCacheOverflow: true,
+			Err:                fmt.Errorf("DNS cache is full (%d names)", len(c.entries)),
 		}
 	}
 	e := &dnsCacheEntry{
-		Host: &Host{cluster: c.cluster, EndpointKey: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port,
+		Host:     &Host{cluster: c.cluster, EndpointKey: key, createdAt: time.Now()},
+		hostname: key[:len(host)],
+		port:     port,
 	}
 	c.entries[key] = e
 	return e, nil

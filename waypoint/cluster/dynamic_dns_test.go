@@ -81,17 +81,28 @@ func newWildcardCluster(t *testing.T, r *fakeResolver, o Options, change func(*c
 	o.Resolver = r
 	m := NewManager(o)
 	t.Cleanup(m.Close)
-	d := &compiled.DynamicDNS{HostWildcard: "*.example.com", DefaultPort: 80, Refresh: time.Hour,
-		MinRefresh: time.Millisecond, Timeout: time.Second,
-		HostTTL: time.Hour, MaxNames: 3, MaxPendingRequests: 2}
+	d := &compiled.DynamicDNS{
+		HostWildcard:       "*.example.com",
+		DefaultPort:        80,
+		Refresh:            time.Hour,
+		MinRefresh:         time.Millisecond,
+		Timeout:            time.Second,
+		HostTTL:            time.Hour,
+		MaxNames:           3,
+		MaxPendingRequests: 2,
+	}
 	if change != nil {
 		change(d)
 	}
-	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", DynamicDNS: d,
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
+		Name:       "c",
+		DynamicDNS: d,
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-			MaxRequests: noCircuitBreakerLimit,
-		}}}})
+			MaxConnections: noCircuitBreakerLimit,
+			MaxPending:     noCircuitBreakerLimit,
+			MaxRequests:    noCircuitBreakerLimit,
+		},
+	}}})
 	return m.Get("c")
 }
 

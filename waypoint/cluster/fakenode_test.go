@@ -50,8 +50,10 @@ type fakeTunnelToPod struct {
 }
 
 var unlimitedCircuitBreakers = compiled.CircuitBreakers{
-	MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit, MaxRequests: noCircuitBreakerLimit,
-	MaxRetries: noCircuitBreakerLimit,
+	MaxConnections: noCircuitBreakerLimit,
+	MaxPending:     noCircuitBreakerLimit,
+	MaxRequests:    noCircuitBreakerLimit,
+	MaxRetries:     noCircuitBreakerLimit,
 }
 
 // podEndpoint returns the endpoint of the fakeKubernetesNode's nth pod, with
@@ -69,13 +71,16 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeKubernetesNode{t: t, startTime: time.Now(), done: make(chan struct{})}
-		f.manager = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler),
+		f.manager = NewManager(Options{
+			Dialer: f,
+			Logger: slog.New(slog.DiscardHandler),
 			ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnOptions) (*tls.Config, error) {
 				if c.Key == "none" {
 					return nil, errors.New("no certificate")
 				}
 				return &tls.Config{ServerName: "pod"}, nil
-			}})
+			},
+		})
 		if cfg.Endpoints == nil && cfg.OriginalDst == nil && cfg.DynamicDNS == nil {
 			cfg.Endpoints = []*compiled.Endpoint{podEndpoint(1)}
 		}
@@ -199,7 +204,8 @@ func (f *fakeKubernetesNode) servePod(v *fakeTunnelToPod, number int) error {
 				}
 			}
 			_ = s.WriteHead(&message.Head{
-				Status: 200, Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more",
+				Status: 200,
+				Fields: *makeHeaders("x-connection", fmt.Sprint(number), "x-more",
 					responseHeaderPaddingByPath[q.Path]),
 			}, true)
 		}).Serve()

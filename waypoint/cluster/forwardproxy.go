@@ -38,7 +38,9 @@ func (h *Host) OpenForwardProxyTunnel(
 		err = fmt.Errorf("the forward proxy responded with status %d", denied.Status)
 	}
 	return nil, &ConnectError{
-		Step: "tunnel to " + t.Authority, Err: err, TimedOut: errors.Is(err, context.DeadlineExceeded),
+		Step:     "tunnel to " + t.Authority,
+		Err:      err,
+		TimedOut: errors.Is(err, context.DeadlineExceeded),
 	}
 }
 

@@ -86,9 +86,10 @@ func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cl
 		cfg.Endpoints = makeEndpoints(4)
 		cfg.ConnectTimeout = 10 * time.Second
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-			MaxRequests: noCircuitBreakerLimit,
-			MaxRetries:  noCircuitBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit,
+			MaxPending:     noCircuitBreakerLimit,
+			MaxRequests:    noCircuitBreakerLimit,
+			MaxRetries:     noCircuitBreakerLimit,
 		}
 		for _, e := range cfg.Endpoints {
 			p.behaviorsByAddr[e.Key] = &atomic.Int32{}

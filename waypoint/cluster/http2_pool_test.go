@@ -267,7 +267,8 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 func TestMaxConnectionsDoesNotLimitStreams(t *testing.T) {
 	for configured, want := range map[uint32]int{0: 1000, 150: 150, 10: 10} {
 		runWithFakeKubernetesNode(t, compiled.Cluster{
-			Protocol: compiled.UpstreamHTTP2, HTTP2: compiled.HTTP2Settings{MaxConcurrentStreams: configured},
+			Protocol:        compiled.UpstreamHTTP2,
+			HTTP2:           compiled.HTTP2Settings{MaxConcurrentStreams: configured},
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
 		}, func(f *fakeKubernetesNode, h *Host) {
 			sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil), "/") // receives the server's limit

@@ -104,7 +104,11 @@ func (c *Cluster) pickOriginalDst(s *snapshot, p *PickContext) (*Host, error) {
 	}
 	h := &Host{cluster: c, EndpointKey: dst.String()}
 	h.setEndpoint(&compiled.Endpoint{
-		Key: h.EndpointKey, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst),
+		Key:         h.EndpointKey,
+		DisplayName: display,
+		Address:     dst,
+		Weight:      1,
+		Hops:        o.Hops(dst),
 	}, false)
 	got, _ := s.originalDstHosts.LoadOrStore(dst, h)
 	return got.(*Host), nil

@@ -127,7 +127,8 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 // the first entry at or after it, as in Envoy.
 func TestHashRingLookup(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
+		Endpoints: makeEndpoints(2),
+		LB:        compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4},
 	})
 	r, ok := c.snapshot.Load().priorityLevels[0].hashTable().(hashRing)
 	if !ok || len(r) != 4 {
@@ -165,9 +166,12 @@ func TestLocalityWeights(t *testing.T) {
 		lb := compiled.LBConfig{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTableSize: 65537}
 		// Locality a has three hosts and b has one, but each locality still
 		// gets its configured weight.
-		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
-			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
-			in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
+		_, c := newSingleCluster(t, &compiled.Cluster{
+			LB: lb,
+			Endpoints: []*compiled.Endpoint{
+				in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up),
+				in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)},
+		})
 		s := measurePickDistribution(t, c, 12000)
 		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
 			t.Errorf("policy %d with weights 25 and 75: shares = %v, want 0.75 for the second locality", policy, s)
@@ -175,14 +179,18 @@ func TestLocalityWeights(t *testing.T) {
 	}
 	// Half of b is down, so it keeps 1.4 × 0.5 of its weight.
 	lb := compiled.LBConfig{Policy: compiled.Random, LocalityWeighted: true}
-	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
-		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		LB: lb,
+		Endpoints: []*compiled.Endpoint{
+			in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)},
+	})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
 		t.Errorf("shares with half of locality b down = %v, want 0.7/1.7 for b", s)
 	}
 	// If no locality has a weight, localities are ignored.
 	_, c = newSingleCluster(t, &compiled.Cluster{
-		LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
+		LB:        lb,
+		Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)},
 	})
 	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
 		t.Errorf("shares without locality weights = %v, want 0.5 for the first host", s)

@@ -103,7 +103,8 @@ func TestRoundRobinOrder(t *testing.T) {
 		},
 		{
 			"by load, without reports", makeEndpoints(4), compiled.LBConfig{
-				Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{},
+				Policy:      compiled.ClientSideWRR,
+				LoadReports: &compiled.LoadReportConfig{},
 			}, "23412341",
 		},
 	} {
@@ -133,9 +134,12 @@ func TestLeastRequestByWeight(t *testing.T) {
 		want           float64 // fraction of the picks that the second host gets
 	}{{1, 0, 1}, {1, 2, 0}, {3, 1, 0.75}, {19, 1, 0.95}, {2, 3, 0.5}, {3, 0, 6.0 / 7}, {2, 35, 0.1}} {
 		_, cluster := newSingleCluster(t,
-			&compiled.Cluster{LB: compiled.LBConfig{ChoiceCount: 200}, Endpoints: []*compiled.Endpoint{
-				newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
-			}})
+			&compiled.Cluster{
+				LB: compiled.LBConfig{ChoiceCount: 200},
+				Endpoints: []*compiled.Endpoint{
+					newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
+				},
+			})
 		cluster.Hosts()[0].inFlightCount.Store(1)
 		cluster.Hosts()[1].inFlightCount.Store(int64(c.active))
 		got := float64(strings.Count(pickHostsNTimes(cluster, 400, PickContext{}), "2")) / 400
@@ -178,8 +182,11 @@ func TestLocalityTrafficShares(t *testing.T) {
 	}
 	all[1].Weight = 3
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: all, LB: compiled.LBConfig{
-			Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{}, LocalityWeighted: true,
+		Endpoints: all,
+		LB: compiled.LBConfig{
+			Policy:           compiled.ClientSideWRR,
+			LoadReports:      &compiled.LoadReportConfig{},
+			LocalityWeighted: true,
 		},
 	})
 	l := &c.snapshot.Load().priorityLevels[0]

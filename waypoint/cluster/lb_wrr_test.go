@@ -59,7 +59,8 @@ func TestLoadReportFormats(t *testing.T) {
 		{"endpoint-load-metrics", "cpu_utilization=0.5,rps_fractional=100", 0},
 	} {
 		_, cluster := newSingleCluster(t, &compiled.Cluster{
-			Endpoints: makeEndpoints(1), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: cfg},
+			Endpoints: makeEndpoints(1),
+			LB:        compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: cfg},
 		})
 		h := cluster.Hosts()[0]
 		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
@@ -79,11 +80,18 @@ func TestPicksFollowLoadReports(t *testing.T) {
 		m := NewManager(Options{})
 		defer m.Close()
 		m.Update(&compiled.Config{
-			Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), LB: compiled.LBConfig{
-				Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{
-					Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second,
+			Clusters: map[string]*compiled.Cluster{"c": {
+				Name:      "c",
+				Endpoints: makeEndpoints(4),
+				LB: compiled.LBConfig{
+					Policy: compiled.ClientSideWRR,
+					LoadReports: &compiled.LoadReportConfig{
+						Blackout:   10 * time.Second,
+						Expiration: 3 * time.Minute,
+						Update:     time.Second,
+					},
 				},
-			}}},
+			}},
 		})
 		c := m.Get("c")
 		shares := func(when string, want ...float64) {
@@ -120,7 +128,8 @@ func TestPicksFollowLoadReports(t *testing.T) {
 // long between picks when one of five hosts has twice the weight of the others.
 func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: makeEndpoints(5), LB: compiled.LBConfig{
+		Endpoints: makeEndpoints(5),
+		LB: compiled.LBConfig{
 			Policy:      compiled.ClientSideWRR,
 			LoadReports: &compiled.LoadReportConfig{Expiration: time.Hour, Update: time.Hour},
 		},

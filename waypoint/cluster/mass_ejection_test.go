@@ -74,8 +74,10 @@ func newEjectableCluster(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
 			"c": {
-				Name: "c", Endpoints: makeEndpoints(n), Outlier: o,
-				LB: compiled.LBConfig{Policy: policy, MinRingSize: 1024},
+				Name:      "c",
+				Endpoints: makeEndpoints(n),
+				Outlier:   o,
+				LB:        compiled.LBConfig{Policy: policy, MinRingSize: 1024},
 			},
 		},
 	})

@@ -32,7 +32,10 @@ func TestHighFailurePercentageEjectsHost(t *testing.T) {
 			defer m.Close()
 			o := testOutlierConfig()
 			o.FailurePercentage = &compiled.FailurePercentage{
-				Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce,
+				Threshold:   tt.threshold,
+				MinRequests: 50,
+				MinHosts:    5,
+				Enforce:     tt.enforce,
 			}
 			m.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{
@@ -84,7 +87,10 @@ func TestLocalOriginFailurePercentage(t *testing.T) {
 		o.SplitLocalOrigin = true
 		o.EnforceLocalOrigin = 0
 		o.FailurePercentage = &compiled.FailurePercentage{
-			Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100,
+			Threshold:    85,
+			MinRequests:  10,
+			MinHosts:     4,
+			EnforceLocal: 100,
 		}
 		m.Update(fourHostConfig(o))
 		c := m.Get("c")

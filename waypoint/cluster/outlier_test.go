@@ -10,10 +10,15 @@ import (
 
 func testOutlierConfig() *compiled.OutlierDetection {
 	return &compiled.OutlierDetection{
-		Consecutive5xx: 3, EnforceConsecutive5xx: 100, ConsecutiveGatewayFailure: 2, ConsecutiveLocalOriginFailure: 2,
-		EnforceLocalOrigin: 100,
-		Interval:           10 * time.Second, BaseEjectionTime: 30 * time.Second, MaxEjectionTime: 70 * time.Second,
-		MaxEjectionPercent: 50,
+		Consecutive5xx:                3,
+		EnforceConsecutive5xx:         100,
+		ConsecutiveGatewayFailure:     2,
+		ConsecutiveLocalOriginFailure: 2,
+		EnforceLocalOrigin:            100,
+		Interval:                      10 * time.Second,
+		BaseEjectionTime:              30 * time.Second,
+		MaxEjectionTime:               70 * time.Second,
+		MaxEjectionPercent:            50,
 	}
 }
 

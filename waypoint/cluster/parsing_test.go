@@ -159,13 +159,18 @@ func TestSplitAuthority(t *testing.T) {
 func TestConnectFailureReasonWording(t *testing.T) {
 	for want, err := range map[string]error{
 		"delayed connect error: Connection refused": &ConnectError{
-			Step: "dial 10.0.0.1:80", Err: syscall.ECONNREFUSED, dialedDirectly: true,
+			Step:           "dial 10.0.0.1:80",
+			Err:            syscall.ECONNREFUSED,
+			dialedDirectly: true,
 		},
 		"dial 10.0.0.1:15008: connection refused": &ConnectError{
-			Step: "dial 10.0.0.1:15008", Err: syscall.ECONNREFUSED,
+			Step: "dial 10.0.0.1:15008",
+			Err:  syscall.ECONNREFUSED,
 		},
 		"TLS: no certificate": &ConnectError{
-			Step: "TLS", Err: errors.New("no certificate"), dialedDirectly: true,
+			Step:           "TLS",
+			Err:            errors.New("no certificate"),
+			dialedDirectly: true,
 		},
 		"overflow": errors.New("overflow"),
 	} {

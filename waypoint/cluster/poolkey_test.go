@@ -23,7 +23,10 @@ import (
 // auto_sni and auto_san_validation derive from an authority.
 func TestTLSNamesFromAuthority(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
-		AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"},
+		AutoSNI:           true,
+		AutoSANValidation: true,
+		SNIHeader:         "x-name",
+		Service:           telemetry.Service{Host: "db.example.com"},
 	})
 	for _, e := range []struct{ authority, header, sni, verify string }{
 		{"api.example.com", "", "api.example.com", "api.example.com"},
@@ -81,10 +84,14 @@ func TestConnectionsAreBoundToServerName(t *testing.T) {
 		ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 		ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
 		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
-			Name: "c", Protocol: compiled.UseDownstream, AutoSNI: true, Endpoints: []*compiled.Endpoint{ep},
+			Name:      "c",
+			Protocol:  compiled.UseDownstream,
+			AutoSNI:   true,
+			Endpoints: []*compiled.Endpoint{ep},
 			CircuitBreakers: compiled.CircuitBreakers{
-				MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-				MaxRequests: noCircuitBreakerLimit,
+				MaxConnections: noCircuitBreakerLimit,
+				MaxPending:     noCircuitBreakerLimit,
+				MaxRequests:    noCircuitBreakerLimit,
 			},
 		}}})
 		c := m.Get("c")
@@ -135,10 +142,13 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 			ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 			ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
 			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
-				Name: "c", Protocol: protocol, Endpoints: []*compiled.Endpoint{ep},
+				Name:      "c",
+				Protocol:  protocol,
+				Endpoints: []*compiled.Endpoint{ep},
 				CircuitBreakers: compiled.CircuitBreakers{
-					MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-					MaxRequests: noCircuitBreakerLimit,
+					MaxConnections: noCircuitBreakerLimit,
+					MaxPending:     noCircuitBreakerLimit,
+					MaxRequests:    noCircuitBreakerLimit,
 				},
 			}}})
 			if _, err := m.Get("c").Hosts()[0].AcquireStream(t.Context(), message.HTTP11, nil); err == nil {
@@ -166,8 +176,9 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 		protocol compiled.Protocol
 	}{{one, compiled.UpstreamHTTP1}, {two, compiled.UpstreamHTTP2}} {
 		_, c := newSingleCluster(t, &compiled.Cluster{
-			SendsProxyHeader: true, Protocol: e.protocol,
-			Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
+			SendsProxyHeader: true,
+			Protocol:         e.protocol,
+			Endpoints:        []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)},
 		})
 		h := c.Hosts()[0]
 		for port := range uint16(maxIdleDedicatedConns + 50) {

@@ -363,7 +363,8 @@ func TestThresholdForMarkingHostUnresponsive(t *testing.T) {
 // the endpoint as responsive again.
 func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 	for waits, want := range map[bool]string{
-		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s",
+		false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s",
+		true:  "1m7.75s",
 	} {
 		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
 			f.simulateRequestsWithoutResponse(5, 100, 0)

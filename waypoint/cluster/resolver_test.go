@@ -190,9 +190,13 @@ func TestDNSClusterRespectsTTL(t *testing.T) {
 	t.Cleanup(m.Close)
 	cluster := func(name string, respect bool) *compiled.Cluster {
 		return &compiled.Cluster{Name: name,
-			DNS: &compiled.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []compiled.DNSName{
-				{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}},
-				{Host: "nobody.example", Port: 80}}}}
+			DNS: &compiled.DNS{
+				RefreshRate: time.Hour,
+				RespectTTL:  respect,
+				Names: []compiled.DNSName{
+					{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}},
+					{Host: "nobody.example", Port: 80}},
+			}}
 	}
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{
@@ -232,9 +236,13 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		t.Cleanup(m.Close)
 		cluster := func(name string, keeps bool) *compiled.Cluster {
 			return &compiled.Cluster{
-				Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, Logical: keeps,
+				Name: name,
+				DNS: &compiled.DNS{
+					RefreshRate: 5 * time.Millisecond,
+					Logical:     keeps,
 					Names: []compiled.DNSName{
-						{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}},
+						{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}},
+				},
 			}
 		}
 		m.Update(&compiled.Config{

@@ -260,7 +260,11 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 		},
 		"by name": func(c *compiled.Cluster, key string) {
 			c.DynamicDNS = &compiled.DynamicDNS{
-				Hops: hops(key)[1:], DefaultPort: 80, MaxNames: 1, MaxPendingRequests: 1, Refresh: time.Hour,
+				Hops:               hops(key)[1:],
+				DefaultPort:        80,
+				MaxNames:           1,
+				MaxPendingRequests: 1,
+				Refresh:            time.Hour,
 			}
 		},
 	}
@@ -277,7 +281,8 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 			runWithFakeKubernetesNode(t, cfg, func(f *fakeKubernetesNode, _ *Host) {
 				pick := func() *Host {
 					h, err := f.cluster.PickHost(&PickContext{
-						DynamicDNSHost: "192.0.2.1", OriginalDst: netip.MustParseAddrPort("192.0.2.1:80"),
+						DynamicDNSHost: "192.0.2.1",
+						OriginalDst:    netip.MustParseAddrPort("192.0.2.1:80"),
 					})
 					if err != nil {
 						f.t.Fatal(err)

@@ -19,9 +19,15 @@ import (
 )
 
 func newTestEndpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
-	return &compiled.Endpoint{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: weight,
-		Priority: priority,
-		Health:   health, Hops: []compiled.Hop{{Dial: addr}}}
+	return &compiled.Endpoint{
+		Key:         addr,
+		DisplayName: addr,
+		Address:     netip.MustParseAddrPort(addr),
+		Weight:      weight,
+		Priority:    priority,
+		Health:      health,
+		Hops:        []compiled.Hop{{Dial: addr}},
+	}
 }
 
 func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) {
@@ -31,9 +37,10 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
 		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noCircuitBreakerLimit, MaxPending: noCircuitBreakerLimit,
-			MaxRequests: noCircuitBreakerLimit,
-			MaxRetries:  noCircuitBreakerLimit,
+			MaxConnections: noCircuitBreakerLimit,
+			MaxPending:     noCircuitBreakerLimit,
+			MaxRequests:    noCircuitBreakerLimit,
+			MaxRetries:     noCircuitBreakerLimit,
 		}
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
@@ -265,7 +272,9 @@ func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2,
 		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: limit, MaxPending: noCircuitBreakerLimit, MaxRequests: noCircuitBreakerLimit,
+			MaxConnections: limit,
+			MaxPending:     noCircuitBreakerLimit,
+			MaxRequests:    noCircuitBreakerLimit,
 		}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup

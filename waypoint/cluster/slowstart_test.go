@@ -16,7 +16,8 @@ func TestSlowStart(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
 			lb := compiled.LBConfig{
-				Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1},
+				Policy:    policy,
+				SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1},
 			}
 			push := func(hosts int) {
 				m.Update(&compiled.Config{

@@ -41,7 +41,9 @@ func TestAddressTableLookup(t *testing.T) {
 // the chain can depend on the sniffed protocol.
 func TestInternalListenerLookup(t *testing.T) {
 	l := &InternalListener{
-		Addresses: NewAddressTable(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}},
+		Addresses:             NewAddressTable(0),
+		HTTPInspector:         true,
+		HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}},
 	}
 	sniffed := &ProtocolMatch{HTTP11: &Chain{Name: "http"}, H2C: &Chain{Name: "http"}, Default: &Chain{Name: "tcp"}}
 	l.Addresses.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{

@@ -21,14 +21,20 @@ import (
 func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("metadata_exchange.proto"), Package: proto.String("envoy.tcp.metadataexchange.config"),
-		Syntax: proto.String("proto3"),
+		Name:    proto.String("metadata_exchange.proto"),
+		Package: proto.String("envoy.tcp.metadataexchange.config"),
+		Syntax:  proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{
-			{Name: proto.String("MetadataExchange"), Field: []*descriptorpb.FieldDescriptorProto{{
-				Name: proto.String("protocol"), Number: proto.Int32(1), JsonName: proto.String("protocol"),
-				Type:  descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
-				Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
-			}}},
+			{
+				Name: proto.String("MetadataExchange"),
+				Field: []*descriptorpb.FieldDescriptorProto{{
+					Name:     proto.String("protocol"),
+					Number:   proto.Int32(1),
+					JsonName: proto.String("protocol"),
+					Type:     descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
+					Label:    descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
+				}},
+			},
 		},
 	}, nil)
 	if err != nil {

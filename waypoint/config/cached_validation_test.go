@@ -58,14 +58,17 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 	checked, bad, all := 0, 0, randomTestIterations(1500)
 	for seed := range uint64(all) {
 		res := Resources{
-			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+			Listeners: maps.Clone(base.Listeners),
+			Clusters:  maps.Clone(base.Clusters),
 			Endpoints: maps.Clone(base.Endpoints),
 		}
 		if seed > 0 {
 			corruptResources(res, seed)
 		}
 		for typeURL, set := range map[string]ResourceSet{
-			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+			TypeListener: res.Listeners,
+			TypeCluster:  res.Clusters,
+			TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
 				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Serialized, r.Serialized) {
@@ -132,7 +135,9 @@ func BenchmarkCheck(b *testing.B) {
 	res := generateMeshResources(b, 10_000)
 	check := func(b *testing.B, va *Validator) {
 		for typeURL, set := range map[string]ResourceSet{
-			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+			TypeListener: res.Listeners,
+			TypeCluster:  res.Clusters,
+			TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
 				if ps := va.validateResourceAndChains(typeURL, name, r.Serialized); len(ps) > 0 {

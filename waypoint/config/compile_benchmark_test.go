@@ -212,7 +212,9 @@ func BenchmarkServiceChange(b *testing.B) {
 						before.Listeners["main_internal"])
 				} else {
 					c.CompileIncrementally(res, Changes{
-						TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name},
+						TypeListener: {"main_internal"},
+						TypeCluster:  {name},
+						TypeEndpoint: {name},
 					})
 				}
 			}

@@ -17,7 +17,8 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	base := loadSampleResources(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	res := Resources{
-		Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+		Listeners: maps.Clone(base.Listeners),
+		Clusters:  maps.Clone(base.Clusters),
 		Endpoints: maps.Clone(base.Endpoints),
 	}
 	hinted, unhinted := New(fakeOptions()), New(fakeOptions())

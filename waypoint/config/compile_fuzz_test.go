@@ -53,7 +53,8 @@ func FuzzCompile(f *testing.F) {
 	base := loadSampleResources(f)
 	f.Fuzz(func(t *testing.T, seed uint64, raw []byte) {
 		res := Resources{
-			Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters),
+			Listeners: maps.Clone(base.Listeners),
+			Clusters:  maps.Clone(base.Clusters),
 			Endpoints: maps.Clone(base.Endpoints),
 		}
 		corruptResources(res, seed)
@@ -67,7 +68,9 @@ func FuzzCompile(f *testing.F) {
 		checkRBACFiltersPresent(t, res, c)
 		assertFailedResourcesCannotServe(t, config)
 		for typeURL, set := range map[string]ResourceSet{
-			TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints,
+			TypeListener: res.Listeners,
+			TypeCluster:  res.Clusters,
+			TypeEndpoint: res.Endpoints,
 		} {
 			for name, r := range set {
 				if m := NewMessage(typeURL); proto.Unmarshal(r.Serialized, m) == nil {

@@ -133,7 +133,8 @@ func (c *Compiler) CompileIncrementally(res Resources, changed Changes) *compile
 	}
 	co.classifyInternalListeners()
 	config := &compiled.Config{
-		Version: c.latestConfig.Version + 1, InternalListeners: map[string]*compiled.InternalListener{},
+		Version:           c.latestConfig.Version + 1,
+		InternalListeners: map[string]*compiled.InternalListener{},
 	}
 	config.Clusters = co.compileClusters(changed)
 	co.breakRoutingCycles(config)

@@ -25,7 +25,8 @@ func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.Ca
 		if c, ok := e.Message.(*casev3.PreserveCaseFormatterConfig); ok && err == nil {
 			proper := casev3.PreserveCaseFormatterConfig_PROPER_CASE
 			return header.CaseFormat{
-				Preserve: true, ProperCaseAddedHeaders: c.GetFormatterTypeOnEnvoyHeaders() == proper,
+				Preserve:               true,
+				ProperCaseAddedHeaders: c.GetFormatterTypeOnEnvoyHeaders() == proper,
 			}
 		}
 	}

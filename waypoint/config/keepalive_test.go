@@ -15,10 +15,16 @@ func TestCompileTCPKeepalive(t *testing.T) {
 	for text, want := range map[string]net.KeepAliveConfig{
 		`{}`: {Enable: true, Idle: -time.Second, Interval: -time.Second, Count: -1},
 		`{"keepalive_time":10,"keepalive_interval":5,"keepalive_probes":3}`: {
-			Enable: true, Idle: 10 * time.Second, Interval: 5 * time.Second, Count: 3,
+			Enable:   true,
+			Idle:     10 * time.Second,
+			Interval: 5 * time.Second,
+			Count:    3,
 		},
 		`{"keepalive_time":86400,"keepalive_probes":1000}`: {
-			Enable: true, Idle: 32767 * time.Second, Interval: -time.Second, Count: 127,
+			Enable:   true,
+			Idle:     32767 * time.Second,
+			Interval: -time.Second,
+			Count:    127,
 		},
 		`{"keepalive_time":0,"keepalive_probes":3}`: {},
 	} {

@@ -57,7 +57,8 @@ func (co *compilation) newestOrLastGoodCluster(previous, cs *clusterSettings) *c
 		return cs
 	}
 	u := &pendingClusterUpdate{
-		newestVersionErr: cs.clusterTemplate.ConfigErr, tlsSecretsInUse: previous.listTLSSecretsInUse(),
+		newestVersionErr: cs.clusterTemplate.ConfigErr,
+		tlsSecretsInUse:  previous.listTLSSecretsInUse(),
 	}
 	out := *previous
 	if u.newestVersionErr != nil {

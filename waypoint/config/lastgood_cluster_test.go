@@ -196,9 +196,12 @@ func setClientCertificate(t *testing.T, res Resources, certificate string) {
 					PassthroughMetadata: []*internalv3.InternalUpstreamTransport_MetadataValueSource{{
 						Kind: &metadatav3.MetadataKind{
 							Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}},
-						}, Name: "envoy.filters.listener.original_dst"}},
+						},
+						Name: "envoy.filters.listener.original_dst",
+					}},
 					TransportSocket: &corev3.TransportSocket{
-						Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: inner},
+						Name:       "tls",
+						ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: inner},
 					}})}}
 	})
 }
@@ -281,7 +284,8 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 	}
 	editResource(t, res.Clusters, helloworldClusterName, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
 		m.TransportSocket = &corev3.TransportSocket{
-			Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{
+			Name: "odd",
+			ConfigType: &corev3.TransportSocket_TypedConfig{
 				TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo"),
 			},
 		}

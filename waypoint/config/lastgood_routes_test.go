@@ -79,12 +79,15 @@ func newHTTPFilter(t *testing.T, name string, config *anypb.Any) *hcmv3.HttpFilt
 func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv3.HttpFilter {
 	t.Helper()
 	return newHTTPFilter(t, name,
-		testutil.Any(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
-			name: {
-				Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
-				Principals:  []*rbacv3.Principal{principal},
+		testutil.Any(&httprbacv3.RBAC{Rules: &rbacv3.RBAC{
+			Action: rbacv3.RBAC_DENY,
+			Policies: map[string]*rbacv3.Policy{
+				name: {
+					Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
+					Principals:  []*rbacv3.Principal{principal},
+				},
 			},
-		}}}))
+		}}))
 }
 
 var anyPrincipal = &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
@@ -106,7 +109,8 @@ func prependRoutes(rs ...*routev3.Route) func(*hcmv3.HttpConnectionManager) {
 
 func directResponseRoute(path string, status uint32) *routev3.Route {
 	return &routev3.Route{
-		Name: "answers", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: path}},
+		Name:   "answers",
+		Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: path}},
 		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
 	}
 }
@@ -118,9 +122,12 @@ var invalidRegexMatch = &routev3.RouteMatch{
 // invalidRegexRoute returns a route to hello5000 whose regular expression is
 // invalid, with each change applied.
 func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
-	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch,
+	r := &routev3.Route{
+		Name:  "mistyped",
+		Match: invalidRegexMatch,
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: helloworldClusterName}}}}
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: helloworldClusterName}}},
+	}
 	for _, c := range change {
 		c(r)
 	}
@@ -154,7 +161,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 		},
 		"a refusal beside a route that is not supported": {some,
 			prependRoutes(directResponseRoute("/secret", 403), &routev3.Route{
-				Name: "odd", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/odd"}},
+				Name:   "odd",
+				Match:  &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/odd"}},
 				Action: &routev3.Route_FilterAction{FilterAction: &routev3.FilterAction{}},
 			})},
 		"a filter that decides nothing": {

@@ -184,7 +184,9 @@ func compileSlowStart(
 		return nil
 	}
 	s := &compiled.SlowStart{
-		Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.ValueOr(minWeight, 10)/100, 0), 1),
+		Window:     window.AsDuration(),
+		Aggression: 1,
+		MinWeight:  min(max(xdsvalue.ValueOr(minWeight, 10)/100, 0), 1),
 	}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a

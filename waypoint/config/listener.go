@@ -69,12 +69,18 @@ func (co *compilation) compileListener(name string, r Resource, old *compiledLis
 	if err != nil { // the kind is unknown, so fail both
 		out.socketListener = &compiled.Listener{Name: name, ConfigErr: err}
 		out.internalListener = &compiled.InternalListener{
-			Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err,
+			Name:      name,
+			Addresses: compiled.NewAddressTable(0),
+			ConfigErr: err,
 		}
 		return out
 	}
 	c := &listenerCompiler{
-		decoder: newAnyDecoder(), comp: co, listener: l, result: out, previousListener: old,
+		decoder:          newAnyDecoder(),
+		comp:             co,
+		listener:         l,
+		result:           out,
+		previousListener: old,
 	}
 	if old == nil {
 		c.previousListener = &compiledListener{}
@@ -128,7 +134,8 @@ func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 // not changed.
 func (c *listenerCompiler) compileChains(fields []rawChain) {
 	before := previousItems[compiledChain]{
-		elements: c.previousListener.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name },
+		elements: c.previousListener.filterChains(),
+		keyOf:    func(ch *compiledChain) string { return ch.name },
 	}
 	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {

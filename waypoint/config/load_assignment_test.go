@@ -144,7 +144,8 @@ func TestTunnelListenerChangeRecompilesEndpoints(t *testing.T) {
 	delete(res.Listeners, "connect_originate")
 	res.Endpoints[helloworldClusterName] = marshalResource(t, newLargeAssignment(t, 998))
 	config := c.CompileIncrementally(res, Changes{
-		TypeEndpoint: {helloworldClusterName}, TypeListener: {"connect_originate"},
+		TypeEndpoint: {helloworldClusterName},
+		TypeListener: {"connect_originate"},
 	})
 	for _, ep := range config.Clusters[helloworldClusterName].Endpoints {
 		if ep.ConfigErr == nil {
@@ -161,7 +162,8 @@ func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
 		Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
 			Address: &corev3.Address_SocketAddress{
 				SocketAddress: &corev3.SocketAddress{
-					Address: "a name", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80},
+					Address:       "a name",
+					PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80},
 				},
 			}}},
 	}

@@ -63,7 +63,8 @@ func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
 	}
 	for _, name := range types {
 		err := compileFiltersAndReturnError(t, &hcmv3.HttpFilter{
-			Name: "f", IsOptional: true,
+			Name:       "f",
+			IsOptional: true,
 			ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: newEmptyFilterConfigOfType(t, name)},
 		})
 		if err == nil || !strings.Contains(err.Error(), name+" is not supported") {

@@ -105,7 +105,9 @@ func TestInvalidResourcesAreRejected(t *testing.T) {
 func TestResourceNameMismatchIsRejected(t *testing.T) {
 	res := loadSampleResources(t)
 	for typeURL, name := range map[string]string{
-		TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: helloworldClusterName,
+		TypeCluster:  "encap",
+		TypeListener: "main_internal",
+		TypeEndpoint: helloworldClusterName,
 	} {
 		raw := res.ByType(typeURL, false)[name].Serialized
 		if got := formatErrors(NewResourceValidator().validateResourceAndChains(typeURL, "other",

@@ -49,8 +49,10 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 func TestClientInputIsSanitized(t *testing.T) {
 	line := captureLog(t, func(l *Log) {
 		l.RecordFailure(&telemetry.Record{
-			Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret",
-			Authority: strings.Repeat("x", 10_000), RequestID: "\r\n",
+			Method:    "GET",
+			Path:      "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret",
+			Authority: strings.Repeat("x", 10_000),
+			RequestID: "\r\n",
 		},
 			&failures.Failure{
 				Cause: failures.TokenRefused,

@@ -52,7 +52,9 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 			"headers or query parameters",
 	} {
 		failure := Failure{
-			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all,
+			Cause:   failures.NoRoute,
+			Record:  &telemetry.Record{},
+			Routes:  all,
 			Request: &message.Head{Method: "GET", Path: path},
 		}
 		if f := failure.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
@@ -93,7 +95,9 @@ func BenchmarkNoRoute(b *testing.B) {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
 	failure := Failure{
-		Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: compileRoutes(b, rules...),
+		Cause:   failures.NoRoute,
+		Record:  &telemetry.Record{},
+		Routes:  compileRoutes(b, rules...),
 		Request: &message.Head{Method: "GET", Path: "/x"},
 	}
 	b.ReportAllocs()
@@ -106,7 +110,9 @@ func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
 		failure := Failure{
-			Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: routes,
+			Cause:   failures.NoRoute,
+			Record:  &telemetry.Record{},
+			Routes:  routes,
 			Request: &message.Head{Method: "GET", Path: "/"},
 		}
 		if got, want := failure.DiagnoseFailure().Rule.String(), "the HTTPRoute with the rule "+name; got != want {

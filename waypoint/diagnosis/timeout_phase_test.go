@@ -22,16 +22,23 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 		{name: "still in the injected delay", delayed: true, want: failures.PhaseFaultDelay},
 		{name: "long delay", delayed: true, lastAttempt: at(900), sent: at(901), want: failures.PhaseFaultDelay},
 		{
-			name: "long delay and a retry", delayed: true, firstAttempt: at(900), lastAttempt: at(950), sent: at(951),
-			want: failures.PhaseFaultDelay,
+			name:         "long delay and a retry",
+			delayed:      true,
+			firstAttempt: at(900),
+			lastAttempt:  at(950),
+			sent:         at(951),
+			want:         failures.PhaseFaultDelay,
 		},
 		{name: "slow connection", lastAttempt: at(1), sent: at(900), want: failures.PhaseBeforeSending},
 		{name: "short delay and a slow pod", delayed: true, lastAttempt: at(10), sent: at(11)},
 		{name: "short delay and no connection", delayed: true, lastAttempt: at(10)},
 		{name: "slow pod and a retry", firstAttempt: at(1), lastAttempt: at(800), sent: at(801)},
 		{
-			name: "short delay, slow pod and a retry", delayed: true, firstAttempt: at(10),
-			lastAttempt: at(800), sent: at(801),
+			name:         "short delay, slow pod and a retry",
+			delayed:      true,
+			firstAttempt: at(10),
+			lastAttempt:  at(800),
+			sent:         at(801),
 		},
 	} {
 		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(time.Second)}

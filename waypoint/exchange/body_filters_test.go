@@ -63,8 +63,9 @@ func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 	same := strings.Repeat("-", maxFilterChunkBytes)
 	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
 		c := &bodyFilterChain{
-			buffered: []byte(body), complete: true,
-			filters: []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
+			buffered: []byte(body),
+			complete: true,
+			filters:  []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
 		}
 		for range 2 {
 			if err := c.applyNewFilters(); err != nil || string(c.buffered) != strings.ToUpper(body) ||
@@ -131,7 +132,8 @@ func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 	} {
 		aborts := 0
 		body := &filterBodyReader{
-			unbufferedSource: streamBodySource{resetRecordingStream{}, func() { aborts++ }}, bodyFilterChain: c.passage,
+			unbufferedSource: streamBodySource{resetRecordingStream{}, func() { aborts++ }},
+			bodyFilterChain:  c.passage,
 		}
 		body.Close()
 		if body.Close(); aborts != c.want {

@@ -84,7 +84,9 @@ func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{
-			0: "(end)", 1: "x(end)", maxSmallBodyBytes: "x*65536(end)",
+			0:                     "(end)",
+			1:                     "x(end)",
+			maxSmallBodyBytes:     "x*65536(end)",
 			maxSmallBodyBytes + 1: "(flush)x*65537",
 		} {
 			e := newExchangeWithBody(strings.Repeat("x", size))

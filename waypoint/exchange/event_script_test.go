@@ -71,7 +71,9 @@ func TestScriptedRequestEventOrder(t *testing.T) {
 
 func runTestScriptSection(t *testing.T, section string) string {
 	sr := &testScriptRunner{
-		testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}),
+		testEnv:          newTestEnv(t),
+		startTime:        time.Now(),
+		done:             make(chan struct{}),
 		latestPeerByRole: map[string]*scriptedPeer{},
 		connCounts:       map[string]int{},
 	}
@@ -146,12 +148,19 @@ func addHBONETunnelToEndpoint(e *compiled.Endpoint) *compiled.Endpoint {
 }
 
 func (sr *testScriptRunner) pushClusters() {
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: sr.cluster.CircuitBreakers,
-		Protocol: sr.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+	mirrorCluster := &compiled.Cluster{
+		Name:            "m",
+		CircuitBreakers: sr.cluster.CircuitBreakers,
+		Protocol:        sr.cluster.Protocol,
+		Endpoints: []*compiled.Endpoint{
 			addHBONETunnelToEndpoint(&compiled.Endpoint{
-				Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
+				Key:         "m",
+				DisplayName: "m",
+				Address:     netip.MustParseAddrPort(mirrorAddress),
+				Weight:      1,
 			}),
-		}}
+		},
+	}
 	sr.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": sr.cluster, "m": mirrorCluster}})
 }
 
@@ -171,11 +180,16 @@ func (sr *testScriptRunner) startProxy() {
 		sr.memoryBudget = h2.NewBudget(1 << 30)
 	}
 	sr.env = &Proxy{
-		Clusters: cluster.NewManager(cluster.Options{Dialer: sr, Logger: discardLogger,
+		Clusters: cluster.NewManager(cluster.Options{
+			Dialer: sr,
+			Logger: discardLogger,
 			ClientTLS: func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error) {
 				return nil, errors.New("no certificate")
-			}}),
-		Logger: discardLogger, MemoryBudget: sr.memoryBudget, NewRequestID: func() string { return "new" },
+			},
+		}),
+		Logger:           discardLogger,
+		MemoryBudget:     sr.memoryBudget,
+		NewRequestID:     func() string { return "new" },
 		NewTunnelHandler: sr.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
 			if info != nil {
@@ -192,8 +206,10 @@ func (sr *testScriptRunner) startProxy() {
 	}
 	sr.pushClusters()
 	sr.connInfo = filter.Conn{
-		ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
-		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: sr.usesTLS,
+		ID:         7,
+		LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
+		RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
+		TLS:        sr.usesTLS,
 	}
 	if slices.Contains(sr.responseHeadersToPrint, "record") {
 		sr.connInfo.StartUnixNanos = time.Now().Add(-time.Second).UnixNano()
@@ -247,9 +263,12 @@ func (sr *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		return
 	}
 	c := &DownstreamConn{
-		Conn: s.AsTunnelConn(), ConnInfo: &sr.connInfo, ChainResolver: sr, IsHTTP2: sr.clientUsesHTTP2,
-		H2Options: &h2.Options{Logger: discardLogger},
-		Prefix:    make([]byte, 3),
+		Conn:          s.AsTunnelConn(),
+		ConnInfo:      &sr.connInfo,
+		ChainResolver: sr,
+		IsHTTP2:       sr.clientUsesHTTP2,
+		H2Options:     &h2.Options{Logger: discardLogger},
+		Prefix:        make([]byte, 3),
 	}
 	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
 		return

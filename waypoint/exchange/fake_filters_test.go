@@ -60,7 +60,9 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			if !x.TryReserveMemory(n) {
 				return x.SendLocalReply(filter.Reply{
-					Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room",
+					Status:  http.StatusServiceUnavailable,
+					Body:    "no room",
+					Details: "no_room",
 				})
 			}
 			return filter.Continue
@@ -110,8 +112,9 @@ var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.SendLocalReply(filter.Reply{
-				Status: http.StatusForbidden, Details: v,
-				Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v],
+				Status:  http.StatusForbidden,
+				Details: v,
+				Cause:   map[string]failures.Cause{"down": failures.AuthorizationService}[v],
 			})
 		})
 	},
@@ -240,7 +243,9 @@ func (r requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
 func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if bytes.Contains(p, []byte("bad")) {
 		return nil, &filter.Reply{
-			Status: http.StatusUnprocessableEntity, Body: "it is bad", Details: "bad_body",
+			Status:  http.StatusUnprocessableEntity,
+			Body:    "it is bad",
+			Details: "bad_body",
 		}
 	}
 	return p, nil

@@ -204,17 +204,26 @@ func newTestEnv(t *testing.T) *testEnv {
 	e := &testEnv{t: t}
 	e.cluster = &compiled.Cluster{Name: "c",
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: veryHighCircuitBreakerLimit, MaxPending: veryHighCircuitBreakerLimit,
-			MaxRequests: veryHighCircuitBreakerLimit, MaxRetries: veryHighCircuitBreakerLimit,
+			MaxConnections: veryHighCircuitBreakerLimit,
+			MaxPending:     veryHighCircuitBreakerLimit,
+			MaxRequests:    veryHighCircuitBreakerLimit,
+			MaxRetries:     veryHighCircuitBreakerLimit,
 		},
 		Endpoints: []*compiled.Endpoint{{
-			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
-			Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+			Key:         "e",
+			DisplayName: "e",
+			Address:     netip.MustParseAddrPort("10.0.0.1:80"),
+			Weight:      1,
+			Hops:        []compiled.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	e.httpManager = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10,
-		ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
-		AccessLogs: []filter.AccessLogger{e}}
+	e.httpManager = &compiled.HTTPManager{
+		MaxRequestHeaders:     100,
+		MaxRequestHeaderBytes: 60 << 10,
+		ServerHeader:          hcmv3.HttpConnectionManager_PASS_THROUGH,
+		SuppressEnvoyHeaders:  true,
+		AccessLogs:            []filter.AccessLogger{e},
+	}
 	e.chain.HTTP = e.httpManager
 	return e
 }
@@ -382,24 +391,37 @@ func (e *testEnv) sendRequests(requests []string) string {
 func (e *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: e, Logger: logger})
-	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: e.cluster.CircuitBreakers,
+	mirrorCluster := &compiled.Cluster{
+		Name:            "m",
+		CircuitBreakers: e.cluster.CircuitBreakers,
 		Endpoints: []*compiled.Endpoint{{
-			Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1,
-			Hops: []compiled.Hop{{Dial: mirrorAddress}},
-		}}}
+			Key:         "m",
+			DisplayName: "m",
+			Address:     netip.MustParseAddrPort(mirrorAddress),
+			Weight:      1,
+			Hops:        []compiled.Hop{{Dial: mirrorAddress}},
+		}},
+	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": e.cluster, "m": mirrorCluster}})
 	env := &Proxy{
-		Clusters: m, Logger: logger, MemoryBudget: e.memoryBudget,
-		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+		Clusters:     m,
+		Logger:       logger,
+		MemoryBudget: e.memoryBudget,
+		LookupPeer:   func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&DownstreamConn{Conn: readStoppingConn{hbone.FromNetConn(server), server},
+		_ = env.ServeConn(&DownstreamConn{
+			Conn: readStoppingConn{hbone.FromNetConn(server), server},
 			ConnInfo: &filter.Conn{
 				LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
 				RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
-			}, ChainResolver: e, IsHTTP2: e.clientUsesHTTP2, H2Options: &h2.Options{}}) // Fails when the client closes.
+			},
+			ChainResolver: e,
+			IsHTTP2:       e.clientUsesHTTP2,
+			H2Options:     &h2.Options{},
+		}) // Fails when the client closes.
 		close(served)
 	}()
 	do(client)

@@ -170,7 +170,10 @@ func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) 
 		_, _ = io.WriteString(c, http2.ClientPreface)
 		_ = f.WriteSettings()
 		_ = f.WriteHeaders(http2.HeadersFrameParam{
-			StreamID: 1, BlockFragment: []byte(block.String()), EndStream: true, EndHeaders: true,
+			StreamID:      1,
+			BlockFragment: []byte(block.String()),
+			EndStream:     true,
+			EndHeaders:    true,
 		})
 	}()
 	d := hpack.NewDecoder(4096, func(h hpack.HeaderField) {

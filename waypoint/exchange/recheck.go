@@ -176,7 +176,9 @@ func (e *exchange) recordRecheckEnd() *filter.Denial {
 func (e *exchange) endAfterRecheck() {
 	if denial := e.recordRecheckEnd(); denial != nil && !e.wasSentUpstream() {
 		e.sendLocalReply(filter.Reply{
-			Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.TerminationDetails,
+			Status:  http.StatusForbidden,
+			Body:    "RBAC: access denied",
+			Details: denial.TerminationDetails,
 		})
 		return
 	}

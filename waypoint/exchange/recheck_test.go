@@ -61,7 +61,8 @@ func (p headerDenyPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.De
 		return nil, !stale
 	}
 	return &filter.Denial{
-		TerminationDetails: "new_policy", AuthzDecision: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
+		TerminationDetails: "new_policy",
+		AuthzDecision:      telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}},
 	}, true
 }
 

@@ -95,7 +95,8 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			const each = 30 * time.Millisecond
 			e := &exchange{
 				requestState: requestState{
-					hcm: &compiled.HTTPManager{}, downstream: &slowClientStream{writeDelay: each},
+					hcm:        &compiled.HTTPManager{},
+					downstream: &slowClientStream{writeDelay: each},
 				},
 			}
 			e.fwd.deadlines.start = time.Now()

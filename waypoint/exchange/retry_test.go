@@ -110,7 +110,9 @@ func TestRetryOnMatchesResponses(t *testing.T) {
 		{"", nil, response(503), false},
 	} {
 		s := &retryState{
-			retryOn: route.ParseRetryOn(c.on), policy: &route.RetryPolicy{Statuses: c.statuses}, maxRetries: 2,
+			retryOn:    route.ParseRetryOn(c.on),
+			policy:     &route.RetryPolicy{Statuses: c.statuses},
+			maxRetries: 2,
 		}
 		if got := s.retryOn != 0 && s.isRetriableResponse(c.h); got != c.want {
 			t.Errorf("retry_on %q %v: isRetriableResponse(%d %v) = %v, want %v",
@@ -130,7 +132,8 @@ func TestEffectiveTimeouts(t *testing.T) {
 		{"none, istiod's default", route.Forward{}, false, nil, 0, 0},
 		{
 			"the route's", route.Forward{
-				Timeout: 5 * time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second},
+				Timeout: 5 * time.Second,
+				Retry:   &route.RetryPolicy{PerTryTimeout: time.Second},
 			}, false, nil, 5 * time.Second, time.Second,
 		},
 		{
@@ -140,7 +143,8 @@ func TestEffectiveTimeouts(t *testing.T) {
 		},
 		{
 			"… or as long as", route.Forward{
-				Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second},
+				Timeout: time.Second,
+				Retry:   &route.RetryPolicy{PerTryTimeout: time.Second},
 			}, false, nil, time.Second, 0,
 		},
 		{"the client's", route.Forward{Timeout: 5 * time.Second}, false,
@@ -213,8 +217,11 @@ func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 		e := &exchange{}
 		e.fwd.rec.GRPC = true
 		e.fwd.req.Fields.Append("grpc-timeout", c.header)
-		if got, _ := e.effectiveTimeouts(&route.Forward{Timeout: time.Second, UseGRPCTimeout: true,
-			MaxGRPCTimeout: c.maxTimeout}); got != c.want {
+		if got, _ := e.effectiveTimeouts(&route.Forward{
+			Timeout:        time.Second,
+			UseGRPCTimeout: true,
+			MaxGRPCTimeout: c.maxTimeout,
+		}); got != c.want {
 			t.Errorf("%q, up to %v: %v, want %v", c.header, c.maxTimeout, got, c.want)
 		}
 	}

@@ -117,7 +117,11 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	},
 	"cluster failover-endpoint": func(w *testEnv, _ string) { // a second endpoint at the next priority
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
-			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1, Priority: 1,
+			Key:         "spare",
+			DisplayName: "spare",
+			Address:     netip.MustParseAddrPort("10.0.0.3:80"),
+			Weight:      1,
+			Priority:    1,
 		})
 	},
 	// This adds an endpoint with the same priority, which receives every tenth
@@ -126,7 +130,10 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 		w.cluster.LB.Policy = compiled.RoundRobin
 		w.cluster.Endpoints[0].Weight = 9
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
-			Key: "spare", DisplayName: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1,
+			Key:         "spare",
+			DisplayName: "spare",
+			Address:     netip.MustParseAddrPort("10.0.0.3:80"),
+			Weight:      1,
 		})
 	},
 	"cluster internal-listener": func(w *testEnv, v string) { // an internal listener
@@ -142,14 +149,22 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	},
 	// After two consecutive connect failures.
 	"cluster eject-on-connect-failure": func(w *testEnv, _ string) {
-		w.cluster.Outlier = &compiled.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2,
-			EnforceLocalOrigin: 100,
-			Interval:           time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
+		w.cluster.Outlier = &compiled.OutlierDetection{
+			SplitLocalOrigin:              true,
+			ConsecutiveLocalOriginFailure: 2,
+			EnforceLocalOrigin:            100,
+			Interval:                      time.Minute,
+			BaseEjectionTime:              time.Minute,
+			MaxEjectionPercent:            100,
+		}
 	},
 	"cluster eject-on-5xx": func(w *testEnv, _ string) { // after one failure
 		w.cluster.Outlier = &compiled.OutlierDetection{
-			Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute,
-			MaxEjectionPercent: 100,
+			Consecutive5xx:        1,
+			EnforceConsecutive5xx: 100,
+			Interval:              time.Minute,
+			BaseEjectionTime:      time.Minute,
+			MaxEjectionPercent:    100,
 		}
 	},
 }

@@ -61,7 +61,8 @@ func (p *scriptedPeer) recordReset(resetErr *message.ResetError) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.resetEvent = &receivedStreamEvent{
-		sinceStart: elapsedTruncatedTo100ms(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String(),
+		sinceStart: elapsedTruncatedTo100ms(p.startTime),
+		text:       "reset " + http2.ErrCode(resetErr.Code).String(),
 	}
 	if resetErr.ConnLost {
 		p.resetEvent.text = "no connection any more"

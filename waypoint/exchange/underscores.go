@@ -36,7 +36,9 @@ func (e *exchange) checkUnderscores() bool {
 		c.CloseAfterResponse()
 	}
 	e.sendLocalReply(e.malformedReply(&message.MalformedError{
-		Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name",
+		Status:  http.StatusBadRequest,
+		Details: "http1.unexpected_underscore",
+		Reason:  "underscore in a header name",
 	}))
 	return false
 }

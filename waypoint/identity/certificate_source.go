@@ -109,7 +109,8 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 		return ca, err
 	}
 	ca.provides = credentialSelection{
-		includesKeyPair: !mountedParts.includesKeyPair, includesRoots: !mountedParts.includesRoots,
+		includesKeyPair: !mountedParts.includesKeyPair,
+		includesRoots:   !mountedParts.includesRoots,
 	}
 	return &combinedSource{files: newFileSource(c, fileMountedDir, mountedParts), certsFromCA: ca}, nil
 }

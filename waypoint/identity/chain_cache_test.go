@@ -35,8 +35,10 @@ func TestVerificationIsCachedOnlyForIdenticalChain(t *testing.T) {
 	const client, server = x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
 
 	chain := issue(leafSpec{
-		uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{client}, notBefore: now.Add(-time.Minute),
-		notAfter: now.Add(time.Hour),
+		uris:         []string{clientID},
+		extKeyUsages: []x509.ExtKeyUsage{client},
+		notBefore:    now.Add(-time.Minute),
+		notAfter:     now.Add(time.Hour),
 	})
 	v := verifierFor(root, nil)
 	for range 2 {

@@ -130,11 +130,20 @@ func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	dir := t.TempDir()
 	writeFile(t, []byte("token-1\n"), dir, defaultTokenFile)
 	writeFile(t, ca.pem, dir, istiodRootFile)
-	return s, SourceConfig{RootDir: dir, CSR: CSRConfig{
-		Address: ln.Addr().String(), ServerName: "istiod.istio-system.svc", ClusterID: "Kubernetes",
-		Headers: map[string]string{"x-team": "blue"}, CertSigner: "clusterissuers.example.com/mesh",
-		TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint", KeyKind: KeyKind{ECDSA: true},
-	}}
+	return s, SourceConfig{
+		RootDir: dir,
+		CSR: CSRConfig{
+			Address:        ln.Addr().String(),
+			ServerName:     "istiod.istio-system.svc",
+			ClusterID:      "Kubernetes",
+			Headers:        map[string]string{"x-team": "blue"},
+			CertSigner:     "clusterissuers.example.com/mesh",
+			TrustDomain:    "cluster.local",
+			Namespace:      "default",
+			ServiceAccount: "waypoint",
+			KeyKind:        KeyKind{ECDSA: true},
+		},
+	}
 }
 
 func runSource(t *testing.T, cfg SourceConfig) *SecretStore {
@@ -323,7 +332,8 @@ func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	}
 	chain, key = ca.ca.issue(t, leafSpec{uris: []string{clientID}})
 	client := &tls.Config{
-		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"},
+		Certificates:       []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+		NextProtos:         []string{"h2"},
 		InsecureSkipVerify: true,
 	}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
@@ -398,9 +408,15 @@ func TestCSRKeyTypes(t *testing.T) {
 		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, UseCurveP384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
 		csrPEM, keyPEM, err := newCSR(kind,
-			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{RootDir: ".", CSR: CSRConfig{
-				Address: "a:1", TrustDomain: "cluster.local", Namespace: "default",
-				ServiceAccount: "waypoint"}}))).spiffeID)
+			testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{
+				RootDir: ".",
+				CSR: CSRConfig{
+					Address:        "a:1",
+					TrustDomain:    "cluster.local",
+					Namespace:      "default",
+					ServiceAccount: "waypoint",
+				},
+			}))).spiffeID)
 		wantError(t, err, "")
 		block, _ := pem.Decode(csrPEM)
 		csr := testutil.Must(x509.ParseCertificateRequest(block.Bytes))
@@ -428,7 +444,11 @@ func TestCSRKeyTypes(t *testing.T) {
 	}
 	_, err := newCSRSource(withDiscardLogger(SourceConfig{
 		CSR: CSRConfig{
-			Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", KeyKind: KeyKind{RSABits: 1024},
+			Address:        "a:1",
+			TrustDomain:    "a",
+			Namespace:      "b",
+			ServiceAccount: "c",
+			KeyKind:        KeyKind{RSABits: 1024},
 		},
 	}))
 	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
@@ -437,8 +457,12 @@ func TestCSRKeyTypes(t *testing.T) {
 func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	base := func(t *testing.T) SourceConfig {
 		return SourceConfig{
-			RootDir: t.TempDir(), CSR: CSRConfig{
-				Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
+			RootDir: t.TempDir(),
+			CSR: CSRConfig{
+				Address:        "istiod:15012",
+				TrustDomain:    "cluster.local",
+				Namespace:      "default",
+				ServiceAccount: "waypoint",
 			},
 		}
 	}

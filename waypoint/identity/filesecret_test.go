@@ -154,10 +154,16 @@ func TestOutputCertsCopiesMountedFiles(t *testing.T) {
 		"the CA has the rest":  {output: "out", parts: credentialSelection{includesRoots: true}},
 		"the folder is a file": {output: "out", obstacle: "out", parts: keyPairAndRoots, err: "OUTPUT_CERTS: mkdir "},
 		"no room for a draft": {
-			output: "out", obstacle: "out/key.pem.tmp/a", parts: keyPairAndRoots, err: "OUTPUT_CERTS: open ",
+			output:   "out",
+			obstacle: "out/key.pem.tmp/a",
+			parts:    keyPairAndRoots,
+			err:      "OUTPUT_CERTS: open ",
 		},
 		"no room for the final": {
-			output: "out", obstacle: "out/key.pem/a", parts: keyPairAndRoots, err: "OUTPUT_CERTS: rename ",
+			output:   "out",
+			obstacle: "out/key.pem/a",
+			parts:    keyPairAndRoots,
+			err:      "OUTPUT_CERTS: rename ",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -142,7 +142,10 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 		"a.example": "a.example", "b.example": "b.example", "c.example": "a.example",
 	} {
 		_, cli, _, err := runHandshake(t, server.Config(), &tls.Config{
-			ServerName: sni, InsecureSkipVerify: true, NextProtos: []string{"h2"}, Certificates: shown,
+			ServerName:         sni,
+			InsecureSkipVerify: true,
+			NextProtos:         []string{"h2"},
+			Certificates:       shown,
 		})
 		wantError(t, err, "")
 		if got := cli.ConnectionState().PeerCertificates[0].DNSNames[0]; got != want {
@@ -153,7 +156,8 @@ func TestSelectionAmongMultipleCertificates(t *testing.T) {
 	// The second scheme matches neither certificate.
 	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} {
 		c, err := client.Config(ConnOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{
-			Version: tls.VersionTLS13, SignatureSchemes: schemes,
+			Version:          tls.VersionTLS13,
+			SignatureSchemes: schemes,
 		})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
 			t.Errorf("GetClientCertificate(%v) error = %v, want the certificate for a.example", schemes, err)
@@ -252,7 +256,10 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 // the certificate request are rejected.
 func TestInvalidCSRConfigIsRejected(t *testing.T) {
 	good := CSRConfig{
-		Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint",
+		Address:        "istiod:15012",
+		TrustDomain:    "cluster.local",
+		Namespace:      "default",
+		ServiceAccount: "waypoint",
 	}
 	for err, change := range map[string]func(*CSRConfig){
 		"":                                      func(*CSRConfig) {},
@@ -282,30 +289,46 @@ func TestCATransportCredentials(t *testing.T) {
 		protocol, server, err string
 	}{
 		{
-			what: "the mounted root", config: CSRConfig{Address: "istiod.istio-system.svc:15012"}, mounted: ca.pem,
-			protocol: "tls", server: "istiod.istio-system.svc",
+			what:     "the mounted root",
+			config:   CSRConfig{Address: "istiod.istio-system.svc:15012"},
+			mounted:  ca.pem,
+			protocol: "tls",
+			server:   "istiod.istio-system.svc",
 		},
 		{
-			what: "another name", config: CSRConfig{Address: "10.0.0.1:15012", ServerName: "istiod"}, mounted: ca.pem,
-			protocol: "tls", server: "istiod",
+			what:     "another name",
+			config:   CSRConfig{Address: "10.0.0.1:15012", ServerName: "istiod"},
+			mounted:  ca.pem,
+			protocol: "tls",
+			server:   "istiod",
 		},
 		{
-			what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
-			mounted: []byte("none"), named: ca.pem, protocol: "tls", server: "istiod",
+			what:     "a root of one's own",
+			config:   CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
+			mounted:  []byte("none"),
+			named:    ca.pem,
+			protocol: "tls",
+			server:   "istiod",
 		},
 		{
-			what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCAFile: systemRootsKeyword},
-			protocol: "tls", server: "ca.example",
+			what:     "the system's roots",
+			config:   CSRConfig{Address: "ca.example:443", RootCAFile: systemRootsKeyword},
+			protocol: "tls",
+			server:   "ca.example",
 		},
 		{what: "in clear", config: CSRConfig{Address: "istiod:15010"}, protocol: "insecure"},
 		{what: "no root", config: CSRConfig{Address: "istiod:15012"}, err: "no root certificate to verify the CA"},
 		{
-			what: "a root that is none", config: CSRConfig{Address: "istiod:15012"}, mounted: []byte("none"),
-			err: "no PEM certificate",
+			what:    "a root that is none",
+			config:  CSRConfig{Address: "istiod:15012"},
+			mounted: []byte("none"),
+			err:     "no PEM certificate",
 		},
 		{
-			what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
-			mounted: ca.pem, err: "named.pem",
+			what:    "a root that is not there",
+			config:  CSRConfig{Address: "istiod:15012", RootCAFile: "named.pem"},
+			mounted: ca.pem,
+			err:     "named.pem",
 		},
 	} {
 		t.Run(c.what, func(t *testing.T) {
@@ -320,7 +343,8 @@ func TestCATransportCredentials(t *testing.T) {
 			c.config.Namespace = "b"
 			c.config.ServiceAccount = "c"
 			got, err := testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{
-				RootDir: root, CSR: c.config,
+				RootDir: root,
+				CSR:     c.config,
 			}))).transportCredentials()
 			wantError(t, err, c.err)
 			if err != nil {

@@ -27,8 +27,12 @@ type oldServer struct {
 func newOldServer() *oldServer {
 	key := testutil.Must(rsa.GenerateKey(rand.Reader, 2048))
 	root := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "root"}, NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, SignatureAlgorithm: x509.SHA1WithRSA,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "root"},
+		NotAfter:              time.Now().Add(time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		SignatureAlgorithm:    x509.SHA1WithRSA,
 	}
 	der := testutil.Must(x509.CreateCertificate(rand.Reader, root, root, key.Public(), key))
 	return &oldServer{key, testutil.Must(x509.ParseCertificate(der))}
@@ -38,8 +42,10 @@ var oldServerSerial = []byte{0x71, 0x23, 0x45, 0x67}
 
 func (s *oldServer) issue(a x509.SignatureAlgorithm) []byte {
 	leaf := &x509.Certificate{
-		SerialNumber: new(big.Int).SetBytes(oldServerSerial), Subject: pkix.Name{CommonName: "old"},
-		NotAfter: s.root.NotAfter, SignatureAlgorithm: a,
+		SerialNumber:       new(big.Int).SetBytes(oldServerSerial),
+		Subject:            pkix.Name{CommonName: "old"},
+		NotAfter:           s.root.NotAfter,
+		SignatureAlgorithm: a,
 	}
 	return testutil.Must(x509.CreateCertificate(rand.Reader, leaf, s.root, s.key.Public(), s.key))
 }

@@ -239,7 +239,10 @@ func (v *peerVerifier) findValidPath(
 		}
 	}
 	found, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: newCertPool(chain[1:]), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
+		Roots:         roots,
+		Intermediates: newCertPool(chain[1:]),
+		CurrentTime:   now,
+		KeyUsages:     []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
 		return nil, explainSHA1(chain, err)

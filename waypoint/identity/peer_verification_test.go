@@ -44,66 +44,116 @@ func TestPeerVerifierEnforcesValidationContext(t *testing.T) {
 			ctx:  func(c *tlsv3.CertificateValidationContext) { c.MaxVerifyDepth = wrapperspb.UInt32(1) },
 		},
 		{
-			name: "depth 0", ctx: func(c *tlsv3.CertificateValidationContext) {
+			name: "depth 0",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
 				c.MaxVerifyDepth = wrapperspb.UInt32(0)
-			}, err: "chain has 1 intermediates",
+			},
+			err: "chain has 1 intermediates",
 		},
-		{name: "hash", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:]), hex.EncodeToString(hash[:])}
-		}},
+		{
+			name: "hash",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.VerifyCertificateHash = []string{hex.EncodeToString(other[:]), hex.EncodeToString(hash[:])}
+			},
+		},
 		{
 			name: "hash with colons",
 			ctx:  func(c *tlsv3.CertificateValidationContext) { c.VerifyCertificateHash = []string{colons} },
 		},
-		{name: "other hash", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
-		}, err: "pinned certificate"},
-		{name: "either hash or key", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
-			c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(spki[:])}
-		}},
-		{name: "neither hash nor key", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
-			c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(other[:])}
-		}, err: "pinned certificate"},
-		{name: "the system's roots", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa = nil
-			c.SystemRootCerts = &tlsv3.CertificateValidationContext_SystemRootCerts{}
-		}, err: "rejected (chain)"},
-		{name: "root revoked by itself", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inlineDataSource(append(root.issueCRL(t, root.cert.SerialNumber), inter.issueCRL(t)...))
-		}, err: "was revoked"},
-		{name: "an anchor that is no root is not looked up", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa = inlineDataSource(inter.pem)
-			c.Crl = inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
-		}},
-		{name: "a forged list is called so", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inlineDataSource(newTestCA(t, "intermediate", root).issueCRL(t))
-		}, err: `revocation list of "CN=intermediate": x509: `},
-		{name: "a refusal says which names are wanted", ctx: func(c *tlsv3.CertificateValidationContext) {
-			testutil.Must(0,
-				protojson.Unmarshal(
-					[]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
-			c.TrustedCa = inlineDataSource(root.pem)
-		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
-		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inlineDataSource(inter.issueCRL(t))
-			c.OnlyVerifyLeafCertCrl = true
-		}},
-		{name: "list out of date", after: 90 * time.Minute, ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inlineDataSource(append(root.issueCRL(t), inter.issueCRL(t)...))
-		}, err: "is only valid from"},
-		{name: "list signed by another", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inlineDataSource(append(root.issueCRL(t), newTestCA(t, "intermediate", root).issueCRL(t)...))
-		}, err: "revocation list of"},
+		{
+			name: "other hash",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
+			},
+			err: "pinned certificate",
+		},
+		{
+			name: "either hash or key",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
+				c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(spki[:])}
+			},
+		},
+		{
+			name: "neither hash nor key",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
+				c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(other[:])}
+			},
+			err: "pinned certificate",
+		},
+		{
+			name: "the system's roots",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.TrustedCa = nil
+				c.SystemRootCerts = &tlsv3.CertificateValidationContext_SystemRootCerts{}
+			},
+			err: "rejected (chain)",
+		},
+		{
+			name: "root revoked by itself",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.Crl = inlineDataSource(append(root.issueCRL(t, root.cert.SerialNumber), inter.issueCRL(t)...))
+			},
+			err: "was revoked",
+		},
+		{
+			name: "an anchor that is no root is not looked up",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.TrustedCa = inlineDataSource(inter.pem)
+				c.Crl = inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
+			},
+		},
+		{
+			name: "a forged list is called so",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.Crl = inlineDataSource(newTestCA(t, "intermediate", root).issueCRL(t))
+			},
+			err: `revocation list of "CN=intermediate": x509: `,
+		},
+		{
+			name: "a refusal says which names are wanted",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				testutil.Must(0,
+					protojson.Unmarshal(
+						[]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
+				c.TrustedCa = inlineDataSource(root.pem)
+			},
+			err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`,
+		},
+		{
+			name: "leaf list only",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.Crl = inlineDataSource(inter.issueCRL(t))
+				c.OnlyVerifyLeafCertCrl = true
+			},
+		},
+		{
+			name:  "list out of date",
+			after: 90 * time.Minute,
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.Crl = inlineDataSource(append(root.issueCRL(t), inter.issueCRL(t)...))
+			},
+			err: "is only valid from",
+		},
+		{
+			name: "list signed by another",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				c.Crl = inlineDataSource(append(root.issueCRL(t), newTestCA(t, "intermediate", root).issueCRL(t)...))
+			},
+			err: "revocation list of",
+		},
 		{
 			name: "intermediate as anchor",
 			ctx:  func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inlineDataSource(inter.pem) },
 		},
-		{name: "untyped names", ctx: func(c *tlsv3.CertificateValidationContext) {
-			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
-			c.TrustedCa = inlineDataSource(root.pem)
-		}},
+		{
+			name: "untyped names",
+			ctx: func(c *tlsv3.CertificateValidationContext) {
+				testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
+				c.TrustedCa = inlineDataSource(root.pem)
+			},
+		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			ctx := trusted()

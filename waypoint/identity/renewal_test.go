@@ -200,8 +200,12 @@ func TestJitterCoversDelayRange(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
-			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", RenewalGraceRatio: ratio,
-			GraceJitter: jitter,
+			Address:           "localhost:15012",
+			TrustDomain:       "a",
+			Namespace:         "b",
+			ServiceAccount:    "c",
+			RenewalGraceRatio: ratio,
+			GraceJitter:       jitter,
 		}}))
 		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}

@@ -16,7 +16,8 @@ import (
 // type, and that exact and regex patterns must match the whole name.
 func TestSANMatcher(t *testing.T) {
 	chain, _ := newTestCA(t, "mesh", nil).issue(t, leafSpec{
-		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)},
+		dns:  []string{"api.example.com", "*.wild.example.com"},
+		ips:  []net.IP{net.IPv4(10, 0, 0, 1)},
 		uris: []string{"spiffe://td/ns/a/sa/b"},
 	})
 	c := testutil.Must(parseCertificates(chain))[0]

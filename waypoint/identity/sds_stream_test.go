@@ -28,7 +28,9 @@ import (
 
 func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryResponse {
 	return &discoveryv3.DiscoveryResponse{
-		VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Any(sec)},
+		VersionInfo: version,
+		Nonce:       "n" + version,
+		Resources:   []*anypb.Any{testutil.Any(sec)},
 	}
 }
 
@@ -228,10 +230,16 @@ func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 				listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket)))
 			})
 			start := time.Now()
-			got := testutil.Must(NewSource(SourceConfig{RootDir: root, SDSTimeout: time.Second,
+			got := testutil.Must(NewSource(SourceConfig{
+				RootDir:    root,
+				SDSTimeout: time.Second,
 				CSR: CSRConfig{
-					Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c",
-				}})).String()
+					Address:        "localhost:15012",
+					TrustDomain:    "a",
+					Namespace:      "b",
+					ServiceAccount: "c",
+				},
+			})).String()
 			if d := time.Since(start); d != c.waits || !strings.HasPrefix(got, c.source) {
 				t.Errorf("%q after %v, want %q after %v", got, d, c.source, c.waits)
 			}

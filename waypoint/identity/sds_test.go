@@ -118,8 +118,9 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 			return nil
 		}
 		response := &discoveryv3.DiscoveryResponse{
-			TypeUrl: last.GetTypeUrl(), VersionInfo: version,
-			Nonce: fmt.Sprintf("%s-%d", version, time.Now().UnixNano()),
+			TypeUrl:     last.GetTypeUrl(),
+			VersionInfo: version,
+			Nonce:       fmt.Sprintf("%s-%d", version, time.Now().UnixNano()),
 		}
 		for _, name := range last.GetResourceNames() {
 			if secrets[name] == nil {
@@ -160,7 +161,8 @@ func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: TrustBundleSecretName,
 		Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
 			CustomValidatorConfig: &corev3.TypedExtensionConfig{
-				Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Any(config),
+				Name:        "envoy.tls.cert_validator.spiffe",
+				TypedConfig: testutil.Any(config),
 			},
 		}}}
 }
@@ -176,8 +178,9 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	a := &fakeSPIREAgent{secretsChanged: make(chan struct{}), ackedVersions: map[string]string{}}
 	end := a.listen(t, socket)
 	source := testutil.Must(NewSource(SourceConfig{
-		RootDir: dir, Log: slog.New(slog.DiscardHandler),
-		Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"},
+		RootDir: dir,
+		Log:     slog.New(slog.DiscardHandler),
+		Node:    &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"},
 	}))
 	store := NewStore(StoreOptions{RootDir: dir})
 	defer store.Close()
@@ -231,7 +234,8 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	// The roots of a trust domain are valid only for the identities of that
 	// domain.
 	v := testutil.Must((&validationContextProvider{
-		rootDir: dir, secretEntry: store.ensure(TrustBundleSecretName, true),
+		rootDir:     dir,
+		secretEntry: store.ensure(TrustBundleSecretName, true),
 	}).currentVerifier())
 	for _, c := range []struct {
 		by   *testCA

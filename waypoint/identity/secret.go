@@ -119,9 +119,13 @@ func redactCertificate(c *tlsv3.TlsCertificate) {
 // newCertificateSecret returns the SDS resource that Istio's agent would serve
 // for a certificate chain and its key.
 func newCertificateSecret(name string, chainPEM, keyPEM []byte) *tlsv3.Secret {
-	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
-		CertificateChain: inlineDataSource(chainPEM), PrivateKey: inlineDataSource(keyPEM),
-	}}}
+	return &tlsv3.Secret{
+		Name: name,
+		Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
+			CertificateChain: inlineDataSource(chainPEM),
+			PrivateKey:       inlineDataSource(keyPEM),
+		}},
+	}
 }
 
 func newTrustAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {

@@ -89,7 +89,9 @@ func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	t.Helper()
 	tmpl := &x509.RevocationList{
-		Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
+		Number:     big.NewInt(1),
+		ThisUpdate: time.Now().Add(-time.Minute),
+		NextUpdate: time.Now().Add(time.Hour),
 	}
 	for _, s := range revoked {
 		tmpl.RevokedCertificateEntries = append(tmpl.RevokedCertificateEntries,

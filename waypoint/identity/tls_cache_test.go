@@ -157,29 +157,42 @@ func TestClientContextVerifiesServer(t *testing.T) {
 			err:    "pinned certificate",
 		},
 		"without a certificate": {
-			common: trusted, none: true, err: "certificate of peer rejected (no certificate): the server sent none",
+			common: trusted,
+			none:   true,
+			err:    "certificate of peer rejected (no certificate): the server sent none",
 		},
 		"an empty context demands nothing": {common: `"validation_context": {}`, none: true},
 		"a suite against the policy": {
-			common: fipsParamsJSON, err: "TLS_CHACHA20_POLY1305_SHA256 is not allowed",
+			common: fipsParamsJSON,
+			err:    "TLS_CHACHA20_POLY1305_SHA256 is not allowed",
 		},
 		"the SNI is not verified unasked": {common: trusted, rest: `, "sni": "b.example"`},
 		"no SNI to verify":                {common: trusted, rest: bySNI},
 		"no SNI, so the matchers count": {
-			common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`,
+			common: otherName,
+			rest:   bySNI,
+			err:    `none of ["a.example"] matches [exact "b.example"]`,
 		},
 		"the SNI replaces the matchers": {common: otherName, rest: bySNI, o: ConnOptions{SNI: "a.example"}},
 		"the host is not the SNI unasked": {
-			common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnOptions{HostName: "b.example"},
+			common: trusted,
+			rest:   `, "sni": "a.example"` + bySNI,
+			o:      ConnOptions{HostName: "b.example"},
 		},
 		"one of several hosts": {
-			common: trusted, o: ConnOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
+			common: trusted,
+			o:      ConnOptions{ExpectedServerNames: []string{"b.example", "a.example"}},
 		},
 		"a hash does not vouch for the SNI": {
-			common: pinned, rest: bySNI, o: ConnOptions{SNI: "a.example"}, err: "without trusted_ca",
+			common: pinned,
+			rest:   bySNI,
+			o:      ConnOptions{SNI: "a.example"},
+			err:    "without trusted_ca",
 		},
 		"a hash does not vouch for the host": {
-			common: pinned, o: ConnOptions{ExpectedServerNames: []string{"a.example"}}, err: "without trusted_ca",
+			common: pinned,
+			o:      ConnOptions{ExpectedServerNames: []string{"a.example"}},
+			err:    "without trusted_ca",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -210,8 +223,9 @@ func TestServerContextVerifiesClient(t *testing.T) {
 	wantError(t, err, `alpn_protocols: must contain "h2"`)
 	server := testutil.Must(compile(s, `"http/1.1", "h2"`))
 	good := tls.ConnectionState{
-		CipherSuite: tls.TLS_AES_128_GCM_SHA256, NegotiatedProtocol: "h2",
-		PeerCertificates: ca.issueChain(t, leafSpec{uris: []string{clientID}}),
+		CipherSuite:        tls.TLS_AES_128_GCM_SHA256,
+		NegotiatedProtocol: "h2",
+		PeerCertificates:   ca.issueChain(t, leafSpec{uris: []string{clientID}}),
 	}
 	for want, change := range map[string]func(*tls.ConnectionState){
 		"": func(*tls.ConnectionState) {},
@@ -250,7 +264,9 @@ func TestClientCertificateSelection(t *testing.T) {
 	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
 		return client.Config(ConnOptions{}).GetClientCertificate(
 			&tls.CertificateRequestInfo{
-				Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject},
+				Version:          tls.VersionTLS13,
+				SignatureSchemes: schemes,
+				AcceptableCAs:    [][]byte{b.cert.RawSubject},
 			})
 	}
 	_, err := shown(tls.ECDSAWithP256AndSHA256)
@@ -272,7 +288,8 @@ func TestClientCertificateSelection(t *testing.T) {
 
 	without := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
 	server := &tls.Config{
-		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert,
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+		ClientAuth:   tls.RequestClientCert,
 	}
 	srv, cli, _, err := runHandshake(t, server, without.Config(ConnOptions{}))
 	wantError(t, err, "")

@@ -35,62 +35,102 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 	}{
 		{name: "good", ca: ca, leaf: leafSpec{uris: []string{clientID}}},
 		{
-			name: "no extended key usage serves all roles", ca: ca,
+			name: "no extended key usage serves all roles",
+			ca:   ca,
 			leaf: leafSpec{uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{}},
 		},
-		{name: "wrong trust domain", ca: ca, leaf: leafSpec{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
-			err: `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`},
 		{
-			name: "trust domain as a prefix only", ca: ca, leaf: leafSpec{
-				uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"},
-			}, err: "subject alternative names",
+			name: "wrong trust domain",
+			ca:   ca,
+			leaf: leafSpec{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
+			err:  `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`,
 		},
 		{
-			name: "DNS name instead of URI", ca: ca, leaf: leafSpec{dns: []string{"spiffe.cluster.local"}},
+			name: "trust domain as a prefix only",
+			ca:   ca,
+			leaf: leafSpec{
+				uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"},
+			},
 			err: "subject alternative names",
+		},
+		{
+			name: "DNS name instead of URI",
+			ca:   ca,
+			leaf: leafSpec{dns: []string{"spiffe.cluster.local"}},
+			err:  "subject alternative names",
 		},
 		{name: "unknown root", ca: other, leaf: leafSpec{uris: []string{clientID}}, err: "signed by unknown authority"},
 		{
-			name: "expired", ca: ca, leaf: leafSpec{
-				uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second),
-			}, err: "expired",
+			name: "expired",
+			ca:   ca,
+			leaf: leafSpec{
+				uris:      []string{clientID},
+				notBefore: time.Now().Add(-time.Hour),
+				notAfter:  time.Now().Add(-time.Second),
+			},
+			err: "expired",
 		},
 		{
-			name: "not yet valid", ca: ca, leaf: leafSpec{
-				uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour),
-			}, err: "not yet valid",
+			name: "not yet valid",
+			ca:   ca,
+			leaf: leafSpec{
+				uris:      []string{clientID},
+				notBefore: time.Now().Add(time.Hour),
+				notAfter:  time.Now().Add(2 * time.Hour),
+			},
+			err: "not yet valid",
 		},
 		{
-			name: "server-only certificate", ca: ca, leaf: leafSpec{
-				uris: []string{clientID}, extKeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
-			}, err: "incompatible key usage",
+			name: "server-only certificate",
+			ca:   ca,
+			leaf: leafSpec{
+				uris:         []string{clientID},
+				extKeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+			},
+			err: "incompatible key usage",
 		},
 		{
-			name: "two identities", ca: ca, leaf: leafSpec{
+			name: "two identities",
+			ca:   ca,
+			leaf: leafSpec{
 				uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"},
-			}, err: "exactly one URI SAN",
+			},
+			err: "exactly one URI SAN",
 		},
 		{
-			name: "no certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}},
-			cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate",
+			name: "no certificate",
+			ca:   ca,
+			leaf: leafSpec{uris: []string{clientID}},
+			cfg:  func(c *tls.Config) { c.Certificates = nil },
+			err:  "client didn't provide a certificate",
 		},
 		{
-			name: "no ALPN", ca: ca, leaf: leafSpec{uris: []string{clientID}},
-			cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`,
+			name: "no ALPN",
+			ca:   ca,
+			leaf: leafSpec{uris: []string{clientID}},
+			cfg:  func(c *tls.Config) { c.NextProtos = nil },
+			err:  `client offered ALPN [], but "h2" is required`,
 		},
 		{
-			name: "http/1.1 only", ca: ca, leaf: leafSpec{uris: []string{clientID}},
-			cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`,
+			name: "http/1.1 only",
+			ca:   ca,
+			leaf: leafSpec{uris: []string{clientID}},
+			cfg:  func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} },
+			err:  `"h2" is required`,
 		},
 		{
-			name: "TLS 1.2", ca: ca, leaf: leafSpec{uris: []string{clientID}},
-			cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version",
+			name: "TLS 1.2",
+			ca:   ca,
+			leaf: leafSpec{uris: []string{clientID}},
+			cfg:  func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 },
+			err:  "unsupported version",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			chain, key := tc.ca.issue(t, tc.leaf)
 			client := &tls.Config{
-				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"},
+				Certificates:       []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+				NextProtos:         []string{"h2"},
 				InsecureSkipVerify: true, // the server's decision is under test
 			}
 			if tc.cfg != nil {
@@ -136,8 +176,9 @@ func TestHBONEClientVerifiesCertificate(t *testing.T) {
 			chain, key := tc.ca.issue(t, leafSpec{uris: []string{tc.id}})
 			var sni string
 			server := &tls.Config{
-				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn,
-				ClientAuth: tls.RequireAnyClientCert,
+				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+				NextProtos:   tc.alpn,
+				ClientAuth:   tls.RequireAnyClientCert,
 				GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
 					sni = h.ServerName
 					return nil, nil
@@ -244,7 +285,8 @@ func TestUpstreamSANVerification(t *testing.T) {
 	defer s.Close()
 	writeFile(t, ca.pem, s.rootDir, "ca.pem")
 	chain, key := ca.issue(t, leafSpec{
-		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)},
+		dns: []string{"api.example.com", "*.wild.example.com"},
+		ips: []net.IP{net.IPv4(127, 0, 0, 1)},
 	})
 	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}
 	context := func(matcher, rest string) string {
@@ -261,7 +303,8 @@ func TestUpstreamSANVerification(t *testing.T) {
 		{name: "exact by wildcard", matcher: `{"san_type": "DNS", "matcher": {"exact": "a.wild.example.com"}}`},
 		{
 			name:    "wildcard is one label",
-			matcher: `{"san_type": "DNS", "matcher": {"exact": "a.b.wild.example.com"}}`, err: "none of",
+			matcher: `{"san_type": "DNS", "matcher": {"exact": "a.b.wild.example.com"}}`,
+			err:     "none of",
 		},
 		{
 			name:    "any of",
@@ -275,20 +318,24 @@ func TestUpstreamSANVerification(t *testing.T) {
 		},
 		{
 			name:    "regex is anchored",
-			matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api"}}}`, err: "none of",
+			matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api"}}}`,
+			err:     "none of",
 		},
 		{name: "regex", matcher: `{"san_type": "DNS", "matcher": {"safe_regex": {"regex": "api\\..*"}}}`},
 		{name: "SNI is verified", rest: `, "sni": "api.example.com", "auto_sni_san_validation": true`},
 		{name: "SNI is refused", rest: `, "sni": "web.example.com", "auto_sni_san_validation": true`, err: "none of"},
 		{
-			name: "host SNI", rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
-			o: ConnOptions{HostName: "no.example.com"}, err: "none of",
+			name: "host SNI",
+			rest: `, "auto_host_sni": true, "auto_sni_san_validation": true`,
+			o:    ConnOptions{HostName: "no.example.com"},
+			err:  "none of",
 		},
 		{name: "verify hosts", o: ConnOptions{ExpectedServerNames: []string{"api.example.com"}}},
 		{
 			name:    "verify hosts and matchers both",
 			matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`,
-			o:       ConnOptions{ExpectedServerNames: []string{"x.example.com"}}, err: "none of",
+			o:       ConnOptions{ExpectedServerNames: []string{"x.example.com"}},
+			err:     "none of",
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -307,8 +354,9 @@ func TestRevokedCertificatesAreRejected(t *testing.T) {
 	chain, key := inter.issue(t, leafSpec{uris: []string{clientID}})
 	serial := testutil.Must(parseCertificates(chain))[0].SerialNumber
 	client := &tls.Config{
-		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
-		NextProtos:   []string{"h2"}, InsecureSkipVerify: true,
+		Certificates:       []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
+		NextProtos:         []string{"h2"},
+		InsecureSkipVerify: true,
 	}
 	lists := func(parts ...[]byte) []byte {
 		var out []byte
@@ -419,8 +467,11 @@ func TestFIPSPolicyRestrictsHandshake(t *testing.T) {
 		`"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
 	c := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+text+`, "require_client_certificate": true}`)))
 	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
-	srv, _, err, _ := runHandshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
-		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}})
+	srv, _, err, _ := runHandshake(t, c.Config(), &tls.Config{
+		NextProtos:         []string{"h2"},
+		InsecureSkipVerify: true,
+		Certificates:       []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))},
+	})
 	wantError(t, err, "")
 	// The choice between these curves depends on the Go release.
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 {

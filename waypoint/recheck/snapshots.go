@@ -167,7 +167,9 @@ func (s *Snapshots) exchange(stages int, fixed FixedAttributes) *filter.Exchange
 		UntrustedClientAddr:  fixed.UntrustedClientAddr,
 		IgnorePathParameters: fixed.IgnorePathParameters,
 		Record: &telemetry.Record{
-			Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+			Start:                  time.Now(),
+			DownstreamRemote:       fixed.Remote,
+			DownstreamDirectRemote: fixed.DirectRemote,
 		},
 	}
 }

@@ -89,7 +89,10 @@ func TestRetryPolicyBoundaryValues(t *testing.T) {
 		priorities: func(r *RetryPolicy) { r.PriorityUpdateFrequency = 1 },
 	} {
 		want := &RetryPolicy{
-			MaxRetries: 1, MaxHostPicks: 1, BackoffBase: 25 * time.Millisecond, BackoffMax: 250 * time.Millisecond,
+			MaxRetries:   1,
+			MaxHostPicks: 1,
+			BackoffBase:  25 * time.Millisecond,
+			BackoffMax:   250 * time.Millisecond,
 		}
 		change(want)
 		if got := compileOneRoute(t,

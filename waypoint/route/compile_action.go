@@ -87,7 +87,9 @@ func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluste
 			return fmt.Errorf("%s: exactly one of name and cluster_header must be set", fieldPath)
 		}
 		out := WeightedCluster{
-			Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral(),
+			Name:        wc.GetName(),
+			Weight:      wc.GetWeight().GetValue(),
+			HostRewrite: wc.GetHostRewriteLiteral(),
 		}
 		sum += uint64(out.Weight)
 		err := c.compileSettings(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(),

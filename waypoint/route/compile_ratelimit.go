@@ -83,7 +83,9 @@ func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]
 
 func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimit, error) {
 	r := RateLimit{
-		Stage: l.GetStage().GetValue(), DisableKey: l.GetDisableKey(), OnStreamDone: l.GetApplyOnStreamDone(),
+		Stage:        l.GetStage().GetValue(),
+		DisableKey:   l.GetDisableKey(),
+		OnStreamDone: l.GetApplyOnStreamDone(),
 	}
 	switch o := l.GetXRatelimitOption(); o {
 	case routev3.RateLimit_UNSPECIFIED:

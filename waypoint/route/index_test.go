@@ -160,8 +160,10 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 				t.Fatal(err)
 			}
 			m := Match{
-				Kind: PathKind(random.IntN(int(PathConnect) + 1)), Path: "/" + pick(texts...),
-				IgnoreCase: random.IntN(3) == 0, regex: re,
+				Kind:       PathKind(random.IntN(int(PathConnect) + 1)),
+				Path:       "/" + pick(texts...),
+				IgnoreCase: random.IntN(3) == 0,
+				regex:      re,
 			}
 			for range random.IntN(3) {
 				h := newHeaderMatch(pick(names...))

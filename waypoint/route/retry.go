@@ -76,7 +76,8 @@ func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, p
 		r.MaxResetDelay = xdsvalue.DurationOr(b.GetMaxInterval(), defaultMaxRateLimitedBackoff)
 		for _, h := range b.GetResetHeaders() {
 			r.ResetHeaders = append(r.ResetHeaders, ResetHeader{
-				Name: strings.ToLower(h.GetName()), Timestamp: h.GetFormat() == routev3.RetryPolicy_UNIX_TIMESTAMP,
+				Name:      strings.ToLower(h.GetName()),
+				Timestamp: h.GetFormat() == routev3.RetryPolicy_UNIX_TIMESTAMP,
 			})
 		}
 	}

@@ -29,7 +29,10 @@ func newValidHello(extensions ...[]byte) helloBuilder {
 		all = append(all, e...)
 	}
 	return helloBuilder{
-		version: tls.VersionTLS12, ciphers: []byte{0x13, 1, 0xc0, 0x2f}, compressions: []byte{0}, extensions: all,
+		version:       tls.VersionTLS12,
+		ciphers:       []byte{0x13, 1, 0xc0, 0x2f},
+		compressions:  []byte{0},
+		extensions:    all,
 		recordVersion: tls.VersionTLS10,
 	}
 }
@@ -252,7 +255,9 @@ func (r *recordingConn) Close() error                     { return nil }
 func goClientHello(name string) []byte {
 	r := &recordingConn{}
 	_ = tls.Client(r, &tls.Config{
-		ServerName: name, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12,
+		ServerName: name,
+		NextProtos: []string{"h2", "http/1.1"},
+		MinVersion: tls.VersionTLS12,
 	}).Handshake() // fails because no server responds
 	return r.written.Bytes()
 }

@@ -29,16 +29,20 @@ func TestFailedConnectReleasesConnSlot(t *testing.T) {
 	m := cluster.NewManager(cluster.Options{Dialer: refusingDialer{}, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(m.Close)
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
-		Name: "c", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
+		Name:            "c",
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1,
-				Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+				Key:     "e",
+				Address: netip.MustParseAddrPort("10.0.0.1:80"),
+				Weight:  1,
+				Hops:    []compiled.Hop{{Dial: "10.0.0.1:80"}},
 			},
 		},
 	}}})
 	env := &Proxy{
-		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+		Clusters:   m,
+		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 	c := m.Get("c")
 	for range 3 {

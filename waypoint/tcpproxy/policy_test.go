@@ -132,12 +132,19 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 		"policy denies it":   {reads: true, input: bad, named: "bad.example", log: "after 1m0s - denied"},
 		"it is no TLS":       {reads: true, input: "GET / HTTP/1.1\r\n\r\n"},
 		"it takes its time": {
-			reads: true, within: 5 * time.Second, input: good, pause: 4 * time.Second, named: "good.example",
+			reads:  true,
+			within: 5 * time.Second,
+			input:  good,
+			pause:  4 * time.Second,
+			named:  "good.example",
 		},
 		"… as long as it likes": {reads: true, input: good, pause: time.Hour, named: "good.example"},
 		"… or too long": {
-			reads: true, within: 5 * time.Second, input: good, pause: 6 * time.Second,
-			log: "after 1m5s - tls_hello_unreadable, bad_request " + reasonUnreadableHello.Reason,
+			reads:  true,
+			within: 5 * time.Second,
+			input:  good,
+			pause:  6 * time.Second,
+			log:    "after 1m5s - tls_hello_unreadable, bad_request " + reasonUnreadableHello.Reason,
 		},
 		"… which logs put up with": {within: 5 * time.Second, input: good, pause: 6 * time.Second},
 	} {

@@ -41,19 +41,24 @@ var (
 	reasonPolicyChanged    = filter.Denial{TerminationDetails: "policy_changed"}
 	reasonDrainTimeExpired = filter.Denial{TerminationDetails: "configuration_changed", Cause: failures.DurationLimit}
 	reasonOverloaded       = filter.Denial{
-		TerminationDetails: "overload", ResponseFlag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload,
+		TerminationDetails: "overload",
+		ResponseFlag:       telemetry.FlagOverloadManagerTerminated,
+		Cause:              failures.Overload,
 	}
 
 	reasonNoCluster         = filter.Denial{ResponseFlag: telemetry.FlagNoClusterFound, Cause: failures.NoDestination}
 	reasonNoHealthyUpstream = filter.Denial{ResponseFlag: telemetry.FlagNoHealthyUpstream, Cause: failures.NoEndpoints}
 	reasonDNSFailure        = filter.Denial{
-		ResponseFlag: telemetry.FlagDNSResolutionFailed, Cause: failures.NameNotFound,
+		ResponseFlag: telemetry.FlagDNSResolutionFailed,
+		Cause:        failures.NameNotFound,
 	}
 	reasonPoolOverflow = filter.Denial{
-		ResponseFlag: telemetry.FlagUpstreamOverflow, Cause: failures.CircuitBreaker,
+		ResponseFlag: telemetry.FlagUpstreamOverflow,
+		Cause:        failures.CircuitBreaker,
 	}
 	reasonConnectFailure = filter.Denial{
-		ResponseFlag: telemetry.FlagUpstreamConnectionFailure, Cause: failures.EndpointUnreachable,
+		ResponseFlag: telemetry.FlagUpstreamConnectionFailure,
+		Cause:        failures.EndpointUnreachable,
 	}
 
 	reasonMaxDuration = filter.Denial{
@@ -62,7 +67,8 @@ var (
 		Cause:              failures.DurationLimit,
 	}
 	reasonIdleTimeout = filter.Denial{
-		TerminationDetails: "tcp_session_idle_timeout", Cause: failures.IdleTimeout,
+		TerminationDetails: "tcp_session_idle_timeout",
+		Cause:              failures.IdleTimeout,
 	}
 	reasonUpstreamTLSChanged = filter.Denial{TerminationDetails: "upstream_tls_changed"}
 )

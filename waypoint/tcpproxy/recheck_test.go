@@ -38,7 +38,9 @@ func (p *fixedDecisionPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial
 		return nil, true
 	}
 	return &filter.Denial{
-		TerminationDetails: "denied", ResponseCodeDetails: p.Policy, AuthzDecision: telemetry.Authz{Verdict: &p.Verdict},
+		TerminationDetails:  "denied",
+		ResponseCodeDetails: p.Policy,
+		AuthzDecision:       telemetry.Authz{Verdict: &p.Verdict},
 	}, true
 }
 

@@ -159,8 +159,11 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 // number of consecutive failures.
 func (m *testMesh) enableOutlierDetection(after uint32) {
 	m.cluster.Outlier = &compiled.OutlierDetection{
-		Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour,
-		MaxEjectionPercent: 100,
+		Consecutive5xx:        after,
+		EnforceConsecutive5xx: 100,
+		Interval:              time.Hour,
+		BaseEjectionTime:      time.Hour,
+		MaxEjectionPercent:    100,
 	}
 }
 
@@ -298,7 +301,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"the client's address decides": func(m *testMesh) {
 			m.cluster.LB = compiled.LBConfig{
-				Policy: compiled.Maglev, MaglevTableSize: 251,
+				Policy:          compiled.Maglev,
+				MaglevTableSize: 251,
 			}
 			m.cluster.Endpoints = nil
 			m.tcpProxyConfig.HashSourceIP = true
@@ -307,7 +311,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			}
 			m.startSession()
 			h, _ := m.env.Clusters.Get("c").PickHost(&cluster.PickContext{
-				Hash: route.HashAddress(m.connInfo.RemoteAddr.Addr()), HasHash: true,
+				Hash:    route.HashAddress(m.connInfo.RemoteAddr.Addr()),
+				HasHash: true,
 			})
 			if !slices.Equal(m.dialedPods, []string{h.EndpointKey}) {
 				m.t.Errorf("dialed pods = %v, want %s", m.dialedPods, h.EndpointKey)
@@ -383,19 +388,39 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		m.checkTranscriptsAndAccessLog("bye<end>", "hello<end>", "after 3s -")
 		got, half := m.accessLogRecords[0], telemetry.At(time.Second/2)
 		want := telemetry.Record{
-			Start: got.Start, Duration: telemetry.MillisOf(3 * time.Second), FilterChain: "chain", ConnectionID: 7,
-			DownstreamRemote: m.connInfo.RemoteAddr, DownstreamLocal: m.connInfo.LocalAddr,
+			Start:            got.Start,
+			Duration:         telemetry.MillisOf(3 * time.Second),
+			FilterChain:      "chain",
+			ConnectionID:     7,
+			DownstreamRemote: m.connInfo.RemoteAddr,
+			DownstreamLocal:  m.connInfo.LocalAddr,
 			Timing: telemetry.Timing{
-				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half,
-				ConnectStart: telemetry.At(0), ConnectEnd: half, SessionEnd: telemetry.At(3 * time.Second),
+				TunnelStart:  telemetry.Before(time.Second),
+				PoolWait:     telemetry.At(0),
+				PoolReady:    half,
+				ConnectStart: telemetry.At(0),
+				ConnectEnd:   half,
+				SessionEnd:   telemetry.At(3 * time.Second),
 			},
-			Source: client, PeerPrincipal: "spiffe://client", LocalPrincipal: "spiffe://waypoint", Authz: verdict,
-			Metadata: got.Metadata, FilterState: got.FilterState,
-			UpstreamCluster: "c", UpstreamClusterAlt: "short", Service: &telemetry.Service{Host: "db"}, Attempts: 1,
-			UpstreamHost: "pod1", UpstreamAddress: netip.MustParseAddrPort("10.0.0.1:80"),
-			Destination:   &telemetry.Peer{Name: "told"},
-			Link:          &telemetry.UpstreamConn{ID: 1, LocalText: "envoy://internal_client_address/"},
-			BytesReceived: 5, WireBytesReceived: 5, UpstreamWireBytesSent: 5, BytesSent: 3, WireBytesSent: 3,
+			Source:                    client,
+			PeerPrincipal:             "spiffe://client",
+			LocalPrincipal:            "spiffe://waypoint",
+			Authz:                     verdict,
+			Metadata:                  got.Metadata,
+			FilterState:               got.FilterState,
+			UpstreamCluster:           "c",
+			UpstreamClusterAlt:        "short",
+			Service:                   &telemetry.Service{Host: "db"},
+			Attempts:                  1,
+			UpstreamHost:              "pod1",
+			UpstreamAddress:           netip.MustParseAddrPort("10.0.0.1:80"),
+			Destination:               &telemetry.Peer{Name: "told"},
+			Link:                      &telemetry.UpstreamConn{ID: 1, LocalText: "envoy://internal_client_address/"},
+			BytesReceived:             5,
+			WireBytesReceived:         5,
+			UpstreamWireBytesSent:     5,
+			BytesSent:                 3,
+			WireBytesSent:             3,
 			UpstreamWireBytesReceived: 3,
 		}
 		if !reflect.DeepEqual(got, want) || !got.Start.Equal(m.startTime) {
@@ -499,7 +524,8 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 // their proportion, and that a cluster with weight 0 gets none.
 func TestSmallestWeightsAreSelected(t *testing.T) {
 	tcp := &compiled.TCPProxy{
-		TotalWeight: 3, Clusters: []compiled.WeightedCluster{
+		TotalWeight: 3,
+		Clusters: []compiled.WeightedCluster{
 			{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"},
 		},
 	}

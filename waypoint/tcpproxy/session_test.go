@@ -96,11 +96,15 @@ func (f *echoServerFixture) Log(r *telemetry.Record) {
 // connection.
 func newTestCluster(name string, addresses ...string) *compiled.Cluster {
 	c := &compiled.Cluster{
-		Name: name, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
+		Name:            name,
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
 	}
 	for _, a := range addresses {
 		c.Endpoints = append(c.Endpoints, &compiled.Endpoint{
-			Key: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}},
+			Key:     a,
+			Address: netip.MustParseAddrPort(a),
+			Weight:  1,
+			Hops:    []compiled.Hop{{Dial: a}},
 		})
 	}
 	return c
@@ -116,7 +120,8 @@ func (f *echoServerFixture) newEnv() *Proxy {
 		},
 	})
 	return &Proxy{
-		Clusters: m, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
+		Clusters:   m,
+		LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil },
 	}
 }
 
@@ -147,9 +152,13 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 		bytes   uint64
 		reports int // at the start, every 25 s and at the end
 	}{
-		{name: "the client ends, and hears the rest", chain: &compiled.Chain{
-			TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
-		}, bytes: 4, reports: 2,
+		{
+			name: "the client ends, and hears the rest",
+			chain: &compiled.Chain{
+				TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour},
+			},
+			bytes:   4,
+			reports: 2,
 			client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) {
 				go func() {
 					_, _ = c.Write([]byte("word"))
@@ -158,54 +167,89 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				if received, err := io.ReadAll(c); string(received) != "word" || err != nil {
 					t.Errorf(`the client received %q, %v, want "word"`, received, err)
 				}
-			}},
-		{
-			name: "idle", chain: &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}},
-			details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4,
+			},
 		},
 		{
-			name: "idle after a word", chain: &compiled.Chain{
+			name:    "idle",
+			chain:   &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute}},
+			details: "tcp_session_idle_timeout",
+			lasts:   time.Minute,
+			reports: 4,
+		},
+		{
+			name: "idle after a word",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, IdleTimeout: time.Minute},
-			}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
+			},
+			details: "tcp_session_idle_timeout",
+			lasts:   90 * time.Second,
+			bytes:   4,
+			reports: 5,
 			client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) {
 				time.Sleep(30 * time.Second)
 				checkEcho(t, c)
 			},
 		},
 		{
-			name: "too long", chain: &compiled.Chain{
+			name: "too long",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: toServer, MaxDuration: time.Minute},
-			}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4,
-			reports: 4, client: func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) { checkEcho(t, c) },
+			},
+			details: "max_connection_duration",
+			flag:    telemetry.FlagDurationTimeout,
+			lasts:   time.Minute,
+			bytes:   4,
+			reports: 4,
+			client:  func(t *testing.T, c *pipeConn, _ *echoServerFixture, _ *Session) { checkEcho(t, c) },
 		},
 		{
-			name: "policy denies it", chain: &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}}, denies: true,
-			details: "denied by policy", reports: 1,
+			name:    "policy denies it",
+			chain:   &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: toServer}},
+			denies:  true,
+			details: "denied by policy",
+			reports: 1,
 		},
 		{
-			name: "no such cluster", chain: &compiled.Chain{
+			name: "no such cluster",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "gone"}}},
-			}, flag: telemetry.FlagNoClusterFound, reports: 1,
+			},
+			flag:    telemetry.FlagNoClusterFound,
+			reports: 1,
 		},
 		{
-			name: "no endpoint", chain: &compiled.Chain{
+			name: "no endpoint",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "empty"}}},
-			}, flag: telemetry.FlagNoHealthyUpstream, reports: 1,
+			},
+			flag:    telemetry.FlagNoHealthyUpstream,
+			reports: 1,
 		},
 		{
-			name: "nobody listens", chain: &compiled.Chain{
+			name: "nobody listens",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "closed"}}},
-			}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1,
+			},
+			flag:    telemetry.FlagUpstreamConnectionFailure,
+			reports: 1,
 		},
 		{
-			name: "too many connections", chain: &compiled.Chain{
+			name: "too many connections",
+			chain: &compiled.Chain{
 				TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "full"}}},
-			}, flag: telemetry.FlagUpstreamOverflow, reports: 1,
+			},
+			flag:    telemetry.FlagUpstreamOverflow,
+			reports: 1,
 		},
 		{
-			name: "a refused chain", chain: &compiled.Chain{
-				TCP: &compiled.TCPProxy{Clusters: toServer}, ConfigErr: io.ErrUnexpectedEOF,
-			}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1,
+			name: "a refused chain",
+			chain: &compiled.Chain{
+				TCP:       &compiled.TCPProxy{Clusters: toServer},
+				ConfigErr: io.ErrUnexpectedEOF,
+			},
+			details: "config_refused",
+			flag:    telemetry.FlagNoFilterConfigFound,
+			reports: 1,
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -388,7 +432,8 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 	env.NewSession(hbone.FromNetConn(local), &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{
 			TCP: &compiled.TCPProxy{
-				Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, AccessLogs: []filter.AccessLogger{w},
+				Clusters:   []compiled.WeightedCluster{{Name: "breaks"}},
+				AccessLogs: []filter.AccessLogger{w},
 			},
 		}
 	})).Serve(nil)

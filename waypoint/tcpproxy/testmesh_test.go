@@ -108,9 +108,14 @@ func (p *testPeer) transcript() string {
 // newPodEndpoint returns an endpoint that is reached through a tunnel.
 func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
 	a := fmt.Sprintf("10.0.0.%d:80", n)
-	return &compiled.Endpoint{Key: a, DisplayName: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a),
-		Weight: 1, Priority: priority,
-		Hops: []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: a, WantsPeerInfo: true}}}}
+	return &compiled.Endpoint{
+		Key:         a,
+		DisplayName: "pod" + fmt.Sprint(n),
+		Address:     netip.MustParseAddrPort(a),
+		Weight:      1,
+		Priority:    priority,
+		Hops:        []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: a, WantsPeerInfo: true}}},
+	}
 }
 
 // withTestMesh runs do with a new mesh, and then checks that no session or
@@ -119,17 +124,22 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		m := &testMesh{
-			t: t, startTime: time.Now(), done: make(chan struct{}), tunnelDelays: map[string]time.Duration{},
-			cluster: newTestCluster("c"),
+			t:            t,
+			startTime:    time.Now(),
+			done:         make(chan struct{}),
+			tunnelDelays: map[string]time.Duration{},
+			cluster:      newTestCluster("c"),
 		}
 		m.cluster.Endpoints = []*compiled.Endpoint{newPodEndpoint(1, 0)}
 		m.cluster.LB.Policy = compiled.RoundRobin
 		m.tcpProxyConfig = &compiled.TCPProxy{
-			Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLogger{m},
+			Clusters:   []compiled.WeightedCluster{{Name: "c"}},
+			AccessLogs: []filter.AccessLogger{m},
 		}
 		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcpProxyConfig})
 		m.connInfo = filter.Conn{
-			ID: 7, LocalAddr: netip.MustParseAddrPort("10.96.0.10:80"),
+			ID:         7,
+			LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
 			RemoteAddr: netip.MustParseAddrPort("10.0.0.9:4321"),
 		}
 		m.env = &Proxy{
@@ -221,7 +231,10 @@ func (m *testMesh) pushCluster() {
 // setFilters activates a chain with the given network filters, and returns it.
 func (m *testMesh) setFilters(list ...filter.NetworkFilter) *compiled.Chain {
 	c := &compiled.Chain{
-		Name: "chain", TCP: m.tcpProxyConfig, NetworkFilters: list, NetworkPlan: accessFiltersFor(list...),
+		Name:           "chain",
+		TCP:            m.tcpProxyConfig,
+		NetworkFilters: list,
+		NetworkPlan:    accessFiltersFor(list...),
 	}
 	m.chain.Store(c)
 	return c

@@ -97,16 +97,19 @@ type hboneClient struct {
 // use by all CONNECT requests on the connection.
 func (s *listeningSocket) onConnOpened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.RemoteAddr)
-	info := &hboneClient{connectedAt: time.Now(), Conn: filter.Conn{
-		ID:               s.server.newConnID(),
-		LocalAddr:        hbone.AddrPort(c.LocalAddr),
-		RemoteAddr:       remote,
-		RemoteAddrString: remote.String(),
-		TLS:              true,
-		// Policies and logs must see the name in lower case, as in Envoy.
-		ServerName: sniff.LowercaseSNI(c.TLS.ServerName),
-		Handshake:  &telemetry.TLS{State: &c.TLS},
-	}}
+	info := &hboneClient{
+		connectedAt: time.Now(),
+		Conn: filter.Conn{
+			ID:               s.server.newConnID(),
+			LocalAddr:        hbone.AddrPort(c.LocalAddr),
+			RemoteAddr:       remote,
+			RemoteAddrString: remote.String(),
+			TLS:              true,
+			// Policies and logs must see the name in lower case, as in Envoy.
+			ServerName: sniff.LowercaseSNI(c.TLS.ServerName),
+			Handshake:  &telemetry.TLS{State: &c.TLS},
+		},
+	}
 	if l := s.currentListener(); l != nil && l.TLS != nil {
 		info.ListenerName = l.Name
 		if ctx, err := s.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
@@ -201,7 +204,9 @@ func (s *Server) listConnections() (all []memory.Conn) {
 		for _, c := range a.Conns() {
 			info := &c.UserData.(*hboneClient).Conn
 			all = append(all, memory.Conn{
-				ClientIdentity: info.PeerURISAN, RemoteAddr: info.RemoteAddr, TunnelShedder: c.HTTP2Conn(),
+				ClientIdentity: info.PeerURISAN,
+				RemoteAddr:     info.RemoteAddr,
+				TunnelShedder:  c.HTTP2Conn(),
 			})
 		}
 	}

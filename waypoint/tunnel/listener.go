@@ -64,7 +64,8 @@ func (s *Server) SyncListeners(prog *compiled.Config) error {
 		if wanted[a] == nil {
 			_ = p.listener.Close() // open connections are not affected
 			p.acceptor.Drain(hbone.DrainOptions{
-				StreamGracePeriod: s.DrainTime, NewConnGoAwayDelay: s.NewConnGoAwayDelay,
+				StreamGracePeriod:  s.DrainTime,
+				NewConnGoAwayDelay: s.NewConnGoAwayDelay,
 			})
 			delete(s.ports, a)
 		}

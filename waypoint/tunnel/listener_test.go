@@ -41,9 +41,11 @@ type testServer struct {
 func newTestServer(t *testing.T) *testServer {
 	s := &testServer{}
 	s.Server = New(Options{
-		ActiveConfig: &atomic.Pointer[compiled.Config]{}, HTTPProxy: &exchange.Proxy{},
-		Releaser: &memory.Releaser{},
-		Log:      slog.New(slog.DiscardHandler), Listen: s.listen,
+		ActiveConfig: &atomic.Pointer[compiled.Config]{},
+		HTTPProxy:    &exchange.Proxy{},
+		Releaser:     &memory.Releaser{},
+		Log:          slog.New(slog.DiscardHandler),
+		Listen:       s.listen,
 	})
 	s.ActiveConfig.Store(&compiled.Config{})
 	t.Cleanup(s.Close)
@@ -85,8 +87,9 @@ func configWithListeners(addresses ...string) *compiled.Config {
 	config := &compiled.Config{}
 	for _, a := range addresses {
 		config.Listeners = append(config.Listeners, &compiled.Listener{
-			Name: a, Addresses: []netip.AddrPort{netip.MustParseAddrPort(a)},
-			Chain: &compiled.Chain{HTTP: &compiled.HTTPManager{}},
+			Name:      a,
+			Addresses: []netip.AddrPort{netip.MustParseAddrPort(a)},
+			Chain:     &compiled.Chain{HTTP: &compiled.HTTPManager{}},
 		})
 	}
 	return config

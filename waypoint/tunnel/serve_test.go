@@ -73,7 +73,8 @@ func (*externalAuthzFilter) Name() string { return "guard" }
 
 func (f *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
-		DeduplicationKey: "guard", CallService: func(context.Context) *filter.Denial { f.calls++; return f.denial },
+		DeduplicationKey: "guard",
+		CallService:      func(context.Context) *filter.Denial { f.calls++; return f.denial },
 	})
 	return nil
 }
@@ -96,9 +97,12 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			open := &compiled.Chain{HTTP: &compiled.HTTPManager{}}
 			activate(open)
 			c := &tunneledConn{
-				server: s.Server, listenerName: "main", carriesHTTP: true,
+				server:       s.Server,
+				listenerName: "main",
+				carriesHTTP:  true,
 				connectAuthz: &exchange.TunnelAuthzState{
-					Chains: s.boundPorts()[0], HBONEConn: &filter.Conn{},
+					Chains:    s.boundPorts()[0],
+					HBONEConn: &filter.Conn{},
 				},
 			}
 			if c.ChainForNewRequest() != open {
@@ -107,8 +111,9 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 
 			guard := &externalAuthzFilter{denial: denial}
 			guarded := &compiled.Chain{
-				HTTP: open.HTTP, NetworkFilters: []filter.NetworkFilter{guard},
-				NetworkPlan: &recheck.Plan{},
+				HTTP:           open.HTTP,
+				NetworkFilters: []filter.NetworkFilter{guard},
+				NetworkPlan:    &recheck.Plan{},
 			}
 			guarded.NetworkPlan.AddGuard(recheck.ConfigHash{1})
 			activate(guarded)

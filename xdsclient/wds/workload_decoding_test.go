@@ -33,12 +33,24 @@ func TestDecodeAllFields(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := &Workload{
-		UID: "Kubernetes//Pod/shop/cart-1", Name: "cart-1", Namespace: "shop", Network: "net1", ClusterID: "Kubernetes",
-		TrustDomain: "example.org", ServiceAccount: "cart", Node: "node-a", CanonicalName: "cart",
+		UID:               "Kubernetes//Pod/shop/cart-1",
+		Name:              "cart-1",
+		Namespace:         "shop",
+		Network:           "net1",
+		ClusterID:         "Kubernetes",
+		TrustDomain:       "example.org",
+		ServiceAccount:    "cart",
+		Node:              "node-a",
+		CanonicalName:     "cart",
 		CanonicalRevision: "v2",
-		WorkloadName:      "cart", WorkloadType: CronJob, Healthy: false, HostNetwork: true,
-		Region: "eu", Zone: "eu-1", Subzone: "rack",
-		Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
+		WorkloadName:      "cart",
+		WorkloadType:      CronJob,
+		Healthy:           false,
+		HostNetwork:       true,
+		Region:            "eu",
+		Zone:              "eu-1",
+		Subzone:           "rack",
+		Addresses:         []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("Decode() = %+v\nwant %+v", got, want)

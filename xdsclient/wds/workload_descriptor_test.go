@@ -20,8 +20,10 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 		name string, num int32, typ descriptorpb.FieldDescriptorProto_Type,
 	) *descriptorpb.FieldDescriptorProto {
 		return &descriptorpb.FieldDescriptorProto{
-			Name: proto.String(name), Number: proto.Int32(num), Type: typ.Enum(),
-			Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
+			Name:   proto.String(name),
+			Number: proto.Int32(num),
+			Type:   typ.Enum(),
+			Label:  descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(),
 		}
 	}
 	const (
@@ -40,21 +42,29 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	locality := field("locality", 24, embed)
 	locality.TypeName = proto.String(".istio.workload.Locality")
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("workload.proto"), Package: proto.String("istio.workload"), Syntax: proto.String("proto3"),
+		Name:    proto.String("workload.proto"),
+		Package: proto.String("istio.workload"),
+		Syntax:  proto.String("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{
-			{Name: proto.String("Workload"), Field: []*descriptorpb.FieldDescriptorProto{
-				field("name", 1, str), field("namespace", 2, str), addresses, field("network", 4, str),
-				field("tunnel_protocol", 5, i32), field("trust_domain", 6, str), field("service_account", 7, str),
-				field("node", 9, str), field("canonical_name", 10, str), field("canonical_revision", 11, str),
-				field("workload_type", 12, i32), field("workload_name", 13, str),
-				field("native_tunnel", 14, flag), policies,
-				field("status", 17, i32), field("cluster_id", 18, str), field("uid", 20, str),
-				field("hostname", 21, bin),
-				locality, field("network_mode", 25, i32),
-			}},
-			{Name: proto.String("Locality"), Field: []*descriptorpb.FieldDescriptorProto{
-				field("region", 1, str), field("zone", 2, str), field("subzone", 3, str),
-			}},
+			{
+				Name: proto.String("Workload"),
+				Field: []*descriptorpb.FieldDescriptorProto{
+					field("name", 1, str), field("namespace", 2, str), addresses, field("network", 4, str),
+					field("tunnel_protocol", 5, i32), field("trust_domain", 6, str), field("service_account", 7, str),
+					field("node", 9, str), field("canonical_name", 10, str), field("canonical_revision", 11, str),
+					field("workload_type", 12, i32), field("workload_name", 13, str),
+					field("native_tunnel", 14, flag), policies,
+					field("status", 17, i32), field("cluster_id", 18, str), field("uid", 20, str),
+					field("hostname", 21, bin),
+					locality, field("network_mode", 25, i32),
+				},
+			},
+			{
+				Name: proto.String("Locality"),
+				Field: []*descriptorpb.FieldDescriptorProto{
+					field("region", 1, str), field("zone", 2, str), field("subzone", 3, str),
+				},
+			},
 		},
 	}, new(protoregistry.Files))
 	if err != nil {

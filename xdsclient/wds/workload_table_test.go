@@ -115,11 +115,14 @@ func TestApplyRejectsOnlyInvalidWorkloads(t *testing.T) {
 	resource := func(name string, value []byte) *xdsclient.Resource {
 		return &xdsclient.Resource{TypeURL: xdsclient.TypeWorkload, Name: name, Value: value}
 	}
-	rejected := table.Apply(&xdsclient.Update{TypeURL: xdsclient.TypeWorkload, Changed: []*xdsclient.Resource{
-		resource("a", encodeWorkload(t, map[string]any{"uid": "a", "addresses": [][]byte{{10, 0, 0, 1}}})),
-		resource("b", encodeWorkload(t, map[string]any{"uid": "other"})),
-		resource("c", []byte{0x0a, 99}),
-	}})
+	rejected := table.Apply(&xdsclient.Update{
+		TypeURL: xdsclient.TypeWorkload,
+		Changed: []*xdsclient.Resource{
+			resource("a", encodeWorkload(t, map[string]any{"uid": "a", "addresses": [][]byte{{10, 0, 0, 1}}})),
+			resource("b", encodeWorkload(t, map[string]any{"uid": "other"})),
+			resource("c", []byte{0x0a, 99}),
+		},
+	})
 	var text []string
 	for _, r := range rejected {
 		text = append(text, r.String())

@@ -67,7 +67,9 @@ func (fi *fakeIstiod) DeltaAggregatedResources(
 func TestTableFollowsXDSStream(t *testing.T) {
 	resource := func(name, version string, value []byte) *discoveryv3.Resource {
 		return &discoveryv3.Resource{
-			Name: name, Version: version, Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value},
+			Name:     name,
+			Version:  version,
+			Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value},
 		}
 	}
 	server := &fakeIstiod{protocolErrors: make(chan string, 10)}
@@ -89,9 +91,12 @@ func TestTableFollowsXDSStream(t *testing.T) {
 
 	table := NewTable("")
 	client, err := xdsclient.New(xdsclient.Config{
-		Target: l.Addr().String(), Plaintext: true, Node: &corev3.Node{Id: "n"},
-		Wildcard: []string{xdsclient.TypeWorkload}, DigestOnly: []string{xdsclient.TypeWorkload},
-		Backoff: xdsclient.Backoff{Initial: time.Millisecond},
+		Target:     l.Addr().String(),
+		Plaintext:  true,
+		Node:       &corev3.Node{Id: "n"},
+		Wildcard:   []string{xdsclient.TypeWorkload},
+		DigestOnly: []string{xdsclient.TypeWorkload},
+		Backoff:    xdsclient.Backoff{Initial: time.Millisecond},
 	}, table)
 	if err != nil {
 		t.Fatal(err)

@@ -66,7 +66,8 @@ func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []Recov
 		p := byName[key]
 		if p == nil {
 			p = &RecoveredPolicy{
-				FromNetworkFilter: f.IsNetworkFilter, OriginalRBACPolicies: map[string]*rbacv3.Policy{},
+				FromNetworkFilter:    f.IsNetworkFilter,
+				OriginalRBACPolicies: map[string]*rbacv3.Policy{},
 			}
 			p.Namespace = source.Namespace
 			p.Name = source.Name
@@ -181,9 +182,11 @@ func (p *RecoveredPolicy) verifyRoundTripForVersion(v istio.Version) string {
 		Gateway: istio.Object{Namespace: p.Namespace, Name: name},
 		TCP:     p.FromNetworkFilter,
 		Providers: []*meshconfig.MeshConfig_ExtensionProvider{{
-			Name: p.Spec.GetProvider().GetName(), Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
+			Name: p.Spec.GetProvider().GetName(),
+			Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
 				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
-					Service: "provider.local", Port: 80,
+					Service: "provider.local",
+					Port:    80,
 				},
 			},
 		}},

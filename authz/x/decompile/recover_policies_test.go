@@ -78,7 +78,10 @@ func TestDecompileRoundTrip(t *testing.T) {
 			count := func(r *rbacv3.RBAC) { want += len(r.GetPolicies()) }
 			for _, c := range rules.Custom {
 				filters = append(filters, decompile.RBACFilterRules{
-					Rules: c.Enforced, ShadowRules: c.Shadow, IsCustomAction: true, IsNetworkFilter: tcp,
+					Rules:           c.Enforced,
+					ShadowRules:     c.Shadow,
+					IsCustomAction:  true,
+					IsNetworkFilter: tcp,
 				})
 			}
 			for _, p := range []istio.Pair{rules.Audit, rules.Deny, rules.Allow} {

@@ -203,7 +203,9 @@ func CompileConstraints(tests []Constraint, namespace string, t istio.Target) (M
 		} else {
 			rule.When = append(rule.When,
 				&securityv1beta1.Condition{
-					Key: test.Name, Values: test.Values, NotValues: test.NotValues,
+					Key:       test.Name,
+					Values:    test.Values,
+					NotValues: test.NotValues,
 				})
 		}
 	}

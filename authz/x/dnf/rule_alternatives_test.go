@@ -15,16 +15,20 @@ import (
 // A rule with two from entries and one to entry expands into two alternatives.
 // Each of them has the conditions of the rule.
 func ExampleExpandRules() {
-	policies := []istio.Policy{{Namespace: "shop", Name: "readers", Spec: &securityv1beta1.AuthorizationPolicy{
-		Rules: []*securityv1beta1.Rule{{
-			From: []*securityv1beta1.Rule_From{
-				{Source: &securityv1beta1.Source{Namespaces: []string{"web"}}},
-				{Source: &securityv1beta1.Source{Principals: []string{"*"}, NotNamespaces: []string{"test"}}},
-			},
-			To:   []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Methods: []string{"GET"}}}},
-			When: []*securityv1beta1.Condition{{Key: "request.headers[X-Team]", Values: []string{"a"}}},
-		}},
-	}}}
+	policies := []istio.Policy{{
+		Namespace: "shop",
+		Name:      "readers",
+		Spec: &securityv1beta1.AuthorizationPolicy{
+			Rules: []*securityv1beta1.Rule{{
+				From: []*securityv1beta1.Rule_From{
+					{Source: &securityv1beta1.Source{Namespaces: []string{"web"}}},
+					{Source: &securityv1beta1.Source{Principals: []string{"*"}, NotNamespaces: []string{"test"}}},
+				},
+				To:   []*securityv1beta1.Rule_To{{Operation: &securityv1beta1.Operation{Methods: []string{"GET"}}}},
+				When: []*securityv1beta1.Condition{{Key: "request.headers[X-Team]", Values: []string{"a"}}},
+			}},
+		},
+	}}
 	for _, r := range dnf.ExpandRules(policies) {
 		fmt.Println(r.Location())
 		for _, t := range r.Constraints {

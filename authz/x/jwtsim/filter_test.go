@@ -14,7 +14,9 @@ func TestAuthenticate(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	rules := []jwtsim.JWTRuleSettings{
 		{
-			DisplayName: "a", Issuer: "https://a", Audiences: []string{"https://shop/"},
+			DisplayName:          "a",
+			Issuer:               "https://a",
+			Audiences:            []string{"https://shop/"},
 			SpaceDelimitedClaims: []string{"roles"},
 		}, {DisplayName: "b", Issuer: "https://b"},
 	}

@@ -20,7 +20,9 @@ func FuzzToken(f *testing.F) {
 	}
 	rules := []jwtsim.JWTRuleSettings{
 		{
-			DisplayName: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"},
+			DisplayName:          "RequestAuthentication a/b jwtRules[0]",
+			Issuer:               "a",
+			Audiences:            []string{"https://c/"},
 			SpaceDelimitedClaims: []string{"roles"},
 		},
 	}

@@ -79,12 +79,16 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 // It uses the same analysis as for an AuthorizationPolicy. It returns true if
 // it added a finding.
 func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
-	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
-		Selector:   ra.Spec.GetSelector(),
-		TargetRefs: ra.Spec.GetTargetRefs(),
-		TargetRef:  ra.Spec.GetTargetRef(),
-		Rules:      []*securityv1beta1.Rule{{}},
-	}}
+	as := istio.Policy{
+		Namespace: ra.Namespace,
+		Name:      ra.Name,
+		Spec: &securityv1beta1.AuthorizationPolicy{
+			Selector:   ra.Spec.GetSelector(),
+			TargetRefs: ra.Spec.GetTargetRefs(),
+			TargetRef:  ra.Spec.GetTargetRef(),
+			Rules:      []*securityv1beta1.Rule{{}},
+		},
+	}
 	if l.manifests.HasUnnamespaced("RequestAuthentication", ra.Name) {
 		return false // it may be applied to any namespace
 	}

@@ -38,13 +38,16 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 			s.ServiceAccounts = pick("web/a", "a")
 		}
 		o := &securityv1beta1.Operation{
-			Methods: pick("GET", "get", "POST", "*"), Hosts: pick("a.example", "A.example", "*.example"),
-			Ports: pick("80", "81"),
+			Methods: pick("GET", "get", "POST", "*"),
+			Hosts:   pick("a.example", "A.example", "*.example"),
+			Ports:   pick("80", "81"),
 			Paths: pick("/", "/a", "/a/", "/a/*", "/a*", "/a/b", "/a/b/*", "*", "*.html", "/a/x.html", "/{*}", "/a/{*}",
-				"/a/{**}", "a/b", ""), NotPaths: pick("/a/b"),
+				"/a/{**}", "a/b", ""),
+			NotPaths: pick("/a/b"),
 		}
 		rule := &securityv1beta1.Rule{
-			From: []*securityv1beta1.Rule_From{{Source: s}}, To: []*securityv1beta1.Rule_To{{Operation: o}},
+			From: []*securityv1beta1.Rule_From{{Source: s}},
+			To:   []*securityv1beta1.Rule_To{{Operation: o}},
 		}
 		if i%3 == 0 {
 			rule.When = []*securityv1beta1.Condition{
@@ -52,11 +55,13 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 			}
 		}
 		one := istio.Policy{
-			Namespace: []string{"web", "api"}[i%2], Name: "p",
-			Spec: &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
+			Namespace: []string{"web", "api"}[i%2],
+			Name:      "p",
+			Spec:      &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}},
 		}
 		policies = append(policies, &lintedPolicy{
-			positionInInput: i, expandedRules: dnf.ExpandRules([]istio.Policy{one}),
+			positionInInput: i,
+			expandedRules:   dnf.ExpandRules([]istio.Policy{one}),
 		})
 	}
 	f := newBroaderRuleIndex(policies)

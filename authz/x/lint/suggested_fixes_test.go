@@ -167,7 +167,8 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChan
 	for _, o := range proxypath.AffectedDestinations(sides[0].Manifests) {
 		for i := range sides {
 			sides[i].Options = proxypath.Options{
-				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)}, SkipNameCheck: true,
+				TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(o)},
+				SkipNameCheck: true,
 			}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{MaxRequests: 2000})

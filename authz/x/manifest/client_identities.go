@@ -77,7 +77,9 @@ func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []str
 // policies.
 func (s *Set) Principal(namespace, serviceAccount string) string {
 	return istioname.Principal{
-		TrustDomain: s.TrustDomains()[0], Namespace: namespace, ServiceAccount: serviceAccount,
+		TrustDomain:    s.TrustDomains()[0],
+		Namespace:      namespace,
+		ServiceAccount: serviceAccount,
 	}.String()
 }
 

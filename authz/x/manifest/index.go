@@ -298,14 +298,20 @@ func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope {
 	if t.Gateway.Name != "" {
 		out = append(out, AttachmentScope{
 			Object: istio.Object{
-				Group: gatewayGroup, Kind: "Gateway", Namespace: t.Gateway.Namespace, Name: t.Gateway.Name,
+				Group:     gatewayGroup,
+				Kind:      "Gateway",
+				Namespace: t.Gateway.Namespace,
+				Name:      t.Gateway.Name,
 			},
 		})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
 		out = append(out, AttachmentScope{
 			Object: istio.Object{
-				Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass,
+				Group:     gatewayGroup,
+				Kind:      "GatewayClass",
+				Namespace: t.RootNamespace,
+				Name:      istio.WaypointClass,
 			},
 		})
 	}

@@ -46,7 +46,9 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	whole.deployedFiles = map[string]bool{}
 	set, err := Load(paths, whole)
 	l := multiEnvironmentLoader{
-		overlappingDirs: map[[2]string]bool{}, deployments: map[string]bool{}, loaded: map[string]bool{},
+		overlappingDirs: map[[2]string]bool{},
+		deployments:     map[string]bool{},
+		loaded:          map[string]bool{},
 	}
 	if err == nil { // no conflicts, so there is one variant
 		return []OverlayManifests{{Set: set}}, nil

@@ -162,7 +162,8 @@ func untemplated(text string) string {
 // as far as they are written without variables.
 func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 	scope := templatedPolicySummary{
-		namespace: untemplated(n.memberValue("metadata").stringField("namespace")), action: "ALLOW",
+		namespace: untemplated(n.memberValue("metadata").stringField("namespace")),
+		action:    "ALLOW",
 	}
 	spec := n.memberValue("spec")
 	if action := untemplated(spec.stringField("action")); action != "" {

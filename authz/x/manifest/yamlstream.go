@@ -14,9 +14,12 @@ import (
 func parseEachDocument(name string, data []byte) (documents []parsedDocument, errs Errors) {
 	texts, before := SplitDocuments(data)
 	for i, text := range texts {
-		p := documentParser{lineOffset: before[i], onError: func(line int, problem string) {
-			errs = append(errs, &Error{SourceLocation: SourceLocation{name, i + 1, line}, Problem: problem})
-		}}
+		p := documentParser{
+			lineOffset: before[i],
+			onError: func(line int, problem string) {
+				errs = append(errs, &Error{SourceLocation: SourceLocation{name, i + 1, line}, Problem: problem})
+			},
+		}
 		if n := p.parseYAML(text); n != nil {
 			documents = append(documents, parsedDocument{
 				SourceLocation{name, i + 1, n.line}, n, sourceSpan{data: text, lineOffset: before[i]},

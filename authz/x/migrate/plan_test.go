@@ -104,7 +104,8 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 func decide(t *testing.T, e *proxypath.Evaluator, target string, q query.Query) proxypath.AuthzDecision {
 	t.Helper()
 	result, err := e.Evaluate(proxypath.Options{
-		TargetOptions: manifest.TargetOptions{TargetName: target}, SkipNameCheck: true,
+		TargetOptions: manifest.TargetOptions{TargetName: target},
+		SkipNameCheck: true,
 	}, &q)
 	if err != nil {
 		t.Fatal(err)

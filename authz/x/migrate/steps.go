@@ -83,7 +83,10 @@ func (p *Plan) meshAfter(n int) (*manifest.Set, error) {
 	set := p.originalMesh.Clone(p.Namespace, labels)
 	set.HasAllAuthentications = set.HasAllAuthentications || len(set.Authentications) > 0
 	waypoint := &istio.Object{
-		Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: p.Namespace, Name: p.Waypoint,
+		Group:     "gateway.networking.k8s.io",
+		Kind:      "Gateway",
+		Namespace: p.Namespace,
+		Name:      p.Waypoint,
 	}
 	set.AbsentGateways = []istio.Gateway{{Namespace: p.Namespace, Name: p.Waypoint}}
 	for _, step := range p.Steps[:n] {

@@ -40,7 +40,8 @@ func (f *pathFinder) findWorkloadPaths() {
 					Labels:    parseLabels(o.Name),
 					Mode:      f.manifests.DataplaneMode(o.Namespace),
 					Waypoint:  waypoint,
-				}, workloadRef: o,
+				},
+				workloadRef: o,
 			},
 		}
 	}
@@ -164,7 +165,8 @@ func (f *pathFinder) servicePods() []candidatePods {
 	var out []candidatePods
 	for _, w := range f.manifests.WorkloadsWithLabels(o.Namespace, svc.Selector) {
 		out = append(out, candidatePods{
-			Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+			Workload:    *w,
+			workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 		})
 	}
 	outside := func(c candidatePods) bool { return !mesh.Selects(f.subset, c.Labels) }
@@ -176,7 +178,9 @@ func (f *pathFinder) servicePods() []candidatePods {
 	}
 	return f.guessPodLabelsFromSelectors(candidatePods{
 		Workload: istio.Workload{
-			Namespace: o.Namespace, Labels: svc.Selector, Mode: f.manifests.DataplaneMode(o.Namespace),
+			Namespace: o.Namespace,
+			Labels:    svc.Selector,
+			Mode:      f.manifests.DataplaneMode(o.Namespace),
 		},
 		workloadRef: o,
 	}, func(map[string]string) bool { return true })
@@ -197,7 +201,8 @@ func (f *pathFinder) guessPodsByName() []candidatePods {
 			f.addNote("assuming that %s selects Workload %s/%s, because the Service is not in the input",
 				manifest.ObjectName(o), w.Namespace, w.Name)
 			out = append(out, candidatePods{
-				Workload: *w, workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
+				Workload:    *w,
+				workloadRef: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name},
 			})
 		}
 	}
@@ -296,7 +301,8 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				p.ReceivesPlaintext = t.plaintext
 				p.RejectionReason = t.rejectionReason
 				w := ProxySequence{
-					AppliesWhenText: c.warning, Proxies: slices.Clone(precedingProxies),
+					AppliesWhenText: c.warning,
+					Proxies:         slices.Clone(precedingProxies),
 				}
 				key, decides := "nobody", !t.bypassesSidecar && (enforced != "" || t.rejectionReason != "")
 				if p.Target.Workload != nil && !t.bypassesSidecar {

@@ -42,7 +42,9 @@ type pathFinder struct {
 func FindPossiblePaths(set *manifest.Set, o Options) (*Chains, error) {
 	o.Anonymous = o.Anonymous && o.ClientIdentity == ""
 	f := &pathFinder{
-		Options: o, manifests: set, foundPaths: &Chains{DestinationPort: o.Port},
+		Options:    o,
+		manifests:  set,
+		foundPaths: &Chains{DestinationPort: o.Port},
 	}
 	var err error
 	if f.foundPaths.Destination, err = f.resolveTarget(); err != nil {
@@ -153,8 +155,12 @@ func (f *pathFinder) addNote(format string, args ...any) {
 // version, the root namespace, the protocol and the trust domains.
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
 	t := manifest.Target{
-		Object: o, Target: istio.Target{
-			Version: f.Version, RootNamespace: f.manifests.RootNamespace(), TCP: f.TCP, TrustDomains: f.TrustDomains,
+		Object: o,
+		Target: istio.Target{
+			Version:       f.Version,
+			RootNamespace: f.manifests.RootNamespace(),
+			TCP:           f.TCP,
+			TrustDomains:  f.TrustDomains,
 		},
 	}
 	if len(t.TrustDomains) == 0 {
@@ -218,7 +224,8 @@ func (f *pathFinder) findGatewayPaths() {
 		}) {
 			f.foundPaths.uncertain = true
 			f.addSequence(ProxySequence{
-				AppliesWhenText: "the Gateway is a waypoint", Proxies: []Proxy{p},
+				AppliesWhenText: "the Gateway is a waypoint",
+				Proxies:         []Proxy{p},
 			})
 			f.when("the Gateway is an ingress or egress gateway").addGatewayPaths(ingress)
 			return
@@ -410,7 +417,10 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 // and therefore all waypoints.
 func (f *pathFinder) hasClassPolicy() bool {
 	return f.manifests.IsTargeted(istio.Object{
-		Group: gatewayGroup, Kind: "GatewayClass", Namespace: f.manifests.RootNamespace(), Name: istio.WaypointClass,
+		Group:     gatewayGroup,
+		Kind:      "GatewayClass",
+		Namespace: f.manifests.RootNamespace(),
+		Name:      istio.WaypointClass,
 	})
 }
 

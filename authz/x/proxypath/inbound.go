@@ -59,7 +59,8 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 			return []inboundConnectionMode{{bypassesSidecar: true}}
 		}
 		all = append(all, inboundConnectionMode{
-			appliesWhenText: sidecarBypassConditionText + " (" + annotation + ")", bypassesSidecar: true,
+			appliesWhenText: sidecarBypassConditionText + " (" + annotation + ")",
+			bypassesSidecar: true,
 		})
 	}
 	// A waypoint always uses mutual TLS, but a client without an identity cannot

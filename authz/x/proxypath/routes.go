@@ -151,11 +151,17 @@ func (f *pathFinder) routeInMesh(before []Proxy) {
 	f.addFork(table, table.Select, func(g *pathFinder, rule *mesh.Rule) {
 		switch {
 		case rule == nil:
-			g.addSequence(ProxySequence{Proxies: before, Routing: "no rule of " + table[0].Route.String() +
-				" matches, so the client gets status 404 and no pod receives the request"})
+			g.addSequence(ProxySequence{
+				Proxies: before,
+				Routing: "no rule of " + table[0].Route.String() +
+					" matches, so the client gets status 404 and no pod receives the request",
+			})
 		case len(rule.Backends) == 0:
-			g.addSequence(ProxySequence{Proxies: before, Routing: rule.Route.String() +
-				" responds by itself, so no pod receives the request"})
+			g.addSequence(ProxySequence{
+				Proxies: before,
+				Routing: rule.Route.String() +
+					" responds by itself, so no pod receives the request",
+			})
 		default:
 			for _, to := range rule.Backends {
 				g.addBackend(before, rule, to)

@@ -12,11 +12,19 @@ import (
 )
 
 var queryWithAllFields = query.Query{
-	ClientIdentity: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's",
-	Scheme: "http", Port: 80,
-	Headers: []query.Header{{Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"}}, Claims: map[string]any{"iss": "me"},
-	SourceIP: netip.MustParseAddr("10.0.0.1"), ServerName: "sni", Metadata: map[string]map[string]any{"f": {"k": "v"}},
-	DestinationIP: netip.MustParseAddr("10.96.0.1"), RemoteIP: netip.MustParseAddr("1.2.3.4"),
+	ClientIdentity: "cluster.local/ns/shop/sa/web",
+	Method:         "GET",
+	Host:           "cart:80",
+	Path:           "/a/../cart?x=it's",
+	Scheme:         "http",
+	Port:           80,
+	Headers:        []query.Header{{Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"}},
+	Claims:         map[string]any{"iss": "me"},
+	SourceIP:       netip.MustParseAddr("10.0.0.1"),
+	ServerName:     "sni",
+	Metadata:       map[string]map[string]any{"f": {"k": "v"}},
+	DestinationIP:  netip.MustParseAddr("10.96.0.1"),
+	RemoteIP:       netip.MustParseAddr("1.2.3.4"),
 }
 
 // TestRequestHasAllAttributes verifies that every attribute of a query ends up

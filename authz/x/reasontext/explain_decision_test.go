@@ -24,8 +24,9 @@ func pathClause(p authz.Pattern) authz.Clause {
 }
 func newPolicy(name string, n int, clauses ...authz.Clause) authz.Policy {
 	return authz.Policy{
-		Name: fmt.Sprintf("ns[shop]-policy[%s]-rule[%d]", name, n), Permissions: []authz.Clause{authz.And(clauses)},
-		Principals: []authz.Clause{authz.Always{}},
+		Name:        fmt.Sprintf("ns[shop]-policy[%s]-rule[%d]", name, n),
+		Permissions: []authz.Clause{authz.And(clauses)},
+		Principals:  []authz.Clause{authz.Always{}},
 	}
 }
 
@@ -33,8 +34,11 @@ func newPolicy(name string, n int, clauses ...authz.Clause) authz.Policy {
 // denied request.
 func TestExplainDeniedRequests(t *testing.T) {
 	request := &authz.Request{
-		HTTP: true, Method: "POST", Path: "/admin/users?q=1", Authority: "shop",
-		Headers: fakeHeaders{"authorization": "Bearer abc", "x-team": "red\nblue"},
+		HTTP:      true,
+		Method:    "POST",
+		Path:      "/admin/users?q=1",
+		Authority: "shop",
+		Headers:   fakeHeaders{"authorization": "Bearer abc", "x-team": "red\nblue"},
 	}
 	team := func(v string) authz.Clause { return &authz.Header{Name: "x-team", Pattern: authz.Exact(v)} }
 	var many []authz.Clause
@@ -96,8 +100,9 @@ func TestExplainDeniedRequests(t *testing.T) {
 			`no ALLOW policy matched: closest rule is shop/s rules[0]: method is "POST", expected "a\nb"`},
 		{"another's name", authz.Deny, []authz.Policy{
 			{
-				Name: "mine", Permissions: []authz.Clause{methodClause("POST")},
-				Principals: []authz.Clause{authz.Always{}},
+				Name:        "mine",
+				Permissions: []authz.Clause{methodClause("POST")},
+				Principals:  []authz.Clause{authz.Always{}},
 			},
 		}, 100,
 			`DENY policy mine matched: method is "POST"`},

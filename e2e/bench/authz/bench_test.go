@@ -73,7 +73,11 @@ func BenchmarkTarget(b *testing.B) {
 			}
 			state := clientIdentityState(c.r.Principal)
 			r := &authz.Request{
-				HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state,
+				HTTP:        true,
+				Method:      c.r.Method,
+				Path:        c.r.Path,
+				Authority:   "shop:8080",
+				FilterState: &state,
 			}
 			runWithCPUTime(b, func() {
 				if d := set.Decide(r); !d.Allowed {

@@ -46,8 +46,10 @@ func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandResource
 func TestReport(t *testing.T) {
 	r := &Report{
 		SubcommandRuns:        fakeSubcommandRuns(2 * time.Second),
-		EngineBenchmarkOutput: fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n",
-		Command: "make bench-authz",
+		EngineBenchmarkOutput: fakeBenchmarkOutput("900"),
+		EngineBenchstat:       "own\n",
+		LibraryBenchstat:      "library\n",
+		Command:               "make bench-authz",
 		EnvoyCPUCostsByPolicyCount: map[int][]CPUCost{
 			BaselineWithoutRBACFilter: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
 			1_000:  {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}},
@@ -87,7 +89,8 @@ func TestReport(t *testing.T) {
 
 func TestCheckReportsMissedTargets(t *testing.T) {
 	r := &Report{
-		EngineBenchmarkOutput: fakeBenchmarkOutput("1001"), SubcommandRuns: fakeSubcommandRuns(4 * time.Second),
+		EngineBenchmarkOutput: fakeBenchmarkOutput("1001"),
+		SubcommandRuns:        fakeSubcommandRuns(4 * time.Second),
 	}
 	results, err := r.CheckTargets()
 	if err != nil {

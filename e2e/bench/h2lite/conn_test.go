@@ -81,7 +81,8 @@ func TestClientAgainstXNet(t *testing.T) {
 	client, server := tcpPair(t)
 	const requests, size = 200, 1000
 	go (&http2.Server{}).ServeConn(server, &http2.ServeConnOpts{
-		Context: context.Background(), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		Context: context.Background(),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body) // a short read fails the check below
 			if string(body) != "ping" || r.URL.Path != "/x" || r.Host != "service" ||
 				r.Header.Get("X-Long") != "some value" {
@@ -90,12 +91,17 @@ func TestClientAgainstXNet(t *testing.T) {
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	c := &collectingClient{t: t, conn: h2lite.NewClient(client), remainingRequests: requests, streamID: ^uint32(0),
+	c := &collectingClient{
+		t:                 t,
+		conn:              h2lite.NewClient(client),
+		remainingRequests: requests,
+		streamID:          ^uint32(0),
 		headers: h2lite.EncodeHeaders([]hpack.HeaderField{
 			{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"},
 			{Name: ":authority", Value: "service"},
 			{Name: "x-long", Value: "some value"},
-		})}
+		}),
+	}
 	c.sendNextRequest()
 	for c.remainingRequests >= 0 {
 		if err := c.conn.ReadAndHandleFrames(c); err != nil {
@@ -148,10 +154,13 @@ func (s *grpcStyleServer) reply(stream uint32) {
 // connection window.
 func TestServerWorksWithGoHTTP2Client(t *testing.T) {
 	client, server := tcpPair(t)
-	s := &grpcStyleServer{conn: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000),
+	s := &grpcStyleServer{
+		conn: h2lite.NewServer(server, nil),
+		body: bytes.Repeat([]byte("y"), 9000),
 		encodedResponseHeaders: h2lite.EncodeHeaders(
 			[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
-			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
+			[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}}),
+	}
 	go func() {
 		for s.conn.ReadAndHandleFrames(s) == nil { //nolint:revive // until the connection closes
 		}

@@ -28,7 +28,10 @@ type HTTP2Request struct {
 // response body of the given length in bytes.
 func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
 	return &HTTP2Request{
-		Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantBodyLength: length,
+		Name:           "GET " + path,
+		Headers:        t.encodeHeaders("GET", path),
+		WantStatus:     "200",
+		WantBodyLength: length,
 	}
 }
 
@@ -93,7 +96,10 @@ type streamState struct {
 // be a new tunnel.
 func (t *Tunnel) StartHTTP2() *HTTP2Conn {
 	return &HTTP2Conn{
-		Conn: h2lite.NewClient(t.connectStream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{},
+		Conn:         h2lite.NewClient(t.connectStream),
+		tunnel:       t,
+		nextStreamID: 1,
+		openStreams:  map[uint32]*streamState{},
 	}
 }
 

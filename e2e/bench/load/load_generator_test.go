@@ -35,7 +35,10 @@ func startBackend(t *testing.T) (load.Target, *backend.Server) {
 	}
 	t.Cleanup(b.Close)
 	return load.Target{
-		Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), ConnectAuthority: "127.0.0.2:8080", Host: "helloworld",
+		Addr:             b.Addr(),
+		TLS:              client.TLSConfig(pod.SPIFFE),
+		ConnectAuthority: "127.0.0.2:8080",
+		Host:             "helloworld",
 	}, b
 }
 
@@ -227,8 +230,10 @@ func TestWrongResponseFailsRun(t *testing.T) {
 		"length": target.NewGetRequest("/", 499),
 		"status": {WireBytes: target.NewGetRequest("/", 500).WireBytes, WantStatus: 403, WantBodyLength: 500},
 		"content": {
-			WireBytes: target.NewGetRequest("/", 500).WireBytes, WantStatus: 200, WantBodyLength: 500,
-			WantBody: []byte("RBAC: access denied"),
+			WireBytes:      target.NewGetRequest("/", 500).WireBytes,
+			WantStatus:     200,
+			WantBodyLength: 500,
+			WantBody:       []byte("RBAC: access denied"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

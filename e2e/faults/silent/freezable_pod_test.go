@@ -84,7 +84,9 @@ func runPodProcess() error {
 	}
 	config := &tls.Config{
 		Certificates: []tls.Certificate{{Certificate: [][]byte{o.Cert}, PrivateKey: key}},
-		MinVersion:   tls.VersionTLS13, NextProtos: []string{"h2"}, ClientAuth: tls.RequireAnyClientCert,
+		MinVersion:   tls.VersionTLS13,
+		NextProtos:   []string{"h2"},
+		ClientAuth:   tls.RequireAnyClientCert,
 	}
 	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		sidebyside.AcceptTunnel(w, r, serveOKResponses)

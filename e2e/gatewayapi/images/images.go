@@ -27,7 +27,8 @@ var (
 
 // PrometheusProgram is the program that the [PrometheusServerImage] image runs.
 var PrometheusProgram = lab.GoBinary{
-	Name: "prometheus", GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
+	Name:          "prometheus",
+	GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
 }
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this

@@ -78,7 +78,9 @@ func runPrometheus(file, data, listen string) error {
 // Prometheus HTTP API.
 func newAPIHandler(db *tsdb.DB) http.Handler {
 	engine := promql.NewEngine(promql.EngineOpts{
-		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute,
+		MaxSamples:    50e6,
+		Timeout:       time.Minute,
+		LookbackDelta: 5 * time.Minute,
 	})
 	mux := http.NewServeMux()
 	for _, path := range []string{"/-/ready", "/-/healthy", "/-/reload"} {

@@ -9,10 +9,14 @@ import (
 
 func TestRenderPage(t *testing.T) {
 	report := func(passed, failed uint32) confv1.ConformanceReport {
-		return confv1.ConformanceReport{GatewayAPIVersion: "v1.6.1", ProfileReports: []confv1.ProfileReport{{
-			Name: "MESH-HTTP", Core: confv1.Status{Statistics: confv1.Statistics{Passed: passed, Failed: failed}},
-			Extended: &confv1.ExtendedStatus{UnsupportedFeatures: []string{"MeshConsumerRoute"}},
-		}}}
+		return confv1.ConformanceReport{
+			GatewayAPIVersion: "v1.6.1",
+			ProfileReports: []confv1.ProfileReport{{
+				Name:     "MESH-HTTP",
+				Core:     confv1.Status{Statistics: confv1.Statistics{Passed: passed, Failed: failed}},
+				Extended: &confv1.ExtendedStatus{UnsupportedFeatures: []string{"MeshConsumerRoute"}},
+			}},
+		}
 	}
 	ours := &proxyResults{
 		report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"},

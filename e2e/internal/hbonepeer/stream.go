@@ -51,7 +51,10 @@ var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 // must hold c.mu.
 func (c *Conn) newStream(id uint32) *Stream {
 	s := &Stream{
-		conn: c, id: id, recvWindow: receiveWindow{availableBytes: StreamWindowBytes}, sendWindow: c.initialSendWindow,
+		conn:       c,
+		id:         id,
+		recvWindow: receiveWindow{availableBytes: StreamWindowBytes},
+		sendWindow: c.initialSendWindow,
 	}
 	s.readableCond.L = &c.mu
 	c.streams[id] = s
@@ -164,7 +167,10 @@ func (s *Stream) Respond(status int, headers ...[2]string) error {
 	}
 	s.conn.encodeHeaders(append([][2]string{{":status", strconv.Itoa(status)}}, headers...))
 	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK,
+		StreamID:      s.id,
+		BlockFragment: s.conn.headerBlock.Bytes(),
+		EndHeaders:    true,
+		EndStream:     status != http.StatusOK,
 	})
 	if status != http.StatusOK {
 		s.localClosed = true

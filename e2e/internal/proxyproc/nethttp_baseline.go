@@ -39,15 +39,19 @@ func NetHTTPBaseline(binary string) ProxyKind {
 				return probeTCP(ctx, c.HBONEAddress())
 			})
 	}
-	return ProxyKind{Name: "nethttp", Start: start, ExplainIfSetupUnsupported: func(s ProxySetup) string {
-		switch {
-		case s.Config.Policy.PolicyCount > 1:
-			return "the baseline supports only one policy"
-		case s.Config.Telemetry != testmesh.TelemetryOptions{}:
-			return "the baseline does not support telemetry"
-		}
-		return ""
-	}}
+	return ProxyKind{
+		Name:  "nethttp",
+		Start: start,
+		ExplainIfSetupUnsupported: func(s ProxySetup) string {
+			switch {
+			case s.Config.Policy.PolicyCount > 1:
+				return "the baseline supports only one policy"
+			case s.Config.Telemetry != testmesh.TelemetryOptions{}:
+				return "the baseline does not support telemetry"
+			}
+			return ""
+		},
+	}
 }
 
 func probeTCP(ctx context.Context, addr string) error {

@@ -66,7 +66,8 @@ func checkAllProtocols(t *testing.T, k proxyproc.ProxyKind) {
 	})
 	t.Run("grpc", func(t *testing.T) {
 		p := startProxy(t, k, testmesh.Config{
-			PortProtocol: testmesh.HTTP2, Policy: testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			PortProtocol: testmesh.HTTP2,
+			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
 		})
 		target := p.loadTargetFor(p.clientIdentity)
 		call := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
@@ -75,7 +76,8 @@ func checkAllProtocols(t *testing.T, k proxyproc.ProxyKind) {
 	})
 	t.Run("tcp", func(t *testing.T) {
 		p := startProxy(t, k, testmesh.Config{
-			PortProtocol: testmesh.TCP, Policy: testmesh.AllowPolicyOptions{MatchPrincipal: true},
+			PortProtocol: testmesh.TCP,
+			Policy:       testmesh.AllowPolicyOptions{MatchPrincipal: true},
 		})
 		p.runInTunnel(p.loadTargetFor(p.clientIdentity), func(tunnel *load.Tunnel) error {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
@@ -129,15 +131,21 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 	config.VIP = netip.MustParseAddr("10.96.0.1")
 	config.PodIP = netip.MustParseAddr("127.9.0.2")
 	p := &testProxy{
-		t: t, config: config, clientIdentity: issue("client"), deniedClientIdentity: issue("stranger"),
-		waypointIdentity: issue("waypoint"),
+		t:                    t,
+		config:               config,
+		clientIdentity:       issue("client"),
+		deniedClientIdentity: issue("stranger"),
+		waypointIdentity:     issue("waypoint"),
 	}
 	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080",
 		issue("helloworld").TLSConfig(p.waypointIdentity.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
 	running, err := k.Start(ctx, proxyproc.ProxySetup{
-		Config: config, Identity: p.waypointIdentity, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
+		Config:     config,
+		Identity:   p.waypointIdentity,
+		RootPEM:    ca.RootPEM,
+		ClientAddr: netip.MustParseAddr("127.9.0.1"),
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
@@ -153,7 +161,8 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 
 func (p *testProxy) loadTargetFor(id *testmesh.Identity) load.Target {
 	return load.Target{
-		Addr: p.config.HBONEAddress(), TLS: id.TLSConfig(p.waypointIdentity.SPIFFE),
+		Addr:             p.config.HBONEAddress(),
+		TLS:              id.TLSConfig(p.waypointIdentity.SPIFFE),
 		ConnectAuthority: p.config.Authority(),
 		Host:             "helloworld:8080",
 		LocalAddr:        &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},

@@ -125,7 +125,10 @@ func Start(t testing.TB, o Options) *Lab {
 		}
 		ut.DestinationPod = startPod(t, ut, ut.podTLSConfig, o.ServeTunnel)
 		setup := proxyproc.ProxySetup{
-			Config: ut.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: ut.loopbackAddr(1),
+			Config:     ut.config,
+			Identity:   waypoint,
+			RootPEM:    ca.RootPEM,
+			ClientAddr: ut.loopbackAddr(1),
 		}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {

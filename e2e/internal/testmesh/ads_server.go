@@ -184,7 +184,10 @@ func workloadResources(ws []Workload) []*discoveryv3.Resource {
 	for _, w := range ws {
 		uid := "Kubernetes//Pod/default/" + w.Name
 		out = append(out, &discoveryv3.Resource{
-			Name: uid, Version: "1", Resource: &anypb.Any{TypeUrl: typeWorkload, Value: w.marshal(uid)}})
+			Name:     uid,
+			Version:  "1",
+			Resource: &anypb.Any{TypeUrl: typeWorkload, Value: w.marshal(uid)},
+		})
 	}
 	return out
 }

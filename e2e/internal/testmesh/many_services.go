@@ -174,7 +174,8 @@ func (g *ServiceXDSGenerator) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
 		Name: strings.ReplaceAll(g.cluster.GetName(), templateServiceName, ServiceName(i)),
 		Resource: &anypb.Any{
-			TypeUrl: typeCluster, Value: substituteNthServiceName(g.cluster.GetResource().GetValue(), i),
+			TypeUrl: typeCluster,
+			Value:   substituteNthServiceName(g.cluster.GetResource().GetValue(), i),
 		},
 	}
 }
@@ -209,7 +210,10 @@ func (g *ServiceXDSGenerator) Endpoints(i int, pod netip.Addr) (*discoveryv3.Res
 func (g *ServiceXDSGenerator) Workload(i int) Workload {
 	name := ServiceName(i)
 	return Workload{
-		Name: name + "-1", Address: g.waypointConfig.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name,
+		Name:           name + "-1",
+		Address:        g.waypointConfig.PodAddr(i),
+		ServiceAccount: "helloworld",
+		CanonicalName:  name,
 	}
 }
 

@@ -8,9 +8,12 @@ import (
 )
 
 func testConfig() Config {
-	return Config{ListenIP: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"),
-		PodIP:  netip.MustParseAddr("127.0.0.2"),
-		Policy: AllowPolicyOptions{PolicyCount: 3, MatchPrincipal: true}}
+	return Config{
+		ListenIP: netip.MustParseAddr("127.0.0.3"),
+		VIP:      netip.MustParseAddr("10.96.0.1"),
+		PodIP:    netip.MustParseAddr("127.0.0.2"),
+		Policy:   AllowPolicyOptions{PolicyCount: 3, MatchPrincipal: true},
+	}
 }
 
 func TestControlPlaneLoadsEveryResource(t *testing.T) {
@@ -110,7 +113,9 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 			t.Errorf("port %d: upstream uses HTTP/2 = %v, want %v", port, got, !got)
 		}
 		for _, no := range map[PortProtocol][]string{
-			TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"},
+			TCP:   {"|http|", ":method"},
+			HTTP:  {"|tcp|"},
+			HTTP2: {"|tcp|"},
 		}[port] {
 			if strings.Contains(string(text), no) {
 				t.Errorf("port %d: the resources contain %s, want it omitted", port, no)

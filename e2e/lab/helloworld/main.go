@@ -75,7 +75,9 @@ func serve(ctx context.Context) error {
 	// Until the client disconnects.
 	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }})
 	server := &http.Server{
-		Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second,
+		Addr:              ":" + cmp.Or(os.Getenv("PORT"), "5000"),
+		Handler:           mux,
+		ReadHeaderTimeout: 5 * time.Second,
 	}
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)

@@ -260,9 +260,12 @@ func (m *mesh) testIngressAndSidecars(t *testing.T) {
 	outsider.expect(t, request{url: edge + "/hello", method: http.MethodPost}, "403")
 	receives(outsider, request{url: edge + "/anything"}, "GET /anything HTTP/2.0")
 	const trace = "00-0123456789abcdef0123456789abcdef-"
-	receives(outsider, request{url: edge + "/hello", header: http.Header{
-		"X-Forwarded-For": {"198.51.100.9"}, "Traceparent": {trace + "0123456789abcdef-01"},
-	}}, "Traceparent: "+trace, "X-Forwarded-For: 198.51.100.9,10.241.0.1\r\n")
+	receives(outsider, request{
+		url: edge + "/hello",
+		header: http.Header{
+			"X-Forwarded-For": {"198.51.100.9"}, "Traceparent": {trace + "0123456789abcdef-01"},
+		},
+	}, "Traceparent: "+trace, "X-Forwarded-For: 198.51.100.9,10.241.0.1\r\n")
 	waypoint := waypointIn(m.East)
 	waypoint.expectSeries(t, "istio_requests_total", `source_workload="edge-istio"`, `source_cluster="east"`)
 

@@ -133,7 +133,8 @@ func AddAddress(name string, prefix netip.Prefix) error {
 		return err
 	}
 	return netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{
-		IP: prefix.Addr().AsSlice(), Mask: net.CIDRMask(prefix.Bits(), prefix.Addr().BitLen()),
+		IP:   prefix.Addr().AsSlice(),
+		Mask: net.CIDRMask(prefix.Bits(), prefix.Addr().BitLen()),
 	}})
 }
 
@@ -150,6 +151,7 @@ func AddIsolatedLink(prefix netip.Prefix) error {
 		return err
 	}
 	return netlink.RouteAdd(&netlink.Route{
-		LinkIndex: link.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
+		LinkIndex: link.Attrs().Index,
+		Dst:       &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
 	})
 }

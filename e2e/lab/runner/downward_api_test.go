@@ -32,13 +32,16 @@ func TestResolveDownwardAPIFieldRef(t *testing.T) {
 	a := downwardAPI{
 		pod: &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{
-				Name: "web-1", Namespace: "shop", UID: "u",
+				Name:        "web-1",
+				Namespace:   "shop",
+				UID:         "u",
 				Labels:      map[string]string{"b": "2", "a": "1"},
 				Annotations: map[string]string{"note": "two\nlines \"quoted\""},
 			},
 			Spec: corev1.PodSpec{NodeName: "node", ServiceAccountName: "web"},
 		},
-		podIP: netip.MustParseAddr("10.244.0.9"), hostIP: netip.MustParseAddr("10.244.0.1"),
+		podIP:  netip.MustParseAddr("10.244.0.9"),
+		hostIP: netip.MustParseAddr("10.244.0.1"),
 	}
 	for path, want := range map[string]string{
 		"metadata.name":                "web-1",
@@ -80,7 +83,8 @@ func TestResolveResourceFieldRef(t *testing.T) {
 		{c, "requests.cpu", "1", "0"},
 	} {
 		got, err := downwardAPI{}.resolveResourceFieldRef(test.container, &corev1.ResourceFieldSelector{
-			Resource: test.resource, Divisor: resource.MustParse(test.divisor),
+			Resource: test.resource,
+			Divisor:  resource.MustParse(test.divisor),
 		})
 		if err != nil || got != test.want {
 			t.Errorf("%s / %s = %q, %v, want %q", test.resource, test.divisor, got, err, test.want)

@@ -56,7 +56,8 @@ func (p *pod) deleteFromAPI(ctx context.Context) {
 	var now int64
 	uid := p.uid
 	err := p.runner.Client.CoreV1().Pods(p.namespace).Delete(ctx, p.name, metav1.DeleteOptions{
-		GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid},
+		GracePeriodSeconds: &now,
+		Preconditions:      &metav1.Preconditions{UID: &uid},
 	})
 	if err != nil && ctx.Err() == nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
 		p.runner.Logf("deleting pod %s/%s: %v", p.namespace, p.name, err)

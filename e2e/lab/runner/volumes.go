@@ -151,7 +151,10 @@ func (s *volumeSource) serviceAccountToken(
 	request := &authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{
 		ExpirationSeconds: p.ExpirationSeconds,
 		BoundObjectRef: &authnv1.BoundObjectReference{
-			Kind: "Pod", APIVersion: "v1", Name: s.podInfo.pod.Name, UID: s.podInfo.pod.UID,
+			Kind:       "Pod",
+			APIVersion: "v1",
+			Name:       s.podInfo.pod.Name,
+			UID:        s.podInfo.pod.UID,
 		},
 	}}
 	if p.Audience != "" {

@@ -67,7 +67,9 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 	}
 	configMap := func(name string, optional bool, items ...corev1.KeyToPath) corev1.VolumeSource {
 		return corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{
-			LocalObjectReference: corev1.LocalObjectReference{Name: name}, Items: items, Optional: &optional,
+			LocalObjectReference: corev1.LocalObjectReference{Name: name},
+			Items:                items,
+			Optional:             &optional,
 		}}
 	}
 	ctx := context.Background()

@@ -18,8 +18,10 @@ import (
 // in alternatives.
 func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
-		Namespace: "default", Scope: scope, Action: action,
-		Groups: []*security.Group{{Rules: []*security.Rules{{Matches: alternatives}}}},
+		Namespace: "default",
+		Scope:     scope,
+		Action:    action,
+		Groups:    []*security.Group{{Rules: []*security.Rules{{Matches: alternatives}}}},
 	}
 }
 
@@ -90,12 +92,16 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 			}, false, false, false,
 		},
 	} {
-		cs := MeshConfigStore{policies: c.policies, workloads: map[string]*workloadapi.Workload{
-			"pod": {
-				Namespace: "default", Addresses: [][]byte{podIP.AsSlice()},
-				AuthorizationPolicies: []string{"default/its"},
+		cs := MeshConfigStore{
+			policies: c.policies,
+			workloads: map[string]*workloadapi.Workload{
+				"pod": {
+					Namespace:             "default",
+					Addresses:             [][]byte{podIP.AsSlice()},
+					AuthorizationPolicies: []string{"default/its"},
+				},
 			},
-		}}
+		}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
 			err := cs.authorize(ConnInfoForAuthz{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {

@@ -278,7 +278,9 @@ func (cs *MeshConfigStore) routeToWorkload(w *workloadapi.Workload, port uint32)
 		return OutboundRoute{Address: to, PeerIdentity: workloadIdentity(w)}, nil
 	}
 	return OutboundRoute{
-			Address: netip.AddrPortFrom(ip, HBONEPort).String(), Authority: to, PeerIdentity: workloadIdentity(w),
+			Address:      netip.AddrPortFrom(ip, HBONEPort).String(),
+			Authority:    to,
+			PeerIdentity: workloadIdentity(w),
 		},
 		nil
 }

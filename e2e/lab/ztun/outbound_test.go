@@ -27,9 +27,12 @@ func newTestMeshConfig() *MeshConfigStore {
 	ip := func(text string) []*workloadapi.NetworkAddress {
 		return []*workloadapi.NetworkAddress{{Address: netip.MustParseAddr(text).AsSlice()}}
 	}
-	waypoint := &workloadapi.GatewayAddress{HboneMtlsPort: 15008, Destination: &workloadapi.GatewayAddress_Hostname{
-		Hostname: &workloadapi.NamespacedHostname{Namespace: "default", Hostname: "waypoint"},
-	}}
+	waypoint := &workloadapi.GatewayAddress{
+		HboneMtlsPort: 15008,
+		Destination: &workloadapi.GatewayAddress_Hostname{
+			Hostname: &workloadapi.NamespacedHostname{Namespace: "default", Hostname: "waypoint"},
+		},
+	}
 	ports := func(service, target uint32) *workloadapi.PortList {
 		return &workloadapi.PortList{Ports: []*workloadapi.Port{{ServicePort: service, TargetPort: target}}}
 	}
@@ -40,14 +43,18 @@ func newTestMeshConfig() *MeshConfigStore {
 			"b": {Namespace: "default", Hostname: "without", Addresses: ip("10.96.0.2")},
 			"c": {Namespace: "default", Hostname: "waypoint", Addresses: ip("10.96.0.3")},
 			"d": {Namespace: "default", Hostname: "headless"},
-			"e": {Namespace: "default", Hostname: "*.example.com",
+			"e": {
+				Namespace:     "default",
+				Hostname:      "*.example.com",
 				Addresses:     []*workloadapi.NetworkAddress{{Address: []byte{10, 97, 0, 0}, Length: new(uint32(16))}},
-				LoadBalancing: &workloadapi.LoadBalancing{Mode: workloadapi.LoadBalancing_PASSTHROUGH}},
+				LoadBalancing: &workloadapi.LoadBalancing{Mode: workloadapi.LoadBalancing_PASSTHROUGH},
+			},
 			"f": {Namespace: "default", Hostname: "elsewhere", Addresses: ip("10.97.0.1")},
 		},
 		workloads: map[string]*workloadapi.Workload{
 			"server": {
-				Addresses: [][]byte{podIP.AsSlice()}, ServiceAccount: "server",
+				Addresses:      [][]byte{podIP.AsSlice()},
+				ServiceAccount: "server",
 				TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
 				Services: map[string]*workloadapi.PortList{
 					"default/without": ports(80, 8080), "default/waypoint": ports(15008, 15008),
@@ -55,8 +62,9 @@ func newTestMeshConfig() *MeshConfigStore {
 				},
 			},
 			"ill": {
-				Addresses: [][]byte{{10, 0, 0, 6}}, Status: workloadapi.WorkloadStatus_UNHEALTHY,
-				Services: map[string]*workloadapi.PortList{"default/without": ports(80, 8080)},
+				Addresses: [][]byte{{10, 0, 0, 6}},
+				Status:    workloadapi.WorkloadStatus_UNHEALTHY,
+				Services:  map[string]*workloadapi.PortList{"default/without": ports(80, 8080)},
 			},
 			"plain": {Addresses: [][]byte{{10, 0, 0, 7}}},
 			"named": {
@@ -64,8 +72,9 @@ func newTestMeshConfig() *MeshConfigStore {
 				Services: map[string]*workloadapi.PortList{"default/elsewhere": ports(443, 8443)},
 			},
 			"behind": {
-				Addresses: [][]byte{{10, 0, 0, 8}}, TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
-				Waypoint: waypoint,
+				Addresses:      [][]byte{{10, 0, 0, 8}},
+				TunnelProtocol: workloadapi.TunnelProtocol_HBONE,
+				Waypoint:       waypoint,
 			},
 		},
 	}
@@ -139,13 +148,19 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 			w.WriteHeader(http.StatusTeapot)
 		})) // returns when the listener is closed
 	}()
-	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverSPIFFEID), Dial: pod.Dial,
+	waypoint := &Server{
+		IP:       podIP.String(),
+		Identity: m.issue(serverSPIFFEID),
+		Dial:     pod.Dial,
 		ResolveService: func(_ context.Context, authority string) (string, bool) {
 			authorities <- authority
 			return application.Addr().String(), true
-		}}
+		},
+	}
 	outbound := &Outbound{
-		Identity: m.issue(clientSPIFFEID), MeshConfig: newTestMeshConfig(), Logf: t.Logf,
+		Identity:   m.issue(clientSPIFFEID),
+		MeshConfig: newTestMeshConfig(),
+		Logf:       t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return pod.DialWith(ctx, NewDialerThatBypassesIptables(), address)
 		},

@@ -30,7 +30,9 @@ func newTestCA(t *testing.T) *testCA { return &testCA{t, testpki.NewCA("mesh")} 
 
 func (c *testCA) issue(spiffe string) *Identity {
 	return &Identity{
-		SPIFFE: spiffe, Roots: c.root.Pool(), Certificate: c.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS(),
+		SPIFFE:      spiffe,
+		Roots:       c.root.Pool(),
+		Certificate: c.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS(),
 	}
 }
 
@@ -48,9 +50,14 @@ func startServer(t *testing.T, c *testCA, handler http.HandlerFunc) (s *Server, 
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &Server{IP: "127.0.0.1", Identity: c.issue(serverSPIFFEID), Dial: dialTCP, MeshConfig: &MeshConfigStore{
-		workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
-	}}
+	s = &Server{
+		IP:       "127.0.0.1",
+		Identity: c.issue(serverSPIFFEID),
+		Dial:     dialTCP,
+		MeshConfig: &MeshConfigStore{
+			workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
+		},
+	}
 	done := make(chan error)
 	go func() { done <- s.Serve(listener) }()
 	t.Cleanup(func() {
@@ -67,8 +74,12 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 }
 
 func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
-	p := &Pool{Identity: id, PeerIdentity: peer, Dial: dialTCP,
-		ResolveNextHop: func(context.Context) (string, error) { return hbone, nil }}
+	p := &Pool{
+		Identity:       id,
+		PeerIdentity:   peer,
+		Dial:           dialTCP,
+		ResolveNextHop: func(context.Context) (string, error) { return hbone, nil },
+	}
 	t.Cleanup(p.Close)
 	return p
 }

@@ -474,7 +474,9 @@ func TestAccessLogsMatchEnvoy(t *testing.T) {
 	logFilters = readLogFilters(t)
 	logLineFormats = readLogFormats(t)
 	lab := sidebyside.Start(t, sidebyside.Options{
-		EditResources: configureFaults, ServeTunnel: servePod, AllowedMethod: "GET",
+		EditResources: configureFaults,
+		ServeTunnel:   servePod,
+		AllowedMethod: "GET",
 	})
 	ports := map[*sidebyside.ProxyUnderTest]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
 	lab.ForEachSideParallel(func(ut *sidebyside.ProxyUnderTest) {

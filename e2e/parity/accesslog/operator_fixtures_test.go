@@ -105,7 +105,9 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 				t.Fatalf("%s:%d: unknown class %q", operatorFixtureFile, i+1, class)
 			}
 			all = append(all, &formatOperatorFixture{
-				format: operator, nameOfOutputNormalizer: class, precedingCommentLines: above,
+				format:                 operator,
+				nameOfOutputNormalizer: class,
+				precedingCommentLines:  above,
 				envoyValueByRequest:    map[string]string{},
 				waypointValueByRequest: map[string]string{},
 			})

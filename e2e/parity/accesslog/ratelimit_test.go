@@ -72,7 +72,8 @@ func (s *rateLimitServer) ShouldRateLimit(
 	switch path, query, _ := strings.Cut(q.GetDescriptors()[0].GetEntries()[0].GetValue(), "?"); path {
 	case "/over-limit":
 		return &servicev3.RateLimitResponse{
-			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower"),
+			OverallCode: servicev3.RateLimitResponse_OVER_LIMIT,
+			RawBody:     []byte("slower"),
 		}, nil
 	case "/limit-hangs":
 		close(getSyncChannelForRequest(s.proxyUnderTest, query))

@@ -235,7 +235,8 @@ func TestBodyFiltersMatchEnvoy(t *testing.T) {
 				port = testmesh.HTTP2
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
-				ServeTunnel: cc.serveBackend, PortProtocol: port,
+				ServeTunnel:   cc.serveBackend,
+				PortProtocol:  port,
 				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) { cc.applyToResources(r) },
 			})
 			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
@@ -251,7 +252,9 @@ func TestBodyFiltersMatchEnvoy(t *testing.T) {
 							t.Logf("%s: %s: %v", ut.Name, request, err)
 						}
 						got[ut] = append(got[ut], sidebyside.RequestOutcome{
-							CaseName: cc.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
+							CaseName:       cc.Name,
+							Request:        fmt.Sprintf("HTTP/%d %s", v+1, request),
+							ObservedValues: o,
 						})
 					}
 				}

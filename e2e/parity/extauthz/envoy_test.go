@@ -221,7 +221,8 @@ func TestExtAuthzMatchesEnvoy(t *testing.T) {
 		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if services[ut.Name] == nil {
 				services[ut.Name] = &authzServer{
-					grpcResponses: f.GRPCResponses, httpResponses: f.HTTPResponses,
+					grpcResponses:     f.GRPCResponses,
+					httpResponses:     f.HTTPResponses,
 					checkRequestsByID: map[string]string{},
 				}
 			}
@@ -272,7 +273,9 @@ func sendAllRequests(
 				o["asked"] = stripPrincipals(o["asked"])
 			}
 			got = append(got, sidebyside.RequestOutcome{
-				CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
+				CaseName:       c.Name,
+				Request:        fmt.Sprintf("HTTP/%d %s", v+1, request),
+				ObservedValues: o,
 			})
 		}
 	}

@@ -145,7 +145,9 @@ func TestExtProcMatchesEnvoy(t *testing.T) {
 					}
 					o["shown"] = s.NormalizeLoopbackIPsInText(p.awaitReceivedMessages())
 					outcomes = append(outcomes, sidebyside.RequestOutcome{
-						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
+						CaseName:       c.Name,
+						Request:        fmt.Sprintf("HTTP/%d %s", v+1, request),
+						ObservedValues: o,
 					})
 				}
 			}

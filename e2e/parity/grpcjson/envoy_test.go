@@ -165,7 +165,8 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
-				ServeTunnel: s.serve, PortProtocol: testmesh.HTTP2,
+				ServeTunnel:  s.serve,
+				PortProtocol: testmesh.HTTP2,
 				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					hcm := sidebyside.QuietHCM(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
@@ -188,7 +189,8 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
 					got[side] = append(got[side], sidebyside.RequestOutcome{
-						CaseName: strings.TrimSpace(line), Request: name,
+						CaseName:       strings.TrimSpace(line),
+						Request:        name,
 						ObservedValues: sendRequest(t, client, method, path, body),
 					})
 				}

@@ -223,7 +223,8 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 		EditResources: func(s *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if servers[s.Name] == nil {
 				servers[s.Name] = &jwksServer{
-					validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequestByPath: map[string]string{},
+					validJWKS:          issuer.jwks(t, "RS256 ES256"),
+					firstRequestByPath: map[string]string{},
 				}
 			}
 			l, server := s.Listen(), servers[s.Name]
@@ -248,7 +249,9 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 						t.Fatalf("%s: %s: request %s failed: %v", s.Name, c.Name, request, err)
 					}
 					o := sidebyside.RequestOutcome{
-						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), ObservedValues: values,
+						CaseName:       c.Name,
+						Request:        fmt.Sprintf("HTTP/%d %s", v%2+1, request),
+						ObservedValues: values,
 					}
 					byID[id] = o
 					got[s] = append(got[s], o)
@@ -260,7 +263,9 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 		server.mu.Lock()
 		defer server.mu.Unlock()
 		got[s] = append(got[s], sidebyside.RequestOutcome{
-			CaseName: "keys", Request: "what servers of keys are asked", ObservedValues: server.firstRequestByPath,
+			CaseName:       "keys",
+			Request:        "what servers of keys are asked",
+			ObservedValues: server.firstRequestByPath,
 		})
 	})
 	lab.CompareOutcomes(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"},

@@ -102,7 +102,8 @@ func loadLuaExpressionTestCases(t *testing.T) (cases []scriptCase) {
 	for line := range strings.Lines(read("language.txt")) {
 		if expression, _, ok := strings.Cut(line, "  =>  "); ok {
 			cases = append(cases, scriptCase{
-				Name: expression, Script: strings.Replace(frame, "EXPRESSION", expression, 1),
+				Name:   expression,
+				Script: strings.Replace(frame, "EXPRESSION", expression, 1),
 			})
 		}
 	}
@@ -138,7 +139,8 @@ func TestLuaFilterMatchesEnvoy(t *testing.T) {
 			for _, request := range c.Requests {
 				for v, client := range clients {
 					got[s] = append(got[s], sidebyside.RequestOutcome{
-						CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request),
+						CaseName:       c.Name,
+						Request:        fmt.Sprintf("HTTP/%d %s", v+1, request),
 						ObservedValues: sidebyside.SendRequest(client, hostForCase(i), request),
 					})
 				}

@@ -61,141 +61,191 @@ func testCases() []distributionCase {
 	return []distributionCase{
 		{name: "least-request", envoyClusterConfig: least, endpoints: threeToOne, want: quarters},
 		{
-			name: "least-request-canary", envoyClusterConfig: least, endpoints: []string{"a*95 b*5"},
-			want: expectedOutcomeFractions{"a": 0.95, "b": 0.05},
+			name:               "least-request-canary",
+			envoyClusterConfig: least,
+			endpoints:          []string{"a*95 b*5"},
+			want:               expectedOutcomeFractions{"a": 0.95, "b": 0.05},
 		},
 		{
-			name: "least-request-three", envoyClusterConfig: least, endpoints: []string{"a*5 b*3 c*2"},
-			want: expectedOutcomeFractions{"a": 0.5, "b": 0.3, "c": 0.2},
+			name:               "least-request-three",
+			envoyClusterConfig: least,
+			endpoints:          []string{"a*5 b*3 c*2"},
+			want:               expectedOutcomeFractions{"a": 0.5, "b": 0.3, "c": 0.2},
 		},
 		// The effective weights are 3/(5+1) and 1.
 		{
-			name: "least-request-busy", envoyClusterConfig: least, endpoints: threeToOne, activeRequestsByBackend: busy,
-			want: expectedOutcomeFractions{"a": 1.0 / 3, "b": 2.0 / 3},
+			name:                    "least-request-busy",
+			envoyClusterConfig:      least,
+			endpoints:               threeToOne,
+			activeRequestsByBackend: busy,
+			want:                    expectedOutcomeFractions{"a": 1.0 / 3, "b": 2.0 / 3},
 		},
 		{
-			name: "least-request-all-busy", envoyClusterConfig: least, endpoints: threeToOne,
-			activeRequestsByBackend: map[string]int{"a": 9, "b": 9}, want: quarters,
+			name:                    "least-request-all-busy",
+			envoyClusterConfig:      least,
+			endpoints:               threeToOne,
+			activeRequestsByBackend: map[string]int{"a": 9, "b": 9},
+			want:                    quarters,
 		},
 		// With equal weights, the busy endpoint wins only if it is drawn twice.
 		{
-			name: "least-request-equal-busy", envoyClusterConfig: least, endpoints: []string{"a*2 b*2"},
+			name:                    "least-request-equal-busy",
+			envoyClusterConfig:      least,
+			endpoints:               []string{"a*2 b*2"},
 			activeRequestsByBackend: busy,
 			want:                    expectedOutcomeFractions{"a": 0.25, "b": 0.75},
 		},
 		{name: "round-robin", envoyClusterConfig: robin, endpoints: threeToOne, want: quarters},
 		{
-			name: "round-robin-busy", envoyClusterConfig: robin, endpoints: threeToOne,
-			activeRequestsByBackend: busy, want: quarters,
+			name:                    "round-robin-busy",
+			envoyClusterConfig:      robin,
+			endpoints:               threeToOne,
+			activeRequestsByBackend: busy,
+			want:                    quarters,
 		},
 		// RANDOM ignores endpoint weights.
 		{name: "random", envoyClusterConfig: random, endpoints: threeToOne, want: halves},
 		{
-			name: "random-busy", envoyClusterConfig: random, endpoints: threeToOne,
-			activeRequestsByBackend: busy, want: halves,
+			name:                    "random-busy",
+			envoyClusterConfig:      random,
+			endpoints:               threeToOne,
+			activeRequestsByBackend: busy,
+			want:                    halves,
 		},
 		{name: "ring-hash", envoyClusterConfig: ring, endpoints: threeToOne, routeActionOverrides: hashed, want: quarters},
 		{
-			name: "ring-hash-busy-without-key", envoyClusterConfig: ring, endpoints: threeToOne,
-			activeRequestsByBackend: busy, want: quarters,
+			name:                    "ring-hash-busy-without-key",
+			envoyClusterConfig:      ring,
+			endpoints:               threeToOne,
+			activeRequestsByBackend: busy,
+			want:                    quarters,
 		},
 		{
-			name: "maglev", envoyClusterConfig: newClusterConfigWithLBPolicy("MAGLEV"), endpoints: threeToOne,
-			routeActionOverrides: hashed, want: quarters,
+			name:                 "maglev",
+			envoyClusterConfig:   newClusterConfigWithLBPolicy("MAGLEV"),
+			endpoints:            threeToOne,
+			routeActionOverrides: hashed,
+			want:                 quarters,
 		},
 		{
-			name: "maglev-busy-without-key", envoyClusterConfig: newClusterConfigWithLBPolicy("MAGLEV"), endpoints: threeToOne,
-			activeRequestsByBackend: busy, want: quarters,
+			name:                    "maglev-busy-without-key",
+			envoyClusterConfig:      newClusterConfigWithLBPolicy("MAGLEV"),
+			endpoints:               threeToOne,
+			activeRequestsByBackend: busy,
+			want:                    quarters,
 		},
 
 		{
-			name: "locality-least-request", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"), endpoints: zones,
-			want: zoneShares,
+			name:               "locality-least-request",
+			envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
+			endpoints:          zones,
+			want:               zoneShares,
 		},
 		{
-			name: "locality-round-robin", envoyClusterConfig: localityWeightedPolicy("ROUND_ROBIN"), endpoints: zones,
-			want: zoneShares,
+			name:               "locality-round-robin",
+			envoyClusterConfig: localityWeightedPolicy("ROUND_ROBIN"),
+			endpoints:          zones,
+			want:               zoneShares,
 		},
 		{
-			name: "locality-maglev", envoyClusterConfig: localityWeightedPolicy("MAGLEV"), endpoints: zones,
+			name:                 "locality-maglev",
+			envoyClusterConfig:   localityWeightedPolicy("MAGLEV"),
+			endpoints:            zones,
 			routeActionOverrides: hashed,
 			want:                 zoneShares,
 		},
 		{
-			name: "locality-random", envoyClusterConfig: localityWeightedPolicy("RANDOM"), endpoints: zones,
-			want: expectedOutcomeFractions{"a": 0.375, "b": 0.375, "c": 0.25},
+			name:               "locality-random",
+			envoyClusterConfig: localityWeightedPolicy("RANDOM"),
+			endpoints:          zones,
+			want:               expectedOutcomeFractions{"a": 0.375, "b": 0.375, "c": 0.25},
 		},
 		{
-			name: "locality-weights-unused", envoyClusterConfig: least,
-			endpoints: []string{"weight=3 a", "weight=1 b"}, want: halves,
+			name:               "locality-weights-unused",
+			envoyClusterConfig: least,
+			endpoints:          []string{"weight=3 a", "weight=1 b"},
+			want:               halves,
 		},
 		// A locality's weight is multiplied by 1.4 times its healthy fraction.
 		{
-			name: "locality-unhealthy", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
-			endpoints: []string{"weight=1 a -b -c -d", "weight=1 e"},
-			want:      expectedOutcomeFractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
+			name:               "locality-unhealthy",
+			envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
+			endpoints:          []string{"weight=1 a -b -c -d", "weight=1 e"},
+			want:               expectedOutcomeFractions{"a": 0.35 / 1.35, "e": 1 / 1.35},
 		},
 		{
-			name: "locality-draining", envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
-			endpoints: []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
-			want:      expectedOutcomeFractions{"a": 0.5, "e": 0.5},
+			name:               "locality-draining",
+			envoyClusterConfig: localityWeightedPolicy("LEAST_REQUEST"),
+			endpoints:          []string{"weight=1 a ~b ~c ~d", "weight=1 e"},
+			want:               expectedOutcomeFractions{"a": 0.5, "e": 0.5},
 		},
 
 		{
-			name: "priority-healthy", envoyClusterConfig: newClusterWithPanicThreshold(0),
-			endpoints: []string{"a*3 b", "priority=1 c"}, want: quarters,
+			name:               "priority-healthy",
+			envoyClusterConfig: newClusterWithPanicThreshold(0),
+			endpoints:          []string{"a*3 b", "priority=1 c"},
+			want:               quarters,
 		},
 		{
-			name: "priority-spills", envoyClusterConfig: newClusterWithPanicThreshold(0),
-			endpoints: []string{"a -b", "priority=1 c"},
-			want:      expectedOutcomeFractions{"a": 0.7, "c": 0.3},
+			name:               "priority-spills",
+			envoyClusterConfig: newClusterWithPanicThreshold(0),
+			endpoints:          []string{"a -b", "priority=1 c"},
+			want:               expectedOutcomeFractions{"a": 0.7, "c": 0.3},
 		},
 		{
-			name: "priority-draining", envoyClusterConfig: newClusterWithPanicThreshold(0),
-			endpoints: []string{"a ~b", "priority=1 c"},
-			want:      expectedOutcomeFractions{"a": 1},
+			name:               "priority-draining",
+			envoyClusterConfig: newClusterWithPanicThreshold(0),
+			endpoints:          []string{"a ~b", "priority=1 c"},
+			want:               expectedOutcomeFractions{"a": 1},
 		},
 		{
-			name: "priority-all-short", envoyClusterConfig: newClusterWithPanicThreshold(0),
-			endpoints: []string{"a -b -c", "priority=1 d -e -f"},
-			want:      expectedOutcomeFractions{"a": 0.5, "d": 0.5},
+			name:               "priority-all-short",
+			envoyClusterConfig: newClusterWithPanicThreshold(0),
+			endpoints:          []string{"a -b -c", "priority=1 d -e -f"},
+			want:               expectedOutcomeFractions{"a": 0.5, "d": 0.5},
 		},
 		// No priority panics while the next one can accept the remaining
 		// traffic.
 		{
-			name: "panic-avoided", envoyClusterConfig: newClusterWithPanicThreshold(50),
-			endpoints: []string{"a -b -c -d", "priority=1 e"},
-			want:      expectedOutcomeFractions{"a": 0.35, "e": 0.65},
+			name:               "panic-avoided",
+			envoyClusterConfig: newClusterWithPanicThreshold(50),
+			endpoints:          []string{"a -b -c -d", "priority=1 e"},
+			want:               expectedOutcomeFractions{"a": 0.35, "e": 0.65},
 		},
 		{
-			name: "panic-everywhere", envoyClusterConfig: newClusterWithPanicThreshold(50),
-			endpoints: []string{"a -b -c", "priority=1 -d"},
-			want:      expectedOutcomeFractions{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
+			name:               "panic-everywhere",
+			envoyClusterConfig: newClusterWithPanicThreshold(50),
+			endpoints:          []string{"a -b -c", "priority=1 -d"},
+			want:               expectedOutcomeFractions{"a": 0.25, "b": 0.25, "c": 0.25, "d": 0.25},
 		},
 
 		{
-			name: "route-weights", want: expectedOutcomeFractions{"a": 0.7, "b": 0.25, "c": 0.05},
+			name: "route-weights",
+			want: expectedOutcomeFractions{"a": 0.7, "b": 0.25, "c": 0.05},
 			routeOverrides: jsonObject{"route": jsonObject{"weighted_clusters": jsonObject{"clusters": []any{
 				jsonObject{"name": "a", "weight": 14}, jsonObject{"name": "b", "weight": 5},
 				jsonObject{"name": "c", "weight": 1}, jsonObject{"name": "d", "weight": 0},
 			}}}},
 		},
 		{
-			name: "route-fraction", want: expectedOutcomeFractions{"a": 0.3, "404": 0.7},
+			name: "route-fraction",
+			want: expectedOutcomeFractions{"a": 0.3, "404": 0.7},
 			routeOverrides: jsonObject{"match": jsonObject{
 				"path":             "/route-fraction",
 				"runtime_fraction": jsonObject{"default_value": fractionalPercent(3000, "TEN_THOUSAND")},
 			}},
 		},
 		{
-			name: "fault-abort", want: expectedOutcomeFractions{"a": 0.8, "418": 0.2},
+			name: "fault-abort",
+			want: expectedOutcomeFractions{"a": 0.8, "418": 0.2},
 			routeOverrides: faultFilterConfig(jsonObject{
 				"abort": jsonObject{"http_status": 418, "percentage": fractionalPercent(200_000, "MILLION")},
 			}),
 		},
 		{
 			// The access log test also counts these delays.
-			name: "fault-delay-and-abort", want: expectedOutcomeFractions{"a": 0.6, "418": 0.4},
+			name: "fault-delay-and-abort",
+			want: expectedOutcomeFractions{"a": 0.6, "418": 0.4},
 			routeOverrides: faultFilterConfig(jsonObject{
 				"delay": jsonObject{
 					"fixed_delay": "0.001s", "percentage": fractionalPercent(delayedRequestPercent, "HUNDRED"),
@@ -204,7 +254,8 @@ func testCases() []distributionCase {
 			}),
 		},
 		{
-			name: "mirror", want: expectedOutcomeFractions{"a": 1},
+			name: "mirror",
+			want: expectedOutcomeFractions{"a": 1},
 			routeActionOverrides: jsonObject{"request_mirror_policies": []any{jsonObject{
 				"cluster": "b", "runtime_fraction": jsonObject{
 					"default_value": fractionalPercent(mirroredPercent*10_000, "MILLION"),
@@ -212,7 +263,8 @@ func testCases() []distributionCase {
 			}}},
 		},
 		{
-			name: "tracing", headers: []string{"Traceparent", ""},
+			name:    "tracing",
+			headers: []string{"Traceparent", ""},
 			classifyResponse: func(r *http.Response) string {
 				parent := r.Header.Get("Saw-Traceparent")
 				return "flags" + parent[max(len(parent)-3, 0):]

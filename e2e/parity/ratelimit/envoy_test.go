@@ -212,7 +212,8 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		ServeTunnel: echoRateLimitRequestHeaders, AllowedMethod: "GET",
+		ServeTunnel:   echoRateLimitRequestHeaders,
+		AllowedMethod: "GET",
 		EditResources: func(ut *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 			if services[ut.Name] == nil {
 				services[ut.Name] = &rateLimitServer{responses: f.ResponsesByDomain, requestsByID: map[string]string{}}

@@ -151,7 +151,9 @@ func TestRoutingMatchesEnvoy(t *testing.T) {
 								t.Fatalf("%s: %s: request %s failed: %v", side.Name, c.Name, request, err)
 							}
 							got[side] = append(got[side], sidebyside.RequestOutcome{
-								CaseName: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), ObservedValues: o,
+								CaseName:       c.Name,
+								Request:        fmt.Sprintf("HTTP/%d %s", v+1, request),
+								ObservedValues: o,
 							})
 						}
 					}

@@ -45,7 +45,9 @@ func (c *recordingConn) Close() error                     { return nil }
 func clientHello(name string) string {
 	c := &recordingConn{}
 	_ = tls.Client(c, &tls.Config{
-		ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12,
+		ServerName:         name,
+		InsecureSkipVerify: true,
+		MinVersion:         tls.VersionTLS12,
 	}).Handshake() // fails because there is no server
 	return c.written.String()
 }

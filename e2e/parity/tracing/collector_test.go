@@ -158,9 +158,12 @@ func recordOTLPSpans(m *coltracepb.ExportTraceServiceRequest, rec *trafficRecord
 }
 
 func spanFromOTLP(s *tracepb.Span) *span {
-	n := &span{traceID: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()),
+	n := &span{
+		traceID:  hex.EncodeToString(s.GetTraceId()),
+		id:       hex.EncodeToString(s.GetSpanId()),
 		parentID: hex.EncodeToString(s.GetParentSpanId()),
-		tags:     map[string]string{}}
+		tags:     map[string]string{},
+	}
 	n.properties = map[string]string{
 		"name": s.GetName(), "kind": strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_"),
 		"tracestate": s.GetTraceState(),

@@ -247,8 +247,10 @@ func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebys
 		defer mu.Unlock()
 		if all[ut] == nil {
 			all[ut] = &trafficRecorder{
-				backendHeadersByCase: map[string]http.Header{}, extAuthzHeaders: map[string]http.Header{},
-				requestCounts: map[string]int{}, spans: map[string][]*span{},
+				backendHeadersByCase: map[string]http.Header{},
+				extAuthzHeaders:      map[string]http.Header{},
+				requestCounts:        map[string]int{},
+				spans:                map[string][]*span{},
 			}
 		}
 		return all[ut]

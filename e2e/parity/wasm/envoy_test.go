@@ -117,7 +117,8 @@ func TestWasmPluginsMatchEnvoy(t *testing.T) {
 					client := s.Client().NewHTTPClient(sidebyside.ServiceAuthority, http2)
 					for _, r := range requests[language] {
 						got[s] = append(got[s], sidebyside.RequestOutcome{
-							CaseName: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r),
+							CaseName:       strings.Fields(r)[0],
+							Request:        fmt.Sprintf("HTTP/%d %s", v+1, r),
 							ObservedValues: sidebyside.SendRequest(client, sidebyside.ServiceAuthority, r),
 						})
 					}

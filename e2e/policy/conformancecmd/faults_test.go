@@ -108,7 +108,8 @@ func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 				PortProtocol: testmesh.HTTP,
 				EditResources: func(_ *sidebyside.ProxyUnderTest, r *testmesh.XDSResources) {
 					installHTTPPolicies(t, r, faulty)
-				}, ServeTunnel: serveOK,
+				},
+				ServeTunnel: serveOK,
 			})
 			ca := writeCAFiles(t, lab.CA)
 			lab.ForEachSideParallel(func(ut *sidebyside.ProxyUnderTest) {

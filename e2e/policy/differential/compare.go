@@ -54,7 +54,8 @@ type Report struct {
 
 func newReport() *Report {
 	return &Report{
-		MalformedRequestCountByReason: map[string]int{}, CountsByKnownDeviation: map[oracle.EnvoyDeviation]int{},
+		MalformedRequestCountByReason: map[string]int{},
+		CountsByKnownDeviation:        map[oracle.EnvoyDeviation]int{},
 	}
 }
 

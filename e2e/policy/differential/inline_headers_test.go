@@ -34,7 +34,8 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 	var queries []reference.Query
 	for i, name := range names {
 		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
-			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
+			Name:                 name,
+			HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
 		}}}
 		sets = append(sets, &pair.ChainPolicies{
 			Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
@@ -48,7 +49,11 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		queries = append(queries, reference.Query{
 			PolicySet: i,
 			Request: &pair.Request{
-				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h", HeaderLines: lines,
+				IsHTTP:        true,
+				Method:        "GET",
+				RequestTarget: "/",
+				Host:          "h",
+				HeaderLines:   lines,
 			},
 		})
 	}

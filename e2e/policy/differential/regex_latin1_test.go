@@ -34,7 +34,8 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 			MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: expr}},
 		}
 		header := &routev3.HeaderMatcher{
-			Name: "x-a", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text},
+			Name:                 "x-a",
+			HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text},
 		}
 		p := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": {
 			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}},
@@ -46,8 +47,11 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 		}
 		for _, v := range values {
 			request := &pair.Request{
-				IsHTTP: true, Method: "GET", RequestTarget: "/", Host: "h",
-				HeaderLines: []pair.HeaderLine{{Name: "x-a", Value: v}},
+				IsHTTP:        true,
+				Method:        "GET",
+				RequestTarget: "/",
+				Host:          "h",
+				HeaderLines:   []pair.HeaderLine{{Name: "x-a", Value: v}},
 			}
 			envoy := envoyOutcome(t, p, conn, request)
 			view, _ := request.ToAuthzRequest(conn, 0)

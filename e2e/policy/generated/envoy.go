@@ -60,7 +60,11 @@ func (c *Cluster) envoyOf(p *pod) *envoy {
 	}
 	proxy = c.istiod.SetupProxy(proxy)
 	p.envoy = &envoy{
-		cluster: c, pod: p, proxy: proxy, listeners: c.istiod.Listeners(proxy), decoded: map[*anypb.Any]proto.Message{},
+		cluster:   c,
+		pod:       p,
+		proxy:     proxy,
+		listeners: c.istiod.Listeners(proxy),
+		decoded:   map[*anypb.Any]proto.Message{},
 	}
 	return p.envoy
 }

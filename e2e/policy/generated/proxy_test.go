@@ -190,7 +190,10 @@ func startEnvoy(t *testing.T, w *runningWaypoint) *runningWaypoint {
 	testutil.NoError(t, err)
 	w.cluster.t.Cleanup(func() { testutil.NoError(t, process.Stop()) })
 	return &runningWaypoint{
-		cluster: w.cluster, pod: w.pod, address: fmt.Sprint("127.0.0.1:", port), clients: map[*pod]*hbonepeer.Pool{},
+		cluster: w.cluster,
+		pod:     w.pod,
+		address: fmt.Sprint("127.0.0.1:", port),
+		clients: map[*pod]*hbonepeer.Pool{},
 	}
 }
 

@@ -155,7 +155,12 @@ func TestReadyNeedsEvidence(t *testing.T) {
 	unused.Map("metadata.annotations")[dryRun] = "true"
 	old := func(rule string) Object { return policy("shop/old", rule, dryRun, "false") }
 	requests := []Request{{
-		Client: "Deployment/web/front", Target: "Service/shop/cart", Port: 80, Method: "GET", Host: "cart", Path: "/a",
+		Client: "Deployment/web/front",
+		Target: "Service/shop/cart",
+		Port:   80,
+		Method: "GET",
+		Host:   "cart",
+		Path:   "/a",
 	}}
 	for _, c := range []struct {
 		name   string

@@ -118,6 +118,8 @@ func (p *SamplePolicy) asPolicy() istio.Policy {
 
 func (p *SamplePolicy) asRequestAuthentication() istio.RequestAuthentication {
 	return istio.RequestAuthentication{
-		Namespace: p.Namespace, Name: p.Name, Spec: p.Spec.(*securityv1beta1.RequestAuthentication),
+		Namespace: p.Namespace,
+		Name:      p.Name,
+		Spec:      p.Spec.(*securityv1beta1.RequestAuthentication),
 	}
 }

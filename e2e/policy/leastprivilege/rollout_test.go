@@ -35,8 +35,11 @@ func startWaypointPod(t *testing.T, e *cliTestEnv, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
 	a := admin.New(admin.DataSources{Proxy: m.Waypoint, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
-		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
-		Logger: slog.New(slog.DiscardHandler),
+		AdminAddr:      "127.0.0.1:0",
+		StatusAddr:     "127.0.0.1:0",
+		HealthAddr:     "127.0.0.1:0",
+		PrometheusAddr: "127.0.0.1:0",
+		Logger:         slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // runs until the test ends

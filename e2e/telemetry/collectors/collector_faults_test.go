@@ -66,7 +66,9 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 	protocols := []string{"zipkin", "grpc", "http"}
 	for i, kind := range protocols {
 		p := &collectorProcess{
-			protocol: kind, address: portalloc.ClaimLoopbackAddress(t), receivedSpans: map[string]bool{},
+			protocol:      kind,
+			address:       portalloc.ClaimLoopbackAddress(t),
+			receivedSpans: map[string]bool{},
 		}
 		collectors[kind] = p
 		images[map[string]string{
@@ -81,7 +83,9 @@ func TestRequestsSurviveCollectorFaults(t *testing.T) {
 		}
 	}
 	m := fake.Start(t, fake.Options{
-		Manifests: collectorManifests + telemetry, MeshConfig: tracingConfigWithLongTimeout, Images: images,
+		Manifests:  collectorManifests + telemetry,
+		MeshConfig: tracingConfigWithLongTimeout,
+		Images:     images,
 	})
 	// The unresponsive collectors run last. The spans queued for them would
 	// otherwise be counted in the later cases.

@@ -141,7 +141,9 @@ func startMesh(
 		all[name] = image
 	}
 	return fake.Start(t, fake.Options{
-		Manifests: collectorManifests + telemetry, MeshConfig: extensionProviders, Images: all,
+		Manifests:  collectorManifests + telemetry,
+		MeshConfig: extensionProviders,
+		Images:     all,
 	}), c, als
 }
 

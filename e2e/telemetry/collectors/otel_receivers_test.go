@@ -46,7 +46,8 @@ type receiverConfig = map[string]any
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{
-		zipkinAddr: portalloc.ClaimLoopbackAddress(t), otlpGRPCAddr: portalloc.ClaimLoopbackAddress(t),
+		zipkinAddr:   portalloc.ClaimLoopbackAddress(t),
+		otlpGRPCAddr: portalloc.ClaimLoopbackAddress(t),
 		otlpHTTPAddr: portalloc.ClaimLoopbackAddress(t),
 		otlpTLSAddr:  portalloc.ClaimLoopbackAddress(t),
 	}
@@ -90,8 +91,9 @@ func startReceiver(
 		return nil, err
 	}
 	set := receiver.Settings{
-		ID: component.NewID(f.Type()), TelemetrySettings: componenttest.NewNopTelemetrySettings(),
-		BuildInfo: component.NewDefaultBuildInfo(),
+		ID:                component.NewID(f.Type()),
+		TelemetrySettings: componenttest.NewNopTelemetrySettings(),
+		BuildInfo:         component.NewDefaultBuildInfo(),
 	}
 	traces, err := f.CreateTraces(context.Background(), set, cfg, spans)
 	if err != nil {
@@ -250,7 +252,8 @@ func (s *accessLogService) allMessages() []*alsv3.StreamAccessLogsMessage {
 
 func newServerCertificate() (cert, key string) {
 	c := testpki.SelfSigned(x509.Certificate{
-		Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"},
+		Subject:  pkix.Name{CommonName: "otel"},
+		DNSNames: []string{"otel.obs.svc.cluster.local"},
 	})
 	return string(c.PEM()), string(c.KeyPEM())
 }

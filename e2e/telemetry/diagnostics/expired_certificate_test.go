@@ -18,8 +18,11 @@ import (
 func newExpiredCert(t *testing.T) (tls.Certificate, string) {
 	t.Helper()
 	c := testpki.SelfSigned(x509.Certificate{
-		Subject: pkix.Name{CommonName: "forgotten"}, DNSNames: []string{"api.forgotten.org"},
-		NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(-time.Hour), IsCA: true,
+		Subject:               pkix.Name{CommonName: "forgotten"},
+		DNSNames:              []string{"api.forgotten.org"},
+		NotBefore:             time.Now().Add(-48 * time.Hour),
+		NotAfter:              time.Now().Add(-time.Hour),
+		IsCA:                  true,
 		BasicConstraintsValid: true,
 	})
 	path := filepath.Join(t.TempDir(), "expired.pem")

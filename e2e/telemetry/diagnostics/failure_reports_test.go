@@ -64,7 +64,9 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			f, log := readFailureTable(t, path), &logRecorder{}
 			m := fake.Start(t, fake.Options{
-				MeshConfig: f.meshConfig, Manifests: manifests.Replace(f.manifests), DNSRecords: f.dnsRecords,
+				MeshConfig: f.meshConfig,
+				Manifests:  manifests.Replace(f.manifests),
+				DNSRecords: f.dnsRecords,
 				Images:     misbehavingPodApps,
 				LogHandler: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
 			})
@@ -209,8 +211,11 @@ func startAdmin(t *testing.T, s *waypoint.Server) *admin.Server {
 	const any = "127.0.0.1:0"
 	a := admin.New(admin.DataSources{Proxy: s, Version: "0.0.0", LogLevel: new(slog.LevelVar)},
 		admin.Options{
-			AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any,
-			Logger: slog.New(slog.DiscardHandler),
+			AdminAddr:      any,
+			StatusAddr:     any,
+			HealthAddr:     any,
+			PrometheusAddr: any,
+			Logger:         slog.New(slog.DiscardHandler),
 		})
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // runs until the test ends

@@ -50,7 +50,8 @@ func tlsServerImage(c tls.Certificate) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(tls.NewListener(l,
 			&tls.Config{
-				Certificates: []tls.Certificate{c}, MinVersion: tls.VersionTLS12,
+				Certificates: []tls.Certificate{c},
+				MinVersion:   tls.VersionTLS12,
 			})) // returns when the listener is closed
 	}
 }

@@ -47,19 +47,24 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	}
 	dial()
 	expectReport(w, failureCase{
-		title: "clients do not trust the waypoint", wantConfigProblem: "clients_refused",
-		wantReason: "clients reject the waypoint's certificate", wantHint: "the same root certificate",
+		title:             "clients do not trust the waypoint",
+		wantConfigProblem: "clients_refused",
+		wantReason:        "clients reject the waypoint's certificate",
+		wantHint:          "the same root certificate",
 	})
 	cfg.VerifyConnection = nil // the client now trusts any server
 	dial()
 	expectReport(w, failureCase{
-		title: "the waypoint does not trust its clients", wantConfigProblem: "clients_refused",
-		wantReason: "the waypoint rejects the certificates of clients", wantHint: "the same root certificate",
+		title:             "the waypoint does not trust its clients",
+		wantConfigProblem: "clients_refused",
+		wantReason:        "the waypoint rejects the certificates of clients",
+		wantHint:          "the same root certificate",
 	})
 
 	late := &logRecorder{}
 	s, err := waypoint.New(waypoint.Config{
-		Node: m.Waypoint.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true},
+		Node:    m.Waypoint.Node(),
+		XDS:     xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true},
 		Secrets: identity.NewStore(identity.StoreOptions{}),
 		Listen:  func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") },
 		Logger:  slog.New(slog.NewTextHandler(late, nil)),
@@ -67,15 +72,18 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	testutil.NoError(t, err)
 	go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 	expectReport(&meshWithDiagnostics{m, late, startAdmin(t, s)}, failureCase{
-		title: "no certificate yet", wantConfigProblem: "certificate",
-		wantReason: "no workload certificate has been issued",
-		wantHint:   "Check the logs of istiod",
+		title:             "no certificate yet",
+		wantConfigProblem: "certificate",
+		wantReason:        "no workload certificate has been issued",
+		wantHint:          "Check the logs of istiod",
 	})
 
 	m.Istiod.Stop()
 	expectReport(w, failureCase{
-		title: "istiod is away", wantConfigProblem: "istiod_away", wantReason: "istiod is unreachable",
-		wantHint: "Check that istiod is running",
+		title:             "istiod is away",
+		wantConfigProblem: "istiod_away",
+		wantReason:        "istiod is unreachable",
+		wantHint:          "Check that istiod is running",
 	})
 }
 

@@ -96,12 +96,15 @@ spec:
 // them before and after. It then extrapolates those scrapes over twelve minutes
 // and evaluates the rules with Prometheus's rule engine.
 func TestEachAlertFires(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: failingMeshYAML, MeshConfig: `
+	m := fake.Start(t, fake.Options{
+		Manifests: failingMeshYAML,
+		MeshConfig: `
 extensionProviders:
 - name: authz
   envoyExtAuthzHttp: {service: authz.default.svc.cluster.local, port: 9000, timeout: 10s}
 - name: full
-  envoyFileAccessLog: {path: /dev/full}`})
+  envoyFileAccessLog: {path: /dev/full}`,
+	})
 	ca, err := testmesh.NewCA() // not the mesh's CA
 	testutil.NoError(t, err)
 	foreignIdentity, err := ca.Issue("default", "waypoint")
@@ -187,8 +190,11 @@ func newExtraWaypoint(
 ) *waypoint.Server {
 	t.Helper()
 	s, err := waypoint.New(waypoint.Config{
-		Node: m.Waypoint.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store,
-		Listen: listen, Logger: slog.New(slog.DiscardHandler),
+		Node:    m.Waypoint.Node(),
+		XDS:     xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true},
+		Secrets: store,
+		Listen:  listen,
+		Logger:  slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, err)
 	return s
@@ -271,13 +277,20 @@ func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[st
 	testutil.NoError(t, err)
 	defer func() { testutil.NoError(t, db.Close()) }()
 	engine := promql.NewEngine(promql.EngineOpts{
-		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute,
+		MaxSamples:    50e6,
+		Timeout:       time.Minute,
+		LookbackDelta: 5 * time.Minute,
 	})
 	manager := rules.NewManager(&rules.ManagerOptions{
-		QueryFunc: rules.EngineQueryFunc(engine, db), NotifyFunc: func(context.Context, string, ...*rules.Alert) {},
-		Context: t.Context(), AppendableV2: db, Queryable: db,
-		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(),
-		Parser: parser.NewParser(parser.Options{}), NameValidationScheme: model.LegacyValidation,
+		QueryFunc:            rules.EngineQueryFunc(engine, db),
+		NotifyFunc:           func(context.Context, string, ...*rules.Alert) {},
+		Context:              t.Context(),
+		AppendableV2:         db,
+		Queryable:            db,
+		Logger:               slog.New(slog.DiscardHandler),
+		Registerer:           prometheus.NewRegistry(),
+		Parser:               parser.NewParser(parser.Options{}),
+		NameValidationScheme: model.LegacyValidation,
 	})
 	const interval = 15 * time.Second
 	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false,

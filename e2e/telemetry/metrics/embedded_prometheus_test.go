@@ -79,7 +79,10 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 	testutil.NoError(t, err)
 	t.Cleanup(func() { testutil.NoError(t, s.db.Close()) })
 	s.queryEngine = promql.NewEngine(promql.EngineOpts{
-		MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute, EnableAtModifier: true,
+		MaxSamples:           50e6,
+		Timeout:              time.Minute,
+		LookbackDelta:        5 * time.Minute,
+		EnableAtModifier:     true,
 		EnableNegativeOffset: true,
 	})
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -157,11 +160,14 @@ func discoveredTargets(t *testing.T) *targetgroup.Group {
 	objects, err := chart.Decode(rendered.Manifests)
 	testutil.NoError(t, err)
 	pod := objects.Deployments["default/waypoint"].Spec.Template
-	g := &targetgroup.Group{Source: "pod/default/waypoint", Labels: model.LabelSet{
-		"__meta_kubernetes_namespace": "default", "__meta_kubernetes_pod_name": "waypoint-abc",
-		"__meta_kubernetes_pod_ip":    podIP,
-		"__meta_kubernetes_pod_phase": "Running", "__meta_kubernetes_pod_node_name": "node-1",
-	}}
+	g := &targetgroup.Group{
+		Source: "pod/default/waypoint",
+		Labels: model.LabelSet{
+			"__meta_kubernetes_namespace": "default", "__meta_kubernetes_pod_name": "waypoint-abc",
+			"__meta_kubernetes_pod_ip":    podIP,
+			"__meta_kubernetes_pod_phase": "Running", "__meta_kubernetes_pod_node_name": "node-1",
+		},
+	}
 	odd := regexp.MustCompile(`[^a-zA-Z0-9_]`)
 	for prefix, set := range map[string]map[string]string{"annotation": pod.Annotations, "label": pod.Labels} {
 		for k, v := range set {

@@ -276,7 +276,9 @@ func (r *recoveredPolicy) targetRefs() []*typev1beta1.PolicyTargetReference {
 		o := filterChainTargetResource(c)
 		if o.Namespace != r.Namespace || o.Kind == "Gateway" {
 			class := &typev1beta1.PolicyTargetReference{
-				Group: "gateway.networking.k8s.io", Kind: "GatewayClass", Name: "istio-waypoint",
+				Group: "gateway.networking.k8s.io",
+				Kind:  "GatewayClass",
+				Name:  "istio-waypoint",
 			}
 			if r.Namespace != "istio-system" {
 				class.Kind = "Gateway"

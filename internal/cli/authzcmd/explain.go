@@ -120,7 +120,10 @@ func (r *proxyChainResult) toJSONProxyResults() []proxyResult {
 	var out []proxyResult
 	for _, d := range r.proxyDecisions {
 		p := proxyResult{
-			Decision: d.Decision, Reason: d.Reason, Request: d.Request, ResultsPerAction: d.Actions,
+			Decision:         d.Decision,
+			Reason:           d.Reason,
+			Request:          d.Request,
+			ResultsPerAction: d.Actions,
 		}
 		if d.proxy != nil {
 			p.Proxy = proxySummary{

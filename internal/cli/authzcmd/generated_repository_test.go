@@ -168,7 +168,8 @@ func TestGeneratedRepositories(t *testing.T) {
 			before := generatedRepository{image: "v1", readme: "v1", config: "v1"}
 			for i, layout := range []int{seed, random.IntN(1000), random.IntN(1000)} {
 				before.parts = append(before.parts, repositoryPart{
-					layout: repositoryLayouts[layout%len(repositoryLayouts)], path: fmt.Sprint("/path", i),
+					layout: repositoryLayouts[layout%len(repositoryLayouts)],
+					path:   fmt.Sprint("/path", i),
 				})
 			}
 			after := before

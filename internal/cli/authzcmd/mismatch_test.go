@@ -70,7 +70,10 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 			t.Fatal(err)
 		}
 		reasons := chain.Explain(&authz.Request{
-			HTTP: true, Method: "GET", Path: "/", Authority: "x",
+			HTTP:      true,
+			Method:    "GET",
+			Path:      "/",
+			Authority: "x",
 		}).Stages[0].Enforced.Policies[0].Reasons
 		if len(reasons) != 1 {
 			t.Errorf("rule %s: Explain() reasons = %v, want one", c.rule, reasons)

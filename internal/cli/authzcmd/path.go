@@ -322,8 +322,11 @@ func (d *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
 // are reported.
 func (ch *checker) decideWithoutPolicies(plan *proxypath.Chains) (*proxyDecision, error) {
 	t := manifest.Target{
-		Object: plan.Destination, Target: istio.Target{
-			Version: ch.proxy.Version, RootNamespace: ch.manifests.RootNamespace(), Objects: []istio.Object{plan.Destination},
+		Object: plan.Destination,
+		Target: istio.Target{
+			Version:       ch.proxy.Version,
+			RootNamespace: ch.manifests.RootNamespace(),
+			Objects:       []istio.Object{plan.Destination},
 		},
 	}
 	ac := &proxyAuthzConfig{

@@ -137,7 +137,8 @@ func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 		skipped := &set.SkippedInputs[i]
 		isFinal := (denied && skipped.OnlyRestricts()) || (explicit && skipped.CannotPatchLoadedPolicies())
 		r.SkippedFiles = append(r.SkippedFiles, skippedFile{
-			Skipped: *skipped, MayAffectResult: !isFinal &&
+			Skipped: *skipped,
+			MayAffectResult: !isFinal &&
 				set.MayAffectTarget(skipped, target.Object, target.Gateway),
 		})
 	}

@@ -29,7 +29,12 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 	for seed := range uint64(1200) {
 		text, q := meshgen.RandomMesh(seed)
 		cc := subcommandConsistencyCase{
-			t: t, randomSeed: seed, dir: dir, meshYAML: text, generatedRequest: q, portIsKnown: true,
+			t:                t,
+			randomSeed:       seed,
+			dir:              dir,
+			meshYAML:         text,
+			generatedRequest: q,
+			portIsKnown:      true,
 		}
 		cc.meshFile = cc.writeInputFile("mesh.yaml", text)
 		check, code := runCommandAndDecodeCheckResult(t,
@@ -100,8 +105,11 @@ func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	if err != nil {
 		cc.t.Fatal(err)
 	}
-	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop",
-		Name: strings.TrimPrefix(cc.generatedRequest.TargetResource, "Service/shop/")}); s != nil {
+	if s := set.Service(istio.Object{
+		Kind:      "Service",
+		Namespace: "shop",
+		Name:      strings.TrimPrefix(cc.generatedRequest.TargetResource, "Service/shop/"),
+	}); s != nil {
 		cc.portIsKnown = (cc.generatedRequest.Port == 0 && len(s.Ports) == 1) ||
 			slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == cc.generatedRequest.Port })
 	}
@@ -150,8 +158,9 @@ func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRe
 		cc.t.Fatal(err)
 	}
 	options := policyfile.Options{
-		For: cc.generatedRequest.TargetResource, Labels: map[string]string{"app": name},
-		Log: slog.New(slog.DiscardHandler),
+		For:    cc.generatedRequest.TargetResource,
+		Labels: map[string]string{"app": name},
+		Log:    slog.New(slog.DiscardHandler),
 	}
 	for _, w := range set.Workloads("shop") {
 		if w.Labels["app"] == name {

@@ -125,7 +125,9 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	}
 	conn, err := grpc.NewClient("passthrough:///"+i.Address,
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
-			RootCAs: i.RootCertPool(), ServerName: name, MinVersion: tls.VersionTLS12,
+			RootCAs:    i.RootCertPool(),
+			ServerName: name,
+			MinVersion: tls.VersionTLS12,
 		})))
 	if err != nil {
 		return none, err

@@ -134,7 +134,9 @@ spec: {gatewayClassName: istio-waypoint}
 		"shop/waypoint": "Service/shop/cart Service/shop/probe", "shop/own": "Service/shop/s-own",
 	} {
 		p, err := NewPlan(set, Options{
-			Gateway: gateway, SourceIP: netip.MustParseAddr("127.0.0.1"), SendAllRequests: true,
+			Gateway:         gateway,
+			SourceIP:        netip.MustParseAddr("127.0.0.1"),
+			SendAllRequests: true,
 		})
 		if err != nil {
 			t.Fatal(err)

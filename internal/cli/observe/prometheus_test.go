@@ -29,12 +29,16 @@ func TestParseResponse(t *testing.T) {
 		{status: 401, err: "--bearer-token-file"},
 		{status: 400, body: `{"status":"error","errorType":"bad_data","error":"parse error"}`, err: "parse error"},
 		{
-			status: 422, body: `{"status":"error","errorType":"execution","error":"too many samples"}`,
-			err: "too many samples", split: true,
+			status: 422,
+			body:   `{"status":"error","errorType":"execution","error":"too many samples"}`,
+			err:    "too many samples",
+			split:  true,
 		},
 		{
-			status: 503, body: `{"status":"error","errorType":"timeout","error":"timed out"}`,
-			err: "timed out", split: true,
+			status: 503,
+			body:   `{"status":"error","errorType":"timeout","error":"timed out"}`,
+			err:    "timed out",
+			split:  true,
 		},
 		{status: 504, body: `<html>`, err: "504", split: true},
 	} {

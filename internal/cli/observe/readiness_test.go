@@ -185,8 +185,11 @@ func TestCheck(t *testing.T) {
 		{name: "rule on methods", input: byMethod, series: standard, want: "cart CANNOT TELL 0 undecided", text: "depends on the method"},
 		{name: "enforced rule on methods", input: enforced("a", onCart+onlyGET) + byClient, series: standard, want: "cart READY 1"},
 		{
-			name: "enforced DENY on methods", input: enforced("a", onCart+"action: DENY, "+onlyGET) + enforced("b", onCart+"rules: [{}]") + byClient,
-			series: standard, want: "cart READY 1", text: "assumed to be enforced already",
+			name:   "enforced DENY on methods",
+			input:  enforced("a", onCart+"action: DENY, "+onlyGET) + enforced("b", onCart+"rules: [{}]") + byClient,
+			series: standard,
+			want:   "cart READY 1",
+			text:   "assumed to be enforced already",
 		},
 		{name: "dry-run DENY", input: dryRun(onCart + "action: DENY, " + fromFront), series: standard, want: "cart NOT YET 0 denied"},
 		{name: "no dry run", input: enforced("a", onCart+fromFront), series: with(standard, "http"+batch), want: "cart NOT YET 1 denied"},
@@ -200,8 +203,11 @@ func TestCheck(t *testing.T) {
 		{name: "port label", input: dryRun(onCart + onPort("80")), ports: ", {name: http-2, port: 81}", series: list{"scrape", "http destination_port=80"}, want: "cart READY 1"},
 		{name: "TCP port", input: dryRun(onCart + onPort("80")), ports: ", {name: tcp, port: 90}", series: with(standard, "opened"), want: "cart NOT YET 1 denied"},
 		{
-			name: "session that reached no endpoint", input: byClient, ports: ", {name: tcp, port: 90}",
-			series: with(standard, "closed destination_workload=unknown"+batch), want: "cart NOT YET 1 denied",
+			name:   "session that reached no endpoint",
+			input:  byClient,
+			ports:  ", {name: tcp, port: 90}",
+			series: with(standard, "closed destination_workload=unknown"+batch),
+			want:   "cart NOT YET 1 denied",
 		},
 
 		// The waypoint's dry-run counter.
@@ -264,8 +270,10 @@ func TestCheck(t *testing.T) {
 		{name: "one target", input: dryRun(onGateway+fromFront) + web, series: standard, options: Options{Target: "Service/shop/web"}, want: "web CANNOT TELL 0 no-traffic"},
 		{name: "Service that is not in the input", input: dryRun(onGateway + fromFront), series: with(standard, "http"+toWeb), want: "cart READY 1; web CANNOT TELL 0 undecided"},
 		{
-			name: "the waypoint's own Service", series: standard, want: "cart READY 1",
-			input: dryRun(onGateway+fromFront) + strings.ReplaceAll(serviceYAML("waypoint", "{name: mesh, port: 15008}")+deploymentYAML("waypoint"), "app:", "gateway.networking.k8s.io/gateway-name:"),
+			name:   "the waypoint's own Service",
+			series: standard,
+			want:   "cart READY 1",
+			input:  dryRun(onGateway+fromFront) + strings.ReplaceAll(serviceYAML("waypoint", "{name: mesh, port: 15008}")+deploymentYAML("waypoint"), "app:", "gateway.networking.k8s.io/gateway-name:"),
 		},
 		{name: "routed call", input: byClient + web + routeToWeb, series: list{"scrape", "http" + toWeb + batch}, want: "cart CANNOT TELL 0 undecided no-traffic; unprotected Service/shop/web", text: "through a route"},
 		{name: "pod address", waypointFor: "all", input: dryRun(onGateway + fromFront), series: with(standard, "http"+podAddress+batch), want: "cart NOT YET 1 denied", text: "to the pods' own addresses"},
@@ -278,7 +286,10 @@ func TestCheck(t *testing.T) {
 		{name: "accepted prediction", input: byClient, series: standard, options: Options{Widened: widened, AllowWidening: true}, want: "cart READY 1"},
 
 		{
-			name: "predicted widening of two Services", input: byClient + web, series: with(standard, "http"+toWeb), want: "cart NOT YET 1 opens; web NOT YET 1 opens",
+			name:    "predicted widening of two Services",
+			input:   byClient + web,
+			series:  with(standard, "http"+toWeb),
+			want:    "cart NOT YET 1 opens; web NOT YET 1 opens",
 			options: Options{Widened: map[istio.Object][]string{{Kind: "Service", Namespace: "shop", Name: "cart"}: {"a PUT"}, {Kind: "Service", Namespace: "shop", Name: "web"}: {"a POST"}}},
 		},
 		{name: "unknown waypoint of an unknown Service", input: dryRun(onGateway + fromFront), series: with(standard, "http pod="+toFar), want: "far CANNOT TELL 0 undecided; cart READY 1"},

@@ -174,7 +174,9 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 		}
 		filters, err := envoyfilter.Read(ctx, k, istio, w.Namespace)
 		version.conditions = filters.Conditions(envoyfilter.Waypoint{
-			Namespace: w.Namespace, Gateway: w.Gateway, PodLabels: pod.Metadata.Labels,
+			Namespace: w.Namespace,
+			Gateway:   w.Gateway,
+			PodLabels: pod.Metadata.Labels,
 		})
 		if err != nil {
 			version.unread = err.Error()

@@ -16,7 +16,8 @@ func newTopSnapshot(since int64, n, micros uint64) *admin.TopResponse {
 	return &admin.TopResponse{
 		CountingSince: time.Unix(since, 0),
 		RouteCounts: []metrics.RouteCounts{{
-			RouteKey: metrics.RouteKey{Service: "cart"}, Requests: n,
+			RouteKey:  metrics.RouteKey{Service: "cart"},
+			Requests:  n,
 			Durations: []metrics.DurationCount{{Micros: micros, Count: n}},
 		}},
 		Decisions:     []admin.DecisionCount{{Policy: "shop/read", Decisions: n}},

@@ -111,7 +111,9 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "no condition", fakeCluster: fakeCluster{edits: list{programmed, `"Accepted"`}}, want: "gateway=failed", text: "not confirmed"},
 		{name: "missing replica", fakeCluster: fakeCluster{edits: list{`"spec":{"replicas":1`, `"spec":{"replicas":2`}}, want: "replicas=failed image=warning"},
 		{
-			name: "quota", want: "replicas=failed", text: "pods cannot be created",
+			name:        "quota",
+			want:        "replicas=failed",
+			text:        "pods cannot be created",
 			fakeCluster: fakeCluster{edits: list{`"availableReplicas":1`, `"availableReplicas":1,"conditions":[{"type":"ReplicaFailure","status":"True"}]`}},
 		},
 		{name: "unreadable Deployment", fakeCluster: fakeCluster{forbidden: list{workloadCall}}, want: "replicas=warning", text: "runs gowaypoint"},
@@ -135,42 +137,71 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "canary with a typo", fakeCluster: fakeCluster{edits: list{svc, `"istio.io/use-waypoint-canary":"typo"`}}, want: "binding=warning"},
 		{name: "headless Service", fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`)}}, want: "binding=warning", text: "is headless"},
 		{
-			name: "headless Service that evades a policy", want: "binding=failed",
+			name:        "headless Service that evades a policy",
+			want:        "binding=failed",
 			fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`), gatewayPolicy("a", onlyGET, "waypoint")}, edits: list{`{}`, loaded}},
 		},
 		{
-			name: "headless companion", want: "binding=warning", text: "policy a applies to gateway waypoint",
+			name:        "headless companion",
+			want:        "binding=warning",
+			text:        "policy a applies to gateway waypoint",
 			fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"cart"}`), gatewayPolicy("a", onlyGET, "waypoint")}, edits: list{`{}`, loaded}},
 		},
 		{name: "pod labeled for a Service waypoint", fakeCluster: fakeCluster{edits: list{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint","app":"cart"`}}, want: "binding=failed", text: "does not accept pods"},
 		{name: "waypoint for pods too", fakeCluster: fakeCluster{edits: list{`"annotations":{"sidecar`, `"labels":{"istio.io/waypoint-for":"all"},"annotations":{"sidecar`}}, text: "to their IPs: 1"},
 		{name: "pod with a sidecar", fakeCluster: fakeCluster{edits: list{"ambient.istio.io/redirection", "sidecar.istio.io/status"}}, want: "enrollment=warning"},
 		{name: "ztunnel with other labels", fakeCluster: fakeCluster{edits: list{`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`, ""}}, want: "ztunnel=warning", text: "nothing has the label"},
-		{name: "unreadable users of a shared waypoint", want: "binding=warning", text: "other namespaces that use", fakeCluster: fakeCluster{
-			edits:     list{`"istio-waypoint"`, `"istio-waypoint","listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]`},
-			forbidden: list{waypointNamespaceLabel + "=shop"},
-		}},
+		{
+			name: "unreadable users of a shared waypoint",
+			want: "binding=warning",
+			text: "other namespaces that use",
+			fakeCluster: fakeCluster{
+				edits:     list{`"istio-waypoint"`, `"istio-waypoint","listeners":[{"protocol":"HBONE","allowedRoutes":{"namespaces":{"from":"All"}}}]`},
+				forbidden: list{waypointNamespaceLabel + "=shop"},
+			},
+		},
 		{name: "east-west gateway", gateway: "waypoint", fakeCluster: fakeCluster{edits: list{`"istio-waypoint"`, `"istio-east-west","listeners":[{"protocol":"HBONE"}]`}}, want: "network=failed services=warning"},
 		{
-			name: "label for an ingress gateway", gateway: "waypoint", want: "binding=warning", text: "shop/edge, which is not a waypoint",
+			name:        "label for an ingress gateway",
+			gateway:     "waypoint",
+			want:        "binding=warning",
+			text:        "shop/edge, which is not a waypoint",
 			fakeCluster: fakeCluster{objects: list{objectJSON(gatewayAPI, "Gateway", "edge", `"gatewayClassName":"istio"`)}, edits: list{svc, `"istio.io/use-waypoint-canary":"edge"`}},
 		},
-		{name: "rejected canary", gateway: "waypoint", want: "binding=failed", text: "Canary waypoint not attached", fakeCluster: fakeCluster{edits: list{
-			svc, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b","istio.io/use-waypoint-canary":"waypoint"`,
-			"attached to waypoint shop/waypoint", "Canary waypoint not attached", `,"istio.io/use-waypoint":"waypoint"`, "",
-		}}},
-		{name: "annotation on a chart's Gateway", want: "image=warning", text: "annotation has no effect", fakeCluster: fakeCluster{edits: list{
-			`"istio-waypoint"`, `"istio-waypoint","addresses":[{"type":"Hostname"}]`, requestsOurs, requestsMirror,
-		}}},
-		{name: "Envoy without a certificate", want: "proxy=warning certificate=warning", text: "istioctl proxy-status", fakeCluster: fakeCluster{edits: list{
-			"go1.27", "BoringSSL", `{"expiration_time":"2999-01-01T00:00:00Z"}`, "",
-		}}},
+		{
+			name:    "rejected canary",
+			gateway: "waypoint",
+			want:    "binding=failed",
+			text:    "Canary waypoint not attached",
+			fakeCluster: fakeCluster{edits: list{
+				svc, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b","istio.io/use-waypoint-canary":"waypoint"`,
+				"attached to waypoint shop/waypoint", "Canary waypoint not attached", `,"istio.io/use-waypoint":"waypoint"`, "",
+			}},
+		},
+		{
+			name: "annotation on a chart's Gateway",
+			want: "image=warning",
+			text: "annotation has no effect",
+			fakeCluster: fakeCluster{edits: list{
+				`"istio-waypoint"`, `"istio-waypoint","addresses":[{"type":"Hostname"}]`, requestsOurs, requestsMirror,
+			}},
+		},
+		{
+			name: "Envoy without a certificate",
+			want: "proxy=warning certificate=warning",
+			text: "istioctl proxy-status",
+			fakeCluster: fakeCluster{edits: list{
+				"go1.27", "BoringSSL", `{"expiration_time":"2999-01-01T00:00:00Z"}`, "",
+			}},
+		},
 		{name: "scope of a problem", want: "extension=failed", text: "(cart)", fakeCluster: fakeCluster{top: `,"problems":[{"kind":"extension_skipped","affects":"cart"}]`}},
 		{name: "dry run", fakeCluster: fakeCluster{objects: list{dry}, edits: list{`{}`, `{"shadow_rules":` + loaded + `}`}}, text: "as a dry run"},
 		{name: "dry run that is not loaded", fakeCluster: fakeCluster{objects: list{dry}}, want: "policy=warning"},
 		{name: "unreadable policies", fakeCluster: fakeCluster{objects: list{dry}, forbidden: list{listenerCall}}, want: "policy=warning policy=warning"},
 		{
-			name: "pods may deny the waypoint", want: "policy=warning", text: "may deny",
+			name:        "pods may deny the waypoint",
+			want:        "policy=warning",
+			text:        "may deny",
 			fakeCluster: fakeCluster{objects: list{policyJSON("pods", `"selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{"source":{"ipBlocks":["192.168.0.0/16"]}}]}]`)}},
 		},
 	} {
@@ -291,8 +322,10 @@ func TestPlansAreRejected(t *testing.T) {
 		{command: "canary", gateway: "typo", percent: 100, want: "not found"},
 		{command: "canary", edits: list{`"serviceAccountName":"cart"`, `"serviceAccountName":"web"`}, want: "no pod in namespace shop"},
 		{
-			command: "canary", percent: 10, want: "does not handle Services",
-			edits: list{second, `{"name":"second","namespace":"shop","labels":{"istio.io/waypoint-for":"workload"}},"spec":{`},
+			command: "canary",
+			percent: 10,
+			want:    "does not handle Services",
+			edits:   list{second, `{"name":"second","namespace":"shop","labels":{"istio.io/waypoint-for":"workload"}},"spec":{`},
 		},
 		{command: "delete", unread: gatewayKind, want: "forbidden"},
 		{command: "delete", edits: ingress, want: "is not a waypoint"},

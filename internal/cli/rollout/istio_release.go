@@ -46,7 +46,9 @@ func (sn *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string
 	var conditions []envoyfilter.Condition
 	for _, name := range gateways {
 		conditions = append(conditions, filters.Conditions(envoyfilter.Waypoint{
-			Namespace: sn.namespaceName(), Gateway: name, PodLabels: map[string]string{gatewayNameLabel: name},
+			Namespace: sn.namespaceName(),
+			Gateway:   name,
+			PodLabels: map[string]string{gatewayNameLabel: name},
 		})...)
 	}
 	i := slices.IndexFunc(conditions, func(c envoyfilter.Condition) bool {
@@ -88,7 +90,9 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 	var reported []string
 	for _, p := range proxies {
 		for _, c := range filters.Conditions(envoyfilter.Waypoint{
-			Namespace: r.Namespace, Gateway: r.Gateway, PodLabels: p.labels,
+			Namespace: r.Namespace,
+			Gateway:   r.Gateway,
+			PodLabels: p.labels,
 		}) {
 			result, state := Failed, "is not applied"
 			if c.Matches(p.istioVersion) {

@@ -66,7 +66,10 @@ func TestApplyDependsOnRelease(t *testing.T) {
 		{"", "^1", 50, "not checked: a canary gets no traffic"},
 	} {
 		steps, notes, err := Apply(stateWithVersionedFilter(t, c.istiod, c.expression), DedicatedWaypointOptions{
-			ServiceAccount: "cart", TrafficType: "service", TrafficPercent: c.percent, Image: "a/b",
+			ServiceAccount: "cart",
+			TrafficType:    "service",
+			TrafficPercent: c.percent,
+			Image:          "a/b",
 		})
 		outputs.Add(fmt.Sprintf("istiod %q, proxyVersion %s, %d%%", c.istiod, c.expression, c.percent), formatList("note", notes)+fmt.Sprintln("error:", err))
 		got := fmt.Sprintln(notes, err)

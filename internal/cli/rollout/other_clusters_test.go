@@ -38,7 +38,9 @@ func TestApplyToGlobalService(t *testing.T) {
 			sn := globalShop(t, tt.cart, tt.waypoint)
 			sn.istio.MeshConfigMap = []byte(tt.mesh)
 			steps, _, err := Apply(sn, DedicatedWaypointOptions{
-				ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100,
+				ServiceAccount: "cart",
+				TrafficType:    "service",
+				TrafficPercent: 100,
 			})
 			if err != nil {
 				t.Fatal(err)

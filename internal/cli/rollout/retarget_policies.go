@@ -45,7 +45,9 @@ func (sn *Snapshot) retargetPolicies(
 			continue
 		}
 		refs := append(p.targetRefs(), targetRef{
-			Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: newWaypoint.name,
+			Group: "gateway.networking.k8s.io",
+			Kind:  "Gateway",
+			Name:  newWaypoint.name,
 		})
 		if len(refs) > maxTargetRefs {
 			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d "+

@@ -86,8 +86,11 @@ func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
 		{name: "endless drain", drain: time.Hour, after: healthy, took: DefaultTimeout, want: "[old pods are still draining"},
 		{name: "denials count after the drain", drain: 5 * time.Second, after: denied, took: 9 * time.Second, want: "but only 0 after it"},
 		{
-			name: "faults count at once", drain: time.Hour, after: routes{{service: "cart", failed: 9, cause: failures.RefusedConfig}},
-			took: 3 * time.Second, want: "requests fail with refused_config",
+			name:  "faults count at once",
+			drain: time.Hour,
+			after: routes{{service: "cart", failed: 9, cause: failures.RefusedConfig}},
+			took:  3 * time.Second,
+			want:  "requests fail with refused_config",
 		},
 		{name: "incomplete counters", after: denied, podStatus: readyStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
 		{name: "pod starts", podStatus: creatingStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},

@@ -191,7 +191,8 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{
-			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
+			message: "it has no Deployment yet",
+			hint:    "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
 	case r.requiredImage != nil && !d.usesImage(*r.requiredImage),
@@ -204,7 +205,8 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 		return waypointReadinessStatus{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
 	case d.isRolledOut() && ready > 0:
 		return waypointReadinessStatus{
-			conditionMet: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
+			conditionMet: true,
+			message:      fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image()),
 		}
 	case d.podCreationError() != "":
 		return waypointReadinessStatus{message: "its pods cannot be created: " + d.podCreationError(), failing: true}

@@ -94,7 +94,9 @@ func TestAwaitReadiness(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := waypointReadinessCheck{
-				requiredImage: new("a/new"), anyPod: c.fallback, timeout: DefaultTimeout,
+				requiredImage: new("a/new"),
+				anyPod:        c.fallback,
+				timeout:       DefaultTimeout,
 			}
 			start := time.Now()
 			err := r.pollUntilMet(t.Context(),
@@ -125,7 +127,10 @@ func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
 			},
 		}[c.command]
 		steps, _, err := plan(sn, DedicatedWaypointOptions{
-			ServiceAccount: "cart", TrafficType: "service", Image: "a/b", TrafficPercent: c.percent,
+			ServiceAccount: "cart",
+			TrafficType:    "service",
+			Image:          "a/b",
+			TrafficPercent: c.percent,
 		})
 		var awaited []string
 		for _, s := range steps {

@@ -18,32 +18,48 @@ func TestIntervalStatsTable(t *testing.T) {
 	key := func(service, route string) metrics.RouteKey {
 		return metrics.RouteKey{Service: service, Port: 80, Route: route}
 	}
-	from := &admin.TopResponse{TakenAt: since, CountingSince: since, RouteCounts: []metrics.RouteCounts{
-		{
-			RouteKey: key("cart.shop", "default"), Requests: 100, Denied: 50,
-			Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
-		},
-		{
-			RouteKey: key("quiet.shop", "default"), Requests: 7,
-			Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
-		},
-	}, Decisions: []admin.DecisionCount{
-		{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 57},
-		{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 3},
-	}}
-	to := &admin.TopResponse{NodeID: "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
-		TakenAt: since.Add(10 * time.Second), CountingSince: since, RouteCounts: []metrics.RouteCounts{
+	from := &admin.TopResponse{
+		TakenAt:       since,
+		CountingSince: since,
+		RouteCounts: []metrics.RouteCounts{
 			{
-				RouteKey: key("cart.shop", "default"), Requests: 700, Errors: 5, Denied: 150,
+				RouteKey:  key("cart.shop", "default"),
+				Requests:  100,
+				Denied:    50,
+				Durations: []metrics.DurationCount{{Micros: 1000, Count: 50}},
+			},
+			{
+				RouteKey:  key("quiet.shop", "default"),
+				Requests:  7,
+				Durations: []metrics.DurationCount{{Micros: 1000, Count: 7}},
+			},
+		},
+		Decisions: []admin.DecisionCount{
+			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 57},
+			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 3},
+		},
+	}
+	to := &admin.TopResponse{
+		NodeID:        "waypoint~10.0.0.1~waypoint-1.shop~shop.svc.cluster.local",
+		TakenAt:       since.Add(10 * time.Second),
+		CountingSince: since,
+		RouteCounts: []metrics.RouteCounts{
+			{
+				RouteKey:  key("cart.shop", "default"),
+				Requests:  700,
+				Errors:    5,
+				Denied:    150,
 				Durations: []metrics.DurationCount{{Micros: 1000, Count: 545}, {Micros: 2_500_000, Count: 5}},
 			},
 			from.RouteCounts[1],
 			{RouteKey: key("pay.shop", "pay.0"), Requests: 2, Denied: 2},
-		}, Decisions: []admin.DecisionCount{
+		},
+		Decisions: []admin.DecisionCount{
 			{Policy: "none", Action: "ALLOW", Result: "denied", EnforcementMode: "dry_run", Decisions: 4},
 			{Policy: "shop/read", Action: "ALLOW", Result: "allowed", EnforcementMode: "enforced", Decisions: 557},
 			{Policy: "shop/no-admin", Action: "DENY", Result: "denied", EnforcementMode: "enforced", Decisions: 105},
-		}}
+		},
+	}
 	s := NewIntervalStats(from, to)
 	const want = `waypoint-1.shop  12:00:10  requests 60/s  errors 1.0 %  denied 10/s
 
@@ -85,18 +101,21 @@ func TestTableListsCurrentFailuresFirst(t *testing.T) {
 	at := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 	of := func(cause failures.Cause, cluster, reason string, n uint64) diagnosis.FailureCount {
 		return diagnosis.FailureCount{
-			LogEntry: diagnosis.LogEntry{Cause: cause, Cluster: cluster, Service: "a.shop", Reason: reason},
-			Count:    n, LastFailureAt: at,
+			LogEntry:      diagnosis.LogEntry{Cause: cause, Cluster: cluster, Service: "a.shop", Reason: reason},
+			Count:         n,
+			LastFailureAt: at,
 		}
 	}
 	from := &admin.TopResponse{
-		TakenAt: at, FailureCounts: []diagnosis.FailureCount{
+		TakenAt: at,
+		FailureCounts: []diagnosis.FailureCount{
 			of(failures.NoRoute, "", "no rule is for the request's path", 7),
 			of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 2),
 		},
 	}
 	to := &admin.TopResponse{
-		TakenAt: at.Add(10 * time.Second), FailureCounts: []diagnosis.FailureCount{
+		TakenAt: at.Add(10 * time.Second),
+		FailureCounts: []diagnosis.FailureCount{
 			from.FailureCounts[0], of(failures.NoEndpoints, "a", "Service a.shop has no endpoint", 52),
 		},
 	}

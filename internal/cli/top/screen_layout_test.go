@@ -26,7 +26,10 @@ func TestScreenFits(t *testing.T) {
 		f.LastFailureAt = now
 		s.Failures = append(s.Failures, f)
 		s.Denials = append(s.Denials, &tap.Request{
-			At: now, Service: host, Client: "spiffe://cluster.local/ns/shop/sa/web", Reason: strings.Repeat("界", 50),
+			At:      now,
+			Service: host,
+			Client:  "spiffe://cluster.local/ns/shop/sa/web",
+			Reason:  strings.Repeat("界", 50),
 		})
 	}
 	for _, size := range [][2]int{{1, 1}, {20, 5}, {40, 12}, {80, 24}, {160, 50}} {

@@ -37,7 +37,8 @@ func newCSRRequest(t *testing.T, identity string) *securityv1.IstioCertificateRe
 		t.Fatal(err)
 	}
 	return &securityv1.IstioCertificateRequest{
-		Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})), ValidityDuration: 3600,
+		Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})),
+		ValidityDuration: 3600,
 	}
 }
 

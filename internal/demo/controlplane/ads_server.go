@@ -68,7 +68,8 @@ func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, er
 		mux.Caches[t] = c
 	}
 	s.grpcServer = newGRPCServer(credentials.NewTLS(&tls.Config{
-		Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12,
+		Certificates: []tls.Certificate{cert},
+		MinVersion:   tls.VersionTLS12,
 	}))
 	check := serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {

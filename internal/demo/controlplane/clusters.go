@@ -142,11 +142,14 @@ func (b *xdsBuilder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, 
 	}
 	c := b.baseCluster(filterChainName(s, p.Number, kind), http)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
-	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: c.GetName(), EdsConfig: &corev3.ConfigSource{
-		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
-		InitialFetchTimeout:   durationpb.New(0),
-		ResourceApiVersion:    corev3.ApiVersion_V3,
-	}}
+	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{
+		ServiceName: c.GetName(),
+		EdsConfig: &corev3.ConfigSource{
+			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+			InitialFetchTimeout:   durationpb.New(0),
+			ResourceApiVersion:    corev3.ApiVersion_V3,
+		},
+	}
 	c.ConnectTimeout = durationpb.New(connectTimeout)
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{}}
@@ -187,7 +190,8 @@ func (b *xdsBuilder) internalSocket(passthrough []string) *corev3.TransportSocke
 		})
 	}
 	return &corev3.TransportSocket{
-		Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)},
+		Name:       "internal_upstream",
+		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)},
 	}
 }
 
@@ -204,7 +208,8 @@ func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptio
 func useDownstreamProtocol() *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig {
 	return &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 		UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
-			HttpProtocolOptions: &corev3.Http1ProtocolOptions{}, Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
+			HttpProtocolOptions:  &corev3.Http1ProtocolOptions{},
+			Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
 		},
 	}
 }

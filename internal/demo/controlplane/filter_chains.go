@@ -55,13 +55,15 @@ func (b *xdsBuilder) directHTTPChain() *listenerv3.FilterChain {
 	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
 		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
 	return &listenerv3.FilterChain{
-		Name: "direct-http", Filters: []*listenerv3.Filter{b.buildConnectAuthorityFilter(), b.hcmFilter(m)},
+		Name:    "direct-http",
+		Filters: []*listenerv3.Filter{b.buildConnectAuthorityFilter(), b.hcmFilter(m)},
 	}
 }
 
 func (b *xdsBuilder) directTCPChain() *listenerv3.FilterChain {
 	return &listenerv3.FilterChain{
-		Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.buildConnectAuthorityFilter()},
+		Name: "direct-tcp",
+		Filters: append([]*listenerv3.Filter{b.buildConnectAuthorityFilter()},
 			b.tcpFilters("encap", b.compilePolicies(nil, true))...),
 	}
 }
@@ -107,7 +109,8 @@ func (b *xdsBuilder) httpConnectionManager(
 ) *hcmv3.HttpConnectionManager {
 	filters := append(slices.Clip(policyFilters),
 		b.httpFilter("envoy.filters.http.grpc_stats", &grpcstatsv3.FilterConfig{
-			EmitFilterState: true, PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{
+			EmitFilterState: true,
+			PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{
 				StatsForAllMethods: wrapperspb.Bool(false),
 			},
 		}),

@@ -42,20 +42,26 @@ func (b *xdsBuilder) connectTerminateListener() *listenerv3.Listener {
 	hcm := &hcmv3.HttpConnectionManager{
 		StatPrefix: "connect_terminate",
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
-			Name: "default", VirtualHosts: []*routev3.VirtualHost{
-				{Name: "default", Domains: []string{"*"}, Routes: []*routev3.Route{{
-					Match: &routev3.RouteMatch{
-						PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
-							ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
+			Name: "default",
+			VirtualHosts: []*routev3.VirtualHost{
+				{
+					Name:    "default",
+					Domains: []string{"*"},
+					Routes: []*routev3.Route{{
+						Match: &routev3.RouteMatch{
+							PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{
+								ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{},
+							},
 						},
-					},
-					Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-						ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: "main_internal"},
-						UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
-							UpgradeType: "CONNECT", ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},
+						Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+							ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: "main_internal"},
+							UpgradeConfigs: []*routev3.RouteAction_UpgradeConfig{{
+								UpgradeType:   "CONNECT",
+								ConnectConfig: &routev3.RouteAction_UpgradeConfig_ConnectConfig{},
+							}},
 						}},
 					}},
-				}}},
+				},
 			},
 		}},
 		HttpFilters: []*hcmv3.HttpFilter{
@@ -85,7 +91,9 @@ func (b *xdsBuilder) connectTerminateListener() *listenerv3.Listener {
 		UseRemoteAddress:         wrapperspb.Bool(false),
 		ForwardClientCertDetails: hcmv3.HttpConnectionManager_APPEND_FORWARD,
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{
-			Subject: wrapperspb.Bool(true), Dns: true, Uri: true,
+			Subject: wrapperspb.Bool(true),
+			Dns:     true,
+			Uri:     true,
 		},
 		UpgradeConfigs: []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "CONNECT"}},
 	}
@@ -157,7 +165,8 @@ func (b *xdsBuilder) mainInternalListener() *listenerv3.Listener {
 				{AddressPrefix: s.VIP.String(), PrefixLen: wrapperspb.UInt32(uint32(s.VIP.BitLen()))},
 			},
 			OnMatch: nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
-				Input: b.typedExtension("port", &inputv3.DestinationPortInput{}), TreeType: exactMatchMap(ports),
+				Input:    b.typedExtension("port", &inputv3.DestinationPortInput{}),
+				TreeType: exactMatchMap(ports),
 			}, nil),
 		})
 	}
@@ -202,7 +211,8 @@ func nestedMatcher(
 	tree *xdsmatcherv3.Matcher_MatcherTree, otherwise *xdsmatcherv3.Matcher_OnMatch,
 ) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: &xdsmatcherv3.Matcher{
-		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree}, OnNoMatch: otherwise,
+		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree},
+		OnNoMatch:   otherwise,
 	}}}
 }
 

@@ -81,7 +81,9 @@ func wasmModuleSource(url string) *corev3.AsyncDataSource {
 	}
 	return &corev3.AsyncDataSource{
 		Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{
-			Uri: url, Timeout: durationpb.New(30e9), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+			Uri:              url,
+			Timeout:          durationpb.New(30e9),
+			HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
 		}}},
 	}
 }

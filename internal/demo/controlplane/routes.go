@@ -50,7 +50,9 @@ func (b *xdsBuilder) routeConfig(
 		Name:             name,
 		ValidateClusters: wrapperspb.Bool(false),
 		VirtualHosts: []*routev3.VirtualHost{{
-			Name: fmt.Sprintf("inbound|http|%d", port), Domains: []string{"*"}, Routes: routes,
+			Name:    fmt.Sprintf("inbound|http|%d", port),
+			Domains: []string{"*"},
+			Routes:  routes,
 		}},
 	}
 	if byDefault {
@@ -155,7 +157,8 @@ func (b *xdsBuilder) routeAction(in *networkingv1.HTTPRoute, port uint16) *route
 			continue
 		default:
 			weighted.Clusters = append(weighted.Clusters, &routev3.WeightedCluster_ClusterWeight{
-				Name: cluster, Weight: uint32IfPositive(to.GetWeight()),
+				Name:   cluster,
+				Weight: uint32IfPositive(to.GetWeight()),
 			})
 		}
 		a.HashPolicy = append(a.HashPolicy, hashPolicy(policy)...)
@@ -193,6 +196,7 @@ func (b *xdsBuilder) destination(d *networkingv1.Destination, port uint16) (stri
 
 func regexRewrite(regex, substitution string) *matcherv3.RegexMatchAndSubstitute {
 	return &matcherv3.RegexMatchAndSubstitute{
-		Pattern: &matcherv3.RegexMatcher{Regex: regex}, Substitution: substitution,
+		Pattern:      &matcherv3.RegexMatcher{Regex: regex},
+		Substitution: substitution,
 	}
 }

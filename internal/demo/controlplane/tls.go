@@ -41,34 +41,44 @@ func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 // agentSDSConfig returns a reference to the named secret, which the proxy's
 // local agent provides over SDS.
 func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
-	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: &corev3.ConfigSource{
-		ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: &corev3.ApiConfigSource{
-			ApiType:                   corev3.ApiConfigSource_GRPC,
-			TransportApiVersion:       corev3.ApiVersion_V3,
-			SetNodeOnFirstMessageOnly: true,
-			GrpcServices: []*corev3.GrpcService{
-				{
-					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
-						EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "sds-grpc"},
+	return &tlsv3.SdsSecretConfig{
+		Name: name,
+		SdsConfig: &corev3.ConfigSource{
+			ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: &corev3.ApiConfigSource{
+				ApiType:                   corev3.ApiConfigSource_GRPC,
+				TransportApiVersion:       corev3.ApiVersion_V3,
+				SetNodeOnFirstMessageOnly: true,
+				GrpcServices: []*corev3.GrpcService{
+					{
+						TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "sds-grpc"},
+						},
 					},
 				},
-			},
-		}},
-		InitialFetchTimeout: durationpb.New(0),
-		ResourceApiVersion:  corev3.ApiVersion_V3,
-	}}
+			}},
+			InitialFetchTimeout: durationpb.New(0),
+			ResourceApiVersion:  corev3.ApiVersion_V3,
+		},
+	}
 }
 
 func (b *xdsBuilder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
-	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.marshalAny(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)}),
-	}}
+	return &corev3.TransportSocket{
+		Name: "tls",
+		ConfigType: &corev3.TransportSocket_TypedConfig{
+			TypedConfig: b.marshalAny(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)}),
+		},
+	}
 }
 
 func (b *xdsBuilder) downstreamTLS() *corev3.TransportSocket {
-	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{
-			CommonTlsContext: commonTLSContext(), RequireClientCertificate: wrapperspb.Bool(true),
-		}),
-	}}
+	return &corev3.TransportSocket{
+		Name: "tls",
+		ConfigType: &corev3.TransportSocket_TypedConfig{
+			TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{
+				CommonTlsContext:         commonTLSContext(),
+				RequireClientCertificate: wrapperspb.Bool(true),
+			}),
+		},
+	}
 }

@@ -87,16 +87,20 @@ const collectorClusterName = "outbound|4317||collector.demo.svc.cluster.local"
 // tracingProvider returns the tracer configuration that istiod sends for an
 // opentelemetry entry in meshConfig.extensionProviders.
 func (b *xdsBuilder) tracingProvider() *tracev3.Tracing_Http {
-	return &tracev3.Tracing_Http{Name: "envoy.tracers.opentelemetry", ConfigType: &tracev3.Tracing_Http_TypedConfig{
-		TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
-			ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
-			GrpcService: &corev3.GrpcService{
-				TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
-					ClusterName: collectorClusterName, Authority: "collector.demo.svc.cluster.local",
-				}},
-			},
-		}),
-	}}
+	return &tracev3.Tracing_Http{
+		Name: "envoy.tracers.opentelemetry",
+		ConfigType: &tracev3.Tracing_Http_TypedConfig{
+			TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
+				ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
+				GrpcService: &corev3.GrpcService{
+					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
+						ClusterName: collectorClusterName,
+						Authority:   "collector.demo.svc.cluster.local",
+					}},
+				},
+			}),
+		},
+	}
 }
 
 func (b *xdsBuilder) collectorCluster() *clusterv3.Cluster {

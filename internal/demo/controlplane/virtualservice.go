@@ -90,7 +90,8 @@ func headerChanges(h *networkingv1.Headers_HeaderOperations) (add []*corev3.Head
 		for _, name := range slices.Sorted(maps.Keys(byName)) {
 			if !manifests.IsHostHeader(name) {
 				add = append(add, &corev3.HeaderValueOption{
-					Header: &corev3.HeaderValue{Key: name, Value: byName[name]}, AppendAction: action,
+					Header:       &corev3.HeaderValue{Key: name, Value: byName[name]},
+					AppendAction: action,
 				})
 			}
 		}
@@ -160,7 +161,8 @@ func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 func fractionalPercent(percent float64) *typev3.FractionalPercent {
 	const million = 10_000 // parts per million in one percent
 	return &typev3.FractionalPercent{
-		Numerator: uint32(percent * million), Denominator: typev3.FractionalPercent_MILLION,
+		Numerator:   uint32(percent * million),
+		Denominator: typev3.FractionalPercent_MILLION,
 	}
 }
 

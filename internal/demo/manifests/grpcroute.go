@@ -40,7 +40,10 @@ func (r *meshReader) readGRPCRoute(d *manifestDocument) error {
 	out := httpRouteSpec{ParentRefs: spec.ParentRefs, Hostnames: spec.Hostnames}
 	for _, in := range spec.Rules {
 		rule := routeRule{
-			Name: in.Name, Filters: in.Filters, BackendRefs: in.BackendRefs, SessionPersistence: in.SessionPersistence,
+			Name:               in.Name,
+			Filters:            in.Filters,
+			BackendRefs:        in.BackendRefs,
+			SessionPersistence: in.SessionPersistence,
 		}
 		for _, m := range in.Matches {
 			rule.Matches = append(rule.Matches, routeMatch{Path: m.Method.pathMatch(), Headers: m.Headers})

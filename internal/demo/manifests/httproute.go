@@ -135,9 +135,13 @@ func convertAction(namespace string, in *routeRule, r *mesh.Rewrite) *networking
 		}
 	}
 	for _, b := range in.BackendRefs {
-		to := &networkingv1.HTTPRouteDestination{Weight: 1, Destination: &networkingv1.Destination{
-			Host: b.Name, Port: &networkingv1.PortSelector{Number: uint32(b.Port)},
-		}}
+		to := &networkingv1.HTTPRouteDestination{
+			Weight: 1,
+			Destination: &networkingv1.Destination{
+				Host: b.Name,
+				Port: &networkingv1.PortSelector{Number: uint32(b.Port)},
+			},
+		}
 		if b.isService() {
 			to.Destination.Host = mesh.ServiceHost(cmp.Or(b.Namespace, namespace), b.Name)
 		}
@@ -168,7 +172,9 @@ func headerOperations(set, add []query.Header, remove []string) *networkingv1.He
 
 func convertRedirect(in *redirect) *networkingv1.HTTPRedirect {
 	out := &networkingv1.HTTPRedirect{
-		Scheme: in.Scheme, Authority: in.Hostname, RedirectCode: uint32(cmp.Or(in.StatusCode, http.StatusFound)),
+		Scheme:       in.Scheme,
+		Authority:    in.Hostname,
+		RedirectCode: uint32(cmp.Or(in.StatusCode, http.StatusFound)),
 	}
 	if in.Port != 0 {
 		out.RedirectPort = &networkingv1.HTTPRedirect_Port{Port: uint32(in.Port)}
@@ -204,7 +210,10 @@ func convertRetries(in *routeRule, out *networkingv1.HTTPRoute) {
 		conditions = append(conditions, strconv.Itoa(code))
 	}
 	out.Retries = &networkingv1.HTTPRetry{
-		Attempts: 2, RetryOn: strings.Join(conditions, ","), PerTryTimeout: perTry, Backoff: parse(in.Retry.Backoff),
+		Attempts:      2,
+		RetryOn:       strings.Join(conditions, ","),
+		PerTryTimeout: perTry,
+		Backoff:       parse(in.Retry.Backoff),
 	}
 	if in.Retry.Attempts != nil {
 		out.Retries.Attempts = *in.Retry.Attempts

@@ -192,7 +192,8 @@ func (m *Mesh) ServiceForHost(host string) *Service {
 // applies to requests for services.
 func (m *Mesh) Target(services ...*Service) *istio.Target {
 	t := &istio.Target{
-		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name}, RootNamespace: rootNamespace,
+		Gateway:       istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name},
+		RootNamespace: rootNamespace,
 	}
 	for _, s := range services {
 		t.Objects = append(t.Objects, istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})

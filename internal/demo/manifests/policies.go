@@ -119,13 +119,16 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 // ztunnelPolicyTargetForPod returns the istio.Target that selects the policies
 // that ztunnel enforces for pod.
 func ztunnelPolicyTargetForPod(pod *Pod) istio.Target {
-	return istio.Target{TCP: true, Workload: &istio.Workload{
-		Namespace:      pod.Namespace,
-		Name:           pod.Name,
-		Labels:         pod.Labels,
-		ServiceAccount: pod.ServiceAccount.Name,
-		Mode:           istio.Ambient,
-	}}
+	return istio.Target{
+		TCP: true,
+		Workload: &istio.Workload{
+			Namespace:      pod.Namespace,
+			Name:           pod.Name,
+			Labels:         pod.Labels,
+			ServiceAccount: pod.ServiceAccount.Name,
+			Mode:           istio.Ambient,
+		},
+	}
 }
 
 // compileZtunnelPolicies sets the L4 rules of each pod in the mesh. It warns

@@ -100,7 +100,10 @@ func addToGroup(groups []*RouteGroup, r *Route, p mesh.Parent) []*RouteGroup {
 		}
 	}
 	return append(groups, &RouteGroup{
-		Namespace: r.Namespace, Name: name, GatewayAPI: !r.IsVirtualService(), routes: []*Route{r},
+		Namespace:  r.Namespace,
+		Name:       name,
+		GatewayAPI: !r.IsVirtualService(),
+		routes:     []*Route{r},
 	})
 }
 

@@ -145,7 +145,8 @@ func (d *DestinationZtunnel) startPod(p *manifests.Pod, backend string) (*runnin
 		return nil, err
 	}
 	a, err := newPodApp(p, backend, &tls.Config{
-		Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12,
+		Certificates: []tls.Certificate{serverCert},
+		MinVersion:   tls.VersionTLS12,
 	})
 	if err != nil {
 		return nil, err

@@ -79,7 +79,8 @@ func (s *fakeService) serveConn(c net.Conn) {
 				continue
 			}
 			err = f.WriteHeaders(http2.HeadersFrameParam{
-				StreamID: id, EndHeaders: true,
+				StreamID:      id,
+				EndHeaders:    true,
 				BlockFragment: head(":status", "200", "content-type", "application/grpc"),
 			})
 			if err == nil {
@@ -87,7 +88,10 @@ func (s *fakeService) serveConn(c net.Conn) {
 			}
 			if err == nil {
 				err = f.WriteHeaders(http2.HeadersFrameParam{
-					StreamID: id, EndHeaders: true, EndStream: true, BlockFragment: head("grpc-status", "0"),
+					StreamID:      id,
+					EndHeaders:    true,
+					EndStream:     true,
+					BlockFragment: head("grpc-status", "0"),
 				})
 			}
 		}
@@ -102,15 +106,24 @@ func newClusterManager(t *testing.T, address string, o cluster.Options, more ...
 	var endpoints []*compiled.Endpoint
 	for _, a := range append(more, address) {
 		endpoints = append(endpoints, &compiled.Endpoint{
-			Key: a, DisplayName: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}},
+			Key:         a,
+			DisplayName: a,
+			Address:     netip.MustParseAddrPort(a),
+			Weight:      1,
+			Hops:        []compiled.Hop{{Dial: a}},
 		})
 	}
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
 	const many = 1 << 30
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"service": {
-		Name: "service", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		Name:     "service",
+		Protocol: compiled.UpstreamHTTP2,
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
 		},
 		Endpoints: endpoints,
 	}}})

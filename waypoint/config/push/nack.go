@@ -85,7 +85,9 @@ const heldGracePeriod = 5 * time.Second
 func (u *Updater) Problems() (all []problems.Problem) {
 	if err := u.BindError(); err != nil {
 		all = append(all, problems.Problem{
-			Kind: problems.PortClosed, Reason: err.Error(), TrafficImpact: problems.ServesNone,
+			Kind:          problems.PortClosed,
+			Reason:        err.Error(),
+			TrafficImpact: problems.ServesNone,
 		})
 	}
 	for _, b := range u.allUnappliedXDSResources() {

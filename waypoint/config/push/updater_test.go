@@ -59,9 +59,11 @@ func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixt
 	synctest.Test(t, func(t *testing.T) {
 		u := &configUpdaterFixture{t: t}
 		u.Updater = New(Options{
-			Secrets: identity.NewStore(identity.StoreOptions{}), ActiveConfig: &atomic.Pointer[compiled.Config]{},
-			MemoryReclaimer: &memory.Releaser{}, ProblemNotifier: problems.NewNotifier(),
-			Log: slog.New(slog.DiscardHandler),
+			Secrets:         identity.NewStore(identity.StoreOptions{}),
+			ActiveConfig:    &atomic.Pointer[compiled.Config]{},
+			MemoryReclaimer: &memory.Releaser{},
+			ProblemNotifier: problems.NewNotifier(),
+			Log:             slog.New(slog.DiscardHandler),
 			ActivateConfig: func(config *compiled.Config, clusters iter.Seq[string]) error {
 				u.ActiveConfig.Store(config)
 				u.changedClusters = slices.Sorted(clusters)
@@ -71,7 +73,9 @@ func runWithConfigUpdater(t *testing.T, test func(*testing.T, *configUpdaterFixt
 		defer u.Secrets.Close()
 		u.ActiveConfig.Store(&compiled.Config{})
 		u.XDS = testutil.Must(xdsclient.New(xdsclient.Config{
-			Target: "127.0.0.1:0", Plaintext: true, Node: &corev3.Node{Id: "waypoint"},
+			Target:    "127.0.0.1:0",
+			Plaintext: true,
+			Node:      &corev3.Node{Id: "waypoint"},
 		}, u.Updater))
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -87,9 +91,12 @@ func (u *configUpdaterFixture) pushResource(typeURL, name, text string) []xdscli
 	m := config.NewMessage(typeURL)
 	testutil.NoError(u.t, protojson.Unmarshal([]byte(text), m))
 	defer synctest.Wait()
-	return u.Apply(&xdsclient.Update{TypeURL: typeURL, Changed: []*xdsclient.Resource{
-		{TypeURL: typeURL, Name: name, Value: testutil.Must(proto.Marshal(m))},
-	}})
+	return u.Apply(&xdsclient.Update{
+		TypeURL: typeURL,
+		Changed: []*xdsclient.Resource{
+			{TypeURL: typeURL, Name: name, Value: testutil.Must(proto.Marshal(m))},
+		},
+	})
 }
 
 func (u *configUpdaterFixture) mustPush(typeURL, name, text string) {

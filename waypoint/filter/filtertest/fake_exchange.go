@@ -49,7 +49,10 @@ func NewExchangeOnConn(c *filter.Conn, method, path string, headers ...string) *
 		Conn:    c,
 		Request: h,
 		Record: &telemetry.Record{
-			Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.RemoteAddr, DownstreamLocal: c.LocalAddr,
+			Start:            time.Now(),
+			RequestHeaders:   h,
+			DownstreamRemote: c.RemoteAddr,
+			DownstreamLocal:  c.LocalAddr,
 		},
 		Callbacks: &FakeCallbacks{},
 	}

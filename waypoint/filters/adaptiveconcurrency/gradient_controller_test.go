@@ -71,9 +71,13 @@ func TestLimitConvergesToServiceCapacity(t *testing.T) {
 func TestFastServiceReachesMaxLimit(t *testing.T) {
 	now := time.Unix(1, 0)
 	g := newGradientController(gradientConfig{
-		fixedMinRTT: 10 * time.Millisecond, samplingLimit: 3, minConcurrencyLimit: 3,
-		maxConcurrencyLimit: 50, updateInterval: time.Second,
-		latencyQuantile: 0.5, toleratedLatencyIncrease: 0.25,
+		fixedMinRTT:              10 * time.Millisecond,
+		samplingLimit:            3,
+		minConcurrencyLimit:      3,
+		maxConcurrencyLimit:      50,
+		updateInterval:           time.Second,
+		latencyQuantile:          0.5,
+		toleratedLatencyIncrease: 0.25,
 	}, now)
 	for range 20 {
 		if !g.tryAcquire(now) {

@@ -39,16 +39,19 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 		{name: "no colon", authorization: basicAuthHeader("ann"), details: "invalid_format_for_basic_auth"},
 		{name: "no base64", authorization: "Basic ?", details: "invalid_format_for_basic_auth"},
 		{
-			name: "another password", authorization: basicAuthHeader("ann:Secret"),
-			details: "invalid_credential_for_basic_auth",
+			name:          "another password",
+			authorization: basicAuthHeader("ann:Secret"),
+			details:       "invalid_credential_for_basic_auth",
 		},
 		{
-			name: "nobody's name", authorization: basicAuthHeader("eve:secret"),
-			details: "invalid_credential_for_basic_auth",
+			name:          "nobody's name",
+			authorization: basicAuthHeader("eve:secret"),
+			details:       "invalid_credential_for_basic_auth",
 		},
 		{
-			name: "no name, and no password", authorization: basicAuthHeader(":"),
-			details: "invalid_credential_for_basic_auth",
+			name:          "no name, and no password",
+			authorization: basicAuthHeader(":"),
+			details:       "invalid_credential_for_basic_auth",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -79,7 +82,9 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 // still denies wrong credentials.
 func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{
-		Users: inlineSource(htpasswd), AllowMissing: true, EmitDynamicMetadata: true,
+		Users:               inlineSource(htpasswd),
+		AllowMissing:        true,
+		EmitDynamicMetadata: true,
 	})
 	for authorization, want := range map[string]filter.Action{
 		"": filter.Continue, "Bearer a": filter.Continue, basicAuthHeader("ann:secret"): filter.Continue,

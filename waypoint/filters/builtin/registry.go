@@ -135,7 +135,8 @@ func NewFilterRegistry(d Dependencies) filter.CompilerRegistry {
 	}
 	peers := peermetadata.Options{LookupPeer: d.LookupPeer, LocalNetworkName: d.Network, LocalBaggageHeader: d.Baggage}
 	decompression := decompressor.Options{
-		Stats: d.Stats, Libraries: d.CompressionLibraries,
+		Stats:     d.Stats,
+		Libraries: d.CompressionLibraries,
 	}
 	return filter.CompilerRegistry{
 		HTTP: map[string]filter.ConfigCompiler[filter.HTTPFilter]{

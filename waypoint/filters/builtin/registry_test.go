@@ -25,13 +25,16 @@ var sampleClientWorkload = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
 func newTestRegistry() (filter.CompilerRegistry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
-	return builtin.NewFilterRegistry(builtin.Dependencies{Stats: m.Stats, MeshMetrics: m.Mesh,
+	return builtin.NewFilterRegistry(builtin.Dependencies{
+		Stats:       m.Stats,
+		MeshMetrics: m.Mesh,
 		LookupPeer: func(a netip.Addr) *telemetry.Peer {
 			if a == netip.MustParseAddr("10.0.0.1") {
 				return sampleClientWorkload
 			}
 			return nil
-		}}), m
+		},
+	}), m
 }
 
 // loadIstiodSamples returns xDS resources that were captured from a real
@@ -99,8 +102,13 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 		t.Fatal("found no main_internal listener")
 	}
 
-	hbone := filter.Conn{TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
-		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"), LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008")}
+	hbone := filter.Conn{
+		TLS:         true,
+		PeerURISAN:  Principal,
+		LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
+		RemoteAddr:  netip.MustParseAddrPort("10.0.0.1:4321"),
+		LocalAddr:   netip.MustParseAddrPort("10.0.0.9:15008"),
+	}
 	tunnel := func(authority string) *filter.Conn {
 		connCopy := hbone // each CONNECT gets a separate Conn
 		x := NewExchangeOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)

@@ -55,7 +55,8 @@ func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounte
 	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
 	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"),
 		[numNegotiationOutcomes]*metrics.Counter{
-			acceptEncodingInvalid: c("header_not_valid"), acceptEncodingIdentity: c("header_identity"),
+			acceptEncodingInvalid:      c("header_not_valid"),
+			acceptEncodingIdentity:     c("header_identity"),
 			acceptEncodingWildcard:     c("header_wildcard"),
 			outcomeEncodingChosen:      c("header_compressor_used"),
 			outcomeOtherEncodingChosen: c("header_compressor_overshadowed"),

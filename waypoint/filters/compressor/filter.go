@@ -122,7 +122,8 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 	}
 	if f.codec == nil {
 		return &filter.Noop{
-			Named: name, ConfigWarningList: []string{
+			Named: name,
+			ConfigWarningList: []string{
 				"compressor_library: this library is not included in this binary; responses are not compressed",
 			},
 		}, nil

@@ -147,13 +147,16 @@ func compileZstd(config proto.Message) (Library, error) {
 		zstd.WithWindowSize(zstdWindowBytes),
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true),
 	}
-	s := Library{WriterMemoryBytes: zstdEncoderMemoryBytes, NewWriter: func(w io.Writer) Writer {
-		z, err := zstd.NewWriter(w, options...)
-		if err != nil {
-			panic(err) // the options are validated below
-		}
-		return z
-	}}
+	s := Library{
+		WriterMemoryBytes: zstdEncoderMemoryBytes,
+		NewWriter: func(w io.Writer) Writer {
+			z, err := zstd.NewWriter(w, options...)
+			if err != nil {
+				panic(err) // the options are validated below
+			}
+			return z
+		},
+	}
 	if c.GetDictionary() != nil {
 		s.Warnings = append(s.Warnings,
 			"compressor_library: dictionary: not supported; compressing without a dictionary")

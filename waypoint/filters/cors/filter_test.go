@@ -64,55 +64,83 @@ func TestCORS(t *testing.T) {
 		want           []string
 	}{
 		"no policy": {method: "OPTIONS", headers: preflightRequest},
-		"preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest,
-			preflight: true, want: []string{
+		"preflight": {
+			policy:    istiodPolicy,
+			method:    "OPTIONS",
+			headers:   preflightRequest,
+			preflight: true,
+			want: []string{
 				"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
 				"access-control-allow-methods: GET,POST", "access-control-allow-headers: x-a,x-b",
 				"access-control-max-age: 86400",
-				"access-control-expose-headers: x-c"}},
-		"a simple request": {policy: istiodPolicy, method: "GET", headers: preflightRequest[:1], want: []string{
-			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
-			"access-control-expose-headers: x-c"}},
-		"OPTIONS that is no preflight": {policy: istiodPolicy, method: "OPTIONS",
-			headers: preflightRequest[:1], want: []string{
+				"access-control-expose-headers: x-c"},
+		},
+		"a simple request": {
+			policy:  istiodPolicy,
+			method:  "GET",
+			headers: preflightRequest[:1],
+			want: []string{
 				"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
-				"access-control-expose-headers: x-c"}},
+				"access-control-expose-headers: x-c"},
+		},
+		"OPTIONS that is no preflight": {
+			policy:  istiodPolicy,
+			method:  "OPTIONS",
+			headers: preflightRequest[:1],
+			want: []string{
+				"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
+				"access-control-expose-headers: x-c"},
+		},
 		"no origin": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[1:]},
 		"another origin": {
-			policy: istiodPolicy, method: "GET", headers: []string{"origin: https://b.example"},
+			policy:  istiodPolicy,
+			method:  "GET",
+			headers: []string{"origin: https://b.example"},
 		},
 		"another origin's preflight": {
-			policy: istiodPolicy, method: "OPTIONS",
+			policy:  istiodPolicy,
+			method:  "OPTIONS",
 			headers: []string{"origin: https://b.example", preflightRequest[1]},
 		},
 		"another origin's preflight, not forwarded": {
-			policy: `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET","forward_not_matching_preflights":false}`,
-			method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}, preflight: true,
-			want: []string{"access-control-allow-methods: GET"}},
+			policy:    `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET","forward_not_matching_preflights":false}`,
+			method:    "OPTIONS",
+			headers:   []string{"origin: https://b.example", preflightRequest[1]},
+			preflight: true,
+			want:      []string{"access-control-allow-methods: GET"},
+		},
 		"everybody, everything": {
-			policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_methods":"*","allow_headers":"*"}`,
-			method: "OPTIONS", headers: preflightRequest, preflight: true,
+			policy:    `{"allow_origin_string_match":[{"exact":"*"}],"allow_methods":"*","allow_headers":"*"}`,
+			method:    "OPTIONS",
+			headers:   preflightRequest,
+			preflight: true,
 			want: []string{"access-control-allow-origin: https://a.example",
 				"access-control-allow-methods: PUT", "access-control-allow-headers: x-q"},
 		},
-		"private network": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_private_network_access":true}`,
-			method: "OPTIONS", headers: append(preflightRequest, "access-control-request-private-network: true"),
+		"private network": {
+			policy:    `{"allow_origin_string_match":[{"exact":"*"}],"allow_private_network_access":true}`,
+			method:    "OPTIONS",
+			headers:   append(preflightRequest, "access-control-request-private-network: true"),
 			preflight: true,
 			want: []string{
 				"access-control-allow-origin: https://a.example", "access-control-allow-private-network: true",
-			}},
+			},
+		},
 		"half of the requests, the other half": {
-			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":50}}}`,
-			method: "OPTIONS", headers: preflightRequest,
+			policy:  `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":50}}}`,
+			method:  "OPTIONS",
+			headers: preflightRequest,
 		},
 		"half of the requests and one in a hundred": {
-			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":5100,"denominator":"TEN_THOUSAND"}}}`,
-			method: "GET", headers: preflightRequest[:1],
-			want: []string{"access-control-allow-origin: https://a.example"},
+			policy:  `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":5100,"denominator":"TEN_THOUSAND"}}}`,
+			method:  "GET",
+			headers: preflightRequest[:1],
+			want:    []string{"access-control-allow-origin: https://a.example"},
 		},
 		"shadow only": {
-			policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`,
-			method: "OPTIONS", headers: preflightRequest,
+			policy:  `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`,
+			method:  "OPTIONS",
+			headers: preflightRequest,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -59,7 +59,8 @@ func (e testEncoding) buildFilter(t *testing.T, settings string) filter.HTTPFilt
 		`{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+e.configType+`"}}`+settings+`}`)
 	return filtertest.MustCompile(t, NewHTTPCompiler(Options{
-		Stats: metrics.NewStats(), Libraries: brotli.CompressorsByConfigType(),
+		Stats:     metrics.NewStats(),
+		Libraries: brotli.CompressorsByConfigType(),
 	}), "f", config)
 }
 
@@ -102,8 +103,9 @@ func TestDecompressBody(t *testing.T) {
 			{name: "long", input: valid, want: long.String()},
 			{name: "empty"},
 			{
-				name: "small with a high ratio", input: e.compress(strings.Repeat("a", 4000)),
-				want: strings.Repeat("a", 4000),
+				name:  "small with a high ratio",
+				input: e.compress(strings.Repeat("a", 4000)),
+				want:  strings.Repeat("a", 4000),
 			},
 			{name: "ratio exceeded", input: e.compress(strings.Repeat("a", 4<<20)), status: 413},
 			{name: "truncated", input: valid[:len(valid)/2], status: 400},

@@ -43,7 +43,9 @@ func newHTTPTestEnv(t *testing.T, service http.HandlerFunc) *testEnv {
 	t.Cleanup(server.Close)
 	stats := metrics.NewStats()
 	return &testEnv{
-		t: t, stats: stats, deps: deps.Deps{
+		t:     t,
+		stats: stats,
+		deps: deps.Deps{
 			Stats:    stats,
 			Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1)),
 		},

@@ -177,7 +177,8 @@ func runParityCases(t *testing.T) {
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() // returns when the listener closes
 	o := deps.Deps{
-		Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network,
+		Stats: metrics.NewStats(),
+		Clusters: newClusterManagerWith(t, network,
 			staticCluster("authz", at(2), compiled.UpstreamHTTP2),
 			staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
 			staticCluster("closed", at(1), compiled.UpstreamHTTP2)),
@@ -200,10 +201,14 @@ func runParityCases(t *testing.T) {
 			return map[string]any{"authz": config}
 		}
 		plan := &structpb.Struct{Fields: map[string]*structpb.Value{"plan": structpb.NewStringValue("gold")}}
-		r := &route.Route{VirtualHost: &route.VirtualHost{
-			Config: &route.Config{}, Scope: route.Scope{FilterConfigs: configs(c.Host)},
-		}, Scope: route.Scope{FilterConfigs: configs(c.Route)},
-			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}}}
+		r := &route.Route{
+			VirtualHost: &route.VirtualHost{
+				Config: &route.Config{},
+				Scope:  route.Scope{FilterConfigs: configs(c.Host)},
+			},
+			Scope:    route.Scope{FilterConfigs: configs(c.Route)},
+			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}},
+		}
 		for _, request := range c.Requests {
 			s.lastRequest.Store("nobody")
 			x := newExchangeFromText(request)

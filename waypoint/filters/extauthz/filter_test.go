@@ -78,7 +78,8 @@ func newTestEnv(t *testing.T) *testEnv {
 	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)
 	e.deps = deps.Deps{
-		Stats: e.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
+		Stats: e.stats,
+		Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2),
 			staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
 			staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2)),
 	}
@@ -105,15 +106,25 @@ func newClusterManagerWith(t *testing.T, o cluster.Options, list ...*compiled.Cl
 func staticCluster(name string, at net.Addr, p compiled.Protocol) *compiled.Cluster {
 	const many = 1 << 30
 	addr := at.String()
-	return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{
-		MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
-	},
+	return &compiled.Cluster{
+		Name:     name,
+		Protocol: p,
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
+		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
-				Hops: []compiled.Hop{{Dial: addr}},
+				Key:         addr,
+				DisplayName: addr,
+				Address:     netip.MustParseAddrPort(addr),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: addr}},
 			},
-		}}
+		},
+	}
 }
 
 // requests returns the check requests that the service has received.

@@ -122,6 +122,8 @@ func parseResponseHeaderMutations(list []*corev3.HeaderValueOption) (out []heade
 
 func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) headerMutation {
 	return headerMutation{
-		name: strings.ToLower(o.GetHeader().GetKey()), value: callout.HeaderValue(o.GetHeader()), action: action,
+		name:   strings.ToLower(o.GetHeader().GetKey()),
+		value:  callout.HeaderValue(o.GetHeader()),
+		action: action,
 	}
 }

@@ -64,7 +64,8 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 	var add []*corev3.HeaderValueOption
 	for _, h := range c.GetAuthorizationRequest().GetHeadersToAdd() {
 		add = append(add, &corev3.HeaderValueOption{
-			Header: h, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
+			Header:       h,
+			AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
 		})
 	}
 	if s.headersToAdd, notes, err = route.CompileHeaders("headers", add, o); err != nil {
@@ -127,7 +128,10 @@ func isDenialStatus(status int) bool {
 // request, and the allowed headers.
 func (s *httpService) buildRequest(x *filter.Exchange, f *httpFilter, p *authzCallParams) *message.Head {
 	h := &message.Head{
-		Method: x.Request.Method, Scheme: "http", Authority: x.Request.Authority, Path: s.pathPrefix + x.Request.Path,
+		Method:    x.Request.Method,
+		Scheme:    "http",
+		Authority: x.Request.Authority,
+		Path:      s.pathPrefix + x.Request.Path,
 	}
 	if s.pathOverride != "" {
 		h.Path = s.pathOverride

@@ -151,7 +151,9 @@ func (c *call) localReply() filter.Reply {
 		return c.middleware.panicReply()
 	case c.recoveredPanic != nil || c.truncated:
 		return filter.Reply{
-			Status: http.StatusBadGateway, Details: "extension_aborted", Cause: failures.CutOff,
+			Status:  http.StatusBadGateway,
+			Details: "extension_aborted",
+			Cause:   failures.CutOff,
 		}
 	case c.bodyTooLarge:
 		return filter.Reply{

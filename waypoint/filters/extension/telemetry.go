@@ -29,7 +29,9 @@ func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
 		return ctx
 	}
 	parent := trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{
-		TraceID: traceID, SpanID: spanID, TraceFlags: trace.TraceFlags(0).WithSampled(r.Sampled),
+		TraceID:    traceID,
+		SpanID:     spanID,
+		TraceFlags: trace.TraceFlags(0).WithSampled(r.Sampled),
 	}))
 	return trace.ContextWithSpan(ctx, placeholderForProxySpan{trace.SpanFromContext(parent)})
 }

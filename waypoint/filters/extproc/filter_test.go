@@ -93,14 +93,21 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTPFilt
 	addr := l.Addr().String()
 	p.address = addr
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"processor": {
-		Name: "processor", Protocol: compiled.UpstreamHTTP2,
+		Name:     "processor",
+		Protocol: compiled.UpstreamHTTP2,
 		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
-				Hops: []compiled.Hop{{Dial: addr}},
+				Key:         addr,
+				DisplayName: addr,
+				Address:     netip.MustParseAddrPort(addr),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: addr}},
 			},
 		},
 	}}})

@@ -23,7 +23,10 @@ func (se *session) sendOverHTTP(q *procRequest) error {
 	ctx, cancel := context.WithTimeout(se.ctx, max(se.parentFilter.messageTimeout, 1))
 	defer cancel()
 	h := &message.Head{
-		Method: http.MethodPost, Scheme: "http", Authority: se.httpService.Authority, Path: se.httpService.Path,
+		Method:    http.MethodPost,
+		Scheme:    "http",
+		Authority: se.httpService.Authority,
+		Path:      se.httpService.Path,
 	}
 	h.Fields.CopyFrom(&se.traceHeaders)
 	h.Fields.AppendByID(header.ContentType, "application/json")

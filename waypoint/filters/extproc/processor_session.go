@@ -245,13 +245,16 @@ func (se *session) openStream(q *procRequest) (*rpc.Stream, error) {
 // ends.
 func (se *session) receiveLoop(s *rpc.Stream) {
 	receiving := 0
-	limit := rpc.ResponseBodyLimit{MaxBytes: se.maxMessageBytes, ReserveMemory: func(n int) bool {
-		if !se.responseMemory.Grow(2 * n) { // Decoding makes a copy.
-			return false
-		}
-		receiving = 2 * n
-		return true
-	}}
+	limit := rpc.ResponseBodyLimit{
+		MaxBytes: se.maxMessageBytes,
+		ReserveMemory: func(n int) bool {
+			if !se.responseMemory.Grow(2 * n) { // Decoding makes a copy.
+				return false
+			}
+			receiving = 2 * n
+			return true
+		},
+	}
 	for {
 		a := &procResponse{}
 		s.MaxReceiveBytes = limit

@@ -52,7 +52,11 @@ func testServiceDescriptors(t testing.TB) []byte {
 			kind = ".google.api.HttpBody"
 		}
 		d := &descriptorpb.MethodDescriptorProto{
-			Name: &m[0], InputType: &kind, OutputType: &kind, ClientStreaming: &streams, ServerStreaming: &streams,
+			Name:            &m[0],
+			InputType:       &kind,
+			OutputType:      &kind,
+			ClientStreaming: &streams,
+			ServerStreaming: &streams,
 		}
 		if m[1] != "" {
 			d.Options = &descriptorpb.MethodOptions{}

@@ -44,7 +44,9 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 	p, types := c.GetPrintOptions(), dynamicpb.NewTypes(files)
 	return codec{
 		unmarshalOptions: protojson.UnmarshalOptions{
-			DiscardUnknown: true, Resolver: types, RecursionLimit: maxMessageDepth,
+			DiscardUnknown: true,
+			Resolver:       types,
+			RecursionLimit: maxMessageDepth,
 		},
 		marshalOptions: protojson.MarshalOptions{
 			UseProtoNames:     p.GetPreserveProtoFieldNames(),

@@ -46,7 +46,11 @@ func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Rep
 
 func rejectionReply(status int, details, text string) *filter.Reply {
 	return &filter.Reply{
-		Status: status, Body: text, Details: details, Cause: failures.BadRequest, Reason: text,
+		Status:  status,
+		Body:    text,
+		Details: details,
+		Cause:   failures.BadRequest,
+		Reason:  text,
 	}
 }
 
@@ -76,7 +80,9 @@ func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	contentType := strings.Clone(h.Fields.Value(header.ContentType))
 	if c.method.IsStreamingClient() && x.HasBody() {
 		x.AddBodyFilter(&streamingRequestTranscoder{
-			transcodedCall: c, contentType: contentType, memoryReservation: x.NewReservation(),
+			transcodedCall:    c,
+			contentType:       contentType,
+			memoryReservation: x.NewReservation(),
 		})
 	} else {
 		// One more byte detects an oversized body.

@@ -111,7 +111,9 @@ func compileRuleSet(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, b
 	}
 	for i, r := range c.GetRules() {
 		compiled := rule{
-			entryIfPresent: r.GetOnPresent(), entryIfMissing: r.GetOnMissing(), entryOnError: r.GetOnError(),
+			entryIfPresent: r.GetOnPresent(),
+			entryIfMissing: r.GetOnMissing(),
+			entryOnError:   r.GetOnError(),
 		}
 		for _, k := range r.GetSelectors() {
 			compiled.jsonPath = append(compiled.jsonPath, k.GetKey())

@@ -16,7 +16,10 @@ import (
 func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 	const unfetched = "istiod could not fetch the JWKS"
 	me := &registeredClaims{
-		issuer: "me", audiences: []string{"a", "b", "c", "d"}, notBefore: 1600000000, expiresAt: 1600000001,
+		issuer:    "me",
+		audiences: []string{"a", "b", "c", "d"},
+		notBefore: 1600000000,
+		expiresAt: 1600000001,
 	}
 	for _, tt := range []struct {
 		status    verifyStatus
@@ -41,7 +44,8 @@ func TestFailureReasonExplainsRejectedToken(t *testing.T) {
 		{statusExpired, me, unfetched, `Jwt is expired since 2020-09-13 12:26:41 UTC; issuer "me"`},
 	} {
 		cause, got := (&verification{
-			lastTokenClaims: tt.about, jwksFailureReason: tt.unfetched,
+			lastTokenClaims:   tt.about,
+			jwksFailureReason: tt.unfetched,
 		}).failureReason(tt.status)
 		if cause == failures.TokenKeysMissing {
 			got = "keys: " + got

@@ -54,7 +54,9 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
 		s.ConfigCompiler = NewHTTPCompiler(deps.Deps{
-			Stats: s.stats, Clusters: s.clusters, Outages: &s.outages,
+			Stats:    s.stats,
+			Clusters: s.clusters,
+			Outages:  &s.outages,
 		})
 		s.authHeader = bearerHeader(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))
@@ -68,13 +70,20 @@ func runFetchSimulation(t *testing.T, test func(*testing.T, *jwksFetchSimulation
 func (s *jwksFetchSimulation) configureJWKSCluster(name string) {
 	const at, many = "127.0.0.1:1", 1 << 30
 	s.clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{name: {
-		Name: name, CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		Name: name,
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1,
-				Hops: []compiled.Hop{{Dial: at}},
+				Key:         at,
+				DisplayName: at,
+				Address:     netip.MustParseAddrPort(at),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: at}},
 			},
 		},
 	}}})

@@ -67,13 +67,20 @@ func newJWKSServer(t *testing.T, body string) (*jwksServer, *cluster.Manager) {
 	at := s.Listener.Addr().String()
 	const many = 1 << 30
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"keys": {
-		Name: "keys", CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		Name: "keys",
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1,
-				Hops: []compiled.Hop{{Dial: at}},
+				Key:         at,
+				DisplayName: at,
+				Address:     netip.MustParseAddrPort(at),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: at}},
 			},
 		},
 	}}})

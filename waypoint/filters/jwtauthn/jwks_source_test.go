@@ -13,8 +13,13 @@ import (
 // fields get Envoy's defaults.
 func TestNewJWKSSource(t *testing.T) {
 	plain := jwksSource{
-		cluster: "c", scheme: "https", authority: "keys:1", path: "/k?a=1", timeout: defaultFetchTimeout,
-		cacheDuration: defaultCacheDuration, refetchDelay: defaultRefetchDelay,
+		cluster:       "c",
+		scheme:        "https",
+		authority:     "keys:1",
+		path:          "/k?a=1",
+		timeout:       defaultFetchTimeout,
+		cacheDuration: defaultCacheDuration,
+		refetchDelay:  defaultRefetchDelay,
 	}
 	with := func(change func(*jwksSource)) jwksSource {
 		s := plain

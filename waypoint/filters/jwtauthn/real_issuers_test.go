@@ -148,7 +148,8 @@ func TestShortSecretIsLoggedOnce(t *testing.T) {
 		var log bytes.Buffer
 		f := newJWTFilterFixture(nil)
 		f.ConfigCompiler = NewHTTPCompiler(deps.Deps{
-			Stats: f.stats, Log: slog.New(slog.NewTextHandler(&log, nil)),
+			Stats: f.stats,
+			Log:   slog.New(slog.NewTextHandler(&log, nil)),
 		})
 		jwks := fmt.Sprintf(`{"keys":[{"kty":"oct","alg":%q,"k":%q}]}`, c.alg, base64URL(make([]byte, c.bytes)))
 		for range 2 {

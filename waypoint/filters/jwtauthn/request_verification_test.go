@@ -171,8 +171,9 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 		f.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
 	tokens := map[verifyStatus]string{
 		statusExpired:       f.sign(t, "HS256", `{"iss":"me","exp":1}`),
-		statusUnknownIssuer: f.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x",
-		statusValid: f.sign(t, "HS256", `{"iss":"me"}`),
+		statusUnknownIssuer: f.sign(t, "HS256", `{"iss":"you"}`),
+		statusBadFormat:     "x",
+		statusValid:         f.sign(t, "HS256", `{"iss":"me"}`),
 	}
 	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`,
 		`{"allow_missing":{}}`

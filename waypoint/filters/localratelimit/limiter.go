@@ -254,7 +254,8 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		return cmp.Compare(a.tokensPerNanosecond, b.tokensPerNanosecond)
 	})
 	priorDecision := rateLimitDecision{
-		reported: matches[0].bucket, headerMode: matches[0].headerMode,
+		reported:   matches[0].bucket,
+		headerMode: matches[0].headerMode,
 	}
 	for _, m := range matches {
 		if m.tryTakeTokens(m.tokensToConsume, now) {
@@ -262,7 +263,9 @@ func (l *limiter) takeTokens(descriptors []route.Descriptor, now time.Duration) 
 		}
 		if !m.shadowMode {
 			return rateLimitDecision{
-				limited: true, reported: m.bucket, headerMode: m.headerMode,
+				limited:    true,
+				reported:   m.bucket,
+				headerMode: m.headerMode,
 			}
 		}
 		priorDecision.limitedInShadowMode = true

@@ -44,7 +44,11 @@ func (in *invocation) detachFromRequest() {
 	d.traceHeaders = traced.Fields
 
 	clone := &filter.Exchange{
-		Callbacks: d, Conn: x.Conn, Request: &message.Head{}, Record: new(*x.Record), State: x.State.Clone(),
+		Callbacks: d,
+		Conn:      x.Conn,
+		Request:   &message.Head{},
+		Record:    new(*x.Record),
+		State:     x.State.Clone(),
 	}
 	clone.Request.CopyFrom(x.Request)
 	x.Metadata.Namespaces(func(name string, s *structpb.Struct) bool {

@@ -64,7 +64,10 @@ func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	return filter.WithPerRouteConfig(out, func(c *luav3.LuaPerRoute) (any, error) {
 		code, err := scripts.get("", c.GetSourceCode())
 		return &routeConfig{
-			disabled: c.GetDisabled(), scriptName: c.GetName(), script: code, filterContext: c.GetFilterContext(),
+			disabled:      c.GetDisabled(),
+			scriptName:    c.GetName(),
+			script:        code,
+			filterContext: c.GetFilterContext(),
 		}, err
 	})
 }
@@ -191,7 +194,11 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPendingMetadata(x)
 	if code, context := f.scriptForRequest(x); code != nil && code.hasOnResponse {
 		(&invocation{
-			luaFilter: f, exchange: x, filterContext: context, head: x.Response, isResponse: true,
+			luaFilter:     f,
+			exchange:      x,
+			filterContext: context,
+			head:          x.Response,
+			isResponse:    true,
 		}).run(code)
 	}
 }

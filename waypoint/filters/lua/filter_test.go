@@ -31,7 +31,8 @@ func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer
 	t.Helper()
 	log := &bytes.Buffer{}
 	o := deps.Deps{
-		Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace})),
+		Stats: metrics.NewStats(),
+		Log:   slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace})),
 	}
 	return filtertest.MustCompile(t, NewHTTPCompiler(o), canonicalFilterName, config).(*httpFilter), log
 }

@@ -148,7 +148,8 @@ func TestAsyncCallsToSlowService(t *testing.T) {
 	const many = 1 << 30
 	addr := server.Listener.Addr().String()
 	f.deps.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"audit": {
-		Name: "audit", Protocol: compiled.UpstreamHTTP2,
+		Name:            "audit",
+		Protocol:        compiled.UpstreamHTTP2,
 		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many},
 		Endpoints: []*compiled.Endpoint{
 			{Key: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}},

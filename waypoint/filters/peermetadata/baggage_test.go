@@ -42,14 +42,34 @@ func TestBaggageHeaderIdentifiesUnknownClient(t *testing.T) {
 		t.Errorf("peer for a known address = %+v, want the discovered workload", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
-		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart",
-			CanonicalRevision: "v1", App: "cart",
-			Version: "v1", Region: "eu", Zone: "eu-1", Name: "cart-1"},
-		"baggage: app.name=a,service.name=s,app.version=1,service.version=2,k8s.cronjob.name=c": {App: "a",
-			CanonicalService: "s", Version: "1", CanonicalRevision: "2",
-			Workload: "c", Type: "cronjob"},
+		ztunnel: {
+			Cluster:           "east",
+			Namespace:         "shop",
+			Workload:          "cart",
+			Type:              "deployment",
+			CanonicalService:  "cart",
+			CanonicalRevision: "v1",
+			App:               "cart",
+			Version:           "v1",
+			Region:            "eu",
+			Zone:              "eu-1",
+			Name:              "cart-1",
+		},
+		"baggage: app.name=a,service.name=s,app.version=1,service.version=2,k8s.cronjob.name=c": {
+			App:               "a",
+			CanonicalService:  "s",
+			Version:           "1",
+			CanonicalRevision: "2",
+			Workload:          "c",
+			Type:              "cronjob",
+		},
 		"baggage: app.name=a,app.version=1,k8s.pod.name=p": {
-			App: "a", CanonicalService: "a", Version: "1", CanonicalRevision: "1", Workload: "p", Type: "pod",
+			App:               "a",
+			CanonicalService:  "a",
+			Version:           "1",
+			CanonicalRevision: "1",
+			Workload:          "p",
+			Type:              "pod",
 		},
 	} {
 		got := find("10.0.0.2:1", headers)

@@ -14,12 +14,15 @@ import (
 
 var (
 	webWorkloadPeer = &telemetry.Peer{Workload: "web"}
-	testOptions     = peermetadata.Options{LocalNetworkName: "here", LookupPeer: func(a netip.Addr) *telemetry.Peer {
-		if a == netip.MustParseAddr("10.0.0.1") {
-			return webWorkloadPeer
-		}
-		return nil
-	}}
+	testOptions     = peermetadata.Options{
+		LocalNetworkName: "here",
+		LookupPeer: func(a netip.Addr) *telemetry.Peer {
+			if a == netip.MustParseAddr("10.0.0.1") {
+				return webWorkloadPeer
+			}
+			return nil
+		},
+	}
 )
 
 const downstreamConfig = `{"downstream_discovery":[{"workload_discovery":{}}],"shared_with_upstream":true}`
@@ -36,18 +39,24 @@ func TestWorkloadDiscoveryIdentifiesClient(t *testing.T) {
 		"an IPv4-mapped address": {config: downstreamConfig, remote: "[::ffff:10.0.0.1]:1", want: webWorkloadPeer},
 		"an unknown address":     {config: downstreamConfig, remote: "10.0.0.2:1"},
 		"upstream only": {
-			config: `{"upstream_discovery":[{"workload_discovery":{}}]}`, remote: "10.0.0.1:1",
+			config: `{"upstream_discovery":[{"workload_discovery":{}}]}`,
+			remote: "10.0.0.1:1",
 		},
 		"of another network": {
-			config: downstreamConfig, remote: "10.0.0.1:1", headers: []string{"x-forwarded-network: there"},
+			config:  downstreamConfig,
+			remote:  "10.0.0.1:1",
+			headers: []string{"x-forwarded-network: there"},
 		},
 		"of this network, it says": {
-			config: downstreamConfig, remote: "10.0.0.1:1",
-			headers: []string{"x-forwarded-network: here"}, want: webWorkloadPeer,
+			config:  downstreamConfig,
+			remote:  "10.0.0.1:1",
+			headers: []string{"x-forwarded-network: here"},
+			want:    webWorkloadPeer,
 		},
 		"what is not supported": {
 			config: `{"downstream_discovery":[{"istio_headers":{}},{"workload_discovery":{}}],"upstream_propagation":[{"istio_headers":{}}],"additional_labels":["a"]}`,
-			remote: "10.0.0.1:1", want: webWorkloadPeer,
+			remote: "10.0.0.1:1",
+			want:   webWorkloadPeer,
 			notes: []string{
 				"additional_labels: not supported", "downstream_discovery[0].istio_headers: not supported",
 				"upstream_propagation[0].istio_headers: not supported",

@@ -121,8 +121,9 @@ const filterName = "envoy.filters.http.ratelimit"
 
 func newFixture(t *testing.T) *rateLimitFixture {
 	f := &rateLimitFixture{
-		t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, callReceived: make(chan struct{}, 100)},
-		stats: metrics.NewStats(),
+		t:       t,
+		service: &fakeService{responseJSON: `{"overall_code":"OK"}`, callReceived: make(chan struct{}, 100)},
+		stats:   metrics.NewStats(),
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -137,15 +138,25 @@ func newFixture(t *testing.T) *rateLimitFixture {
 	t.Cleanup(clusters.Close)
 	const any = 1 << 30
 	to := func(name, addr string, p compiled.Protocol) *compiled.Cluster {
-		return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: any, MaxPending: any, MaxRequests: any, MaxRetries: any,
-		},
+		return &compiled.Cluster{
+			Name:     name,
+			Protocol: p,
+			CircuitBreakers: compiled.CircuitBreakers{
+				MaxConnections: any,
+				MaxPending:     any,
+				MaxRequests:    any,
+				MaxRetries:     any,
+			},
 			Endpoints: []*compiled.Endpoint{
 				{
-					Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
-					Hops: []compiled.Hop{{Dial: addr}},
+					Key:         addr,
+					DisplayName: addr,
+					Address:     netip.MustParseAddrPort(addr),
+					Weight:      1,
+					Hops:        []compiled.Hop{{Dial: addr}},
 				},
-			}}
+			},
+		}
 	}
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{
 		"outbound|8081||limits.shop": to("outbound|8081||limits.shop", l.Addr().String(), compiled.UpstreamHTTP2),
@@ -154,7 +165,9 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		"shop":                       to("shop", testutil.ClosedAddress(t), compiled.UpstreamHTTP1),
 	}})
 	f.compiler = NewHTTPCompiler(deps.Deps{
-		Stats: f.stats, Clusters: clusters, RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
+		Stats:        f.stats,
+		Clusters:     clusters,
+		RouteOptions: route.Options{NodeCluster: "waypoint.shop"},
 	})
 	return f
 }

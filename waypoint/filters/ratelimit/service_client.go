@@ -96,7 +96,8 @@ func (r *rateLimitServiceRequest) toProto(x *filter.Exchange) *servicev3.RateLim
 		}
 		if d.Limit != nil {
 			out.Limit = &ratelimitv3.RateLimitDescriptor_RateLimitOverride{
-				RequestsPerUnit: d.Limit.Requests, Unit: d.Limit.Unit,
+				RequestsPerUnit: d.Limit.Requests,
+				Unit:            d.Limit.Unit,
 			}
 		}
 		if d.HasHits {

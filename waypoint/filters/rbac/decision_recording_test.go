@@ -54,7 +54,9 @@ func TestExtAuthzDecisionIsCountedAndDenialLogged(t *testing.T) {
 		} {
 			r, x := newDenialRecorder(), New("GET", "/")
 			v := rbac.NewExtAuthzDecision(telemetry.Verdict{
-				Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed,
+				Policy:  "shop/opa",
+				Action:  "CUSTOM",
+				Allowed: c.allowed,
 			},
 				c.dryRun, r.DecisionMetrics)
 			a := &x.Record.Authz

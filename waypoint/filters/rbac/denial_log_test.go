@@ -46,8 +46,9 @@ func newDenialRecorder() *denialRecorder {
 	}}))
 	r.events = eventlog.New(log)
 	r.Options = rbac.Options{
-		Stats: metrics.NewStats(), DecisionMetrics: metrics.NewDecisions(time.Now),
-		DenialLogger: rbac.NewDenialLogger(r.events),
+		Stats:           metrics.NewStats(),
+		DecisionMetrics: metrics.NewDecisions(time.Now),
+		DenialLogger:    rbac.NewDenialLogger(r.events),
 	}
 	return r
 }

@@ -42,7 +42,10 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		{config: `"shadow_rules":{}`, passes: true},
 		{config: port("ALLOW", "80"), passes: true, policy: "shop/port"},
 		{
-			config: port("ALLOW", "80"), wanted: telemetry.WantReasons, passes: true, policy: "shop/port",
+			config: port("ALLOW", "80"),
+			wanted: telemetry.WantReasons,
+			passes: true,
+			policy: "shop/port",
 			detail: "port is 80",
 		},
 		{config: port("ALLOW", "90"), policy: telemetry.NoPolicy, detail: "port is 80, expected 90"},

@@ -50,7 +50,8 @@ func (f *commonRBACFilter) Reevaluate(x *filter.Exchange, stale bool) (denial *f
 	reason := f.denialLogger.explainDecision(f.Enforced, a, a.startTime())
 	f.denialLogger.logDenial(a, t, cmp.Or(reason, t.Reason()), nil)
 	return &filter.Denial{
-			TerminationDetails: d.Details, AuthzDecision: telemetry.Authz{Verdict: &t.Verdict, Detail: reason},
+			TerminationDetails: d.Details,
+			AuthzDecision:      telemetry.Authz{Verdict: &t.Verdict, Detail: reason},
 		},
 		true
 }

@@ -62,12 +62,18 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 			continue // a matcher tree may repeat a name
 		}
 		t := &DecisionTelemetry{
-			Verdict: describeDecision(d, names), dryRun: dryRun, policyNameValue: structpb.NewStringValue(d.Policy),
+			Verdict:         describeDecision(d, names),
+			dryRun:          dryRun,
+			policyNameValue: structpb.NewStringValue(d.Policy),
 		}
 		vs.decisions[k] = t
 		all = append(all, t)
 		labels = append(labels, metrics.DecisionLabels{
-			Policy: t.Policy, Action: t.Action, Allowed: t.Allowed, DryRun: dryRun, Rule: t.Rule,
+			Policy:  t.Policy,
+			Action:  t.Action,
+			Allowed: t.Allowed,
+			DryRun:  dryRun,
+			Rule:    t.Rule,
 		})
 	}
 	counters, release := counts.Use(labels)

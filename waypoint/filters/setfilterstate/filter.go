@@ -85,7 +85,9 @@ func NewNetworkFilterCompiler(o format.Options) filter.ConfigCompiler[filter.Net
 						"REQUESTED_SERVER_NAME")
 				})
 			return &networkFilter{
-					Named: name, entries: append(entries, handshake...), readsServerName: serverName,
+					Named:           name,
+					entries:         append(entries, handshake...),
+					readsServerName: serverName,
 				},
 				nil
 		})

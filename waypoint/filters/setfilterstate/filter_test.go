@@ -25,9 +25,12 @@ const connectTerminateConfigJSON = `{"on_request_headers":[
 
 func newFakeHBONEConn() *filter.Conn {
 	return &filter.Conn{
-		ID: 3, LocalAddr: netip.MustParseAddrPort("10.0.0.9:15008"),
-		RemoteAddr: netip.MustParseAddrPort("10.0.0.1:4321"),
-		TLS:        true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
+		ID:          3,
+		LocalAddr:   netip.MustParseAddrPort("10.0.0.9:15008"),
+		RemoteAddr:  netip.MustParseAddrPort("10.0.0.1:4321"),
+		TLS:         true,
+		PeerURISAN:  Principal,
+		LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
 	}
 }
 

@@ -31,11 +31,14 @@ func NewHTTPCompiler(stats *metrics.Stats) filter.ConfigCompiler[filter.HTTPFilt
 	return filter.NewCompilerWithStatPrefix(
 		func(base string, name filter.Named, c *setv3.Config) (filter.HTTPFilter, error) {
 			f := &httpFilter{
-				Named: name, overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
+				Named:                name,
+				overwriteDeniedCount: stats.EnvoyCounter(base + "set_metadata.overwrite_denied"),
 			}
 			if c.GetValue() != nil { //nolint:staticcheck // deprecated but still in use
 				f.entries = append(f.entries, &setv3.Metadata{
-					MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true,
+					MetadataNamespace: c.GetMetadataNamespace(),
+					Value:             c.GetValue(),
+					AllowOverwrite:    true,
 				}) //nolint:staticcheck // deprecated but still in use
 			}
 			for i, m := range c.GetMetadata() {

@@ -16,8 +16,11 @@ import (
 )
 
 func pluginConfig() *statsv1.PluginConfig {
-	return &statsv1.PluginConfig{DisableHostHeaderFallback: true, Reporter: statsv1.Reporter_SERVER_GATEWAY,
-		TcpReportingDuration: durationpb.New(10 * time.Second)}
+	return &statsv1.PluginConfig{
+		DisableHostHeaderFallback: true,
+		Reporter:                  statsv1.Reporter_SERVER_GATEWAY,
+		TcpReportingDuration:      durationpb.New(10 * time.Second),
+	}
 }
 
 // expectSeries verifies that m has a series for each "name value" pair in want,
@@ -67,8 +70,11 @@ func TestTCPSessionMetrics(t *testing.T) {
 	// A new Record each time.
 	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record {
 		return &telemetry.Record{
-			Start: start, ConnectionID: id, Duration: telemetry.MillisOf(d), WireBytesReceived: received,
-			WireBytesSent: sent,
+			Start:             start,
+			ConnectionID:      id,
+			Duration:          telemetry.MillisOf(d),
+			WireBytesReceived: received,
+			WireBytesSent:     sent,
 		}
 	}
 	f.ReportTCPSession(at(1, 0, 0, 0), filter.SessionOpened)
@@ -104,7 +110,10 @@ func TestZeroIntervalReportsTCPBytesOnlyOnClose(t *testing.T) {
 	c.TcpReportingDuration = durationpb.New(0)
 	f := MustCompile(t, NewNetworkFilterCompiler(m), "istio.stats", c).(*networkFilter)
 	r := telemetry.Record{
-		Start: time.Now(), ConnectionID: 1, Duration: telemetry.MillisOf(time.Hour), WireBytesReceived: 5,
+		Start:             time.Now(),
+		ConnectionID:      1,
+		Duration:          telemetry.MillisOf(time.Hour),
+		WireBytesReceived: 5,
 	}
 	f.ReportTCPSession(&r, filter.SessionOpened)
 	f.ReportTCPSession(&r, filter.SessionOngoing)

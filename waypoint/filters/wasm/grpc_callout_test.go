@@ -28,13 +28,21 @@ func clusterWithNoGRPCMethods(t *testing.T) *cluster.Manager {
 	const many = 1 << 30
 	addr := l.Addr().String()
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"a": {
-		Name: "a", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many,
+		Name:     "a",
+		Protocol: compiled.UpstreamHTTP2,
+		CircuitBreakers: compiled.CircuitBreakers{
+			MaxConnections: many,
+			MaxPending:     many,
+			MaxRequests:    many,
+			MaxRetries:     many,
 		},
 		Endpoints: []*compiled.Endpoint{
 			{
-				Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1,
-				Hops: []compiled.Hop{{Dial: addr}},
+				Key:         addr,
+				DisplayName: addr,
+				Address:     netip.MustParseAddrPort(addr),
+				Weight:      1,
+				Hops:        []compiled.Hop{{Dial: addr}},
 			},
 		},
 	}}})

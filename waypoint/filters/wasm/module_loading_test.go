@@ -29,7 +29,8 @@ func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	c := filePluginConfig(t, "", config)
 	c.Config.GetVmConfig().Code = &corev3.AsyncDataSource{
 		Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{
-			HttpUri: &corev3.HttpUri{Uri: url}, Sha256: "nil",
+			HttpUri: &corev3.HttpUri{Uri: url},
+			Sha256:  "nil",
 		}},
 	}
 	return c
@@ -131,7 +132,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	log := &testutil.Buffer{}
 	var changes atomic.Int32
 	pm := newPluginManager(Options{
-		OnRecompileNeeded: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil)),
+		OnRecompileNeeded: func() { changes.Add(1) },
+		Log:               slog.New(slog.NewTextHandler(log, nil)),
 	})
 	pm.fetchRetryDelay = 10 * time.Millisecond
 	c := pm.httpFilterCompiler()
@@ -200,12 +202,15 @@ func TestOnlyLatestTagIsPulledAgain(t *testing.T) {
 		code := remotePluginConfig(t, c.url, "").GetConfig().GetVmConfig().GetCode()
 		load := func(version string) *moduleLoadState {
 			return pm.loadModule("p", fetch.ModuleSource{URL: c.url}, nil,
-				&wasmv3.VmConfig{Code: code, EnvironmentVariables: &wasmv3.EnvironmentVariables{
-					KeyValues: map[string]string{
-						agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
-						agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+				&wasmv3.VmConfig{
+					Code: code,
+					EnvironmentVariables: &wasmv3.EnvironmentVariables{
+						KeyValues: map[string]string{
+							agentEnvPrefix + "WASM_IMAGE_PULL_POLICY":       c.policy,
+							agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
+						},
 					},
-				}})
+				})
 		}
 		if got := load("1") != load("2"); got != c.wantPull {
 			t.Errorf("%s with policy %q: pulled again = %t, want %t", c.url, c.policy, got, c.wantPull)

@@ -33,14 +33,17 @@ func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	t.Helper()
 	packed := testutil.Any(wrapperspb.String(config))
 	return &httpv3.Wasm{
-		Config: &wasmv3.PluginConfig{Name: "p", Configuration: packed,
+		Config: &wasmv3.PluginConfig{
+			Name:          "p",
+			Configuration: packed,
 			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
 				Code: &corev3.AsyncDataSource{
 					Specifier: &corev3.AsyncDataSource_Local{
 						Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: "testdata/" + name}},
 					},
 				},
-			}}},
+			}},
+		},
 	}
 }
 
@@ -78,7 +81,9 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 	t.Helper()
 	log := &testutil.Buffer{}
 	f, err := compilePlugin(t, NewHTTPCompiler(Options{
-		CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)),
+		CEL:         cel.NewEnv(nil),
+		Stats:       metrics.NewStats(),
+		Log:         slog.New(slog.NewTextHandler(log, nil)),
 		MemoryLimit: memoryLimit,
 	}), "wasm", filePluginConfig(t, "plugin.wasm", config))
 	if err != nil {

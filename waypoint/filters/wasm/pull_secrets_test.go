@@ -24,8 +24,13 @@ import (
 func TestRedactRemovesPullSecret(t *testing.T) {
 	secrets := &Secrets{}
 	plugin := func(env map[string]string) *wasmv3.PluginConfig {
-		return &wasmv3.PluginConfig{Name: "p", Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
-			Runtime: "envoy.wasm.runtime.v8", EnvironmentVariables: &wasmv3.EnvironmentVariables{KeyValues: env}}}}
+		return &wasmv3.PluginConfig{
+			Name: "p",
+			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
+				Runtime:              "envoy.wasm.runtime.v8",
+				EnvironmentVariables: &wasmv3.EnvironmentVariables{KeyValues: env},
+			}},
+		}
 	}
 	forms := map[string]func(*wasmv3.PluginConfig) proto.Message{
 		"HTTP":    func(c *wasmv3.PluginConfig) proto.Message { return &httpv3.Wasm{Config: c} },
@@ -41,7 +46,8 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 		extension := func(env map[string]string) []byte {
 			typed := testutil.Any(form(plugin(env)))
 			b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&corev3.TypedExtensionConfig{
-				Name: "ext", TypedConfig: typed,
+				Name:        "ext",
+				TypedConfig: typed,
 			})
 			if err != nil {
 				t.Fatal(err)

@@ -39,8 +39,9 @@ func TestStartupWithinMemoryLimit(t *testing.T) {
 		{module: "long-startup", limitMiB: 64},
 		{module: "large-memory", limitMiB: 1024},
 		{
-			module: "large-memory", limitMiB: 128,
-			wantErr: "needs about 132 MiB, but only 63 MiB of the 128 MiB memory limit",
+			module:   "large-memory",
+			limitMiB: 128,
+			wantErr:  "needs about 132 MiB, but only 63 MiB of the 128 MiB memory limit",
 		},
 		{module: "tail-call", limitMiB: 64, wantErr: "tail calls are not supported"},
 	} {

@@ -74,7 +74,8 @@ func (pm *pluginManager) startFilter(
 	}
 	got := s.result.Load()
 	pending := &filter.AwaitedResource{
-		DisplayName: "the module of plugin " + name, IsDoneLoading: func() bool { return s.result.Load() != got },
+		DisplayName:   "the module of plugin " + name,
+		IsDoneLoading: func() bool { return s.result.Load() != got },
 	}
 	switch {
 	case got == nil:

@@ -15,7 +15,10 @@ const cartFilterChainName = "inbound-vip|80|http|cart"
 
 func newRequestRecord(chain string, status int, duration time.Duration) *telemetry.Record {
 	return &telemetry.Record{
-		FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.MillisOf(duration),
+		FilterChain:  chain,
+		Protocol:     "HTTP/1.1",
+		ResponseCode: status,
+		Duration:     telemetry.MillisOf(duration),
 	}
 }
 
@@ -118,16 +121,20 @@ func TestMergeReportsAlignsSeriesByNewestSample(t *testing.T) {
 	at := time.Unix(1000, 0)
 	got := MergeReports([]TrafficReport{
 		{
-			EndTime: at, Services: map[string]Series{
+			EndTime: at,
+			Services: map[string]Series{
 				"cart": {[]TrafficSample{{Requests: 2, P99LatencyMicros: 9}}, []time.Time{at}},
 			},
 		},
-		{EndTime: at.Add(time.Second), Services: map[string]Series{
-			"cart": {
-				[]TrafficSample{{Requests: 1}, {Requests: 3, Errors: 1, P99LatencyMicros: 5}},
-				[]time.Time{at.Add(time.Millisecond)},
+		{
+			EndTime: at.Add(time.Second),
+			Services: map[string]Series{
+				"cart": {
+					[]TrafficSample{{Requests: 1}, {Requests: 3, Errors: 1, P99LatencyMicros: 5}},
+					[]time.Time{at.Add(time.Millisecond)},
+				},
 			},
-		}},
+		},
 	})
 	want := Series{[]TrafficSample{{Requests: 1}, {Requests: 5, Errors: 1, P99LatencyMicros: 9}}, []time.Time{at}}
 	if !reflect.DeepEqual(got.Services["cart"], want) || !got.EndTime.Equal(at.Add(time.Second)) {

@@ -64,7 +64,9 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 		after(time.Hour, 11, "")
 
 		set(Problem{Kind: CertificateUnavailable, Reason: "ends", ReportAfter: time.Now().Add(time.Hour)}, Problem{
-			Kind: IstiodUnreachable, Reason: "away", ReportAfter: time.Now().Add(5 * time.Second),
+			Kind:        IstiodUnreachable,
+			Reason:      "away",
+			ReportAfter: time.Now().Add(5 * time.Second),
 		})
 		notifier.Notify()
 		after(4*time.Second, 1, "")

@@ -29,7 +29,10 @@ type metricValue interface {
 // its current value.
 func Counter[N metricValue](name string, value func() N, help string) Metric {
 	return Metric{
-		Name: name, Help: help, Type: prometheus.CounterValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
+		Name:    name,
+		Help:    help,
+		Type:    prometheus.CounterValue,
+		Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
 }
 
@@ -37,7 +40,10 @@ func Counter[N metricValue](name string, value func() N, help string) Metric {
 // current value.
 func Gauge[N metricValue](name string, value func() N, help string) Metric {
 	return Metric{
-		Name: name, Help: help, Type: prometheus.GaugeValue, Collect: func(emit EmitFunc) { emit(float64(value())) },
+		Name:    name,
+		Help:    help,
+		Type:    prometheus.GaugeValue,
+		Collect: func(emit EmitFunc) { emit(float64(value())) },
 	}
 }
 

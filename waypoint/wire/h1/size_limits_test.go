@@ -48,31 +48,49 @@ func TestRequestHeaderLimits(t *testing.T) {
 		{name: "100 fields", in: req("/", lines(99, 1))},
 		{name: "101 fields", in: req("/", lines(100, 1)), status: 431, details: "http1.too_many_headers"},
 		{name: "60 KiB", in: req("/", lines(60, 1024-5-1)+"y: "+strings.Repeat("v", 60-1-5-1)+"\r\n")},
-		{name: "60 KiB and a byte", in: req("/", lines(60, 1024-5-1)+"y: "+strings.Repeat("v", 60-1-5)+"\r\n"),
-			status: 431, details: "http1.headers_too_large"},
 		{
-			name: "one field of 61 KiB", in: req("/", "x: "+strings.Repeat("v", 61<<10)+"\r\n"), status: 431,
+			name:    "60 KiB and a byte",
+			in:      req("/", lines(60, 1024-5-1)+"y: "+strings.Repeat("v", 60-1-5)+"\r\n"),
+			status:  431,
+			details: "http1.headers_too_large",
+		},
+		{
+			name:    "one field of 61 KiB",
+			in:      req("/", "x: "+strings.Repeat("v", 61<<10)+"\r\n"),
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 		{name: "a target of 59 KiB", in: req("/"+strings.Repeat("p", 59<<10), "")},
 		{
-			name: "a target of 61 KiB", in: req("/"+strings.Repeat("p", 61<<10), ""), status: 431,
+			name:    "a target of 61 KiB",
+			in:      req("/"+strings.Repeat("p", 61<<10), ""),
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 		{
-			name: "a head that never ends", in: "GET / HTTP/1.1\r\nx: " + strings.Repeat("v", 1<<20), status: 431,
+			name:    "a head that never ends",
+			in:      "GET / HTTP/1.1\r\nx: " + strings.Repeat("v", 1<<20),
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 		{
-			name: "space that never ends", in: req("/", "x:"+strings.Repeat(" ", 1<<20)+"\r\n"), status: 431,
+			name:    "space that never ends",
+			in:      req("/", "x:"+strings.Repeat(" ", 1<<20)+"\r\n"),
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 		{
-			name: "own limits", in: req("/", lines(3, 1)), o: Options{MaxHeaderCount: 3}, status: 431,
+			name:    "own limits",
+			in:      req("/", lines(3, 1)),
+			o:       Options{MaxHeaderCount: 3},
+			status:  431,
 			details: "http1.too_many_headers",
 		},
 		{
-			name: "own size", in: req("/", lines(3, 100)), o: Options{MaxHeaderBytes: 200}, status: 431,
+			name:    "own size",
+			in:      req("/", lines(3, 100)),
+			o:       Options{MaxHeaderBytes: 200},
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 	} {
@@ -91,23 +109,34 @@ func TestChunkAndTrailerLimits(t *testing.T) {
 	}{
 		{name: "an extension of 1000 bytes", body: "1;" + strings.Repeat("e", 1000) + "\r\nx\r\n0\r\n\r\n"},
 		{
-			name: "an extension of 2000 bytes", body: "1;" + strings.Repeat("e", 2000) + "\r\nx\r\n0\r\n\r\n",
-			status: 400, details: detailCodecError,
+			name:    "an extension of 2000 bytes",
+			body:    "1;" + strings.Repeat("e", 2000) + "\r\nx\r\n0\r\n\r\n",
+			status:  400,
+			details: detailCodecError,
 		},
 		{name: "many chunks of one byte", body: strings.Repeat("1\r\nx\r\n", 5000) + "0\r\n\r\n"},
-		{name: "many chunks of one byte with extensions",
-			body:   strings.Repeat("1;"+strings.Repeat("e", 500)+"\r\nx\r\n", 5000) + "0\r\n\r\n",
-			status: 400, details: detailCodecError},
 		{
-			name: "101 trailers", body: "0\r\n" + strings.Repeat("x: y\r\n", 101) + "\r\n", status: 431,
+			name:    "many chunks of one byte with extensions",
+			body:    strings.Repeat("1;"+strings.Repeat("e", 500)+"\r\nx\r\n", 5000) + "0\r\n\r\n",
+			status:  400,
+			details: detailCodecError,
+		},
+		{
+			name:    "101 trailers",
+			body:    "0\r\n" + strings.Repeat("x: y\r\n", 101) + "\r\n",
+			status:  431,
 			details: "http1.too_many_headers",
 		},
 		{
-			name: "trailers of 61 KiB", body: "0\r\nx: " + strings.Repeat("v", 61<<10) + "\r\n\r\n", status: 431,
+			name:    "trailers of 61 KiB",
+			body:    "0\r\nx: " + strings.Repeat("v", 61<<10) + "\r\n\r\n",
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 		{
-			name: "trailers that never end", body: "0\r\nx: " + strings.Repeat("v", 1<<20), status: 431,
+			name:    "trailers that never end",
+			body:    "0\r\nx: " + strings.Repeat("v", 1<<20),
+			status:  431,
 			details: "http1.headers_too_large",
 		},
 	} {
@@ -141,7 +170,8 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
 	b := &fakeBudget{available: size}
 	sc := newServerConn(&memConn{
-		unreadInput: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxReadBytes: 1000,
+		unreadInput:  []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"),
+		maxReadBytes: 1000,
 	}, Options{Budget: b})
 	for i := range 3 {
 		s, err := sc.WaitForNextRequest()

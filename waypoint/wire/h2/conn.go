@@ -128,7 +128,9 @@ func newConn(rw io.ReadWriteCloser, o Options, client bool) *Conn {
 	first := c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient)
 	// The peer starts at the RFC 9113 default.
 	c.writer.announcedWindow = initialWindowSetting{
-		size: first, unacked: true, delta: first - defaultWindow,
+		size:    first,
+		unacked: true,
+		delta:   first - defaultWindow,
 	}
 	c.reader.init(c)
 	c.controlFrameLimiter = newTokenBucket(c.opts.AbuseLimits.ControlFrameBurst,

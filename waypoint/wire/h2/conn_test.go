@@ -65,7 +65,8 @@ func TestKeepaliveTimeoutClosesConnection(t *testing.T) {
 	done := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		done <- NewServer(nc, Options{
-			KeepaliveInterval: 5 * time.Millisecond, KeepaliveTimeout: 20 * time.Millisecond,
+			KeepaliveInterval: 5 * time.Millisecond,
+			KeepaliveTimeout:  20 * time.Millisecond,
 		}, echoHandler).Serve()
 	})
 	dialRawClient(t, addr)
@@ -156,8 +157,12 @@ func writeGet(t testing.TB, fr *http2.Framer, id uint32) {
 	// Indexed :method GET, :scheme http, :path / and a literal :authority
 	// without indexing.
 	block := []byte{0x82, 0x86, 0x84, 0x01, 0x01, 'a'}
-	if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block, EndHeaders: true,
-		EndStream: true}); err != nil {
+	if err := fr.WriteHeaders(http2.HeadersFrameParam{
+		StreamID:      id,
+		BlockFragment: block,
+		EndHeaders:    true,
+		EndStream:     true,
+	}); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -132,7 +132,10 @@ func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
 	f.framer.AllowIllegalWrites = true
 	f.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	o := Options{
-		MaxConcurrentStreams: 3, MaxHeaderListSize: 1000, InitialWindow: 100, Logger: slog.New(slog.DiscardHandler),
+		MaxConcurrentStreams: 3,
+		MaxHeaderListSize:    1000,
+		InitialWindow:        100,
+		Logger:               slog.New(slog.DiscardHandler),
 	}
 	raw := false
 	for _, opt := range strings.Fields(options) {
@@ -248,10 +251,14 @@ func (f *frameFixture) sendFrame(typ string, id uint32, end, more bool, pad int,
 			_ = f.framer.WriteContinuation(id, !more, f.headerBlockBuf.Bytes())
 			return
 		}
-		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id,
-			BlockFragment: f.headerBlockBuf.Bytes(), EndStream: end,
-			EndHeaders: !more,
-			PadLength:  uint8(max(pad, 0)), Priority: priority})
+		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{
+			StreamID:      id,
+			BlockFragment: f.headerBlockBuf.Bytes(),
+			EndStream:     end,
+			EndHeaders:    !more,
+			PadLength:     uint8(max(pad, 0)),
+			Priority:      priority,
+		})
 	case "DATA":
 		data := []byte(arg)
 		if strings.HasPrefix(arg, "x*") {

@@ -64,7 +64,10 @@ func FuzzServer(f *testing.F) {
 		_ = enc.WriteField(hpack.HeaderField{Name: kv[0], Value: kv[1]})
 	}
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: 1, BlockFragment: block.Bytes(), EndHeaders: true, PadLength: 3,
+		StreamID:      1,
+		BlockFragment: block.Bytes(),
+		EndHeaders:    true,
+		PadLength:     3,
 	})
 	_ = fr.WriteData(1, false, []byte("hello"))
 	_ = fr.WriteDataPadded(1, true, []byte("end"), make([]byte, 9))
@@ -89,8 +92,9 @@ func FuzzServer(f *testing.F) {
 		stats := [3]Stats{}
 		for i, size := range []int{int(readSize)%4096 + 1, 1 << 20, int(readSize) + 1} {
 			in := &fakeTransportWithCannedInput{
-				Reader:   bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)),
-				readSize: size, supportsBulkIO: i == 2,
+				Reader:         bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)),
+				readSize:       size,
+				supportsBulkIO: i == 2,
 			}
 			c := NewServer(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)}, fixtureHandler)
 			done := make(chan struct{})
@@ -135,7 +139,10 @@ func FuzzClient(f *testing.F) {
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: []byte{0x88}, EndHeaders: true})
 	_ = fr.WriteData(1, true, []byte("hello"))
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: 3, BlockFragment: []byte{0x8d}, EndHeaders: true, EndStream: true,
+		StreamID:      3,
+		BlockFragment: []byte{0x8d},
+		EndHeaders:    true,
+		EndStream:     true,
 	})
 	_ = fr.WriteRSTStream(5, 7)
 	_ = fr.WriteGoAway(3, 0, nil)
@@ -143,7 +150,8 @@ func FuzzClient(f *testing.F) {
 	settings := string(appendSettings(nil))
 	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
 		in := &fakeTransportWithCannedInput{
-			Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1,
+			Reader:         bytes.NewReader(append([]byte(settings), data...)),
+			readSize:       int(readSize)%4096 + 1,
 			supportsBulkIO: readSize%2 == 0,
 		}
 		budget := NewBudget(1 << 20)

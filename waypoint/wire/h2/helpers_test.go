@@ -17,14 +17,21 @@ var testCertificate = sync.OnceValue(func() tls.Certificate {
 })
 
 func serverTLS() *tls.Config {
-	return &tls.Config{Certificates: []tls.Certificate{testCertificate()}, NextProtos: []string{"h2"},
-		MinVersion:       tls.VersionTLS13,
-		CurvePreferences: []tls.CurveID{tls.X25519}, DynamicRecordSizingDisabled: true, SessionTicketsDisabled: true}
+	return &tls.Config{
+		Certificates:                []tls.Certificate{testCertificate()},
+		NextProtos:                  []string{"h2"},
+		MinVersion:                  tls.VersionTLS13,
+		CurvePreferences:            []tls.CurveID{tls.X25519},
+		DynamicRecordSizingDisabled: true,
+		SessionTicketsDisabled:      true,
+	}
 }
 
 func clientTLS() *tls.Config {
 	return &tls.Config{
-		InsecureSkipVerify: true, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
+		InsecureSkipVerify:          true,
+		NextProtos:                  []string{"h2"},
+		MinVersion:                  tls.VersionTLS13,
 		DynamicRecordSizingDisabled: true,
 	}
 }

@@ -213,7 +213,11 @@ func TestGoClientOpensTunnel(t *testing.T) {
 	addr := startServer(t, echoHandler)
 	pr, pw := io.Pipe()
 	req := &http.Request{
-		Method: "CONNECT", URL: mustURL("https://" + addr), Host: "10.0.0.1:80", Header: http.Header{}, Body: pr,
+		Method: "CONNECT",
+		URL:    mustURL("https://" + addr),
+		Host:   "10.0.0.1:80",
+		Header: http.Header{},
+		Body:   pr,
 	}
 	resp, err := newGoClient(t).Do(req)
 	if err != nil {

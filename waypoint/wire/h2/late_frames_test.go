@@ -41,8 +41,11 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 				}
 			}
 			for i := range uint32(canceled) {
-				if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, BlockFragment: []byte{0x88},
-					EndHeaders: true}); err != nil {
+				if err := fr.WriteHeaders(http2.HeadersFrameParam{
+					StreamID:      2*i + 1,
+					BlockFragment: []byte{0x88},
+					EndHeaders:    true,
+				}); err != nil {
 					return err
 				}
 				if err := fr.WriteData(2*i+1, true, []byte("late")); err != nil {
@@ -56,7 +59,10 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 				}
 				if h, ok := f.(*http2.HeadersFrame); ok {
 					return fr.WriteHeaders(http2.HeadersFrameParam{
-						StreamID: h.StreamID, BlockFragment: []byte{0x88}, EndHeaders: true, EndStream: true,
+						StreamID:      h.StreamID,
+						BlockFragment: []byte{0x88},
+						EndHeaders:    true,
+						EndStream:     true,
 					})
 				}
 			}

@@ -11,15 +11,25 @@ import (
 // in docs/reference/limits.md.
 func TestOptionDefaults(t *testing.T) {
 	want := Options{
-		MaxConcurrentStreams: 100, InitialMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib,
-		ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,
-		MaxHeaderListSize: 60 * kib, KeepaliveTimeout: 20 * time.Second, PrefaceTimeout: 10 * time.Second,
-		Logger: slog.Default(),
+		MaxConcurrentStreams: 100,
+		InitialMaxStreams:    100,
+		InitialWindow:        64 * kib,
+		MaxWindow:            4 * mib,
+		ConnWindow:           16 * mib,
+		MaxFrameSize:         16 * kib,
+		MaxHeaderListSize:    60 * kib,
+		KeepaliveTimeout:     20 * time.Second,
+		PrefaceTimeout:       10 * time.Second,
+		Logger:               slog.Default(),
 		AbuseLimits: Limits{
-			MaxHeaderFields: 100, MaxContinuations: 16, MaxStreamResetBurst: 500, ResetsPerSecond: 50,
-			ControlFrameBurst:      1000,
-			ControlFramesPerSecond: 100,
-			MaxQueuedControlFrames: 1000, MaxInformationalResponses: 16,
+			MaxHeaderFields:           100,
+			MaxContinuations:          16,
+			MaxStreamResetBurst:       500,
+			ResetsPerSecond:           50,
+			ControlFrameBurst:         1000,
+			ControlFramesPerSecond:    100,
+			MaxQueuedControlFrames:    1000,
+			MaxInformationalResponses: 16,
 		},
 	}
 	if got := (Options{}).withDefaults(); !reflect.DeepEqual(got, want) {

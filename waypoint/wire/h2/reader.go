@@ -444,8 +444,11 @@ func (c *Conn) onEndStream(s *Stream) {
 func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason string) error {
 	c.opts.Logger.Debug("h2: stream error", "stream", s.id, "code", errorCodeName(code), "reason", reason)
 	s.abort(&message.ResetError{
-		Code: code, Cause: &message.MalformedError{
-			Status: 502, Details: "http2.violation.of.messaging.rule", Reason: reason,
+		Code: code,
+		Cause: &message.MalformedError{
+			Status:  502,
+			Details: "http2.violation.of.messaging.rule",
+			Reason:  reason,
 		},
 	})
 	return c.limitResets()

@@ -162,7 +162,10 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	}
 	headers := func(index int, end bool) {
 		add(fr.WriteHeaders(http2.HeadersFrameParam{
-			StreamID: streamIDForIndex(index), BlockFragment: head, EndHeaders: true, EndStream: end,
+			StreamID:      streamIDForIndex(index),
+			BlockFragment: head,
+			EndHeaders:    true,
+			EndStream:     end,
 		}),
 			func(v *observedConnState) {
 				v.countsPerStream[index].headerBlockCount++
@@ -204,7 +207,10 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 	settings()
 	data(1, other, 0, false)
 	add(fr.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: streamIDForIndex(1), BlockFragment: []byte{0x5f, 1, 't'}, EndHeaders: true, EndStream: true,
+		StreamID:      streamIDForIndex(1),
+		BlockFragment: []byte{0x5f, 1, 't'},
+		EndHeaders:    true,
+		EndStream:     true,
 	}),
 		func(v *observedConnState) { v.countsPerStream[1].endStreamCount++; v.countsPerStream[1].trailerCount++ })
 
@@ -248,12 +254,18 @@ func (s *scriptedPeerInput) wantStateAfterReadingBytes(at int) (v observedConnSt
 func (s *scriptedPeerInput) sendAndVerify(t *testing.T, bulk bool, pauses []int, record int) {
 	t.Helper()
 	p := &scriptTransport{
-		scriptedPeerInput: s, supportsZeroCopyIO: bulk, pauseReadsAtOffsets: pauses, tlsRecordSize: record,
-		done: make(chan struct{}),
+		scriptedPeerInput:   s,
+		supportsZeroCopyIO:  bulk,
+		pauseReadsAtOffsets: pauses,
+		tlsRecordSize:       record,
+		done:                make(chan struct{}),
 	}
 	p.observedStateChanged.L = &p.mu
 	o := Options{
-		InitialWindow: 16 << 20, ConnWindow: 64 << 20, MaxFrameSize: 1 << 20, Logger: slog.New(slog.DiscardHandler),
+		InitialWindow: 16 << 20,
+		ConnWindow:    64 << 20,
+		MaxFrameSize:  1 << 20,
+		Logger:        slog.New(slog.DiscardHandler),
 	}
 	var c *Conn
 	if s.isInputForClient {

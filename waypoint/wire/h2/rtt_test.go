@@ -29,9 +29,11 @@ type delayedWrite struct {
 
 func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
 	c := &delayedConn{
-		Conn: nc, oneWayDelay: oneWayDelay, exposesRoundTripTime: reportsRTT,
-		pendingWrites: make(chan delayedWrite, 1<<16),
-		closed:        make(chan struct{}),
+		Conn:                 nc,
+		oneWayDelay:          oneWayDelay,
+		exposesRoundTripTime: reportsRTT,
+		pendingWrites:        make(chan delayedWrite, 1<<16),
+		closed:               make(chan struct{}),
 	}
 	go func() {
 		for {

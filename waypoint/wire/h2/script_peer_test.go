@@ -42,8 +42,10 @@ func (c *writeBufferingConn) Write(p []byte) (int, error) {
 
 func newScriptedPeer(sc *scriptRunner) *scriptedPeer {
 	p := &scriptedPeer{
-		runner: sc, sentBodyBytes: map[uint32]int{}, receivedBodyBytes: map[uint32]int{},
-		decoder: hpack.NewDecoder(4096, nil),
+		runner:            sc,
+		sentBodyBytes:     map[uint32]int{},
+		receivedBodyBytes: map[uint32]int{},
+		decoder:           hpack.NewDecoder(4096, nil),
 	}
 	f := &frameFixture{t: sc.t, peerConn: &p.undeliveredOutput, framer: http2.NewFramer(&p.undeliveredOutput, nil)}
 	f.enc = hpack.NewEncoder(&f.headerBlockBuf)

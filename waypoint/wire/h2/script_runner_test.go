@@ -97,13 +97,17 @@ type scriptOutputLine struct {
 
 func newScriptRunner(t *testing.T, words []string) *scriptRunner {
 	sc := &scriptRunner{
-		t: t, budget: NewBudget(1 << 30), lineStartTime: time.Now(), streamDrivers: map[uint32]*streamDriver{},
+		t:                 t,
+		budget:            NewBudget(1 << 30),
+		lineStartTime:     time.Now(),
+		streamDrivers:     map[uint32]*streamDriver{},
 		lastCounterValues: map[string]int64{},
 	}
 	sc.peer = newScriptedPeer(sc)
 	sc.transport = newMemoryTransport(sc.peer.receive, func(event string) { sc.appendOutputLinef(0, "< %s", event) })
 	o := Options{
-		Budget: sc.budget, Logger: slog.New(slog.DiscardHandler),
+		Budget:   sc.budget,
+		Logger:   slog.New(slog.DiscardHandler),
 		OnGoAway: func(*Conn) { sc.appendOutputLinef(0, "= no new streams") },
 	}
 	for _, w := range words[1:] {

@@ -70,7 +70,11 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 	})
 	fr, nc := dialRawClient(t, addr)
 	c := &manualFlowControlClient{
-		t: t, server: <-ready, framer: fr, nextStreamID: 1, dataFrames: make(chan *http2.DataFrame),
+		t:            t,
+		server:       <-ready,
+		framer:       fr,
+		nextStreamID: 1,
+		dataFrames:   make(chan *http2.DataFrame),
 	}
 	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
 	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
@@ -117,7 +121,10 @@ func (c *manualFlowControlClient) sendRequest(path string) uint32 {
 	c.nextStreamID += 2
 	talk := strings.HasPrefix(path, "/talk/")
 	c.failTestOnError(c.framer.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: id, BlockFragment: c.headerBlockBuf.Bytes(), EndHeaders: true, EndStream: !talk,
+		StreamID:      id,
+		BlockFragment: c.headerBlockBuf.Bytes(),
+		EndHeaders:    true,
+		EndStream:     !talk,
 	}))
 	return id
 }
@@ -197,8 +204,10 @@ type autoFlowControlClient struct {
 // before this call.
 func (c *manualFlowControlClient) startReading(stream uint32) *autoFlowControlClient {
 	r := &autoFlowControlClient{
-		manualFlowControlClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))},
-		pendingWindowUpdateBytes: map[uint32]int{}, unreadStreams: map[uint32]bool{},
+		manualFlowControlClient:  c,
+		windowLeft:               map[uint32]int{0: int(connSendWindow(c.server))},
+		pendingWindowUpdateBytes: map[uint32]int{},
+		unreadStreams:            map[uint32]bool{},
 	}
 	for id := c.nextStreamID; id < c.nextStreamID+200; id += 2 {
 		r.windowLeft[id] = int(stream)

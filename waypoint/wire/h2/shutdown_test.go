@@ -33,8 +33,12 @@ func TestMaxStreamsDrainsConnection(t *testing.T) {
 		_ = fr.WriteSettings()
 		next := uint32(1)
 		sendRequest := func() {
-			if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true,
-				BlockFragment: getRequestHeaderBlock(t)}); err != nil {
+			if err := fr.WriteHeaders(http2.HeadersFrameParam{
+				StreamID:      next,
+				EndHeaders:    true,
+				EndStream:     true,
+				BlockFragment: getRequestHeaderBlock(t),
+			}); err != nil {
 				t.Fatal(err)
 			}
 			next += 2

@@ -18,25 +18,40 @@ const (
 func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
 	for _, want := range []perStreamSendLimits{
 		{
-			maxConnWindow: 64 * kib, reserveThreshold: 8 * kib, fairShareThreshold: 16 * kib,
-			mediumThreshold: 16 * kib, smallQuotaThreshold: 4 * kib,
-			mediumStreamQuota: kib, smallStreamQuota: kib,
+			maxConnWindow:       64 * kib,
+			reserveThreshold:    8 * kib,
+			fairShareThreshold:  16 * kib,
+			mediumThreshold:     16 * kib,
+			smallQuotaThreshold: 4 * kib,
+			mediumStreamQuota:   kib,
+			smallStreamQuota:    kib,
 		},
 		{
-			maxConnWindow: mib - 64, reserveThreshold: 131064, fairShareThreshold: 262128,
+			maxConnWindow:       mib - 64,
+			reserveThreshold:    131064,
+			fairShareThreshold:  262128,
 			mediumThreshold:     262128,
 			smallQuotaThreshold: 65532,
-			mediumStreamQuota:   16383, smallStreamQuota: 2621,
+			mediumStreamQuota:   16383,
+			smallStreamQuota:    2621,
 		},
 		{
-			maxConnWindow: mib, reserveThreshold: 511 * kib, fairShareThreshold: 256 * kib,
-			mediumThreshold: 256 * kib, smallQuotaThreshold: 64 * kib,
-			mediumStreamQuota: 16 * kib, smallStreamQuota: 2621,
+			maxConnWindow:       mib,
+			reserveThreshold:    511 * kib,
+			fairShareThreshold:  256 * kib,
+			mediumThreshold:     256 * kib,
+			smallQuotaThreshold: 64 * kib,
+			mediumStreamQuota:   16 * kib,
+			smallStreamQuota:    2621,
 		},
 		{
-			maxConnWindow: 16 * mib, reserveThreshold: 8*mib - kib, fairShareThreshold: 2796202,
+			maxConnWindow:       16 * mib,
+			reserveThreshold:    8*mib - kib,
+			fairShareThreshold:  2796202,
 			mediumThreshold:     512 * kib,
-			smallQuotaThreshold: 128 * kib, mediumStreamQuota: 256 * kib, smallStreamQuota: 5242,
+			smallQuotaThreshold: 128 * kib,
+			mediumStreamQuota:   256 * kib,
+			smallStreamQuota:    5242,
 		},
 	} {
 		var got perStreamSendLimits
@@ -64,12 +79,18 @@ func TestUsableConnWindowPerStream(t *testing.T) {
 		{name: "… to the byte", left: 11 * mib, sent: 2 * mib, want: kib},
 		{name: "a frame above the reserve", left: 8*mib + 31*kib, credited: true, want: 32 * kib},
 		{
-			name: "less: no more than it leaves above the last line", left: 8*mib + 31*kib - 1, credited: true,
-			want: 8*mib + 31*kib - 1 - last,
+			name:     "less: no more than it leaves above the last line",
+			left:     8*mib + 31*kib - 1,
+			credited: true,
+			want:     8*mib + 31*kib - 1 - last,
 		},
 		{
-			name: "… what is under way counts", left: 5 * mib, sent: 2 * mib, read: mib, credited: true,
-			want: 4*mib - last,
+			name:     "… what is under way counts",
+			left:     5 * mib,
+			sent:     2 * mib,
+			read:     mib,
+			credited: true,
+			want:     4*mib - last,
 		},
 		{name: "below it: a page", left: mib, sent: 100 * kib, read: 50 * kib, want: 206 * kib},
 		{name: "… down to the next line", left: 600 * kib, want: 88 * kib},
@@ -256,7 +277,9 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 		{now: 109, read: 500, first: true, since: 109},
 	} {
 		w := recvWindow{
-			size: 1000, sampleStartNanos: 100, sampleBytes: c.read,
+			size:                  1000,
+			sampleStartNanos:      100,
+			sampleBytes:           c.read,
 			hasPreviousRateSample: !c.first,
 		}
 		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want ||

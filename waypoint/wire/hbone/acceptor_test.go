@@ -62,12 +62,17 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 	cfg.SessionTicketsDisabled = true // the client would not read the tickets
 	synctest.Test(t, func(t *testing.T) {
 		a := &testAcceptor{
-			t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1),
+			t:             t,
+			acceptResults: make(chan any),
+			closed:        make(chan struct{}),
+			serveErr:      make(chan error, 1),
 		}
 		a.Acceptor = &Acceptor{
-			TLSConfig: func() (*tls.Config, error) { return cfg, nil },
-			H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
-			ConnLimit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{MaxPendingConns: 100},
+			TLSConfig:    func() (*tls.Config, error) { return cfg, nil },
+			H2Options:    func() h2.Options { return h2.Options{} },
+			Logger:       slog.New(slog.DiscardHandler),
+			ConnLimit:    &ConnLimit{Max: 100},
+			PendingConns: &PendingConnLimiter{MaxPendingConns: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
 				s.AsTunnelConn().(interface {

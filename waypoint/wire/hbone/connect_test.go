@@ -57,8 +57,10 @@ func TestConnectHandlesResponses(t *testing.T) {
 		{name: "asked for with POST", post: true, statuses: []int{200}, want: "<nil>"},
 		{name: "refused", statuses: []int{300}, want: "CONNECT failed with status 300"},
 		{
-			name: "granted and closed", statuses: []int{200}, end: true,
-			want: "peer accepted CONNECT but closed the tunnel immediately",
+			name:     "granted and closed",
+			statuses: []int{200},
+			end:      true,
+			want:     "peer accepted CONNECT but closed the tunnel immediately",
 		},
 		{name: "reset", end: true, want: "reset by the peer (code 2)"},
 		{name: "no answer", want: "no response to CONNECT: context deadline exceeded"},
@@ -72,7 +74,8 @@ func TestConnectHandlesResponses(t *testing.T) {
 						var h message.Head
 						end, err := s.ReadHead(&h)
 						want := map[bool]string{
-							false: "CONNECT  a:1  v false <nil>", true: "POST http a:1 / v false <nil>",
+							false: "CONNECT  a:1  v false <nil>",
+							true:  "POST http a:1 / v false <nil>",
 						}[c.post]
 						if got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path,
 							h.Fields.Value(header.Baggage), end, err); got != want {

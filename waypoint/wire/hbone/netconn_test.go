@@ -42,27 +42,34 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 		{name: "for writing", reset: 5, set: func(c net.Conn) error { return c.SetWriteDeadline(in(5)) }},
 		{name: "now", reset: 0, set: func(c net.Conn) error { return c.SetDeadline(in(0)) }},
 		{
-			name: "moved", reset: 9,
-			set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(in(9))) },
+			name:  "moved",
+			reset: 9,
+			set:   func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(in(9))) },
 		},
 		{
-			name: "taken back", reset: -1,
-			set: func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(time.Time{})) },
+			name:  "taken back",
+			reset: -1,
+			set:   func(c net.Conn) error { return errors.Join(c.SetDeadline(in(5)), c.SetDeadline(time.Time{})) },
 		},
 		{
-			name: "as TLS ends its side", reset: -1, noWrite: true,
+			name:    "as TLS ends its side",
+			reset:   -1,
+			noWrite: true,
 			set: func(c net.Conn) error {
 				return errors.Join(c.SetWriteDeadline(in(5)), c.SetWriteDeadline(in(0)))
 			},
 		},
 		{
-			name: "… taken back", reset: -1, set: func(c net.Conn) error {
+			name:  "… taken back",
+			reset: -1,
+			set: func(c net.Conn) error {
 				return errors.Join(c.SetWriteDeadline(in(0)), c.SetWriteDeadline(time.Time{}))
 			},
 		},
 		{
-			name: "Reset of TLS in it", reset: 0,
-			set: func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil },
+			name:  "Reset of TLS in it",
+			reset: 0,
+			set:   func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil },
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,8 @@ import (
 
 func newServerTLSConfig() *tls.Config {
 	return &tls.Config{
-		Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()}, MinVersion: tls.VersionTLS13,
+		Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()},
+		MinVersion:   tls.VersionTLS13,
 	}
 }
 
@@ -33,7 +34,8 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 		t.Fatal(err)
 	}
 	client = TLSClient(raw, &tls.Config{
-		InsecureSkipVerify: true, MinVersion: tls.VersionTLS13,
+		InsecureSkipVerify: true,
+		MinVersion:         tls.VersionTLS13,
 	}) // the peer's identity is irrelevant here
 	accepted, err := l.Accept()
 	if err != nil {

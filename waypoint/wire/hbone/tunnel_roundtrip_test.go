@@ -36,7 +36,8 @@ func startAcceptor(
 	cfg := &tls.Config{Certificates: []tls.Certificate{newTestCertificate()}, NextProtos: []string{"h2"}}
 	a = &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
-		H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
+		H2Options: func() h2.Options { return h2.Options{} },
+		Logger:    slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err == nil {

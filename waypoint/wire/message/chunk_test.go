@@ -57,8 +57,11 @@ func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 func TestReadChunkUsesPooledBuffer(t *testing.T) {
 	text := strings.Repeat("x", 2*LargeChunkSize)
 	for size, want := range map[int]int{
-		0: SmallChunkSize, SmallChunkSize: SmallChunkSize, SmallChunkSize + 1: MediumChunkSize,
-		MediumChunkSize + 1: LargeChunkSize, len(text): LargeChunkSize,
+		0:                   SmallChunkSize,
+		SmallChunkSize:      SmallChunkSize,
+		SmallChunkSize + 1:  MediumChunkSize,
+		MediumChunkSize + 1: LargeChunkSize,
+		len(text):           LargeChunkSize,
 	} {
 		from := &strings.Reader{}
 		allocations := testing.AllocsPerRun(100, func() {

@@ -165,7 +165,9 @@ func parseRule(line string) (Rule, error) {
 		return Rule{}, fmt.Errorf("unknown class %q", name)
 	}
 	return Rule{
-		Path: strings.TrimSpace(cols[0]), SupportLevel: SupportLevel(class), Reason: strings.TrimSpace(cols[2]),
+		Path:         strings.TrimSpace(cols[0]),
+		SupportLevel: SupportLevel(class),
+		Reason:       strings.TrimSpace(cols[2]),
 	}, nil
 }
 

@@ -14,15 +14,21 @@ import (
 // and the chart of a saved run without starting a proxy.
 func TestRegenerateReport(t *testing.T) {
 	saved := &bench.Report{
-		Machine: bench.Machine{CPUModel: "saved model", LoadAverage: "0.10"}, Command: "make bench-full",
-		MeasureSeconds: 7, ReferenceProxy: bench.ProxyEnvoy,
+		Machine:        bench.Machine{CPUModel: "saved model", LoadAverage: "0.10"},
+		Command:        "make bench-full",
+		MeasureSeconds: 7,
+		ReferenceProxy: bench.ProxyEnvoy,
 		ScalabilityResults: []bench.ScalabilityResult{
 			{Description: "routes", InputSizes: [3]int{1, 10, 100}, CostPerInputSize: [3]float64{1, 2, 3}},
 		},
 		SkippedScenarios: []*bench.SkipError{{Scenario: "wrk", ProxyName: bench.ProxyEnvoy, Reason: "no wrk"}},
 	}
 	saved.AddSample(&bench.Sample{
-		Scenario: "open-100", ProxyName: bench.ProxyWaypoint, OfferedRate: 100, RequestsPerSec: 100, CPUMicrosPerReq: 90,
+		Scenario:        "open-100",
+		ProxyName:       bench.ProxyWaypoint,
+		OfferedRate:     100,
+		RequestsPerSec:  100,
+		CPUMicrosPerReq: 90,
 	})
 	saved.Summarize()
 	original, regenerated := t.TempDir(), t.TempDir()
@@ -31,8 +37,9 @@ func TestRegenerateReport(t *testing.T) {
 	testutil.NoError(t, writeMarkdownAndChart(saved, filepath.Join(original, "report.md")))
 
 	testutil.NoError(t, run(t.Context(), commandFlags{
-		scenarioSet: bench.ScenarioSetDefault, savedResultFiles: results,
-		reportFile: filepath.Join(regenerated, "report.md"),
+		scenarioSet:      bench.ScenarioSetDefault,
+		savedResultFiles: results,
+		reportFile:       filepath.Join(regenerated, "report.md"),
 	}))
 	for _, name := range []string{"report.md", bench.ChartPath} {
 		want, err := os.ReadFile(filepath.Join(original, name))

@@ -110,7 +110,8 @@ func loadTLS(dir string) (*tls.Config, error) {
 		InsecureSkipVerify: true, // skips only the host name check
 		VerifyConnection: func(s tls.ConnectionState) error {
 			_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{
-				Roots: pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+				Roots:     pool,
+				KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 			})
 			return err
 		},

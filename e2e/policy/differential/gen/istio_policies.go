@@ -26,11 +26,15 @@ func (g Generator) RandomIstioPolicySet(network bool) (*pair.ChainPolicies, erro
 			Gateway: istio.Object{Namespace: "shop", Name: "waypoint"},
 			TCP:     network,
 			Providers: []*meshv1alpha1.MeshConfig_ExtensionProvider{
-				{Name: "asker", Provider: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
-					EnvoyExtAuthzGrpc: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
-						Service: "asker.shop.svc.cluster.local", Port: 9000,
+				{
+					Name: "asker",
+					Provider: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
+						EnvoyExtAuthzGrpc: &meshv1alpha1.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{
+							Service: "asker.shop.svc.cluster.local",
+							Port:    9000,
+						},
 					},
-				}},
+				},
 			},
 		}
 		if target.Version, err = istio.ParseVersion(pickRandom(g,
@@ -86,17 +90,21 @@ func policySetFromRules(rules *istio.Rules, network bool) (*pair.ChainPolicies, 
 }
 
 func (g Generator) randomPolicy(name string) istio.Policy {
-	p := istio.Policy{Namespace: "shop", Name: name, Spec: &securityv1beta1.AuthorizationPolicy{
-		TargetRefs: []*typev1beta1.PolicyTargetReference{
-			{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+	p := istio.Policy{
+		Namespace: "shop",
+		Name:      name,
+		Spec: &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{
+				{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"},
+			},
+			Action: pickRandom(g, []securityv1beta1.AuthorizationPolicy_Action{
+				securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_ALLOW,
+				securityv1beta1.AuthorizationPolicy_DENY,
+				securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_AUDIT,
+			}),
+			Rules: randomSlice(g, 0, 3, g.randomRule),
 		},
-		Action: pickRandom(g, []securityv1beta1.AuthorizationPolicy_Action{
-			securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_ALLOW,
-			securityv1beta1.AuthorizationPolicy_DENY,
-			securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_AUDIT,
-		}),
-		Rules: randomSlice(g, 0, 3, g.randomRule),
-	}}
+	}
 	if g.chanceOneIn(12) { // rule[10] sorts before rule[2]
 		p.Spec.Rules = randomSlice(g, 11, 12, g.randomRule)
 	}

@@ -69,7 +69,8 @@ func (g Generator) fillHTTPRequest(c *valuesUsedInPolicies, r *pair.Request) {
 				pickRandom(g, sampleAddrs).String(), pickRandom(g, sampleAddrs).String(), ""))
 		})
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pickRandom(g, []string{",", ", "})), " "),
+			Name:  "x-forwarded-for",
+			Value: strings.Trim(strings.Join(list, pickRandom(g, []string{",", ", "})), " "),
 		})
 	}
 	g.Shuffle(len(r.HeaderLines), func(i, j int) {
@@ -95,7 +96,8 @@ func (g Generator) addHeaderLines(c *valuesUsedInPolicies, r *pair.Request, name
 			spelled = strings.ToUpper(name)
 		}
 		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{
-			Name: spelled, Value: sanitizeHeaderValue(g.randomValueNearPolicyLiteral(values, kindHeaderValue)),
+			Name:  spelled,
+			Value: sanitizeHeaderValue(g.randomValueNearPolicyLiteral(values, kindHeaderValue)),
 		})
 	}
 }

@@ -73,7 +73,8 @@ func (g rbacGenerator) randomFilterStateMatcher() *matcherv3.FilterStateMatcher 
 		key = "differential.absent"
 	}
 	return &matcherv3.FilterStateMatcher{
-		Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: g.randomStringMatcher(kindPrincipal)},
+		Key:     key,
+		Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: g.randomStringMatcher(kindPrincipal)},
 	}
 }
 
@@ -101,7 +102,9 @@ func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 
 func (g rbacGenerator) randomMetadataMatcher() *matcherv3.MetadataMatcher {
 	m := &matcherv3.MetadataMatcher{
-		Filter: pair.JWTMetadataNamespace, Invert: g.chanceOneIn(4), Value: g.randomValueMatcher(2),
+		Filter: pair.JWTMetadataNamespace,
+		Invert: g.chanceOneIn(4),
+		Value:  g.randomValueMatcher(2),
 	}
 	switch g.IntN(8) {
 	case 0:
@@ -147,7 +150,8 @@ func (g rbacGenerator) randomValueMatcher(depth int) *matcherv3.ValueMatcher {
 			start := pickRandom(g.Generator, sampleNumbers)
 			d.MatchPattern = &matcherv3.DoubleMatcher_Range{
 				Range: &typev3.DoubleRange{
-					Start: start, End: start + pickRandom(g.Generator, []float64{0, 0.5, 1, 100}),
+					Start: start,
+					End:   start + pickRandom(g.Generator, []float64{0, 0.5, 1, 100}),
 				},
 			}
 		}

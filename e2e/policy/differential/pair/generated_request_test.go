@@ -40,7 +40,9 @@ func TestRemoteAddressIsDerivedFromXFF(t *testing.T) {
 			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
 		view, ok := r.ToAuthzRequest(&pair.ConnSettings{
-			Listener: listenerByName(t, c.listener), Source: peer, Destination: peer,
+			Listener:    listenerByName(t, c.listener),
+			Source:      peer,
+			Destination: peer,
 		}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
 			t.Errorf("%s with XFF %q: RemoteIP = %s, want %s", c.listener, c.forwarded, got, c.want)
@@ -52,12 +54,19 @@ func TestToAuthzRequest(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
 	c := &pair.ConnSettings{
-		Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxyProtocolSource: proxied,
+		Listener:                 listenerByName(t, "decode"),
+		Source:                   loopback,
+		Destination:              loopback,
+		ProxyProtocolSource:      proxied,
 		ProxyProtocolDestination: proxied,
 	}
 	r := &pair.Request{
-		IsHTTP: true, Method: "GET", RequestTarget: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x",
-		HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
+		IsHTTP:        true,
+		Method:        "GET",
+		RequestTarget: "/a%2f../b?c#d",
+		Host:          "H",
+		Principal:     "spiffe://x",
+		HeaderLines:   []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
 	}
 	view, ok := r.ToAuthzRequest(c, 80)
 	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() ||
@@ -84,7 +93,11 @@ func TestToAuthzRequest(t *testing.T) {
 
 func TestAppendHTTP1(t *testing.T) {
 	r := &pair.Request{
-		IsHTTP: true, Method: "get", RequestTarget: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}},
+		IsHTTP:        true,
+		Method:        "get",
+		RequestTarget: "*",
+		Host:          "h",
+		HeaderLines:   []pair.HeaderLine{{"X-A", "\xff"}},
 	}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
 	if got := string(r.AppendHTTP1(nil, "3")); got != want {

@@ -54,7 +54,10 @@ func (p *ChainPolicies) HTTPFilterConfig(i int) *httpv3.RBAC {
 func (p *ChainPolicies) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := p.Filters[i]
 	return &networkv3.RBAC{
-		Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i),
+		Rules:                 f.Rules,
+		ShadowRules:           f.ShadowRules,
+		StatPrefix:            "tcp.",
+		ShadowRulesStatPrefix: StatPrefix(i),
 	}
 }
 

@@ -56,10 +56,13 @@ func (a *certAuthority) issueClientCert(p *authz.Peer) (tls.Certificate, error) 
 // key to dir, for Envoy to read.
 func (a *certAuthority) writeServerFiles(dir string) error {
 	server := a.root.Issue(x509.Certificate{
-		DNSNames: []string{"reference"}, Subject: pkix.Name{CommonName: "reference"},
+		DNSNames: []string{"reference"},
+		Subject:  pkix.Name{CommonName: "reference"},
 	})
 	for name, data := range map[string][]byte{
-		rootCertFile: a.root.PEM(), serverCertFile: server.PEM(), serverKeyFile: server.KeyPEM(),
+		rootCertFile:   a.root.PEM(),
+		serverCertFile: server.PEM(),
+		serverKeyFile:  server.KeyPEM(),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			return err

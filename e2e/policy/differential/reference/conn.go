@@ -64,7 +64,8 @@ func (c *Conn) handshake(ctx context.Context) error {
 		return nil
 	}
 	config := &tls.Config{
-		ServerName: c.spec.ServerName, InsecureSkipVerify: true,
+		ServerName:         c.spec.ServerName,
+		InsecureSkipVerify: true,
 	} // the server's identity is irrelevant
 	if c.spec.ClientCert != nil {
 		cert, err := c.envoy.clientCert(c.spec.ClientCert)

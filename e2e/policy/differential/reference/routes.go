@@ -57,22 +57,26 @@ func marshalRoutes(sets []*pair.ChainPolicies, generation int) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	config, err := anypb.New(&routev3.RouteConfiguration{Name: "routes", VirtualHosts: []*routev3.VirtualHost{{
-		Name:    "all",
-		Domains: []string{"*"},
-		Matcher: &xdsmatcherv3.Matcher{
-			MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
-				Input: &xdscorev3.TypedExtensionConfig{Name: "set", TypedConfig: input},
-				TreeType: &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{
-					ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: routes},
-				},
-			}},
-		},
-	}}})
+	config, err := anypb.New(&routev3.RouteConfiguration{
+		Name: "routes",
+		VirtualHosts: []*routev3.VirtualHost{{
+			Name:    "all",
+			Domains: []string{"*"},
+			Matcher: &xdsmatcherv3.Matcher{
+				MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
+					Input: &xdscorev3.TypedExtensionConfig{Name: "set", TypedConfig: input},
+					TreeType: &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{
+						ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: routes},
+					},
+				}},
+			},
+		}},
+	})
 	if err != nil {
 		return nil, err
 	}
 	return proto.Marshal(&discoveryv3.DiscoveryResponse{
-		VersionInfo: strconv.Itoa(generation), Resources: []*anypb.Any{config},
+		VersionInfo: strconv.Itoa(generation),
+		Resources:   []*anypb.Any{config},
 	})
 }

@@ -30,7 +30,10 @@ const (
 func CompressorsByConfigType() map[string]compressor.CompressionLibrary {
 	return map[string]compressor.CompressionLibrary{
 		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {
-			Encoding: "br", StatName: "brotli", Compile: compileBrotliConfig, OpenDecoder: openDecoder,
+			Encoding:    "br",
+			StatName:    "brotli",
+			Compile:     compileBrotliConfig,
+			OpenDecoder: openDecoder,
 		},
 	}
 }

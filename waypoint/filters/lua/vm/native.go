@@ -137,7 +137,8 @@ func (t *Thread) Errorf(format string, args ...any) {
 // that Envoy has and this interpreter lacks.
 func (t *Thread) RaiseUnsupported(format string, args ...any) {
 	panic(&Error{
-		value: t.String(t.errorPrefix(1) + fmt.Sprintf(format, args...)), IsUnsupportedFeature: true,
+		value:                t.String(t.errorPrefix(1) + fmt.Sprintf(format, args...)),
+		IsUnsupportedFeature: true,
 	})
 }
 

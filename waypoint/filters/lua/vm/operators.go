@@ -311,7 +311,9 @@ func (t *Thread) concat(first, last int) (done bool) {
 			t.raiseConcatError(y, last-first)
 		}
 		t.startMetamethod(returnTarget{
-			firstStackSlot: int32(last - 1), wantResults: 1, actionAfterReturn: afterReturnResumeConcat,
+			firstStackSlot:    int32(last - 1),
+			wantResults:       1,
+			actionAfterReturn: afterReturnResumeConcat,
 		},
 			handler, x, y)
 		return false

@@ -45,7 +45,8 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	}))
 	defer server.Close()
 	f := &Fetcher{
-		RetryDelay: time.Millisecond, blockedAddrForTests: netip.MustParseAddrPort(blocked.Listener.Addr().String()),
+		RetryDelay:          time.Millisecond,
+		blockedAddrForTests: netip.MustParseAddrPort(blocked.Listener.Addr().String()),
 	}
 	for url, want := range map[string]int64{
 		blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1,

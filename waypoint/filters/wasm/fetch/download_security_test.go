@@ -20,7 +20,8 @@ import (
 // of an image that is pinned by its digest.
 func TestLayerDigestIsVerified(t *testing.T) {
 	for mediaType, layer := range map[types.MediaType][]byte{
-		types.OCILayer: tarGzip(t, "plugin.wasm"), moduleLayerType: emptyModule,
+		types.OCILayer:  tarGzip(t, "plugin.wasm"),
+		moduleLayerType: emptyModule,
 	} {
 		manifest := fmt.Sprintf(`{"schemaVersion": 2, "config": {"mediaType": %q, "size": 2, "digest": "sha256:%x"},
 			"layers": [{"mediaType": %q, "size": %d, "digest": "sha256:%x"}]}`,
