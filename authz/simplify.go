@@ -117,8 +117,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 	case *AddressText:
 		a := *c
 		if a.Of > DestinationIP || (a.Port && a.Of != DestinationIP) {
-			return nil, errors.New("AddressText: unknown address kind, or Port set for an address other than the " +
-				"destination")
+			return nil, errors.New("AddressText: unknown address kind, or Port set for an address other than the destination")
 		}
 		return &a, nil
 	case *ServerName:
@@ -134,8 +133,7 @@ func validateAndCopyLeafClause(c Clause) (Clause, error) {
 	case *Certificate:
 		x := *c
 		if x.Names > Subject || (x.Host != "" && (x.Names != DNSNames || x.Joined)) {
-			return nil, errors.New("certificate: Names is invalid, or Host is set without Names = DNSNames and " +
-				"Joined = false")
+			return nil, errors.New("certificate: Names is invalid, or Host is set without Names = DNSNames and Joined = false")
 		}
 		x.Host = lowerASCII(x.Host)
 		return &x, nil

@@ -23,8 +23,7 @@ func main() {
 	version := flag.String("version", "", "release version, without the leading v")
 	root := flag.String("root", "..", "root of the source checkout")
 	out := flag.String("out", "", "output directory, which is emptied first (default: dist in the checkout)")
-	platforms := flag.String("platforms", "", "platforms to build, such as linux/amd64,linux/arm64 (default: all "+
-		"release platforms)")
+	platforms := flag.String("platforms", "", "platforms to build, such as linux/amd64,linux/arm64 (default: all release platforms)")
 	flag.Parse()
 	targets, err := parseTargets(*platforms)
 	if err == nil {

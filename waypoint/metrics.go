@@ -38,31 +38,27 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		},
 		promfunc.Gauge("config_refusals", func() int {
 			return len(s.ConfigReport().FailClosedResources)
-		}, "Filter chains, routes and other resources that reject traffic because their configuration is "+
-			"unsupported; see /census."),
+		}, "Filter chains, routes and other resources that reject traffic because their configuration is unsupported; see /census."),
 		{
 			Name:    "config_behind",
 			Labels:  []string{"serves"},
 			Collect: s.collectUnappliedConfigCount,
 			Type:    gaugeMetricType,
-			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good " +
-				"if the previous version is still active, or nobody if the resource fails closed.",
+			Help:    "Resources whose latest configuration is invalid or unsupported. The serves label is last_good if the previous version is still active, or nobody if the resource fails closed.",
 		},
 		{
 			Name:    "config_behind_seconds",
 			Labels:  []string{"part", "serves"},
 			Collect: s.emitStaleConfigAgeMetrics,
 			Type:    gaugeMetricType,
-			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest " +
-				"are exported.",
+			Help:    "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest are exported.",
 		},
 		{
 			Name:    "problems",
 			Labels:  []string{"problem"},
 			Collect: s.collectProblemsByKind,
 			Type:    gaugeMetricType,
-			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 " +
-				"if the whole waypoint is affected. See /top for details.",
+			Help:    "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 if the whole waypoint is affected. See /top for details.",
 		},
 		promfunc.Counter("config_compiles_total", s.configUpdater.CompileCount.Load, "Configuration compilations."),
 		promfunc.Gauge("config_compile_seconds", func() float64 {
@@ -121,8 +117,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Name:   "failures_total",
 			Labels: []string{"cause"},
 			Type:   counterMetricType,
-			Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in " +
-				"docs/guides/troubleshooting.md.",
+			Help:   "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in docs/guides/troubleshooting.md.",
 			Collect: func(emit promfunc.EmitFunc) {
 				// Export zero counts too, so that a rate query sees the first
 				// failure.
@@ -153,8 +148,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
 		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictor.EvictedTunnels.Load,
-			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is "+
-				"not reading are reset first."),
+			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is not reading are reset first."),
 		promfunc.Counter("hbone_streams_overload_total", t.RejectedTunnels.Load,
 			"Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
@@ -221,8 +215,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		{
 			Name: "certificate_end_timestamp_seconds",
 			Type: gaugeMetricType,
-			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway " +
-				"through its lifetime.",
+			Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway through its lifetime.",
 			Collect: func(emit promfunc.EmitFunc) {
 				if end, ok := s.secrets.Status(identity.WorkloadSecret).Expiry(); ok {
 					emit(float64(end.Unix()))
@@ -238,8 +231,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		{
 			Name: "memory_limit_bytes",
 			Type: gaugeMetricType,
-			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's " +
-				"memory limit.",
+			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's memory limit.",
 			Collect: func(emit promfunc.EmitFunc) {
 				// MaxInt64 means no limit.
 				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 {
@@ -269,8 +261,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Labels:  []string{"state"},
 			Collect: s.collectEndpointsByState,
 			Type:    gaugeMetricType,
-			Help: "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by " +
-				"outlier detection) or silent (not accepting connections or not responding to requests).",
+			Help:    "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by outlier detection) or silent (not accepting connections or not responding to requests).",
 		},
 	}
 }

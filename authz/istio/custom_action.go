@@ -77,8 +77,7 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 		if dry && t.Version.groupsByProvider() {
 			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
-			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
-				"provider nor logged")
+			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the provider nor logged")
 		}
 		if err := r.translatePolicy(p, t, g.rbacRules.ensureRules(dry, rbacv3.RBAC_DENY),
 			prefix); err != nil {
@@ -128,8 +127,7 @@ func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvide
 	switch {
 	case len(g.providers) > 1:
 		c.Provider = ""
-		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s "+
-			"supports only one", strings.Join(g.providers, ", "), t.Version)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one", strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
 			strings.Join(groups, ", "), multipleProvidersEnvVar)

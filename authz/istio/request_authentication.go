@@ -94,8 +94,7 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 	}
 	if t.TCP {
 		for _, o := range found {
-			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, "JWT authentication does not apply to TCP " +
-				"ports"})
+			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, "JWT authentication does not apply to TCP ports"})
 		}
 		return out, nil
 	}

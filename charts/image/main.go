@@ -29,20 +29,17 @@ func main() {
 func runImageCommand(args []string, epoch string) error {
 	flags := flag.NewFlagSet("image", flag.ContinueOnError)
 	var binaries []string
-	const usage = "static Linux binary to install as /usr/local/bin/pilot-agent and /usr/local/bin/waypoint; repeat " +
-		"for a multi-architecture image"
+	const usage = "static Linux binary to install as /usr/local/bin/pilot-agent and /usr/local/bin/waypoint; repeat for a multi-architecture image"
 	flags.Func("binary", usage, func(name string) error {
 		if name != "" {
 			binaries = append(binaries, name)
 		}
 		return nil
 	})
-	chart := flags.String("chart", "", "package the Helm chart to this file instead of building an image, and write "+
-		"it to -out as an OCI artifact")
+	chart := flags.String("chart", "", "package the Helm chart to this file instead of building an image, and write it to -out as an OCI artifact")
 	tag := flags.String("tag", "", "image name and tag, such as registry.example/gowaypoint/waypoint:0.1.0")
 	out := flags.String("out", "", "tarball to write")
-	platform := flags.String("platform", "", "expected platform of the binary: linux/amd64 or linux/arm64 (default: "+
-		"detected from the binary)")
+	platform := flags.String("platform", "", "expected platform of the binary: linux/amd64 or linux/arm64 (default: detected from the binary)")
 	ca := flags.String("ca", defaultCAPath(), "CA bundle for servers outside the mesh; empty for none")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -90,15 +87,13 @@ func runImageCommand(args []string, epoch string) error {
 		o.caBundle, err = os.ReadFile(*ca)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && *ca == systemCAPath:
-			fmt.Fprintf(os.Stderr, "image: %s not found, so the image has no CA bundle and XDS_ROOT_CA=SYSTEM will "+
-				"not trust any server\n", systemCAPath)
+			fmt.Fprintf(os.Stderr, "image: %s not found, so the image has no CA bundle and XDS_ROOT_CA=SYSTEM will not trust any server\n", systemCAPath)
 		case err != nil:
 			return err
 		}
 		var removed []string
 		if o.caBundle, removed = removeCompromisedRoots(o.caBundle); len(removed) > 0 {
-			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys "+
-				"are compromised: %s\n", strings.Join(removed, ", "))
+			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys are compromised: %s\n", strings.Join(removed, ", "))
 		}
 	}
 	archive, err := buildImage(o)

@@ -192,8 +192,7 @@ func splitImageReference(tag string) (repository, version string, err error) {
 	}
 	i := strings.LastIndex(tag, ":")
 	if !strings.Contains(tag[:i], "/") {
-		return "", "", fmt.Errorf("-tag %q must contain a slash, or istiod ignores it in "+
-			"sidecar.istio.io/proxyImage; add a registry or organization", tag)
+		return "", "", fmt.Errorf("-tag %q must contain a slash, or istiod ignores it in sidecar.istio.io/proxyImage; add a registry or organization", tag)
 	}
 	return tag[:i], tag[i+1:], nil
 }
@@ -224,13 +223,11 @@ func checkStaticBinary(binary []byte, platform string) (string, error) {
 		return "", fmt.Errorf("-binary is built for %s: must be linux/amd64 or linux/arm64", f.Machine)
 	}
 	if platform != "" && platform != actual {
-		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching "+
-			"GOOS and GOARCH", actual, platform)
+		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching GOOS and GOARCH", actual, platform)
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			return "", errors.New("-binary is dynamically linked and would not start in the image: rebuild it with " +
-				"CGO_ENABLED=0")
+			return "", errors.New("-binary is dynamically linked and would not start in the image: rebuild it with CGO_ENABLED=0")
 		}
 	}
 	return strings.TrimPrefix(actual, "linux/"), nil

@@ -63,8 +63,7 @@ func (r *Report) resultTables() []resultTable {
 	anonymous := r.valueColumn("Anonymous memory (MB)", printedAnonymous)
 	return []resultTable{
 		{
-			"Requests", "Allocations are per request. They are counted only for gowaypoint, in closed loops with " +
-				"one Service.",
+			"Requests", "Allocations are per request. They are counted only for gowaypoint, in closed loops with one Service.",
 			func(s *Sample) bool { return s.RequestsPerSec > 0 },
 			[]resultColumn{
 				r.valueColumn("CPU per request (µs)", printedCPU), cpuToEnvoy, cpuToFloor,

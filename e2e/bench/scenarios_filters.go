@@ -54,18 +54,16 @@ func filterScenarios() []Scenario {
 			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name: "wasm-2x50",
-			slow: true,
-			Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees " +
-				"the response",
+			Name:                 "wasm-2x50",
+			slow:                 true,
+			Description:          "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
 			setUpExtraHTTPFilter: addWasmFilter,
 			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
-			Name:            "ratelimit-2x50",
-			OnlyInFullSuite: true,
-			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs " +
-				"local_ratelimit with a total limit only",
+			Name:                 "ratelimit-2x50",
+			OnlyInFullSuite:      true,
+			Description:          "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
 			setUpExtraHTTPFilter: addRateLimitFilter,
 			runLoad:              closedLoopLoad(2, 50),
 		},

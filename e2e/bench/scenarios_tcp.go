@@ -32,9 +32,8 @@ func tcpScenarios() []Scenario {
 		echo("l4", "closed loop, 2 connections × 50 tunnels", 2, 50, 0),
 		echo("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels", 8, 50, 5000),
 		{
-			Name: ScenarioEastWest,
-			Description: "the proxy is an east-west gateway; closed loop, 100 connections with one nested tunnel " +
-				"each, as waypoints open them",
+			Name:         ScenarioEastWest,
+			Description:  "the proxy is an east-west gateway; closed loop, 100 connections with one nested tunnel each, as waypoints open them",
 			PortProtocol: testmesh.TCP,
 			asGateway:    true,
 			runLoad:      closedLoopLoad(100, 1),

@@ -48,8 +48,7 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 		},
 	}
 	f.register(c)
-	c.Flags().StringVar(&listen, "listen", "", "loopback address for the dashboard (default 127.0.0.1:15080, or a "+
-		"free port if it is in use)")
+	c.Flags().StringVar(&listen, "listen", "", "loopback address for the dashboard (default 127.0.0.1:15080, or a free port if it is in use)")
 	return c
 }
 
@@ -73,8 +72,7 @@ func listenLoopback(text string) (net.Listener, error) {
 		return nil, usageError{fmt.Errorf("--listen: %w", err)}
 	}
 	if host, _, _ := net.SplitHostPort(hostAndPort); host != "localhost" && !net.ParseIP(host).IsLoopback() {
-		return nil, usageError{errors.New("--listen must be a loopback address, because the dashboard has no " +
-			"authentication")}
+		return nil, usageError{errors.New("--listen must be a loopback address, because the dashboard has no authentication")}
 	}
 	return net.Listen("tcp", hostAndPort)
 }

@@ -129,23 +129,18 @@ the complete mesh.`,
 		},
 	}
 	c.Flags().StringArrayVarP(&o.ManifestPaths, "filename", "f", nil,
-		"manifest file or directory with policies, routes, plugins, "+
-			"Services, workloads or a Gateway, or - for standard input (repeatable)")
+		"manifest file or directory with policies, routes, plugins, Services, workloads or a Gateway, or - for standard input (repeatable)")
 	c.Flags().StringVarP(&o.Namespace, "namespace", "n", "",
 		`namespace of the objects that specify none, as in kubectl apply (default "default")`)
 	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.Backends, "backend", nil,
-		"use your own local server as a Service's backend, such "+
-			"as cart=localhost:3000")
+		"use your own local server as a Service's backend, such as cart=localhost:3000")
 	c.Flags().BoolVar(&o.GenerateTraffic, "traffic", false,
 		"run a small shop with generated requests, some denials and a failing Service")
-	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
-		"response is unexpected)")
+	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a response is unexpected)")
 	c.Flags().StringVar(&o.ListenAddr, "listen", "",
-		"address for test requests (default 127.0.0.1:8080, or a free port "+
-			"if it is in use)")
+		"address for test requests (default 127.0.0.1:8080, or a free port if it is in use)")
 	c.Flags().StringVar(&o.AccessLogPath, "access-log", "",
-		"write the access log to this file, for example for waypoint "+
-			"authz replay")
+		"write the access log to this file, for example for waypoint authz replay")
 	return c
 }

@@ -85,8 +85,7 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 		},
 	}
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
-	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in "+
-		"progress")
+	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in progress")
 	complete.FlagValues(c, "output", "text", "json")
 	return f.register(c)
 }

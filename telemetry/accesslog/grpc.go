@@ -69,8 +69,7 @@ func (s *Services) compileALSSink(
 		return nil, fmt.Errorf("common_config.%w", err)
 	}
 	if common.GetGrpcStreamRetryPolicy() != nil {
-		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered " +
-			"entries expire")
+		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered entries expire")
 	}
 	to, err := httpservice.NewRemote(common.GetGrpcService(), s.clientOptions(o))
 	if err != nil {

@@ -62,12 +62,10 @@ func (f *Failure) explainRemoteConnectFailure() (reason, hint string) {
 	switch {
 	case f.Hop == HopGateway:
 		return "failed to connect to " + f.gateway() + detail,
-			"Check that the gateway has ready pods, that its address is reachable from this cluster, and that both " +
-				"clusters have the same root certificate."
+			"Check that the gateway has ready pods, that its address is reachable from this cluster, and that both clusters have the same root certificate."
 	case f.Hop == HopGatewayTunnel:
 		return fmt.Sprintf("%s did not open a tunnel to %s%s", f.gateway(), f.Service, detail),
-			fmt.Sprintf("Check that %s has this port and the label istio.io/global=true. Also check the gateway's "+
-				"log and policies.", service)
+			fmt.Sprintf("Check that %s has this port and the label istio.io/global=true. Also check the gateway's log and policies.", service)
 	case f.Hop == HopBehindGateway:
 		return fmt.Sprintf("%s accepted the tunnel, but no connection to a pod of %s behind it was established%s",
 				f.gateway(), f.Service, detail),
@@ -75,12 +73,10 @@ func (f *Failure) explainRemoteConnectFailure() (reason, hint string) {
 				"The gateway's log has the reason.", service)
 	case f.Cause == PortClosed || f.Cause == EndpointDown:
 		return fmt.Sprintf("%s does not accept connections on the targetPort of %s", f.endpoint(), f.Service),
-			fmt.Sprintf("Check that the targetPort in %s is the container's port, and that the application is "+
-				"running there.", service)
+			fmt.Sprintf("Check that the targetPort in %s is the container's port, and that the application is running there.", service)
 	case f.Cause == EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", f.endpoint()),
-			fmt.Sprintf("Check the AuthorizationPolicies whose selector matches the pods of %s. They must allow "+
-				"the identity of this cluster's waypoint.", service)
+			fmt.Sprintf("Check the AuthorizationPolicies whose selector matches the pods of %s. They must allow the identity of this cluster's waypoint.", service)
 	}
 	return fmt.Sprintf("failed to connect to %s of %s%s", f.endpoint(), f.Service, detail), f.reachabilityHint()
 }

@@ -63,8 +63,7 @@ func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, r
 			// Istio's proxy also applies drop only to its standard metrics.
 			if m.GetDrop() {
 				if m.GetName() != "" {
-					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom "+
-						"metric, remove its definition", m.GetName())
+					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom metric, remove its definition", m.GetName())
 				}
 				continue
 			}

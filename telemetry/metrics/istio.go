@@ -500,10 +500,8 @@ func (m *Mesh) ensureValueLocked(id valueKey) *metricValue {
 // caller must hold m.mu for writing.
 func (m *Mesh) overflowSeriesLocked(k seriesKey) *timeSeriesGroup {
 	if m.seriesOverflowCount.Add(1) == 1 {
-		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one "+
-			"series with the label value unknown. "+
-			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a "+
-			"Telemetry resource",
+		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one series with the label value unknown. "+
+			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a Telemetry resource",
 			"label_sets", m.opts.MaxSeries)
 	}
 	s := m.overflowSeries[k.kind]

@@ -27,9 +27,8 @@ func (s *Server) agentMetrics() []promfunc.Metric {
 			},
 		},
 		{
-			Name: "cert_expiry_seconds",
-			Help: "The time remaining, in seconds, before the certificate chain will expire. A negative value " +
-				"indicates the cert is expired.",
+			Name:    "cert_expiry_seconds",
+			Help:    "The time remaining, in seconds, before the certificate chain will expire. A negative value indicates the cert is expired.",
 			Labels:  []string{"resource_name"},
 			Type:    prometheus.GaugeValue,
 			Collect: s.collectCertExpiry,

@@ -118,8 +118,7 @@ var unsupportedEnvVars = map[string]struct {
 	},
 	"PILOT_AGENT_MERGE_ENVOY_STATS": {"true", false, "port 15020 always serves all metrics"},
 	"ENVOY_SKIP_DEPRECATED_LOGS": {
-		"", false, "this variable is ignored, because gowaypoint logs no deprecation warnings; unsupported fields " +
-			"are listed at /census",
+		"", false, "this variable is ignored, because gowaypoint logs no deprecation warnings; unsupported fields are listed at /census",
 	},
 	"ENVOY_SECURE_METRICS_PORT": {
 		"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead",

@@ -48,8 +48,7 @@ func (dp *DialPolicy) checkAddr(a netip.Addr) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%s is %s, which clients are not allowed to reach; to allow it, add it to "+
-		"GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
+	return fmt.Errorf("%s is %s, which clients are not allowed to reach; to allow it, add it to GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, kind)
 }
 
 // isLocalInterfaceAddr reports whether the given address belongs to one of this

@@ -22,8 +22,7 @@ import (
 func (c *chainCompiler) compileOriginalIPDetection(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
-		c.addError("original_ip_detection_extensions: cannot be combined with use_remote_address or " +
-			"xff_num_trusted_hops")
+		c.addError("original_ip_detection_extensions: cannot be combined with use_remote_address or xff_num_trusted_hops")
 	}
 	for i, x := range extensions {
 		d, err := c.compileAddressDetector(x)

@@ -73,8 +73,7 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 		}
 		if statuses == nil {
 			notes = append(notes,
-				"outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx "+
-					"responses as errors")
+				"outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx responses as errors")
 		}
 	}
 	applyAutoSNI(out, o.GetUpstreamHttpProtocolOptions())
@@ -99,8 +98,7 @@ func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Clu
 		out.Headers.Case = d.compileHeaderCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
 		return notes,
-			errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; " +
-				"auto_config is not supported")
+			errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; auto_config is not supported")
 	}
 	return notes, nil
 }

@@ -180,8 +180,7 @@ func (c *csrSource) caRootFile() (string, error) {
 	}
 	path := resolvePath(c.rootDir, istiodRootFile)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("no root certificate to verify the CA: %s does not exist; mount the ConfigMap "+
-			"istio-ca-root-cert or set CA_ROOT_CA", path)
+		return "", fmt.Errorf("no root certificate to verify the CA: %s does not exist; mount the ConfigMap istio-ca-root-cert or set CA_ROOT_CA", path)
 	}
 	return path, nil
 }

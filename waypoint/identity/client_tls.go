@@ -49,8 +49,7 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 	}
 	if c.peerVerifierSource == nil && c.verifySANMatchesSNI {
 		return nil, fieldErrorf("auto_sni_san_validation",
-			"requires a validation context with trusted_ca, because names in an unverified certificate "+
-				"cannot be trusted")
+			"requires a validation context with trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	return c, nil
 }

@@ -82,8 +82,7 @@ func (s *sdsSource) Run(ctx context.Context, store *SecretStore) error {
 func addSPIRETroubleshootingHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
-		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry "+
-			"that selects this pod)", err)
+		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry that selects this pod)", err)
 	}
 	return err
 }
@@ -204,8 +203,7 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
 		return "", false,
-			fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without "+
-				"a directory", name, sdsSocketDir)
+			fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without a directory", name, sdsSocketDir)
 	}
 	dir := filepath.Join(c.RootDir, sdsSocketDir)
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {

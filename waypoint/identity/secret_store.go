@@ -131,8 +131,7 @@ func (h *secretHolder) load() (*secretVersion, error) {
 	case p != nil:
 		cause = *p
 	case strings.HasPrefix(h.name, "invalid://"):
-		cause = errors.New("istiod could not resolve the secret reference; check the status of the " +
-			"BackendTLSPolicy or DestinationRule")
+		cause = errors.New("istiod could not resolve the secret reference; check the status of the BackendTLSPolicy or DestinationRule")
 	}
 	return nil, fmt.Errorf("secret %q is not ready: %w", h.name, cause)
 }

@@ -52,8 +52,7 @@ func (s *SecretStore) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext
 			"must be true, because policies need the client's identity")
 	case c.peerVerifierSource == nil:
 		return nil, fieldErrorf("require_client_certificate",
-			"requires a validation context with trusted_ca, because an unverified certificate does not prove "+
-				"an identity")
+			"requires a validation context with trusted_ca, because an unverified certificate does not prove an identity")
 	case !slices.Contains(c.alpn, hboneALPN):
 		return nil, fieldErrorf(commonContextPath+".alpn_protocols", "must contain %q, but is %q",
 			hboneALPN, c.alpn)

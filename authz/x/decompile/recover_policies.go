@@ -88,8 +88,7 @@ func decompileRuleSet(f RBACFilterRules, rbac *rbacv3.RBAC, shadow bool) []Recov
 				p.FailureReason = "the RBAC configuration does not name its extension provider"
 			}
 			if bad {
-				p.FailureReason = "its extension provider is missing or invalid, so istiod generated a DENY " +
-					"rule instead"
+				p.FailureReason = "its extension provider is missing or invalid, so istiod generated a DENY rule instead"
 			}
 		} else if shadow {
 			p.Annotations = map[string]string{istio.DryRun: "true"}

@@ -39,8 +39,7 @@ func ExtractToken(q *query.Query, rules []JWTRuleSettings) (token string, reader
 			case token != "" && text != token:
 				return "", nil, ErrSeveralTokens
 			case !looksLikeToken(text):
-				err = cmp.Or(err, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s "+
-					"expects one there", l, rules[i].DisplayName))
+				err = cmp.Or(err, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one there", l, rules[i].DisplayName))
 			}
 			token, readers = text, append(readers, rules[i])
 		}

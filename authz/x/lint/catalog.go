@@ -14,10 +14,8 @@ func AllRuleDefinitions() []RuleDefinition {
 
 		{"deny-without-rules", Error, "a DENY, AUDIT or CUSTOM policy has no rules, so it has no effect"},
 		{"matches-nothing", Error, "a rule contradicts itself, so no request matches it"},
-		{"rules-or-trap", Warning, "an extra dash in the YAML splits one rule into two, and a request only has to " +
-			"match one of them"},
-		{"only-exceptions", Warning, "an ALLOW rule has only negative fields such as notPaths, so it allows " +
-			"everything else"},
+		{"rules-or-trap", Warning, "an extra dash in the YAML splits one rule into two, and a request only has to match one of them"},
+		{"only-exceptions", Warning, "an ALLOW rule has only negative fields such as notPaths, so it allows everything else"},
 		{
 			"name-says-deny", Warning,
 			"a policy's name suggests that it denies, but it has no action and defaults to ALLOW",
@@ -26,33 +24,26 @@ func AllRuleDefinitions() []RuleDefinition {
 			"mesh-wide-allow-all", Warning,
 			"a policy in the root namespace allows every request, so other ALLOW policies have no effect",
 		},
-		{"allow-policies-add-up", Info, "one ALLOW policy restricts clients and another restricts operations, but a " +
-			"request only has to match one"},
+		{"allow-policies-add-up", Info, "one ALLOW policy restricts clients and another restricts operations, but a request only has to match one"},
 		{"duplicate-value", Info, "a value is already covered by another value in the same list"},
-		{"audit-alone", Info, "an AUDIT policy only flags requests, so it has no effect unless an access log filter " +
-			"selects them"},
+		{"audit-alone", Info, "an AUDIT policy only flags requests, so it has no effect unless an access log filter selects them"},
 
-		{"shadowed-rule", Warning, "a rule is redundant because another rule with the same action matches all of its " +
-			"requests"},
+		{"shadowed-rule", Warning, "a rule is redundant because another rule with the same action matches all of its requests"},
 		{"deny-covers-allow", Warning, "a DENY rule denies every request that an ALLOW rule allows"},
-		{"perhaps-shadowed", Info, "a rule may be redundant: removing it changed no decision for the sample " +
-			"requests that lint generated"},
+		{"perhaps-shadowed", Info, "a rule may be redundant: removing it changed no decision for the sample requests that lint generated"},
 
 		{"principal-form", Error, "a principal does not have the form TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT"},
 		{"name-form", Error, "a namespace or service account name is invalid"},
 		{"trust-domain", Warning, "a principal belongs to a trust domain other than the mesh's"},
-		{"wide-principal", Warning, "a wildcard in a principal also matches identities that other users of the " +
-			"cluster can create"},
+		{"wide-principal", Warning, "a wildcard in a principal also matches identities that other users of the cluster can create"},
 		{"wide-namespace", Info, "a wildcard in a namespace also matches namespaces that are created later"},
 
 		{"method-form", Error, "a method is not a valid HTTP method"},
-		{"path-form", Error, "a path can never match, for example because it has no leading slash, has a query or is " +
-			"a full URL"},
+		{"path-form", Error, "a path can never match, for example because it has no leading slash, has a query or is a full URL"},
 		{"path-not-normal", Error, "a path can never match because normalization changes request paths first"},
 		{"path-regex", Error, "a path looks like a regular expression, which policies do not support"},
 		{"middle-wildcard", Error, "a * in the middle of a value is a literal character, not a wildcard"},
-		{"path-bypass", Warning, "a client can bypass a DENY rule, or notPaths in an ALLOW rule, with another form " +
-			"of the path, such as //admin"},
+		{"path-bypass", Warning, "a client can bypass a DENY rule, or notPaths in an ALLOW rule, with another form of the path, such as //admin"},
 		{"path-prefix", Info, "a path prefix does not end with a slash, so /api* also matches /api-internal"},
 		{"host-port", Warning, "a host is listed without a port, so it does not match a Host header that includes one"},
 		{"host-form", Error, "a host contains a URL scheme or a path, so it never matches"},
@@ -65,26 +56,21 @@ func AllRuleDefinitions() []RuleDefinition {
 		{"l7-on-tcp-port", Warning, "a rule uses HTTP attributes, but the policy also applies to a non-HTTP port"},
 		{"range-form", Warning, "a CIDR range has host bits set"},
 		{"all-addresses", Info, "a rule lists 0.0.0.0/0 without ::/0, or the reverse"},
-		{"ip-at-waypoint", Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see " +
-			"before Istio 1.30.8 and 1.31.4"},
+		{"ip-at-waypoint", Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see before Istio 1.30.8 and 1.31.4"},
 		{"forwarded-address", Warning, "remoteIpBlocks trusts X-Forwarded-For, which clients can forge"},
 
 		{"request-principal-form", Error, "a request principal does not have the form ISSUER/SUBJECT"},
-		{"jwt-without-authentication", Warning, "a rule depends on a JWT, but no RequestAuthentication applies to " +
-			"the target"},
-		{"jwt-optional", Warning, "a RequestAuthentication validates tokens, but nothing requires one, so requests " +
-			"without a token are allowed"},
+		{"jwt-without-authentication", Warning, "a rule depends on a JWT, but no RequestAuthentication applies to the target"},
+		{"jwt-optional", Warning, "a RequestAuthentication validates tokens, but nothing requires one, so requests without a token are allowed"},
 
 		{"target-missing", Warning, "a targetRef refers to a resource that is not in the input"},
 		{"target-kind", Error, "a targetRef has a kind or group that Istio does not support"},
 		{"target-route", Warning, "a targetRef refers to an HTTPRoute, which requires a feature flag in istiod"},
 		{"custom-provider", Error, "a CUSTOM policy uses a provider that MeshConfig does not define"},
-		{"custom-providers", Error, "two CUSTOM policies for one target use different providers, which istiod does " +
-			"not allow by default"},
+		{"custom-providers", Error, "two CUSTOM policies for one target use different providers, which istiod does not allow by default"},
 		{"custom-field", Error, "a CUSTOM policy uses a field that is not supported with that action"},
 
-		{"foreign-domain-at-ztunnel", Warning, "a principal uses cluster.local, but the mesh has another trust " +
-			"domain and only ztunnel enforces the policy"},
+		{"foreign-domain-at-ztunnel", Warning, "a principal uses cluster.local, but the mesh has another trust domain and only ztunnel enforces the policy"},
 		{"not-at-waypoint", Info, "a policy has no targetRefs, and the input does not show which proxies enforce it"},
 
 		{"target-other-namespace", Error, "a targetRef refers to a Service in another namespace"},
@@ -111,19 +97,15 @@ func AllRuleDefinitions() []RuleDefinition {
 		{"dry-run-at-ztunnel", Warning, "a dry-run policy is not sent to ztunnel, so it logs nothing"},
 		{"dry-run-enforced", Error, "a dry-run policy is actually enforced"},
 		{"l7-at-ztunnel", Warning, "a rule uses HTTP attributes, but only ztunnel enforces the policy"},
-		{"trust-domains-at-ztunnel", Warning, "a rule uses trustDomains, but only ztunnel enforces the policy, and " +
-			"ztunnel does not support that field"},
+		{"trust-domains-at-ztunnel", Warning, "a rule uses trustDomains, but only ztunnel enforces the policy, and ztunnel does not support that field"},
 		{"waypoint-denied", Error, "a policy denies the waypoint's own connections to the pods"},
-		{"sees-waypoint-identity", Warning, "a rule matches on the client's identity, but the pods only see the " +
-			"waypoint's identity"},
-		{"selector-behind-waypoint", Warning, "a policy selects pods behind a waypoint, but waypoints ignore " +
-			"policies with a selector"},
+		{"sees-waypoint-identity", Warning, "a rule matches on the client's identity, but the pods only see the waypoint's identity"},
+		{"selector-behind-waypoint", Warning, "a policy selects pods behind a waypoint, but waypoints ignore policies with a selector"},
 		{"namespace-wide-not-at-waypoint", Warning, "a namespace-wide policy is not enforced by waypoints"},
 		{"gateways-too", Info, "a namespace-wide or mesh-wide policy also applies to gateways"},
 		{"selector-and-targetrefs", Error, "a policy has both a selector and targetRefs"},
 		{"headless", Info, "a Service is headless, so its clients bypass the waypoint"},
-		{"around-waypoint", Info, "clients can bypass the waypoint, and no policy on the pods denies those direct " +
-			"connections"},
+		{"around-waypoint", Info, "clients can bypass the waypoint, and no policy on the pods denies those direct connections"},
 		{"waypoint-unused", Info, "a policy targets a waypoint that no Service or workload uses"},
 	}
 }

@@ -32,25 +32,21 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 			x.suggest(l, "path-regex", text, as...)
 		} else if as != nil {
 			x.reportFinding(l, "path-regex", text,
-				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
-					"exactly the same paths: {*} matches any single segment")
+				"the closest equivalent is "+strings.Join(as, " and ")+", but it does not match exactly the same paths: {*} matches any single segment")
 		} else {
 			x.reportFinding(l, "path-regex", text,
-				"use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
-					"/api/{**})")
+				"use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, /api/{**})")
 		}
 		return
 	case strings.ContainsAny(v, "{}") || (strings.Contains(v, "/:") && pathVariablePattern().MatchString(v)):
 		x.suggest(l, "path-form",
-			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
-				"number of segments), %s", v, x.unmatchableEffect()),
+			fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any number of segments), %s", v, x.unmatchableEffect()),
 			pathVariablePattern().ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
 		x.reportFinding(l, "path-form",
 			fmt.Sprintf("%q is a full URL, not a path, %s", v, x.unmatchableEffect()),
-			"move the host to hosts, and "+
-				"keep only the path here")
+			"move the host to hosts, and keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
 		x.reportFinding(l, "path-form",
@@ -76,9 +72,7 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 	if base := strings.TrimSuffix(v, "*"); base != v && !x.inNegativeField && x.containingPolicy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.reportFinding(l, "path-prefix",
-			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
-				"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
-				"paths below it, use %s and %s/*", base, base, base))
+			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end with a slash", v, base), fmt.Sprintf("to match only %s and the paths below it, use %s and %s/*", base, base, base))
 	}
 }
 
@@ -159,8 +153,7 @@ func (l *linter) checkHost(x lintedPolicyValue) {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
 		x.reportFinding(l, "host-form",
 			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
-				x.unmatchableEffect()), "keep only the host here, and "+
-				"move the path to paths")
+				x.unmatchableEffect()), "keep only the host here, and move the path to paths")
 	case l.checkInnerWildcard(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
 		x.suggest(l, "wide-host",
@@ -180,8 +173,7 @@ func (l *linter) checkValueList(p *lintedPolicy, t dnf.Constraint) {
 	case dnf.Header:
 		if p.isDeny() && len(t.Values) > 0 {
 			l.reportFinding(p, "header-bypass", t.FieldPath,
-				fmt.Sprintf("the client controls the header %s and can bypass the "+
-					"rule by omitting the header or by sending several values, such as %q",
+				fmt.Sprintf("the client controls the header %s and can bypass the rule by omitting the header or by sending several values, such as %q",
 					t.Attribute.Name, t.Values[0]+",x"),
 				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
 		}
@@ -242,8 +234,7 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 	// A pattern can have only one wildcard, so ":*" cannot be appended.
 	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 {
 		l.reportWithSeverity(severity, p, "host-port", field, text,
-			fmt.Sprintf("also list each host with the ports that "+
-				"clients use, such as %q", bare[i]+":8080"))
+			fmt.Sprintf("also list each host with the ports that clients use, such as %q", bare[i]+":8080"))
 		return
 	}
 	var with []string
@@ -336,8 +327,7 @@ func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 		fix = "list the allowed paths instead of using notPaths"
 	}
 	if !l.pathNormalization.UnescapeSlashes {
-		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
-			"the backend parses paths strictly"
+		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that the backend parses paths strictly"
 	} else {
 		severity = Info // the remaining risk depends on the server
 	}
@@ -394,7 +384,6 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
 	case !headerNamePattern().MatchString(header):
 		l.reportFinding(p, "header-name", at,
 			fmt.Sprintf("%q is not a valid header name, %s", header, p.unmatchableEffect()),
-			"use only the name, as in "+
-				"request.headers[x-name]")
+			"use only the name, as in request.headers[x-name]")
 	}
 }

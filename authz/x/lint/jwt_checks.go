@@ -34,11 +34,9 @@ func (l *linter) checkJWTPolicies() {
 		}
 		fix := "add a RequestAuthentication with the same targetRefs"
 		if n := len(l.manifests.Authentications); n > 0 {
-			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, "+
-				"but only for other targets", n)
+			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, but only for other targets", n)
 		}
-		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
-			"result, %s", t.Name, effect)
+		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a result, %s", t.Name, effect)
 		// The RequestAuthentications may be defined elsewhere, like the rest of
 		// the mesh.
 		if len(l.manifests.Authentications) == 0 && !l.manifests.AppearsComplete("Service", p.Namespace) {
@@ -96,8 +94,7 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	labels := as.Spec.GetSelector().GetMatchLabels()
 	if l.isZtunnelOnly(&as, &e) {
 		l.reportAuthn(ra, "l7-at-ztunnel", "spec.selector",
-			"tokens are not verified: the selected pods are in ambient "+
-				"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
+			"tokens are not verified: the selected pods are in ambient mode, where ztunnel cannot read tokens and waypoints ignore selectors",
 			"target the Service or its waypoint in targetRefs")
 		return true
 	}
@@ -222,8 +219,7 @@ func (l *linter) reportJWTNotRequired(ra *manifest.RequestAuthentication) {
 		return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED
 	}) {
 		l.reportAuthn(ra, "jwt-optional", "spec.jwtRules",
-			"requests with an invalid token are rejected, but requests "+
-				"without a token are allowed because no policy in the input requires one",
+			"requests with an invalid token are rejected, but requests without a token are allowed because no policy in the input requires one",
 			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)
 	}
 }

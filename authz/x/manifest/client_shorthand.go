@@ -103,6 +103,5 @@ func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, 
 	if fromCluster := s.podWorkloads != nil; mayBeAccount && !fromCluster {
 		return nil, nil
 	}
-	return nil, fmt.Errorf("found no workload named %s; write it as KIND/NAMESPACE/NAME, or name its service account "+
-		"as NAMESPACE/ACCOUNT", name)
+	return nil, fmt.Errorf("found no workload named %s; write it as KIND/NAMESPACE/NAME, or name its service account as NAMESPACE/ACCOUNT", name)
 }

@@ -58,8 +58,7 @@ func (p *migrationPlanner) checkEnforcement(s sidecarPolicy, covered []*backedSe
 			return slices.Contains(svc.workloads, w)
 		})
 		if !hasService && !w.Gateway && s.needsL7() {
-			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the "+
-				"workload has no Service", s, w.Name)
+			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the workload has no Service", s, w.Name)
 		}
 	}
 	if s.Namespace != p.Namespace {
@@ -73,8 +72,7 @@ func (p *migrationPlanner) checkEnforcement(s sidecarPolicy, covered []*backedSe
 	}) ||
 		slices.ContainsFunc(p.originalMesh.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
 	if hasGateway && len(s.selector.GetMatchLabels()) == 0 {
-		p.addLimitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
-			"you apply the generated files", s)
+		p.addLimitation("%s also applies to the gateways in the namespace; write a policy for those gateways before you apply the generated files", s)
 	}
 	if len(covered) == 0 || s.policy == nil {
 		return

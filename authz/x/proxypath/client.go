@@ -101,8 +101,7 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 			return []client{bypassing, c}
 		}
 		if !set.IngressUsesWaypoint(called) {
-			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label "+
-				"the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
+			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
 		}
 		return []client{c}
 	}
@@ -182,10 +181,9 @@ func newClient(identity string, w *istio.Workload, mode istio.Mode) client {
 		}
 	case istio.NotInMesh:
 		return client{
-			condition:   "the client is not in the mesh",
-			outsideMesh: true,
-			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
-				"have no identity and bypass waypoints", identity),
+			condition:    "the client is not in the mesh",
+			outsideMesh:  true,
+			bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections have no identity and bypass waypoints", identity),
 		}
 	}
 	return client{condition: "the client is in ambient mode"}

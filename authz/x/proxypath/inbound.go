@@ -162,8 +162,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	case f.client.outsideMesh:
 		return true
 	case f.client.hasSidecar && !f.usesClientSidecar():
-		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
-			"connection has no identity", f.foundPaths.DestinationPort)
+		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the connection has no identity", f.foundPaths.DestinationPort)
 		return true
 	case p.Enforcer == istio.BySidecar && (f.client.hasSidecar || f.client.isGateway) && f.disablesMTLS(w.Namespace):
 		return true
@@ -181,8 +180,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 		// their Service.
 		if p.Enforcer == istio.BySidecar && !f.SkipNameCheck &&
 			len(f.manifests.PoliciesFor(&p.Target.Target)) > 0 {
-			f.addNote("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
-				"plaintext, which has no identity")
+			f.addNote("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends plaintext, which has no identity")
 		}
 		return false
 	}
@@ -195,8 +193,7 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 			return !f.hasOnlySidecars(s, w)
 		}
 	}
-	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
-		"with the Service to evaluate calls to the Service")
+	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for with the Service to evaluate calls to the Service")
 	return true
 }
 

@@ -95,8 +95,7 @@ func newJSONFieldMapper(chosen map[string]string) (*jsonFieldMapper, error) {
 	for field, name := range chosen {
 		f, ok := logFieldsByCLIName[field]
 		if !ok {
-			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
-				"cluster or status", field)
+			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, cluster or status", field)
 		}
 		m.fieldsByName[normalizeKey(name)] = jsonKeyMapping{f, 0}
 	}

@@ -139,6 +139,4 @@ func (e *LogEntry) requestCount() int { return max(e.RequestCount, 1) }
 
 // ClientIdentifiedByIPWarning is the warning to show if
 // [LogEntry.ResolveClient] supplied an identity.
-const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a " +
-	"reused address " +
-	"can result in the wrong identity"
+const ClientIdentifiedByIPWarning = "clients were identified by the IP addresses of Pods in the input; a reused address can result in the wrong identity"

@@ -95,8 +95,7 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 			if before := f.fields[len(f.fields)-1]; field != fieldPath &&
 				// A path is delimited by its leading slash.
 				(field != fieldOther || before != fieldOther) {
-				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the "+
-					"previous operator", text[m[0]:m[1]])
+				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the previous operator", text[m[0]:m[1]])
 			}
 			f.needsRegexpParsing = true
 		}

@@ -135,8 +135,7 @@ func writeFilterChainYAMLComments(w io.Writer, chains []*manifest.FilterChain) {
 			switch {
 			case isAllowRBACWithoutPolicies(f.HTTPRBAC.GetRules()),
 				isAllowRBACWithoutPolicies(f.NetworkRBAC.GetRules()):
-				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
-					"can match TCP")
+				fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules can match TCP")
 			case strings.HasSuffix(f.TypeName, ".ext_authz.v3.ExtAuthz"):
 				fmt.Fprintln(w, "#     uses external authorization, configured in MeshConfig.extensionProviders")
 			case strings.HasSuffix(f.TypeName, ".jwt_authn.v3.JwtAuthentication"):
@@ -162,8 +161,7 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.conflicts) > 0 {
 		fmt.Fprintf(w,
-			"# The rules in these filter chains differ from those printed here, possibly because the policy "+
-				"changed between xDS pushes: %s\n", strings.Join(r.conflicts, ", "))
+			"# The rules in these filter chains differ from those printed here, possibly because the policy changed between xDS pushes: %s\n", strings.Join(r.conflicts, ", "))
 	}
 	if r.FailureReason != "" {
 		return r.writeRawRBACAsYAMLComment(w)
@@ -323,8 +321,7 @@ func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
 	var problems []error
 	for _, r := range all {
 		if r.FailureReason != "" {
-			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o "+
-				"yaml to see its RBAC rules)", r.Namespace, r.Name, r.FailureReason))
+			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o yaml to see its RBAC rules)", r.Namespace, r.Name, r.FailureReason))
 			continue
 		}
 		object, err := r.toManifest()

@@ -15,12 +15,10 @@ func (di *differ) gaps(c *comparison) (out []string) {
 		return nil
 	}
 	if len(c.droppedHosts) > 0 {
-		out = append(out, fmt.Sprintf("the policies of %s no longer apply to %q, and requests to those hosts were "+
-			"not compared: check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts))
+		out = append(out, fmt.Sprintf("the policies of %s no longer apply to %q, and requests to those hosts were not compared: check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts))
 	}
 	for _, port := range policydiff.RedeclaredPorts(di.parseTarget(c.target), di.sets[0], di.sets[1]) {
-		out = append(out, fmt.Sprintf("port %d of %s changes between TCP and HTTP, and connections that do not use "+
-			"HTTP were not compared: they usually fail on an HTTP port", port, c.target))
+		out = append(out, fmt.Sprintf("port %d of %s changes between TCP and HTTP, and connections that do not use HTTP were not compared: they usually fail on an HTTP port", port, c.target))
 	}
 	return out
 }

@@ -169,8 +169,7 @@ func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, 
 		r.Outcome = policyActionOutcome(&r, e)
 		if r.IsDryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
 			in.Enforced.Decision.Allowed {
-			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
-				"allowed"
+			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be allowed"
 		}
 		out = append(out, r)
 	}
@@ -402,8 +401,7 @@ func writeMatchReasons(w io.Writer, reasons []conditionResult, matched bool, ind
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		case r.ActualValue == reasontext.UnknownAttributeValueText:
-			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
-				"require a known value)", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
+			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies require a known value)", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		case r.ActualValue == r.ExpectedValue:
 			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.ActualValue)
 		case strings.HasPrefix(r.ExpectedValue, "not "):

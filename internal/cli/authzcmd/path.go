@@ -89,16 +89,13 @@ func (ch *checker) retry(c *cobra.Command) func(proxypath.Options) (*proxypath.A
 func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
 	if to := plan.Destination; out.Decision == "ALLOW" && to.Kind != "Workload" && to.Name != "*" &&
 		!ch.manifests.Defines(to) && !ch.manifests.IsTargeted(to) {
-		out.Warnings = append(out.Warnings, manifest.ObjectName(to)+" is not in the input and no policy targets it, "+
-			"so other policies may apply to it")
+		out.Warnings = append(out.Warnings, manifest.ObjectName(to)+" is not in the input and no policy targets it, so other policies may apply to it")
 	}
 	switch {
 	case ch.request.ClientIdentity == "" && plan.RejectsPlaintext():
-		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; "+
-			"to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
+		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
 	case ch.request.ClientIdentity != "" && plan.IgnoresIdentity:
-		out.Notes = append(out.Notes, "the gateway's listener does not use mutual TLS, so its policies do not see "+
-			"the client's identity")
+		out.Notes = append(out.Notes, "the gateway's listener does not use mutual TLS, so its policies do not see the client's identity")
 	}
 	for _, w := range plan.Paths {
 		if w.Routing != "" && !strings.HasSuffix(out.Reason, w.Routing) {
@@ -203,8 +200,7 @@ func (ch *checker) describeURLRewritesAtGateways(c *cobra.Command, destination i
 		if err != nil {
 			return nil, err
 		}
-		out = appendUnique(out, []string{fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
-			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
+		out = appendUnique(out, []string{fmt.Sprintf("this decision is for requests from inside the mesh. For requests through gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
 			v.Gateway, rule.Route, rule.Route.Location, path, cmp.Or(host, "none"),
 			gatewayResult.Decision)})
 	}
@@ -412,8 +408,7 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 		}
 	}
 	if len(all) > 1 && !pathsDisagree && !path.somePods {
-		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
-			"the decision is the same for all %d possible setups", len(all)))
+		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but the decision is the same for all %d possible setups", len(all)))
 	}
 	return &out
 }

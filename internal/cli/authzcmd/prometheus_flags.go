@@ -44,12 +44,9 @@ func (p *prometheusFlags) register(c *cobra.Command) {
 	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
 	f.StringVar(&p.caFile, "ca-file", "",
 		"PEM file with the CA certificates that verify the server (default: the system's)")
-	f.StringArrayVar(&p.headers, "header", nil, "header to send to the server, such as 'X-Scope-OrgID: team-a' "+
-		"(repeatable)")
-	f.StringArrayVar(&p.selectors, "selector", nil, "read only series with these labels, such as cluster=production "+
-		"(repeatable)")
-	f.Var(&p.queryStep, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
-		"metrics")
+	f.StringArrayVar(&p.headers, "header", nil, "header to send to the server, such as 'X-Scope-OrgID: team-a' (repeatable)")
+	f.StringArrayVar(&p.selectors, "selector", nil, "read only series with these labels, such as cluster=production (repeatable)")
+	f.Var(&p.queryStep, "step", "query resolution; an interval of this length without samples counts as a gap in the metrics")
 }
 
 // readCallHistory queries Prometheus for the calls to the given namespaces, or to

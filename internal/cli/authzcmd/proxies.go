@@ -225,8 +225,7 @@ func (e *policyEnforcementReport) describeEnforcingProxies() string {
 	}
 	switch {
 	case len(parts) > 0 && len(e.MissingResources) > 0:
-		return strings.Join(parts, "; ") + "; this list may be incomplete because the input does not " +
-			"include " + strings.Join(e.MissingResources, ", ")
+		return strings.Join(parts, "; ") + "; this list may be incomplete because the input does not include " + strings.Join(e.MissingResources, ", ")
 	case len(parts) > 0:
 		return strings.Join(parts, "; ")
 	case len(e.MissingResources) > 0:

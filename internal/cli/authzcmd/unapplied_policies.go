@@ -15,8 +15,7 @@ import (
 // has no note for such a policy.
 func isOtherTarget(cause string) bool {
 	return slices.Contains([]string{policyTargetsOthersMessage, "selects other pods", "applies to another namespace",
-		"has targetRefs, so only " +
-			"waypoints and gateways enforce it"}, cause)
+		"has targetRefs, so only waypoints and gateways enforce it"}, cause)
 }
 
 const policyTargetsOthersMessage = "targets other resources"
@@ -93,8 +92,7 @@ func unappliedPolicyNotes(all []proxyChainResult) []string {
 	for _, cause := range slices.Sorted(maps.Keys(count)) {
 		if more := count[cause] - maxListedItems; more > 0 {
 			out = append(out,
-				fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target "+
-					"the Service or Gateway")))
+				fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target the Service or Gateway")))
 		}
 	}
 	noneApplies := !slices.ContainsFunc(all, func(r proxyChainResult) bool {

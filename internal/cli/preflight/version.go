@@ -57,8 +57,7 @@ func (v *versionChange) findings() (out []IncompatibleSetting) {
 		}
 		effect := "matches Envoy's version %s but not gowaypoint's %s, so istiod would stop applying the patch"
 		if c.Matches(v.to) {
-			effect = "does not match Envoy's version %s but matches gowaypoint's %s, so istiod would start to " +
-				"apply the patch"
+			effect = "does not match Envoy's version %s but matches gowaypoint's %s, so istiod would start to apply the patch"
 		}
 		out = append(out, IncompatibleSetting{
 			// A patch that is already in force does not prevent an upgrade.
@@ -80,9 +79,8 @@ func (v *versionChange) isUncertain() bool { return v.unread != "" && v.from != 
 // EnvoyFilter has added.
 func (v *versionChange) patchedFilterFinding(filter string) IncompatibleSetting {
 	return IncompatibleSetting{
-		Setting: fmt.Sprintf("filter %q", filter),
-		ImpactDescription: fmt.Sprintf("disappears if its EnvoyFilter has a proxyVersion that matches Envoy's "+
-			"version %s but not gowaypoint's %s", v.from, v.to),
+		Setting:           fmt.Sprintf("filter %q", filter),
+		ImpactDescription: fmt.Sprintf("disappears if its EnvoyFilter has a proxyVersion that matches Envoy's version %s but not gowaypoint's %s", v.from, v.to),
 		SourceKubeObjects: []string{"an EnvoyFilter"},
 		Action:            "check the EnvoyFilter's proxyVersion, or keep the reported version: " + v.pinCommand(),
 	}

@@ -103,8 +103,7 @@ func (sn *Snapshot) detachPods(
 				Substring:      "pod/",
 				MustNotContain: true,
 				Timeout:        cmp.Or(timeout, DefaultTimeout),
-				Awaited: "the pods that use waypoint " + w.String() + " to be replaced; it keeps serving them, so " +
-					"run the command again when they are gone",
+				Awaited:        "the pods that use waypoint " + w.String() + " to be replaced; it keeps serving them, so run the command again when they are gone",
 			},
 		})
 	}
@@ -200,8 +199,7 @@ func (sn *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject,
 			return at, path, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and "+
-		"run the command again with --for=service",
+	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and run the command again with --for=service",
 		at.Kind, at.Metadata.Name, useWaypointLabel)
 }
 

@@ -38,8 +38,7 @@ func (r *meshReader) checkRouteOrder(s *Service, port uint16) {
 		}
 		if previous != nil && previous != route && previous.Created == notApplied &&
 			r.mesh.routeRank(previous, s) == r.mesh.routeRank(route, s) {
-			r.warnf(route.source, "the demo tries the rules of %s first, but a cluster may not, because it prefers "+
-				"the older object", previous.source)
+			r.warnf(route.source, "the demo tries the rules of %s first, but a cluster may not, because it prefers the older object", previous.source)
 		}
 		previous = route
 	}
@@ -54,8 +53,7 @@ func (r *meshReader) attachRoute(route *Route) {
 	route.Parents = slices.DeleteFunc(route.Parents, func(p mesh.Parent) bool {
 		switch {
 		case !inScope(p.Namespace):
-			r.warnf(route.source, "skipped for Service %s/%s because it is not in the namespace of the Service or "+
-				"of the waypoint", p.Namespace, p.Name)
+			r.warnf(route.source, "skipped for Service %s/%s because it is not in the namespace of the Service or of the waypoint", p.Namespace, p.Name)
 		case !exported(p.Namespace):
 			r.warnf(route.source, notExportedMessage, waypoint)
 		default:
@@ -135,12 +133,10 @@ func (r *meshReader) checkBackends(route *Route) {
 			r.warnf(route.source, "requests for the subset %s of %s fail because no DestinationRule defines it",
 				to.GetSubset(), name)
 		case to.GetSubset() != "" && r.mesh.Service(s.Namespace, s.Name) == nil:
-			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that "+
-				"Service does not use the waypoint", to.GetSubset(), name)
+			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that Service does not use the waypoint", to.GetSubset(), name)
 		case len(route.wildcards) > 0 && r.mesh.Service(s.Namespace, s.Name) == nil:
 			// istiod looks up the backends outside of a waypoint by the exact host.
-			r.warnf(route.source, "the demo reaches the backend %s, but a cluster may not, because that Service "+
-				"does not use the waypoint and spec.hosts has a wildcard", name)
+			r.warnf(route.source, "the demo reaches the backend %s, but a cluster may not, because that Service does not use the waypoint and spec.hosts has a wildcard", name)
 		}
 	}
 }

@@ -84,8 +84,7 @@ type WasmModule struct {
 	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
 }
 
-const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and skipping it could change which " +
-	"requests are allowed"
+const unsupportedAuthzFeatureMessage = "the demo does not simulate this, and skipping it could change which requests are allowed"
 
 func (r *meshReader) readWasmPlugin(d *manifestDocument) error {
 	var spec struct {

@@ -43,8 +43,7 @@ func (r *meshReader) readPolicies(sources []manifest.SourceFile) error {
 		setting = "rootNamespace"
 	}
 	if setting != "" {
-		return fmt.Errorf("meshConfig.%s: the demo only simulates the default, and this setting can change which "+
-			"requests are allowed", setting)
+		return fmt.Errorf("meshConfig.%s: the demo only simulates the default, and this setting can change which requests are allowed", setting)
 	}
 	return nil
 }
@@ -98,8 +97,7 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 		return r.policyManifests.LocateErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
-		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides "+
-			"whether requests are allowed",
+		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides whether requests are allowed",
 			r.policyManifests.Policy(p.Namespace, p.Name).FieldLocation("spec.action"), name,
 			p.Spec.GetProvider().GetName())
 	}
@@ -154,10 +152,7 @@ func (r *meshReader) compileZtunnelPolicies() error {
 				if !pod.AllowsConnection(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
 					s.DeniesWaypoint = true
 					r.warnings.add("Service "+s.Namespace+"/"+s.Name,
-						"requests fail with 503 because ztunnel denies the waypoint's "+
-							"connections to its pods. Policies without targetRefs see the waypoint's identity, not "+
-							"the client's, "+
-							"and must allow the principal %s/ns/%s/sa/%s", TrustDomain,
+						"requests fail with 503 because ztunnel denies the waypoint's connections to its pods. Policies without targetRefs see the waypoint's identity, not the client's, and must allow the principal %s/ns/%s/sa/%s", TrustDomain,
 						waypoint.Namespace, waypoint.Name)
 				}
 			}

@@ -169,8 +169,7 @@ func troubleshootingHint(b *config.UnappliedResource) string {
 	case b.TypeURL == xdsclient.TypeCluster:
 		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."
 	}
-	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or " +
-		"HTTPRoute for " + host + "."
+	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or HTTPRoute for " + host + "."
 }
 
 // activeConfigReport returns the report of unsupported settings in the

@@ -43,8 +43,7 @@ func HandleReadError(x *filter.Exchange, err error) filter.Action {
 // BodyTooLargeReply returns Envoy's reply for a body that exceeds the buffer
 // limit: 413 for a request body, and 500 for a response body.
 func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
-	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
-		"(per_connection_buffer_limit_bytes or the buffer filter)"
+	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes (per_connection_buffer_limit_bytes or the buffer filter)"
 	if !response {
 		r := TooLargeReply(fmt.Sprintf(format, reader, "request", limit))
 		r.Cause = failures.FilterFailed // the request itself is valid

@@ -224,8 +224,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 			if r.codec == nil {
 				r.compressResponses = wrapperspb.Bool(false)
 				r.ConfigWarningList = append(r.ConfigWarningList,
-					"overrides.compressor_library: this library is not included in this binary; responses are "+
-						"not compressed")
+					"overrides.compressor_library: this library is not included in this binary; responses are not compressed")
 			}
 		}
 	}

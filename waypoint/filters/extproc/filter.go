@@ -228,8 +228,7 @@ type routeConfig struct {
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
 	r := &routeConfig{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.overrides.GetProcessingRequestModifier() != nil {
-		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would " +
-			"receive different input")
+		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would receive different input")
 	}
 	if r.overriddenSettings.processingMode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)

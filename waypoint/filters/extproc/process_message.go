@@ -275,8 +275,7 @@ func (se *session) applyHeadersResponse(
 	}
 	if early != nil && early.bypassProcessor() && !changed {
 		return false,
-			invalidMutationError("CONTINUE_AND_REPLACE without a body would drop the part of the body that the " +
-				"processor has already received")
+			invalidMutationError("CONTINUE_AND_REPLACE without a body would drop the part of the body that the processor has already received")
 	}
 	if changed {
 		h.Fields.Del(header.ContentLength)

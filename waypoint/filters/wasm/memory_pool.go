@@ -69,8 +69,7 @@ type memoryError struct {
 }
 
 func (e *memoryError) Error() string {
-	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit "+
-		"are available to Wasm plugins; raise the waypoint's memory limit",
+	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit are available to Wasm plugins; raise the waypoint's memory limit",
 		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
 }
 
@@ -184,8 +183,7 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 		// A plugin that leaks must leave some of the pool to the others.
 		ceiling := max(m.pool.processMemoryLimit()/4, m.initialBytes+m.pool.processMemoryLimit()/8)
 		if needed > ceiling {
-			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, "+
-				"which depends on the waypoint's memory limit", ceiling>>20)))
+			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, which depends on the waypoint's memory limit", ceiling>>20)))
 		}
 		capacity := min(max(needed, current+current/4), ceiling)
 		if err := m.pool.reserve("the plugin's growing memory", capacity-current, current); err != nil {
