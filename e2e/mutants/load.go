@@ -69,9 +69,9 @@ func (s *sourcePackage) parse(path string, text []byte) (*ast.File, error) {
 // its own files, and returns the errors.
 func (s *sourcePackage) typeErrors(trees []*ast.File) (all []types.Error) {
 	c := types.Config{
-		//nolint:errorlint // go/types documents this type
 		Importer: s.importer,
-		Error:    func(err error) { all = append(all, err.(types.Error)) },
+		//nolint:errorlint // go/types documents this type
+		Error: func(err error) { all = append(all, err.(types.Error)) },
 	}
 	_, _ = c.Check(s.ImportPath, s.fileSet, trees, nil) // errors are collected by c.Error
 	return all
