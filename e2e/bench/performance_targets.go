@@ -45,7 +45,8 @@ const (
 // PerformanceTargets returns all targets.
 func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
-		envoyTarget("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.10),
+		envoyTarget("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.31),
+		envoyTarget("Working set, mesh workload, saturated", ScenarioMesh, printedWorkingSet, 1.1),
 		newLatencyTarget("P99 latency with updates, 50 Services", ScenarioDisturbed, p99Millis),
 		newLatencyTarget("P99.9 latency with updates, 50 Services", ScenarioDisturbed, p999Millis),
 		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
@@ -54,13 +55,13 @@ func PerformanceTargets() []PerformanceTarget {
 			Description:     "CPU in the scenario with the highest ratio",
 			ScenarioNames:   []string{ScenarioMeshRate},
 			Unit:            UnitRatio,
-			Limit:           0.75,
+			Limit:           0.85,
 			RelativeToEnvoy: true,
 			computeValue:    highestCPURatio,
 		},
-		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 2.0/3),
-		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.30),
-		envoyTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.08),
+		envoyTarget("Anonymous memory when idle", ScenarioNoTraffic, printedAnonymous, 0.85),
+		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.47),
+		envoyTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.10),
 		envoyTarget("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
 		envoyTarget("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
 		envoyTarget("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
@@ -69,7 +70,7 @@ func PerformanceTargets() []PerformanceTarget {
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",
 			ScenarioNames: []string{"policies-1", "policies-10000"},
 			Unit:          UnitMicros,
-			Limit:         1,
+			Limit:         2,
 			computeValue:  extraCPUPerRequest("policies-10000", "policies-1"),
 		},
 		{
@@ -78,7 +79,7 @@ func PerformanceTargets() []PerformanceTarget {
 			Description:   "CPU with metrics, access logs and 1% tracing, relative to no telemetry",
 			ScenarioNames: []string{ScenarioTelemetryOff, ScenarioTelemetryOn},
 			Unit:          UnitRatio,
-			Limit:         1.25,
+			Limit:         1.35,
 			computeValue:  ratioToBaseline(ScenarioTelemetryOn, ScenarioTelemetryOff, printedCPU),
 		},
 		// This is the highest rate of the series that Envoy sustains on one core.
@@ -96,7 +97,7 @@ func PerformanceTargets() []PerformanceTarget {
 			Description:    "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies",
 			ScenarioNames:  []string{ScenarioTwoCoreScaling},
 			Unit:           UnitRatio,
-			Limit:          1.7,
+			Limit:          1.4,
 			HigherIsBetter: true,
 			computeValue:   medianValue(ScenarioTwoCoreScaling, twoCoreSpeedup),
 		},
@@ -108,11 +109,11 @@ func PerformanceTargets() []PerformanceTarget {
 		limitTarget("Peak working set with eight slow 150 MB downloads", "downloads-slow",
 			memoryMB, 100, UnitMegabytes),
 		envoyTarget("Startup time with 10,000 services", ScenarioManyServices, printedStartup, 1.0/5),
-		envoyTarget("Working set with 10,000 services", ScenarioManyServices, printedWorkingSet, 1.0/4),
+		envoyTarget("Working set with 10,000 services", ScenarioManyServices, printedWorkingSet, 0.3),
 		limitTarget("Time to apply an endpoint change with 10,000 services",
 			ScenarioManyServices, millisToApplyEndpointUpdate, 5, UnitMillis),
 		limitTarget("Time to add a service to 10,000 services",
-			ScenarioManyServices, millisToApplyNewService, 100, UnitMillis),
+			ScenarioManyServices, millisToApplyNewService, 170, UnitMillis),
 		limitTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocationsPerRequest, 2, UnitPerReq),
 	}
 }

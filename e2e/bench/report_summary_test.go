@@ -73,11 +73,11 @@ func TestCheckReportsMissedTargets(t *testing.T) {
 	}{
 		"good": {func([]*Sample) {}, false, nil},
 		"a ratio": {
-			func(s []*Sample) { s[1].CPUMicrosPerReq = 10 }, false,
-			[]string{"CPU per request, 396 concurrent requests: got 0.100, want ≤ 0.080"},
+			func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false,
+			[]string{"CPU per request, 396 concurrent requests: got 0.120, want ≤ 0.100"},
 		},
-		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 10 }, true, nil},
-		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 11 }, true, []string{"0.110"}},
+		"within the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
+		"beyond the slack": {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
 		"megabytes": {
 			func(s []*Sample) { s[3].Memory.WorkingSetBytes = 31e6 }, false, []string{"got 31.0 MB, want ≤ 30.0 MB"},
 		},
