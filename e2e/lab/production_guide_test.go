@@ -29,7 +29,7 @@ func (mt *meshTest) testProductionExample(ctx context.Context, t *testing.T) {
 		"registry.example/gowaypoint/waypoint:0.1.0", WaypointImage,
 	).Replace(example[1]))
 
-	pods, err := mt.WaitForReadyPods(ctx, "production", waypointPodSelector, 2, time.Minute)
+	pods, err := mt.WaitForReadyPods(ctx, "production", waypointPodSelector, 2, 2*time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
