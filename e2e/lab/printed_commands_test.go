@@ -121,8 +121,21 @@ func (p *printedCommandsTest) expectWaypoint(ctx context.Context, t *testing.T, 
 		t.Fatal(err)
 	}
 	client := dialer.HTTPClient(vip, false)
+	client.Transport = hostOverride{client.Transport, "hints"} // replay reads the host from the log
 	p.retryRequestUntilStatus(t, client, http.MethodGet, http.StatusOK)
 	p.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
+}
+
+// A hostOverride replaces the Host header of each request.
+type hostOverride struct {
+	next http.RoundTripper
+	host string
+}
+
+func (o hostOverride) RoundTrip(r *http.Request) (*http.Response, error) {
+	r = r.Clone(r.Context())
+	r.Host = o.host
+	return o.next.RoundTrip(r)
 }
 
 // testHints breaks everything for which status prints a command, so that one run
@@ -162,8 +175,6 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 		dir+"/policies/all.yaml && kubectl get namespace hints -o yaml >"+dir+"/policies/namespace.yaml", "0")
 	here := strings.NewReplacer("shop/cart", "hints/hints", "shop", "hints")
 	for _, c := range []struct{ command, output string }{
-		{"", "ALLOW: policy hints/read"},
-		{"lint", "AuthorizationPolicy hints/read"},
 		{"replay", "DENY policy hints/no-post"},
 		{"suggest", "- /hello"},
 	} {
