@@ -113,7 +113,7 @@ func PerformanceTargets() []PerformanceTarget {
 		limitTarget("Time to apply an endpoint change with 10,000 services",
 			ScenarioManyServices, millisToApplyEndpointUpdate, 5, UnitMillis),
 		limitTarget("Time to add a service to 10,000 services",
-			ScenarioManyServices, millisToApplyNewService, 170, UnitMillis),
+			ScenarioManyServices, millisToApplyNewService, 100, UnitMillis),
 		limitTarget("Allocations per HTTP/1.1 request", Scenario4Conns99Tunnels, allocationsPerRequest, 2, UnitPerReq),
 	}
 }

@@ -29,9 +29,6 @@ import (
 // 2^18 of the 2^64 possible hashes. The compiler's own cache compares the
 // actual bytes.
 type Validator struct {
-	// Yield, if non-nil, is called at short intervals. It may sleep.
-	Yield func()
-
 	hashSeed maphash.Seed
 	// validHashes and olderValidConfigHashes are the two generations of the
 	// cache of valid parts.
@@ -66,9 +63,6 @@ func (va *Validator) validationCacheKey(kind byte, parts ...[]byte) uint64 {
 }
 
 func (va *Validator) isKnownValid(h uint64) bool {
-	if va.Yield != nil {
-		va.Yield()
-	}
 	if _, ok := va.validHashes[h]; ok {
 		return true
 	}

@@ -45,15 +45,6 @@ type Options struct {
 	// LocalPeerBaggageHeader describes this proxy to upstream proxies when a
 	// filter is configured to send it. See peermetadata.Baggage.
 	LocalPeerBaggageHeader string
-	// Yield, if non-nil, is called at short intervals during long work. It may
-	// sleep.
-	Yield func()
-}
-
-func (o *Options) yield() {
-	if o.Yield != nil {
-		o.Yield()
-	}
 }
 
 func (o *Options) compileAccessLogs(logs []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {

@@ -6,7 +6,6 @@
 //   - nack.go reports unapplied configuration to istiod and to the problem
 //     list.
 //   - empty.go delays a push that removes every listener or every cluster.
-//   - pacer.go interrupts a large update so that requests can proceed.
 //
 // Only the first Config waits until it is complete, because the pod is not
 // ready before then. Later Configs take effect immediately. A filter chain that
@@ -68,9 +67,6 @@ type Updater struct {
 	LastCompileNanos   atomic.Int64 // duration of the last compilation
 	ActivatedUnixNanos atomic.Int64 // Unix nanoseconds; 0 before the first
 
-	// Pacer interrupts long updates once the first Config is active.
-	Pacer Pacer
-
 	compiler          *config.Compiler
 	resourceValidator *config.Validator // used only by Apply
 	updateNotifier    problems.Notifier // wakes Run when an update arrives
@@ -102,9 +98,10 @@ const secretRetentionDelay = 5 * time.Second
 
 // New returns an Updater that has no configuration yet.
 func New(o Options) *Updater {
-	u := &Updater{
+	return &Updater{
 		Options:                 o,
 		unsupportedConfigReport: &config.Report{},
+		compiler:                config.New(o.CompilerOptions),
 		resourceValidator:       config.NewResourceValidator(),
 		pendingChanges:          config.Changes{},
 		updateNotifier:          problems.NewNotifier(),
@@ -112,10 +109,6 @@ func New(o Options) *Updater {
 		changedClusters:         map[string]bool{},
 		emptyConfigDelayer:      emptyConfigDelayer{log: o.Log, delay: emptyConfigDelay},
 	}
-	u.CompilerOptions.Yield = u.Pacer.Yield
-	u.compiler = config.New(u.CompilerOptions)
-	u.resourceValidator.Yield = u.Pacer.Yield
-	return u
 }
 
 // Apply implements [xdsclient.Handler]. It validates and stores the resources
@@ -344,7 +337,6 @@ func (u *Updater) activateConfig(config *compiled.Config) {
 	err := u.ActivateConfig(config, maps.Keys(u.changedClusters))
 	u.changedClusters = map[string]bool{}
 	u.bindErr.Store(&err)
-	u.Pacer.start()
 	// Readiness depends on this, so set it only after the ports are open.
 	u.ActivatedUnixNanos.Store(time.Now().UnixNano())
 	u.MemoryReclaimer.OnXDSConfigApplied(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
