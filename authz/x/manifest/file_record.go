@@ -14,7 +14,7 @@ import (
 // file that no deployment reaches is reported unless its text shows that it
 // cannot affect a decision.
 
-// A FileStatus says what became of a file.
+// A FileStatus records how the loader handled a file.
 type FileStatus uint8
 
 // The states of a file.

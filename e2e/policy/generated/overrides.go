@@ -73,7 +73,7 @@ func (g *generator) addRouteOverride() {
 	g.set("AuthorizationPolicy", "shop/closed", "selector: {matchLabels: {app: admin}}, action: DENY, rules: [{}]")
 }
 
-// addRevisionLabel asks for sidecars by revision, perhaps beside the label for
+// addRevisionLabel enables injection by revision, perhaps next to the label for
 // ambient mode.
 func (g *generator) addRevisionLabel() {
 	id := "Namespace//" + g.pick("shop", "shop", "web")
