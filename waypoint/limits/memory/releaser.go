@@ -55,10 +55,14 @@ const (
 // because they closed or became idle. When the total reaches
 // releaseAfterTunnels, it schedules a return of free memory to the operating
 // system.
+//
+// A negative n stands for idle tunnels that have become active. Under light
+// load, a tunnel is suspended after each request. That frees nothing on balance,
+// and must not cause a collection every few seconds.
 func (r *Releaser) NoteReleased(n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.freedTunnels += n
+	r.freedTunnels = max(r.freedTunnels+n, 0)
 	if r.freedTunnels >= releaseAfterTunnels {
 		r.scheduleReleaseLocked()
 	}

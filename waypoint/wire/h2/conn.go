@@ -62,7 +62,8 @@ type Conn struct {
 	resetsSent       atomic.Int64
 	onGoAwayCalled   atomic.Bool
 	readLoopEnded    atomic.Bool
-	idleCheckPending atomic.Bool // since the last call of SuspendIdle
+	idleCheckPending atomic.Bool  // since the last call of SuspendIdle
+	handlersResumed  atomic.Int64 // since the last call of SuspendIdle
 }
 
 // Transport returns the underlying transport of the connection.

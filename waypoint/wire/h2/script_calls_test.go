@@ -64,7 +64,7 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "rtt":
 		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
 	case "scan-idle":
-		suspended, _ := c.SuspendIdle()
+		suspended, _, _ := c.SuspendIdle()
 		return suspended
 	case "at-work":
 		n, stalled := c.CountStreamsForLoadShedding()

@@ -101,11 +101,13 @@ func (c *Conn) scheduleIdleStreamCheck() {
 }
 
 // SuspendIdle releases the goroutines of streams that have been waiting in
-// WaitOrSuspend since the previous call, and returns their number. It also
-// enforces the idle timeouts set by SetIdleTimeout, and returns the time until
-// the next one expires, or 0 if there is none.
-func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
+// WaitOrSuspend since the previous call. It returns their number, and the number
+// of streams that have resumed since that call. It also enforces the idle
+// timeouts set by SetIdleTimeout, and returns the time until the next one
+// expires, or 0 if there is none.
+func (c *Conn) SuspendIdle() (suspended, resumed int, nextTimeout time.Duration) {
 	c.idleCheckPending.Store(false)
+	resumed = int(c.handlersResumed.Swap(0))
 	c.mu.Lock()
 	list := slices.Collect(maps.Values(c.streams))
 	c.mu.Unlock()
@@ -145,7 +147,7 @@ func (c *Conn) SuspendIdle() (suspended int, nextTimeout time.Duration) {
 			s.wakeReader() // the handler sees the end and closes
 		}
 	}
-	return suspended, nextTimeout
+	return suspended, resumed, nextTimeout
 }
 
 // wakeReader wakes the goroutine that is waiting to read from s. If the idle
@@ -166,6 +168,7 @@ func (s *Stream) resume() {
 	r.isHandlerSuspended.Store(false)
 	r.mu.Unlock()
 	if f != nil {
+		s.conn.handlersResumed.Add(1)
 		s.conn.opts.Workers.start(task{stream: s, resume: f})
 	}
 }

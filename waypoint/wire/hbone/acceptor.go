@@ -38,7 +38,8 @@ type Acceptor struct {
 	OnHandshakeError func(remote net.Addr, err error)
 	// OnTunnelsReleased, if non-nil, is called with the number of tunnels that
 	// have just released resources: their goroutines because they are idle, or
-	// all of their memory because the client disconnected.
+	// all of their memory because the client disconnected. Tunnels that became
+	// active again are subtracted, so n can be negative.
 	OnTunnelsReleased func(n int)
 	// ConnLimit caps the open connections of all acceptors that share it. If it
 	// is nil, there is no limit.

@@ -362,6 +362,34 @@ func TestIdleTunnelsReleaseGoroutines(t *testing.T) {
 	})
 }
 
+// TestResumedTunnelsAreSubtracted verifies that a tunnel with occasional requests
+// is not reported as more and more released memory.
+func TestResumedTunnelsAreSubtracted(t *testing.T) {
+	withTestAcceptor(t, func(a *testAcceptor) {
+		a.OnTunnelsReleased = func(n int) { a.recordEvent(n) }
+		a.Handler = func(s *h2.Stream, _ *Conn) {
+			_ = s.WriteHead(&message.Head{Status: 200}, false)
+			tunnel := s.AsTunnelConn()
+			var serve tunnelResumeCallback
+			serve = func() {
+				if _, err := tunnel.Read(make([]byte, 1)); err == nil {
+					tunnel.(idleTunnel).WaitOrSuspend(serve)
+				}
+			}
+			tunnel.(idleTunnel).WaitOrSuspend(serve)
+		}
+	}, func(p *testAcceptor) {
+		tunnel := p.mustOpenTunnel(p.newClient())
+		time.Sleep(time.Minute)
+		p.checkEvents("1")
+		if _, err := tunnel.Write([]byte{0}); err != nil {
+			p.t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		p.checkEvents("-1", "1")
+	})
+}
+
 func TestIdleTunnelsSuspendSoonerUnderLoad(t *testing.T) {
 	withTestAcceptor(t, func(a *testAcceptor) {
 		a.OnTunnelsReleased = func(n int) { a.recordEvent(n) }

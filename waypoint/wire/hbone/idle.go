@@ -77,13 +77,13 @@ func awaitNextScan(done <-chan struct{}) bool {
 func (s *idleTunnelScanner) scan() (nextTimeout time.Duration) {
 	total := 0
 	for _, c := range s.acceptor.Conns() {
-		suspended, next := c.h2.SuspendIdle()
-		total += suspended
+		suspended, resumed, next := c.h2.SuspendIdle()
+		total += suspended - resumed
 		if next > 0 && (nextTimeout == 0 || next < nextTimeout) {
 			nextTimeout = next
 		}
 	}
-	if total > 0 && s.acceptor.OnTunnelsReleased != nil {
+	if total != 0 && s.acceptor.OnTunnelsReleased != nil {
 		s.acceptor.OnTunnelsReleased(total)
 	}
 	return nextTimeout
