@@ -301,7 +301,8 @@ func (x *keyExtractor) estimateSelectivity(c *indexCondition) int {
 			keySuffixIgnoreCase: 5,
 			keyPort:             8,
 		}[k.matchType]
-		switch a := &x.attributesSeen[k.attributeIndex]; {
+		a := &x.attributesSeen[k.attributeIndex]
+		switch {
 		case a.kind == attrNamespace || a.kind == attrServiceAccount:
 			rank = 2
 		case a.kind == attrHeader && a.name == ":method":

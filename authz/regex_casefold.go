@@ -43,7 +43,8 @@ type regexIgnoreCaseRewriter struct {
 }
 
 func (r *regexIgnoreCaseRewriter) rewriteNextToken() error {
-	switch s := r.remainingExpr; {
+	s := r.remainingExpr
+	switch {
 	case strings.HasPrefix(s, `\Q`):
 		return r.expandQuotedLiteral()
 	case s[0] == '\\':
@@ -156,7 +157,8 @@ func (r *regexIgnoreCaseRewriter) parseGroupOpenOrFlags() {
 // regexEscapeSequenceLen returns the length in bytes of the escape sequence at
 // the start of s.
 func regexEscapeSequenceLen(s string) int {
-	switch c := s[1]; {
+	c := s[1]
+	switch {
 	case (c == 'x' || c == 'p' || c == 'P') && len(s) > 2 && s[2] == '{':
 		return strings.IndexByte(s, '}') + 1
 	case c == 'x':

@@ -57,7 +57,8 @@ func translatePermissionCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Permission], ok bool) {
 	f = ruleField[*rbacv3.Permission]{fieldPath: path, values: c.GetValues(), notValues: c.GetNotValues()}
-	switch key := c.GetKey(); {
+	key := c.GetKey()
+	switch {
 	case key == "destination.ip":
 		f.buildValueMatcher = destinationIPPermission
 	case key == "destination.port":

@@ -80,7 +80,8 @@ func (t *ruleTranslator) translatePrincipalCondition(
 	path string, c *securityv1beta1.Condition,
 ) (f ruleField[*rbacv3.Principal], ok bool) {
 	f = ruleField[*rbacv3.Principal]{fieldPath: path, values: c.GetValues(), notValues: c.GetNotValues()}
-	switch key := c.GetKey(); {
+	key := c.GetKey()
+	switch {
 	case key == "source.ip":
 		f = t.withSourceIPConverter(f)
 	case key == "remote.ip":

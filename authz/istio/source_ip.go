@@ -51,11 +51,12 @@ func (t *ruleTranslator) buildHBONEClientIPMatchers(f *ruleField[*rbacv3.Princip
 		if err != nil {
 			return nil, err
 		}
-		switch {
-		case len(ranges) == 0:
-		case t.isAllowPolicy:
+		if len(ranges) == 0 {
+			continue
+		}
+		if t.isAllowPolicy {
 			out = append(out, peerAddressPrincipal(ranges, !side.inside))
-		default:
+		} else {
 			out = append(out, notPrincipal(peerAddressPrincipal(ranges, side.inside)))
 		}
 	}

@@ -112,8 +112,8 @@ func Suspicious(target string) bool {
 		if path[i] != '%' {
 			continue
 		}
-		switch v, ok := unhex(path[i+1], path[i+2]); {
-		case ok && (v == '/' || v == '\\' || v == '%' || v == '.'):
+		v, ok := unhex(path[i+1], path[i+2])
+		if ok && (v == '/' || v == '\\' || v == '%' || v == '.') {
 			return true
 		}
 	}

@@ -41,7 +41,8 @@ func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 	if err := unpackExtension(config, &m); err != nil {
 		return nil, err
 	}
-	switch san := m.GetSanMatcher(); {
+	san := m.GetSanMatcher()
+	switch {
 	case san != nil:
 		// A matching SAN implies a certificate, so
 		// any_validated_client_certificate adds nothing.

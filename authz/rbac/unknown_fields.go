@@ -38,6 +38,7 @@ func findUnknownField(m protoreflect.Message) error {
 				return err == nil
 			})
 		case field.Message() == nil:
+			return true
 		case field.IsList():
 			for i := 0; i < v.List().Len() && err == nil; i++ {
 				// Format the field name only on error, because a large set has

@@ -185,7 +185,8 @@ func identityValues(m *matcherv3.StringMatcher) attributeValues {
 	case *matcherv3.StringMatcher_Prefix:
 		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
 		out := singleEntry("source.principal", value+"*", ok && value != "")
-		switch domain, end := strings.CutSuffix(value, "/"); {
+		domain, end := strings.CutSuffix(value, "/")
+		switch {
 		case ok && value == "":
 			return attributeValues{"source.trustDomain": "*"}
 		case ok && end && !strings.Contains(domain, "/"):
@@ -268,7 +269,8 @@ func policyValuesFromClaimMatcher(m *matcherv3.MetadataMatcher) (key string, lis
 		}
 		list = append(list, value)
 	}
-	switch names := path[1:]; {
+	names := path[1:]
+	switch {
 	case len(names) == 1 && names[0] == "aud":
 		return "request.auth.audiences", list
 	case len(names) == 1 && names[0] == "azp":

@@ -59,9 +59,11 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 		x.suggest(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v,
 			x.unmatchableEffect()), v[:strings.IndexByte(v, '#')])
 		return
-	case l.checkInnerWildcard(x):
+	}
+	if l.checkInnerWildcard(x) {
 		return
-	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
+	}
+	if !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*") {
 		x.suggest(l, "path-form",
 			fmt.Sprintf("%q does not start with a slash, %s", v, x.unmatchableEffect()), "/"+v)
 		return
@@ -149,13 +151,16 @@ func (l *linter) checkPathNormalized(v lintedPolicyValue) bool {
 
 func (l *linter) checkHost(x lintedPolicyValue) {
 	v := x.value
-	switch {
-	case strings.Contains(v, "://"), strings.Contains(v, "/"):
+	if strings.Contains(v, "/") {
 		x.reportFinding(l, "host-form",
 			fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v,
 				x.unmatchableEffect()), "keep only the host here, and move the path to paths")
-	case l.checkInnerWildcard(x):
-	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
+		return
+	}
+	if l.checkInnerWildcard(x) {
+		return
+	}
+	if len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-' {
 		x.suggest(l, "wide-host",
 			fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
@@ -370,14 +375,14 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
 	header := strings.TrimSuffix(named, "]")
 	at := strings.TrimSuffix(strings.TrimSuffix(t.FieldPath, ".values"), ".notValues") + ".key"
 	fields := map[string]string{":method": "methods", ":path": "paths", ":authority": "hosts", "host": "hosts"}
-	switch lower := strings.ToLower(header); {
+	lower := strings.ToLower(header)
+	switch {
 	case fields[lower] != "":
 		reason := map[string]string{
 			":method":    "this is a pseudo-header",
 			":path":      "this is a pseudo-header, and its value includes the query string",
 			":authority": "this is a pseudo-header, and it is matched case-sensitively",
-			"host": "header values are matched " +
-				"case-sensitively, but hostnames are case-insensitive",
+			"host":       "header values are matched case-sensitively, but hostnames are case-insensitive",
 		}[lower]
 		l.reportFinding(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
 			"use to.operation."+fields[lower])

@@ -34,11 +34,13 @@ var workloadKinds = []string{
 func parseWorkloadName(client string) (namespace, name string, ok bool) {
 	parts := strings.Split(client, "/")
 	kind, _, _ := strings.Cut(strings.ToLower(parts[0]), ".") // as in deployment.apps
-	switch {
-	case !slices.Contains(workloadKinds, kind):
-	case len(parts) == 2:
+	if !slices.Contains(workloadKinds, kind) {
+		return "", "", false
+	}
+	switch len(parts) {
+	case 2:
 		return "", parts[1], true
-	case len(parts) == 3:
+	case 3:
 		return parts[1], parts[2], true
 	}
 	return "", "", false

@@ -199,7 +199,8 @@ func (p *deploymentPlanner) standsAlone(d *foundDir) bool {
 	case p.listed[p.absPath(d.name)] || d.kustomization.isComponent():
 		return false
 	}
-	switch owner := p.owner(&d.foundPath); {
+	owner := p.owner(&d.foundPath)
+	switch {
 	case owner == nil:
 		return true
 	case owner.kustomization == nil:
@@ -326,23 +327,25 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 	var walk func(sub *foundDir)
 	walk = func(sub *foundDir) {
 		for _, f := range sub.files {
-			switch {
-			case !isManifest(f.name) || isHidden(f.name):
-			case a.selects(f.name):
+			if !isManifest(f.name) || isHidden(f.name) {
+				continue
+			}
+			if a.selects(f.name) {
 				p.noteRoute(f, a, "")
 				p.place(f, at)
-			default:
+			} else {
 				p.disable(f.name)
 			}
 		}
 		for _, next := range sub.dirs {
-			switch {
-			case !a.recursive || next.parent != sub || isHidden(next.name):
-			case next.kustomization != nil:
+			if !a.recursive || next.parent != sub || isHidden(next.name) {
+				continue
+			}
+			if next.kustomization != nil {
 				f, _ := p.find(next.kustomization.file)
 				p.noteRoute(f, a, "")
 				p.visit(next, at, nil)
-			default:
+			} else {
 				walk(next)
 			}
 		}
@@ -412,7 +415,8 @@ func (p *deploymentPlanner) visit(d *foundDir, at placement, failure error) {
 	// As in kustomize, the outermost namespace wins.
 	at.override = cmp.Or(at.override, k.root.stringField("namespace"))
 	for _, e := range k.resources() {
-		switch f, sub := p.find(filepath.Join(k.dir, e.scalarText)); {
+		f, sub := p.find(filepath.Join(k.dir, e.scalarText))
+		switch {
 		case f != nil:
 			p.place(f, at)
 		case sub != nil && sub.kustomization != nil:

@@ -63,10 +63,12 @@ func (p *deploymentPlanner) accountForFiles() {
 			p.reportLeftOutKustomization(f)
 		case isManifest(f.name) && !isDeployerSetting(f.name):
 			p.reportLeftOut(f)
-		case p.reportOtherFile(f):
-			languages[languageOf(f.name)] = true
 		default:
-			others = append(others, f)
+			if reported := p.reportOtherFile(f); reported {
+				languages[languageOf(f.name)] = true
+			} else {
+				others = append(others, f)
+			}
 		}
 		record[f.name] = entry
 		if entry.Deployed && p.options.deployedFiles != nil {
@@ -157,7 +159,8 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 		}
 		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}
 		essence = append(r.templateDependencies(f.name, essence, true), essence...)
-		switch hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text); {
+		hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text)
+		switch {
 		case hasPolicies && !certain:
 			skipped.Impact = ImpactUnknown
 			skipped.skippedPolicies = r.summarizeTemplate(text)

@@ -83,11 +83,13 @@ func (p *deploymentPlanner) parseApplications(s SourceFile, dir string) (all []a
 	for _, d := range parseSource(s).documents {
 		for _, n := range append([]*documentNode{d.documentNode}, d.memberValue("items").elements()...) {
 			spec := n.memberValue("spec")
-			switch kind, version := n.stringField("kind"), n.stringField("apiVersion"); {
-			case spec == nil:
-			case kind == "Kustomization" && strings.HasPrefix(version, fluxAPIGroupPrefix):
+			kind, version := n.stringField("kind"), n.stringField("apiVersion")
+			if spec == nil {
+				continue
+			}
+			if kind == "Kustomization" && strings.HasPrefix(version, fluxAPIGroupPrefix) {
 				all = append(all, p.parseFlux(s.Name, dir, n)...)
-			case kind == "Application" && strings.HasPrefix(version, argoAPIGroupPrefix):
+			} else if kind == "Application" && strings.HasPrefix(version, argoAPIGroupPrefix) {
 				sources := spec.memberValue("sources").elements()
 				if len(sources) == 0 {
 					sources = []*documentNode{spec.memberValue("source")}

@@ -155,11 +155,12 @@ func (r *manifestReader) finishHelmInputs() {
 		}
 		for _, path := range paths {
 			value, before := d.valueAtPath(path), len(text)
-			switch {
-			case value == nil, path == "" && !strings.Contains(strings.ToLower(d.location.File), "values"):
-			case !r.helm.usedValues[path] && path != "":
+			if value == nil || (path == "" && !strings.Contains(strings.ToLower(d.location.File), "values")) {
+				continue
+			}
+			if !r.helm.usedValues[path] && path != "" {
 				text = value.appendJSON(append(text, path...))
-			case !isBelowContainerSetting(path, value):
+			} else if !isBelowContainerSetting(path, value) {
 				if essence := essentialJSON(value); essence != nil {
 					text = slices.Concat(text, []byte(path), essence)
 				}

@@ -141,8 +141,7 @@ type UnknownOverlayError struct {
 }
 
 func (e *UnknownOverlayError) Error() string {
-	return "the input has no overlay or environment in " + e.Dir + "; " +
-		"choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
+	return "the input has no overlay or environment in " + e.Dir + "; choose one of these with --variant:\n  " + strings.Join(e.KnownDirs, "\n  ")
 }
 
 // A multiEnvironmentLoader loads a repository whose directories define the same
@@ -247,11 +246,12 @@ func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 		for _, f := range slices.SortedStableFunc(slices.Values(l.conflictingDirs), func(a, b string) int {
 			return rank(a) - rank(b)
 		}) {
-			switch {
-			case f == variantDir:
-			case slices.ContainsFunc(taken, func(t string) bool { return l.excludes(t, f) }):
+			if f == variantDir {
+				continue
+			}
+			if slices.ContainsFunc(taken, func(t string) bool { return l.excludes(t, f) }) {
 				left[f] = true
-			default:
+			} else {
 				taken = append(taken, f)
 			}
 		}

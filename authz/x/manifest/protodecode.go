@@ -70,8 +70,10 @@ func (d *objectDecoder) checkMessage(path string, n *documentNode, m protoreflec
 }
 
 func (d *objectDecoder) checkField(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
+	if n.kind == kindNull {
+		return
+	}
 	switch {
-	case n.kind == kindNull:
 	case f.IsMap():
 		if d.expectKind(path, n, kindObject) {
 			for _, m := range n.objectMembers {

@@ -128,7 +128,8 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 		return out
 	}
 	for i := range t.NumField() {
-		switch f := t.Field(i); {
+		f := t.Field(i)
+		switch {
 		case f.Anonymous:
 			for _, inner := range s.fieldsOf(f.Type) {
 				if inner.reflectIndex != nil {

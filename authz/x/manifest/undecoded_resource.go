@@ -50,7 +50,8 @@ func ReadResources(source SourceFile) ([]*UndecodedResource, error) {
 			Namespace:      cmp.Or(metadata.stringField("namespace"), defaultNamespace),
 			Name:           metadata.stringField("name"),
 		}
-		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.memberValue("spec") != nil; {
+		looksLikeObject := kind != "" || version != "" || metadata != nil || n.memberValue("spec") != nil
+		switch {
 		case looksLikeObject && (kind == "" || version == ""):
 			result.errors = append(result.errors,
 				&Error{SourceLocation: at, Problem: "kind and apiVersion must be non-empty strings"})

@@ -51,11 +51,12 @@ func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
 		return s.usesWaypoint && slices.Contains(s.workloads, w)
 	})
 	for _, n := range p.originalMesh.NetworkPolicies {
-		switch {
-		case n.Namespace != p.Namespace || !n.Selector.Selects(w.Labels):
-		case n.BlocksHBONE:
+		if n.Namespace != p.Namespace || !n.Selector.Selects(w.Labels) {
+			continue
+		}
+		if n.BlocksHBONE {
 			p.addLimitation("NetworkPolicy %s/%s does not allow port 15008, which carries all mesh traffic in ambient mode; add that port", n.Namespace, n.Name)
-		case n.NamesClients && behindWaypoint:
+		} else if n.NamesClients && behindWaypoint {
 			p.addLimitation("NetworkPolicy %s/%s admits clients by their labels, but requests will come from the waypoint's pods, on port 15008; admit those too", n.Namespace, n.Name)
 		}
 	}

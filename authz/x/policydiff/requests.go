@@ -158,7 +158,8 @@ func (s *requestSet) matchedConstants(value string) string {
 	}
 	for i, c := range s.constants {
 		start, _, isTemplate := strings.Cut(c, "{")
-		switch prefix, isPrefix := strings.CutSuffix(c, "*"); {
+		prefix, isPrefix := strings.CutSuffix(c, "*")
+		switch {
 		case isTemplate && strings.HasPrefix(value, start):
 			key += value
 		case value != "" && (c == value || (isPrefix && strings.HasPrefix(value, prefix)) ||

@@ -133,6 +133,7 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 	case len(all) == 1:
 		all[0].condition = ""
 	case len(all) > 1:
+		return all
 	case strings.HasSuffix(pod.ServiceAccount, "-istio") && set.HasGatewayRoutes(missingGateway):
 		return gateway("Gateway "+missingGateway, missingGateway)
 	case manifest.IsGatewayServiceAccount(pod.ServiceAccount):

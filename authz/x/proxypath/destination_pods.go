@@ -85,10 +85,12 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 		f.manifests.IsGateway(w.Namespace, w.Labels) {
 		return nil
 	}
-	switch g := f.manifests.GatewayByName(at.Namespace, at.Name); {
+	g := f.manifests.GatewayByName(at.Namespace, at.Name)
+	switch {
 	case g == nil && f.manifests.LacksGateway(*at):
 		return nil
 	case g == nil && f.Waypoint == at.Namespace+"/"+at.Name:
+		// The user chose this waypoint, so the assumption needs no note.
 	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "":
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):

@@ -434,7 +434,8 @@ func (f *pathFinder) noWaypointReason(s *istio.Service) string {
 		return "does not use a waypoint"
 	}
 	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
-	switch g := f.manifests.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name); {
+	g := f.manifests.GatewayByName(s.Waypoint.Namespace, s.Waypoint.Name)
+	switch {
 	case g == nil && f.manifests.LacksGateway(*s.Waypoint):
 		return "is labeled to use waypoint " + name + ", which does not exist"
 	case g != nil && !g.IsWaypoint():

@@ -46,11 +46,10 @@ func (f *pathFinder) possibleServiceWaypoints(o istio.Object) []waypointCase {
 	all := set.WaypointsFor(o.Namespace, "service")
 	isLocal := func(w istio.Object) bool { return w.Namespace == o.Namespace }
 	isShared := func(w istio.Object) bool { return !isLocal(w) }
-	switch {
-	case set.MayBeLabeled(o.Namespace):
-	case set.HasOnlyPolicies(""), f.AssumeEnforced && len(all) <= 1,
-		set.HasOnlyPolicies(o.Namespace) && !slices.ContainsFunc(all, isShared):
-		return nil // the policies are assumed to be enforced
+	assumedEnforced := set.HasOnlyPolicies("") || (f.AssumeEnforced && len(all) <= 1) ||
+		(set.HasOnlyPolicies(o.Namespace) && !slices.ContainsFunc(all, isShared))
+	if assumedEnforced && !set.MayBeLabeled(o.Namespace) {
+		return nil
 	}
 	if (isTargeted || f.hasClassPolicy()) && !slices.ContainsFunc(all, isLocal) {
 		all = append(all, istio.Object{Namespace: o.Namespace, Name: "waypoint"}) // istioctl's default name
@@ -96,14 +95,18 @@ func (f *pathFinder) casesForLabel(waypoint istio.Object, namespace, traffic str
 	gateway := "the Gateway " + name
 	_, hasNamespace := f.manifests.NamespaceWaypoint(waypoint.Namespace)
 	describesPods := hasNamespace && len(f.manifests.Workloads(namespace)) > 0 && traffic == "service"
-	switch g := f.manifests.GatewayByName(waypoint.Namespace, waypoint.Name); {
-	case f.AssumeEnforced && !describesPods:
+	g := f.manifests.GatewayByName(waypoint.Namespace, waypoint.Name)
+	if f.AssumeEnforced && !describesPods {
+		return nil
+	}
+	switch {
 	case g != nil && g.IsWaypoint() && g.Takes(traffic) && f.manifests.MayReject(waypoint, namespace):
 		return []waypointCase{
 			{manifest.NoWaypoint, gateway + " rejects the Namespace's labels"},
 			{name, gateway + " accepts the Namespace's labels"},
 		}
 	case g != nil || f.manifests.LacksGateway(waypoint):
+		return nil
 	case traffic == "workload":
 		return []waypointCase{
 			{manifest.NoWaypoint, gateway + " does not handle workloads"}, {name, gateway + " handles workloads"},
@@ -111,7 +114,6 @@ func (f *pathFinder) casesForLabel(waypoint istio.Object, namespace, traffic str
 	default:
 		return []waypointCase{{manifest.NoWaypoint, gateway + " does not exist"}, {name, gateway + " exists"}}
 	}
-	return nil
 }
 
 // casesFor returns a case for each of waypoints and one for none, or nil if there

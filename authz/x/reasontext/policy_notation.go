@@ -154,7 +154,8 @@ func formatIdentityPattern(kind, value string) string {
 	unescape := func(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, ".*", "*"), `\`, "") }
 	if kind != "regex" {
 		rest, ok := strings.CutPrefix(value, spiffePrefix)
-		switch domain, end := strings.CutSuffix(rest, "/"); {
+		domain, end := strings.CutSuffix(rest, "/")
+		switch {
 		case !ok:
 			return formatPattern(kind, value)
 		case kind == "prefix" && rest == "":

@@ -109,13 +109,17 @@ func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 			return fmt.Errorf("%s: after line %d: %w", name, line, err)
 		}
 		before := p.columnNames != nil
-		switch whole := strings.Join(row, string(p.separator)); {
-		case p.readRow(row, onEntry) > 0:
-		case slices.Equal(row, p.columnNames): // A header row is not a line of the log.
-		case !before && !httpRequestLinePattern.MatchString(whole), isProxyLogLine(strings.Join(row, "")),
-			isProxyLogLine(row[sortColumns(row)[0]]):
+		whole := strings.Join(row, string(p.separator))
+		if p.readRow(row, onEntry) > 0 {
+			continue
+		}
+		if slices.Equal(row, p.columnNames) {
+			continue // A header row is not a line of the log.
+		}
+		if (!before && !httpRequestLinePattern.MatchString(whole)) || isProxyLogLine(strings.Join(row, "")) ||
+			isProxyLogLine(row[sortColumns(row)[0]]) {
 			p.logReader.countProxyLogLine()
-		default:
+		} else {
 			p.logReader.countUnparsedLine(whole)
 		}
 	}

@@ -21,8 +21,10 @@ const maxTrackedServices = 100_000
 // Service name.
 func (r *LogReader) restoreOriginallyCalledService(e *LogEntry) {
 	known := r.servicesByIP[e.DestinationIP]
+	if !e.DestinationIP.IsValid() || (e.ServiceHost != "" && !e.hostFromRoute) {
+		return
+	}
 	switch {
-	case !e.DestinationIP.IsValid() || (e.ServiceHost != "" && !e.hostFromRoute):
 	case e.ServiceHost == "":
 		e.ServiceHost = known // empty for a pod's address
 	case qualifyServiceHost(e.Host, e.ServiceHost) == e.ServiceHost:

@@ -124,11 +124,12 @@ const maxWildcardPatternsToPair = 20
 // and of the suffix patterns among constants.
 func literalPrefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
-		switch {
-		case c == "*":
-		case strings.HasSuffix(c, "*") && len(prefixes) < maxWildcardPatternsToPair:
+		if c == "*" {
+			continue
+		}
+		if strings.HasSuffix(c, "*") && len(prefixes) < maxWildcardPatternsToPair {
 			prefixes = append(prefixes, c[:len(c)-1])
-		case strings.HasPrefix(c, "*") && len(suffixes) < maxWildcardPatternsToPair:
+		} else if strings.HasPrefix(c, "*") && len(suffixes) < maxWildcardPatternsToPair {
 			suffixes = append(suffixes, c[1:])
 		}
 	}

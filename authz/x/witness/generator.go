@@ -95,7 +95,7 @@ func newRequestGenerator(alternatives []dnf.ExpandedRule, o Options) (*requestGe
 	return g, nil
 }
 
-// constraintsProxyCanEvaluate returns the conditions of the rule alternative a
+// constraintsProxyCanEvaluate returns the conditions of the rule alternative r
 // that the target proxy can evaluate. On a TCP port, an ALLOW rule with HTTP
 // attributes is dropped, in which case the function returns false. Rules with
 // other actions only lose those attributes.

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A spiffeIdentity is a SPIFFE ID in Istio's format.
@@ -142,11 +143,11 @@ func matchingPrincipals(c, trustDomain string) []string {
 }
 
 func parseIdentity(s string) (spiffeIdentity, bool) {
-	parts := strings.Split(s, "/")
-	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" || slices.Contains(parts, "") {
+	p, ok := istioname.ParsePrincipal(s)
+	if !ok || p.String() != s { // a policy's principal has no "spiffe://"
 		return spiffeIdentity{}, false
 	}
-	return spiffeIdentity{parts[0], parts[2], parts[4]}, true
+	return spiffeIdentity{p.TrustDomain, p.Namespace, p.ServiceAccount}, true
 }
 
 // tokenCandidates returns the JWTs to use in test requests, each given by its
