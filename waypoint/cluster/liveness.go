@@ -215,7 +215,8 @@ func (c *Cluster) checkLiveness() (keepWatching bool) {
 	}
 	c.updateHostLivenessStates(changes)
 	for _, h := range v.hosts {
-		switch s := &h.liveness; {
+		s := &h.liveness
+		switch {
 		case h.shouldSkipDial():
 			s.pendingDials.cancelAll(ErrHostUnreachable)
 		case s.responseHistory.pingsStalled:
@@ -248,7 +249,8 @@ func (c *Cluster) evaluateLiveness(h *Host, v *snapshot) HostLiveness {
 	s.responseHistory.pingsStalled = c.pingTunnelConns(h)
 	unreachable := s.pendingDials.checkStuck(dialGrace) || s.responseHistory.pingsStalled
 	connected := s.hadRecentSuccessfulDial.Swap(false)
-	switch was := h.Liveness(); {
+	was := h.Liveness()
+	switch {
 	case was == Unreachable && connected:
 		return s.recoveryProbe.livenessAfterSuccessfulDial
 	case was == Unreachable && s.responseHistory.responded && s.recoveryProbe.blockedByLimit.Load():

@@ -107,16 +107,17 @@ func findLargestORCAMetric(r *orcav3.OrcaLoadReport, names []string) float64 {
 	for _, name := range names {
 		kind, key, inMap := strings.Cut(name, ".")
 		f := r.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(kind))
-		switch {
-		case f == nil:
-		case inMap && f.IsMap():
+		if f == nil {
+			continue
+		}
+		if inMap && f.IsMap() {
 			r.ProtoReflect().Get(f).Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
 				if key == "*" || key == k.String() {
 					largest = max(largest, v.Float())
 				}
 				return true
 			})
-		case !inMap && f.Kind() == protoreflect.DoubleKind:
+		} else if !inMap && f.Kind() == protoreflect.DoubleKind {
 			largest = max(largest, r.ProtoReflect().Get(f).Float())
 		}
 	}

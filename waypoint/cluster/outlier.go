@@ -262,7 +262,8 @@ func (c *Cluster) checkOutliers() {
 	reschedule := false
 	hosts := c.outlierDetectionHostsLocked(v)
 	for _, h := range hosts {
-		switch s := &h.outlierState; {
+		s := &h.outlierState
+		switch {
 		case h.Ejected() && !now.Before(s.ejectedUntil):
 			s.uneject()
 			c.ejectedHostCount--

@@ -105,7 +105,7 @@ func (k *PoolKey) clone() *PoolKey {
 	return &own
 }
 
-// equalPoolKeys reports whether a and k have the same TLS server name settings
+// equalPoolKeys reports whether a and b have the same TLS server name settings
 // and client addresses. If so, requests with these constraints may share an
 // upstream connection.
 func equalPoolKeys(a, b *PoolKey) bool {

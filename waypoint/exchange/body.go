@@ -198,7 +198,8 @@ func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
 // Envoy. Without one, the limit is small, because the request is then resent
 // only if a reused connection turns out to be closed.
 func (b *requestBody) retryBufferLimit() int {
-	switch e := b.e; {
+	e := b.e
+	switch {
 	case e.fwd.req.Upgrade != "": // the response has already started
 		return 0
 	case !e.fwd.retry.enabled():

@@ -473,7 +473,8 @@ func (e *exchange) abortResponse(err error) {
 		}
 		return
 	}
-	switch reason := e.fwd.classifyStreamError(err).endReason; {
+	reason := e.fwd.classifyStreamError(err).endReason
+	switch {
 	case reason == endReasonConfigChanged:
 		e.recordRecheckEnd()
 	case !reason.hasFlag(reasonIsTimeout) && reason != endReasonDownstreamAborted &&

@@ -19,12 +19,14 @@ const firstCanaryRelease = 31
 // checkCanarySupport returns an error if istiod would ignore the percentage,
 // and a note if that is unknown.
 func (sn *Snapshot) checkCanarySupport(percent int) (notes []string, err error) {
-	switch {
-	case percent%100 == 0:
-	case sn.istio.OlderThan(firstCanaryRelease):
+	if percent%100 == 0 {
+		return nil, nil
+	}
+	if sn.istio.OlderThan(firstCanaryRelease) {
 		return nil, fmt.Errorf("a canary of %d%% requires Istio 1.%d or later, but istiod is %s: use 0%% or 100%%",
 			percent, firstCanaryRelease, sn.istio.Version)
-	case sn.istio.VersionErr != nil:
+	}
+	if sn.istio.VersionErr != nil {
 		notes = append(notes, fmt.Sprintf("not checked: a canary gets no traffic before Istio 1.%d (%s)",
 			firstCanaryRelease, oneLine(sn.istio.VersionErr)))
 	}

@@ -192,6 +192,7 @@ func (c *comparison) compareServerAccess(m relocation, from, to string) {
 		case err != nil:
 			addOnce(&c.NotChecked, "whether %s admits waypoint %s: %s", server, m.to, oneLine(err))
 		case !closed:
+			continue
 		case user.Kind == "Telemetry":
 			addOnce(&c.Lost, "%s will not receive the telemetry of waypoint %s, because its pods deny it", server, m.to)
 		default:

@@ -111,7 +111,8 @@ func (c *policyChecker) checkMoves() {
 			names = append(names, describeObject(&lost[i]))
 		}
 		claim := fmt.Sprintf("%s has moved from waypoint %s to %s without %s", d, old, now, abbreviateNames(names))
-		switch effect, err := c.effectOfMove(d, lost); {
+		effect, err := c.effectOfMove(d, lost)
+		switch {
 		case err != nil:
 			r.addNotChecked("policy", claim, err)
 		case effect != "":

@@ -21,8 +21,10 @@ func (sn *Snapshot) retargetPolicies(
 		if old == newWaypoint {
 			old = sn.previousWaypoint(moved) // a sync may have removed the targets since
 		}
+		if old == (waypointRef{}) {
+			continue
+		}
 		switch {
-		case old == waypointRef{}:
 		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
 			return nil, nil, fmt.Errorf("%s has labels for a waypoint in namespace %s, which a rollback could not restore: move them to the Namespace first", describeObject(moved), old.namespace)
 		case old.namespace != newWaypoint.namespace:

@@ -195,7 +195,8 @@ func (r *StatusReport) scope(sn *Snapshot) []*Snapshot {
 
 // checkGateway reports whether the Gateway may exist and be a waypoint.
 func (r *StatusReport) checkGateway(sn *Snapshot) bool {
-	switch g, missing := sn.gateway(r.waypoint()); {
+	g, missing := sn.gateway(r.waypoint())
+	switch {
 	case g == nil && !missing:
 		r.addNotChecked("gateway", "Gateway "+r.waypoint().String(),
 			cmp.Or(sn.in(r.Namespace).unread[gatewayKind], errors.New("it was not read")))
@@ -223,7 +224,8 @@ func (r *StatusReport) checkGateway(sn *Snapshot) bool {
 // claim is the check's message, and hint is the advice to show if the check
 // fails.
 func (r *StatusReport) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
-	switch c := o.findCondition(kind); {
+	c := o.findCondition(kind)
+	switch {
 	case c == nil:
 		r.addCheck(name, Failed, claim+": not confirmed by istiod", hint)
 	case c.Status != "True":
@@ -254,7 +256,8 @@ func (r *StatusReport) checkWaypointPods(g *kubeObject, w *waypointWorkload) {
 	}
 	var images []string
 	for i := range w.pods {
-		switch p := &w.pods[i]; {
+		p := &w.pods[i]
+		switch {
 		case p.Terminating():
 			r.RolloutInProgress = true
 		case p.Ready():

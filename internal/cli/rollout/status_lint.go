@@ -76,15 +76,16 @@ func (c *policyChecker) checkSelector(o *kubeObject) {
 	r, selector := c.report, o.podSelector()
 	g, _ := c.cluster.gateway(r.waypoint())
 	const hint = "Replace the selector with targetRefs to the Gateway or the Service."
-	switch {
-	case len(selector) == 0, o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(25):
-	case g != nil && o.namespace() == r.Namespace && mesh.Selects(selector, g.podLabels()):
+	if len(selector) == 0 || (o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(25)) {
+		return
+	}
+	if g != nil && o.namespace() == r.Namespace && mesh.Selects(selector, g.podLabels()) {
 		result := Failed
 		if o.Kind == "Telemetry" {
 			result = Warning
 		}
 		r.addCheck("policy", result, r.describe(o)+" selects the waypoint's pods, but waypoints ignore selectors", hint)
-	case o.Kind != "RequestAuthentication" && c.selectsBackend(o): // checkLint covers that kind
+	} else if o.Kind != "RequestAuthentication" && c.selectsBackend(o) { // checkLint covers that kind
 		r.addCheck("policy", Warning, r.describe(o)+" has no effect on the pods behind the waypoint, because they have no sidecar", hint)
 	}
 }

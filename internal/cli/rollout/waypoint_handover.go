@@ -72,8 +72,7 @@ func (p *waypointCutoverPlan) addStepsForService(
 			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
-	case own == newWaypoint, !shared && percent == 0:
-	default:
+	case own != newWaypoint && (shared || percent != 0):
 		if !shared {
 			prepare(newWaypoint)
 		}

@@ -195,6 +195,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 			hint:    "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
+		// Only the pods can show why the waypoint is not ready.
 	case r.requiredImage != nil && !d.usesImage(*r.requiredImage),
 		r.replacedImage != "" && d.usesImage(r.replacedImage):
 		return waypointReadinessStatus{

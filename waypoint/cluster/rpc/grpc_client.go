@@ -216,7 +216,8 @@ func (s *pooledUpstreamStream) release(err error) {
 	host := s.lease.Host
 	defer host.EndRequest()
 	defer s.lease.Release()
-	switch _, hasStatus := errors.AsType[*StatusError](err); {
+	_, hasStatus := errors.AsType[*StatusError](err)
+	switch {
 	case err == nil, hasStatus:
 		host.MarkResponsive()
 		host.ReportOutcome(cluster.OutcomeSucceeded)

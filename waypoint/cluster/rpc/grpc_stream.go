@@ -105,7 +105,8 @@ func (s *Stream) WaitForResponseHeaders() (*message.Head, error) {
 		return s.responseHeaders, nil
 	}
 	h := &message.Head{}
-	switch end, err := readFinalHeaders(s.pooledStream.lease.Stream, h); {
+	end, err := readFinalHeaders(s.pooledStream.lease.Stream, h)
+	switch {
 	case err != nil:
 		s.terminalErr = err
 	case h.Status != http.StatusOK:

@@ -66,7 +66,8 @@ func parseHeaderLines(b []byte, pos int, lines []headerLine, size int, l *Option
 }
 
 func invalidNameError(text []byte, at int) error {
-	switch c := text[at]; {
+	c := text[at]
+	switch {
 	case at == 0 && isSpace(c):
 		// Envoy joins it to the previous line.
 		return badRequest(reasonObsFold)

@@ -241,8 +241,10 @@ func (r *messageReader) readBodyZeroCopy(limit int64) message.Block {
 	if !ok || r.buf != nil || r.err != nil {
 		return nil
 	}
-	switch upgraded := r.isConnUpgraded.Load(); {
+	upgraded := r.isConnUpgraded.Load()
+	switch {
 	case upgraded, r.bodyKind == bodyUntilEOF:
+		// No framing limits the read.
 	case r.bodyKind == fixedLengthBody:
 		limit = min(limit, r.remainingBodyBytes)
 	case r.bodyKind == chunkedBody && r.decoder.state == chunkInData:

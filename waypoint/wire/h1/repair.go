@@ -47,6 +47,7 @@ func repairResponse(b []byte) ([]byte, error) {
 		case count == 0:
 			usesCRLF = hasCR
 		case len(text) == 0:
+			// The empty line may end either way.
 		case usesCRLF && !hasCR:
 			return nil, badRequest(reasonBareLF)
 		case count > 1 && isSpace(text[0]):

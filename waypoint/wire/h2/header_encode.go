@@ -247,16 +247,17 @@ func (c *encodedHeaderCache) slotMatchesHeader(s *hpackIndexCacheSlot, name, val
 // the slot s. If they add the header to the HPACK table, the whole cache is
 // invalidated. The cache retains name and value.
 func (c *encodedHeaderCache) recordEncoding(s *hpackIndexCacheSlot, name, value string, code []byte) {
-	switch {
-	case len(code) == 0:
-	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
+	if len(code) == 0 {
+		return
+	}
+	if code[0]&0x80 != 0 { // indexed (RFC 7541, 6.1)
 		if len(code) <= len(s.encoded) {
 			s.name = name
 			s.value = value
 			s.tableGeneration = c.tableGeneration
 			s.encodedLen = uint8(copy(s.encoded[:], code)) // at most 3
 		}
-	case code[0]&0x40 != 0: // added to the table (RFC 7541, 6.2.1)
+	} else if code[0]&0x40 != 0 { // added to the table (RFC 7541, 6.2.1)
 		c.invalidate()
 	}
 }

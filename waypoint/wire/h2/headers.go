@@ -206,12 +206,12 @@ func (c *Conn) dispatchHeaderBlock() error {
 	var err error
 	switch b.kind {
 	case headerBlockDiscard:
-		switch {
-		case b.resetCode == message.NoError:
-		case b.stream != nil:
-			err = c.resetForPeerError(b.stream, b.resetCode, "a stream depends on itself")
-		default:
-			err = c.resetUnknownStream(b.streamID, b.resetCode)
+		if b.resetCode != message.NoError {
+			if b.stream != nil {
+				err = c.resetForPeerError(b.stream, b.resetCode, "a stream depends on itself")
+			} else {
+				err = c.resetUnknownStream(b.streamID, b.resetCode)
+			}
 		}
 	case headerBlockRequest:
 		if b.malformedReason == "" && !b.tooLarge && b.endStream && b.contentLength > 0 {

@@ -100,7 +100,8 @@ func (c *Conn) readLoop(prefix []byte) error {
 		}
 		full := buffered == len(buf)
 		rest := buf[used:buffered]
-		switch need := c.requiredBufferSize(rest); {
+		need := c.requiredBufferSize(rest)
+		switch {
 		case need > len(buf):
 			// A frame is larger than the buffer. This happens only if
 			// MaxFrameSize was raised, and the buffer never grows beyond one
@@ -264,7 +265,8 @@ func (c *Conn) dispatchFrame(h frameHeader, p []byte) error {
 	if int(h.typ) >= len(frameValidationRules) {
 		return c.limitControlFrames(1, "unknown")
 	}
-	switch r := &frameValidationRules[h.typ]; {
+	r := &frameValidationRules[h.typ]
+	switch {
 	case h.typ == framePushPromise:
 		return newConnError(message.ProtocolError, "received PUSH_PROMISE although push is disabled")
 	case h.streamID == 0 && !r.onConn:

@@ -42,7 +42,8 @@ func (s *Stream) Reset(code message.ResetCode) {
 // resetAfterDelay fails the stream's operations immediately, but sends
 // RST_STREAM only after [earlyRSTStreamDelay].
 func (s *Stream) resetAfterDelay(code message.ResetCode) {
-	switch old := s.closedStateBits.Or(closedReset); {
+	old := s.closedStateBits.Or(closedReset)
+	switch {
 	case old&closedBoth == closedBoth:
 		// The whole response arrived after the check in Reset. Discard it,
 		// because it will not be read.

@@ -168,7 +168,8 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 		return "", false
 	}
 	for k := range f.list {
-		switch e := &f.list[k]; {
+		e := &f.list[k]
+		switch {
 		case !e.hasName(id, name):
 			continue
 		case ok:

@@ -109,7 +109,7 @@ type FilterOutcome struct {
 }
 
 // ClearUnobservable clears the fields of r that cannot be observed in a real
-// Envoy, so that a can be compared with Envoy's outcome. lastFilterIndex is the
+// Envoy, so that r can be compared with Envoy's outcome. lastFilterIndex is the
 // index of the last RBAC filter that ran.
 //
 // For network filters, it clears the results of the enforced rules, because
