@@ -90,10 +90,12 @@ func TestReady(t *testing.T) {
 }
 
 // TestSuggest follows the least-privilege guide. It verifies that READY is right,
-// and that it is the usual result.
+// and that it is the usual result. If a label names a waypoint that is neither in
+// the files nor in the metrics, the right result is CANNOT TELL, so those meshes
+// are counted separately.
 func TestSuggest(t *testing.T) {
 	prometheus := startPrometheus(t)
-	var counts tally
+	var counts, incomplete tally
 	forEachSeed(t, 12, func(t *testing.T, seed uint64) {
 		m := withDryRun(Generate(seed, Options{}), func(int) bool { return false })
 		// Most users who follow the guide have few policies yet. If the target of one
@@ -124,9 +126,15 @@ func TestSuggest(t *testing.T) {
 				m = m.With(o)
 			}
 		}
-		counts.add(t, m, tryEnforcing(t, prometheus, m, requests))
+		result := tryEnforcing(t, prometheus, m, requests)
+		if definesWaypoints(m) {
+			counts.add(t, m, result)
+		} else {
+			incomplete.add(t, m, result)
+		}
 	})
 	t.Log(counts.String())
+	t.Log("with a missing waypoint:", incomplete.String())
 	if counts.all >= 50 && counts.ready*10 < counts.all*9 {
 		t.Errorf("%d of %d meshes are READY, want at least 90%%", counts.ready, counts.all)
 	}
