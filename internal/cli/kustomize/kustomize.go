@@ -25,7 +25,7 @@ import (
 //
 // Build redirects [os.Stderr] while it runs, so no other goroutine may use that
 // variable.
-func Build(dir string) ([]byte, error) {
+func Build(dir string) (output []byte, err error) {
 	c := checker{seen: map[string]bool{}}
 	if err := c.check(dir); err != nil {
 		return nil, err
@@ -34,6 +34,12 @@ func Build(dir string) ([]byte, error) {
 		return nil, &c.needs
 	}
 	defer discardWarnings()()
+	// Kustomize panics on some mistakes, such as an empty list item.
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("kustomize crashed on %s: %v", dir, cause)
+		}
+	}()
 	options := krusty.MakeDefaultOptions()
 	options.Reorder = krusty.ReorderOptionUnspecified // as in kubectl; otherwise sortOptions logs a warning
 	objects, err := krusty.MakeKustomizer(options).Run(filesys.MakeFsOnDisk(), dir)
@@ -48,7 +54,9 @@ func Build(dir string) ([]byte, error) {
 
 // discardWarnings discards the warnings about deprecated fields until restore is
 // called. Kustomize writes them to os.Stderr for every build, names no file, and
-// has no option to turn them off.
+// has no option to turn them off. Converting the fields first would change the
+// output: patchesJson6902 runs after namePrefix but patches before it, and vars
+// has no equivalent.
 func discardWarnings() (restore func()) {
 	null, err := os.OpenFile(os.DevNull, os.O_WRONLY, 0)
 	if err != nil {

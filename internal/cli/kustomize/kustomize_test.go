@@ -41,6 +41,16 @@ func TestBuild(t *testing.T) {
 	}
 }
 
+func TestBuildReturnsPanicAsError(t *testing.T) {
+	dir := writeTempFiles(t, map[string]string{
+		"policy.yaml":        policyYAML,
+		"kustomization.yaml": "resources: [policy.yaml]\nreplacements: [{source: {name: read}, targets: [null]}]",
+	})
+	if out, err := Build(dir); err == nil {
+		t.Errorf("Build() = %q, want an error", out)
+	}
+}
+
 // TestBuildRejectsRemoteReferences verifies that Build fetches no URL,
 // regardless of which field of an included kustomization contains it.
 func TestBuildRejectsRemoteReferences(t *testing.T) {
