@@ -46,14 +46,42 @@ func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 func TestPoliciesAreNotDroppedSilently(t *testing.T) {
 	const header = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"
 	const allow = header + "metadata: {name: all, namespace: shop}\nspec: {rules: [{}]}\n"
-	for name, text := range map[string]string{
-		"deny.yaml":          header + "metadata: {name: deny}\nspec: {action: DENY, rules: [{}]}\n",
-		"kustomization.yaml": "patches:\n- target: {kind: AuthorizationPolicy}\n  patch: x\n",
-	} {
-		files := fstest.MapFS{"allow.yaml": {Data: []byte(allow)}, name: {Data: []byte(text)}}
-		_, err := policyfile.Options{FS: files, For: "Service/shop/cart"}.Load(".")
-		if err == nil || !strings.Contains(err.Error(), name) {
-			t.Errorf("Load() error = %v, want one that names %s", err, name)
+	const deny = header + "metadata: {name: deny, namespace: base}\nspec: {action: DENY, rules: [{}]}\n"
+	const inline = "{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: d}, spec: {}}"
+	load := func(name, text string) error {
+		files := fstest.MapFS{
+			"app/allow.yaml":             {Data: []byte(allow)},
+			"app/other.yaml":             {Data: []byte(deny)},
+			"app/" + name:                {Data: []byte(text)},
+			"policy/kustomization.yaml":  {Data: []byte("resources: [deny.yaml]")},
+			"policy/deny.yaml":           {Data: []byte(deny)},
+			"service/kustomization.yaml": {Data: []byte("resources: [cart.yaml]")},
+			"service/cart.yaml":          {Data: []byte("kind: Service")},
 		}
+		_, err := policyfile.Options{FS: files, For: "Service/shop/cart"}.Load("app")
+		return err
+	}
+	for _, c := range []struct{ name, text, want string }{
+		{"deny.yaml", header + "metadata: {name: deny}\nspec: {action: DENY, rules: [{}]}\n", "no namespace"},
+		{"deny.YAML", deny, "lower case"},
+		{"array.yaml", "[" + inline + "]", "inside another document"},
+		{"lists.yaml", "{apiVersion: v1, kind: List, items: [{apiVersion: v1, kind: List, items: [" + inline + "]}]}", "inside"},
+		{"template.yaml", "{apiVersion: template.openshift.io/v1, kind: Template, objects: [" + inline + "]}", "inside"},
+		{"kustomization.yaml", "patches:\n- target: {kind: AuthorizationPolicy}\n  patch: x\n", "may patch"},
+		{"kustomization.yaml", "patches: [{target: {name: all}, patch: x}]", "may patch"},
+		{"kustomization.yml", "replacements: [{targets: [{select: {kind: '.*Policy'}}]}]", "may patch"},
+		{"kustomization.yaml", "helmCharts: [{name: policies}]", "may add"},
+		{"kustomization.yaml", "resources: [../policy]", "policy/deny.yaml: the file has policies"},
+		{"kustomization.yaml", "resources: ['https://example.org/deny.yaml']", "not available"},
+		{"Kustomization", "{namespace: shop, resources: [other.yaml]}", "moves AuthorizationPolicy deny"},
+	} {
+		err := load(c.name, c.text)
+		if err == nil || !strings.Contains(err.Error(), c.name) || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: Load() error = %v, want one with %q and %q", c.text, err, c.name, c.want)
+		}
+	}
+	const harmless = "{namespace: shop, resources: [allow.yaml, ../service], patches: [{target: {kind: Service}, patch: x}]}"
+	if err := load("kustomization.yaml", harmless); err != nil {
+		t.Errorf("Load() with a kustomization that leaves the policies alone: %v", err)
 	}
 }

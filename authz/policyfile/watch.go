@@ -37,7 +37,7 @@ func (o Options) Watch(paths ...string) (*Watcher, error) {
 	if first.err != nil {
 		return nil, first.err
 	}
-	chain, err := o.compile(first.sources)
+	chain, err := o.compile(first)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (w *Watcher) reload(f policyFilesSnapshot) {
 	err := f.err
 	var chain authz.Chain
 	if err == nil {
-		chain, err = w.options.compile(f.sources)
+		chain, err = w.options.compile(f)
 	}
 	if err != nil {
 		w.reloadErr.Store(&err)

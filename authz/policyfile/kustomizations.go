@@ -1,0 +1,172 @@
+package policyfile
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// Kustomizations are not built. This file rejects those whose output could have
+// other policies than the files, because the files alone could allow more.
+
+var kustomizationNames = []string{"kustomization.yaml", "kustomization.yml", "Kustomization"}
+
+// A kustomization holds the fields that can add, change or move a policy.
+type kustomization struct {
+	Namespace                    string
+	Resources, Bases, Components []string
+	Generators, Transformers     []string
+	HelmCharts                   []any `yaml:"helmCharts"`
+	Patches                      []patch
+	PatchesJSON6902              []patch  `yaml:"patchesJson6902"`
+	PatchesStrategicMerge        []string `yaml:"patchesStrategicMerge"`
+	Replacements                 []struct {
+		Path    string
+		Targets []struct{ Select *selector }
+	}
+}
+
+type patch struct {
+	Path   string
+	Target *selector
+}
+
+// A selector selects the objects to change. Kind is a regular expression.
+type selector struct{ Kind string }
+
+func (s *selector) maySelectPolicies() bool {
+	if s == nil {
+		return false
+	}
+	matches, err := regexp.MatchString("^(?:"+s.Kind+")$", "AuthorizationPolicy")
+	return s.Kind == "" || matches || err != nil
+}
+
+// A namespaceOverride is a kustomization that sets the namespace of files.
+type namespaceOverride struct {
+	kustomization, namespace string
+	files                    []string
+}
+
+func notBuiltError(name, problem string) error {
+	return fmt.Errorf("%s: the kustomization %s: load the output of \"kubectl kustomize\" instead", name, problem)
+}
+
+// A kustomizationChecker follows the references of kustomizations.
+type kustomizationChecker struct {
+	*policyFileReader
+	loaded map[string]bool
+	// included holds the loaded files that each kustomization includes.
+	included  map[string][]string
+	overrides []namespaceOverride
+}
+
+// checkKustomizations records an error for each kustomization that may add or
+// patch a policy. It returns those that set a namespace.
+func (r *policyFileReader) checkKustomizations() []namespaceOverride {
+	if len(r.errs) > 0 { // Some files were not loaded.
+		return nil
+	}
+	c := kustomizationChecker{policyFileReader: r, loaded: map[string]bool{}, included: map[string][]string{}}
+	for _, s := range r.sources {
+		c.loaded[filepath.Clean(s.Name)] = true
+	}
+	for _, name := range r.kustomizations {
+		c.check(name, 0)
+	}
+	return c.overrides
+}
+
+// check examines the named kustomization, and returns the loaded files that it
+// includes.
+func (c *kustomizationChecker) check(name string, depth int) (files []string) {
+	if files, done := c.included[name]; done {
+		return files
+	}
+	c.included[name] = nil // ends a cycle
+	var k kustomization
+	data, err := c.readText(name)
+	if err == nil {
+		if err = yaml.Unmarshal(data, &k); err != nil {
+			err = fmt.Errorf("%s: %w", name, err)
+		}
+	}
+	switch {
+	case err != nil:
+	case policyKindPattern().Match(data) || k.mayPatchPolicies():
+		err = notBuiltError(name, "may patch policies")
+	case len(k.HelmCharts)+len(k.Generators)+len(k.Transformers) > 0 || depth > maxDirDepth:
+		err = notBuiltError(name, "may add or change policies")
+	}
+	if err != nil {
+		c.errs = append(c.errs, err)
+		return nil
+	}
+	for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
+		files = append(files, c.checkResource(name, entry, depth)...)
+	}
+	for _, entry := range k.patchFiles() {
+		file := c.joinPath(name, "../"+entry)
+		if info, err := c.stat(file); err == nil && info.Mode().IsRegular() {
+			c.rejectPolicies(file, "is a patch: load the output of \"kubectl kustomize\" instead")
+		}
+	}
+	slices.Sort(files)
+	files = slices.Compact(files)
+	if k.Namespace != "" {
+		c.overrides = append(c.overrides, namespaceOverride{name, k.Namespace, files})
+	}
+	c.included[name] = files
+	return files
+}
+
+// checkResource examines an entry in the resources of the named kustomization,
+// and returns the loaded files that it stands for.
+func (c *kustomizationChecker) checkResource(name, entry string, depth int) []string {
+	file := c.joinPath(name, "../"+entry)
+	info, err := c.stat(file)
+	switch {
+	case err != nil:
+		c.errs = append(c.errs, notBuiltError(name, "includes "+entry+", which is not available"))
+	case info.IsDir():
+		for _, base := range kustomizationNames {
+			if _, err := c.stat(c.joinPath(file, base)); err == nil {
+				return c.check(c.joinPath(file, base), depth+1)
+			}
+		}
+	case c.loaded[filepath.Clean(file)]:
+		return []string{filepath.Clean(file)}
+	case info.Mode().IsRegular():
+		c.rejectPolicies(file, "is not among the paths, although "+name+" includes it: load it too")
+	}
+	return nil
+}
+
+func (k *kustomization) mayPatchPolicies() bool {
+	var targets []*selector
+	for _, p := range slices.Concat(k.Patches, k.PatchesJSON6902) {
+		targets = append(targets, p.Target)
+	}
+	for _, r := range k.Replacements {
+		for _, t := range r.Targets {
+			targets = append(targets, t.Select)
+		}
+	}
+	return slices.ContainsFunc(targets, (*selector).maySelectPolicies)
+}
+
+// patchFiles returns the files that hold patches and replacements. It can also
+// return inline patches.
+func (k *kustomization) patchFiles() []string {
+	names := slices.Clone(k.PatchesStrategicMerge)
+	for _, p := range k.Patches {
+		names = append(names, p.Path)
+	}
+	for _, r := range k.Replacements {
+		names = append(names, r.Path)
+	}
+	return names
+}
