@@ -3,6 +3,7 @@ package manifest
 import (
 	"bytes"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -59,6 +60,8 @@ func (p *deploymentPlanner) accountForFiles() {
 		switch {
 		case entry.Deployed:
 			entry.Status = Evaluated
+		case filepath.Base(f.name) == ".gitmodules":
+			p.reportSubmodules(f)
 		case isKustomizationFile(f.name):
 			p.reportLeftOutKustomization(f)
 		case isManifest(f.name) && !isDeployerSetting(f.name):
@@ -107,7 +110,10 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 		for path.parent != nil && path.parent.hidden {
 			path = &path.parent.foundPath
 		}
-		return "is hidden; to evaluate it, pass --include " + p.resultReceiver.pattern(path.name), true
+		// Flux and Argo CD apply hidden files too.
+		owner := p.owner(path)
+		mayBeApplied := owner != nil && owner.kustomization == nil && !p.isDisabled(path)
+		return "is hidden; to evaluate it, pass --include " + p.resultReceiver.pattern(path.name), !mayBeApplied
 	}
 	// A kustomization can use a chart without listing its files.
 	if chart := chartOf(f.name); chart != "" && !f.outside && !p.isDisabled(path) &&
@@ -200,6 +206,35 @@ func (p *deploymentPlanner) reportLeftOutKustomization(f *foundFile) {
 		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}
 		r.set.OpaqueInputs = append(r.set.OpaqueInputs, r.withDigest(skipped, text))
 	})
+}
+
+var submodulePathPattern = lazyregexp.New(`(?m)^\s*path\s*=\s*"?(.*?)"?\s*$`)
+
+// reportSubmodules reports the submodules in the .gitmodules file f that are not
+// checked out.
+func (p *deploymentPlanner) reportSubmodules(f *foundFile) {
+	for _, m := range submodulePathPattern().FindAllSubmatch(readFileWithinLimit(f.name), -1) {
+		name := filepath.Join(filepath.Dir(f.name), string(m[1]))
+		if entries, _ := os.ReadDir(name); len(entries) > 0 || p.isExcluded(name) { //nolint:errcheck // It may be missing.
+			continue
+		}
+		// Only Git knows the submodule's commit. If an application deploys it, the
+		// absolute path makes it differ between any two checkouts.
+		text, impact := m[1], ImpactNone
+		if _, d := p.find(name); p.claims[d] != nil {
+			text = []byte(p.absPath(name))
+			impact = ImpactUnknown
+		}
+		p.enqueue(func(r *manifestReader) {
+			reason := "has the submodule " + string(m[1]) + ", which is not checked out; run `git -C " +
+				shellPath(filepath.Dir(f.name)) + " submodule update --init`, or " + r.excludeStep(name)
+			if impact == ImpactNone {
+				r.addOpaque(SourceLocation{File: f.name}, reason, text)
+			} else {
+				r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: impact}, text)
+			}
+		})
+	}
 }
 
 // maxScriptBytes limits the files that are searched for policies although they

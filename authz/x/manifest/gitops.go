@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // This file reads Flux Kustomizations and Argo CD Applications. It is not a
@@ -39,6 +40,13 @@ var (
 	argoKustomizeFields = []string{"namespace", "images", "replicas", "version"}
 )
 
+// fluxFilePattern matches the files that Flux applies from a directory without a
+// kustomization. Unlike kubectl and Argo CD, it ignores JSON files.
+var fluxFilePattern = lazyregexp.New(`\.ya?ml$`)
+
+// argoSkipMarker makes Argo CD ignore the file that contains it.
+const argoSkipMarker = "+argocd:skip-file-rendering"
+
 // An application is a Flux Kustomization, or a source of an Argo CD Application.
 type application struct {
 	file   string
@@ -49,6 +57,8 @@ type application struct {
 	recursive bool
 	// include and exclude match paths relative to target. They may be nil.
 	include, exclude *regexp.Regexp
+	// skipMarker, if not nil, is text that excludes the file that contains it.
+	skipMarker []byte
 	// substitutions holds the values of Flux variables.
 	substitutions *documentNode
 
@@ -60,6 +70,9 @@ type application struct {
 func (a *application) selects(name string) bool {
 	rel, _ := filepath.Rel(a.target.name, name) //nolint:errcheck // name is below the target
 	rel = filepath.ToSlash(rel)
+	if a.skipMarker != nil && bytes.Contains(readFileWithinLimit(name), a.skipMarker) {
+		return false
+	}
 	return (a.include == nil || a.include.MatchString(rel)) && (a.exclude == nil || !a.exclude.MatchString(rel))
 }
 
@@ -146,13 +159,13 @@ func sourceFile(file string) string { return strings.TrimSuffix(file, kustomizeS
 // its directory is excluded.
 func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []application {
 	spec := n.memberValue("spec")
-	name := query.ShellQuote(n.memberValue("metadata").stringField("name"))
 	path, ref := spec.stringField("path"), spec.memberValue("sourceRef")
 	a := application{
 		file:          file,
 		placement:     placement{override: spec.stringField("targetNamespace")},
 		origin:        jsonOf(ref, spec.memberValue("kubeConfig"), spec.memberValue("suspend")),
 		recursive:     true,
+		include:       fluxFilePattern(),
 		substitutions: spec.memberValue("postBuild").memberValue("substitute"),
 		source:        unevaluatedSource{file: file, namespace: spec.stringField("targetNamespace")},
 	}
@@ -161,15 +174,7 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 			return nil
 		}
 		a.deployment = a.target.name
-		command := "flux build kustomization " + name + " --path " + shellPath(local)
-		if file == sourceFile(file) {
-			command += " --kustomization-file " + shellPath(file) + " --dry-run"
-		}
-		if namespace := n.memberValue("metadata").stringField("namespace"); namespace != "" &&
-			namespace != "flux-system" {
-			command += " -n " + query.ShellQuote(namespace)
-		}
-		a.source.step = p.applicationStep(command, a.target)
+		a.source.step = p.applicationStep(fluxCommand(n, file, local), a.target)
 		a.unevaluated = p.judgeFields(spec, fluxFields, a.target)
 		return []application{a}
 	}
@@ -199,12 +204,44 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	return []application{a}
 }
 
+// fluxCommand returns the command that renders the directory dir as the Flux
+// Kustomization n in file does. Without --kustomization-file, flux would use the
+// cluster's version of n.
+func fluxCommand(n *documentNode, file, dir string) string {
+	metadata := n.memberValue("metadata")
+	command := "flux build kustomization " + query.ShellQuote(metadata.stringField("name")) + " --path " + shellPath(dir)
+	if source := sourceFile(file); source == file {
+		command += " --kustomization-file " + shellPath(file)
+	} else {
+		command = "kubectl kustomize " + shellPath(source) + " | " + command + " --kustomization-file /dev/stdin"
+	}
+	// A dry run needs no cluster, but leaves the variables that come from one empty.
+	if len(n.valueAtPath("spec.postBuild.substituteFrom").elements()) == 0 {
+		command += " --dry-run"
+	}
+	if namespace := metadata.stringField("namespace"); namespace != "" && namespace != "flux-system" {
+		command += " -n " + query.ShellQuote(namespace)
+	}
+	return command
+}
+
+// argoCommand returns the command that prints the manifests of the Argo CD
+// Application n.
+func argoCommand(n *documentNode) string {
+	metadata := n.memberValue("metadata")
+	name := metadata.stringField("name")
+	if namespace := metadata.stringField("namespace"); namespace != "" && namespace != "argocd" {
+		name = namespace + "/" + name
+	}
+	return "argocd app manifests " + query.ShellQuote(name)
+}
+
 // applicationStep says how to evaluate the output of command in place of the
 // directory target.
 func (p *deploymentPlanner) applicationStep(command string, target *foundDir) string {
 	// Excluding an overlay would leave its base in the input.
 	if target.passed || p.isOverlay(target) {
-		return "pass the output of `" + command + "` instead"
+		return "pass " + describeOutput(command) + " instead"
 	}
 	return p.resultReceiver.renderStep(command, target.name)
 }
@@ -213,7 +250,7 @@ func (p *deploymentPlanner) applicationStep(command string, target *foundDir) st
 // or nothing if its directory is excluded.
 func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode) []application {
 	spec := n.memberValue("spec")
-	command := "argocd app manifests " + query.ShellQuote(n.memberValue("metadata").stringField("name"))
+	command := argoCommand(n)
 	destination, directory := spec.memberValue("destination"), source.memberValue("directory")
 	options := source.memberValue("kustomize")
 	a := application{
@@ -224,7 +261,8 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		},
 		origin: jsonOf(source.memberValue("repoURL"), source.memberValue("targetRevision"),
 			destination.memberValue("server"), destination.memberValue("name")),
-		recursive: jsonOf(directory.memberValue("recurse")) == "true",
+		recursive:  jsonOf(directory.memberValue("recurse")) == "true",
+		skipMarker: []byte(argoSkipMarker),
 	}
 	a.source = unevaluatedSource{file: file, namespace: cmp.Or(a.override, a.fallback)}
 	path := source.stringField("path")
@@ -248,6 +286,13 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		return nil
 	}
 	a.deployment = a.target.name
+	// Without --local, the output is that of the server's revision, whatever the
+	// files say. The flag renders only the first source.
+	if len(spec.memberValue("sources").elements()) <= 1 {
+		abs := p.absPath(local)
+		root := strings.TrimSuffix(abs, filepath.Clean(string(filepath.Separator)+path))
+		command += " --local " + shellPath(abs) + " --local-repo-root " + shellPath(cmp.Or(root, "/"))
+	}
 	a.source.step = p.applicationStep(command, a.target)
 	understood := argoSourceFields
 	if readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // fakeKubectl returns the flags for a cluster that has the given objects. The lab
@@ -39,6 +41,16 @@ esac
 	return " --cluster --kubectl " + name
 }
 
+// editKubectl replaces text in the script of flags, a result of fakeKubectl.
+func editKubectl(t *testing.T, flags, from, to string) string {
+	t.Helper()
+	_, name, _ := strings.Cut(flags, "--kubectl ")
+	script, err := os.ReadFile(name)
+	testutil.NoError(t, err)
+	testutil.NoError(t, os.WriteFile(name, []byte(strings.Replace(string(script), from, to, 1)), 0o600))
+	return flags
+}
+
 func livePod(workload, account, containers string) string {
 	return "{apiVersion: v1, kind: Pod, metadata: {name: " + workload + "-1-x, namespace: shop, labels: {app: " + workload +
 		", pod-template-hash: '1'}, ownerReferences: [{kind: ReplicaSet, name: " + workload + "-1}]}, spec: " +
@@ -58,6 +70,12 @@ func TestClusterInput(t *testing.T) {
 			livePod("batch", "front", "{name: app}"))
 	}
 	meshed, notRestarted := cluster(withProxy), cluster("{name: app}")
+	discovering := func(label string) string {
+		return editKubectl(t, cluster(withProxy), "trustDomain: cluster.local", "discoverySelectors: [{matchLabels: {"+label+"}}]")
+	}
+	noPolicies := editKubectl(t, cluster(withProxy), "*authorizationpolicies*)", `*authorizationpolicies*)
+echo 'cannot list resource "authorizationpolicies" in API group "security.istio.io"' >&2; exit 1 ;;
+*virtualservices*)`)
 	const check = "check --for Service/shop/cart --source "
 	file := func(text string) map[string]string { return oneFile("m.yaml", text) }
 	runCommandCases(t, []commandCase{
@@ -72,6 +90,14 @@ func TestClusterInput(t *testing.T) {
 		{"the context's namespace", file(strings.Replace(policyYAML("d", cartSelector+denyAllSpec), "namespace: shop, ", "", 1)),
 			"diff m.yaml" + meshed, exitDenied, "check --cluster --kubectl"},
 		{"lint", nil, "lint" + meshed, exitOK, "0 errors"},
+		{"empty file", file("# nothing\n"), "diff m.yaml" + meshed, exitError, "!no changes"},
+		{"no such Service", nil, "check --for Service/shpo/cart --source deploy/web" + meshed, exitError, "!ALLOW"},
+		{"policy for no Service", file(policyYAML("d", "targetRefs: [{kind: Service, group: '', name: none}]"+denyAllSpec)),
+			"diff m.yaml" + meshed, exitError, "!ALLOWED ->"},
+		{"istiod reads the namespace", nil, check + "deploy/batch" + discovering("istio-injection: enabled"), exitDenied, "DENY"},
+		{"istiod ignores the namespace", nil, check + "deploy/batch" + discovering("a: b"), exitError, "discoverySelectors"},
+		{"the policies are hidden", file(shopNamespaceYAML("istio-injection: disabled")), "diff m.yaml" + noPolicies, exitError,
+			"may list its AuthorizationPolicy"},
 	})
 }
 

@@ -3,8 +3,10 @@ package authzcmd
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 )
@@ -19,6 +21,40 @@ func (di *differ) gaps(c *comparison) (out []string) {
 	}
 	for _, port := range policydiff.RedeclaredPorts(di.parseTarget(c.target), di.sets[0], di.sets[1]) {
 		out = append(out, fmt.Sprintf("port %d of %s changes between TCP and HTTP, and connections that do not use HTTP were not compared: they usually fail on an HTTP port", port, c.target))
+	}
+	return out
+}
+
+// trustDomainGaps describes the policies that name a trust domain that the new
+// input gives up. A comparison uses the same identity on both sides, but every
+// client's identity changes.
+func (di *differ) trustDomainGaps() (out []string) {
+	old, domains := di.sets[0].TrustDomains()[0], di.sets[1].TrustDomains()
+	// In a policy, cluster.local stands for the mesh's trust domain.
+	if old == "cluster.local" || slices.Contains(domains, old) || len(di.TrustDomains) > 0 {
+		return nil
+	}
+	for i := range di.sets[1].Policies {
+		if p := &di.sets[1].Policies[i]; strings.Contains(p.Spec.String(), `"`+old+"/") {
+			out = append(out, lint.EscapeControlChars(fmt.Sprintf("the trust domain changes to %s, but %s/%s still names %s, which no longer matches any client: add it to trustDomainAliases", domains[0], p.Namespace, p.Name, old)))
+		}
+	}
+	return out
+}
+
+// unreadableGaps describes the namespaces that the files change, but that the
+// user may not read in full. An unseen policy could make any change matter.
+func (di *differ) unreadableGaps() (out []string) {
+	for _, namespace := range di.sets[1].NamespacesInFiles() {
+		var kinds []string
+		for _, u := range di.sets[1].Unreadable(namespace) {
+			if u.Name == "*" {
+				kinds = appendUnique(kinds, []string{u.Kind})
+			}
+		}
+		if kinds != nil {
+			out = append(out, lint.EscapeControlChars(fmt.Sprintf("the files apply to namespace %s, which was not compared in full: use an account that may list its %s objects", namespace, strings.Join(kinds, ", "))))
+		}
 	}
 	return out
 }
