@@ -105,5 +105,8 @@ func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, 
 	if fromCluster := s.podWorkloads != nil; mayBeAccount && !fromCluster {
 		return nil, nil
 	}
+	if s.podWorkloads != nil && !s.IsComplete(KindWorkload, namespace) {
+		name += " among those that you may read"
+	}
 	return nil, fmt.Errorf("found no workload named %s; write it as KIND/NAMESPACE/NAME, or name its service account as NAMESPACE/ACCOUNT", name)
 }

@@ -70,6 +70,14 @@ func TestClusterInput(t *testing.T) {
 			livePod("batch", "front", "{name: app}"))
 	}
 	meshed, notRestarted := cluster(withProxy), cluster("{name: app}")
+	web := func(metadata, account string) string {
+		return "{apiVersion: apps/v1, kind: Deployment, metadata: {" + metadata + "name: web, namespace: shop}, spec: {selector: " +
+			"{matchLabels: {app: web}}, template: {metadata: {labels: {app: web}}, spec: {" + account + "containers: [{name: app}]}}}}"
+	}
+	const asFront = "serviceAccountName: front, "
+	applied := fakeKubectl(t, shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), policy,
+		livePod("cart", "default", withProxy), livePod("web", "front", withProxy),
+		web("annotations: {kubectl.kubernetes.io/last-applied-configuration: '"+web("", asFront)+"'}, ", asFront))
 	discovering := func(label string) string {
 		return editKubectl(t, cluster(withProxy), "trustDomain: cluster.local", "discoverySelectors: [{matchLabels: {"+label+"}}]")
 	}
@@ -90,6 +98,8 @@ echo 'cannot list resource "authorizationpolicies" in API group "security.istio.
 		{"the context's namespace", file(strings.Replace(policyYAML("d", cartSelector+denyAllSpec), "namespace: shop, ", "", 1)),
 			"diff m.yaml" + meshed, exitDenied, "check --cluster --kubectl"},
 		{"lint", nil, "lint" + meshed, exitOK, "0 errors"},
+		{"apply cannot remove an account", file(web("", "")), "diff m.yaml" + applied, exitOK, "no changes"},
+		{"apply changes an account", file(web("", "serviceAccountName: x, ")), "diff m.yaml" + applied, exitDenied, "ALLOWED -> DENIED"},
 		{"empty file", file("# nothing\n"), "diff m.yaml" + meshed, exitError, "!no changes"},
 		{"no such Service", nil, "check --for Service/shpo/cart --source deploy/web" + meshed, exitError, "!ALLOW"},
 		{"policy for no Service", file(policyYAML("d", "targetRefs: [{kind: Service, group: '', name: none}]"+denyAllSpec)),
