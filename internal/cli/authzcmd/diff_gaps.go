@@ -46,17 +46,22 @@ func (di *differ) trustDomainGaps() (out []string) {
 // user may not read in full. An unseen policy could make any change matter.
 func (di *differ) unreadableGaps() (out []string) {
 	for _, namespace := range di.sets[1].NamespacesInFiles() {
-		var kinds []string
-		for _, u := range di.sets[1].Unreadable(namespace) {
-			if u.Name == "*" {
-				kinds = appendUnique(kinds, []string{u.Kind})
-			}
-		}
-		if kinds != nil {
-			out = append(out, lint.EscapeControlChars(fmt.Sprintf("the files apply to namespace %s, which was not compared in full: use an account that may list its %s objects", namespace, strings.Join(kinds, ", "))))
+		if slices.ContainsFunc(di.sets[1].Unreadable(namespace), func(u *manifest.Unknown) bool { return u.Name == "*" }) {
+			out = append(out, di.describeUnreadable(namespace))
 		}
 	}
 	return out
+}
+
+// describeUnreadable names all kinds that could not be read in namespace.
+func (di *differ) describeUnreadable(namespace string) string {
+	var kinds []string
+	for _, u := range di.sets[1].Unreadable(namespace) {
+		if u.Name == "*" {
+			kinds = appendUnique(kinds, []string{u.Kind})
+		}
+	}
+	return lint.EscapeControlChars(fmt.Sprintf("objects in namespace %s could not be read, and may affect the result: use an account that may list its %s objects", namespace, strings.Join(kinds, ", ")))
 }
 
 // isUnchangedConflict reports whether o has conflicting definitions, and the inputs
