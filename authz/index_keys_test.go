@@ -170,10 +170,11 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 		policies = append(policies, policyWithClauses(fmt.Sprint(i), newHeaderEqualsOneClause("a")))
 	}
 	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil ||
-		enough.index == nil {
+		mustCompileSet(Allow, policies...); few.index != nil || enough.index == nil {
 		t.Errorf("index built for five policies = %v and for six = %v, want false and true",
 			few.index != nil, enough.index != nil)
+	} else if few.attributes != nil {
+		t.Error("attributes are indexed for five policies, want none")
 	}
 	for _, n := range []int{9, 10} {
 		for _, c := range []Clause{

@@ -71,8 +71,10 @@ func TestChainRejectsInvalidRules(t *testing.T) {
 	for want, rules := range map[string]*Rules{
 		"** must be the last wildcard": template, "headers are not available in a network filter": headers,
 	} {
-		if chain, err := rules.Chain(); chain != nil || err == nil || !strings.Contains(err.Error(), want) {
+		if chain, err := rules.Chain(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Chain() error = %v, want %s", err, want)
+		} else if chain != nil {
+			t.Error("Chain() returned a chain with its error, want nil")
 		}
 	}
 }

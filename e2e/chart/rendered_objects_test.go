@@ -253,9 +253,10 @@ waypoints:
 	if l := b.Spec.Template.Labels; l["a"] != "b" || l["c"] != "d" {
 		t.Errorf("labels of b = %v, want the default and its own merged", l)
 	}
-	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil ||
-		c.Spec.Template.Spec.ServiceAccountName != "b" {
+	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil {
 		t.Errorf("ServiceAccounts = %v, want only b's, and c to run as b", o.ServiceAccounts)
+	} else if c.Spec.Template.Spec.ServiceAccountName != "b" {
+		t.Errorf("service account of c = %q, want b", c.Spec.Template.Spec.ServiceAccountName)
 	}
 	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" ||
 		r.Limits.Cpu().String() != "2" {
@@ -282,9 +283,10 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 			c.ObjectMeta)
 	}
 	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
-	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) ||
-		!json.Valid([]byte(c.Data["waypoint.json"])) {
+	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) {
 		t.Errorf("the ConfigMap differs from dashboards/waypoint.json (error: %v)", err)
+	} else if !json.Valid([]byte(c.Data["waypoint.json"])) {
+		t.Error("the dashboard is not valid JSON")
 	}
 }
 
@@ -305,9 +307,10 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 		t.Fatal(err)
 	}
 	var file struct{ Groups []any }
-	if err := yaml.Unmarshal(raw, &file); err != nil || len(file.Groups) == 0 ||
-		!reflect.DeepEqual(r.Spec.Groups, file.Groups) {
+	if err := yaml.Unmarshal(raw, &file); err != nil || !reflect.DeepEqual(r.Spec.Groups, file.Groups) {
 		t.Errorf("the rule groups differ from the alerts file (error: %v)", err)
+	} else if len(file.Groups) == 0 {
+		t.Error("the alerts file has no rule groups")
 	}
 }
 

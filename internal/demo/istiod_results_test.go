@@ -246,10 +246,17 @@ func TestNamespaceAppliesToUserObjects(t *testing.T) {
 	d, _ := startWithManifests(t, o, map[string]string{"a.yaml": strings.ReplaceAll(
 		echoPolicy("action: DENY, rules: [{}]"), "namespace: default, ", "") + serviceObject("other/cart")})
 	m := d.mesh.Load()
-	if m.Service("shop", "echo") == nil || m.Service("default", "echo") != nil || m.Service("other", "cart") == nil ||
-		m.Service("default", "helloworld") == nil || len(m.Warnings) > 0 {
+	if len(m.Warnings) > 0 {
 		t.Errorf("got %d Services and warnings %q, want shop/echo, other/cart and default/helloworld",
 			len(m.Services), m.Warnings)
+	} else if m.Service("shop", "echo") == nil {
+		t.Error("Service shop/echo is missing")
+	} else if m.Service("default", "echo") != nil {
+		t.Error("Service default/echo exists, want it only in shop")
+	} else if m.Service("other", "cart") == nil {
+		t.Error("Service other/cart is missing")
+	} else if m.Service("default", "helloworld") == nil {
+		t.Error("Service default/helloworld is missing")
 	}
 	if status, _ := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "echo.shop"}); status != 403 {
 		t.Errorf("GET echo.shop = %d, want 403", status)

@@ -45,10 +45,12 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 	observe(2*time.Hour, "dddd", true)
 
 	kind, text := scrapeWithAccept(t, r.ProxyHandler(), prometheusAcceptHeader)
-	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" || !strings.HasSuffix(text, "\n# EOF\n") ||
-		strings.Count(text, "# EOF") != 1 {
+	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" ||
+		!strings.HasSuffix(text, "\n# EOF\n") {
 		t.Errorf("Content-Type = %s with the ending %q, want OpenMetrics with one final EOF",
 			kind, text[max(len(text)-40, 0):])
+	} else if strings.Count(text, "# EOF") != 1 {
+		t.Errorf("got %d EOF markers, want 1", strings.Count(text, "# EOF"))
 	}
 	var got []string
 	for line := range strings.Lines(text) {
@@ -87,9 +89,12 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 		}
 	}
 	kind, text = scrapeWithAccept(t, r.ProxyHandler(), "text/plain")
-	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") ||
-		strings.Contains(text, "EOF") {
+	if kind != "text/plain; version=0.0.4; charset=utf-8" {
 		t.Errorf("Content-Type = %s, want the text format without exemplars or EOF", kind)
+	} else if strings.Contains(text, "trace_id") {
+		t.Error("the text format has an exemplar, want none")
+	} else if strings.Contains(text, "EOF") {
+		t.Error("the text format has an EOF marker, want none")
 	}
 }
 

@@ -322,9 +322,10 @@ func FuzzExtract(f *testing.F) {
 			injectB3(b3, &in.parentSpan)
 			injectW3C(w3c, &in.parentSpan)
 			for _, h := range []incomingTraceContext{extractB3(b3), extractW3C(w3c)} {
-				if !h.hasParent || h.parentSpan.traceID() != in.parentSpan.traceID() ||
-					h.parentSpan.id != in.parentSpan.id {
+				if h.parentSpan.traceID() != in.parentSpan.traceID() || h.parentSpan.id != in.parentSpan.id {
 					t.Errorf("extracted parent = %+v, want the injected %+v", h.parentSpan, in.parentSpan)
+				} else if !h.hasParent {
+					t.Error("hasParent = false after extraction, want true")
 				}
 			}
 		}

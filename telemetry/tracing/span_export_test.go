@@ -178,9 +178,11 @@ func emitChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	}, NotTraced)
 	out := headerMap{}
 	span.Inject(out)
-	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") || out["tracestate"] != "a=1" ||
-		span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
+	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") ||
+		out["tracestate"] != "a=1" {
 		t.Errorf("injected headers = %v, want the caller's trace ID and trace state", out)
+	} else if span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
+		t.Errorf("TraceID() = %s, want the caller's", span.TraceID())
 	}
 	span.Finish(sampleTelemetryRecord(), "op")
 	failed := sampleTelemetryRecord()

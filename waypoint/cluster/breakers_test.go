@@ -31,9 +31,11 @@ func TestMaxRequests(t *testing.T) {
 	if a.TryBeginRequest() {
 		t.Error("limit of two: third TryBeginRequest() = true, want false")
 	}
-	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.InFlightCount() != 1 {
+	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 {
 		t.Errorf("got %d overflows and %d active requests, want 1 and 2",
 			c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
+	} else if a.InFlightCount() != 1 {
+		t.Errorf("InFlightCount() = %d, want 1", a.InFlightCount())
 	}
 	b.EndRequest()
 	if !a.TryBeginRequest() {

@@ -298,10 +298,12 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 				for _, h := range c.Hosts()[1:] {
 					p.setBehavior(h, podDead)
 				}
-				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 ||
-					!c.Hosts()[1].IsExcluded() {
+				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 ||
+					c.Stats.Ejections.Load() != 0 {
 					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host "+
 						"excluded", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
+				} else if !c.Hosts()[1].IsExcluded() {
+					t.Errorf("%s: the second host is in use, want it excluded", name)
 				}
 				start := time.Now()
 				if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||

@@ -461,10 +461,11 @@ func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
 			before := c.snapshot.Load().priorityLevels[0].healthyHostCount
 			time.Sleep(priorityLevelRebuildDelay)
 			if synctest.Wait(); before != largeClusterSize-i ||
-				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 ||
-				c.pendingEjections.Load() != 0 {
+				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 {
 				t.Errorf("wave %d: healthy hosts = %d, then %d, want %v and one fewer",
 					i, before, c.snapshot.Load().priorityLevels[0].healthyHostCount, largeClusterSize-i)
+			} else if c.pendingEjections.Load() != 0 {
+				t.Errorf("wave %d: pending ejections = %d, want 0", i, c.pendingEjections.Load())
 			}
 		}
 	})

@@ -100,9 +100,11 @@ func TestDNSLookupFamily(t *testing.T) {
 			got = append(got, a.String())
 		}
 		slices.Sort(got)
-		if err != nil || ttl != time.Minute || strings.Join(got, " ") != c.want || r.lastNetwork != c.network {
+		if err != nil || strings.Join(got, " ") != c.want || r.lastNetwork != c.network {
 			t.Errorf("lookupAddrs(family %d, %s) = %v, %v over %s, want %v over %v",
 				c.family, c.host, got, err, r.lastNetwork, c.want, c.network)
+		} else if ttl != time.Minute {
+			t.Errorf("lookupAddrs(family %d, %s): TTL = %v, want 1m", c.family, c.host, ttl)
 		}
 	}
 	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",

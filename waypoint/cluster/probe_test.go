@@ -158,9 +158,10 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			f.setDialResult(0, back)
 			took := f.advanceUntilLivenessState(Responsive)
 			if _, log = f.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
-				f.hostUnderTest.IsExcluded() ||
 				!strings.Contains(log, "is responding again") {
 				t.Errorf("recovered after %v with log %s, want 6.5s and the recovery logged", took, log)
+			} else if f.hostUnderTest.IsExcluded() {
+				t.Error("the host is still excluded after it recovered")
 			}
 			if time.Sleep(time.Second); f.Stats.ConnectionsActive.Load() != 0 || f.monitored.Load() {
 				t.Errorf("got %d connections with checks registered = %v, want 0 and false",
@@ -467,10 +468,12 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable || h.IsExcluded() ||
+		if synctest.Wait(); h.Liveness() != Unreachable ||
 			f.tunnels[0].closeDescription != "closed at 1.25s" {
 			f.t.Errorf(`the host %v and its idle connection is %q, want unreachable and "closed at 1.25s"`,
 				h.Liveness(), f.tunnels[0].closeDescription)
+		} else if h.IsExcluded() {
+			f.t.Error("the host is excluded, want it in use")
 		}
 	})
 }

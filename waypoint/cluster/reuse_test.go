@@ -42,9 +42,11 @@ func TestConnectionsAreReused(t *testing.T) {
 			}
 			f.checkConnectionStates(h, "open")
 			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
-				f.cluster.Stats.ConnectionsTotal.Load() != 1 || f.manager.TunnelConnCount() != 1 {
+				f.manager.TunnelConnCount() != 1 {
 				f.t.Errorf("connected at %v, %d times over %d connections, want once at the start",
 					h.LastConnected(), h.Stats.ConnectTotal.Load(), f.manager.TunnelConnCount())
+			} else if f.cluster.Stats.ConnectionsTotal.Load() != 1 {
+				f.t.Errorf("the cluster's ConnectionsTotal = %d, want 1", f.cluster.Stats.ConnectionsTotal.Load())
 			}
 		})
 }
@@ -296,11 +298,13 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
-				if gen.HasCurrentTLS() != c.holds ||
-					!now.SettingsVersion().HasCurrentTLS() ||
-					endpointTLSKey(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
+				if gen.HasCurrentTLS() != c.holds || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: stream still valid = %v, old host closed = %v, want %v and %v",
 						kind, c, gen.HasCurrentTLS(), old.closed, c.holds, kind != "listed")
+				} else if !now.SettingsVersion().HasCurrentTLS() {
+					f.t.Errorf("%s, %+v: the new host's TLS settings are not current", kind, c)
+				} else if endpointTLSKey(now.Endpoint().Hops) != c.after {
+					f.t.Errorf("%s, %+v: TLS key = %v, want %v", kind, c, endpointTLSKey(now.Endpoint().Hops), c.after)
 				}
 			})
 		}
@@ -395,9 +399,10 @@ func TestUnusedOriginalDstHostsExpire(t *testing.T) {
 			func(f *fakeKubernetesNode, _ *Host) {
 				pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
 				h, _ := f.cluster.PickHost(pick)
-				if e := h.Endpoint(); h.DisplayName() != "via/10.0.0.1:80" ||
-					e.Address != pick.OriginalDst || e.Weight != 1 {
+				if e := h.Endpoint(); e.Address != pick.OriginalDst || e.Weight != 1 {
 					f.t.Errorf("endpoint = %+v, want via/10.0.0.1:80 with the original destination and weight 1", e)
+				} else if h.DisplayName() != "via/10.0.0.1:80" {
+					f.t.Errorf("DisplayName() = %s, want via/10.0.0.1:80", h.DisplayName())
 				}
 				c.do(f, h)
 				time.Sleep(c.stays - time.Second)

@@ -48,10 +48,13 @@ func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
 			m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 		})
 	config, report := c.Compile(res)
-	if x := config.Clusters[helloworldClusterName]; x.ConfigErr != nil ||
-		c.clusters[helloworldClusterName].settings.discoveryType !=
-			clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
+	if x := config.Clusters[helloworldClusterName]; x.ConfigErr != nil || len(x.Endpoints) != 1 {
 		t.Errorf("cluster = %+v, want the last good EDS settings with the one new endpoint", x)
+	} else if c.clusters[helloworldClusterName].settings.discoveryType !=
+		clusterv3.Cluster_EDS {
+		t.Errorf("discovery type = %v, want EDS", c.clusters[helloworldClusterName].settings.discoveryType)
+	} else if len(good.Clusters[helloworldClusterName].Endpoints) != 2 {
+		t.Errorf("the earlier configuration has endpoints %+v, want its two", good.Clusters[helloworldClusterName].Endpoints)
 	}
 	if b := requireLastGoodVersionInUse(t, report); b.TypeURL != TypeCluster || b.Name != helloworldClusterName {
 		t.Errorf("unapplied resource = %+v, want cluster %v", b, helloworldClusterName)

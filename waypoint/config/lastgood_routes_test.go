@@ -320,11 +320,12 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
-			if chains, report := fresh.compile(); chains[helloworldClusterName].ConfigErr == nil ||
-				len(report.Unapplied) != 1 ||
+			if chains, report := fresh.compile(); len(report.Unapplied) != 1 ||
 				report.Unapplied[0].ServesLastGood {
 				t.Errorf("unapplied resources of a new replica = %+v, want one that fails closed",
 					report.Unapplied)
+			} else if chains[helloworldClusterName].ConfigErr == nil {
+				t.Error("a new replica's chain has no ConfigErr, want it to fail closed")
 			}
 			p.resources = loadSampleResources(t)
 			if chains, report := p.compile(); chains[helloworldClusterName].ConfigErr != nil ||

@@ -51,9 +51,11 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 		fo.lease.Stream = up
 		fo.body.none = upgrade == ""
 		fo.req.Upgrade = upgrade
-		if f := fo.sendRequest(); f != nil || up.String() != "(head)(flush)" || fo.deadlines.requestDuration() == 0 {
+		if f := fo.sendRequest(); f != nil || up.String() != "(head)(flush)" {
 			t.Errorf("upgrade %q: sent %s with failure %+v, want flushed headers and no failure",
 				upgrade, up.String(), f)
+		} else if fo.deadlines.requestDuration() == 0 {
+			t.Errorf("upgrade %q: requestDuration() = 0, want the request recorded as complete", upgrade)
 		}
 	}
 }

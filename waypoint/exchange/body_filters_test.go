@@ -103,9 +103,10 @@ func TestTakeBodySupportsSingleByteReads(t *testing.T) {
 	if n, all := from.Buffered(); n != 2 || all {
 		t.Errorf("Buffered() = %d, %t, want 2, false", n, all)
 	}
-	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil ||
-		!e.fwd.body.detached.hasSourceReachedEOF() {
+	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil {
 		t.Errorf(`ReadAll() = %q, %v, want "hello signed" and the source at EOF`, got, err)
+	} else if !e.fwd.body.detached.hasSourceReachedEOF() {
+		t.Error("hasSourceReachedEOF() = false, want true")
 	}
 	if n, all := from.Buffered(); n != 0 || !all {
 		t.Errorf("final Buffered() = %d, %t, want 0, true", n, all)

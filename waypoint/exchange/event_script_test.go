@@ -290,8 +290,12 @@ func (sr *testScriptRunner) newTunnelHandler(
 	sr.mu.Lock()
 	defer sr.mu.Unlock()
 	sr.lastTunnelAuthzState = a
-	if x.Conn == &sr.connInfo || x.Conn.ID != sr.connInfo.ID || a.HBONEConn != &sr.connInfo {
+	if x.Conn == &sr.connInfo {
 		sr.t.Error("want a copy of the connection for the CONNECT, and the original in its authorization state")
+	} else if x.Conn.ID != sr.connInfo.ID {
+		sr.t.Errorf("connection ID = %v, want %v", x.Conn.ID, sr.connInfo.ID)
+	} else if a.HBONEConn != &sr.connInfo {
+		sr.t.Error("the authorization state has a copy of the connection, want the original")
 	}
 	return echoHandler{}
 }

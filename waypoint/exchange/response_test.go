@@ -102,8 +102,10 @@ func TestLastByteTimeIsRecorded(t *testing.T) {
 			e.fwd.deadlines.start = time.Now()
 			e.copyResponseBody(&chunkedResponseStream{chunks: c.chunks})
 			last, ok := e.fwd.rec.Timing.UpstreamLastRx.SinceStart().Get()
-			if !ok || (last >= each) != c.late || e.phase != phaseComplete {
+			if !ok || (last >= each) != c.late {
 				t.Errorf("%q: time of the last byte = %v (set: %v), want late = %v", c.chunks, last, ok, c.late)
+			} else if e.phase != phaseComplete {
+				t.Errorf("%q: phase = %v, want complete", c.chunks, e.phase)
 			}
 		}
 	})

@@ -85,8 +85,10 @@ func TestInvalidClientContextsAreRejected(t *testing.T) {
 		},
 	} {
 		got, err := s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}}`))
-		if err == nil || got != nil || !strings.Contains(err.Error(), c.err) {
+		if err == nil || !strings.Contains(err.Error(), c.err) {
 			t.Errorf("compiling %s: error = %v, want %s", c.common, err, c.err)
+		} else if got != nil {
+			t.Errorf("compiling %s returned a result with its error, want nil", c.common)
 		}
 	}
 	_, err := s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {}, "auto_sni_san_validation": true}`))

@@ -146,8 +146,10 @@ func TestHBONEServerVerifiesCertificate(t *testing.T) {
 			}
 			cs := srv.ConnectionState()
 			p := server.AuthenticatedPeer(&cs)
-			if p.URISAN != clientID || p.LocalURISAN != waypointID || cs.Version != tls.VersionTLS13 {
+			if p.URISAN != clientID || p.LocalURISAN != waypointID {
 				t.Errorf("peer = %+v, want %v to %v over TLS 1.3", p, clientID, waypointID)
+			} else if cs.Version != tls.VersionTLS13 {
+				t.Errorf("TLS version = %s, want TLS 1.3", tls.VersionName(cs.Version))
 			}
 			if cs.CurveID != tls.X25519 {
 				t.Errorf("key exchange = %v, want X25519, because the hybrid one costs ztunnel a round trip",

@@ -125,8 +125,10 @@ func TestResetClearsSnapshots(t *testing.T) {
 	s.Save(x)
 	saved := &s.snapshots[0]
 	s.Reset()
-	if _, ok := saved.filterState.Get("key"); ok || len(s.snapshots) != 0 || saved.head.Path != "" ||
+	if _, ok := saved.filterState.Get("key"); ok || saved.head.Path != "" ||
 		saved.dynamicMetadata.Get("jwt", "sub") != nil {
 		t.Errorf("snapshot after Reset = %+v, want it empty", saved)
+	} else if len(s.snapshots) != 0 {
+		t.Errorf("got %d snapshots after Reset, want none", len(s.snapshots))
 	}
 }

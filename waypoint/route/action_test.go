@@ -245,7 +245,9 @@ func TestHeaderFormattingDoesNotModifyTelemetryRecord(t *testing.T) {
 	h, before := &message.Head{Status: 201}, &message.Head{Status: 100}
 	rec := &telemetry.Record{ResponseHeaders: before, ResponseCode: 100}
 	r.ApplyResponse(h, nil, rec)
-	if got, _ := h.Get("x-code"); got != "201" || rec.ResponseHeaders != before || rec.ResponseCode != 100 {
+	if got, _ := h.Get("x-code"); got != "201" || rec.ResponseCode != 100 {
 		t.Errorf(`x-code = %q with recorded status %d, want "201" and the record unchanged`, got, rec.ResponseCode)
+	} else if rec.ResponseHeaders != before {
+		t.Error("the record's response headers were replaced, want them unchanged")
 	}
 }

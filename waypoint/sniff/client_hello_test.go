@@ -229,8 +229,10 @@ func TestClientHelloParsingMatchesEnvoy(t *testing.T) {
 	} {
 		for _, readSize := range []int{1, 7, 1000, 1 << 20} {
 			got, read, err := inspectHello(c.in, readSize)
-			if got != c.want || err != nil || !bytes.HasPrefix(c.in, read) {
+			if got != c.want || err != nil {
 				t.Errorf("%s, %d bytes at once: %+v, want %+v; %v", c.title, readSize, got, c.want, err)
+			} else if !bytes.HasPrefix(c.in, read) {
+				t.Errorf("%s, %d bytes at once: read %q, want a prefix of the input", c.title, readSize, read)
 			}
 		}
 	}

@@ -192,10 +192,11 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			r := m.accessLogRecords[0]
 			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
 				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
-				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" ||
-				m.session.failedHost.EndpointKey != two {
+				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" {
 				m.t.Errorf("record = %+v, want a second attempt to pod2 after pod1, no bytes sent, and a CONNECT "+
 					"failure with 503", r)
+			} else if m.session.failedHost.EndpointKey != two {
+				m.t.Errorf("failed host = %v, want %v", m.session.failedHost.EndpointKey, two)
 			}
 			ejected(m, 2)
 		},
@@ -256,10 +257,11 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.session.Recheck()
 			time.Sleep(time.Second)
 			if synctest.Wait(); m.client.transcript() != resetTranscriptText ||
-				(m.server != nil && m.server.transcript() != "<CANCEL>") ||
-				m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
+				(m.server != nil && m.server.transcript() != "<CANCEL>") {
 				m.t.Errorf("client received %q and server %q, want both reset by the denial",
 					m.client.transcript(), m.server.transcript())
+			} else if m.accessLogRecords[0].ConnectionTerminationDetails != "denied" {
+				m.t.Errorf("termination details = %q, want denied", m.accessLogRecords[0].ConnectionTerminationDetails)
 			}
 		},
 		"TLS comes meanwhile": func(m *testMesh) {

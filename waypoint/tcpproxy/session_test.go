@@ -293,12 +293,14 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 					t.Errorf("got %d reports and %d dials, want %v reports and dialed = %v",
 						f.reportCount, f.dialCount, tt.reports, reached)
 				}
-				if st := &env.Stats; st.TotalSessions.Load() != 1 || st.ActiveSessions.Load() != 0 ||
+				if st := &env.Stats; st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
 					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
 					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with "+
 						"success = %v", st.ActiveSessions.Load(), st.Denied.Load(), st.Failed.Load(),
 						m.Get("c").Stats.ConnectionsActive.Load(), reached)
+				} else if st.TotalSessions.Load() != 1 {
+					t.Errorf("TotalSessions = %d, want 1", st.TotalSessions.Load())
 				}
 			})
 		})

@@ -32,10 +32,11 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		args := checkArgsForQuery(file, q)
 		check, checked := runCommandAndDecodeCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
 		explain, explained := runCommandAndDecodeCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))
-		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason ||
-			fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
+		if checked != explained || check.Decision != explain.Decision || check.Reason != explain.Reason {
 			t.Fatalf("seed %d: check = %d, %s: %s, want the result of explain, %d, %s: %s\nwaypoint authz check %q\n%s",
 				seed, checked, check.Decision, check.Reason, explained, explain.Decision, explain.Reason, args, text)
+		} else if fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
+			t.Fatalf("seed %d: deciding policy of check = %v, want that of explain, %v\nwaypoint authz check %q\n%s", seed, check.DecidingPolicy, explain.DecidingPolicy, args, text)
 		}
 		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok ||
 			checked != want {

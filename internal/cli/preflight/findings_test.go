@@ -184,8 +184,10 @@ func TestCheckCluster(t *testing.T) {
 		strict := c.want == CannotSwitch
 		r, err := CheckCluster(t.Context(), ClusterOptions{Kubectl: kubectltest.Fake(t, outputs), Image: "a/b", Strict: strict})
 		testutil.NoError(t, err)
-		if len(r.Waypoints) != 1 || !r.Has(c.want) || !strings.Contains(r.Text(), c.text) {
+		if !r.Has(c.want) || !strings.Contains(r.Text(), c.text) {
 			t.Errorf("%s: want the verdict %s and the text %q, got:\n%s", c.name, c.want, c.text, r.Text())
+		} else if len(r.Waypoints) != 1 {
+			t.Errorf("%s: got %d waypoints, want 1", c.name, len(r.Waypoints))
 		}
 	}
 	k := kubectltest.Fake(t, map[string]string{"--namespace=shop": gateways})

@@ -237,9 +237,10 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	}
 
 	f = buildFilter(t, metrics.NewStats(), "brotli", "")
-	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(Warnings(f)) != 1 || h.Len() != 2 ||
-		len(GetFakeCallbacks(x).BodyFilters) > 0 {
+	if x, h := roundTrip(t, []filter.HTTPFilter{f}, "br", 1000); len(Warnings(f)) != 1 || h.Len() != 2 {
 		t.Errorf("without the library: warnings = %q, headers = %v, want one warning and no compression",
 			Warnings(f), h.All())
+	} else if len(GetFakeCallbacks(x).BodyFilters) > 0 {
+		t.Error("without the library: a body filter was added, want none")
 	}
 }

@@ -148,8 +148,10 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	if d := e.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
-		d.ResponseCodeDetails != responseCodeDetailsError || ctx.Err() != nil {
+		d.ResponseCodeDetails != responseCodeDetailsError {
 		t.Errorf("denial = %+v, want %v before the context ends", d, responseCodeDetailsError)
+	} else if ctx.Err() != nil {
+		t.Errorf("the check ended with its context (%v), want it to time out earlier", ctx.Err())
 	}
 }
 

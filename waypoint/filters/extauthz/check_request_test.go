@@ -93,9 +93,12 @@ func TestConnectionCheckAttributes(t *testing.T) {
 		c.ServerName = "shop.example"
 		c.RemoteAddr = netip.AddrPort{}
 		c.Metadata.SetString("mine", "key", "value")
-		if f.Connect(c) != nil || len(c.PendingChecks) != 1 ||
-			c.PendingChecks[0].CallService(t.Context()) != nil {
+		if f.Connect(c) != nil {
 			t.Fatal("the check was denied, want it allowed")
+		} else if len(c.PendingChecks) != 1 {
+			t.Fatalf("got %d pending checks, want 1", len(c.PendingChecks))
+		} else if c.PendingChecks[0].CallService(t.Context()) != nil {
+			t.Fatal("the service denied the connection, want it allowed")
 		}
 		checks := e.requests()
 		a := checks[len(checks)-1].GetAttributes()

@@ -248,10 +248,13 @@ func TestShadowMode(t *testing.T) {
 	}
 	e.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
-	if e.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop ||
-		x.TakeReply().Details != responseCodeDetailsInvalid || x.Record.Authz.Verdict == nil {
+	if e.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop {
 		t.Errorf("recorded decision for an invalid response = %+v, want Stop with %v",
 			x.Record.Authz, responseCodeDetailsInvalid)
+	} else if x.TakeReply().Details != responseCodeDetailsInvalid {
+		t.Errorf("the reply's details are not %s", responseCodeDetailsInvalid)
+	} else if x.Record.Authz.Verdict == nil {
+		t.Error("no verdict was recorded for an invalid response")
 	}
 
 	f := MustCompile(t, NewNetworkFilterCompiler(e.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{},

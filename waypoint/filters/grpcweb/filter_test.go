@@ -71,8 +71,10 @@ func TestTranslatesRequestAndResponse(t *testing.T) {
 			trailers.Append("grpc-status", "0")
 			trailers.Append("grpc-message", "fine")
 			got, err := RunBodyFilters(x, trailers, splitChunks(sampleGRPCFrame+emptyFrame, n)...)
-			if got != body.want || err != nil || trailers.Len() > 0 {
+			if got != body.want || err != nil {
 				t.Errorf("%s in pieces of %d: the client gets\n%q, want\n%q (%v)", contentType, n, got, body.want, err)
+			} else if trailers.Len() > 0 {
+				t.Errorf("%s in pieces of %d: got %d HTTP trailers, want none", contentType, n, trailers.Len())
 			}
 			if got, _ := h.Get("content-type"); strings.Contains(got,
 				"text") != strings.Contains(contentType, "text") || !strings.HasSuffix(got, "+proto") {
@@ -133,10 +135,11 @@ func TestOtherContentTypesPassUnchanged(t *testing.T) {
 	for _, contentType := range []string{"application/grpc", "text/plain", "application/grpc-web+json"} {
 		f, x := startCall(t, contentType)
 		h := runResponseFilter(f, x, 200, "text/plain")
-		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 ||
-			len(GetFakeCallbacks(x).BodyFilters) > 0 {
+		if got, _ := x.Request.Get("content-type"); got != contentType || h.Len() != 1 {
 			t.Errorf("content type %s became %s with response headers %v, want both unchanged",
 				contentType, got, h.All())
+		} else if len(GetFakeCallbacks(x).BodyFilters) > 0 {
+			t.Errorf("content type %s: a body filter was added, want none", contentType)
 		}
 		x.ClearFilterPrivateData()
 	}

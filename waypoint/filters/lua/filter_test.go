@@ -233,10 +233,12 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
-	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil ||
+	if _, length := x.Response.Get("content-length"); body != "ABCDEF(6)" || err != nil ||
 		!strings.Contains(log.String(), `"script log: nil"`) {
 		t.Errorf(`body, error, log = %q, %v, %s, want "ABCDEF(6)" without content-length, and "script log: nil"`,
 			body, err, log)
+	} else if length {
+		t.Error("the response has a content-length, want none")
 	}
 }
 

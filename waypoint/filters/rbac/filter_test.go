@@ -348,10 +348,13 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	x := New("PUT", "/")
 	SetPerRouteConfig(x,
 		route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
-	if f.Request(x) != filter.Continue || x.Record.Policy != "put" ||
-		metadataString(x, "mine_enforced_engine_result") != "allowed" {
+	if f.Request(x) != filter.Continue {
 		t.Errorf(`policy %q, metadata %v, want allowed by "put" under the prefix mine_`,
 			x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+	} else if x.Record.Policy != "put" {
+		t.Errorf(`policy = %q, want "put"`, x.Record.Policy)
+	} else if metadataString(x, "mine_enforced_engine_result") != "allowed" {
+		t.Errorf("metadata = %v, want the result allowed under the prefix mine_", x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
 	SetPerRouteConfig(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))

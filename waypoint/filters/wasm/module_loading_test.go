@@ -84,9 +84,12 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	for range 3 { // collect anything unreferenced
 		runtime.GC()
 	}
-	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil ||
-		requestGreetingHeader(next) != "two" || requestGreetingHeader(first) != "one" {
+	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil {
 		t.Errorf("compiling a second config: error = %v, want both plugins to keep their own greeting", err)
+	} else if requestGreetingHeader(next) != "two" {
+		t.Errorf(`greeting of the second plugin = %q, want "two"`, requestGreetingHeader(next))
+	} else if requestGreetingHeader(first) != "one" {
+		t.Errorf(`greeting of the first plugin = %q, want "one"`, requestGreetingHeader(first))
 	}
 	with := func(secret string) *httpv3.Wasm {
 		p := remotePluginConfig(t, server.URL+"/private", "")
@@ -164,9 +167,10 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 
 	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
 	var fetchErr *pluginNotReadyError
-	if !errors.As(err, &fetchErr) || fetchErr.awaitedResource.DelaysActivation ||
-		!strings.Contains(err.Error(), "status 404") {
+	if !errors.As(err, &fetchErr) || !strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
+	} else if fetchErr.awaitedResource.DelaysActivation {
+		t.Fatalf("the failed download delays activation: %v", err)
 	}
 	optional := remotePluginConfig(t, server.URL+"/later", "")
 	optional.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN

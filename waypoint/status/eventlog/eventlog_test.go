@@ -153,8 +153,10 @@ func TestFloodOfDistinctReasonsDoesNotSuppressOtherLogLines(t *testing.T) {
 				all++
 			}
 		}
-		if !strings.Contains(text, "msg=other") || all != 10_000 || len(r.lines) > maxReasonsPerCause+5 {
+		if !strings.Contains(text, "msg=other") || all != 10_000 {
 			t.Errorf("logged %d events, want all 10000 in a bounded number of lines, and msg=other: %s", all, text)
+		} else if len(r.lines) > maxReasonsPerCause+5 {
+			t.Errorf("logged %d lines, want at most %d", len(r.lines), maxReasonsPerCause+5)
 		}
 	})
 }

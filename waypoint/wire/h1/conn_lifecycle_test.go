@@ -363,9 +363,12 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	s.Reset(message.Cancel)
 	s.Reset(message.InternalError)
 	var r *message.ResetError
-	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel ||
-		r.ResetByPeer || r.ConnLost {
+	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel {
 		t.Error(err)
+	} else if r.ResetByPeer {
+		t.Errorf("Read() error = %v, want a local reset", err)
+	} else if r.ConnLost {
+		t.Errorf("Read() error = %v with ConnLost, want only a reset", err)
 	}
 	if _, err = s.Write([]byte("x")); !errors.As(err, &r) || c.Reusable() {
 		t.Error(err)
@@ -417,9 +420,11 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 	if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 		t.Fatal(err)
 	}
-	if end, err := s.ReadHead(&message.Head{}); !end || err != nil || c.Reusable() {
+	if end, err := s.ReadHead(&message.Head{}); !end || err != nil {
 		t.Errorf("ReadHead() = %v, %v, want a complete response on a connection that cannot be reused, since it "+
 			"cannot be polled", end, err)
+	} else if c.Reusable() {
+		t.Error("Reusable() = true, want false for a connection that cannot be polled")
 	}
 }
 

@@ -365,9 +365,11 @@ func TestContentLengthIsEnforced(t *testing.T) {
 		return wire, sc, s
 	}
 	wire, sc, s := start()
-	if _, err := s.Write([]byte("too long")); !errors.Is(err, errBodyTooLong) || !wire.wasReset || sc.FinishRequest() {
+	if _, err := s.Write([]byte("too long")); !errors.Is(err, errBodyTooLong) || !wire.wasReset {
 		t.Errorf("Write() past Content-Length = %v with reset = %v, want errBodyTooLong and a reset",
 			err, wire.wasReset)
+	} else if sc.FinishRequest() {
+		t.Error("FinishRequest() = true after too long a body, want the connection closed")
 	}
 	if _, err := s.Write([]byte("x")); err == nil {
 		t.Error("write after the error succeeded")
@@ -376,9 +378,11 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	if _, err := s.Write([]byte("shor")); err != nil {
 		t.Error(err)
 	}
-	if err := s.CloseWrite(nil); !errors.Is(err, errBodyTooShort) || !wire.wasReset || sc.FinishRequest() {
+	if err := s.CloseWrite(nil); !errors.Is(err, errBodyTooShort) || !wire.wasReset {
 		t.Errorf("CloseWrite() before Content-Length = %v with reset = %v, want errBodyTooShort and a reset",
 			err, wire.wasReset)
+	} else if sc.FinishRequest() {
+		t.Error("FinishRequest() = true after too short a body, want the connection closed")
 	}
 	wire, sc, _ = start()
 	if sc.FinishRequest() || !wire.wasReset {

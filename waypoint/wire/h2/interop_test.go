@@ -201,8 +201,10 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 		t.Errorf(`status, end, x-saw = %d %v %q, want 404 false "POST waypoint /p a=1 body t"`, final.Status, end, saw)
 	}
 	body, err := io.ReadAll(s)
-	if string(body) != "gone" || err != nil || s.Trailer() == nil {
+	if string(body) != "gone" || err != nil {
 		t.Fatalf(`ReadAll() = %q, %v, want "gone" followed by trailers`, body, err)
+	} else if s.Trailer() == nil {
+		t.Fatal("Trailer() = nil, want trailers")
 	}
 	if v, _ := s.Trailer().Get("x-sum"); v != "4" {
 		t.Errorf(`x-sum trailer = %q, want "4"`, v)

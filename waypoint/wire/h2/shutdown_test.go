@@ -154,8 +154,10 @@ func TestStreamOpenedBeforeCloseIsRetriable(t *testing.T) {
 	client.Close(nil)
 	err = s.WriteHead(getRequest("/"), true)
 	var e *message.ResetError
-	if !errors.As(err, &e) || !e.IsRefusedStream() || !errors.Is(err, ErrGoAway) {
+	if !errors.As(err, &e) || !e.IsRefusedStream() {
 		t.Error(err)
+	} else if !errors.Is(err, ErrGoAway) {
+		t.Errorf("error = %v, want it to wrap ErrGoAway", err)
 	}
 	if n := client.ActiveStreams(); n != 0 {
 		t.Errorf("ActiveStreams() = %d, want 0", n)

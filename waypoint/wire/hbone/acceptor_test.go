@@ -193,9 +193,14 @@ func TestAcceptorTracksConnections(t *testing.T) {
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
-		if conns := p.Conns(); len(conns) != 1 || conns[0].ID != 2 || conns[0].HTTP2Conn().ActiveStreams() != 1 ||
-			p.Stats.Active.Load() != 1 {
+		if conns := p.Conns(); len(conns) != 1 {
 			p.t.Errorf("got %d connections after one ended, want 1", len(conns))
+		} else if conns[0].ID != 2 {
+			p.t.Errorf("remaining connection = %d, want 2", conns[0].ID)
+		} else if conns[0].HTTP2Conn().ActiveStreams() != 1 {
+			p.t.Errorf("ActiveStreams() = %d, want 1", conns[0].HTTP2Conn().ActiveStreams())
+		} else if p.Stats.Active.Load() != 1 {
+			p.t.Errorf("Stats.Active = %d, want 1", p.Stats.Active.Load())
 		}
 		p.Acceptor.Close()
 		if _, err := io.ReadAll(tunnel); err == nil {

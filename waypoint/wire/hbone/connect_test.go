@@ -92,9 +92,12 @@ func TestConnectHandlesResponses(t *testing.T) {
 					defer cancel()
 					conn, err := connectFunc(ctx, s, "a:1", []header.Field{{Name: "baggage", Value: "v"}}, c.post)
 					time.Sleep(time.Minute) // the tunnel must outlive the context
-					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) ||
-						(client.ActiveStreams() == 1) != (err == nil) || PeerInfoOf(conn) != nil {
+					if fmt.Sprint(err) != c.want || (client.ActiveStreams() == 1) != (err == nil) {
 						t.Errorf("%v, want %s; %d streams are open", err, c.want, client.ActiveStreams())
+					} else if (conn != nil) != (err == nil) {
+						t.Errorf("got connection %v with error %v, want exactly one of them", conn, err)
+					} else if PeerInfoOf(conn) != nil {
+						t.Errorf("PeerInfoOf() = %+v, want nil", PeerInfoOf(conn))
 					}
 				})
 			})

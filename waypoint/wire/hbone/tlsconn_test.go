@@ -188,9 +188,11 @@ func TestRecordBatcherFlushPoints(t *testing.T) {
 		if n, err := c.Write(make([]byte, step.size)); n != step.size || err != nil {
 			t.Fatalf("step %v: Write() = %v, %v, want %v, nil", i, n, err, step.size)
 		}
-		if b := <-got; len(b) != step.arrives || (c.buf != nil) != step.buffered || c.flushing.Load() {
+		if b := <-got; len(b) != step.arrives || (c.buf != nil) != step.buffered {
 			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b),
 				step.arrives, c.buf != nil)
+		} else if c.flushing.Load() {
+			t.Fatalf("step %d: the connection is still flushing", i)
 		}
 	}
 }
@@ -221,9 +223,10 @@ func TestFlushErrorIsSticky(t *testing.T) {
 
 func TestWriteBuffers(t *testing.T) {
 	server, client := newTLSPair(t)
-	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil ||
-		!server.SupportsVectoredIO() {
+	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil {
 		t.Errorf("WriteBuffers() = %v, %v, want 8, nil, with vectored I/O supported", n, err)
+	} else if !server.SupportsVectoredIO() {
+		t.Error("SupportsVectoredIO() = false, want true")
 	}
 	_ = server.Close()
 	if b, err := io.ReadAll(client); string(b) != "one, two" || err != nil {

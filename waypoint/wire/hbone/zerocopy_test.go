@@ -148,8 +148,10 @@ func TestZeroCopyRelayKeepsDataIntact(t *testing.T) {
 				return
 			}
 			m, err := io.Copy(got, struct{ io.Reader }{s})
-			if err != nil || n+m != size || !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
+			if err != nil || n+m != size {
 				t.Errorf("stream %d: read %d bytes, %v, want the %v bytes sent", i, n+m, err, size)
+			} else if !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
+				t.Errorf("stream %d: the bytes read differ from those sent", i)
 			}
 		})
 	}

@@ -43,8 +43,10 @@ func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 		from, to := &singleBlockReader{data: []byte("body")}, &recordingBlockWriter{}
 		c, ok := ReadChunkZeroCopy(from, 10)
 		c.Bytes = filter(c.Bytes)
-		if err := c.Send(to); !ok || err != nil || to.String() != want || from.freeCount != 1 {
+		if err := c.Send(to); err != nil || to.String() != want || from.freeCount != 1 {
 			t.Errorf("%q, want %q; freed %d times; %v", to.String(), want, from.freeCount, err)
+		} else if !ok {
+			t.Error("no chunk was read without copying, want one")
 		}
 	}
 	if _, ok := ReadChunkZeroCopy(nil, 10); ok {
@@ -67,8 +69,10 @@ func TestReadChunkUsesPooledBuffer(t *testing.T) {
 		allocations := testing.AllocsPerRun(100, func() {
 			from.Reset(text)
 			c, err := ReadChunk(from.Read, size)
-			if len(c.Bytes) != want || err != nil || c.Send(io.Discard) != nil {
+			if len(c.Bytes) != want || err != nil {
 				t.Fatalf("ReadChunk(%d) = %d bytes, %v, want %v", size, len(c.Bytes), err, want)
+			} else if c.Send(io.Discard) != nil {
+				t.Fatalf("Send() of the chunk for size %d failed", size)
 			}
 		})
 		if allocations > 0 {
