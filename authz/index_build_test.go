@@ -103,7 +103,8 @@ func TestIndexSplitsLargePolicyGroups(t *testing.T) {
 			return And{tried, exactHeaderClause("a", a), exactHeaderClause("b", i%size)}
 		})...)
 		r := &attributeLookupCounter{fakeHeaders: fakeHeaders{"a": {"0"}, "b": {"3"}}}
-		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.filterStateReads != want {
+		s.Decide(&Request{HTTP: true, Headers: r, FilterState: r})
+		if r.filterStateReads != want {
 			t.Errorf("of a group of %d, %d are tried, want %d", size, r.filterStateReads, want)
 		}
 	}
@@ -165,7 +166,8 @@ func TestAttributesAreFetchedOnce(t *testing.T) {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}
 	})...)
 	r := &attributeLookupCounter{fakeFilterState: fakeFilterState{"k": "other"}}
-	if s.Decide(&Request{FilterState: r}); r.filterStateReads != 1 {
+	s.Decide(&Request{FilterState: r})
+	if r.filterStateReads != 1 {
 		t.Errorf("Decide() read the filter state %d times, want 1", r.filterStateReads)
 	}
 }

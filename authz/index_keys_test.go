@@ -205,7 +205,7 @@ func TestIndexLimitsAttributeCount(t *testing.T) {
 	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
 		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {
-		t.Errorf("conditions of the last, an extra and again the last attribute = %v, %v, %v, want only the extra "+
-			"one nil", last, further, again)
+		t.Errorf("conditions of the last, an extra and again the last attribute = %v, %v, %v, want only the extra one nil",
+			last, further, again)
 	}
 }

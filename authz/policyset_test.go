@@ -109,8 +109,8 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny",
 		"allowed by dry allow"} ||
 		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
-		t.Errorf("Decide() with every stage matching = %v at stage %d with %q, want allowed at stage 4, subject to "+
-			"the provider", v, v.Stage, names(v))
+		t.Errorf("Decide() with every stage matching = %v at stage %d with %q, want allowed at stage 4, subject to the provider",
+			v, v.Stage, names(v))
 	}
 	v = chain.Decide(requestWithHeaders())
 	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} ||

@@ -256,7 +256,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				return nil
 			})
 			// The heap also has the buffers of the test's clients and servers.
-			if t.Logf("peak %d MiB; %d requests failed", peak>>20, failed.Load()); peak > 2*budget {
+			t.Logf("peak %d MiB; %d requests failed", peak>>20, failed.Load())
+			if peak > 2*budget {
 				t.Errorf("the peak is %d MiB, want at most %d", peak>>20, 2*budget>>20)
 			}
 

@@ -146,7 +146,8 @@ func (m *fakeMeshEnvironment) sendAndDisconnect(t *testing.T, targetAddr, payloa
 	b := make([]byte, 1000)
 	for !strings.Contains(got.String(), response) {
 		n, err := tunnel.Read(b)
-		if got.Write(b[:n]); err != nil {
+		got.Write(b[:n])
+		if err != nil {
 			return fmt.Errorf("after %q: %w", got.String(), err)
 		}
 	}

@@ -88,7 +88,8 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 	// message is copied, which limits the wasted memory.
 	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
-	if res.storeSerializedMessage(rest, last); !res.equalsBytes(rest) {
+	res.storeSerializedMessage(rest, last)
+	if !res.equalsBytes(rest) {
 		t.Error("the new version shares the old backing array or has other contents, want an exact copy")
 	} else if &res.Fields[0][0] == &last.accepted.Fields[0][0] {
 		t.Error("the new version shares the old backing array, want a copy")

@@ -88,8 +88,8 @@ func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("plain requests: %d allowed, %d denied; of several readings: %d allowed, %d denied that every "+
-		"reading allows", allowed, denied, uncertainAllowed, stricter)
+	t.Logf("plain requests: %d allowed, %d denied; of several readings: %d allowed, %d denied that every reading allows",
+		allowed, denied, uncertainAllowed, stricter)
 	if allowed < 1000 || denied < 1000 || uncertainAllowed < 500 {
 		t.Errorf("got %v allowed, %v denied and %v uncertain cases, want 1000, 1000 and 500 or more",
 			allowed, denied, uncertainAllowed)

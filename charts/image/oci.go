@@ -187,8 +187,8 @@ var imageRefPattern = regexp.MustCompile(
 // name in the annotation sidecar.istio.io/proxyImage and silently runs Envoy.
 func splitImageReference(tag string) (repository, version string, err error) {
 	if !imageRefPattern.MatchString(tag) {
-		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
-			"registry.example/gowaypoint/waypoint:0.1.0", tag)
+		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as registry.example/gowaypoint/waypoint:0.1.0",
+			tag)
 	}
 	i := strings.LastIndex(tag, ":")
 	if !strings.Contains(tag[:i], "/") {

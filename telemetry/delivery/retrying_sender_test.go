@@ -55,8 +55,8 @@ func TestBatchWaitsForCollector(t *testing.T) {
 	}, func(t *testing.T, c *scriptedCollector, err error) {
 		last := c.attemptTimes[len(c.attemptTimes)-1]
 		if err != nil || last > downtime+2*LongestPause || waited != len(c.attemptTimes)-1 {
-			t.Errorf("delivered after %v with error %v, %d attempts and %d waits, want prompt success and one wait "+
-				"per retry", last, err, len(c.attemptTimes), waited)
+			t.Errorf("delivered after %v with error %v, %d attempts and %d waits, want prompt success and one wait per retry",
+				last, err, len(c.attemptTimes), waited)
 		}
 		if c.attemptTimes[1] > 2*FirstPause {
 			t.Errorf("second attempt after %v, want within %v", c.attemptTimes[1], 2*FirstPause)

@@ -546,8 +546,8 @@ func TestCustomHistogramBuckets(t *testing.T) {
 	}
 	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) ||
 		strings.Contains(got, `le="3"`) {
-		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does "+
-			"not begin so:\n%s", n, got)
+		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does not begin so:\n%s",
+			n, got)
 	}
 }
 

@@ -18,8 +18,8 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 		i := durationBucketIndex(us)
 		bound := bucketUpperBound(i)
 		if bound < us || bound > us+us/8+1 || i < last {
-			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d), want a bound at most 1/8 above the "+
-				"value, in ascending buckets", us, i, bound, last)
+			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d), want a bound at most 1/8 above the value, in ascending buckets",
+				us, i, bound, last)
 		}
 		last = i
 	}

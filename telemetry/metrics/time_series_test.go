@@ -190,8 +190,8 @@ func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
 		if (strings.HasPrefix(line, "istio_tcp") &&
 			(strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`))) ||
 			(strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`)) {
-			t.Errorf(`series = %v, want response_code="2xx" on HTTP metrics, and mine="1" but no response_code on `+
-				"TCP metrics", line)
+			t.Errorf(`series = %v, want response_code="2xx" on HTTP metrics, and mine="1" but no response_code on TCP metrics`,
+				line)
 		}
 	}
 }

@@ -247,14 +247,16 @@ func TestTraceIDOptions(t *testing.T) {
 
 	shared := newTracer(t, p, config(`"shared_span_context":false`, `"shared_span_context":true`)).Start(in, Sampled)
 	out := headerMap{}
-	if shared.Inject(out); out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.spanContext.sharesSpanIDWithCaller {
+	shared.Inject(out)
+	if out["x-b3-spanid"] != "463ac35c9f6413ad" || !shared.spanContext.sharesSpanIDWithCaller {
 		t.Errorf("injected headers = %v, want the caller's span ID", out)
 	}
 	narrow := newTracer(t, p, config(`"trace_id_128bit":true`, `"trace_id_128bit":false`)).Start(headerMap{}, NotTraced)
 	if out = (headerMap{}); len(narrow.TraceID()) != 16 {
 		t.Errorf("TraceID() = %s, want 16 digits", narrow.TraceID())
 	}
-	if narrow.Inject(out); out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
+	narrow.Inject(out)
+	if out["x-b3-sampled"] != "0" || out["x-b3-spanid"] != narrow.TraceID() {
 		t.Errorf("injected headers = %v, want an unsampled span with the 64-bit trace ID", out)
 	}
 	stamped := newTracer(t, p, config(`"trace_id_128bit":true`,
@@ -265,7 +267,8 @@ func TestTraceIDOptions(t *testing.T) {
 	quiet := newTracer(t, p, config(`"client_sampling"`, `"no_context_propagation":true,"client_sampling"`)).Start(in,
 		Sampled)
 	if out = (headerMap{}); len(out) == 0 {
-		if quiet.Inject(out); len(out) != 0 || !quiet.Sampled() {
+		quiet.Inject(out)
+		if len(out) != 0 || !quiet.Sampled() {
 			t.Errorf("injected headers with no_context_propagation = %v, want none, and the span sampled", out)
 		}
 	}
@@ -293,7 +296,8 @@ func TestMirroredRequestCanOverrideSampling(t *testing.T) {
 			for _, sampled := range []bool{true, false} {
 				out, want := headerMap{}, map[bool]string{true: "1", false: "0"}[sampled]
 				copied := s.Sample(sampled)
-				if copied.Inject(out); !strings.HasSuffix(out[name], want) || s.Sampled() != (reason == Sampled) {
+				copied.Inject(out)
+				if !strings.HasSuffix(out[name], want) || s.Sampled() != (reason == Sampled) {
 					t.Errorf("Sample(%t) of a request with reason %v injected %v, want the suffix %q",
 						sampled, reason, out, want)
 				}

@@ -97,7 +97,8 @@ func BenchmarkDumpLargeListener(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
 				d := &configDumpWriter{w: new(discardWriter)}
-				if d.writeMessage(redactResource(a).ProtoReflect(), ""); d.err != nil {
+				d.writeMessage(redactResource(a).ProtoReflect(), "")
+				if d.err != nil {
 					b.Fatal(d.err)
 				}
 			}

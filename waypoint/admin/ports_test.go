@@ -147,14 +147,16 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 			r.Host = "localhost:15020"
 			r.Header.Set("X-Forwarded-For", "127.0.0.1")
 			out := httptest.NewRecorder()
-			if h.ServeHTTP(out, r); out.Code != http.StatusForbidden {
+			h.ServeHTTP(out, r)
+			if out.Code != http.StatusForbidden {
 				t.Errorf("%s from %q: status = %d, want 403", r.URL, remote, out.Code)
 			}
 		}
 		r := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 		r.RemoteAddr = remote
 		out := httptest.NewRecorder()
-		if h.ServeHTTP(out, r); out.Code != http.StatusOK {
+		h.ServeHTTP(out, r)
+		if out.Code != http.StatusOK {
 			t.Errorf("metrics from %q: status = %d, want 200", remote, out.Code)
 		}
 	}
@@ -170,7 +172,8 @@ func TestStatusPortRestrictsRemoteClients(t *testing.T) {
 		r.RemoteAddr = local
 		r.Host = "localhost:15020"
 		out := httptest.NewRecorder()
-		if h.ServeHTTP(out, r); out.Code != http.StatusOK {
+		h.ServeHTTP(out, r)
+		if out.Code != http.StatusOK {
 			t.Errorf("pprof from %s: status = %d, want 200", local, out.Code)
 		}
 	}

@@ -262,9 +262,10 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(200*time.Millisecond, true)
 		_, err := lease(f, 20*time.Millisecond)
-		if time.Sleep(time.Second); err == nil || !h.Ejected() {
-			f.t.Errorf("connection refused after the caller left: error = %v, ejected = %v, want an error and an "+
-				"ejection", err, h.Ejected())
+		time.Sleep(time.Second)
+		if err == nil || !h.Ejected() {
+			f.t.Errorf("connection refused after the caller left: error = %v, ejected = %v, want an error and an ejection",
+				err, h.Ejected())
 		}
 	})
 }
@@ -300,8 +301,8 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 				}
 				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 ||
 					c.Stats.Ejections.Load() != 0 {
-					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host "+
-						"excluded", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
+					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host excluded",
+						name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
 				} else if !c.Hosts()[1].IsExcluded() {
 					t.Errorf("%s: the second host is in use, want it excluded", name)
 				}
@@ -329,7 +330,8 @@ func TestPendingRequestsAreServedInOrder(t *testing.T) {
 				go func() {
 					l, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
 					served <- fmt.Sprint(i, " at ", time.Since(f.startTime), " ", err)
-					if time.Sleep(time.Millisecond); err == nil {
+					time.Sleep(time.Millisecond)
+					if err == nil {
 						sendRequestAndReleaseStream(&l, "/")
 					}
 				}()

@@ -60,7 +60,8 @@ func TestDynamicDNSRefreshTiming(t *testing.T) {
 				r.unblockLookups = make(chan struct{})
 				time.AfterFunc(time.Millisecond, func() { close(r.unblockLookups) })
 				got := pickAddressOrError(cluster, "a.example.com")
-				if time.Sleep(time.Second); got != c.want || r.lookupCount("a.example.com") != c.lookups {
+				time.Sleep(time.Second)
+				if got != c.want || r.lookupCount("a.example.com") != c.lookups {
 					t.Errorf("TTL %v, %v after expiry: got %s after %d lookups, want %v after %v",
 						ttl, c.after, got, r.lookupCount("a.example.com"), c.want, c.lookups)
 				}
@@ -179,8 +180,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 				e := h.Endpoint()
 				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key ||
 					e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
-					t.Errorf("%s: endpoint = %+v, want its key as name and addresses, and a TLS key only with a "+
-						"hostname", when, e)
+					t.Errorf("%s: endpoint = %+v, want its key as name and addresses, and a TLS key only with a hostname",
+						when, e)
 				}
 			}
 			if strings.TrimSpace(got) != endpoints || r.lookupCount("a") != a || r.lookupCount("b") != b {
@@ -194,8 +195,9 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 		before := m.Get("c").snapshot.Load()
 		want("the same again", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 1, 1)
 		time.Sleep(time.Minute)
-		if want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2,
-			2); m.Get("c").snapshot.Load() != before {
+		want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2,
+			2)
+		if m.Get("c").snapshot.Load() != before {
 			t.Error("identical DNS responses rebuilt the snapshot, want it unchanged")
 		}
 		push("b")

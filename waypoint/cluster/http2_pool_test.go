@@ -41,7 +41,8 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
 			f.manager.TunnelConnCount(), made, open, pooled)
 	}
-	if f.manager.hboneConnPool.mu.Lock(); pooled == 0 && len(f.manager.hboneConnPool.groups) > 0 {
+	f.manager.hboneConnPool.mu.Lock()
+	if pooled == 0 && len(f.manager.hboneConnPool.groups) > 0 {
 		f.t.Error("the pool keeps a group without connections, want it removed")
 	}
 	f.manager.hboneConnPool.mu.Unlock()
@@ -136,7 +137,8 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 		n++
 		fails := n <= failures
 		mu.Unlock()
-		if time.Sleep(time.Second); fails {
+		time.Sleep(time.Second)
+		if fails {
 			return nil, errors.New("refused")
 		}
 		return f.manager.dialHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
@@ -237,10 +239,12 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 			if got := len(p.pinged); got != 1 {
 				f.t.Errorf("before the timeout: len(p.pinged) = %v, want 1", got)
 			}
-			if advanceTicks(livenessTicksPerSecond - 1); p.isStalled(key) {
+			advanceTicks(livenessTicksPerSecond - 1)
+			if p.isStalled(key) {
 				f.t.Error("the group is unresponsive in less than a second, want a full second")
 			}
-			if advanceTicks(1); p.isStalled(key) == responds {
+			advanceTicks(1)
+			if p.isStalled(key) == responds {
 				f.t.Errorf("isStalled() = %v, want %v", responds, !responds)
 			}
 			if !responds && !p.pingConnGroup(key) {

@@ -335,7 +335,8 @@ func TestEjectionLifecycle(t *testing.T) {
 		if got := c.Stats.EjectionsOverflow.Load(); got != 1 {
 			t.Errorf("Stats.EjectionsOverflow = %v, want 1", got)
 		}
-		if m.Update(fourHostConfig(o)); fail(b) {
+		m.Update(fourHostConfig(o))
+		if fail(b) {
 			t.Error("a host was ejected over the limit after a push, want the limit kept")
 		}
 		// Results of requests already in flight.
@@ -343,7 +344,8 @@ func TestEjectionLifecycle(t *testing.T) {
 		if d := out(a); d != 30*time.Second || measurePickDistribution(t, c, 200)[a.EndpointKey] == 0 {
 			t.Errorf("ejection lasted %v, want 30s and then traffic again", d)
 		}
-		if reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError); a.Ejected() {
+		reportOutcomes(a, OutcomeConnectFailed, OutcomeGatewayError, OutcomeServerError)
+		if a.Ejected() {
 			t.Error("failures before the ejection were counted again, want a fresh count")
 		}
 		var lasts []time.Duration
@@ -376,7 +378,8 @@ func TestEjectionLifecycle(t *testing.T) {
 		if fail(a) || !fail(c.Hosts()[0]) {
 			t.Error("removed hosts count toward the ejection limit, want only current hosts")
 		}
-		if m.Close(); c.outlierCheckPending.Load() {
+		m.Close()
+		if c.outlierCheckPending.Load() {
 			t.Error("an outlier check is pending after Close, want none")
 		}
 	})
@@ -392,11 +395,13 @@ func TestSuccessResetsGatewayErrorCount(t *testing.T) {
 	withFourHostCluster(t, o, func(_ *Manager, c *Cluster) {
 		h := c.Hosts()[0]
 		for _, status := range []int{503, 200, 503, 500, 500, 500, 503} {
-			if h.ReportResponse(status); h.Ejected() {
+			h.ReportResponse(status)
+			if h.Ejected() {
 				t.Fatal("ejected without two gateway errors in a row")
 			}
 		}
-		if h.ReportResponse(504); !h.Ejected() {
+		h.ReportResponse(504)
+		if !h.Ejected() {
 			t.Error("Ejected() after two gateway errors = false, want true")
 		}
 	})
@@ -460,7 +465,8 @@ func TestPriorityLevelsRebuildAfterEjections(t *testing.T) {
 			reportOutcomes(h, OutcomeServerError, OutcomeServerError, OutcomeServerError)
 			before := c.snapshot.Load().priorityLevels[0].healthyHostCount
 			time.Sleep(priorityLevelRebuildDelay)
-			if synctest.Wait(); before != largeClusterSize-i ||
+			synctest.Wait()
+			if before != largeClusterSize-i ||
 				c.snapshot.Load().priorityLevels[0].healthyHostCount != largeClusterSize-i-1 {
 				t.Errorf("wave %d: healthy hosts = %d, then %d, want %v and one fewer",
 					i, before, c.snapshot.Load().priorityLevels[0].healthyHostCount, largeClusterSize-i)

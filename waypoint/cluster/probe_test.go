@@ -163,7 +163,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			} else if f.hostUnderTest.IsExcluded() {
 				t.Error("the host is still excluded after it recovered")
 			}
-			if time.Sleep(time.Second); f.Stats.ConnectionsActive.Load() != 0 || f.monitored.Load() {
+			time.Sleep(time.Second)
+			if f.Stats.ConnectionsActive.Load() != 0 || f.monitored.Load() {
 				t.Errorf("got %d connections with checks registered = %v, want 0 and false",
 					f.Stats.ConnectionsActive.Load(), f.monitored.Load())
 			}
@@ -220,7 +221,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 			t.Errorf("second Connect() failed: %v", err)
 		}
 		f.healthyHost.BeginRequest()
-		if time.Sleep(time.Minute); int(f.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
+		time.Sleep(time.Minute)
+		if int(f.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
 			t.Errorf("threshold a minute later = %d ticks, want %v",
 				f.slowDialTicks.Load(), 3*livenessTicksPerSecond)
 		}
@@ -276,7 +278,8 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 				nil); !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: AcquireStream() = %v, want ErrHostUnreachable", limit, err)
 			}
-			if time.Sleep(5 * time.Second); f.hostUnderTest.Liveness() != Unreachable ||
+			time.Sleep(5 * time.Second)
+			if f.hostUnderTest.Liveness() != Unreachable ||
 				f.hostUnderTest.Stats.ConnectActive.Load() != 1 {
 				t.Errorf("max_connections %d: the host %v with %d connections, want unreachable with 1",
 					limit, f.hostUnderTest.Liveness(), f.hostUnderTest.Stats.ConnectActive.Load())
@@ -318,7 +321,8 @@ func (f *livenessFixture) simulateRequestsWithoutResponse(requests, responded, w
 		f.hostUnderTest.BeginRequest()
 	}
 	for i := range responded + waiting {
-		if f.healthyHost.BeginRequest(); i < responded {
+		f.healthyHost.BeginRequest()
+		if i < responded {
 			completeRequest(f.healthyHost)
 		}
 	}
@@ -468,7 +472,8 @@ func TestUnreachableHostClosesIdleConnections(t *testing.T) {
 		f.checkRequestUsesConn(h, nil, "1")
 		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Liveness() != Unreachable ||
+		synctest.Wait()
+		if h.Liveness() != Unreachable ||
 			f.tunnels[0].closeDescription != "closed at 1.25s" {
 			f.t.Errorf(`the host %v and its idle connection is %q, want unreachable and "closed at 1.25s"`,
 				h.Liveness(), f.tunnels[0].closeDescription)

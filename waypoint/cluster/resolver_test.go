@@ -255,7 +255,8 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 		waitForLookups := func() {
 			before := r.lookupCount("a.example")
 			time.Sleep(50 * time.Millisecond)
-			if synctest.Wait(); r.lookupCount("a.example") < before+6 {
+			synctest.Wait()
+			if r.lookupCount("a.example") < before+6 {
 				t.Fatal("the name was not looked up again, want at least six more lookups")
 			}
 		}
@@ -263,17 +264,20 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 			t.Fatal("a cluster has no endpoint at the start, want both reachable")
 		}
 		r.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
-		if waitForLookups(); !reaches("strict") {
+		waitForLookups()
+		if !reaches("strict") {
 			t.Error("a DNS server failure removed the endpoint, want it kept")
 		}
 		r.setError(nil)
 		r.setAddrs("a.example")
-		if waitForLookups(); reaches("strict") || !reaches("logical") {
+		waitForLookups()
+		if reaches("strict") || !reaches("logical") {
 			t.Errorf("after the name's deletion, reachable: strict = %v, logical = %v, want false, true",
 				reaches("strict"), reaches("logical"))
 		}
 		r.setAddrs("a.example", "192.0.2.2")
-		if waitForLookups(); !reaches("strict") {
+		waitForLookups()
+		if !reaches("strict") {
 			t.Error("the restored name is unreachable, want its endpoint back")
 		}
 	})

@@ -132,7 +132,8 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 			}
 		}
 		f.manager.Update(&compiled.Config{})
-		if f.manager.PruneRemovedClusters(); len(f.manager.shortIdle) > 0 {
+		f.manager.PruneRemovedClusters()
+		if len(f.manager.shortIdle) > 0 {
 			f.t.Error("a pruned cluster is still checked for idle connections, want it removed")
 		}
 	})
@@ -293,7 +294,8 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				}
 				old := pick()
 				gen := old.SettingsVersion()
-				if f.pushConfig(func(*compiled.Cluster) {}); pick() != old || old.closed {
+				f.pushConfig(func(*compiled.Cluster) {})
+				if pick() != old || old.closed {
 					f.t.Errorf("%s: an identical push replaced or closed the host, want it kept", kind)
 				}
 				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
@@ -326,7 +328,8 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 			f.manager.Update(&compiled.Config{
 				Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: makeEndpoints(1)}},
 			})
-			if f.manager.PruneRemovedClusters(); len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
+			f.manager.PruneRemovedClusters()
+			if len(f.manager.All()) != 1 || len(f.manager.Get("other").Hosts()) != 1 {
 				f.t.Errorf(`clusters after pruning = %v, want only "other" with one host`, f.manager.All())
 			}
 		},

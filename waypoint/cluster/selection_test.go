@@ -290,7 +290,8 @@ func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 				if !ok {
 					l, err = h.AcquireStream(context.Background(), message.HTTP11, nil)
 				}
-				if placed.Add(1); err != nil {
+				placed.Add(1)
+				if err != nil {
 					return err
 				}
 				defer l.Release()

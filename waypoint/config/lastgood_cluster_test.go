@@ -248,7 +248,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		time.Sleep(wait / 2)
 		setClientCertificate(t, res, "missing too") // does not restart the wait
 		push()
-		if time.Sleep(wait / 2); !c.NextWarmingDeadline().Equal(time.Now()) {
+		time.Sleep(wait / 2)
+		if !c.NextWarmingDeadline().Equal(time.Now()) {
 			t.Errorf("the warming deadline is in %v, want it now", time.Until(c.NextWarmingDeadline()))
 		}
 		if p := c.CompileIncrementally(res,
@@ -280,7 +281,8 @@ func TestClusterKeptAtOldVersionStillGetsNewTLSSettings(t *testing.T) {
 		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: newEmptyFilterConfigOfType(t, "example.com.Typo")}}
 	})
 	config, report := c.Compile(res)
-	if requireLastGoodVersionInUse(t, report); !slices.Equal(firstEndpointTLSSecretNames(config), []string{"there"}) ||
+	requireLastGoodVersionInUse(t, report)
+	if !slices.Equal(firstEndpointTLSSecretNames(config), []string{"there"}) ||
 		config.Clusters[helloworldClusterName].ConfigErr != nil {
 		t.Errorf(`secrets in use = %v with ConfigErr %v, want "there" and no error`,
 			firstEndpointTLSSecretNames(config), config.Clusters[helloworldClusterName].ConfigErr)

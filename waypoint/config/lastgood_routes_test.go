@@ -315,8 +315,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
 				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
 					chains[helloworldClusterName].HTTP.ServerName != "newer" {
-					t.Error("a push with the same invalid route failed the chain or was not applied, want server " +
-						`name "newer"`)
+					t.Error(`a push with the same invalid route failed the chain or was not applied, want server name "newer"`)
 				}
 			}
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}

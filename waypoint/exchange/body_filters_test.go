@@ -137,7 +137,8 @@ func TestClosingBodySourceAbortsSenderOnce(t *testing.T) {
 			bodyFilterChain:  c.passage,
 		}
 		body.Close()
-		if body.Close(); aborts != c.want {
+		body.Close()
+		if aborts != c.want {
 			t.Errorf("%s: Close() aborted the sender %d times, want %v", name, aborts, c.want)
 		}
 	}

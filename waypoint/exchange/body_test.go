@@ -167,7 +167,8 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 				t.Errorf("%+v: the retry sent %s after %s, want the whole body again", c, second, first)
 			}
 		}
-		if e.fwd.body.discard(); e.fwd.proxy.RetryBudget.UsedBytes() != 0 {
+		e.fwd.body.discard()
+		if e.fwd.proxy.RetryBudget.UsedBytes() != 0 {
 			t.Errorf("%+v: %d bytes are still held, want 0", c, e.fwd.proxy.RetryBudget.UsedBytes())
 		}
 	}

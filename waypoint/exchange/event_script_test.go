@@ -405,7 +405,8 @@ func (sr *testScriptRunner) runPeerStep(role, line string) {
 		return
 	}
 	go func() {
-		if p.runCommand(line); begins {
+		p.runCommand(line)
+		if begins {
 			p.receiveHTTP2()
 		}
 	}()

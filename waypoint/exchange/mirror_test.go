@@ -15,15 +15,18 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 	e.downstream = &chunkedResponseStream{chunks: []string{"more", "to come"}}
 	b := e.fwd.body.newMirrorBody()
 	b.enqueue(make([]byte, maxMirrorBacklogBytes-1))
-	if b.enqueue([]byte("x")); b.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
+	b.enqueue([]byte("x"))
+	if b.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
 		t.Errorf("at the backlog limit: error = %v with %d bytes held, want nil and %v",
 			b.ctx.Err(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
 	}
-	if b.enqueue([]byte("x")); b.ctx.Err() == nil {
+	b.enqueue([]byte("x"))
+	if b.ctx.Err() == nil {
 		t.Error("the mirror is still running over the backlog limit, want it canceled")
 	}
 	b.release()
-	if b.enqueue([]byte("x")); e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
+	b.enqueue([]byte("x"))
+	if e.fwd.proxy.MemoryBudget.HeldBytes() != 0 {
 		t.Errorf("the canceled mirror holds %d bytes, want 0", e.fwd.proxy.MemoryBudget.HeldBytes())
 	}
 }

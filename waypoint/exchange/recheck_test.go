@@ -127,7 +127,8 @@ func TestOnlyForwardedRequestsAreReauthorized(t *testing.T) {
 	if generation, chains := e.beginRecheck(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
-	if e.fwd.deadlines.release(); e.fwd.deadlines.generation == 5 {
+	e.fwd.deadlines.release()
+	if e.fwd.deadlines.generation == 5 {
 		t.Error("the next request has the same generation")
 	}
 }

@@ -28,7 +28,8 @@ func FuzzGRPCTimeout(f *testing.F) {
 			return
 		}
 		want, _ := new(big.Int).SetString(s[:len(s)-1], 10)
-		if want.Mul(want, big.NewInt(int64(units[s[len(s)-1]]))); !want.IsInt64() {
+		want.Mul(want, big.NewInt(int64(units[s[len(s)-1]])))
+		if !want.IsInt64() {
 			want.SetInt64(math.MaxInt64)
 		}
 		if int64(got) != want.Int64() {

@@ -32,7 +32,8 @@ func TestRetryExcludesAllPreviouslyTriedPriorities(t *testing.T) {
 		priority uint32
 		skip     uint16 // excluded by the next attempt
 	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
-		if p.recordAttempt(step.priority); p.nextExcluded() != step.skip {
+		p.recordAttempt(step.priority)
+		if p.nextExcluded() != step.skip {
 			t.Errorf("nextExcluded() after priority %d = %b, want %b",
 				step.priority, p.nextExcluded(), step.skip)
 		}

@@ -241,8 +241,9 @@ func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	}
 	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {
 		s := &retryState{}
-		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3},
-			new(parseHeaderFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
+		s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3},
+			new(parseHeaderFields([]string{"x-envoy-max-retries:" + text})))
+		if s.maxRetries != want {
 			t.Errorf("x-envoy-max-retries %s: maxRetries = %d, want %v", text, s.maxRetries, want)
 		}
 	}
@@ -255,13 +256,15 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e.fwd.req.Fields.Append("x-envoy-retry-on", "5xx")
 	e.fwd.req.Fields.Append("x-envoy-max-retries", "4")
 	s := &e.fwd.retry
-	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 ||
+	s.loadPolicy(nil, &e.fwd.req.Fields)
+	if s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 ||
 		e.fwd.req.Fields.Len() != 0 {
 		t.Errorf("retry state = %+v with headers %v, want 4 retries on 5xx and the headers removed",
 			s, e.fwd.req.Fields.All())
 	}
 	s.release()
-	if s.loadPolicy(nil, &e.fwd.req.Fields); s.retryOn != 0 || s.maxRetries > 0 {
+	s.loadPolicy(nil, &e.fwd.req.Fields)
+	if s.retryOn != 0 || s.maxRetries > 0 {
 		t.Error("retries are enabled without a policy or headers, want none")
 	}
 }
@@ -301,7 +304,8 @@ func TestRetryCountFromHeaders(t *testing.T) {
 		{&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, "x-envoy-max-retries:many", 3},
 	} {
 		s := &retryState{}
-		if s.loadPolicy(c.policy, new(parseHeaderFields(strings.Fields(c.headers)))); s.maxRetries != c.want {
+		s.loadPolicy(c.policy, new(parseHeaderFields(strings.Fields(c.headers))))
+		if s.maxRetries != c.want {
 			t.Errorf("%+v: maxRetries = %d, want %v", c, s.maxRetries, c.want)
 		}
 	}

@@ -158,7 +158,8 @@ func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
 		t.Errorf("header values = %v, want [1,2 1 1 1 1 3,4]", got)
 	}
 	c.Del(tracing.B3)
-	if c.Set(tracing.Tracestate, "5"); formatHeaderFields(&h.Fields) != " tracestate:5" {
+	c.Set(tracing.Tracestate, "5")
+	if formatHeaderFields(&h.Fields) != " tracestate:5" {
 		t.Errorf("headers after Set() = %q, want only tracestate:5", formatHeaderFields(&h.Fields))
 	}
 	for _, name := range []string{"host", "connection", "upgrade", "x-mine"} {

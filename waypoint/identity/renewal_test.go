@@ -387,8 +387,8 @@ func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 func TestCAResponseNewlinesAreNormalized(t *testing.T) {
 	got := testutil.Must(parseCAResponse([]string{"leaf", "first\n\n", "second\n", "root"}))
 	if string(got.chainPEM) != "leaf\nfirst\nsecond\n" || string(got.rootBundlePEM) != "root" {
-		t.Errorf("parseCAResponse() = chain %q, root %q, want one newline after each chain entry and the root "+
-			"unchanged", got.chainPEM, got.rootBundlePEM)
+		t.Errorf("parseCAResponse() = chain %q, root %q, want one newline after each chain entry and the root unchanged",
+			got.chainPEM, got.rootBundlePEM)
 	}
 }
 

@@ -125,7 +125,8 @@ func TestRequestUsesSameRandomNumberForAllRoutes(t *testing.T) {
 	r := &Request{Head: newRequest("h", "/")}
 	cfg.Match(r)
 	drawn := r.Random
-	if cfg.Match(r); drawn == 0 || r.Random != drawn {
+	cfg.Match(r)
+	if drawn == 0 || r.Random != drawn {
 		t.Errorf("Random = %d after the first Match and %d after the second, want the same nonzero value",
 			drawn, r.Random)
 	}

@@ -291,8 +291,8 @@ func FuzzHello(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		whole, read, err := inspectHello(in, len(in)+1)
 		if !bytes.HasPrefix(in, read) || (err != nil) != (len(in) == 0) {
-			t.Fatalf("inspectHello() of %d bytes read %q with error %v, want a prefix, and an error only for empty "+
-				"input", len(in), read, err)
+			t.Fatalf("inspectHello() of %d bytes read %q with error %v, want a prefix, and an error only for empty input",
+				len(in), read, err)
 		}
 		for _, readSize := range []int{1, 7} {
 			if h, _, _ := inspectHello(in, readSize); h != whole {

@@ -63,7 +63,8 @@ func TestFiltersRunOncePerSession(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
 		m.checkTranscriptsAndAccessLog("<end>", "<end>", "after 1m0s -")
-		if m.session.Recheck(); calls != 1 {
+		m.session.Recheck()
+		if calls != 1 {
 			m.t.Errorf("the filter ran %d times, want 1", calls)
 		}
 	})
@@ -169,7 +170,8 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 					m.checkTranscriptsAndAccessLog("first", c.input, "")
 					m.client.Reset(message.Cancel)
 				}
-				if synctest.Wait(); m.accessLogRecords[0].RequestedServerName != c.named ||
+				synctest.Wait()
+				if m.accessLogRecords[0].RequestedServerName != c.named ||
 					(c.log == "" && m.accessLogRecords[0].BytesReceived != uint64(len(c.input))) {
 					m.t.Errorf("record has server name %q and %d bytes, want %q and the whole input",
 						m.accessLogRecords[0].RequestedServerName, m.accessLogRecords[0].BytesReceived, c.named)
@@ -196,8 +198,9 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 	denied(true, func(m *testMesh) {
 		time.Sleep(time.Second / 2)
 		m.client.send(hello)
-		if m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
-			"after 500ms - denied"); m.accessLogRecords[0].RequestedServerName != "db.example" {
+		m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
+			"after 500ms - denied")
+		if m.accessLogRecords[0].RequestedServerName != "db.example" {
 			m.t.Errorf("logged server name = %q, want db.example", m.accessLogRecords[0].RequestedServerName)
 		}
 	})

@@ -147,8 +147,9 @@ func TestIdleTimeoutAndMaxDuration(t *testing.T) {
 				p.send([]string{"a", "b", long}[i])
 			}
 			time.Sleep(5 * time.Minute)
-			if m.checkTranscriptsAndAccessLog("b"+resetTranscriptText, "a"+long+resetTranscriptText,
-				c.log); m.accessLogRecords[0].Failure.Limit != c.limit {
+			m.checkTranscriptsAndAccessLog("b"+resetTranscriptText, "a"+long+resetTranscriptText,
+				c.log)
+			if m.accessLogRecords[0].Failure.Limit != c.limit {
 				m.t.Errorf("logged limit = %v, want %v", m.accessLogRecords[0].Failure.Limit, c.limit)
 			}
 		})
@@ -193,8 +194,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
 				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
 				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" {
-				m.t.Errorf("record = %+v, want a second attempt to pod2 after pod1, no bytes sent, and a CONNECT "+
-					"failure with 503", r)
+				m.t.Errorf("record = %+v, want a second attempt to pod2 after pod1, no bytes sent, and a CONNECT failure with 503",
+					r)
 			} else if m.session.failedHost.EndpointKey != two {
 				m.t.Errorf("failed host = %v, want %v", m.session.failedHost.EndpointKey, two)
 			}
@@ -202,7 +203,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 		},
 		"one, unless more are configured": func(m *testMesh) {
 			m.tunnelDelays[one] = -1
-			if m.startSession(); len(m.dialedPods) != 1 {
+			m.startSession()
+			if len(m.dialedPods) != 1 {
 				m.t.Errorf("dialed pods = %v, want one", m.dialedPods)
 			}
 		},
@@ -215,7 +217,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.tunnelDelays[one] = -1
 			m.tunnelDelays[two] = -1
 			m.startSession()
-			if m.checkTranscriptsAndAccessLog("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
+			m.checkTranscriptsAndAccessLog("", "", "")
+			if !slices.Equal(m.dialedPods, []string{one, two, three}) {
 				m.t.Errorf("dialed pods = %v, want %v, %v and %v", m.dialedPods, one, two, three)
 			}
 		},
@@ -245,7 +248,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.tunnelDelays[one] = time.Second
 			m.startSession()
 			m.client.Reset(message.Cancel)
-			if synctest.Wait(); len(m.accessLogRecords) != 1 {
+			synctest.Wait()
+			if len(m.accessLogRecords) != 1 {
 				m.t.Errorf("got %v access log records, want 1 for the ended session", len(m.accessLogRecords))
 			}
 			ejected(m, 0)
@@ -256,7 +260,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.setFilters(newFixedDecisionPolicy("new", false))
 			m.session.Recheck()
 			time.Sleep(time.Second)
-			if synctest.Wait(); m.client.transcript() != resetTranscriptText ||
+			synctest.Wait()
+			if m.client.transcript() != resetTranscriptText ||
 				(m.server != nil && m.server.transcript() != "<CANCEL>") {
 				m.t.Errorf("client received %q and server %q, want both reset by the denial",
 					m.client.transcript(), m.server.transcript())
@@ -451,7 +456,8 @@ func TestFailuresAreLogged(t *testing.T) {
 	withTestMesh(t, func(m *testMesh) {
 		m.env.FailureLog = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler)))
 		m.cluster.Endpoints = nil
-		if m.startSession(); m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
+		m.startSession()
+		if m.env.FailureLog.CountsByCause()[failures.NoEndpoints] != 1 ||
 			m.accessLogRecords[0].Service != nil {
 			m.t.Errorf("failures = %v with record %+v, want one NoEndpoints failure without a Service",
 				m.env.FailureLog.CountsByCause(), m.accessLogRecords[0])
@@ -494,7 +500,8 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 			t.Errorf("%q: got %d and %d resets with %d bytes unread, want 1, 1 and %v",
 				c.prefix, down.resets, up.resets, from.reader.Len(), c.left)
 		}
-		if s.abort(&reasonIdleTimeout); down.resets != 1 || s.reasonClosedByProxy != nil {
+		s.abort(&reasonIdleTimeout)
+		if down.resets != 1 || s.reasonClosedByProxy != nil {
 			t.Error("a second abort() reset the session or changed its reason, want no effect")
 		}
 	}
@@ -517,7 +524,8 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 		&closeRecorder{TransportConn: hbone.FromNetConn(remote)}
 	_, _ = client.CloseWrite(), server.CloseWrite()
 	s := &Session{downstream: down}
-	if s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil); !down.closed || !up.closed {
+	s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil)
+	if !down.closed || !up.closed {
 		t.Errorf("downstream closed = %v, upstream closed = %v, want both", down.closed, up.closed)
 	}
 }

@@ -296,8 +296,8 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				if st := &env.Stats; st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
 					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
-					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with "+
-						"success = %v", st.ActiveSessions.Load(), st.Denied.Load(), st.Failed.Load(),
+					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with success = %v",
+						st.ActiveSessions.Load(), st.Denied.Load(), st.Failed.Load(),
 						m.Get("c").Stats.ConnectionsActive.Load(), reached)
 				} else if st.TotalSessions.Load() != 1 {
 					t.Errorf("TotalSessions = %d, want 1", st.TotalSessions.Load())

@@ -160,7 +160,8 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 			m.mu.Unlock()
 			c := m.env.Clusters.Get("c")
 			m.env.Clusters.Close()
-			if time.Sleep(time.Hour); m.env.Stats.ActiveSessions.Load() != 0 ||
+			time.Sleep(time.Hour)
+			if m.env.Stats.ActiveSessions.Load() != 0 ||
 				c.Stats.ConnectionsActive.Load() != 0 {
 				t.Errorf("%d sessions and %d connections remain at the end of the test, want none",
 					m.env.Stats.ActiveSessions.Load(), c.Stats.ConnectionsActive.Load())

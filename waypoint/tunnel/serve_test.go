@@ -117,7 +117,8 @@ func TestAddedNetworkFilterChecksOpenTunnel(t *testing.T) {
 			}
 			guarded.NetworkPlan.AddGuard(recheck.ConfigHash{1})
 			activate(guarded)
-			if c.RecheckChain(); guard.calls != 0 {
+			c.RecheckChain()
+			if guard.calls != 0 {
 				t.Error("the recheck of in-flight requests called the service")
 			}
 			want := guarded

@@ -186,7 +186,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("%d decisions changed and %d did not", changed, unchanged); changed == 0 || unchanged < changed {
+	t.Logf("%d decisions changed and %d did not", changed, unchanged)
+	if changed == 0 || unchanged < changed {
 		t.Error("the generator does not produce a useful mix")
 	}
 }

@@ -70,8 +70,8 @@ func TestMigrateCommandOutput(t *testing.T) {
 				t.Errorf("exit code %d, want %d and %q in:\n%s", code, tt.code, tt.want, out)
 			}
 			if _, err := os.Stat(dir); (err == nil) != (tt.code != 2) {
-				t.Errorf("Stat() of the output directory after exit code %d = %v, want it to exist unless the code "+
-					"is 2", code, err)
+				t.Errorf("Stat() of the output directory after exit code %d = %v, want it to exist unless the code is 2",
+					code, err)
 			}
 		})
 	}

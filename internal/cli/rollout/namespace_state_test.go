@@ -77,8 +77,8 @@ func TestReadNamespace(t *testing.T) {
 	if sn.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(sn.extensionResources) != 1 ||
 		len(sn.networkPolicies) != 1 ||
 		len(sn.Pods) != 1 || sn.findGateway("old") == nil {
-		t.Errorf("ReadNamespace() = %+v, want waypoint shop/old with its Gateway, one extension, one NetworkPolicy "+
-			"and one pod", sn)
+		t.Errorf("ReadNamespace() = %+v, want waypoint shop/old with its Gateway, one extension, one NetworkPolicy and one pod",
+			sn)
 	}
 	const want = "telemetries.telemetry.istio.io is forbidden"
 	if len(sn.unread) != 1 || !strings.Contains(joinUnread(sn.unread).Error(), want) {

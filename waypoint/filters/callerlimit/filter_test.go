@@ -239,7 +239,8 @@ func TestLimitIsEnforcedDuringConfigPush(t *testing.T) {
 				}
 			})
 		}
-		if clients.Wait(); allowed.Load() != 100 || sendRequest(first, "") == "ok" {
+		clients.Wait()
+		if allowed.Load() != 100 || sendRequest(first, "") == "ok" {
 			t.Errorf("%d requests were allowed, want 100", allowed.Load())
 		}
 	})

@@ -218,7 +218,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	x := New("POST", "/", "content-type: text/plain")
 	GetFakeCallbacks(x).Body = []byte("some")
 	GetFakeCallbacks(x).OutOfMemory = true
-	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
+	f.Request(x)
+	if len(GetFakeCallbacks(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("the body is compressed without free memory, want it unchanged")
 	}
 	callFinishOnFilters([]filter.HTTPFilter{f}, x)
@@ -232,7 +233,8 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
 	GetFakeCallbacks(x).Body = []byte("some")
-	if f.(filter.ResponseFilter).Response(x); x.Response.Fields.Len() > 0 {
+	f.(filter.ResponseFilter).Response(x)
+	if x.Response.Fields.Len() > 0 {
 		t.Errorf("response headers with the filter disabled on the route = %v, want none", x.Response.Fields.All())
 	}
 

@@ -219,7 +219,8 @@ func TestFlushedDataIsDecompressedImmediately(t *testing.T) {
 		if budget.HeldBytes() == 0 {
 			t.Errorf("%s: HeldBytes() = 0, want a reservation", e.name)
 		}
-		if callbacks.EndRequest(); budget.HeldBytes() != 0 {
+		callbacks.EndRequest()
+		if budget.HeldBytes() != 0 {
 			t.Errorf("%s: %d bytes are still reserved, want 0", e.name, budget.HeldBytes())
 		}
 		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {

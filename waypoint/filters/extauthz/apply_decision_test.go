@@ -208,13 +208,15 @@ func TestPolicyLatencyIsMeasuredOnlyIfNeeded(t *testing.T) {
 	e.setResponse(`{}`)
 	f, x := e.grpcFilter("grpc", ""), New("GET", "/")
 	x.Record.Start = time.Now().Add(-time.Second)
-	if f.Request(x); x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
+	f.Request(x)
+	if x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
 		t.Error("policy time was measured without a consumer, want zero times")
 	}
 	earlier := telemetry.At(time.Millisecond)
 	x.Record.Wanted = telemetry.WantPolicyTime
 	x.Record.Timing.PolicyStart = earlier
-	if f.Request(x); x.Record.Timing.PolicyStart != earlier || x.Record.Timing.PolicyEnd <= earlier {
+	f.Request(x)
+	if x.Record.Timing.PolicyStart != earlier || x.Record.Timing.PolicyEnd <= earlier {
 		t.Errorf("policy time = %v to %v, want the start %v and a later end",
 			x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd, earlier)
 	}

@@ -270,7 +270,8 @@ func TestAuthzResponseHeadersBecomeMetadata(t *testing.T) {
 		e.httpServiceFilter("60s",
 			`,"authorization_response":{"dynamic_metadata_from_headers":{"patterns":[{"prefix":"x-"}]}}`, "").Request(x)
 		got := x.Metadata.NamespaceAsStruct(metadataNamespace).AsMap()
-		if delete(got, "ext_authz_duration"); fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
+		delete(got, "ext_authz_duration")
+		if fmt.Sprint(got) != "map[x-a:1 x-b:1]" {
 			t.Errorf("status %d: metadata = %v, want x-a and x-b", status, got)
 		}
 		if headers := formatHeaders(x.TakeReply().Headers); strings.Contains(headers, headersToRemoveHeader) {
@@ -302,8 +303,7 @@ func TestTruncatedResponseFailsUnlessDenial(t *testing.T) {
 
 func TestNoCheckAfterClientDisconnect(t *testing.T) {
 	e := newHTTPTestEnv(t, func(http.ResponseWriter, *http.Request) {
-		t.Error("the service was called after the " +
-			"client disconnected, want no call")
+		t.Error("the service was called after the client disconnected, want no call")
 	})
 	x := New("GET", "/")
 	GetFakeCallbacks(x).ClientAborted = true

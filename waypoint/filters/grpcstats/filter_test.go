@@ -130,7 +130,8 @@ func TestMessagesCountedOnlyForGRPCWithEmitFilterState(t *testing.T) {
 	}
 	f = compileFilter(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(GetFakeCallbacks(x).BodyFilters) > 0 || len(Warnings(f)) != 1 {
+	f.Request(x)
+	if len(GetFakeCallbacks(x).BodyFilters) > 0 || len(Warnings(f)) != 1 {
 		t.Errorf("without emit_filter_state: got %d body filters and warnings %q, want 0 and one warning",
 			len(GetFakeCallbacks(x).BodyFilters), Warnings(f))
 	}

@@ -223,7 +223,8 @@ func TestSlowJWKSFetchTimesOut(t *testing.T) {
 	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	f := w.buildFilter(t,
 		remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
-	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
+	runFilter(f, New("GET", "/", token))
+	if s.requestCount.Load() != 4 {
 		t.Errorf("the fetcher made %d attempts, want 4", s.requestCount.Load())
 	}
 	s.blockResponses()

@@ -207,8 +207,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	length, _ := x.Response.Get("content-length")
 	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
 		length != "4" || log.Len() > 0 {
-		t.Errorf(`response, body, log = %+v, %q, %s, want 410 with "gone", its length, no server header and an empty `+
-			"log", x.Response, body, log)
+		t.Errorf(`response, body, log = %+v, %q, %s, want 410 with "gone", its length, no server header and an empty log`,
+			x.Response, body, log)
 	}
 }
 

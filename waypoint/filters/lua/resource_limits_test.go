@@ -92,7 +92,8 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("streamed body = %q with error %v, want nothing forwarded and status %v", passed, err, status)
 			}
-			if filtertest.GetFakeCallbacks(x).EndRequest(); budget.HeldBytes() > maxIdleLuaStateBytes {
+			filtertest.GetFakeCallbacks(x).EndRequest()
+			if budget.HeldBytes() > maxIdleLuaStateBytes {
 				t.Errorf("%d bytes are still reserved, want at most %v", budget.HeldBytes(), maxIdleLuaStateBytes)
 			}
 		})
@@ -126,7 +127,8 @@ func TestScriptCanScanLargeBody(t *testing.T) {
 	end`)
 	f.defaultScript.timeLimit = callTimeLimit
 	x := newPOST(append(bytes.Repeat([]byte("a"), 900_000), '!'))
-	if f.Request(x); x.TakeReply().Status != 403 {
+	f.Request(x)
+	if x.TakeReply().Status != 403 {
 		t.Error("the guard did not deny the request")
 	}
 }
@@ -240,7 +242,8 @@ func TestGlobalsSurviveExceededLimit(t *testing.T) {
 	end`)
 	for _, want := range []string{"Internal Server Error", "overload", "3"} {
 		x := filtertest.New("GET", "/")
-		if f.Request(x); x.TakeReply().Body != want {
+		f.Request(x)
+		if x.TakeReply().Body != want {
 			t.Errorf("the reply is not %q", want)
 		}
 	}
@@ -248,7 +251,8 @@ func TestGlobalsSurviveExceededLimit(t *testing.T) {
 
 func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) end`)
-	if f.Request(filtertest.New("GET", "/")); budget.HeldBytes() == 0 {
+	f.Request(filtertest.New("GET", "/"))
+	if budget.HeldBytes() == 0 {
 		t.Fatal("HeldBytes() after a request = 0, want the Lua state's memory")
 	}
 	// The test times out if the memory is never released.

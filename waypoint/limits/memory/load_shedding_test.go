@@ -10,7 +10,8 @@ func TestMonitorHandlesExceededLimitBeforeAnyLimiterIsAdded(t *testing.T) {
 	m := NewMonitor(Options{LimitBytes: 1, Evictor: NewEvictor(func() []Conn { return nil })})
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.shedLoadLocked(1<<20, 0); m.isSheddingLoad {
+	m.shedLoadLocked(1<<20, 0)
+	if m.isSheddingLoad {
 		t.Error("the monitor sheds load although no work is in flight")
 	}
 }

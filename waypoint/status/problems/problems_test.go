@@ -44,8 +44,8 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 		wantLogged(1, "istiod is unreachable")
 		if all := l.ListActiveProblems(); len(all) != 3 || !all[0].Since.Equal(began) ||
 			!all[2].Since.Equal(began.Add(time.Minute)) {
-			t.Errorf("ListActiveProblems() = %+v, want three, the first since the start and the last since a minute "+
-				"later", all)
+			t.Errorf("ListActiveProblems() = %+v, want three, the first since the start and the last since a minute later",
+				all)
 		}
 		now = now[1:2]
 		wantLogged(1, "resolved: istiod is unreachable")

@@ -421,8 +421,8 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		t.Fatal(err)
 	}
 	if end, err := s.ReadHead(&message.Head{}); !end || err != nil {
-		t.Errorf("ReadHead() = %v, %v, want a complete response on a connection that cannot be reused, since it "+
-			"cannot be polled", end, err)
+		t.Errorf("ReadHead() = %v, %v, want a complete response on a connection that cannot be reused, since it cannot be polled",
+			end, err)
 	} else if c.Reusable() {
 		t.Error("Reusable() = true, want false for a connection that cannot be polled")
 	}

@@ -28,11 +28,13 @@ func (sc *scriptRunner) startMethodCall(line string) {
 	var returned, waited atomic.Bool
 	go func() {
 		result := sc.callStreamMethod(verb, arg)
-		if returned.Store(true); result != "ok" || waited.Load() {
+		returned.Store(true)
+		if result != "ok" || waited.Load() {
 			sc.recordOutput("= %s: %v", verb, result)
 		}
 	}()
-	if synctest.Wait(); !returned.Load() {
+	synctest.Wait()
+	if !returned.Load() {
 		sc.recordOutput("= %s waits", verb)
 		waited.Store(true)
 	}

@@ -228,13 +228,15 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	synctest.Wait()
 	if sc.server != nil {
 		sc.server.Close()
-		if sc.takeOutput(); sc.lastReportedMemoryUse != "nothing" || sc.conn.onReset != nil {
+		sc.takeOutput()
+		if sc.lastReportedMemoryUse != "nothing" || sc.conn.onReset != nil {
 			sc.t.Errorf("after Close: memory in use = %s, reset callback set = %v, want nothing and false",
 				sc.lastReportedMemoryUse, sc.conn.onReset != nil)
 		}
 		return
 	}
-	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBufferCount != 0 {
+	sc.client.EndExchange()
+	if sc.budget.available != sc.budgetSize || sc.unfreedBufferCount != 0 {
 		sc.t.Errorf("after EndExchange: %d bytes and %d buffers are held, want none",
 			sc.budgetSize-sc.budget.available, sc.unfreedBufferCount)
 	}

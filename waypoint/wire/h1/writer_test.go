@@ -333,8 +333,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		s := NewClientConn(wire, Options{}).NewStream()
 		if err := s.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
 			len(wire.writtenOutput) > 0 {
-			t.Errorf("%s: request WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or "+
-				"output", name, err, wire.wasReset, wire.writtenOutput)
+			t.Errorf("%s: request WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or output",
+				name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if h.Fields.Len() == 0 {
 			continue
@@ -344,8 +344,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		_, server, _ := startExchange(t, wire, Options{})
 		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
 			len(wire.writtenOutput) > 0 {
-			t.Errorf("%s: response WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or "+
-				"output", name, err, wire.wasReset, wire.writtenOutput)
+			t.Errorf("%s: response WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or output",
+				name, err, wire.wasReset, wire.writtenOutput)
 		}
 		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.writtenOutput) == 0 {
 			t.Errorf("%s: WriteHead(502) after the rejected headers = %v, want it written", name, err)

@@ -33,11 +33,13 @@ func (sc *scriptRunner) runCallLine(words []string) {
 		var returned atomic.Bool
 		go func() {
 			result := d.callStreamMethod(verb, words[2:])
-			if returned.Store(true); result != "ok" || d.unmarkCommandAsBlocked(verb) {
+			returned.Store(true)
+			if result != "ok" || d.unmarkCommandAsBlocked(verb) {
 				sc.appendOutputLinef(d.id, "= %d %s: %s", id, verb, result)
 			}
 		}()
-		if synctest.Wait(); !returned.Load() {
+		synctest.Wait()
+		if !returned.Load() {
 			sc.appendOutputLinef(d.id, "= %d %s waits", id, verb)
 			d.markCommandAsBlocked(verb)
 		}
@@ -193,7 +195,8 @@ func (d *streamDriver) Suspend() func() {
 // test. On a server connection, the stream's handler returns. On a client
 // connection, the stream is reset with CANCEL.
 func (d *streamDriver) finishUsingStream() {
-	if close(d.commands); d.runner.conn.isClient {
+	close(d.commands)
+	if d.runner.conn.isClient {
 		d.stream.Reset(message.Cancel)
 	}
 }

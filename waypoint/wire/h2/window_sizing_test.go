@@ -56,7 +56,8 @@ func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
 	} {
 		var got perStreamSendLimits
 		got.update(want.maxConnWindow)
-		if got.update(want.maxConnWindow - 1); got != want {
+		got.update(want.maxConnWindow - 1)
+		if got != want {
 			t.Errorf("limits = %+v, want\n%+v", got, want)
 		}
 	}
@@ -146,7 +147,8 @@ func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 		if step.peerSends {
 			s.dataFramesReceived.Add(1)
 		}
-		if s.estimatePeerRead(); s.send.peerReadBytes != step.read || s.send.maxWindow != step.most {
+		s.estimatePeerRead()
+		if s.send.peerReadBytes != step.read || s.send.maxWindow != step.most {
 			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes,
 				s.send.maxWindow,
 				step.read, step.most)
@@ -176,8 +178,8 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 		}
 		if large, small := b.initialWindow(mib, false),
 			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
-			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced "+
-				"under load", c.requests, large, small)
+			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced under load",
+				c.requests, large, small)
 		}
 		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) ||
 			b.RecvWindowGrowthBytes() != c.growth {
@@ -227,17 +229,21 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	if b.TryReserve(1) {
 		t.Error("limit of 100: second TryReserve(1) = true, want false")
 	}
-	if b.Release(1); b.HeldBytes() != 49 {
+	b.Release(1)
+	if b.HeldBytes() != 49 {
 		t.Errorf("HeldBytes() = %d, want 49", b.HeldBytes())
 	}
-	if b.addUnread(50); b.shouldShrinkWindows() {
+	b.addUnread(50)
+	if b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() at half the limit = true, want false")
 	}
-	if b.addUnread(1); !b.shouldShrinkWindows() {
+	b.addUnread(1)
+	if !b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() above half the limit = false, want true")
 	}
 	b.reserveWindowGrowth(2)
-	if b.releaseWindowGrowth(1); b.RecvWindowGrowthBytes() != 1 {
+	b.releaseWindowGrowth(1)
+	if b.RecvWindowGrowthBytes() != 1 {
 		t.Errorf("RecvWindowGrowthBytes() = %d, want 1", b.RecvWindowGrowthBytes())
 	}
 }

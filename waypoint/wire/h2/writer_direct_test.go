@@ -91,7 +91,8 @@ func (f *directWriteFixture) write(text string) (direct bool) {
 func (f *directWriteFixture) enableDirectWrites() {
 	f.t.Helper()
 	for range 1000 {
-		if f.write("warm-up "); f.conn.writer.inlineWrites.inlineWritesAllowed == maxDirectWritesPerBatch {
+		f.write("warm-up ")
+		if f.conn.writer.inlineWrites.inlineWritesAllowed == maxDirectWritesPerBatch {
 			return
 		}
 	}

@@ -125,7 +125,8 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	for _, c := range []struct{ more, size int }{
 		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
 	} {
-		if fw.reserveBufferSpace(c.more); cap(fw.buf.b) != c.size || string(fw.buf.b) != "x" {
+		fw.reserveBufferSpace(c.more)
+		if cap(fw.buf.b) != c.size || string(fw.buf.b) != "x" {
 			t.Errorf(`after reserveBufferSpace(%d), the buffer has %q and capacity %d, want "x" and %d`,
 				c.more, fw.buf.b, cap(fw.buf.b), c.size)
 		}
@@ -145,8 +146,8 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	if n, err := fw.writeBatch(mt, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
 		blocks[0].pooledBuffer != nil ||
 		fw.vectoredWriteBufs[0] != nil {
-		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing "+
-			"retained", n, err, blocks[0].pooledBuffer != nil, fw.vectoredWriteBufs[0] != nil)
+		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing retained",
+			n, err, blocks[0].pooledBuffer != nil, fw.vectoredWriteBufs[0] != nil)
 	}
 }
 

@@ -218,7 +218,8 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 	}
 	check := func(p *testAcceptor, c net.Conn, events ...string) {
 		p.t.Helper()
-		if p.checkEvents(events...); !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
+		p.checkEvents(events...)
+		if !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
 			p.t.Errorf("closed = %v with %d failed handshakes, want true and 1",
 				isClosed(c), p.Stats.HandshakeFailed.Load())
 		}
@@ -233,7 +234,8 @@ func TestFailedHandshakesAreReported(t *testing.T) {
 	t.Run("it says nothing for ten seconds", func(t *testing.T) {
 		withTestAcceptor(t, failed, func(p *testAcceptor) {
 			c := p.dial("10.0.0.1")
-			if time.Sleep(10*time.Second - 1); isClosed(c) {
+			time.Sleep(10*time.Second - 1)
+			if isClosed(c) {
 				p.t.Error("the connection closed before the timeout, want it open")
 			}
 			time.Sleep(time.Nanosecond)
@@ -267,7 +269,8 @@ func TestAcceptErrorBackoff(t *testing.T) {
 func TestServeReturnsWhenListenerCloses(t *testing.T) {
 	withTestAcceptor(t, func(*testAcceptor) {}, func(a *testAcceptor) {
 		_ = a.Close()
-		if time.Sleep(time.Second); len(a.serveErr) == 0 {
+		time.Sleep(time.Second)
+		if len(a.serveErr) == 0 {
 			a.t.Error("Serve() is still running after the listener closed, want it to return")
 		}
 	})

@@ -76,7 +76,8 @@ func TestIdleChecksStopOnceTunnelIsSuspended(t *testing.T) {
 			t.Fatal(err)
 		}
 		for scans, want := range []int{1, 2, 2, 2} {
-			if synctest.Wait(); len(requests) != want {
+			synctest.Wait()
+			if len(requests) != want {
 				t.Errorf("after %d scans: %d requests, want %d", scans, len(requests), want)
 			}
 			server.SuspendIdle()

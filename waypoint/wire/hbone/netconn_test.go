@@ -86,7 +86,8 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 				(n == 0) != c.noWrite {
 				t.Errorf("%s: Write() = %d, %v, want a timeout = %v", c.name, n, err, c.noWrite)
 			}
-			if time.Sleep(time.Hour); tunnel.secondsUntilReset.Load() != c.reset {
+			time.Sleep(time.Hour)
+			if tunnel.secondsUntilReset.Load() != c.reset {
 				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.secondsUntilReset.Load(), c.reset)
 			}
 		})
@@ -138,7 +139,8 @@ func TestNonTCPConnFallbacks(t *testing.T) {
 		if got := ToNetConn(c); got != local {
 			t.Errorf("pipe: ToNetConn(c) = %v, want %v", got, local)
 		}
-		if end(c); peer.SetDeadline(time.Time{}) == nil {
+		end(c)
+		if peer.SetDeadline(time.Time{}) == nil {
 			t.Errorf("the connection is open after %s, want it closed", name)
 		}
 	}

@@ -267,7 +267,8 @@ func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
 		if _, err := evaluateLuaSource(s, time.Minute, `all = nil collectgarbage()`); err != nil || budget.reserved > 100<<10 {
 			t.Errorf("%s: %d bytes are still reserved (%v), want at most 100 KiB", object, budget.reserved, err)
 		}
-		if s.Close(); budget.reserved != 0 {
+		s.Close()
+		if budget.reserved != 0 {
 			t.Errorf("%s: %d bytes are reserved after Close, want 0", object, budget.reserved)
 		}
 	}
