@@ -99,11 +99,12 @@ func TestUnusableProviderDeniesRequests(t *testing.T) {
 				`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "403"}}`,
 			}, "",
 		},
+		// 403 in its lower 32 bits.
 		{
 			Newest, []string{
 				`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "-4294966893"}}`,
 			}, "statusOnError",
-		}, // 403 in its lower 32 bits
+		},
 		{
 			Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "pathPrefix": "x"}}`},
 			"pathPrefix",

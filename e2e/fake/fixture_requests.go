@@ -60,9 +60,9 @@ func (fr *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*req
 	if c == nil || hasKey(r.options, "new") || hasKey(r.options, "eager") {
 		c = from.HTTPClient(addr, h2)
 		c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
-			InsecureSkipVerify: true,
+			InsecureSkipVerify: true, // the application's test certificate
 			ServerName:         sni,
-		} // the application's test certificate
+		}
 		fr.httpClients[key] = c
 	}
 	host := r.options["host"]

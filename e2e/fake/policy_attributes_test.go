@@ -236,9 +236,9 @@ func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error)
 	c := from.HTTPClient(addr, h2)
 	defer c.CloseIdleConnections()
 	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{
-		InsecureSkipVerify: true,
+		InsecureSkipVerify: true, // the application's test certificate
 		ServerName:         "shop.example",
-	} // the application's test certificate
+	}
 	scheme := "http"
 	if kind == "TLS" {
 		scheme = "https"

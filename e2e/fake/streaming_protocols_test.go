@@ -105,9 +105,10 @@ func checkGRPCDeadlineOnSlowServer(ctx context.Context, t *testing.T, c testgrpc
 	defer cancel()
 	stream, err := c.FullDuplexCall(ctx)
 	if err == nil {
+		// Recv returns the error.
 		_ = stream.Send(&testgrpc.StreamingOutputCallRequest{
 			Payload: interop.ClientNewPayload(testgrpc.PayloadType_COMPRESSABLE, 27182),
-		}) // Recv returns the error
+		})
 		_, err = stream.Recv()
 	}
 	late := status.Code(err) == codes.Unavailable && strings.HasSuffix(err.Error(), "reset reason: remote reset") &&

@@ -69,9 +69,10 @@ func (m *goModule) buildMutantTestBinary(
 		u.baselineRunsFastestFirst = append(u.baselineRunsFastestFirst,
 			&unmutatedTestRun{name: name, mutationsReachedByTest: map[int]bool{}})
 	}
+	// Many tests spend their time waiting.
 	err = forEachParallel(u.baselineRunsFastestFirst, 2*jobs, func(t *unmutatedTestRun) error {
 		return u.recordCoverage(ctx, t, filepath.Join(dir, t.name))
-	}) // many tests spend their time waiting
+	})
 	slices.SortFunc(u.baselineRunsFastestFirst, func(a, b *unmutatedTestRun) int {
 		return cmp.Compare(a.duration, b.duration)
 	})

@@ -75,8 +75,8 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 			ServerHeader:          hcmv3.HttpConnectionManager_PASS_THROUGH,
 			SuppressEnvoyHeaders:  true,
 		}},
-		endpointServer: &http.Server{Handler: endpoint},
-	} // only the test waypoint connects to it
+		endpointServer: &http.Server{Handler: endpoint}, // only the test waypoint connects to it
+	}
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const unlimited = 1 << 30
 	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
@@ -170,13 +170,14 @@ func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	}
 	info.FilterState.Set(filter.PeerPrincipalKey, from, filter.NotShared)
 	client, server := net.Pipe()
+	// The client observes how the connection ends.
 	w.goroutines.Go(func() {
 		_ = w.exchangeEnv.ServeConn(&exchange.DownstreamConn{
 			Conn:          hbone.FromNetConn(server),
 			ConnInfo:      info,
 			ChainResolver: w,
 		})
-	}) // the client observes how the connection ends
+	})
 	tr := &http.Transport{
 		DisableCompression: true,
 		DialContext:        func(context.Context, string, string) (net.Conn, error) { return client, nil },

@@ -48,9 +48,11 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 // appended. text is either an address that parseHostPort accepts or a URL with
 // a path, such as that of a reverse proxy in front of the admin port.
 func parseBaseURL(text string, defaultPort uint16) (string, error) {
-	if u, err := url.Parse(text); err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" &&
-		(u.Scheme == "https" || (u.Port() != "" && strings.Trim(u.Path, "/") != "")) {
-		return strings.TrimSuffix(text, "/"), nil
+	if u, err := url.Parse(text); err == nil && u.Host != "" {
+		hasPortAndPath := u.Port() != "" && strings.Trim(u.Path, "/") != ""
+		if u.Scheme == "https" || (u.Scheme == "http" && hasPortAndPath) {
+			return strings.TrimSuffix(text, "/"), nil
+		}
 	}
 	address, err := parseHostPort(text, defaultPort)
 	return "http://" + address, err

@@ -55,7 +55,7 @@ type accessLogEntry struct {
 
 // A requestLog joins two views of each demo request: the client's, and the
 // waypoint's access log entry. It matches them by x-request-id and sends the
-// combined records to the channels that its watch method returns.
+// combined records to its subscribers.
 type requestLog struct {
 	accessLogFile *os.File
 	quit          chan struct{}

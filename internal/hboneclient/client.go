@@ -34,7 +34,7 @@ func Connect(
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			return verifyWaypointCert(&s, roots, identity)
-		}, // see above
+		},
 	})
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = raw.Close() // report the handshake error instead

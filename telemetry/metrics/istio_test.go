@@ -3,7 +3,7 @@ package metrics
 import (
 	"fmt"
 	"log/slog"
-	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -88,6 +88,28 @@ func renderMetrics(t *testing.T, m *Mesh) string {
 // each kind and one TCP connection with a golden file. Do not update the file
 // lightly: renaming a metric or label breaks every user's dashboards.
 func TestMetricsMatchGoldenFile(t *testing.T) {
+	golden.Check(t, "testdata/istio.txt", abbreviatePeerLabels(renderSampleTraffic(t)))
+}
+
+// abbreviatePeerLabels lists each distinct set of peer labels once, and refers to
+// it by name in the series, so that a change to the golden file can be reviewed.
+func abbreviatePeerLabels(text string) string {
+	var definitions strings.Builder
+	names := map[string]string{}
+	peerLabels := regexp.MustCompile(`reporter=.*?destination_cluster="[^"]*"`)
+	text = peerLabels.ReplaceAllStringFunc(text, func(labels string) string {
+		if names[labels] == "" {
+			names[labels] = fmt.Sprint("PEERS", len(names)+1)
+			fmt.Fprintf(&definitions, "%s:\n  %s\n", names[labels], strings.ReplaceAll(labels, `",`, "\"\n  "))
+		}
+		return names[labels]
+	})
+	return definitions.String() + text
+}
+
+// renderSampleTraffic returns the metrics of a few requests and a TCP session.
+func renderSampleTraffic(t *testing.T) string {
+	t.Helper()
 	m := NewMesh(MeshOptions{Version: "1.31.4", Now: fixedClock(testStartTime)})
 	c := mustCompileStatsFilter(t, m, waypointStatsConfig)
 
@@ -126,11 +148,11 @@ func TestMetricsMatchGoldenFile(t *testing.T) {
 	conn.Close(&r)
 	conn.Close(&r) // the second Close has no effect
 
-	golden.Check(t, "testdata/istio.txt", renderMetrics(t, m))
+	return renderMetrics(t, m)
 }
 
-// TestMetricNamesAndLabelsMatchIstio verifies that the golden file can be
-// parsed by Prometheus and has the metric and label names of Istio's waypoint.
+// TestMetricNamesAndLabelsMatchIstio verifies that the metrics can be
+// parsed by Prometheus and have the metric and label names of Istio's waypoint.
 // The names are listed here independently of the code and the golden file.
 func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 	peers := "reporter source_workload source_canonical_service source_canonical_revision " +
@@ -148,13 +170,8 @@ func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 		"istio_tcp_sent_bytes_total": tcp, "istio_tcp_received_bytes_total": tcp,
 		"istio_build": "component tag",
 	}
-	text, err := os.Open("testdata/istio.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = text.Close() }()
 	parser := expfmt.NewTextParser(model.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(text)
+	families, err := parser.TextToMetricFamilies(strings.NewReader(renderSampleTraffic(t)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,8 +1,6 @@
 package config
 
 import (
-	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
-
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
 // dumpConfig formats a compiled configuration as readable text, for fixtures

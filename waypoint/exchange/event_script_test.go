@@ -46,8 +46,8 @@ import (
 //	WHO writes TEXT                        send raw bytes; "|" is CRLF
 //	WHO resets [REFUSED_STREAM]            reset the request
 //	WHO closes, WHO breaks                 half-close or reset the connection
-//	tunnels open|refused|DURATION          accept, reject or delay new upstream tunnels
-//	fails heads|bodies|flushes|ends        fail such writes to a client on the HBONE port
+//	dial open|refused|DURATION             accept, reject or delay new upstream tunnels
+//	fail-writes heads|bodies|flushes|ends  fail such writes to a client on the HBONE port
 //	wait DURATION                          advance the clock
 //	push [FILTER, …]                       activate a filter chain with these filters;
 //	                                       "push nothing" removes the chain
@@ -61,9 +61,9 @@ import (
 // last line lists the counters. The -update flag rewrites these lines. Three
 // options change the output:
 //
-//   - "shows record" adds the whole telemetry record.
-//   - "shows watchers" adds the route metrics, the tap and the failure log.
-//   - "shows no-endpoint" omits the endpoint's events, which can race with a
+//   - "print record" adds the whole telemetry record.
+//   - "print watchers" adds the route metrics, the tap and the failure log.
+//   - "print no-endpoint" omits the endpoint's events, which can race with a
 //     reset.
 func TestScriptedRequestEventOrder(t *testing.T) {
 	runScriptFiles(t, "testdata/scripts/*.txt", runTestScriptSection)
@@ -84,10 +84,10 @@ func runTestScriptSection(t *testing.T, section string) string {
 			continue
 		}
 		out.WriteString(line)
-		if word == "#" || (sr.env == nil && sr.applyConfigLine(word, rest)) {
+		if word == "#" || (sr.proxy == nil && sr.applyConfigLine(word, rest)) {
 			continue
 		}
-		if sr.env == nil {
+		if sr.proxy == nil {
 			sr.startProxy()
 		}
 		before := elapsedTruncatedTo100ms(sr.startTime)
@@ -95,7 +95,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 		synctest.Wait()
 		out.WriteString(sr.formatEvents(before))
 	}
-	out.WriteString("  counted" + formatCounters("", &sr.env.Stats) + sr.formatClusterCounters("c", "") +
+	out.WriteString("  counted" + formatCounters("", &sr.proxy.Stats) + sr.formatClusterCounters("c", "") +
 		sr.formatClusterCounters("m", "mirror.") + sr.formatTelemetryCounts() + "\n")
 	sr.close()
 	if strings.HasSuffix(section, "\n\n") {
@@ -108,7 +108,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 // simulated endpoints exchange data through the proxy, one step at a time.
 type testScriptRunner struct {
 	*testEnv
-	env           *Proxy
+	proxy         *Proxy
 	startTime     time.Time
 	done          chan struct{}
 	activeChain   atomic.Pointer[compiled.Chain]
@@ -161,7 +161,7 @@ func (sr *testScriptRunner) pushClusters() {
 			}),
 		},
 	}
-	sr.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": sr.cluster, "m": mirrorCluster}})
+	sr.proxy.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": sr.cluster, "m": mirrorCluster}})
 }
 
 // startProxy starts the proxy and connects the client.
@@ -179,7 +179,7 @@ func (sr *testScriptRunner) startProxy() {
 	if sr.memoryBudget == nil {
 		sr.memoryBudget = h2.NewBudget(1 << 30)
 	}
-	sr.env = &Proxy{
+	sr.proxy = &Proxy{
 		Clusters: cluster.NewManager(cluster.Options{
 			Dialer: sr,
 			Logger: discardLogger,
@@ -199,7 +199,7 @@ func (sr *testScriptRunner) startProxy() {
 		},
 	}
 	if sr.memoryExhausted {
-		sr.env.Admission = newOutOfMemoryLimiter(&sr.env.Stats.Active)
+		sr.proxy.Admission = newOutOfMemoryLimiter(&sr.proxy.Stats.Active)
 	}
 	if slices.Contains(sr.responseHeadersToPrint, "watchers") {
 		sr.enableTelemetryObservers()
@@ -255,7 +255,7 @@ func (sr *testScriptRunner) newInMemoryConnPair() (local, remote net.Conn) {
 // connection.
 func (sr *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 	if sr.onHBONEPort {
-		sr.env.ServeStream(failingStream{s, sr}, &sr.connInfo, sr.ChainForNewRequest(), sr)
+		sr.proxy.ServeStream(failingStream{s, sr}, &sr.connInfo, sr.ChainForNewRequest(), sr)
 		return
 	}
 	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
@@ -273,7 +273,7 @@ func (sr *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as protocol detection does
 		return
 	}
-	if err := sr.env.ServeConn(c); errors.Is(err, ErrSuspended) {
+	if err := sr.proxy.ServeConn(c); errors.Is(err, ErrSuspended) {
 		sr.proxyEventLog.recordEvent("the connection is suspended", false)
 	}
 }
@@ -350,7 +350,7 @@ func (sr *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	sr.connCounts[role]++
 	name := fmt.Sprint(role, " ", sr.connCounts[role])
 	sr.mu.Unlock()
-	if tunnel := s.AsTunnelConn(); sr.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
+	if tunnel := s.AsTunnelConn(); sr.proxy.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
 		_ = h2.NewServer(tunnel, h2.Options{Logger: discardLogger}, func(s *h2.Stream) {
 			sr.addPeer(name, tunnel, s).receiveHTTP2()
 			<-sr.done
@@ -365,11 +365,11 @@ func (sr *testScriptRunner) runStep(word, rest string) {
 	switch word {
 	case "wait":
 		time.Sleep(mustParseDuration(rest))
-	case "tunnels":
+	case "dial":
 		sr.mu.Lock()
 		defer sr.mu.Unlock()
 		sr.upstreamDialBehavior = rest
-	case "fails":
+	case "fail-writes":
 		sr.mu.Lock()
 		defer sr.mu.Unlock()
 		sr.writeOperationToFail = rest
@@ -378,7 +378,7 @@ func (sr *testScriptRunner) runStep(word, rest string) {
 	case "recheck":
 		go sr.applyNewConfigToOpenTraffic()
 	case "drain":
-		sr.env.Draining.Store(true)
+		sr.proxy.Draining.Store(true)
 	case "suspend":
 		sr.proxyConn.SuspendIdle() // the first call only marks idle streams
 		sr.proxyConn.SuspendIdle()
@@ -438,7 +438,7 @@ func (sr *testScriptRunner) pushConfig(spec string) {
 }
 
 func (sr *testScriptRunner) applyNewConfigToOpenTraffic() {
-	sr.env.Recheck()
+	sr.proxy.Recheck()
 	sr.mu.Lock()
 	a := sr.lastTunnelAuthzState
 	sr.mu.Unlock()
@@ -484,11 +484,11 @@ func (sr *testScriptRunner) close() {
 		_ = p.Close()
 	}
 	close(sr.done)
-	c, copied := sr.env.Clusters.Get("c"), sr.env.Clusters.Get("m")
-	sr.env.Clusters.Close()
+	c, copied := sr.proxy.Clusters.Get("c"), sr.proxy.Clusters.Get("m")
+	sr.proxy.Clusters.Close()
 	time.Sleep(time.Hour) // let blocked goroutines and timers finish
 	synctest.Wait()
-	assertAllGaugesAreZero(sr.t, &sr.env.Stats)
+	assertAllGaugesAreZero(sr.t, &sr.proxy.Stats)
 	assertAllGaugesAreZero(sr.t, &c.Stats)
 	assertAllGaugesAreZero(sr.t, &copied.Stats)
 	if n := sr.memoryBudget.HeldBytes(); n != 0 {

@@ -15,9 +15,9 @@ import (
 // TestReleaseClearsRequestData verifies that a pooled exchange does not leak
 // one client's claims, principal or headers to the next request.
 func TestReleaseClearsRequestData(t *testing.T) {
-	env := &Proxy{}
-	e := env.pool.get()
-	e.fwd.proxy = env
+	proxy := &Proxy{}
+	e := proxy.pool.get()
+	e.fwd.proxy = proxy
 	e.downstream = resetRecordingStream{}
 	e.chain = &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))

@@ -52,7 +52,7 @@ import (
 //	hcm NAME [VALUE]      a connection manager setting; see scriptSettingFuncsByName
 //	cluster NAME [VALUE]  a cluster setting; see scriptSettingFuncsByName
 //	filter NAME [VALUE]   an HTTP filter; see testFiltersByName
-//	shows NAME …          additional response headers to print
+//	print NAME …          additional response headers to print
 //
 // These lines are the input:
 //
@@ -65,7 +65,7 @@ import (
 // These lines are the expected output, which the -update flag rewrites:
 //
 //	< STATUS [NAME:VALUE …] [BODY]
-//	                      the response, with content-length and the "shows" headers
+//	                      the response, with content-length and the "print" headers
 //	= CODE FLAGS DETAILS  the log entry, with the number of attempts
 //	~ METHOD PATH HOST BODY
 //	                      the request that the mirror cluster received
@@ -152,7 +152,7 @@ func (e *testEnv) applyConfigLine(word, rest string) bool {
 	case "hcm", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
 		scriptSettingFuncsByName[word+" "+name](e, value)
-	case "shows":
+	case "print":
 		e.responseHeadersToPrint = strings.Fields(rest)
 	case "filter":
 		addTestFilterFromSpec(e.httpManager, rest)
@@ -403,7 +403,7 @@ func (e *testEnv) withClientConn(do func(client net.Conn)) {
 		}},
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": e.cluster, "m": mirrorCluster}})
-	env := &Proxy{
+	proxy := &Proxy{
 		Clusters:     m,
 		Logger:       logger,
 		MemoryBudget: e.memoryBudget,
@@ -412,7 +412,8 @@ func (e *testEnv) withClientConn(do func(client net.Conn)) {
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&DownstreamConn{
+		// Fails when the client closes.
+		_ = proxy.ServeConn(&DownstreamConn{
 			Conn: readStoppingConn{hbone.FromNetConn(server), server},
 			ConnInfo: &filter.Conn{
 				LocalAddr:  netip.MustParseAddrPort("10.96.0.10:80"),
@@ -421,7 +422,7 @@ func (e *testEnv) withClientConn(do func(client net.Conn)) {
 			ChainResolver: e,
 			IsHTTP2:       e.clientUsesHTTP2,
 			H2Options:     &h2.Options{},
-		}) // Fails when the client closes.
+		})
 		close(served)
 	}()
 	do(client)
@@ -432,7 +433,7 @@ func (e *testEnv) withClientConn(do func(client net.Conn)) {
 	m.Close()
 	e.activeConnsWaitGroup.Wait()
 	synctest.Wait() // a mirror may still be releasing its stream
-	assertAllGaugesAreZero(e.t, &env.Stats)
+	assertAllGaugesAreZero(e.t, &proxy.Stats)
 	assertAllGaugesAreZero(e.t, &c.Stats)
 	assertAllGaugesAreZero(e.t, &copied.Stats)
 	if e.memoryBudget != nil && (e.memoryBudget.HeldBytes() != 0 || e.memoryBudget.QueuedBytes() != 0) {

@@ -170,9 +170,9 @@ func (r *relay) keepLocked(c message.Chunk) {
 		return
 	}
 	size := len(r.prefix) + r.chunks.Len() + len(c.Bytes)
-	env := r.budget.proxy
+	proxy := r.budget.proxy
 	if size > r.limit {
-		r.countAbandoned(&env.Stats.BodiesTooLarge)
+		r.countAbandoned(&proxy.Stats.BodiesTooLarge)
 		r.discardLocked()
 		return
 	}
@@ -182,8 +182,8 @@ func (r *relay) keepLocked(c message.Chunk) {
 	if r.complete && size <= maxSmallBodyBytes {
 		return
 	}
-	if !env.RetryBudget.TryReserve(r.budget.client, int64(r.chunks.Cap()-r.reserved)) {
-		r.countAbandoned(&env.Stats.BodiesWithoutMemory)
+	if !proxy.RetryBudget.TryReserve(r.budget.client, int64(r.chunks.Cap()-r.reserved)) {
+		r.countAbandoned(&proxy.Stats.BodiesWithoutMemory)
 		r.discardLocked()
 		return
 	}

@@ -87,7 +87,7 @@ func formatCounters(prefix string, stats any, names ...string) (s string) {
 // formatClusterCounters formats the request counters of the named cluster and
 // its hosts.
 func (sr *testScriptRunner) formatClusterCounters(name, prefix string) string {
-	c := sr.env.Clusters.Get(name)
+	c := sr.proxy.Clusters.Get(name)
 	s := formatCounters(prefix, &c.Stats, "RequestsActive", "RetriesActive", "RetriesTotal", "Timeouts", "Ejections")
 	for _, h := range c.Hosts() {
 		s += formatCounters(h.EndpointKey+".", &h.Stats, "RequestsSuccess", "RequestsError", "RequestsTimeout")
@@ -98,12 +98,12 @@ func (sr *testScriptRunner) formatClusterCounters(name, prefix string) string {
 // enableTelemetryObservers enables the route metrics, the tap and the failure
 // log.
 func (sr *testScriptRunner) enableTelemetryObservers() {
-	sr.env.RouteMetrics = &metrics.Routes{}
-	sr.env.Tap = &tap.Tap{}
-	sr.env.FailureLog = diagnosis.NewLog(eventlog.New(discardLogger))
-	sr.env.RouteMetrics.Snapshot()
+	sr.proxy.RouteMetrics = &metrics.Routes{}
+	sr.proxy.Tap = &tap.Tap{}
+	sr.proxy.FailureLog = diagnosis.NewLog(eventlog.New(discardLogger))
+	sr.proxy.RouteMetrics.Snapshot()
 	var err error
-	if sr.tapWatcher, err = sr.env.Tap.Watch(tap.Filter{}); err != nil {
+	if sr.tapWatcher, err = sr.proxy.Tap.Watch(tap.Filter{}); err != nil {
 		sr.t.Fatal(err)
 	}
 }
@@ -115,11 +115,11 @@ func (sr *testScriptRunner) formatTelemetryCounts() string {
 		return ""
 	}
 	var requests, failed uint64
-	routes, _ := sr.env.RouteMetrics.Snapshot()
+	routes, _ := sr.proxy.RouteMetrics.Snapshot()
 	for _, r := range routes {
 		requests += r.Requests
 	}
-	for _, n := range sr.env.FailureLog.CountsByCause() {
+	for _, n := range sr.proxy.FailureLog.CountsByCause() {
 		failed += n
 	}
 	return fmt.Sprintf(" routes=%d tap=%d failures=%d", requests, len(sr.tapWatcher.Requests), failed)

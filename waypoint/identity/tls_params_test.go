@@ -48,10 +48,11 @@ func TestCompileTLSParams(t *testing.T) {
 			"1.2-1.2 [X25519 CurveP256] [TLS_RSA_WITH_AES_128_CBC_SHA]",
 		},
 		{`{"cipher_suites":["PSK-AES128-CBC-SHA"]}`, "cipher_suites: none of", "cipher_suites: none of"},
+		// The list applies only to TLS 1.2.
 		{
 			`{"cipher_suites":["PSK-AES128-CBC-SHA"],"tls_minimum_protocol_version":"TLSv1_3"}`,
 			"1.3-1.3 [X25519 CurveP256] []", "1.3-1.3 [X25519 CurveP256] []",
-		}, // the list applies only to TLS 1.2
+		},
 		{
 			`{"cipher_suites":["ECDHE-RSA-AES128-GCM-SHA256","ECDHE-RSA-CHACHA20-POLY1305"],"compliance_policies":["FIPS_202205"]}`,
 			"1.2-1.3 [CurveP256 CurveP384] [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256]",

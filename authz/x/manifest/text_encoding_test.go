@@ -51,10 +51,11 @@ func TestYAMLErrorsNameCopyPastedCharacters(t *testing.T) {
 		{strings.Replace(policy, "  action", "\u00a0\u00a0action", 1), "p.yaml:5: document 1: invalid YAML: the line " +
 			"contains a no-break space"},
 		{"```yaml\n" + policy + "```\n", "p.yaml:1: document 1: invalid YAML: the line is a Markdown code fence"},
+		// Neither character is the cause.
 		{
 			"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1),
 			"p.yaml:6: document 1: invalid YAML: did not find expected",
-		}, // neither character is the cause
+		},
 	} {
 		if _, err := Read([]SourceFile{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
 			!strings.HasPrefix(err.Error(), c.want) {

@@ -77,9 +77,10 @@ func addXDSResourcesForTestCases(
 		sidebyside.StaticCluster("authz-http", overHTTP, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
 	hcm := sidebyside.QuietHCM(r)
+	// Allow every method.
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
-	}) // allow every method
+	})
 	added := []any{shadowRBACFilter}
 	rc := hcm["route_config"].(jsonObject)
 	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]

@@ -56,9 +56,10 @@ func configureCases(t *testing.T, r *testmesh.XDSResources, address string, case
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), true))
 	hcm := sidebyside.QuietHCM(r)
+	// Allow every method.
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
-	}) // allow every method
+	})
 	rc := hcm["route_config"].(jsonObject)
 	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	var added, hosts []any

@@ -40,9 +40,10 @@ func configureCases(t *testing.T, r *testmesh.XDSResources, service string, case
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("closed", testutil.ClosedAddress(t), false))
 	hcm := sidebyside.QuietHCM(r)
+	// Allow every method.
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
-	}) // allow every method
+	})
 	rc := hcm["route_config"].(jsonObject)
 	pod := rc["virtual_hosts"].([]any)[0].(jsonObject)["routes"].([]any)[0].(jsonObject)["route"].(jsonObject)["cluster"]
 	const lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"

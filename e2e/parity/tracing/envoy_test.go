@@ -213,9 +213,10 @@ func observedHeadersAndSpans(
 	}
 	spans := all.spans[name]
 	out["spans"] = fmt.Sprint(len(spans))
+	// SERVER before CLIENT.
 	slices.SortStableFunc(spans, func(a, b *span) int {
 		return -cmp.Compare(a.properties["kind"], b.properties["kind"])
-	}) // SERVER before CLIENT
+	})
 	for i, n := range spans {
 		at := "span "
 		if i > 0 {

@@ -42,9 +42,10 @@ func configurePlugin(t testing.TB, r *testmesh.XDSResources, service, health, mo
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("health", health, true))
 	hcm := sidebyside.QuietHCM(r)
+	// Allow every method.
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
-	}) // allow every method
+	})
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(jsonObject{"name": "plugin", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",

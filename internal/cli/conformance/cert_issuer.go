@@ -12,13 +12,14 @@ import (
 	"fmt"
 	"math/big"
 	"net/url"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	securityv1 "istio.io/api/security/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // certLifetime is the validity period of client certificates. It is longer than
@@ -99,11 +100,11 @@ func (i *IstiodIssuer) RootCertPool() *x509.CertPool {
 // identity of a service account.
 func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	var none tls.Certificate
-	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
-	if len(parts) != 5 {
+	id, ok := istioname.ParsePrincipal(identity)
+	if !ok {
 		return none, fmt.Errorf("%w: %s is not a service account identity", ErrIdentityUnavailable, identity)
 	}
-	token, err := i.CreateToken(parts[2], parts[4])
+	token, err := i.CreateToken(id.Namespace, id.ServiceAccount)
 	if err != nil {
 		return none, fmt.Errorf("%w: %w", ErrIdentityUnavailable, err)
 	}

@@ -166,9 +166,10 @@ func (n *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 			offers = append(offers, o)
 		}
 	}
+	// Weight 0 excludes an encoding.
 	candidates := slices.DeleteFunc(available, func(name string) bool {
 		return slices.Contains(offers, offer{name, 0})
-	}) // weight 0 excludes an encoding
+	})
 	if len(candidates) == 0 {
 		return "", acceptEncodingInvalid
 	}

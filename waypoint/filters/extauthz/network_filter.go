@@ -78,7 +78,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		RemoteAddr:  c.RemoteAddr,
 		ServerName:  c.ServerName,
 		FilterState: c.FilterState.Clone(),
-	} // a copy for the log
+	}
 	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 		DeduplicationKey: key,
 		CallService:      func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) },

@@ -90,8 +90,10 @@ func (f *httpFilter) canMutateHeader(name string, remove bool) (bool, error) {
 		f.incCounter("rejected_header_mutations")
 	}
 	if err != nil {
-		return false, invalidMutationError("Invalid attempt to " +
-			map[bool]string{true: "remove ", false: "modify "}[remove] + name)
+		if remove {
+			return false, invalidMutationError("Invalid attempt to remove " + name)
+		}
+		return false, invalidMutationError("Invalid attempt to modify " + name)
 	}
 	return ok, nil
 }

@@ -171,10 +171,11 @@ func TestOptionalTokenProviderSelection(t *testing.T) {
 		{`"z":` + anybody, `{"allow_missing":{}}`, mine, "", "payload"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, others, "", "any"},
 		{`"z":` + anybody, `{"allow_missing":{}}`, unknown, "401 " + statusUnknownKey.String(), ""},
+		// The first provider for any issuer is used.
 		{
 			`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1),
 			`{"allow_missing":{}}`, others, "", "any",
-		}, // the first provider for any issuer is used
+		},
 		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + statusUnknownIssuer.String(), ""},
 		{`"z":` + second, `{"allow_missing_or_failed":{}}`, others, "", ""},
 		{

@@ -91,7 +91,7 @@ func (sc *scriptRunner) callStreamMethod(verb, arg string) any {
 	case "reset":
 		s.Reset(message.Cancel)
 	case "watch":
-		s.OnReset(func(e *message.ResetError) { sc.recordOutput("= told: %v", e) })
+		s.OnReset(func(e *message.ResetError) { sc.recordOutput("= on-reset: %v", e) })
 	case "unwatch":
 		s.OnReset(nil)
 	default:
@@ -115,20 +115,23 @@ func (sc *scriptRunner) callServerConnMethod(verb string) any {
 		}
 		return sc.readHead()
 	case "finish":
-		return map[bool]string{true: "kept", false: "over"}[c.FinishRequest()]
+		if c.FinishRequest() {
+			return "reused"
+		}
+		return "closed"
 	case "ready":
 		return fmt.Sprintf("%v, begun %v", c.HeadersReady(), c.HasPartialHeaders())
-	case "gather":
+	case "read-more-headers":
 		return c.ReadMoreHeaderBytes()
 	case "drain":
 		c.CloseAfterNextResponse()
 	case "close-after":
 		c.currentStream.CloseAfterResponse()
-	case "hang-up":
+	case "half-close-after":
 		c.currentStream.HalfCloseAfterResponse()
-	case "turn-away":
+	case "close-for-overload":
 		c.currentStream.CloseForOverload()
-	case "take-over": // reuse the ServerConn for a new connection
+	case "reuse": // reuse the ServerConn for a new connection
 		c.Close()
 		c.Reset(nil, Options{}) // as when it is pooled
 		sc.conn = newScriptConn(sc)

@@ -68,18 +68,18 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "scan-idle":
 		suspended, _, _ := c.SuspendIdle()
 		return suspended
-	case "at-work":
+	case "count-streams":
 		n, stalled := c.CountStreamsForLoadShedding()
 		return fmt.Sprintf("%d, %d stalled", n, stalled)
-	case "give-up-one":
+	case "shed-stream":
 		return c.ShedStream()
-	case "divide":
+	case "adjust-window":
 		sc.budget.AdjustInitialWindowForLoad(int64(sc.parseInt(arg)))
-	case "others-queue":
+	case "other-conns-unread":
 		n := int64(sc.parseInt(arg))
 		sc.budget.addUnread(n - sc.memoryUsedByOtherConns)
 		sc.memoryUsedByOtherConns = n
-	case "next-number":
+	case "next-stream-id":
 		c.mu.Lock()
 		c.nextStreamID = uint32(sc.parseInt(arg))
 		c.mu.Unlock()
@@ -87,11 +87,11 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 		c.mu.Lock()
 		c.closedStreams = closedStreamHistory{}
 		c.mu.Unlock()
-	case "refused-early":
+	case "early-refusals":
 		c.reader.earlyRefusals = sc.parseInt(arg)
 	case "read-buffer":
 		sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) { result = mt.lastReadSize })
-	case "pieces":
+	case "write-sizes":
 		sc.transport.mutateAndWakeWaiters(func(w *memoryTransport) {
 			result = w.lastWriteSizes
 			w.lastWriteSizes = nil
@@ -156,7 +156,7 @@ func (d *streamDriver) unmarkCommandAsBlocked(verb string) bool {
 
 func (d *streamDriver) registerResetLogger() {
 	d.stream.OnReset(func(e *message.ResetError) {
-		d.runner.appendOutputLinef(d.id, "= %d is told: %s", d.id, formatError(e))
+		d.runner.appendOutputLinef(d.id, "= %d on-reset: %s", d.id, formatError(e))
 	})
 }
 

@@ -34,9 +34,9 @@ func newTLSPair(t *testing.T) (server, client *TLSConn) {
 		t.Fatal(err)
 	}
 	client = TLSClient(raw, &tls.Config{
-		InsecureSkipVerify: true,
+		InsecureSkipVerify: true, // the peer's identity is irrelevant here
 		MinVersion:         tls.VersionTLS13,
-	}) // the peer's identity is irrelevant here
+	})
 	accepted, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)

@@ -65,8 +65,8 @@ func (c *Conn) handshake(ctx context.Context) error {
 	}
 	config := &tls.Config{
 		ServerName:         c.spec.ServerName,
-		InsecureSkipVerify: true,
-	} // the server's identity is irrelevant
+		InsecureSkipVerify: true, // the server's identity is irrelevant
+	}
 	if c.spec.ClientCert != nil {
 		cert, err := c.envoy.clientCert(c.spec.ClientCert)
 		if err != nil {

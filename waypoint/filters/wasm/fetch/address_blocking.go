@@ -57,7 +57,7 @@ func (f *Fetcher) newTransport(host string) *http.Transport {
 		TLSHandshakeTimeout: 10 * time.Second,
 		ForceAttemptHTTP2:   true,
 		TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: f.isInsecure(host),
-		}, // only for hosts that the operator has listed
+			InsecureSkipVerify: f.isInsecure(host), // only for hosts that the operator has listed
+		},
 	}
 }
