@@ -67,7 +67,8 @@ type helmInputs struct {
 	// usedValues holds the paths of the values that local templates use. The
 	// value is false if a policy uses the path, so that all of it matters.
 	usedValues map[string]bool
-	// chartByValue maps those paths to a chart that uses them.
+	// chartByValue maps those paths to the chart that uses them, or to "" if
+	// several do.
 	chartByValue map[string]string
 	// documents holds the documents that are not Kubernetes objects. Any of them
 	// may be passed to Helm as values.
@@ -91,6 +92,28 @@ func chartOf(file string) string {
 		dir = filepath.Dir(dir)
 	}
 	return filepath.Dir(dir)
+}
+
+// enclosingChart returns the nearest directory above file that has a Chart.yaml,
+// or "" if there is none.
+func enclosingChart(file string) string {
+	for dir := filepath.Dir(file); ; dir = filepath.Dir(dir) {
+		if readFileWithinLimit(filepath.Join(dir, "Chart.yaml")) != nil {
+			return dir
+		}
+		if filepath.Dir(dir) == dir || filepath.Base(dir) == ".." {
+			return ""
+		}
+	}
+}
+
+// Chart returns the directory of the Helm chart if the skipped input is one of
+// its templates, and "" otherwise.
+func (sk *Skipped) Chart() string {
+	if chart := chartOf(sk.File); chart != "" && chart == enclosingChart(sk.File) {
+		return chart
+	}
+	return ""
 }
 
 // templateReason says why the template file is skipped, and how to render it.
@@ -123,7 +146,11 @@ func (r *manifestReader) templateDependencies(file string, template []byte, esse
 		r.helm.chartByValue = map[string]string{}
 	}
 	for _, m := range helmValuesKeyPattern().FindAllSubmatch(slices.Concat(template, helpers), -1) {
-		r.helm.chartByValue[string(m[1])] = chart
+		if user, ok := r.helm.chartByValue[string(m[1])]; ok && user != chart {
+			r.helm.chartByValue[string(m[1])] = ""
+		} else {
+			r.helm.chartByValue[string(m[1])] = chart
+		}
 		earlier, known := r.helm.usedValues[string(m[1])]
 		r.helm.usedValues[string(m[1])] = (earlier || !known) && (essentialOnly || !bytes.Contains(template, m[0]))
 	}
@@ -166,15 +193,13 @@ func (r *manifestReader) finishHelmInputs() {
 				}
 			}
 			if len(text) > before {
-				chart = r.helm.chartByValue[path]
+				chart = cmp.Or(r.helm.chartByValue[path], chart)
 			}
 		}
 		if text == nil {
 			continue
 		}
-		if dir := filepath.Dir(d.location.File); readFileWithinLimit(filepath.Join(dir, "Chart.yaml")) != nil {
-			chart = dir
-		}
+		chart = cmp.Or(enclosingChart(d.location.File), chart)
 		step := r.reviewStep(d.location.File)
 		if chart != "" {
 			command := "helm template " + shellPath(chart)

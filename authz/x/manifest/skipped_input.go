@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -313,11 +314,26 @@ func (r *manifestReader) finishSkipped() {
 	for _, list := range [][]Skipped{r.set.SkippedInputs, r.set.OpaqueInputs} {
 		for i := range list {
 			skipped := &list[i]
+			if skipped.unresolved != nil && !r.maySubstituteVariablesIn(skipped.File) {
+				continue
+			}
 			for _, name := range skipped.unresolved {
 				skipped.Digest = sha256.Sum256(append(skipped.Digest[:], strings.Join(r.variables[name], "\x00")...))
 			}
 		}
 	}
+}
+
+// maySubstituteVariablesIn reports whether Flux could replace the ${...}
+// variables in file. Those of a script, or of a chart's own files, are for other
+// programs, so a ConfigMap with a key of the same name is unrelated.
+func (r *manifestReader) maySubstituteVariablesIn(file string) bool {
+	if _, isFile := r.set.Files[file]; !isFile || isKustomizationFile(file) {
+		return true
+	}
+	chart := enclosingChart(file)
+	isPartOfChart := chart != "" && (chart == chartOf(file) || file == filepath.Join(chart, "values.yaml"))
+	return isManifest(file) && !isPartOfChart
 }
 
 func (r *manifestReader) placeholderReason(file string) string {

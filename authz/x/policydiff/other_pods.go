@@ -12,12 +12,19 @@ import (
 
 // OtherPods returns destinations that stand for pods that are not in either set,
 // such as those of a Helm release: any pod of a namespace, and any pod that has
-// only the labels that a changed policy selects. isPolicyChanged receives the
-// "namespace/name" of a policy.
+// only the labels that a changed policy or PeerAuthentication selects.
+// isPolicyChanged receives the "namespace/name" of a policy.
 func OtherPods(before, after *manifest.Set, isPolicyChanged func(policy string) bool) []istio.Object {
 	namespaces := map[string]bool{}
 	selectors := map[string][]map[string]string{} // by the policy's namespace
-	for _, set := range []*manifest.Set{before, after} {
+	changesMTLS := map[string]bool{}
+	sets := []*manifest.Set{before, after}
+	for side, set := range sets {
+		for namespace, all := range set.PeerAuthenticationsNotIn(sets[1-side]) {
+			namespaces[namespace] = true
+			changesMTLS[namespace] = true
+			selectors[namespace] = append(selectors[namespace], all...)
+		}
 		for _, o := range Destinations(set) {
 			namespaces[o.Namespace] = true
 		}
@@ -36,8 +43,10 @@ func OtherPods(before, after *manifest.Set, isPolicyChanged func(policy string) 
 		// A namespace that is added or deleted has no pods on one side.
 		_, was := before.NamespaceWaypoint(namespace)
 		_, is := after.NamespaceWaypoint(namespace)
-		if was != is || !before.HasNamespace(namespace) || !after.HasNamespace(namespace) ||
-			after.IsComplete(manifest.KindWorkload, namespace) {
+		// A PeerAuthentication shows that its namespace exists, even if the other
+		// side does not mention it.
+		exists := changesMTLS[namespace] || (before.HasNamespace(namespace) && after.HasNamespace(namespace))
+		if was != is || !exists || after.IsComplete(manifest.KindWorkload, namespace) {
 			continue
 		}
 		out = append(out, proxypath.PodsWithLabels(namespace, nil))

@@ -2,6 +2,7 @@ package proxypath
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -31,6 +32,11 @@ func (a *AuthzResultsByPath) NextStep(
 	s := stepFinder{set: set, evaluate: evaluate}
 	switch all := s.settle(o, a); len(all) {
 	case 0:
+		if labels, flags := s.settleByPodLabel(o, a); flags != nil {
+			return "the input does not show the pods of " + manifest.ObjectName(a.Destination) +
+				"; to get a definite result for calls to the pods with " + labels + ", pass " +
+				strings.Join(flags, ", or ")
+		}
 		return a.describeMissingInput(set, o)
 	case 1:
 		return "to see what the policies alone decide, pass " + all[0]
@@ -99,6 +105,30 @@ func (s *stepFinder) settle(o Options, a *AuthzResultsByPath) []string {
 		return nil
 	}
 	return s.answer(o, questions[0], true)
+}
+
+// settleByPodLabel is like settle for a Service that is not in the input. The
+// flags replace it with the pods that a policy selects by the Service's name.
+func (s *stepFinder) settleByPodLabel(o Options, a *AuthzResultsByPath) (labels string, all []string) {
+	to := a.Destination
+	// Calls to pods do not pass through a Service's waypoint.
+	if to.Kind != "Service" || s.set.Defines(to) || a.waypoints != nil ||
+		slices.ContainsFunc(a.Paths, func(p ProxySequence) bool {
+			return len(p.Proxies) > 0 && p.Proxies[0].Enforcer == istio.ByWaypoint
+		}) {
+		return "", nil
+	}
+	for _, p := range s.set.PoliciesWithWorkloadSelector(to.Namespace) {
+		selector := p.Spec.GetSelector().GetMatchLabels()
+		if !slices.Contains(slices.Collect(maps.Values(selector)), to.Name) {
+			continue
+		}
+		labels = formatLabels(selector)
+		target := "Pod/" + to.Namespace + "/" + labels
+		pods := choice{"--for " + query.ShellQuote(target), func(o *Options) { o.TargetName = target }}
+		return labels, s.answer(o, []choice{pods}, true)
+	}
+	return "", nil
 }
 
 // answer returns the flags for each choice of question. If followUp is true, it

@@ -29,7 +29,7 @@ func TestClientWithoutIdentity(t *testing.T) {
 		{"STRICT removed", diffInputFiles(sidecarMesh(), strict), "diff b.yaml a.yaml", exitDenied,
 			"DENIED -> ALLOWED"},
 		{"STRICT added without the pods", diffInputFiles(policyYAML("p", cartTargetRef+onlyFront), strict),
-			"diff a.yaml b.yaml", exitError, "add their workload"},
+			"diff a.yaml b.yaml", exitDenied, "ALLOWED -> DENIED"},
 		{"STRICT hides no other change", diffInputFiles(waypointMesh()+strict, denyAdmin), "diff a.yaml b.yaml",
 			exitDenied, "GET /admin"},
 		{"test cases", with("c.yaml", "cases: [{name: a, to: GET /, expect: allow}, "+

@@ -113,6 +113,17 @@ func (s skippedFiles) err() error {
 
 // warnSkippedFiles explains on standard error why each file was skipped.
 func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Skipped) {
+	charts := map[string]bool{}
+	for i := range skipped {
+		if chart := skipped[i].Chart(); chart != "" {
+			charts[chart] = true
+		}
+	}
+	// Rendering one of many charts would only lead to the warning for the next.
+	if len(charts) > 1 && !in.verbose {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d Helm charts were not rendered (use -v to list them); add the output of `helm template CHART` (with your release's name and values) to the input for the charts that configure the destination, its namespace or the whole mesh, and pass --exclude templates\n", len(charts))
+		skipped = slices.DeleteFunc(slices.Clone(skipped), func(k manifest.Skipped) bool { return k.Chart() != "" })
+	}
 	for i := range skipped {
 		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",

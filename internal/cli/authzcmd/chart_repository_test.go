@@ -1,0 +1,104 @@
+package authzcmd
+
+import (
+	"strings"
+	"testing"
+)
+
+// These tests cover repositories whose workloads are in Helm charts, so that the
+// input shows little more than policies.
+
+func chartFiles(dir, template string) map[string]string {
+	return map[string]string{
+		dir + "/Chart.yaml":       "apiVersion: v2\nname: c\nversion: 1.0.0\n",
+		dir + "/templates/t.yaml": template,
+	}
+}
+
+func TestPeerAuthenticationWithoutWorkloads(t *testing.T) {
+	mtls := func(name, spec string) map[string]string {
+		return oneFile("mtls.yaml", objectYAML("security.istio.io/v1", "PeerAuthentication", name, "", spec))
+	}
+	const strict = "mtls: {mode: STRICT}"
+	const closed = "ALLOWED -> DENIED"
+	chart := chartFiles("chart", deploymentTemplate)
+	withStrict := mergeFiles(chart, mtls("p", strict))
+	withNamespace := mergeFiles(chart, oneFile("ns.yaml", shopNamespaceYAML(sidecarInjectionLabel)))
+	runCommandCases(t, []commandCase{
+		{"added", commit(chart, mtls("p", strict)), "diff a b", exitDenied, closed},
+		{"added with a workload", commit(chart, mergeFiles(mtls("p", strict), oneFile("d.yaml", cartDeploymentYAML("")))),
+			"diff a b", exitDenied, closed},
+		{"added for the mesh", commit(chart, mtls("istio-system/p", strict)), "diff a b", exitDenied, closed},
+		{"added with a selector", commit(withNamespace, mtls("p", cartSelector+", "+strict)), "diff a b", exitDenied, closed},
+		{"port opened", commit(mergeFiles(chart, mtls("p", cartSelector+", "+strict)),
+			mtls("p", cartSelector+", "+strict+", portLevelMtls: {8080: {mode: PERMISSIVE}}")), "diff a b", exitDenied,
+			"DENIED -> DEPENDS"},
+		{"removed", commit(withStrict, oneFile("mtls.yaml", "")), "diff a b", exitDenied, "DENIED -> ALLOWED"},
+		{"renamed", commit(withStrict, mtls("q", strict)), "diff a b", exitOK, "no changes"},
+		{"unchanged", commit(withStrict, oneFile("README.md", "text")), "diff a b", exitOK, "no changes"},
+		{"lint", withStrict, "lint .", exitOK, ""},
+	})
+}
+
+func TestConfigMapDoesNotSetVariablesOfOtherPrograms(t *testing.T) {
+	repository := mergeFiles(chartFiles("chart", deploymentTemplate), map[string]string{
+		"m.yaml":            sidecarMesh(),
+		"chart/values.yaml": "app: {account: '${NAME}'}",
+		"up.sh":             "kubectl label ns ${NAME} istio-injection=enabled\n",
+	})
+	settings := oneFile("c.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {NAME: x}\n")
+	release := mergeFiles(repository, oneFile("release.yaml", helmRelease("1.0.0", "account: '${NAME}'")))
+	runCommandCases(t, []commandCase{
+		{"chart and script", commit(repository, settings), "diff a b", exitOK, "no changes"},
+		{"HelmRelease", commit(release, settings), "diff a b", exitError, "release.yaml changed"},
+	})
+}
+
+func TestValuesFileNamesItsOwnChart(t *testing.T) {
+	charts := mergeFiles(mergeFiles(chartFiles("one", deploymentTemplate), chartFiles("two", deploymentTemplate)),
+		oneFile("m.yaml", sidecarMesh()))
+	const values = "app: {account: b}"
+	runCommandCases(t, []commandCase{
+		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), "diff a b", exitError,
+			"helm template b/one -f b/one/env/dev.yaml"},
+		{"for any chart", commit(charts, oneFile("env/dev.yaml", values)), "diff a b", exitError, "!helm template"},
+	})
+}
+
+func TestNextStepForSeveralCharts(t *testing.T) {
+	files := mergeFiles(mergeFiles(chartFiles("one", policyAsHelmTemplate), chartFiles("two", policyAsHelmTemplate)),
+		oneFile("other.yaml", serviceYAML("web/unrelated", "")))
+	rendered := mergeFiles(files, oneFile("out.yaml", sidecarMesh()+policyYAML("deny", cartSelector+denyAdminSpec)))
+	runCommandCases(t, []commandCase{
+		{"the Service may be in a chart", files, "check ." + checkAdmin, exitError, "DEPENDS"},
+		{"after the step", rendered, "check . --exclude templates" + checkAdmin, exitDenied, "shop/deny"},
+	})
+
+	t.Chdir(t.TempDir())
+	for name, text := range files {
+		writeFile(t, name, text)
+	}
+	var out strings.Builder
+	c := Command()
+	c.SetArgs(strings.Fields("check ." + checkAdmin))
+	c.SetOut(&out)
+	c.SetErr(&out)
+	if err := c.Execute(); err == nil {
+		t.Error("check succeeded, want an indefinite result")
+	}
+	if want := "pass --exclude templates\n"; strings.Count(out.String(), want) != 1 {
+		t.Errorf("check printed the following, want %q once:\n%s", want, &out)
+	}
+}
+
+func TestNextStepForServiceInChart(t *testing.T) {
+	files := filesFromManifests(
+		objectYAML("apps/v1", "Deployment", "debug", "", "template: {metadata: {labels: {app: debug}}}"),
+		policyYAML("cart", cartSelector+onlyFront),
+		policyYAML("board", "selector: {matchLabels: {app: board}}, rules: [{}]"))
+	const check = "check . --source other/x --for "
+	runCommandCases(t, []commandCase{
+		{"Service", files, check + "Service/shop/cart -o json", exitError, "pass --for Pod/shop/app=cart"},
+		{"after the step", files, check + "Pod/shop/app=cart", exitDenied, "shop/cart"},
+	})
+}
