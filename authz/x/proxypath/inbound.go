@@ -79,7 +79,8 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 				t.plaintext = true
 				t.rejectionReason = m.PeerAuthenticationName + PlaintextRejection
 			}
-		case m.Mode == manifest.MTLSDisable && !behindWaypoint && sidecar && !f.client.keepsIdentity: // HBONE ignores DISABLE.
+		// HBONE ignores DISABLE.
+		case m.Mode == manifest.MTLSDisable && !behindWaypoint && sidecar && !f.client.keepsIdentity:
 			t.plaintext = true
 			f.addNote("%s disables mutual TLS, so clients have no identity at %s", m.PeerAuthenticationName, p)
 		}
