@@ -132,7 +132,7 @@ func TestWriteChart(t *testing.T) {
 func TestSummaryTableRowsUseDefaultScenarios(t *testing.T) {
 	for _, h := range summaryTableRows() {
 		if scenarios, err := SelectScenarios(h.scenarioName, ""); err != nil || scenarios[0].OnlyInFullSuite {
-			t.Errorf("%s is not in the usual set (error %v)", h.scenarioName, err)
+			t.Errorf("%s is not in the default set (error %v)", h.scenarioName, err)
 		}
 	}
 }

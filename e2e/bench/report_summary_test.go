@@ -180,7 +180,7 @@ func TestSelectScenarios(t *testing.T) {
 	}
 	for _, r := range all {
 		if r.OnlyInFullSuite {
-			t.Errorf("the usual set contains the supplementary scenario %s", r.Name)
+			t.Errorf("the default set contains the supplementary scenario %s", r.Name)
 		}
 	}
 }

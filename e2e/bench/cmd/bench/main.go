@@ -2,7 +2,7 @@
 // package bench. The flag -rows selects scenarios, and -subjects selects
 // proxies.
 //
-//	go run ./bench/cmd/bench                        # the usual scenarios, three rounds
+//	go run ./bench/cmd/bench                        # the default scenarios, three rounds
 //	go run ./bench/cmd/bench -set full              # all scenarios
 //	go run ./bench/cmd/bench -rows 4x99 -seconds 5  # one scenario
 //	go run ./bench/cmd/bench -rows growth           # how costs grow with mesh size
@@ -48,17 +48,17 @@ const scalabilityScenarioName = "growth"
 func main() {
 	var o commandFlags
 	flag.StringVar(&o.scenarioNames, "rows", "", "comma-separated scenarios to run (default: those of -set)")
-	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, usual or full")
+	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, default or full")
 	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
-	// The defaults for time keep a run of the usual set under 30 minutes.
+	// The defaults for time keep a run of the default set under 30 minutes.
 	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for open loops and the mesh workload")
 	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for open loops and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
 	flag.IntVar(&o.tailRequests, "tail-requests", 25_000, "least number of requests in a sample under disturbance")
 	flag.IntVar(&o.rounds, "rounds", 3,
-		"number of rounds; the usual set runs some scenarios only once; 0 only reads the -from files")
+		"number of rounds; the default set runs some scenarios only once; 0 only reads the -from files")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "comma-separated CPUs for the proxy; empty means all")
 	flag.StringVar(&o.loadGeneratorCPUs, "load-cpus", "0",
 		"comma-separated CPUs for the load generator and the backend; empty means all")
