@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"io"
 	"strings"
 	"testing"
 )
@@ -100,5 +101,47 @@ func TestNextStepForServiceInChart(t *testing.T) {
 	runCommandCases(t, []commandCase{
 		{"Service", files, check + "Service/shop/cart -o json", exitError, "pass --for Pod/shop/app=cart"},
 		{"after the step", files, check + "Pod/shop/app=cart", exitDenied, "shop/cart"},
+	})
+}
+
+func TestMissingServiceNamesItsChart(t *testing.T) {
+	const service = "apiVersion: v1\nkind: Service\nmetadata:\n  name: {{ .Values.name }}\n"
+	other := filesFromManifests(serviceYAML("unrelated", ""))
+	one := mergeFiles(other, chartFiles("one", service))
+	for _, c := range []struct {
+		name       string
+		files      map[string]string
+		wantSuffix string
+	}{
+		{"one chart", one, "pass --exclude one"},
+		{"two charts", mergeFiles(one, chartFiles("two", service)), "pass --exclude CHART"},
+		{"no Service in the chart", mergeFiles(other, chartFiles("one", deploymentTemplate)), "unrelated?"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			for name, text := range c.files {
+				writeFile(t, name, text)
+			}
+			cmd := Command()
+			cmd.SetArgs(strings.Fields("check ." + checkAdmin))
+			cmd.SetOut(io.Discard)
+			cmd.SetErr(io.Discard)
+			if err := cmd.Execute(); err == nil || !strings.HasSuffix(err.Error(), c.wantSuffix) {
+				t.Errorf("check returned %v, want an error that ends with %q", err, c.wantSuffix)
+			}
+		})
+	}
+}
+
+func TestCheckShowsStepThatWarningsLeaveOut(t *testing.T) {
+	const elsewhere = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n" +
+		"metadata:\n  name: {{ .Values.name }}\n  namespace: web\nspec: {}\n"
+	one := mergeFiles(filesFromManifests(sidecarMesh()), chartFiles("one", policyAsHelmTemplate))
+	two := mergeFiles(one, chartFiles("two", elsewhere))
+	const check = "check . -o json" + checkAdmin
+	runCommandCases(t, []commandCase{
+		{"needed", two, check, exitError, "one/templates/t.yaml is a Helm template"},
+		{"not needed", two, check, exitError, "!two/templates/t.yaml is a Helm template"},
+		{"already listed", one, check, exitError, "!one/templates/t.yaml is a Helm template"},
 	})
 }

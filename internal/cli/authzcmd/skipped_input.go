@@ -87,9 +87,9 @@ func (s skippedFiles) anyRelevant() bool {
 func (s skippedFiles) relevantNames() string {
 	var names []string
 	for _, skipped := range s.relevant() {
-		names = append(names, lint.EscapeControlChars(skipped.File))
+		names = appendUnique(names, []string{lint.EscapeControlChars(skipped.File)})
 	}
-	return strings.Join(slices.Compact(names), ", ")
+	return strings.Join(names, ", ")
 }
 
 // writeNotice writes a line that names the skipped files that could affect the
@@ -113,26 +113,66 @@ func (s skippedFiles) err() error {
 
 // warnSkippedFiles explains on standard error why each file was skipped.
 func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Skipped) {
-	charts := map[string]bool{}
+	var charts, more int
+	if !in.verbose {
+		skipped, charts, more = abbreviateSkipped(skipped)
+	}
+	if charts > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d Helm charts were not rendered (use -v to list them); add the output of `helm template CHART` (with your release's name and values) to the input for the charts that configure the destination, its namespace or the whole mesh, and pass --exclude templates\n", charts)
+	}
 	for i := range skipped {
-		if chart := skipped[i].Chart(); chart != "" {
-			charts[chart] = true
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", describeSkipped(&skipped[i]))
+	}
+	if more > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n", more)
+	}
+}
+
+// abbreviateSkipped returns the entries of all that get their own warning without
+// -v, and the numbers of Helm charts and of other entries that do not.
+func abbreviateSkipped(all []manifest.Skipped) (listed []manifest.Skipped, charts, more int) {
+	names := map[string]bool{}
+	for i := range all {
+		if chart := all[i].Chart(); chart != "" {
+			names[chart] = true
 		}
 	}
 	// Rendering one of many charts would only lead to the warning for the next.
-	if len(charts) > 1 && !in.verbose {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d Helm charts were not rendered (use -v to list them); add the output of `helm template CHART` (with your release's name and values) to the input for the charts that configure the destination, its namespace or the whole mesh, and pass --exclude templates\n", len(charts))
-		skipped = slices.DeleteFunc(slices.Clone(skipped), func(k manifest.Skipped) bool { return k.Chart() != "" })
+	if len(names) > 1 {
+		charts = len(names)
+		all = slices.DeleteFunc(slices.Clone(all), func(k manifest.Skipped) bool { return k.Chart() != "" })
 	}
-	for i := range skipped {
-		if i == maxListedItems && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
-				len(skipped)-maxListedItems)
-			return
+	n := min(len(all), maxListedItems)
+	return all[:n], charts, len(all) - n
+}
+
+func describeSkipped(k *manifest.Skipped) string {
+	return lint.EscapeControlChars(k.Location().String() + " " + k.Reason)
+}
+
+// unlistedSteps returns a warning for each step that the result needs, and that
+// the abbreviated warnings about all leave out. It returns nil if there are too
+// many to read.
+func (s skippedFiles) unlistedSteps(all []manifest.Skipped) (warnings []string) {
+	step := func(k *manifest.Skipped) string {
+		_, step, _ := strings.Cut(k.Reason, "; ")
+		return step
+	}
+	seen := map[string]bool{}
+	listed, _, _ := abbreviateSkipped(all)
+	for i := range listed {
+		seen[step(&listed[i])] = true
+	}
+	for i := range s {
+		if k := &s[i].Skipped; s[i].MayAffectResult && !seen[step(k)] {
+			seen[step(k)] = true
+			warnings = append(warnings, describeSkipped(k))
 		}
-		k := &skipped[i]
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.EscapeControlChars(k.Location().String()+" "+k.Reason))
 	}
+	if len(warnings) > maxListedItems {
+		return nil
+	}
+	return warnings
 }
 
 // applySkipped changes the decision in r to DEPENDS if a manifest file that
@@ -155,6 +195,7 @@ func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 	}
 	if r.SkippedFiles.anyRelevant() {
 		r.markUncertain("the skipped input changes nothing", "the decision depends on input that could not be read")
+		r.Warnings = append(r.Warnings, r.SkippedFiles.unlistedSteps(set.SkippedInputs)...)
 	}
 }
 
