@@ -227,8 +227,9 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 	switch {
 	case p.isAllow() && !not:
 		text += "their requests are denied"
-	case p.isDeny() && !not:
-		text += "those requests bypass this DENY rule. Any client can bypass the rule by adding a port"
+	case !not:
+		text += "those requests bypass this " + p.Spec.GetAction().String() +
+			" rule. Any client can bypass the rule by adding a port"
 	default:
 		text += "those requests are not excluded by notHosts (or notValues)"
 		if p.isAllow() {
