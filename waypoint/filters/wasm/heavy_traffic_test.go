@@ -121,7 +121,10 @@ func TestLargeModuleLoadsAfterOversizedOne(t *testing.T) {
 	if _, err := compilePlugin(t, c, "wasm", config); err == nil || !strings.Contains(err.Error(), "one eighth") {
 		t.Errorf("loading a module of 129 MiB returned %v, want the size limit", err)
 	}
-	const size = 30 << 20
+	size := uint64(30 << 20)
+	if testing.Short() {
+		size = 1 << 20 // the race detector can need over a minute for the full size
+	}
 	customSection := slices.Concat(binary.AppendUvarint([]byte{0}, size), []byte("\x01x"), make([]byte, size-2))
 	module := testutil.Must(os.ReadFile("testdata/wat/main.wasm"))
 	testutil.NoError(t, os.WriteFile(path, append(module, customSection...), 0o600))
