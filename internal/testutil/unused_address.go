@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
 	"runtime"
 	"syscall"
 	"testing"
@@ -27,6 +28,11 @@ func UnusedAddress(t testing.TB) string {
 
 // CanListen reports whether a TCP server can listen on address.
 func CanListen(address string) bool {
+	// Before it first uses a process, package os forks to test for pidfd support,
+	// without taking the lock below. Trigger that test while no socket is open.
+	if self, err := os.FindProcess(os.Getpid()); err == nil {
+		_ = self.Release() // only closes a descriptor
+	}
 	// A child process that is forked during the check would keep the address in
 	// use until it calls exec. On some other systems, Listen takes this lock
 	// itself.

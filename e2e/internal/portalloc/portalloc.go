@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -33,12 +32,6 @@ var portReservationSockets sync.Map
 // 32768), so no outgoing connection can take them.
 func ClaimPorts(n int) ([]int, error) {
 	const lowest, highest = 10_000, 32_000
-	// Before it first uses a process, package os forks to test for pidfd support,
-	// without the lock that CanListen relies on. That child would inherit the
-	// socket of a concurrent check, so trigger the test now.
-	if self, err := os.FindProcess(os.Getpid()); err == nil {
-		_ = self.Release() // only closes a descriptor
-	}
 	ports := make([]int, 0, n)
 	for tries := 0; len(ports) < n; tries++ {
 		if tries == 1000+n {
