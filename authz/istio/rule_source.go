@@ -9,6 +9,8 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // peerPrincipalKey is the filter state key under which a waypoint stores the
@@ -18,7 +20,6 @@ import (
 const peerPrincipalKey = "io.istio.peer_principal"
 
 const (
-	spiffePrefix  = "spiffe://"
 	jwtFilterName = "envoy.filters.http.jwt_authn"
 	jwtPayloadKey = "payload"
 )
@@ -224,13 +225,13 @@ func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) 
 	case v == "*":
 		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
-		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" +
+		return peerIdentityPrincipal(regexMatcher(istioname.Scheme + ".*" +
 			t.policyValueAsRegex(v[1:], t.target.Version.escapesIdentitiesInRegex(),
 				releasesEscapingNamesInRegex)))
 	case strings.HasSuffix(v, "*"):
-		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
+		return peerIdentityPrincipal(prefixMatcher(istioname.Scheme + v[:len(v)-1]))
 	}
-	return peerIdentityPrincipal(exactMatcher(spiffePrefix + v))
+	return peerIdentityPrincipal(exactMatcher(istioname.Scheme + v))
 }
 
 func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
@@ -263,13 +264,13 @@ func (t *ruleTranslator) trustDomainPrincipal(v string) (*rbacv3.Principal, erro
 		return nil, unsupportedFieldErrorf("not supported by istiod %s; requires 1.30.2 or later", t.target.Version)
 	}
 	if v == "*" {
-		return peerIdentityPrincipal(prefixMatcher(spiffePrefix))
+		return peerIdentityPrincipal(prefixMatcher(istioname.Scheme))
 	}
 	before, after, ok := strings.Cut(v, "*")
 	if !ok {
-		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v + "/"))
+		return peerIdentityPrincipal(prefixMatcher(istioname.Scheme + v + "/"))
 	}
-	return peerIdentityPrincipal(regexMatcher(spiffePrefix + regexp.QuoteMeta(before) + "[^/]*" +
+	return peerIdentityPrincipal(regexMatcher(istioname.Scheme + regexp.QuoteMeta(before) + "[^/]*" +
 		regexp.QuoteMeta(after) + "/.*"))
 }
 

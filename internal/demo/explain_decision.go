@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
@@ -81,7 +82,7 @@ func (d *runningDemo) findFailure(r *loggedRequest) *tap.Request {
 	for _, f := range d.waypointServer.FailureLog().Recent.List(tap.Filter{Service: r.service.Host()}) {
 		sameRequest := requestIDKey(f.ID) == requestIDKey(r.requestID)
 		sameConnection := f.Method == "" && f.Port == r.port &&
-			strings.HasSuffix(f.Client, strings.TrimPrefix(r.clientPod.ServiceAccount.Principal(), "spiffe://"))
+			strings.HasSuffix(f.Client, istioname.TrimScheme(r.clientPod.ServiceAccount.Principal()))
 		if (sameRequest || sameConnection) && f.Reason != "" && !f.End().Before(r.start) {
 			return f
 		}

@@ -2,6 +2,12 @@ package istioname
 
 import "strings"
 
+// Scheme starts an identity in a certificate. An AuthorizationPolicy omits it.
+const Scheme = "spiffe://"
+
+// TrimScheme returns identity as an AuthorizationPolicy writes it.
+func TrimScheme(identity string) string { return strings.TrimPrefix(identity, Scheme) }
+
 // A Principal is the identity of a workload.
 type Principal struct {
 	TrustDomain    string
@@ -14,7 +20,7 @@ type Principal struct {
 // still returns the parts that it finds, because a CA other than istiod may issue
 // longer or shorter paths.
 func ParsePrincipal(s string) (Principal, bool) {
-	s = strings.TrimPrefix(s, "spiffe://")
+	s = TrimScheme(s)
 	domain, rest, found := strings.Cut(s, "/ns/")
 	if !found {
 		return Principal{}, false
@@ -30,7 +36,7 @@ func ParsePrincipal(s string) (Principal, bool) {
 func (p Principal) String() string { return p.TrustDomain + p.Path() }
 
 // URI returns p as a certificate has it, with "spiffe://".
-func (p Principal) URI() string { return "spiffe://" + p.String() }
+func (p Principal) URI() string { return Scheme + p.String() }
 
 // Path returns the part of p that is the same for every alias of its trust
 // domain: /ns/NAMESPACE/sa/ACCOUNT.

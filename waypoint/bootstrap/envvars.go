@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -47,7 +48,7 @@ func (b *Bootstrap) readGowaypointEnv(env envReader) {
 	b.readWasmLimits(env)
 	b.DisableFailureLog = !env.getBool(envLogFailures, true)
 	for id := range strings.SplitSeq(env.vars[envTrustedGateways], ",") {
-		if id = strings.TrimPrefix(strings.TrimSpace(id), "spiffe://"); id != "" {
+		if id = istioname.TrimScheme(strings.TrimSpace(id)); id != "" {
 			b.TrustedGateways = append(b.TrustedGateways, id)
 		}
 	}

@@ -1,6 +1,10 @@
 package compiled
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+)
 
 // IdentityPatterns is a list of patterns that match client identities. The
 // syntax is that of principals in an AuthorizationPolicy, for example
@@ -15,7 +19,7 @@ func (ids IdentityPatterns) Matches(identity string) bool {
 	if ids == nil {
 		return true
 	}
-	name, ok := strings.CutPrefix(identity, "spiffe://")
+	name, ok := strings.CutPrefix(identity, istioname.Scheme)
 	if !ok || name == "" {
 		return false
 	}

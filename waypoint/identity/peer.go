@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // AuthenticatedPeer holds the identities that a completed handshake has
@@ -97,7 +99,7 @@ func uriSANs(c *x509.Certificate) []string {
 func certIdentity(c *x509.Certificate) string {
 	uris := uriSANs(c)
 	for _, u := range uris {
-		if strings.HasPrefix(u, "spiffe://") {
+		if strings.HasPrefix(u, istioname.Scheme) {
 			return u
 		}
 	}

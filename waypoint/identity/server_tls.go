@@ -10,6 +10,8 @@ import (
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // hboneALPN is the protocol that HBONE clients must offer with ALPN. Envoy, in
@@ -143,7 +145,7 @@ func (c *ServerContext) verifyClient(cs tls.ConnectionState, now time.Time) erro
 	if err := v.verifyPeer(cs.PeerCertificates, x509.ExtKeyUsageClientAuth, now, nil, nil); err != nil {
 		return err
 	}
-	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {
+	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], istioname.Scheme) {
 		return &VerifyError{
 			FailedCheck:         "identity",
 			ClaimedPeerIdentity: certIdentity(leaf),

@@ -12,6 +12,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -32,7 +33,6 @@ const (
 	portConditionKey        = "destination.port"
 	jwtFilter               = "envoy.filters.http.jwt_authn"
 	claimConditionKeyPrefix = "request.auth.claims"
-	spiffePrefix            = "spiffe://"
 )
 
 // stringMatcherPattern returns m in the pattern notation of policies. It
@@ -180,10 +180,10 @@ func identityValues(m *matcherv3.StringMatcher) attributeValues {
 	expr := m.GetSafeRegex().GetRegex()
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
-		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
+		value, ok := strings.CutPrefix(p.Exact, istioname.Scheme)
 		return singleEntry("source.principal", value, ok)
 	case *matcherv3.StringMatcher_Prefix:
-		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
+		value, ok := strings.CutPrefix(p.Prefix, istioname.Scheme)
 		out := singleEntry("source.principal", value+"*", ok && value != "")
 		domain, end := strings.CutSuffix(value, "/")
 		switch {

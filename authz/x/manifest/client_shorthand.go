@@ -55,8 +55,8 @@ func ClientNamespace(client string) string {
 	if m := shorthandPattern().FindStringSubmatch(client); m != nil {
 		return m[1]
 	}
-	if parts := strings.Split(strings.TrimPrefix(client, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" {
-		return parts[2]
+	if id, ok := istioname.ParsePrincipal(client); ok {
+		return id.Namespace
 	}
 	return ""
 }

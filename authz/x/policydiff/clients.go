@@ -2,10 +2,10 @@ package policydiff
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // An AccountChange is a client whose identity differs between two revisions.
@@ -63,12 +63,12 @@ func (s *requestSet) varyAccounts(changes []AccountChange) {
 // old and the new outcome for that identity.
 func (ev *evaluator) formerOutcomes(q query.Query, own [2]AuthzOutcome, changes []AccountChange) []AuthzOutcome {
 	var all []AuthzOutcome
-	identity := strings.TrimPrefix(q.ClientIdentity, "spiffe://")
+	identity := istioname.TrimScheme(q.ClientIdentity)
 	for _, c := range changes {
 		if c.After != identity {
 			continue
 		}
-		q.ClientIdentity = "spiffe://" + c.Before
+		q.ClientIdentity = istioname.Scheme + c.Before
 		if o := ev.authorizeRequest(&q); !o.equivalent(own[0]) && !o.equivalent(own[1]) {
 			o.DecidedBy += ", for the client's old identity " + c.Before
 			all = append(all, o)

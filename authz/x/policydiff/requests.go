@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Package witness generates requests from policies alone. This file varies them
@@ -172,7 +173,7 @@ func (s *requestSet) matchedConstants(value string) string {
 }
 
 func (s *requestSet) identityKey(identity string) string {
-	identity = strings.TrimPrefix(identity, "spiffe://")
+	identity = istioname.TrimScheme(identity)
 	key := s.matchedConstants(identity)
 	if parts := strings.Split(identity, "/"); len(parts) == 5 {
 		for _, part := range []string{parts[0], parts[2], parts[4], parts[2] + "/" + parts[4]} {
@@ -325,7 +326,7 @@ func (s *requestSet) varyClients(groups [][]string) {
 			if key := s.identityKey(identity); !seen[key] {
 				seen[key] = true
 				for _, q := range seeds {
-					q.ClientIdentity = "spiffe://" + identity
+					q.ClientIdentity = istioname.Scheme + identity
 					s.add(q)
 				}
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // Parse parses a YAML table of test cases. The name file is used in messages.
@@ -407,7 +408,7 @@ func (f *fieldSetters) displayName() string {
 		}
 	}
 	q := &c.Query
-	add(strings.TrimPrefix(q.ClientIdentity, "spiffe://"))
+	add(istioname.TrimScheme(q.ClientIdentity))
 	add(q.Method)
 	add(q.Host + q.Path)
 	for _, h := range q.Headers {

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A client describes how a client's requests enter the mesh. The zero value is
@@ -164,11 +165,11 @@ func workloadsOf(set *manifest.Set, pod *istio.Workload) []*istio.Workload {
 // podOf returns a pod with the namespace and service account of identity. They
 // are empty if the identity has another form.
 func podOf(identity string) *istio.Workload {
-	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
-	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
+	id, ok := istioname.ParsePrincipal(identity)
+	if !ok {
 		return &istio.Workload{}
 	}
-	return &istio.Workload{Namespace: parts[2], ServiceAccount: parts[4]}
+	return &istio.Workload{Namespace: id.Namespace, ServiceAccount: id.ServiceAccount}
 }
 
 func newClient(identity string, w *istio.Workload, mode istio.Mode) client {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // A Query describes one HTTP request or, if TCP is set, one connection. A field
@@ -60,8 +61,6 @@ type Query struct {
 // A Header is one HTTP header line.
 type Header struct{ Name, Value string }
 
-const spiffePrefix = "spiffe://"
-
 // dummyDestinationIP is used as the destination address if only the port is
 // known, so that conditions on the port can be evaluated. It is in TEST-NET-1
 // (RFC 5737), which no policy should refer to.
@@ -75,10 +74,10 @@ var ErrInvalidPath = errors.New(
 // Identity returns q.ClientIdentity with the spiffe:// prefix, or "" if the
 // client has no identity.
 func (q *Query) Identity() string {
-	if q.ClientIdentity == "" || strings.HasPrefix(q.ClientIdentity, spiffePrefix) {
+	if q.ClientIdentity == "" || strings.HasPrefix(q.ClientIdentity, istioname.Scheme) {
 		return q.ClientIdentity
 	}
-	return spiffePrefix + q.ClientIdentity
+	return istioname.Scheme + q.ClientIdentity
 }
 
 // ToAuthzRequest converts q to the request that a waypoint would see. It

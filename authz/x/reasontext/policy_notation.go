@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -71,8 +72,6 @@ var (
 	trustDomainPattern     = lazyregexp.New(`^spiffe://(.*)/\.\*$`)
 	principalSuffixPattern = lazyregexp.New(`^spiffe://\.\*(.*)$`)
 )
-
-const spiffePrefix = "spiffe://"
 
 // FormatExpectedValue rewrites the description of a matcher in the syntax of an
 // AuthorizationPolicy. For example, `prefix "/api"` becomes `"/api*"`.
@@ -153,7 +152,7 @@ func formatPathTemplate(text string) string {
 func formatIdentityPattern(kind, value string) string {
 	unescape := func(s string) string { return strings.ReplaceAll(strings.ReplaceAll(s, ".*", "*"), `\`, "") }
 	if kind != "regex" {
-		rest, ok := strings.CutPrefix(value, spiffePrefix)
+		rest, ok := strings.CutPrefix(value, istioname.Scheme)
 		domain, end := strings.CutSuffix(rest, "/")
 		switch {
 		case !ok:
@@ -197,7 +196,7 @@ func FormatActualValue(name, text string) string {
 	case name == "filter state "+authz.PeerPrincipal && text == "absent":
 		return "none (the client has no mTLS identity)"
 	case name == "filter state "+authz.PeerPrincipal:
-		return strings.Replace(text, `"`+spiffePrefix, `"`, 1)
+		return strings.Replace(text, `"`+istioname.Scheme, `"`, 1)
 	case text == absentToken:
 		return "none (" + NoToken + ")"
 	case text == "absent", text == "unknown",

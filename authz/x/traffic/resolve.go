@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -131,7 +132,7 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 
 // HasClientIdentity reports whether the client has the given identity.
 func (e *LogEntry) HasClientIdentity(principal string) bool {
-	return e.Logged&Identity != 0 && strings.TrimPrefix(e.ClientIdentity, "spiffe://") == principal
+	return e.Logged&Identity != 0 && istioname.TrimScheme(e.ClientIdentity) == principal
 }
 
 // requestCount returns the number of requests that e represents.

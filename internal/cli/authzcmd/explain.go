@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 func explainCommand() *cobra.Command {
@@ -321,7 +322,7 @@ func (i *requestInfo) attributeRows() [][2]string {
 			out = append(out, [2]string{name, value})
 		}
 	}
-	source := strings.TrimPrefix(i.SourceIdentity, spiffePrefix)
+	source := istioname.TrimScheme(i.SourceIdentity)
 	if source == "" {
 		source = "none"
 	}

@@ -6,8 +6,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
-const spiffePrefix = "spiffe://"
-
 // flagForAttribute returns the command-line flag that sets the named request
 // attribute, such as --host, for use in a hint to the user. It returns "" for
 // attributes that need no such hint, such as the method and the path, which

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // warningsForNearlyMatchedRules returns a warning for each policy condition
@@ -68,7 +69,7 @@ func warningIfValueNearlyMatches(r *authz.Reason) string {
 			return fmt.Sprintf("methods are case-sensitive: the policy lists %q, but clients send %q", lower, got)
 		}
 	case "source principal":
-		if strings.Contains(wants, `"spiffe://`+strings.TrimPrefix(got, spiffePrefix)+`"`) {
+		if strings.Contains(wants, `"spiffe://`+istioname.TrimScheme(got)+`"`) {
 			return "the principal in the policy starts with spiffe://, so it never matches; remove the prefix, which Istio adds itself"
 		}
 	case "path":

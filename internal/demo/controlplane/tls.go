@@ -1,14 +1,14 @@
 package controlplane
 
 import (
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
-
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // commonTLSContext returns the TLS context for both ends of HBONE: TLS 1.3,
@@ -16,7 +16,7 @@ import (
 // domain or start with one of prefixes.
 func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 	sans := []*tlsv3.SubjectAltNameMatcher{}
-	for _, p := range append([]string{"spiffe://" + manifests.TrustDomain + "/"}, prefixes...) {
+	for _, p := range append([]string{istioname.Scheme + manifests.TrustDomain + "/"}, prefixes...) {
 		sans = append(sans, &tlsv3.SubjectAltNameMatcher{
 			SanType: tlsv3.SubjectAltNameMatcher_URI,
 			Matcher: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: p}},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
 // objectRef names a Service or Gateway that the manifests refer to.
@@ -246,13 +247,14 @@ func (mi *manifestIndex) collectRefs(value any, field, namespace string) {
 		}
 	case string:
 		parts := strings.Split(value, "/")
+		id, isPrincipal := istioname.ParsePrincipal(value)
 		switch {
 		case field == "host":
 			mi.addHost(value, namespace, 0)
-		case field == "principals" && len(parts) > 3 && parts[1] == "ns" && parts[len(parts)-1] == "*":
-			mi.accounts = append(mi.accounts, ServiceAccount{parts[2], "default"})
-		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
-			mi.accounts = append(mi.accounts, ServiceAccount{parts[2], parts[4]})
+		case field == "principals" && len(parts) > 3 && id.Namespace != "" && strings.HasSuffix(value, "/*"):
+			mi.accounts = append(mi.accounts, ServiceAccount{id.Namespace, "default"})
+		case field == "principals" && isPrincipal:
+			mi.accounts = append(mi.accounts, ServiceAccount{id.Namespace, id.ServiceAccount})
 		case field == "serviceAccounts" && len(parts) == 2:
 			mi.accounts = append(mi.accounts, ServiceAccount{parts[0], parts[1]})
 		case field == "serviceAccounts":

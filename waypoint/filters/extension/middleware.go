@@ -41,9 +41,6 @@ type middleware struct {
 }
 
 // A call holds the state of one request while a net/http middleware handles it.
-//
-// The function inCoroutine searches stack traces for "(*call).run". Update that
-// function if you rename this type or its run method.
 type call struct {
 	middleware          *middleware
 	exchange            *filter.Exchange
