@@ -169,8 +169,8 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 	for i := range 6 {
 		policies = append(policies, policyWithClauses(fmt.Sprint(i), newHeaderEqualsOneClause("a")))
 	}
-	if few, enough := mustCompileSet(Allow, policies[:5]...),
-		mustCompileSet(Allow, policies...); few.index != nil || enough.index == nil {
+	few, enough := mustCompileSet(Allow, policies[:5]...), mustCompileSet(Allow, policies...)
+	if few.index != nil || enough.index == nil {
 		t.Errorf("index built for five policies = %v and for six = %v, want false and true",
 			few.index != nil, enough.index != nil)
 	} else if few.attributes != nil {
@@ -202,9 +202,10 @@ func TestIndexLimitsAttributeCount(t *testing.T) {
 	x := newIndexKeyExtractor()
 	x.attributesSeen = make([]indexedAttribute, 1<<15)
 	x.keyCounts = make([]int, 1<<15)
-	if last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
+	last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
-		x.extractFromClause(newHeaderEqualsOneClause("a")); last == nil || further != nil || again == nil {
+		x.extractFromClause(newHeaderEqualsOneClause("a"))
+	if last == nil || further != nil || again == nil {
 		t.Errorf("conditions of the last, an extra and again the last attribute = %v, %v, %v, want only the extra one nil",
 			last, further, again)
 	}

@@ -150,8 +150,8 @@ func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
 				bare[i].Enforced = nil
 			}
 		}
-		if with, without := c.Decide(r),
-			bare.Decide(r); with.Allowed != without.Allowed || with.Policy != without.Policy {
+		with, without := c.Decide(r), bare.Decide(r)
+		if with.Allowed != without.Allowed || with.Policy != without.Policy {
 			return fmt.Sprintf("with shadows %+v, without %+v", with.Decision, without.Decision)
 		}
 		return ""

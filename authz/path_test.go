@@ -127,8 +127,8 @@ func TestIgnoredPathParameters(t *testing.T) {
 		if got := !singleClausePolicyAllows(Deny, &Path{Exact("/admin")}, 1, r); got != want {
 			t.Errorf("%s: denied = %v, want %v", path, got, want)
 		}
-		if got := !singleClausePolicyAllows(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1,
-			r); got != (path == "/admin") {
+		got := !singleClausePolicyAllows(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1, r)
+		if got != (path == "/admin") {
 			t.Errorf("%s: denied by a :path header rule = %v, want %v", path, got, !got)
 		}
 	}

@@ -39,8 +39,8 @@ func TestDecisionsForEachAction(t *testing.T) {
 		if d := s.Decide(requestWithHeaders()); d != c.miss || d.String() != c.missedIs {
 			t.Errorf("%v: Decide() of a miss = %#v (%s), want %#v (%v)", c.action, d, d, c.miss, c.missedIs)
 		}
-		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) ||
-			s.Action() != c.action || s.Len() != 1 {
+		all := slices.Collect(s.Decisions())
+		if !slices.Equal(all, []Decision{c.match, c.miss}) || s.Action() != c.action || s.Len() != 1 {
 			t.Errorf("%v: the set has %d policies, action %v and decisions %v, want one policy with a match and a miss",
 				c.action, s.Len(), s.Action(), all)
 		}
@@ -59,8 +59,9 @@ func TestDecisionsForEachAction(t *testing.T) {
 // TestPolicyEvaluationOrder verifies that Compile orders policies by the bytes
 // of their names, and that CompileOrdered keeps the given order.
 func TestPolicyEvaluationOrder(t *testing.T) {
-	if d := mustCompileSet(Allow, policyWithClauses("rule[2]", Always{}),
-		policyWithClauses("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
+	d := mustCompileSet(Allow, policyWithClauses("rule[2]", Always{}),
+		policyWithClauses("rule[10]", Always{})).Decide(requestWithHeaders())
+	if d.Policy != "rule[10]" {
 		t.Errorf("Decide() = %v, want rule[10], which sorts first", d)
 	}
 	s, err := CompileOrdered([]Rule{
@@ -158,14 +159,14 @@ func TestInvalidClausesAreRejected(t *testing.T) {
 			if _, err := Compile(Allow, []Policy{policyWithClauses("p", clause)}); err == nil || err.Error() != want {
 				t.Errorf("Compile: %v, want %s", err, want)
 			}
-			if _, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", clause)}}); err == nil ||
-				err.Error() != want {
+			_, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", clause)}})
+			if err == nil || err.Error() != want {
 				t.Errorf("CompileOrdered: %v, want %s", err, want)
 			}
 		}
 	}
-	if _, err := CompileOrdered([]Rule{{Log + 1, policyWithClauses("p")}}); err == nil ||
-		err.Error() != `policy "p": unknown action 3` {
+	_, err := CompileOrdered([]Rule{{Log + 1, policyWithClauses("p")}})
+	if err == nil || err.Error() != `policy "p": unknown action 3` {
 		t.Errorf("an unknown action: %v", err)
 	}
 }

@@ -58,8 +58,8 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 				t.Errorf("%s: first line of the explanation = %q, want %q", method, first, want)
 			}
 			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
-			if mentionsProvider := strings.Contains(formatted,
-				"extension provider"); mentionsProvider != strings.Contains(want, "provider") ||
+			mentionsProvider := strings.Contains(formatted, "extension provider")
+			if mentionsProvider != strings.Contains(want, "provider") ||
 				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
 				t.Errorf("%s: explanation = %q, want it to agree with %q", method, formatted, want)
 			}
@@ -136,7 +136,8 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
 			d := s.Decide(r)
 			full := s.Explain(r).Policies[0]
-			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
+			w := s.Why(r, c.clauses)
+			if w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
 				!reflect.DeepEqual(w.Policy, full) {
 				t.Errorf("%s: Why() with an exact budget = %+v, want the full explanation", name, w)
 			}
@@ -160,8 +161,8 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 	if w := s.Why(requestWithHeaders(), minIndexedOperands+2); w.Looked != 1 {
 		t.Errorf("Why() = %+v, want the budget shared between policies, with Looked 1", w)
 	}
-	if w := (*PolicySet)(nil).Why(requestWithHeaders(),
-		1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
+	w := (*PolicySet)(nil).Why(requestWithHeaders(), 1)
+	if !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
 		t.Errorf("Why() on a nil set = %+v, want allowed", w)
 	}
 }

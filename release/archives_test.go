@@ -126,8 +126,8 @@ spec:
 // request.
 func smokeTest(t *testing.T, version string, command ...string) {
 	t.Helper()
-	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") ||
-		strings.Contains(got, "unknown") {
+	got := mustRun(t, append(command, "version")...)
+	if !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") || strings.Contains(got, "unknown") {
 		t.Errorf("waypoint version = %q, want version %v with a revision", got, version)
 	}
 	dir := t.TempDir()

@@ -39,9 +39,10 @@ func (r *releaseBuilder) collectDocuments(ctx context.Context) ([]bundledFile, e
 	// Build a binary for this machine to generate the man pages and
 	// completions.
 	host, pages := filepath.Join(r.workDir, "waypoint"), filepath.Join(r.workDir, "man")
-	if _, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags",
+	_, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags",
 		"-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host,
-		"./cmd/waypoint"); err != nil {
+		"./cmd/waypoint")
+	if err != nil {
 		return nil, err
 	}
 	if _, err := r.runCommand(ctx, nil, host, "man", pages); err != nil {

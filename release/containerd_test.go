@@ -52,8 +52,8 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 		}
 	}
 	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
-	if out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native",
-		archive); err != nil {
+	out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native", archive)
+	if err != nil {
 		t.Fatalf("ctr images import failed: %v\n%v", err, out)
 	}
 	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)

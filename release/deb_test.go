@@ -29,8 +29,8 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 					}
 				}
 				mustRun(t, dpkg, "--root="+root, "--log=/dev/null", "--force-architecture", "--install", pkg)
-				if got := mustRun(t, dpkg, "--root="+root, "--status",
-					"gowaypoint"); !strings.Contains(got, "Status: install ok installed") ||
+				got := mustRun(t, dpkg, "--root="+root, "--status", "gowaypoint")
+				if !strings.Contains(got, "Status: install ok installed") ||
 					!strings.Contains(got, "Version: "+version) {
 					t.Errorf("dpkg --status = %s, want version %v installed", got, version)
 				}
@@ -38,25 +38,24 @@ func TestDebianPackageInstallsAndRuns(t *testing.T) {
 				mustRun(t, "dpkg-deb", "--extract", pkg, root)
 			}
 			smokeTest(t, version, commandForArch(t, filepath.Join(root, "usr/bin/waypoint"), arch)...)
-			if page := mustRun(t, "gzip", "-dc", filepath.Join(root,
-				"usr/share/man/man1/waypoint.1.gz")); !strings.Contains(page, `.TH "WAYPOINT" "1"`) {
+			page := mustRun(t, "gzip", "-dc", filepath.Join(root, "usr/share/man/man1/waypoint.1.gz"))
+			if !strings.Contains(page, `.TH "WAYPOINT" "1"`) {
 				t.Errorf("man page = %.200s, want the title WAYPOINT(1)", page)
 			}
 			completion := filepath.Join(root, "usr/share/bash-completion/completions/waypoint")
-			if got := mustRun(t, "bash", "-c",
-				". "+completion+" && complete -p waypoint"); !strings.Contains(got, "waypoint") {
+			got := mustRun(t, "bash", "-c", ". "+completion+" && complete -p waypoint")
+			if !strings.Contains(got, "waypoint") {
 				t.Errorf("complete -p waypoint = %q, want a completion for waypoint", got)
 			}
 			if arch == runtime.GOARCH {
 				script := "PATH=" + filepath.Join(root, "usr/bin") + ":$PATH; waypoint __complete authz ''"
-				if got := mustRun(t, "bash", "-c", script); !strings.Contains(got, "check\t") ||
-					!strings.Contains(got, "lint\t") {
+				got := mustRun(t, "bash", "-c", script)
+				if !strings.Contains(got, "check\t") || !strings.Contains(got, "lint\t") {
 					t.Errorf(`completions of "waypoint authz" = %s, want check and lint`, got)
 				}
 			}
-			if text := string(readFile(t, filepath.Join(root,
-				"usr/share/doc/gowaypoint/copyright"))); !strings.Contains(text, "Apache License") ||
-				!strings.Contains(text, "google.golang.org/grpc") {
+			text := string(readFile(t, filepath.Join(root, "usr/share/doc/gowaypoint/copyright")))
+			if !strings.Contains(text, "Apache License") || !strings.Contains(text, "google.golang.org/grpc") {
 				t.Error("the copyright file lacks the Apache License or the gRPC entry")
 			}
 		})

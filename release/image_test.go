@@ -54,8 +54,8 @@ func TestImageLoadsAndRuns(t *testing.T) {
 			Platform struct{ Architecture, OS string }
 		}
 	}
-	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil ||
-		len(index.Manifests) != expectedIndexImageCount(t) {
+	err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index)
+	if err != nil || len(index.Manifests) != expectedIndexImageCount(t) {
 		t.Fatalf("index = %+v, %v, want %v images", index, err, expectedIndexImageCount(t))
 	}
 	for _, arch := range linuxArchitectures(releasedTargets(t)) {
@@ -69,13 +69,13 @@ func TestImageLoadsAndRuns(t *testing.T) {
 				"the index":        skopeoCopy("oci-archive:"+archive, "--override-arch", arch),
 				"a docker archive": skopeoCopy("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
 			} {
-				if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil ||
-					len(m.Layers) != 1 {
+				err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m)
+				if err != nil || len(m.Layers) != 1 {
 					t.Fatalf("%s: manifest = %+v, %v, want one layer", source, m, err)
 				}
 				var config struct{ Architecture string }
-				if err := json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config); err != nil ||
-					config.Architecture != arch {
+				err = json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config)
+				if err != nil || config.Architecture != arch {
 					t.Errorf("%s: architecture = %q, %v, want %v", source, config.Architecture, err, arch)
 				}
 				root := t.TempDir()
@@ -145,8 +145,8 @@ func TestOCIArtifactContainsHelmChart(t *testing.T) {
 	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
 		t.Error("the artifact's layer differs from the packed chart")
 	}
-	if chart := mustRun(t, "tar", "-xzOf", packed,
-		"waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
+	chart := mustRun(t, "tar", "-xzOf", packed, "waypoint/Chart.yaml")
+	if !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
 		t.Errorf("Chart.yaml = %s, want version and appVersion %v", chart, version)
 	}
 }

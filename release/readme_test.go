@@ -48,8 +48,8 @@ func TestReadmeQuickStart(t *testing.T) {
 		t.Fatalf("the README has %d example requests, want 2", len(requests))
 	}
 	for _, r := range requests {
-		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") ||
-			(r[3] != "200" && !strings.Contains(got, r[4])) {
+		got := awaitResponse(t, r[1], r[2])
+		if !strings.HasPrefix(got, r[3]+" ") || (r[3] != "200" && !strings.Contains(got, r[4])) {
 			t.Errorf("response to %s = %s, want %v %v", r[0], got, r[3], r[4])
 		}
 	}

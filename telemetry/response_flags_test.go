@@ -9,8 +9,8 @@ func TestFlagsKeepOrder(t *testing.T) {
 	if got, want := flags.String(), "UF,URX"; got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
-	if got, want := FlagsOf(FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure).String(),
-		"URX,UF"; got != want {
+	got, want := FlagsOf(FlagUpstreamRetryLimitExceeded, FlagUpstreamConnectionFailure).String(), "URX,UF"
+	if got != want {
 		t.Errorf("String() = %q, want %q", got, want)
 	}
 	if got, want := string(flags.AppendLong(nil)), "UpstreamConnectionFailure,UpstreamRetryLimitExceeded"; got != want {

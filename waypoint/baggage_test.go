@@ -54,8 +54,8 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "four requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil ||
-				strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
+			err := m.server.MetricsRegistry().WriteProxy(&b)
+			if err != nil || strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
 				return err
 			}
 			return errors.New("they are not there")

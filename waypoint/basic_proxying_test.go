@@ -159,8 +159,8 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 		t.Errorf("responding versions = %v, want both", seen)
 	}
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
-		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 ||
-			body != "RBAC: access denied" {
+		status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x")
+		if status != 403 || body != "RBAC: access denied" {
 			t.Errorf(`%s response = %d %q, want 403 "RBAC: access denied"`, method, status, body)
 		}
 	}
@@ -350,9 +350,9 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	}
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	if status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
-		""); status != 200 ||
-		!strings.Contains(body, "GET /x") {
+	status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
+		"")
+	if status != 200 || !strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1 response = %d %q, want 200 with the echoed request", status, body)
 	}
 	if status, body := doRequest(t, c.http2Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",

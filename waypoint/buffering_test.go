@@ -238,7 +238,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					}
 					defer func() { _ = resp.Body.Close() }()
 					// A response that has begun can only be reset.
-					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == http.StatusServiceUnavailable ||
+					_, err = io.Copy(io.Discard, resp.Body)
+					if resp.StatusCode == http.StatusServiceUnavailable ||
 						(resp.StatusCode == http.StatusOK && err != nil) {
 						failed.Add(1)
 					} else {
@@ -249,8 +250,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			var peak int64
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
-				if peak = max(peak, liveHeapAndStackBytes()-before); !done ||
-					(!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2) {
+				peak = max(peak, liveHeapAndStackBytes()-before)
+				if !done || (!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2) {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -273,8 +274,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				if (held > 0 && !strings.HasPrefix(holder.name, "Lua")) || held > luaStates || heap > budget/2 {
 					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)
 				}
-				if active, queued := m.server.ActiveRequests(),
-					m.server.BufferBudget().QueuedBytes(); active+queued > 0 {
+				active, queued := m.server.ActiveRequests(), m.server.BufferBudget().QueuedBytes()
+				if active+queued > 0 {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
 				return checkNoGoroutineStackContains(

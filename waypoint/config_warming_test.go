@@ -46,9 +46,10 @@ func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 	if len(m.server.CompiledConfig().WarmingChains) != 1 {
 		t.Error("the push was not applied while the module is pending, want one warming chain")
 	}
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld/hello",
-		""); status != 200 {
+		"")
+	if status != 200 {
 		t.Errorf("the warming Service returned %d, want 200", status)
 	}
 }

@@ -117,8 +117,8 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 								return err
 							}
 							body, err := io.ReadAll(resp.Body)
-							if err := errors.Join(err, resp.Body.Close()); err != nil ||
-								resp.StatusCode != http.StatusOK || string(body) != "done" {
+							err = errors.Join(err, resp.Body.Close())
+							if err != nil || resp.StatusCode != http.StatusOK || string(body) != "done" {
 								return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
 							}
 						}

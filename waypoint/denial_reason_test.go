@@ -127,7 +127,8 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	if got := waitForFileLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("access log:\n%s\nwant:\n%v", strings.Join(got, "\n"), strings.Join(want, " "))
 	}
-	if got := waitForFileLines(t, stock, 2)[1]; !strings.Contains(got,
+	got := waitForFileLines(t, stock, 2)[1]
+	if !strings.Contains(got,
 		`" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
 		t.Errorf("line in Istio's format = %s, want the stock 403 without a reason", got)
 	}

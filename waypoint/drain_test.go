@@ -74,9 +74,10 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	}
 	// Clients that have not yet seen the endpoint's removal are still served on
 	// a new connection.
-	if s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
+	s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello",
-		""); s != 200 || b != "done" {
+		"")
+	if s != 200 || b != "done" {
 		t.Errorf(`response to a late client = %d %q, want 200 "done"`, s, b)
 	}
 	close(release)
@@ -113,8 +114,9 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 		}
 	}
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
-		"http://helloworld:5000/hello", ""); s != 200 {
+	s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+		"http://helloworld:5000/hello", "")
+	if s != 200 {
 		t.Errorf("GET status right after readiness = %d, want 200", s)
 	}
 }

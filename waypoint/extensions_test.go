@@ -270,9 +270,10 @@ func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 		time.AfterFunc(6*time.Second, func() { close(release) })
 	}()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
+	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://helloworld/hello",
-		""); status != 200 {
+		"")
+	if status != 200 {
 		t.Errorf("the first request to a ready pod got %d, want 200", status)
 	}
 }
@@ -293,9 +294,10 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	})
 	m.prependHTTPFilter("wasm", wasmFilter("xds", wasmModuleFileSource("wat/xds.wasm")))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
+	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://helloworld/hello",
-		""); status != 200 {
+		"")
+	if status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
 	testutil.Eventually(t, "the plugin's call", func() error {

@@ -68,8 +68,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 					return nil
 				})
 			}
-			if n := strings.Count(log.String(), "request failed"); n > 1 || (quiet && n > 0) ||
-				strings.Contains(log.String(), "token=x") {
+			n := strings.Count(log.String(), "request failed")
+			if n > 1 || (quiet && n > 0) || strings.Contains(log.String(), "token=x") {
 				t.Errorf("log:\n%s\nwant at most one failure line (none if quiet), without the query", log.String())
 			}
 			var b bytes.Buffer
@@ -81,8 +81,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 					t.Errorf("the metrics do not contain %s", want)
 				}
 			}
-			if all := m.server.FailureLog().FailureGroups(); len(all) != 1 || all[0].Reason != reason ||
-				all[0].Count != 1 {
+			all := m.server.FailureLog().FailureGroups()
+			if len(all) != 1 || all[0].Reason != reason || all[0].Count != 1 {
 				t.Errorf("FailureGroups() = %+v, want one failure with reason %q", all, reason)
 			}
 		})

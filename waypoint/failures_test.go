@@ -275,7 +275,8 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
-	if s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 503 ||
+	s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
+	if s != 503 ||
 		!strings.HasPrefix(body,
 			"upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
 				"remote connection failure") {
@@ -359,8 +360,8 @@ func TestRouteTimeout(t *testing.T) {
 	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Do(req)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
-	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout ||
-		string(b) != "upstream request timeout" {
+	b, _ := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusGatewayTimeout || string(b) != "upstream request timeout" {
 		t.Errorf(`response = %d %q, want 504 "upstream request timeout"`, resp.StatusCode, b)
 	}
 }

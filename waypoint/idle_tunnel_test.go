@@ -48,8 +48,8 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	waitForIdleTunnelGoroutinesExit(t)
 	for round := range 3 {
 		for _, h := range clients {
-			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 ||
-				!strings.HasPrefix(body, "Hello") {
+			s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", "")
+			if s != 200 || !strings.HasPrefix(body, "Hello") {
 				t.Fatalf("round %d: response = %d %q, want 200 with a greeting", round, s, body)
 			}
 		}

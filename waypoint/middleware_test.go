@@ -107,9 +107,10 @@ func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 	}))
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
+	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld/hello",
-		""); status != 418 {
+		"")
+	if status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
 	}
 }

@@ -376,8 +376,8 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 			if got := send(h, false); got != step.want[version] {
 				t.Errorf("action %v, %s: result = %q, want %q", step.action, version, got, step.want[version])
 			}
-			if got := send(h, true); version == "HTTP/2" &&
-				(got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
+			got := send(h, true)
+			if version == "HTTP/2" && (got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
 				// HTTP/1.1 trailers are always dropped.
 				t.Errorf("action %v: result with an underscore in a trailer = %q, want a rejection only for REJECT_REQUEST",
 					step.action, got)

@@ -34,8 +34,8 @@ func (m *fakeMeshEnvironment) waitForReportedProblem(
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
 			return fmt.Errorf("%+v", all)
 		}
-		if line := m.findMetricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" ||
-			strings.HasSuffix(line, " 0") {
+		line := m.findMetricLine(`waypoint_problems{problem="` + string(kind) + `"}`)
+		if line == "" || strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("metric %q", line)
 		}
 		if !strings.Contains(log.String(), "problem="+string(kind)+` why="`) {

@@ -177,7 +177,8 @@ func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long m
 				ps.connectTerminateFeatures.describeAppliedSettings() ==
 					ps.prevConnectTerminateFeatures.describeAppliedSettings()
 		for q, w := range want {
-			switch g := got[q]; {
+			g := got[q]
+			switch {
 			case mistake && !same && strings.HasPrefix(g, "500 "):
 			case g != w:
 				t.Errorf("service %d, %s = %s, want a fresh waypoint's %s\nbefore %v\nnow %v\nCONNECT %v",
@@ -391,8 +392,8 @@ func (ps *configPushSimulation) pickRandomServiceFeatures() (s listenerSettings)
 // connect_terminate listener.
 func (ps *configPushSimulation) pickRandomHBONEFeatures() (s listenerSettings) {
 	for i := range allFeaturesForHBONEListener {
-		if p := &allFeaturesForHBONEListener[i]; (p.supportLevel != featureUnsupported && ps.rng.IntN(3) == 0) ||
-			ps.rng.IntN(20) == 0 {
+		p := &allFeaturesForHBONEListener[i]
+		if (p.supportLevel != featureUnsupported && ps.rng.IntN(3) == 0) || ps.rng.IntN(20) == 0 {
 			s = append(s, p)
 		}
 	}

@@ -113,8 +113,8 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		var b bytes.Buffer
 		testutil.Eventually(t, "two requests that are counted, which is after their answers", func() error {
 			b.Reset()
-			if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil ||
-				strings.Count(b.String(), "\nistio_requests_total{") == 2 {
+			err := m.server.MetricsRegistry().WriteProxy(&b)
+			if err != nil || strings.Count(b.String(), "\nistio_requests_total{") == 2 {
 				return err
 			}
 			return errors.New("they are not there")

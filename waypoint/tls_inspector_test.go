@@ -163,8 +163,8 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	}
 	testutil.Eventually(t, "the log", func() error {
 		b, err := os.ReadFile(log)
-		if got := string(b); err == nil &&
-			(strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
+		got := string(b)
+		if err == nil && (strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
 			err = fmt.Errorf("%q", got)
 		}
 		return err
@@ -192,8 +192,8 @@ func TestListenerFiltersTimeout(t *testing.T) {
 		var r *bufio.Reader
 		testutil.Eventually(t, "a greeting", func() error {
 			var line string
-			if conn, r, line = dialAndReadServerGreeting(t, c,
-				protocolSniffingServiceAddr); line != "220 who are you?\n" {
+			conn, r, line = dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr)
+			if line != "220 who are you?\n" {
 				return fmt.Errorf("%q", line)
 			}
 			return nil

@@ -75,9 +75,10 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	m.waitForNewConfig(t, before)
 	m.waitForNACK(t, "main_internal", httpFilterChainName, "my.processor", "it fails closed")
 	get("/hello", 500)
-	if line := m.findMetricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
+	line := m.findMetricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
 		httpFilterChainName +
-		`",serves="nobody"}`); line == "" {
+		`",serves="nobody"}`)
+	if line == "" {
 		t.Error("waypoint_config_behind_seconds has no series for the unapplied filter chain")
 	}
 	testutil.Eventually(t, "the log names it once", func() error {

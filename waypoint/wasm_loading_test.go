@@ -77,8 +77,9 @@ func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
 	if took := time.Since(began); took > 25*time.Second {
 		t.Errorf("ready after %s, want at most 25s", took)
 	}
-	if status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
-		"http://"+httpServiceAddr+"/hello/world", ""); status != http.StatusInternalServerError {
+	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
+		"http://"+httpServiceAddr+"/hello/world", "")
+	if status != http.StatusInternalServerError {
 		t.Errorf("got status %d without the plugin, want 500", status)
 	}
 }

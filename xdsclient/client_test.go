@@ -179,8 +179,8 @@ func TestKeepaliveParams(t *testing.T) {
 		{Config{}, 30 * time.Second, 10 * time.Second},
 		{Config{Keepalive: 5 * time.Minute, KeepaliveTimeout: time.Minute}, 5 * time.Minute, time.Minute},
 	} {
-		if got := c.config.keepaliveParams(); got.Time != c.time || got.Timeout != c.timeout ||
-			got.PermitWithoutStream {
+		got := c.config.keepaliveParams()
+		if got.Time != c.time || got.Timeout != c.timeout || got.PermitWithoutStream {
 			t.Errorf("keepaliveParams() = %+v, want time %v and timeout %v, only with a stream", got, c.time, c.timeout)
 		}
 	}

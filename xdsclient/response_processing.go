@@ -83,8 +83,8 @@ func (m *stateMachine) receiveResponse(resp *discoveryv3.DeltaDiscoveryResponse)
 	}
 	alreadyRemoved := make(map[string]bool, len(removed))
 	for _, name := range removed {
-		if e := s.entries[name]; e != nil && e.accepted != nil && first[name] == nil &&
-			!alreadyRemoved[name] {
+		e := s.entries[name]
+		if e != nil && e.accepted != nil && first[name] == nil && !alreadyRemoved[name] {
 			alreadyRemoved[name] = true // report each removal only once
 			p.update.Removed = append(p.update.Removed, name)
 		}
@@ -120,7 +120,8 @@ func (p *responseBeingProcessed) classifyResource(r *discoveryv3.Resource, ambig
 	malformed := func(field, reason string) {
 		p.rejected = append(p.rejected, candidate().Reject(field, reason))
 	}
-	switch got := r.GetResource(); {
+	got := r.GetResource()
+	switch {
 	case ambiguous != "":
 		malformed("name", ambiguous)
 	case r.GetTtl() != nil:

@@ -46,8 +46,8 @@ func TestRedactedSecretsNeverReachHandlerOrCache(t *testing.T) {
 	}
 	m.finishResponse(nil, time.Time{})
 	m.finishResponse([]Rejection{send("bad secret").Changed[0].Reject("", "no")}, time.Time{})
-	if failed := m.rejectedEntries(TypeCluster); len(failed) != 1 ||
-		string(failed[0].Failure.Resource.Value) != "bad " {
+	failed := m.rejectedEntries(TypeCluster)
+	if len(failed) != 1 || string(failed[0].Failure.Resource.Value) != "bad " {
 		t.Errorf("rejected entries = %+v, want one with the secret redacted", failed)
 	}
 }

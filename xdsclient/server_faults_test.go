@@ -249,8 +249,8 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	}})
 	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
-	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) ||
-		!proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
+	r, _ := c.Get(TypeCluster, "large")
+	if !bytes.Equal(r.Bytes(), want) || !proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
 		t.Error("the cached resource differs from the sent bytes")
 	}
 	if got := c.Stats(TypeCluster).Bytes; got != uint64(len(want)) {

@@ -113,8 +113,8 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 // slash is an error. gRPC treats it as the same method, but a rule on the path
 // would not match it.
 func TestMethodWithoutSlashIsRejected(t *testing.T) {
-	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil ||
-		err.Error() != "the gRPC method does not start with a slash" {
+	r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:])
+	if err == nil || err.Error() != "the gRPC method does not start with a slash" {
 		t.Errorf("Request() = %+v, %v, want an error about the missing slash", r, err)
 	}
 }
@@ -239,8 +239,8 @@ func TestDenialLogContents(t *testing.T) {
 		{incomingContext(unverified), []string{"not verified by crypto/tls: see Options.Identity"}},
 	} {
 		log.Reset()
-		if _, err := intercept(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod},
-			nil); status.Code(err) != codes.PermissionDenied {
+		_, err := intercept(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil)
+		if status.Code(err) != codes.PermissionDenied {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {

@@ -177,9 +177,9 @@ func TestAlternateMethodSpellingsAreDenied(t *testing.T) {
 	for _, method := range []string{"/grpc.health.v1.Health/Check", "grpc.health.v1.Health/Check",
 		"/x/../grpc.health.v1.Health/Check", "//grpc.health.v1.Health/Check",
 		"/grpc.health.v1.Health%2FCheck", "/grpc.health.v1.Health/Check?x", "/grpc.health.v1.Health/Check;x"} {
-		if err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{},
-			&healthpb.HealthCheckResponse{}); status.Code(err) != codes.PermissionDenied &&
-			status.Code(err) != codes.Unimplemented {
+		err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{},
+			&healthpb.HealthCheckResponse{})
+		if status.Code(err) != codes.PermissionDenied && status.Code(err) != codes.Unimplemented {
 			t.Errorf("Invoke(%q) = %v, want PermissionDenied or Unimplemented", method, err)
 		}
 	}

@@ -58,8 +58,8 @@ func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 					t.Errorf("DENY %s %s: GET %s = %d, want 403", how, c.denied, target, code)
 				}
 			}
-			if code, _ := serveRequestTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`),
-				target); code != http.StatusOK {
+			code, _ := serveRequestTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target)
+			if code != http.StatusOK {
 				t.Errorf("GET %s with an unrelated DENY policy = %d, want 200", target, code)
 			}
 		}
@@ -92,8 +92,9 @@ func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
-		if got, body := serveRequestTarget(t, loadPolicies(t,
-			fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
+		got, body := serveRequestTarget(t, loadPolicies(t,
+			fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target)
+		if got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
 	}
@@ -125,8 +126,8 @@ func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 // TestBadRequestBodyRevealsNoReason verifies that the response to an ambiguous
 // request contains only the status text.
 func TestBadRequestBodyRevealsNoReason(t *testing.T) {
-	if code, body := serveRequestTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest ||
-		body != "Bad Request\n" {
+	code, body := serveRequestTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00")
+	if code != http.StatusBadRequest || body != "Bad Request\n" {
 		t.Errorf("GET /%%00 = %d %q, want 400 \"Bad Request\n\"", code, body)
 	}
 }
@@ -207,8 +208,8 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 	}
 	// net/http passes the preface of prior-knowledge HTTP/2 to the handler as a
 	// request.
-	if status, _ := sendRawRequest(t, s.Listener.Addr().String(),
-		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
+	status, _ := sendRawRequest(t, s.Listener.Addr().String(), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+	if !strings.HasPrefix(status, "400") {
 		t.Errorf("status of the HTTP/2 preface = %q, want 400", status)
 	}
 }

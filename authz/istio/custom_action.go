@@ -79,8 +79,8 @@ func (r *Rules) addCustomActionPolicies(policies []*Policy, t *Target) error {
 		} else if dry {
 			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the provider nor logged")
 		}
-		if err := r.translatePolicy(p, t, g.rbacRules.ensureRules(dry, rbacv3.RBAC_DENY),
-			prefix); err != nil {
+		err := r.translatePolicy(p, t, g.rbacRules.ensureRules(dry, rbacv3.RBAC_DENY), prefix)
+		if err != nil {
 			return p.wrapError(err)
 		}
 	}

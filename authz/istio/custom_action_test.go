@@ -260,8 +260,8 @@ func TestProvidersValidatedWithoutMeshHosts(t *testing.T) {
 		target := helloworldTarget
 		target.Providers = providers
 		target.Unvalidated = true
-		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad,
-			want) || got.HTTP != nil {
+		got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]
+		if !strings.Contains(got.Bad, want) || got.HTTP != nil {
 			t.Errorf("Bad = %q, want %q", got.Bad, want)
 		}
 	}

@@ -93,8 +93,8 @@ func TestHostCaseSensitivityByVersion(t *testing.T) {
 		target.Version = c.version
 		stage := mustCompileChain(t, target, p, asDryRun(p))[0]
 		r := &authz.Request{HTTP: true, Authority: c.host}
-		if enforced, shadow := stage.Enforced.Decide(r).Allowed,
-			stage.Shadow.Decide(r).Allowed; enforced != c.allowed || shadow != c.allowed {
+		enforced, shadow := stage.Enforced.Decide(r).Allowed, stage.Shadow.Decide(r).Allowed
+		if enforced != c.allowed || shadow != c.allowed {
 			t.Errorf("%v, %s: allowed = %v and in the dry run %v, want %v for both",
 				c.version, c.host, enforced, shadow, c.allowed)
 		}

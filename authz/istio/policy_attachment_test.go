@@ -80,8 +80,8 @@ func TestWhichPoliciesApplyToGatewayAndApplicationPods(t *testing.T) {
 	} {
 		for want, target := range map[string]*Target{"gateway " + c.ofGateway: &gateway, "alone " + c.alone: &alone} {
 			_, want, _ = strings.Cut(want, " ")
-			if got := target.skipReason("AuthorizationPolicy", c.namespace,
-				c.policy); (got == "") != (want == "") || !strings.Contains(got, want) {
+			got := target.skipReason("AuthorizationPolicy", c.namespace, c.policy)
+			if (got == "") != (want == "") || !strings.Contains(got, want) {
 				t.Errorf("skipReason(%s, %v) = %q, want %q", c.namespace, c.policy, got, want)
 			}
 		}

@@ -140,8 +140,8 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 		}
 		p := parsePolicy(t, "default",
 			fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
-		if err := p.Validate(Newest); errorWithoutPrefix(err,
-			"AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
+		err := p.Validate(Newest)
+		if errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
 			t.Errorf("Validate() with %s = %v, want %q", field, err, want)
 		}
 	}
@@ -151,7 +151,8 @@ func TestCustomActionRejectsIdentityFields(t *testing.T) {
 // protobuf enum can hold, is an error.
 func TestValidateRejectsUnknownAction(t *testing.T) {
 	p := parsePolicy(t, "default", "action: 9")
-	if err := p.Validate(Newest); err == nil ||
+	err := p.Validate(Newest)
+	if err == nil ||
 		!strings.HasSuffix(err.Error(), ": action: invalid value 9: must be ALLOW, DENY, AUDIT or CUSTOM") {
 		t.Error(err)
 	}

@@ -306,7 +306,8 @@ func (pv *policyValidator) checkJWTRule(path string, r *securityv1beta1.JWTRule,
 			pv.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}
-	if d := r.GetTimeout(); d != nil &&
+	d := r.GetTimeout()
+	if d != nil &&
 		(d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
 		pv.addError(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
 	}

@@ -82,8 +82,8 @@ func TestInvalidJWTRulesAreRejected(t *testing.T) {
 				helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}", `+fields+`}]`),
 		}
 		target := helloworldTarget
-		if _, err := Authenticate(objects,
-			target); errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
+		_, err := Authenticate(objects, target)
+		if errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
 			t.Errorf("Authenticate(%s) error = %v, want %q", fields, err, want)
 		}
 		target.Unvalidated = true
@@ -109,8 +109,8 @@ func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 		"targetRefs: only one of selector, targetRef and targetRefs may be set": parseRequestAuthentication(t,
 			"default", helloworldTargetRefs+`, selector: {}, jwtRules: [{}]`),
 	} {
-		if _, err := Authenticate([]RequestAuthentication{a},
-			helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
+		_, err := Authenticate([]RequestAuthentication{a}, helloworldTarget)
+		if errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
 			t.Errorf("Authenticate() error = %v, want %q", err, want)
 		}
 	}
@@ -136,8 +136,8 @@ func TestJWTRuleOrder(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, want := range []string{"infra", "istio-system", "default"} {
-		if got := a.Config.GetProviders()[fmt.Sprint("origins-", i)].GetAudiences(); !slices.Equal(got,
-			[]string{want}) {
+		got := a.Config.GetProviders()[fmt.Sprint("origins-", i)].GetAudiences()
+		if !slices.Equal(got, []string{want}) {
 			t.Errorf("provider %d is of %v, want %s", i, got, want)
 		}
 	}

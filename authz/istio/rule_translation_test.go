@@ -181,8 +181,8 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 			t.Fatal(err)
 		}
 		for i, claim := range []string{"iss", "sub"} {
-			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got,
-				metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
+			got := p.GetAndIds().GetIds()[i]
+			if !proto.Equal(got, metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
 				t.Errorf("principal for %s = %v, want %v", value, got, want[i])
 			}
 		}

@@ -64,8 +64,8 @@ func TestMayMatchGateway(t *testing.T) {
 		if err := protojson.Unmarshal(text, rule); err != nil {
 			t.Fatal(err)
 		}
-		if allow, deny := mayMatchGateway(rule, "shop", waypoint, true),
-			mayMatchGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
+		allow, deny := mayMatchGateway(rule, "shop", waypoint, true), mayMatchGateway(rule, "shop", waypoint, false)
+		if allow != c.allow || deny != c.deny {
 			t.Errorf("%s: may match in an ALLOW = %t and in a DENY = %t, want %v and %v",
 				c.rule, allow, deny, c.allow, c.deny)
 		}

@@ -89,8 +89,8 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 			case wasErr == nil:
 				translated[v.clearedFieldName] = true
 			case err == nil || err.Error() != wasErr.Error():
-				if name := v.clearedFieldName[strings.LastIndex(v.clearedFieldName, ".")+
-					1:]; strings.Contains(wasErr.Error(), name) {
+				name := v.clearedFieldName[strings.LastIndex(v.clearedFieldName, ".")+1:]
+				if strings.Contains(wasErr.Error(), name) {
 					rejected[v.clearedFieldName] = true
 				}
 			}

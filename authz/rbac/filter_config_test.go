@@ -119,8 +119,8 @@ func TestFromHTTPPerRoute(t *testing.T) {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
 	want := "rbac.matcher.matcher_tree.input: not supported (extension " +
 		"type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput)"
-	if _, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports)); err == nil ||
-		err.Error() != want {
+	_, err = FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports))
+	if err == nil || err.Error() != want {
 		t.Error(err)
 	}
 }
@@ -193,7 +193,8 @@ func TestUnknownProtoFieldsAreRejectedAtAnyDepth(t *testing.T) {
 		"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "/a"}}}]}}}`)
 	config := rules.Policies["p"].Permissions[0].GetUriTemplate().GetTypedConfig()
 	config.Value = protowire.AppendVarint(protowire.AppendTag(config.Value, 9, protowire.VarintType), 1)
-	if _, err := Compile(rules); err == nil ||
+	_, err := Compile(rules)
+	if err == nil ||
 		!strings.Contains(err.Error(), `policy "p": permissions[0].uri_template: unknown field number 9 in`) {
 		t.Error(err)
 	}

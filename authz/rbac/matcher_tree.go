@@ -110,9 +110,8 @@ func (f *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []auth
 		// has several values, either a denial matches first or an allow does
 		// not match certainly.
 		for _, key := range slices.Sorted(maps.Keys(kind.ExactMatchMap.GetMap())) {
-			if err := f.appendBranch(kind.ExactMatchMap.GetMap()[key],
-				concatClauses(path, in.exactClause(key)),
-				depth); err != nil {
+			err := f.appendBranch(kind.ExactMatchMap.GetMap()[key], concatClauses(path, in.exactClause(key)), depth)
+			if err != nil {
 				return wrapFieldError(fmt.Sprintf("exact_match_map.map[%q]", key), err)
 			}
 		}
@@ -121,8 +120,9 @@ func (f *flattener) addMatcherTree(m *matcherv3.Matcher_MatcherTree, path []auth
 		// Use reverse order, so that longer prefixes precede the shorter
 		// prefixes that they start with.
 		for _, key := range slices.Backward(slices.Sorted(maps.Keys(kind.PrefixMatchMap.GetMap()))) {
-			if err := f.appendBranch(kind.PrefixMatchMap.GetMap()[key],
-				concatClauses(path, in.patternClause(authz.Prefix(key))), depth); err != nil {
+			err := f.appendBranch(kind.PrefixMatchMap.GetMap()[key],
+				concatClauses(path, in.patternClause(authz.Prefix(key))), depth)
+			if err != nil {
 				return wrapFieldError(fmt.Sprintf("prefix_match_map.map[%q]", key), err)
 			}
 		}

@@ -53,9 +53,8 @@ func TestMatcherDepthLimit(t *testing.T) {
 	if f, err := compileMatcherTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("compiling a tree of depth 100: error = %v, want a filter that allows", err)
 	}
-	if _, err := compileMatcherTreeFilter(t, nested(101)); err == nil ||
-		!strings.HasSuffix(err.Error(), ": matchers are nested more "+
-			"than 100 levels deep") {
+	_, err := compileMatcherTreeFilter(t, nested(101))
+	if err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more "+"than 100 levels deep") {
 		t.Errorf("compiling a tree of depth 101: error = %v, want one about the depth limit", err)
 	}
 }
@@ -71,8 +70,8 @@ func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 	} {
 		want := "matcher.matcher_tree." + fieldPath +
 			".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
-		if _, err := compileMatcherTreeFilter(t, matcherTreeYAML(headerMatchInputYAML, kind)); err == nil ||
-			err.Error() != want {
+		_, err := compileMatcherTreeFilter(t, matcherTreeYAML(headerMatchInputYAML, kind))
+		if err == nil || err.Error() != want {
 			t.Errorf("compile error = %v, want %s", err, want)
 		}
 	}
@@ -109,8 +108,8 @@ func TestMatcherTreeExactValues(t *testing.T) {
 	}
 	// An exact port becomes a numeric test, so that explanations describe it as
 	// a port.
-	if got := destinationPortInput().exactClause("8080"); !reflect.DeepEqual(got,
-		&authz.DestinationPort{From: 8080, To: 8081}) {
+	got := destinationPortInput().exactClause("8080")
+	if !reflect.DeepEqual(got, &authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf(`exactClause("8080") = %#v, want the port range [8080, 8081)`, got)
 	}
 }

@@ -80,8 +80,8 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 		},
 		notID(notID(`{"any": true}`)): &authz.Not{Clause: &authz.Not{Clause: authz.Always{}}},
 	} {
-		if got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer); err != nil ||
-			!reflect.DeepEqual(got, want) {
+		got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer)
+		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("translatePrincipal(%s) = %#v, %v, want %#v", id, got, err, want)
 		}
 	}

@@ -67,8 +67,8 @@ func (f *flattener) addIPMatcher(m *matcherv3.IPMatcher, in *dataInput, path []a
 				guard = append(guard, &authz.Not{Clause: in.cidrClause(before...)})
 			}
 		}
-		if err := f.appendBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard,
-			depth); err != nil {
+		err := f.appendBranch(m.GetRangeMatchers()[r.rangeMatcherIndex].GetOnMatch(), guard, depth)
+		if err != nil {
 			return wrapFieldError(fmt.Sprintf("range_matchers[%d].on_match", r.rangeMatcherIndex), err)
 		}
 	}

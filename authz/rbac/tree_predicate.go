@@ -119,8 +119,8 @@ func (f *flattener) translateSinglePredicate(
 			return treePredicate{}, wrapFieldError("value_match",
 				fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
-		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok &&
-			!test.ValueMatch.GetIgnoreCase() {
+		exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact)
+		if ok && !test.ValueMatch.GetIgnoreCase() {
 			p.matchClause = in.exactClause(exact.Exact)
 			return p, nil
 		}

@@ -39,8 +39,8 @@ func passesFastUnknownFieldCheck(rules *rbacv3.RBAC) bool {
 // policies in parallel. Each pass is expensive because 100,000 policies do not
 // fit in the CPU caches.
 func isValidProtoWithoutReflection(rules *rbacv3.RBAC) bool {
-	if _, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]; !known || !hasNoUnknownFields(rules) ||
-		rules.GetAuditLoggingOptions() != nil {
+	_, known := rbacv3.RBAC_Action_name[int32(rules.GetAction())]
+	if !known || !hasNoUnknownFields(rules) || rules.GetAuditLoggingOptions() != nil {
 		return false
 	}
 	policies := slices.Collect(maps.Values(rules.GetPolicies()))

@@ -16,8 +16,8 @@ import (
 func TestMultiArchIndex(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "image.tar")
 	arm64, amd64 := writeELFStub(t, elf.EM_AARCH64, elf.PT_LOAD), writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD)
-	if err := runImageCommand([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
-		""); err != nil {
+	err := runImageCommand([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "")
+	if err != nil {
 		t.Fatal(err)
 	}
 	files, _ := readTarArchive(t, readFile(t, out))
@@ -42,9 +42,8 @@ func TestMultiArchIndex(t *testing.T) {
 			t.Errorf("config = %+v, want architecture %v and its binary's hash", c, want.arch)
 		}
 	}
-	if err := runImageCommand([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
-		""); err == nil || !strings.Contains(err.Error(), "two binaries were given for "+
-		"linux/amd64") {
+	err = runImageCommand([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "")
+	if err == nil || !strings.Contains(err.Error(), "two binaries were given for "+"linux/amd64") {
 		t.Errorf("runImageCommand() = %v, want an error about two binaries for linux/amd64", err)
 	}
 }
@@ -55,8 +54,8 @@ func TestMultiArchIndex(t *testing.T) {
 func TestChartArtifact(t *testing.T) {
 	dir := t.TempDir()
 	out, packed := filepath.Join(dir, "chart.tar"), filepath.Join(dir, "waypoint-9.8.7.tgz")
-	if err := runImageCommand([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out},
-		""); err != nil {
+	err := runImageCommand([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out}, "")
+	if err != nil {
 		t.Fatal(err)
 	}
 	files, _ := readTarArchive(t, readFile(t, out))
@@ -65,8 +64,8 @@ func TestChartArtifact(t *testing.T) {
 	if got := resolveBlob(t, files, m.Layers[0], chartLayerMediaType); !bytes.Equal(got, readFile(t, packed)) {
 		t.Error("the layer differs from the packed chart, want identical bytes")
 	}
-	if got := string(resolveBlob(t, files, m.Config, chartConfigMediaType)); !strings.Contains(got,
-		`"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
+	got := string(resolveBlob(t, files, m.Config, chartConfigMediaType))
+	if !strings.Contains(got, `"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
 		t.Errorf("chart config = %s, want version and appVersion 9.8.7", got)
 	}
 	zip, err := gzip.NewReader(bytes.NewReader(readFile(t, packed)))

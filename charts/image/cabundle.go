@@ -25,8 +25,8 @@ func removeCompromisedRoots(bundle []byte) (kept []byte, removed []string) {
 		}
 		// A certificate that does not parse can stay, because the waypoint
 		// cannot use it as a root either.
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil &&
-			slices.Contains(compromisedRoots, c.Subject.CommonName) {
+		c, err := x509.ParseCertificate(block.Bytes)
+		if err == nil && slices.Contains(compromisedRoots, c.Subject.CommonName) {
 			removed = append(removed, c.Subject.CommonName)
 			continue
 		}

@@ -35,8 +35,9 @@ func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) strin
 		Phnum:     1,
 	}
 	var b bytes.Buffer
-	if err := errors.Join(binary.Write(&b, binary.LittleEndian, head),
-		binary.Write(&b, binary.LittleEndian, elf.Prog64{Type: uint32(segment)})); err != nil {
+	err := errors.Join(binary.Write(&b, binary.LittleEndian, head),
+		binary.Write(&b, binary.LittleEndian, elf.Prog64{Type: uint32(segment)}))
+	if err != nil {
 		t.Fatal(err)
 	}
 	out := filepath.Join(t.TempDir(), "program")
@@ -128,8 +129,9 @@ func TestImageContents(t *testing.T) {
 			}
 			// The input file's timestamps and mode must not affect the image.
 			later := time.Now().Add(time.Hour)
-			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
-				runImageCommand(args(second), "1700000000")); err != nil {
+			err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
+				runImageCommand(args(second), "1700000000"))
+			if err != nil {
 				t.Fatal(err)
 			}
 			raw, again := readFile(t, first), readFile(t, second)
@@ -141,8 +143,8 @@ func TestImageContents(t *testing.T) {
 			if !slices.IsSorted(names) {
 				t.Errorf("archive entries = %v, want them sorted", names)
 			}
-			if got := decodeJSON[map[string]string](t, files["oci-layout"].data); len(got) != 1 ||
-				got["imageLayoutVersion"] != "1.0.0" {
+			got := decodeJSON[map[string]string](t, files["oci-layout"].data)
+			if len(got) != 1 || got["imageLayoutVersion"] != "1.0.0" {
 				t.Errorf("oci-layout = %s, want only imageLayoutVersion 1.0.0", got)
 			}
 			ix := decodeJSON[ociIndex](t, files["index.json"].data)
@@ -178,8 +180,8 @@ func TestImageContents(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if want := []string{"sha256:" + sha256Hex(layer)}; c.RootFS.Type != "layers" ||
-				!slices.Equal(c.RootFS.DiffIDs, want) {
+			want := []string{"sha256:" + sha256Hex(layer)}
+			if c.RootFS.Type != "layers" || !slices.Equal(c.RootFS.DiffIDs, want) {
 				t.Errorf("rootfs %+v, want diff ids %v", c.RootFS, want)
 			}
 			checkLayer(t, layer, content)
@@ -277,8 +279,9 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 	dir := t.TempDir()
 	amd64, script, windows := writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"),
 		filepath.Join(dir, "waypoint.exe")
-	if err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600),
-		os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600)); err != nil {
+	err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600),
+		os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600))
+	if err != nil {
 		t.Fatal(err)
 	}
 	out := filepath.Join(dir, "image.tar")
@@ -311,22 +314,21 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 			}
 		})
 	}
-	if err := runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""},
-		"yesterday"); err == nil ||
-		!strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
+	err = runImageCommand([]string{"-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "yesterday")
+	if err == nil || !strings.Contains(err.Error(), "SOURCE_DATE_EPOCH") {
 		t.Errorf("runImageCommand() = %v, want an error about SOURCE_DATE_EPOCH", err)
 	}
 	if _, err := os.Stat(out); err == nil {
 		t.Error("the image was written despite invalid flags, want no file")
 	}
-	if err := runImageCommand([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""},
-		""); err != nil {
+	err = runImageCommand([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""}, "")
+	if err != nil {
 		t.Fatal(err)
 	}
 	files, _ := readTarArchive(t, readFile(t, out))
 	at := decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0]
-	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" ||
-		*at.Platform != (platform{"amd64", "linux"}) {
+	name := at.Annotations["io.containerd.image.name"]
+	if name != "registry.example:5000/b:1" || *at.Platform != (platform{"amd64", "linux"}) {
 		t.Errorf("containerd name = %s with platform %v, want registry.example:5000/b:1 on linux/amd64",
 			name, at.Platform)
 	}
@@ -339,8 +341,8 @@ func TestDynamicBinaryIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := checkStaticBinary(binary, "linux/amd64"); err == nil ||
-		!strings.Contains(err.Error(), "CGO_ENABLED=0") {
+	_, err = checkStaticBinary(binary, "linux/amd64")
+	if err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
 		t.Errorf("checkStaticBinary() = %v, want an error that suggests CGO_ENABLED=0", err)
 	}
 }

@@ -42,8 +42,8 @@ func TestScenariosWithEnvoy(t *testing.T) {
 	for _, scenario := range scenarios {
 		t.Run(scenario.Name, func(t *testing.T) {
 			s := runShortMeasurement(t, lab, proxyproc.Envoy(""), scenario)
-			if big := scenario.Name == "bodies" || scenario.Name == "downloads" ||
-				scenario.Name == "uploads"; big != (s.GigabitsPerSecond > 0) {
+			big := scenario.Name == "bodies" || scenario.Name == "downloads" || scenario.Name == "uploads"
+			if big != (s.GigabitsPerSecond > 0) {
 				t.Errorf("got %v Gbit/s; want a value only for large bodies", s.GigabitsPerSecond)
 			}
 		})

@@ -78,8 +78,8 @@ func TestLatencyRatioIsOmittedIfProxyIsOverloaded(t *testing.T) {
 		r := newExampleReport()
 		r.samplesOf("open-2000", proxyName)[0].RequestsPerSec = 1900
 		r.Summarize()
-		if got := r.CheckTargets([]Scenario{{Name: "open-2000"}}, false); len(got) != 1 ||
-			!strings.Contains(got[0], "saturated") {
+		got := r.CheckTargets([]Scenario{{Name: "open-2000"}}, false)
+		if len(got) != 1 || !strings.Contains(got[0], "saturated") {
 			t.Errorf("%s is saturated: CheckTargets = %q, want one message about saturation", proxyName, got)
 		}
 		for _, s := range r.Summary {

@@ -199,8 +199,8 @@ func TestComparedScenariosAreGrouped(t *testing.T) {
 		}
 		got = append(got, strings.Join(names, "+"))
 	}
-	if want := "policies-1+policies-10000 policies-1000 telemetry-on-2x50+telemetry-off-2x50 2x50"; strings.Join(got,
-		" ") != want {
+	want := "policies-1+policies-10000 policies-1000 telemetry-on-2x50+telemetry-off-2x50 2x50"
+	if strings.Join(got, " ") != want {
 		t.Errorf("groups = %v, want %s", got, want)
 	}
 }

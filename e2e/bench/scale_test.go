@@ -32,7 +32,8 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	r := &Report{
 		ScalabilityResults: []ScalabilityResult{g, {Description: "flat", InputSizes: g.InputSizes, CostPerInputSize: [3]float64{1, 1, 1}}},
 	}
-	if bad := r.CheckTargets(nil, true); len(bad) != 1 || !strings.Contains(bad[0],
+	bad := r.CheckTargets(nil, true)
+	if len(bad) != 1 || !strings.Contains(bad[0],
 		"10000 endpoints: a pick: 5.05 µs, compared with 50 ns at a tenth of the size; that is 10.0 times linear growth") {
 		t.Errorf("CheckTargets() = %q, want one report that a pick at 10000 endpoints grows 10.0 times faster than "+
 			"linear", bad)

@@ -90,8 +90,8 @@ func smallRequestsDuringDownloads(
 					return err
 				}
 				go func() {
-					if err := download(t,
-						s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", downloadBytes), downloadBytes)); err != nil {
+					err := download(t, s.target.NewGetRequest(fmt.Sprintf("/bytes/%d", downloadBytes), downloadBytes))
+					if err != nil {
 						// Ignored after the measurement.
 						failed <- fmt.Errorf("download failed: %w", err)
 					}

@@ -168,7 +168,8 @@ func meshService(service, version int) testmesh.Service {
 }
 
 func meshBodySize(random *rand.Rand) int {
-	switch percentile := random.IntN(100); {
+	percentile := random.IntN(100)
+	switch {
 	case percentile < 40:
 		return 200
 	case percentile < 70:

@@ -74,8 +74,8 @@ func (l *Lab) startTelemetrySinks(scenario Scenario, setup *proxyproc.ProxySetup
 	}
 	if scenario.Tracing {
 		collector := l.loopbackAddr(4)
-		if t.spanCounter, err = sink.NewSpanCounter(netip.AddrPortFrom(collector,
-			testmesh.ZipkinCollectorPort).String()); err != nil {
+		t.spanCounter, err = sink.NewSpanCounter(netip.AddrPortFrom(collector, testmesh.ZipkinCollectorPort).String())
+		if err != nil {
 			t.close()
 			return nil, err
 		}

@@ -51,7 +51,8 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 	address := regexp.MustCompile(`http://127\.0\.0\.1:\d+`)
 	d := demoURLs{stop: stop}
 	for lines.Scan() {
-		switch line := lines.Text(); {
+		line := lines.Text()
+		switch {
 		case strings.Contains(line, "  listen   "):
 			d.trafficURL = address.FindString(line)
 		case strings.Contains(line, "admin "):

@@ -45,8 +45,9 @@ func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 	for _, width := range []int64{1280, 390} {
 		for _, scheme := range []string{"light", "dark"} {
 			runActions(ctx, t, chromedp.EmulateViewport(width, 1900), emulateColorScheme(scheme))
-			if n := evaluateScript[int](ctx, t,
-				`document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
+			n := evaluateScript[int](ctx, t,
+				`document.documentElement.scrollWidth - document.documentElement.clientWidth`)
+			if n > 0 {
 				t.Errorf("the page is %d px too wide for %d px", n, width)
 			}
 			if evaluateScript[bool](ctx, t,

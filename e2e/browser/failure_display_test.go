@@ -83,9 +83,8 @@ func TestFailuresAreGroupedByCause(t *testing.T) {
 		if n := evaluateScript[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
 			t.Errorf("the page shows %d causes, want 2", n)
 		}
-		if top := evaluateScript[float64](ctx, t,
-			`document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 &&
-			top > float64(c.height) {
+		top := evaluateScript[float64](ctx, t, `document.querySelector("#services tr").getBoundingClientRect().top`)
+		if c.width > 1000 && top > float64(c.height) {
 			t.Errorf("the Services table starts at y = %v, want it on the first screen", top)
 		}
 		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
@@ -150,8 +149,8 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 			t.Fatal("timed out waiting for the page to refresh")
 		}
 	}
-	if now := evaluateScript[string](ctx, t,
-		`getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
+	now := evaluateScript[string](ctx, t, `getSelection().toString() + " " + document.activeElement.textContent`)
+	if now != name+" "+name {
 		t.Errorf("selection and focus = %q, want %q for both", now, name)
 	}
 }

@@ -119,8 +119,9 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 			for _, d := range objects.Deployments {
 				b := bootstrapFromPod(t, d)
 				account := d.Spec.Template.Spec.ServiceAccountName
-				if want := fmt.Sprintf("waypoint~10.244.1.7~%s-5d9c-x7.%s~%s.svc.cluster.local", d.Name, d.Namespace,
-					d.Namespace); b.Node.GetId() != want {
+				want := fmt.Sprintf("waypoint~10.244.1.7~%s-5d9c-x7.%s~%s.svc.cluster.local", d.Name, d.Namespace,
+					d.Namespace)
+				if b.Node.GetId() != want {
 					t.Errorf("node %s, want %s", b.Node.GetId(), want)
 				}
 				if b.Node.GetCluster() != account+"."+d.Namespace {

@@ -64,7 +64,8 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 	}
 	var manifests []string
 	for _, m := range strings.Split(text, "\n---\n") {
-		if m = strings.TrimSuffix(strings.TrimSpace(m), "---"); m != "" &&
+		m = strings.TrimSuffix(strings.TrimSpace(m), "---")
+		if m != "" &&
 			!strings.Contains(m, "kind: Gateway\nmetadata:\n  annotations:\n    gateway.istio.io/controller-version") {
 			manifests = append(manifests, m)
 		}
@@ -100,14 +101,14 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 	// adds metadata. Istio's test has neither.
 	removeEnv(wantC, "PROXY_CONFIG")
 	removeEnv(gotC, "PROXY_CONFIG")
-	if v := removeEnv(gotC,
-		"ISTIO_META_ENABLE_HBONE"); v != istioAmbientProxyMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
+	v := removeEnv(gotC, "ISTIO_META_ENABLE_HBONE")
+	if v != istioAmbientProxyMetadata(t, istio)["ISTIO_META_ENABLE_HBONE"] {
 		t.Errorf("ISTIO_META_ENABLE_HBONE = %q, want the value in Istio's ambient profile", v)
 	}
 	// Istio's test sets no resources, so compare with the defaults in Istio's
 	// chart.
-	if diff := kdiff.Diff(istioDefaultResources(t, istio),
-		gotC.Resources); !sameYAML(t, istioDefaultResources(t, istio), gotC.Resources) {
+	diff := kdiff.Diff(istioDefaultResources(t, istio), gotC.Resources)
+	if !sameYAML(t, istioDefaultResources(t, istio), gotC.Resources) {
 		t.Errorf("resources (-Istio +ours):\n%s", diff)
 	}
 	gotC.Resources = corev1.ResourceRequirements{}

@@ -68,8 +68,8 @@ func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (
 			if err != nil {
 				return Rendered{}, fmt.Errorf("%s: %w", name, err)
 			}
-			if text := strings.TrimSpace(string(bytes.TrimPrefix(bytes.TrimSpace(document),
-				[]byte("---")))); text != "" {
+			text := strings.TrimSpace(string(bytes.TrimPrefix(bytes.TrimSpace(document), []byte("---"))))
+			if text != "" {
 				out.Manifests = append(out.Manifests, text)
 			}
 		}

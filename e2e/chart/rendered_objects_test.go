@@ -200,8 +200,8 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 	}
 	pod := o.Deployments["shop/a"].Spec.Template
 	for _, selector := range []*metav1.LabelSelector{&m.Spec.Selector, &n.Spec.PodSelector} {
-		if s, err := metav1.LabelSelectorAsSelector(selector); err != nil || s.Empty() ||
-			!s.Matches(labels.Set(pod.Labels)) {
+		s, err := metav1.LabelSelectorAsSelector(selector)
+		if err != nil || s.Empty() || !s.Matches(labels.Set(pod.Labels)) {
 			t.Errorf("%v does not select the pods: %v", selector, err)
 		}
 	}
@@ -258,8 +258,8 @@ waypoints:
 	} else if c.Spec.Template.Spec.ServiceAccountName != "b" {
 		t.Errorf("service account of c = %q, want b", c.Spec.Template.Spec.ServiceAccountName)
 	}
-	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" ||
-		r.Limits.Cpu().String() != "2" {
+	r := c.Spec.Template.Spec.Containers[0].Resources
+	if r.Requests.Cpu().String() != "1500m" || r.Limits.Cpu().String() != "2" {
 		t.Errorf("resources of c = %v, want a CPU request of 1500m and a limit of 2", r)
 	}
 }

@@ -48,8 +48,8 @@ func (p *Pod) handleGatewayConnect(s *hbonepeer.Stream, authority string) {
 		return
 	}
 	for _, to := range p.mesh.Istiod.serviceEndpoints(authority) {
-		if real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008")); ok &&
-			to.Network == p.Network {
+		real, ok := p.mesh.lookupVirtualAddr(networkQualifiedAddress(p.Network, to.IP+":15008"))
+		if ok && to.Network == p.Network {
 			p.TunnelCount.Add(1)
 			relayTunnel(s, real)
 			return

@@ -173,7 +173,8 @@ func (m *Mesh) ztunnelPolicies(pod netip.Addr) []*security.Authorization {
 	names := found[0].GetWorkload().GetAuthorizationPolicies()
 	var out []*security.Authorization
 	for _, p := range env.Policies(nil) {
-		if a := p.Authorization; a.GetScope() != security.Scope_WORKLOAD_SELECTOR ||
+		a := p.Authorization
+		if a.GetScope() != security.Scope_WORKLOAD_SELECTOR ||
 			slices.Contains(names, a.GetNamespace()+"/"+a.GetName()) {
 			out = append(out, a)
 		}

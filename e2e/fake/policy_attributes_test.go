@@ -147,8 +147,8 @@ func (f *serviceTestingOnePolicyField) shouldAllowTrafficKind(kind string) bool 
 		return false
 	}
 	matches := f.usesMatchingValue && (!f.tlsOnly || kind == "TLS")
-	if behind := kind == "gateway"; f.addressMatchedBehindGateway == "client" ||
-		(behind && f.addressMatchedBehindGateway == "peer") {
+	behind := kind == "gateway"
+	if f.addressMatchedBehindGateway == "client" || (behind && f.addressMatchedBehindGateway == "peer") {
 		matches = matches && behind == (f.addressMatchedBehindGateway == "client")
 		if f.isDenyPolicy && !f.usesNegatedField && f.usesMatchingValue && behind {
 			matches = true // a DENY policy matches both addresses

@@ -80,7 +80,8 @@ func TestFixturesOnReleases(t *testing.T) {
 func readExpectedFailures(t *testing.T, path string) map[string]string {
 	causes := map[string]string{}
 	for line := range strings.Lines(string(testutil.Must(os.ReadFile(path)))) {
-		switch words := strings.Fields(line); {
+		words := strings.Fields(line)
+		switch {
 		case len(words) == 0 || words[0] == "#":
 		case len(words) < 3:
 			t.Fatalf("%s: %q must have a name, a cause and an explanation", path, line)

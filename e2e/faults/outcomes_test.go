@@ -123,7 +123,8 @@ func classifyResponse(a *http.Response, err error) string {
 	}
 	defer func() { _ = a.Body.Close() }() // the body was read or aborted
 	body, err := io.ReadAll(a.Body)
-	switch ends := bytes.HasSuffix(body, []byte("\n")); {
+	ends := bytes.HasSuffix(body, []byte("\n"))
+	switch {
 	case a.StatusCode != http.StatusOK:
 		return strconv.Itoa(a.StatusCode)
 	case err != nil || !ends:

@@ -254,7 +254,8 @@ func (r *faultRelay) copyToWaypoint(c *relayedConn) {
 			seen, passed = f, 0
 		}
 		passed += n
-		switch t := seen; {
+		t := seen
+		switch {
 		case n == 0, c.blackholed.Load():
 		case t != nil && t.kind == faultSlow:
 			err = errors.Join(err, writeSlowly(c.waypointConn, b[:n]))
@@ -348,8 +349,9 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 	}
 	l := &fullBacklogListener{fd: fd}
 	to := &unix.SockaddrInet4{Port: at.Port, Addr: [4]byte(at.IP.To4())}
-	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to),
-		unix.Listen(fd, 0)); err != nil {
+	err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to),
+		unix.Listen(fd, 0))
+	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	for range 10 {

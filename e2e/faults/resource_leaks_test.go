@@ -110,7 +110,8 @@ func (tm *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 		}
 	}
 	for range 3 { // retry to ignore briefly in-flight work
-		if now = tm.idleResourceUsage(t); now.goroutines <= baseline.goroutines &&
+		now = tm.idleResourceUsage(t)
+		if now.goroutines <= baseline.goroutines &&
 			now.fileDescriptors <= baseline.fileDescriptors &&
 			now.memoryBytes <= baseline.memoryBytes+maxMemoryGrowthBytes {
 			break

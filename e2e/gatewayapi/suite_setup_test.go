@@ -88,8 +88,8 @@ func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
 		}
 		all = append(all, peers...)
 	}
-	if want := lab.FormatSPIFFEID(suite.MeshNamespace,
-		waypointName); !slices.Equal(slices.Compact(all), []string{want}) {
+	want := lab.FormatSPIFFEID(suite.MeshNamespace, waypointName)
+	if !slices.Equal(slices.Compact(all), []string{want}) {
 		t.Errorf("the pods saw %q as their peers, want the waypoint alone", all)
 	}
 }

@@ -63,8 +63,8 @@ func (mt *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 		if r.status != http.StatusOK || r.backendVersion != pod.Labels["version"] {
 			t.Errorf("response of pod %s = %s, want 200 from its version", pod.Name, r)
 		}
-		if peers, err := mt.PeerIdentities(pod.Status.PodIP); err != nil ||
-			!slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
+		peers, err := mt.PeerIdentities(pod.Status.PodIP)
+		if err != nil || !slices.Equal(peers, []string{FormatSPIFFEID(testNamespace, "client")}) {
 			t.Errorf("peers of pod %s = %q, %v, want only the client", pod.Name, peers, err)
 		}
 	}
@@ -167,8 +167,8 @@ func (mt *meshTest) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) 
 	}
 	// The peer of each destination pod must be the waypoint, not the client.
 	for _, pod := range mt.helloPods {
-		if peers, err := mt.PeerIdentities(pod.Status.PodIP); err != nil ||
-			!slices.Contains(peers, FormatSPIFFEID(testNamespace, waypointName)) {
+		peers, err := mt.PeerIdentities(pod.Status.PodIP)
+		if err != nil || !slices.Contains(peers, FormatSPIFFEID(testNamespace, waypointName)) {
 			t.Errorf("pod %s saw %q as its peers, want the waypoint (%v)", pod.Name, peers, err)
 		}
 	}
@@ -216,8 +216,8 @@ spec:
 	eventually(t, 30*time.Second, func() error {
 		for range 5 {
 			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
-				if r := sendHello(client, http.MethodGet, headers...); r.status != http.StatusOK ||
-					r.backendVersion != want {
+				r := sendHello(client, http.MethodGet, headers...)
+				if r.status != http.StatusOK || r.backendVersion != want {
 					return fmt.Errorf("with headers %q: %s, want version %s", headers, r, want)
 				}
 			}
@@ -279,9 +279,9 @@ func (mt *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy
 			return err
 		}
 		for _, method := range testedHTTPMethods[1:] {
-			if line := `"` + method +
-				` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):],
-				line) {
+			line := `"` + method +
+				` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `
+			if !strings.Contains(log[len(old):], line) {
 				return fmt.Errorf("no %s in the access log:\n%s", line, lastBytes(log, 2000))
 			}
 		}
@@ -303,8 +303,8 @@ func (mt *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	}
 	defer other.Close()
 	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
-	if r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true),
-		http.MethodGet); r.status != http.StatusOK {
+	r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet)
+	if r.status != http.StatusOK {
 		t.Errorf("response to the allowed principal = %s, want 200", r)
 	}
 	mt.deleteManifests(ctx, t, policy)

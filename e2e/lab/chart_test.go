@@ -50,8 +50,9 @@ func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	}
 	// The namespaces that the values refer to.
 	for _, namespace := range []string{"shop", "bookinfo"} {
-		if out, err := mt.RunShellCommand(ctx,
-			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace); err != nil {
+		out, err := mt.RunShellCommand(ctx,
+			"kubectl get namespace "+namespace+" || kubectl create --save-config namespace "+namespace)
+		if err != nil {
 			t.Fatalf("creating the namespace: %v\n%s", err, out)
 		}
 	}

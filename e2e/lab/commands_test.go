@@ -178,8 +178,8 @@ func (r *waypointCLIRunner) testTopAndTapCoverAllReplicas(ctx context.Context, t
 				"kubectl rollout restart -n store deployment/waypoint && waypoint status -n store --wait 90s", "0")
 		}
 		for n := range batch {
-			if a := sendRequestToPath(r.meshClient.HTTPClient(r.vip, false), http.MethodDelete,
-				fmt.Sprint(path, n)); a.status != http.StatusForbidden {
+			a := sendRequestToPath(r.meshClient.HTTPClient(r.vip, false), http.MethodDelete, fmt.Sprint(path, n))
+			if a.status != http.StatusForbidden {
 				t.Fatalf("DELETE response = %s, want 403", a)
 			}
 		}
@@ -252,8 +252,8 @@ func (r *waypointCLIRunner) testApplyAndCanary(ctx context.Context, t *testing.T
 	for _, command := range []string{"apply" + missing, "canary 50%"} {
 		r.run(ctx, t, "waypoint "+command+" --timeout 1ms"+flags, "255", "ImagePullBackOff", "No label was changed")
 	}
-	if out := r.run(ctx, t, "kubectl get service store -n store --show-labels",
-		"0"); strings.Contains(out, "waypoint") {
+	out := r.run(ctx, t, "kubectl get service store -n store --show-labels", "0")
+	if strings.Contains(out, "waypoint") {
 		t.Error("a failed command has labeled the Service")
 	}
 	r.run(ctx, t, "waypoint apply --image "+SlowWaypointImage+flags, "0", "ContainerCreating", "is ready", "labeled")

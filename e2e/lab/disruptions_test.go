@@ -72,8 +72,9 @@ func (mt *meshTest) addOrRemovePodFromService(ctx context.Context, t *testing.T,
 	t.Helper()
 	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"serves":%q}}}`,
 		map[bool]string{true: "hello", false: "nothing"}[in])
-	if _, err := mt.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
-		metav1.PatchOptions{}); err != nil {
+	_, err := mt.KubeClient.CoreV1().Pods(testNamespace).Patch(ctx, pod, types.MergePatchType, patch,
+		metav1.PatchOptions{})
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -175,9 +176,10 @@ func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	time.Sleep(time.Second)
 	patch := fmt.Sprintf(`{"spec":{"template":{"metadata":{"annotations":{"kubectl.kubernetes.io/restartedAt":%q}}}}}`,
 		time.Now().Format(time.RFC3339)) // as kubectl rollout restart does
-	if _, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
+	_, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
 		types.StrategicMergePatchType,
-		[]byte(patch), metav1.PatchOptions{}); err != nil {
+		[]byte(patch), metav1.PatchOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	mt.waitForWaypointReplacement(ctx, t, old.Name)

@@ -117,8 +117,9 @@ func (mt *meshTest) runRemainingDocExamples(
 	// The documents assume that the current namespace has the waypoint, as in
 	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
 	// the reader's policies.
-	if out, err := mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
-		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies"); err != nil {
+	out, err := mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
+		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies")
+	if err != nil {
 		t.Fatalf("preparing the examples: %v\n%s", err, out)
 	}
 	defer func() { _, _ = mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=default") }()

@@ -133,9 +133,9 @@ func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *tes
 			t.Errorf("waypoint %s: error = %v, want an error = %v\n%s", c.command, err, c.wantError, out)
 		}
 	}
-	if out, err := mt.RunShellCommand(ctx,
-		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil ||
-		strings.Contains(out, "waypoint") {
+	out, err := mt.RunShellCommand(ctx,
+		"kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'")
+	if err != nil || strings.Contains(out, "waypoint") {
 		t.Errorf("Service labels and annotations = %s, %v, want no mention of a waypoint", out, err)
 	}
 	end()

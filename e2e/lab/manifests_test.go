@@ -44,8 +44,8 @@ func TestPollUntilSuccess(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	if err := pollUntilSuccess(ctx, time.Minute, func() error { return last }); !errors.Is(err, last) ||
-		!errors.Is(err, context.Canceled) {
+	err := pollUntilSuccess(ctx, time.Minute, func() error { return last })
+	if !errors.Is(err, last) || !errors.Is(err, context.Canceled) {
 		t.Errorf("pollUntilSuccess() after cancellation = %v, want the last error and context.Canceled", err)
 	}
 }

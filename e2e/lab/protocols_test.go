@@ -81,8 +81,8 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 	}
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
 	eventually(t, 30*time.Second, func() error {
-		if err := call(); status.Code(err) != codes.PermissionDenied ||
-			status.Convert(err).Message() != "RBAC: access denied" {
+		err := call()
+		if status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" {
 			return fmt.Errorf("%w, want PermissionDenied", err)
 		}
 		return nil

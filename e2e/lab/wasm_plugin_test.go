@@ -84,8 +84,8 @@ func (mt *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 			headers = nil
 		}
 		eventually(t, time.Minute, func() error {
-			if r := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...); r.err != nil ||
-				r.status != want {
+			r := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...)
+			if r.err != nil || r.status != want {
 				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, r, want)
 			}
 			return nil

@@ -384,8 +384,8 @@ func startWellBehavedClient(t *testing.T, e *proxyTestEnv) (stop func(*testing.T
 					stopping = true // one more request shows that the proxy still works
 				case <-time.After(2 * time.Millisecond):
 				}
-				if _, err := io.WriteString(tunnel,
-					"GET /bystander HTTP/1.1\r\nHost: helloworld:8080\r\n\r\n"); err != nil {
+				_, err := io.WriteString(tunnel, "GET /bystander HTTP/1.1\r\nHost: helloworld:8080\r\n\r\n")
+				if err != nil {
 					return err
 				}
 				resp, err := http.ReadResponse(r, nil)

@@ -288,8 +288,8 @@ func serveHTTP1OnTunnel(t *testing.T, tunnel message.TransportConn) {
 		}
 		switch req.URL.Path {
 		case "/download":
-			if _, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n",
-				largeBodySize); err == nil {
+			_, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", largeBodySize)
+			if err == nil {
 				_ = writeLargePatternBody(tunnel) // fails when the test ends
 			}
 			return

@@ -131,13 +131,14 @@ func readResponses(c *net.TCPConn, method string) (lines []string) {
 		}
 		line := resp.Status[:3]
 		for _, name := range []string{"Content-Length", "X-Seen"} {
-			if v := resp.Header.Values(name); len(v) > 0 &&
+			v := resp.Header.Values(name)
+			if len(v) > 0 &&
 				(name != "Content-Length" || method == http.MethodHead || resp.StatusCode == http.StatusNotModified) {
 				line += fmt.Sprintf(" %s: %s", strings.ToLower(name), strings.Join(v, "|"))
 			}
 		}
-		if lines = append(lines, fmt.Sprintf("%s %q", line, body)); resp.StatusCode >= http.StatusOK ||
-			resp.StatusCode == http.StatusSwitchingProtocols {
+		lines = append(lines, fmt.Sprintf("%s %q", line, body))
+		if resp.StatusCode >= http.StatusOK || resp.StatusCode == http.StatusSwitchingProtocols {
 			return lines
 		}
 	}

@@ -43,8 +43,8 @@ func (f *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 			t.Errorf("%s: Envoy's results:\n%s\nwant\n%s",
 				c.title, strings.Join(got, "\n"), strings.Join(c.wantEnvoyResults, "\n"))
 		}
-		if ours, theirs := countForwardedRequests(c.wantWaypointResults),
-			countForwardedRequests(c.wantEnvoyResults); ours > theirs {
+		ours, theirs := countForwardedRequests(c.wantWaypointResults), countForwardedRequests(c.wantEnvoyResults)
+		if ours > theirs {
 			t.Errorf("%s: the waypoint forwards %d requests, want at most Envoy's %d", c.title, ours, theirs)
 		}
 	}

@@ -97,7 +97,8 @@ func runFakeZtunnelAndCountResets(c net.Conn, tunnelCount, maxPendingResets *ato
 				break
 			}
 			id, ack := binary.BigEndian.Uint32(b[5:]), b[4]&1 != 0
-			switch typ := http2.FrameType(b[3]); {
+			typ := http2.FrameType(b[3])
+			switch {
 			case typ == http2.FrameHeaders:
 				tunnelCount.Add(1)
 				unseen[id] = true

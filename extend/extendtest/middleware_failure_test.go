@@ -162,7 +162,8 @@ func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
 				w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://shop.test/", nil)
 				r.Header.Set("Limit", (time.Duration(i*i) * time.Microsecond).String())
 				h.ServeHTTP(w, r)
-				if body := w.Body.String(); (w.Code == http.StatusOK && body != whole) ||
+				body := w.Body.String()
+				if (w.Code == http.StatusOK && body != whole) ||
 					(w.Code != http.StatusOK && w.Code < http.StatusBadGateway) {
 					t.Errorf("got status %d with %d bytes, want a complete 200 or a gateway error", w.Code, len(body))
 				}

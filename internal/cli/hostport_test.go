@@ -82,8 +82,8 @@ func TestVersionFlag(t *testing.T) {
 		}
 		return out.String()
 	}
-	if flag, command := outputOf("--version"),
-		outputOf("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
+	flag, command := outputOf("--version"), outputOf("version")
+	if flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
 		t.Errorf("--version printed %q and version printed %q, want the same version line", flag, command)
 	}
 }

@@ -36,7 +36,8 @@ func (f *clusterFlags) resolveNamespace(c *cobra.Command, gateway string) {
 	}
 	account, _ := c.Flags().GetString("service-account")
 	message := fmt.Sprintf("Using namespace %s, from the kubeconfig context.", namespace)
-	switch object, err := findInDefault(c.Context(), k, account, gateway); {
+	object, err := findInDefault(c.Context(), k, account, gateway)
+	switch {
 	case kubectl.IsForbidden(err): // no script can have worked there
 	case err != nil:
 		message = fmt.Sprintf("warning: using namespace default, because it could not be searched; pass -n %s for the namespace of the kubeconfig context", namespace)

@@ -75,8 +75,8 @@ func TestWaitUntilReady(t *testing.T) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer never.Close()
-	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil ||
-		!strings.Contains(err.Error(), "503") {
+	err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond)
+	if err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("waitUntilReady() = %v, want an error with status 503", err)
 	}
 }
@@ -105,8 +105,8 @@ func TestParseLogLevel(t *testing.T) {
 			t.Errorf("%q: %v, want %v; wrong: %q", in, got, want, invalid)
 		}
 	}
-	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn ||
-		!slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
+	got, invalid := parseLogLevel("default:verbose, ads:trace,WARN")
+	if got != slog.LevelWarn || !slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
 		t.Errorf("parseLogLevel() = %v, %q, want WARN and the two invalid levels", got, invalid)
 	}
 }

@@ -80,7 +80,8 @@ func argumentError(c *cobra.Command, args []string, err error) error {
 		return err
 	}
 	usage := c.Parent().CommandPath() + " " + c.Use
-	switch text := err.Error(); {
+	text := err.Error()
+	switch {
 	case unknownCommandPattern.MatchString(text):
 		return fmt.Errorf("unexpected argument %q; usage: %s", args[0], usage)
 	case strings.HasPrefix(text, "accepts "), strings.HasPrefix(text, "requires "):

@@ -192,8 +192,8 @@ func TestConformanceFindsFaults(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			faulty := strings.Replace(conformanceManifests, fault.old, fault.new, 1)
-			if err := d.applyManifests(t.Context(),
-				[]manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
+			err := d.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}})
+			if err != nil {
 				t.Fatal(err)
 			}
 			results := d.runConformance(t, plan, 10_000)

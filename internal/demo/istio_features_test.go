@@ -48,8 +48,8 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 			t.Fatalf("response with only the client allowed = %d %s, want 503", status, body)
 		}
 	}
-	if warnings := strings.Join(d.mesh.Load().Warnings,
-		"\n"); !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
+	warnings := strings.Join(d.mesh.Load().Warnings, "\n")
+	if !strings.Contains(warnings, "must allow the principal cluster.local/ns/default/sa/waypoint") {
 		t.Errorf("warnings = %q, want one about allowing the waypoint's principal", warnings)
 	}
 }

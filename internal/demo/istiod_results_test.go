@@ -181,12 +181,12 @@ func TestResultsMatchIstiod(t *testing.T) {
 			if name, value, ok := strings.Cut(c.header, ": "); ok {
 				header[name] = value
 			}
-			if status, body := sendRequest(t, d, "GET", c.path, header); status != c.status ||
-				!strings.Contains(body, c.body) {
+			status, body := sendRequest(t, d, "GET", c.path, header)
+			if status != c.status || !strings.Contains(body, c.body) {
 				t.Errorf("GET %s = %d %q, want %d and %q", c.path, status, body, c.status, c.body)
 			}
-			if got := strings.Join(d.mesh.Load().Warnings, "\n"); !strings.Contains(got, c.warning) ||
-				(c.warning == "" && got != "") {
+			got := strings.Join(d.mesh.Load().Warnings, "\n")
+			if !strings.Contains(got, c.warning) || (c.warning == "" && got != "") {
 				t.Errorf("warnings = %q, want %q", got, c.warning)
 			}
 			if c.output == "" {
@@ -234,7 +234,8 @@ func TestBannerOffersNoRequestThatZtunnelDenies(t *testing.T) {
 		map[string]string{"a.yaml": policyYAMLWithPodSelector("curl")})
 	var out bytes.Buffer
 	d.printBanner(&out)
-	if got := out.String(); strings.Contains(got, "curl ") || !strings.Contains(got, "go to helloworld.default:5000") ||
+	got := out.String()
+	if strings.Contains(got, "curl ") || !strings.Contains(got, "go to helloworld.default:5000") ||
 		!strings.Contains(got, "(1 pod)") {
 		t.Errorf("the banner is\n%s\nwant the default Service, \"1 pod\" and no curl command", got)
 	}

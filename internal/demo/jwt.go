@@ -65,7 +65,8 @@ func (i *jwtIssuer) addToken(h http.Header, target string, rules []*securityv1.J
 	for _, from := range rule.GetFromHeaders() {
 		headers = append(headers, jwtrule.Location{Name: from.GetName(), Prefix: from.GetPrefix()})
 	}
-	switch l := jwtrule.Locations(headers, rule.GetFromParams(), rule.GetFromCookies())[0]; {
+	l := jwtrule.Locations(headers, rule.GetFromParams(), rule.GetFromCookies())[0]
+	switch {
 	case l.Kind == jwtrule.Header:
 		h.Set(l.Name, l.Prefix+token)
 	case l.Kind == jwtrule.Cookie:

@@ -138,8 +138,8 @@ kind: Service
 metadata: {name: wrong}
 spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 81}]}
 `})
-	if status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 ||
-		body != "mine" {
+	status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "helloworld"})
+	if status != 200 || body != "mine" {
 		t.Errorf("GET / = %d %s, want 200 mine", status, body)
 	}
 	if status, body := sendRequest(t, d, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
@@ -209,9 +209,9 @@ spec:
 		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
 	} {
 		for range 3 { // repeat to rule out lucky load balancing
-			if status, body := sendRequest(t, d, "GET", c.path,
-				map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status ||
-				!strings.Contains(body, c.want) {
+			status, body := sendRequest(t, d, "GET", c.path,
+				map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary})
+			if status != c.status || !strings.Contains(body, c.want) {
 				t.Errorf("%s, canary %q: %d %s; want %d %s", c.path, c.canary, status, body, c.status, c.want)
 			}
 		}
@@ -234,8 +234,8 @@ spec:
   targetRefs: [{kind: Service, group: "", name: secure}]
   rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/admin]}}]}]
 `})
-	if status, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 ||
-		!strings.Contains(body, "Hello version") {
+	status, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-demo-as": "admin"})
+	if status != 200 || !strings.Contains(body, "Hello version") {
 		t.Errorf(`GET /hello as admin = %d %s, want 200 with "Hello version"`, status, body)
 	}
 	// A denied connection yields no response.

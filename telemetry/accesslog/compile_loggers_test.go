@@ -197,8 +197,9 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 			`header_filter "a"`,
 		},
 	} {
-		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Files: files},
-			format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+		_, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Files: files},
+			format.Options{})
+		if !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
 			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}

@@ -81,8 +81,8 @@ func TestALSEntriesMatchEnvoy(t *testing.T) {
 		}
 	}
 	var peer structpb.Struct
-	if err := p.GetFilterStateObjects()["upstream_peer"].UnmarshalTo(&peer); err != nil ||
-		peer.Fields["workload"].GetStringValue() != "reviews-v1" {
+	err := p.GetFilterStateObjects()["upstream_peer"].UnmarshalTo(&peer)
+	if err != nil || peer.Fields["workload"].GetStringValue() != "reviews-v1" {
 		t.Errorf("upstream_peer is %v, %v", &peer, err)
 	}
 	if got := c.tcpEntries[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
@@ -213,13 +213,15 @@ func TestInvalidServiceConfigIsReported(t *testing.T) {
 		},
 		{strings.Replace(otelLoggerJSON, "%REQ(:PATH)%", "%NOPE%", 1), "log_format: operator %NOPE%"},
 	} {
-		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Services: s},
-			format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+		_, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Services: s},
+			format.Options{})
+		if !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
 			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}
-	if logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{},
-		format.Options{}); len(unsupported) == 0 || !logs.Empty() {
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{},
+		format.Options{})
+	if len(unsupported) == 0 || !logs.Empty() {
 		t.Error("Compile() without service outputs returned a logger, want it reported as unsupported")
 	}
 }

@@ -102,8 +102,8 @@ func (s *Services) compileOTLPSink(
 			c.GetFilterStateObjectsToLog()...),
 	}
 	var err error
-	if out.customTags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o,
-		report); err != nil {
+	out.customTags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o, report)
+	if err != nil {
 		return nil, err
 	}
 	if c.GetBody() != nil {

@@ -210,7 +210,8 @@ func upstreamAttribute(a *activation, name string) (ref.Val, bool) {
 	case "request_attempt_count":
 		return types.Uint(r.Attempts), true
 	case "locality":
-		switch p := r.Destination; {
+		p := r.Destination
+		switch {
 		case r.UpstreamHost == "":
 			return nil, true
 		case p == nil:

@@ -62,8 +62,8 @@ func (c *exprChecker) walk(e ast.Expr, locals []string) {
 			c.err = fmt.Errorf("unknown function %q", name)
 		}
 		if call.FunctionName() == operators.Index && len(call.Args()) == 2 && call.Args()[1].Kind() == ast.LiteralKind {
-			if name, ok := call.Args()[1].AsLiteral().(types.String); ok &&
-				c.checkAttribute(call.Args()[0], string(name), locals) {
+			name, ok := call.Args()[1].AsLiteral().(types.String)
+			if ok && c.checkAttribute(call.Args()[0], string(name), locals) {
 				return
 			}
 		}

@@ -107,14 +107,13 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 					}
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
-				if got := snapshotCounts(&counts); got != c.want || !slices.Equal(batches, c.batches) ||
-					q.totalSize != (Load{}) {
+				got := snapshotCounts(&counts)
+				if got != c.want || !slices.Equal(batches, c.batches) || q.totalSize != (Load{}) {
 					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want,
 						c.batches, q.totalSize)
 				}
-				if n := strings.Count(log.String(),
-					"the queue is full because the collector is not keeping up"); n > 1 ||
-					(n > 0) != (c.want.dropped > 0) {
+				n := strings.Count(log.String(), "the queue is full because the collector is not keeping up")
+				if n > 1 || (n > 0) != (c.want.dropped > 0) {
 					t.Errorf("log = %s, want one line about the full queue only if items are dropped", &log)
 				}
 			})

@@ -209,7 +209,8 @@ func joinLines(s string) string {
 		return r == '\n' || r == '\r'
 	}) {
 		line = strings.TrimSpace(strings.ReplaceAll(line, "\t", " "))
-		switch text := b.String(); {
+		text := b.String()
+		switch {
 		case line == "":
 			continue
 		case text == "":

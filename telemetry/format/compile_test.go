@@ -248,8 +248,8 @@ func TestJSONFormatOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := CompileJSON(s, testOptions); err == nil || !strings.Contains(err.Error(), `"key"`) ||
-		!strings.Contains(err.Error(), "NOPE") {
+	_, err = CompileJSON(s, testOptions)
+	if err == nil || !strings.Contains(err.Error(), `"key"`) || !strings.Contains(err.Error(), "NOPE") {
 		t.Errorf("error is %v, want key and operator in it", err)
 	}
 }

@@ -160,7 +160,8 @@ func compileJSONValue(v *structpb.Value, o Options) (jsonNode, error) {
 // them. Envoy writes a million as 1e+06, which is the same JSON number but
 // harder to read.
 func appendNumber(dst []byte, v float64) []byte {
-	switch a := math.Abs(v); {
+	a := math.Abs(v)
+	switch {
 	case math.IsNaN(v) || math.IsInf(v, 0):
 		return append(dst, "null"...)
 	case v == math.Trunc(v) && a < 1<<64:
@@ -191,7 +192,8 @@ func escapeJSONInPlace(dst []byte, start int) []byte {
 	end := len(dst)
 	valid := utf8.Valid(dst[start:])
 	for i := start; i < end; i++ {
-		switch c := dst[i]; {
+		c := dst[i]
+		switch {
 		case valid && jsonShortEscapes[c] != 0:
 			dst = append(dst, '\\', jsonShortEscapes[c])
 		case c < 0x20, !valid && (c == '"' || c == '\\' || c >= 0x7f):

@@ -97,8 +97,8 @@ func percentDecode(s string, decodeControls bool) string {
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		if s[i] == '%' && i+2 < len(s) {
-			if b, err := hex.DecodeString(s[i+1 : i+3]); err == nil &&
-				(decodeControls || (b[0] >= ' ' && b[0] != 0x7f)) {
+			b, err := hex.DecodeString(s[i+1 : i+3])
+			if err == nil && (decodeControls || (b[0] >= ' ' && b[0] != 0x7f)) {
 				out = append(out, b[0])
 				i += 2
 				continue

@@ -39,8 +39,8 @@ waypoint_authz_policies_overflow_total 0
 	// to scrape it, and is then removed.
 	release()
 	now = now.Add(unusedDecisionSeriesTTL)
-	if got := renderDecisions(t, d); strings.Contains(got, "none") ||
-		!strings.Contains(got, `enforcement="enforced"} 4`) {
+	got := renderDecisions(t, d)
+	if strings.Contains(got, "none") || !strings.Contains(got, `enforcement="enforced"} 4`) {
 		t.Errorf("metrics:\n%s\nwant an enforced count of 4 and no series for \"none\"", got)
 	}
 	releaseAgain()

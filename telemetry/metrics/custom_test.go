@@ -38,7 +38,8 @@ func TestCustomMetricDefinitions(t *testing.T) {
 			{Name: "errors", Drop: true},
 		},
 	})
-	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 ||
+	all := strings.Join(unsupported, "\n")
+	if len(unsupported) != 5 ||
 		strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
 		t.Errorf("unsupported settings = %q, want five: three name conflicts, the broken value and the drop",

@@ -433,8 +433,8 @@ func (m *Mesh) cacheSeries(k seriesKey, s *timeSeriesGroup, now int64) {
 	sd := &m.seriesCacheShards[k.shardIndex()]
 	sd.mu.Lock()
 	defer sd.mu.Unlock()
-	if _, cached := sd.entries[k]; !cached &&
-		len(sd.entries) >= max(cacheKeysPerTimeSeries*m.opts.MaxSeries/numSeriesCacheShards, 1) {
+	_, cached := sd.entries[k]
+	if !cached && len(sd.entries) >= max(cacheKeysPerTimeSeries*m.opts.MaxSeries/numSeriesCacheShards, 1) {
 		for old := range sd.entries { // evict an arbitrary key
 			delete(sd.entries, old)
 			break
@@ -582,8 +582,8 @@ func (m *Mesh) removeIdleLocked(now time.Time, maxIdle time.Duration) {
 	m.lastIdleSweepTime = now
 	unix, maxIdleSeconds := now.Unix(), int64(maxIdle/time.Second)
 	m.forEachCacheShard(func(sh *seriesCacheShard) {
-		if last := sh.lastFoundEntry.Load(); last != nil &&
-			(!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
+		last := sh.lastFoundEntry.Load()
+		if last != nil && (!last.recentlyUsed.Load() || last.isExpired(unix, maxIdleSeconds)) {
 			sh.lastFoundEntry.Store(nil) // let the entry be garbage collected
 		}
 		for k, e := range sh.entries {

@@ -242,8 +242,8 @@ func TestEqualPeersShareASeries(t *testing.T) {
 		r.Source = &again
 		c.ObserveHTTP(&r)
 	}
-	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 ||
-		!strings.Contains(got, "mutual_tls\"} 3\n") {
+	got := renderMetrics(t, m)
+	if strings.Count(got, "istio_requests_total{") != 1 || !strings.Contains(got, "mutual_tls\"} 3\n") {
 		t.Errorf("metrics:\n%s\nwant one series with 3 requests", got)
 	}
 }
@@ -561,7 +561,8 @@ func TestCustomHistogramBuckets(t *testing.T) {
 			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
-	if n := strings.Count(got, `le="0.5"`); n != 1 || strings.Contains(got, `le="2"`) ||
+	n := strings.Count(got, `le="0.5"`)
+	if n != 1 || strings.Contains(got, `le="2"`) ||
 		strings.Contains(got, `le="3"`) {
 		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does not begin so:\n%s",
 			n, got)

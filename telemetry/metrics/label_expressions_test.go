@@ -66,7 +66,8 @@ func TestMatchRestrictsOverride(t *testing.T) {
 			{Name: "response_bytes", Match: "request.path ==", Drop: true},
 			{Name: "request_bytes", Match: "request.pth == '/'", Drop: true},
 		}})
-	if all := strings.Join(unsupported, "\n"); len(unsupported) != 2 ||
+	all := strings.Join(unsupported, "\n")
+	if len(unsupported) != 2 ||
 		!strings.Contains(all, "metrics[response_bytes].match") ||
 		!strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
 		t.Errorf("unsupported settings = %q, want the matches of response_bytes and request_bytes", unsupported)

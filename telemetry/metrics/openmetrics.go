@@ -99,8 +99,9 @@ func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 		kind = []byte("unknown")
 	}
 	o.seenFamilies[string(written)] = true
-	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelpLine, []byte("\n")),
-		append(append([]byte("# HELP "), name...), ' ')); ok {
+	help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelpLine, []byte("\n")),
+		append(append([]byte("# HELP "), name...), ' '))
+	if ok {
 		o.outputBuf = append(append(append(o.outputBuf, "# HELP "...), written...), ' ')
 		o.outputBuf = append(append(o.outputBuf, bytes.ReplaceAll(help, []byte(`"`), []byte(`\"`))...), '\n')
 	}

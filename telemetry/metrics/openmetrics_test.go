@@ -83,8 +83,8 @@ func TestExemplarsLinkToSampledTraces(t *testing.T) {
 		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," +
 			prometheusAcceptHeader: true,
 	} {
-		if kind, _ := scrapeWithAccept(t, r.ProxyHandler(),
-			accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
+		kind, _ := scrapeWithAccept(t, r.ProxyHandler(), accept)
+		if strings.HasPrefix(kind, "application/openmetrics-text") != open {
 			t.Errorf("Content-Type for Accept %q = %s, want OpenMetrics = %v", accept, kind, open)
 		}
 	}

@@ -33,13 +33,14 @@ func TestStatsOutputFormats(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, want := text.String(), `cluster.inbound-vip|80|http|a.b.svc.upstream_cx_active: 0
+	got, want := text.String(), `cluster.inbound-vip|80|http|a.b.svc.upstream_cx_active: 0
 cluster.xds-grpc.upstream_cx_active: 2
 cluster_manager.cds.update_success: 1
 http.inbound_0.0.0.0_80.rbac.allowed: 7
 server.state: 0
 server.uptime: 42
-`; got != want {
+`
+	if got != want {
 		t.Errorf("text:\n%s\nwant:\n%s", got, want)
 	}
 	if got, want := prom.String(), `# TYPE envoy_cluster_manager_cds_update_success counter
@@ -62,8 +63,8 @@ envoy_server_uptime{} 42
 			Value int
 		}
 	}
-	if err := json.Unmarshal([]byte(js.String()), &parsed); err != nil || len(parsed.Stats) != 1 ||
-		parsed.Stats[0].Value != 42 {
+	err := json.Unmarshal([]byte(js.String()), &parsed)
+	if err != nil || len(parsed.Stats) != 1 || parsed.Stats[0].Value != 42 {
 		t.Errorf("JSON output = %s (error: %v), want one stat with the value 42", js.String(), err)
 	}
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
@@ -168,8 +169,8 @@ func TestFailingCollectorIsIsolated(t *testing.T) {
 	if got := scrape(t, r.ProxyHandler(), "identity"); !strings.Contains(got, "istio_build{") {
 		t.Error("istio_build is missing after a collector failed, want it kept")
 	}
-	if got := scrape(t, r.MergedHandler(),
-		"identity"); !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
+	got := scrape(t, r.MergedHandler(), "identity")
+	if !strings.Contains(got, `istio_agent_scrape_failures_total{type="envoy"} 1`) {
 		t.Errorf("metrics:\n%s\nwant one counted scrape failure", got)
 	}
 }

@@ -71,8 +71,8 @@ func TestCountersNeverDecrease(t *testing.T) {
 	for i := range 15 {
 		now = now.Add(time.Minute)
 		observe(c, 200, "/c")
-		if got, want := renderMetrics(t, m),
-			fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
+		got, want := renderMetrics(t, m), fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i)
+		if !strings.Contains(got, want) {
 			t.Fatalf("%d minutes after the change, metrics do not contain %s", i+1, want)
 		}
 	}

@@ -173,8 +173,8 @@ func TestRetryableGRPCCodes(t *testing.T) {
 				want += " after " + delay.String()
 			}
 			c.grpcErr = s.Err()
-			if got := describeExportResult(Logs(t.Context(), transport,
-				&logspb.ExportLogsServiceRequest{})); got != want {
+			got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}))
+			if got != want {
 				t.Errorf("logs, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
 			if got := describeExportResult(Traces(t.Context(), transport,
@@ -203,16 +203,16 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 	} {
 		c.httpStatus = k.status
 		c.retryAfter = k.after
-		if got := describeExportResult(Logs(t.Context(), transport,
-			&logspb.ExportLogsServiceRequest{})); got != k.want {
+		got := describeExportResult(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}))
+		if got != k.want {
 			t.Errorf("%d, Retry-After %q: %s, want %s", k.status, k.after, got, k.want)
 		}
 	}
 	c.httpStatus = 503
 	c.retryAfter = soon
 	var later *delivery.RetryableError
-	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) ||
-		later.After < 20*time.Second || later.After > 30*time.Second {
+	err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})
+	if !errors.As(err, &later) || later.After < 20*time.Second || later.After > 30*time.Second {
 		t.Errorf("Logs() with Retry-After %s = %v, want a retry in 20s to 30s", soon, later)
 	}
 }
@@ -242,8 +242,8 @@ func TestPartialSuccessIsReported(t *testing.T) {
 	}
 	for _, body := range []string{"", "ok", "{}", "<html></html>"} {
 		c := &fakeCollector{httpStatus: http.StatusOK, rawResponseBody: []byte(body)}
-		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"),
-			&logspb.ExportLogsServiceRequest{}); err != nil {
+		err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{})
+		if err != nil {
 			t.Errorf("Logs() with response %s failed: %v", strconv.Quote(body), err)
 		}
 	}

@@ -195,10 +195,11 @@ func TestResourceDetectors(t *testing.T) {
 	}
 	c := &tracev3.OpenTelemetryConfig{}
 	const kind = `{"typed_config":{"@type":"type.googleapis.com/envoy.extensions.tracers.opentelemetry.resource_detectors.v3.`
-	if err := protojson.Unmarshal(
+	err := protojson.Unmarshal(
 		[]byte(`{"service_name":"waypoint","set_telemetry_sdk_resource_attributes":false,"resource_detectors":[
 		`+kind+`StaticConfigResourceDetectorConfig","attributes":{"team":"static","static":"yes"}}},
-		`+kind+`DynatraceResourceDetectorConfig"}},`+kind+`EnvironmentResourceDetectorConfig"}}]}`), c); err != nil {
+		`+kind+`DynatraceResourceDetectorConfig"}},`+kind+`EnvironmentResourceDetectorConfig"}}]}`), c)
+	if err != nil {
 		t.Fatal(err)
 	}
 	res, err := buildOTelResource(c, &o)
@@ -230,8 +231,8 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 		if s := tr.Start(headerMap{}, Sampled); s.Sampled() {
 			begun++
 		}
-		if s := tr.Start(headerMap{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},
-			Sampled); s.Sampled() {
+		s := tr.Start(headerMap{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, Sampled)
+		if s.Sampled() {
 			continued++
 		}
 	}

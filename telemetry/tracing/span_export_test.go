@@ -75,11 +75,12 @@ func TestZipkinExport(t *testing.T) {
 	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
 		t.Errorf("events = %s, want %v", got, wantSpanTimingEvents)
 	}
-	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" ||
-		s.TraceID.High == 0 {
+	s = z.spans[1]
+	if s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" || s.TraceID.High == 0 {
 		t.Errorf("span of a failed request = %+v, want a root span with an error", s)
 	}
-	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
+	q := z.requests[0]
+	if q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
 		q.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("request = %s%s with headers %v, want JSON at zipkin.istio-system/api/v2/spans",
 			q.Host, q.URL, q.Header)
@@ -165,8 +166,8 @@ func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, o
 	if got := strings.Join(events, "|"); got != wantSpanTimingEvents {
 		t.Errorf("events = %s, want %v", got, wantSpanTimingEvents)
 	}
-	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR ||
-		len(bad.ParentSpanId) != 0 {
+	bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]
+	if bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || len(bad.ParentSpanId) != 0 {
 		t.Errorf("span of a failed request = %v, want a root span with an error", bad)
 	}
 }
@@ -242,8 +243,8 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 		t.Fatalf("Counts() = %+v, want 2 sent", c)
 	}
 	md := <-recv.requestMetadata
-	if a := md.Get(":authority"); len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" ||
-		len(md.Get("x-key")) != 1 {
+	a := md.Get(":authority")
+	if len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" || len(md.Get("x-key")) != 1 {
 		t.Errorf("metadata = %v, want the collector's authority and x-key", md)
 	}
 	checkOTLPRequest(t, <-recv.requests, out)

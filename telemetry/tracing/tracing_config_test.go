@@ -60,8 +60,8 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 			"collector_cluster is empty",
 		},
 	} {
-		if _, _, err := p.Tracer(parseTracingConfig(t, c.config), DefaultRequestID); err == nil ||
-			!strings.Contains(err.Error(), c.want) {
+		_, _, err := p.Tracer(parseTracingConfig(t, c.config), DefaultRequestID)
+		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("error %v, want %q in it", err, c.want)
 		}
 	}

@@ -21,8 +21,9 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 	span.Finish(sampleTelemetryRecord(), "op")
 	closeProvider(t, p)
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
-	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
-		`collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.Take()) != want {
+	want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin +
+		`collector responded with 403 Forbidden" lost=1`
+	if strings.TrimSpace(log.Take()) != want {
 		t.Errorf("the log lacks the line %s", want)
 	}
 
@@ -39,8 +40,9 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 			`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
 		t.Errorf("logged %s, want %s", got, want)
 	}
-	if _, _, err := p.Tracer(parseTracingConfig(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`,
-		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
+	_, _, err := p.Tracer(parseTracingConfig(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`,
+		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := log.Take(),

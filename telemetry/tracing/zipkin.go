@@ -38,8 +38,9 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 		if cluster == "" {
 			return nil, errors.New("collector_cluster is empty")
 		}
-		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(),
-			o.clientOptions()); err != nil {
+		c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(),
+			o.clientOptions())
+		if err != nil {
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}

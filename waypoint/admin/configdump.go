@@ -26,7 +26,8 @@ func (s *Server) serveConfigDump(w http.ResponseWriter, r *http.Request) {
 	}
 	var configs []proto.Message
 	var fail *configDumpError
-	switch sections := s.configDumpSections(names.MatchString, q.Has("include_eds")); {
+	sections := s.configDumpSections(names.MatchString, q.Has("include_eds"))
+	switch {
 	case q.Get("resource") != "":
 		configs, fail = selectConfigDumpResources(sections, q.Get("resource"), q.Get("mask"))
 	case q.Get("mask") != "":

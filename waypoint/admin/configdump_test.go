@@ -83,9 +83,8 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		}
 	}
 	clusters := decodeDumpSection(t, sections, &adminv3.ClustersConfigDump{})
-	if active, warming := clusters.GetDynamicActiveClusters(),
-		clusters.GetDynamicWarmingClusters(); len(active) != len(e.sentResources[xdsclient.TypeCluster])-1 ||
-		len(warming) != 1 {
+	active, warming := clusters.GetDynamicActiveClusters(), clusters.GetDynamicWarmingClusters()
+	if len(active) != len(e.sentResources[xdsclient.TypeCluster])-1 || len(warming) != 1 {
 		t.Errorf("the dump has %d active clusters and the warming %v, want all but one active", len(active), warming)
 	} else {
 		echoed(xdsclient.TypeCluster, "cold", warming[0].GetCluster())
@@ -222,7 +221,8 @@ func TestDumpRedactsSecrets(t *testing.T) {
 		}
 		got[s.GetName()] = &sec
 	}
-	if c := got["default"].GetTlsCertificate(); string(c.GetPrivateKey().GetInlineBytes()) != redactedText ||
+	c := got["default"].GetTlsCertificate()
+	if string(c.GetPrivateKey().GetInlineBytes()) != redactedText ||
 		!strings.HasPrefix(string(c.GetCertificateChain().GetInlineBytes()), "-----BEGIN CERTIFICATE") {
 		t.Errorf("secret default = %v, want its chain and a redacted key", got["default"])
 	}
@@ -252,8 +252,9 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 			t.Errorf("%s: %v, want %s alone", query, slices.Collect(maps.Keys(sections)), want)
 		}
 	}
-	if boot := decodeDumpSection(t, parseConfigDump(t, e.getAdminBody("/config_dump?mask=bootstrap.node.id")),
-		&adminv3.BootstrapConfigDump{}); boot.GetBootstrap().GetNode().GetId() != nodeID ||
+	boot := decodeDumpSection(t, parseConfigDump(t, e.getAdminBody("/config_dump?mask=bootstrap.node.id")),
+		&adminv3.BootstrapConfigDump{})
+	if boot.GetBootstrap().GetNode().GetId() != nodeID ||
 		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
 		t.Errorf("masked bootstrap = %v, want only the node ID", boot)
 	}

@@ -70,7 +70,8 @@ func (d *configDumpWriter) writeJSONArray(n int, prefix string, element func(i i
 // writeMessage writes m as JSON. It marshals a small message in one step, and
 // streams a large one field by field.
 func (d *configDumpWriter) writeMessage(m protoreflect.Message, prefix string) {
-	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > largeMessageThresholdBytes &&
+	a, ok := m.Interface().(*anypb.Any)
+	if ok && len(a.GetValue()) > largeMessageThresholdBytes &&
 		strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
 		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
 			d.writeLargeAny(a, mt.New(), prefix)

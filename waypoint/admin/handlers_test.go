@@ -84,16 +84,15 @@ func TestLoggingEndpoint(t *testing.T) {
 	if level.Level() != 12 {
 		t.Errorf("level with all loggers at critical = %v, want 12", level.Level())
 	}
-	if got := e.expectStatus(http.StatusOK, http.MethodPost,
-		"/logging?jwt=trace"); !strings.Contains(got, "\n  jwt: trace\n") ||
-		!strings.Contains(got, "\n  rbac: critical\n") {
+	got := e.expectStatus(http.StatusOK, http.MethodPost, "/logging?jwt=trace")
+	if !strings.Contains(got, "\n  jwt: trace\n") || !strings.Contains(got, "\n  rbac: critical\n") {
 		t.Errorf("POST /logging?jwt=trace = %q, want jwt at trace and rbac at critical", got)
 	}
 	for _, bad := range []string{
 		"level=loud", "nobody=debug", "paths=rbac", "paths=rbac:debug,nobody:info", "level=info&rbac=debug",
 	} {
-		if got := e.expectStatus(http.StatusBadRequest, http.MethodPost,
-			"/logging?"+bad); !strings.Contains(got, "usage: /logging?") {
+		got := e.expectStatus(http.StatusBadRequest, http.MethodPost, "/logging?"+bad)
+		if !strings.Contains(got, "usage: /logging?") {
 			t.Errorf("POST /logging?%v = %q, want the usage text", bad, got)
 		}
 	}
@@ -137,21 +136,23 @@ func TestInfoEndpoints(t *testing.T) {
 		}
 	}
 	statuses := parseProtoJSON(t, e.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
-	if last := statuses[len(statuses)-1]; last.GetName() != "connect_terminate" ||
+	last := statuses[len(statuses)-1]
+	if last.GetName() != "connect_terminate" ||
 		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
 		len(last.GetAdditionalLocalAddresses()) != 1 {
 		t.Errorf("listeners = %v, want connect_terminate last, on port 15008 with one additional address", statuses)
 	}
 
-	if m := parseProtoJSON(t, e.getAdminBody("/memory"), &adminv3.Memory{}); m.GetAllocated() == 0 ||
-		m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
+	m := parseProtoJSON(t, e.getAdminBody("/memory"), &adminv3.Memory{})
+	if m.GetAllocated() == 0 || m.GetHeapSize() < m.GetAllocated() || m.GetTotalPhysicalBytes() < m.GetHeapSize() {
 		t.Errorf("GET /memory = %v, want 0 < allocated <= heap size <= physical bytes", m)
 	}
 	if got := e.getAdminBody("/init_dump"); !strings.Contains(got, "secret kubernetes://never") ||
 		strings.Contains(got, "cluster ") {
 		t.Errorf("GET /init_dump = %q, want the secret kubernetes://never and no cluster", got)
 	}
-	if got := e.getAdminBody("/"); !strings.Contains(got, `<a href="/config_dump">`) ||
+	got := e.getAdminBody("/")
+	if !strings.Contains(got, `<a href="/config_dump">`) ||
 		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
 		t.Errorf("GET / = %q, want a link to /config_dump and no way to change state", got)
 	}
@@ -243,8 +244,8 @@ func TestMutatingEndpoints(t *testing.T) {
 	}
 	// The response must be complete even though the process exits during the
 	// request.
-	if a := e.do(http.MethodPost, e.adminServer.AdminAddr(), "/quitquitquit"); a.body != "OK\n" ||
-		a.header.Get("Content-Length") != "3" {
+	a := e.do(http.MethodPost, e.adminServer.AdminAddr(), "/quitquitquit")
+	if a.body != "OK\n" || a.header.Get("Content-Length") != "3" {
 		t.Errorf("POST /quitquitquit = %+v, want OK with Content-Length: 3", a)
 	}
 	<-e.quitCalls
@@ -276,9 +277,8 @@ func TestStatsEndpoint(t *testing.T) {
 			Value uint64
 		}
 	}
-	if err := json.Unmarshal([]byte(e.getAdminBody("/stats?format=json&filter=server.memory_heap_size")),
-		&all); err != nil ||
-		len(all.Stats) != 1 || all.Stats[0].Value == 0 {
+	err := json.Unmarshal([]byte(e.getAdminBody("/stats?format=json&filter=server.memory_heap_size")), &all)
+	if err != nil || len(all.Stats) != 1 || all.Stats[0].Value == 0 {
 		t.Errorf("GET /stats?format=json = %v, %v, want one nonzero heap size", all, err)
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
@@ -316,8 +316,8 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 		}
 	}
 	var c metrics.Cardinality
-	if err := json.Unmarshal([]byte(e.getAdminBody("/series?format=json")), &c); err != nil || c.LabelSets != 7 ||
-		c.Labels[0].Name != "response_code" {
+	err := json.Unmarshal([]byte(e.getAdminBody("/series?format=json")), &c)
+	if err != nil || c.LabelSets != 7 || c.Labels[0].Name != "response_code" {
 		t.Errorf("GET /series = %+v, %v, want 7 label sets with response_code first", c, err)
 	}
 	// A metrics filter keeps only the matching series and their TYPE line.

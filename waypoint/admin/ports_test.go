@@ -28,8 +28,8 @@ func TestHealthPortServesOnlyReadiness(t *testing.T) {
 	reason := errors.New("config not received from XDS server (is Istiod running?): cds updates: 0 successful")
 	e.readyErr.Store(&reason)
 	for range 3 {
-		if a := e.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable ||
-			!strings.Contains(a.body, "is Istiod running?") {
+		a := e.do(http.MethodGet, health, "/healthz/ready")
+		if a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "is Istiod running?") {
 			t.Errorf(`GET /healthz/ready = %+v, want 503 with "is Istiod running?"`, a)
 		}
 	}
@@ -272,8 +272,8 @@ func TestPrometheusPortServesOnlyProxyMetrics(t *testing.T) {
 func TestListenAddresses(t *testing.T) {
 	e := newTestEnv(t)
 	src := e.adminDataSources()
-	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil ||
-		!strings.Contains(err.Error(), "loopback") {
+	err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen()
+	if err == nil || !strings.Contains(err.Error(), "loopback") {
 		t.Errorf("Listen() on 0.0.0.0 = %v, want an error that requires loopback", err)
 	}
 	src = e.adminDataSources()

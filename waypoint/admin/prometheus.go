@@ -29,7 +29,8 @@ func (s *Server) prometheusHandler() http.Handler {
 // series nor string-valued stats.
 func withSeriesFilter(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		switch keep, ok := parseFilterParam(w, r); {
+		keep, ok := parseFilterParam(w, r)
+		switch {
 		case !ok:
 		case keep == nil:
 			next.ServeHTTP(w, r)

@@ -29,8 +29,8 @@ func redactLargeAny(a *anypb.Any, sensitive bool) *anypb.Any {
 	from, at := 0, 0 // bytes from..at are unchanged and not yet copied
 	err := config.ForEachWireField(a.GetValue(), func(f config.SerializedProtoField) {
 		whole := f.BytesWithTag
-		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole},
-			sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
+		one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole}, sensitive).GetValue()
+		if len(one) != len(whole) || &one[0] != &whole[0] {
 			clean = append(append(clean, a.GetValue()[from:at]...), one...)
 			from = at + len(whole)
 		}

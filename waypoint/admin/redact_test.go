@@ -103,7 +103,8 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := string(js); !strings.Contains(got, `"undecoded_sha256"`) ||
+	got := string(js)
+	if !strings.Contains(got, `"undecoded_sha256"`) ||
 		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
 		t.Errorf("dump = %v, want the cluster's name and undecoded_sha256", got)
 	}

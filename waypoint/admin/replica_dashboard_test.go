@@ -73,8 +73,8 @@ func TestDashboardMergesReplicaResponses(t *testing.T) {
 			r.Header.Set("Origin", c.origin)
 		}
 		handler.ServeHTTP(w, r)
-		if body := strings.Join(strings.Fields(w.Body.String()), ""); w.Code != c.status ||
-			!strings.Contains(body, c.want) {
+		body := strings.Join(strings.Fields(w.Body.String()), "")
+		if w.Code != c.status || !strings.Contains(body, c.want) {
 			t.Errorf("%s %s: got %d %s, want %d with %s", c.method, c.url, w.Code, body, c.status, c.want)
 		}
 	}

@@ -46,8 +46,8 @@ func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 					t.Fatalf("the test message for %s contains no secret", fd.FullName())
 				}
 				// JSON encodes bytes as base64.
-				if got := redactResource(a).GetValue(); bytes.Contains(got, hidden) ||
-					bytes.Contains(got, []byte("aGlkZGVu")) {
+				got := redactResource(a).GetValue()
+				if bytes.Contains(got, hidden) || bytes.Contains(got, []byte("aGlkZGVu")) {
 					t.Errorf("%s as %s: dump = %q, want the secret redacted", fd.FullName(), form, got)
 				}
 			}

@@ -41,8 +41,8 @@ func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
 // Go version.
 func (s *Server) versionString() string {
 	tree := "Clean"
-	if info, ok := debug.ReadBuildInfo(); ok &&
-		slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
+	info, ok := debug.ReadBuildInfo()
+	if ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
 		tree = "Modified"
 	}
 	return cmp.Or(s.dataSources.Revision, "0") + "/" + s.dataSources.Version + "/" + tree + "/RELEASE/" +

@@ -54,8 +54,8 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 // are reported.
 func TestStatsInclusionPatterns(t *testing.T) {
 	e := newTestEnv(t)
-	if got := e.getAdminBody("/stats"); strings.Contains(got, "upstream_rq_total") ||
-		strings.Contains(got, "downstream_cx_active") {
+	got := e.getAdminBody("/stats")
+	if strings.Contains(got, "upstream_rq_total") || strings.Contains(got, "downstream_cx_active") {
 		t.Errorf("GET /stats includes stats that no pattern selects:\n%s", got)
 	}
 	src := e.adminDataSources()

@@ -23,7 +23,8 @@ func (s *Server) statusHandler() http.Handler {
 	}
 	return rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := normalizeSlashes(r.URL.Path)
-		switch h := mux[path]; {
+		h := mux[path]
+		switch {
 		case h != nil:
 			h.ServeHTTP(w, r)
 		case strings.HasPrefix(path+"/", pprofPrefix):

@@ -59,7 +59,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 		}
 		name, value, inline := strings.Cut(strings.TrimLeft(arg, "-"), "=")
 		takesNext := !inline && len(args) > 0 && !strings.HasPrefix(args[0], "-")
-		switch target, known := texts[name]; {
+		target, known := texts[name]
+		switch {
 		case known, name == "concurrency":
 			if !inline {
 				if len(args) == 0 {

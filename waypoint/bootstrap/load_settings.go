@@ -296,11 +296,12 @@ func (b *Bootstrap) buildProxyConfig(env envReader) error {
 		}
 		pc.StatusPort = int32(port) // parsed as 16 bits
 	}
-	if c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster); ok &&
-		(c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
+	c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster)
+	if ok && (c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
 		pc.ClusterName = &meshv1.ProxyConfig_ServiceCluster{ServiceCluster: b.Flags.ServiceCluster}
 	}
-	switch limit := env.getInt("ISTIO_CPU_LIMIT", 0); {
+	limit := env.getInt("ISTIO_CPU_LIMIT", 0)
+	switch {
 	case b.Flags.Concurrency > 0:
 		// Fits in an int32.
 		pc.Concurrency = wrapperspb.Int32(int32(min(b.Flags.Concurrency, 1<<16)))

@@ -179,8 +179,8 @@ func sendGETWithPoolKey(h *Host, k *PoolKey) error {
 		}
 	}
 	defer l.Release()
-	if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"},
-		true); err != nil {
+	err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true)
+	if err != nil {
 		return err
 	}
 	if err := l.Stream.Flush(); err != nil {
@@ -245,9 +245,8 @@ func TestMaxPendingRequests(t *testing.T) {
 	waiting := make(chan error)
 	go func() { _, err := h.AcquireStream(ctx, message.HTTP11, nil); waiting <- err }()
 	testutil.WaitFor(t, "a pending request", func() bool { return c.Stats.PendingActive.Load() > 0 })
-	if _, err := h.AcquireStream(context.Background(), message.HTTP11,
-		nil); !errors.Is(err, ErrOverflow) ||
-		c.Stats.RequestOverflows.Load() != 1 {
+	_, err = h.AcquireStream(context.Background(), message.HTTP11, nil)
+	if !errors.Is(err, ErrOverflow) || c.Stats.RequestOverflows.Load() != 1 {
 		t.Errorf("second pending AcquireStream() = %v, want a counted ErrOverflow", err)
 	}
 	gone := errors.New("the client has gone")

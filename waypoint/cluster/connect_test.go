@@ -78,8 +78,8 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 			if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
 				f.t.Errorf("Connect() to an unsupported endpoint = %v, want %v", err, invalid.ConfigErr)
 			}
-			if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) ||
-				f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
+			_, err := f.cluster.Connect(context.Background())
+			if !errors.Is(err, ErrNoHealthyHost) || f.cluster.Stats.NoHealthyHostErrors.Load() != 1 {
 				f.t.Errorf("cluster Connect() = %v, want a counted ErrNoHealthyHost", err)
 			}
 		})
@@ -155,7 +155,8 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 			Fields:    *makeHeaders("x-empty", ""),
 		},
 			client, client)
-		if names := k.tlsOptions("pod"); *k != c.want || names.HostName != "pod" || (names.SNI != "") != k.SendSNI ||
+		names := k.tlsOptions("pod")
+		if *k != c.want || names.HostName != "pod" || (names.SNI != "") != k.SendSNI ||
 			(names.ExpectedServerNames != nil) != k.VerifyServerName {
 			t.Errorf("%+v with %+v, want %+v", k, names, c.want)
 		}
@@ -299,16 +300,16 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 				for _, h := range c.Hosts()[1:] {
 					p.setBehavior(h, podDead)
 				}
-				if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 ||
-					c.Stats.Ejections.Load() != 0 {
+				err := reach(c)
+				if err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 {
 					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host excluded",
 						name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
 				} else if !c.Hosts()[1].IsExcluded() {
 					t.Errorf("%s: the second host is in use, want it excluded", name)
 				}
 				start := time.Now()
-				if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
-					time.Since(start) > 0 {
+				_, err = c.Hosts()[1].Connect(context.Background(), nil)
+				if !errors.Is(err, ErrHostUnreachable) || time.Since(start) > 0 {
 					t.Errorf("%s: Connect() to an unreachable host = %v after %v, want ErrHostUnreachable at once",
 						name, err, time.Since(start))
 				}
@@ -397,12 +398,13 @@ func TestHostAndClusterCounters(t *testing.T) {
 		want := func(h *Host, when, counts string) {
 			f.t.Helper()
 			c := &f.cluster.Stats
-			if got := fmt.Sprintf(
+			got := fmt.Sprintf(
 				"host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
 				h.InFlightCount(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(),
 				h.Stats.ConnectTotal.Load(),
 				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(),
-				c.ConnectionsTotal.Load()); got != counts {
+				c.ConnectionsTotal.Load())
+			if got != counts {
 				f.t.Errorf("%s: counters = %s, want %v", when, got, counts)
 			}
 		}

@@ -93,8 +93,9 @@ func TestDNSCacheEviction(t *testing.T) {
 			n := c.snapshot.Load().dnsCache
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			if got := strings.NewReplacer("192.0.2.", "", ":443",
-				"").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries)))); got != names {
+			got := strings.NewReplacer("192.0.2.", "", ":443",
+				"").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries))))
+			if got != names {
 				t.Errorf("%s: cached names = %s, want %s", when, got, names)
 			}
 		}
@@ -102,8 +103,8 @@ func TestDNSCacheEviction(t *testing.T) {
 			t.Fatal(err)
 		}
 		want("a fourth", "[1 3 4]")
-		if e := hosts[4].Endpoint(); !hosts[2].closed || e.Hostname != "192.0.2.4" ||
-			e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
+		e := hosts[4].Endpoint()
+		if !hosts[2].closed || e.Hostname != "192.0.2.4" || e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
 			t.Errorf("evicted host closed = %v, new endpoint = %+v, want true and 192.0.2.4:443", hosts[2].closed, e)
 		}
 		for _, n := range []int{1, 3, 4} {
@@ -178,7 +179,8 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 			got := ""
 			for _, h := range m.Get("c").Hosts() {
 				e := h.Endpoint()
-				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key ||
+				got += e.Hostname + "@" + e.Key + " "
+				if e.DisplayName != e.Key || e.Address.String() != e.Key ||
 					e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
 					t.Errorf("%s: endpoint = %+v, want its key as name and addresses, and a TLS key only with a hostname",
 						when, e)
@@ -328,8 +330,8 @@ func TestDNSQueryIsRetransmitted(t *testing.T) {
 		_, _ = c.Write([]byte("two"))
 		_, err := c.Read(make([]byte, 9))
 		_ = ours.Close()
-		if got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ",
-			time.Since(start)); got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
+		got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ", time.Since(start))
+		if got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
 			t.Errorf("queries = %q, want one and two at 0s, two again at 1s and 2s, and a timeout at 2.5s", got)
 		}
 	})

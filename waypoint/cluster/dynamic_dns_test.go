@@ -226,8 +226,8 @@ func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
 		}
 		synctest.Wait() // both requests now wait for the lookup
 		var ne *DNSNameError
-		if _, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"}); !errors.As(err, &ne) ||
-			!ne.IsDNSCacheOverflow {
+		_, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
+		if !errors.As(err, &ne) || !ne.IsDNSCacheOverflow {
 			t.Errorf("third PickHost() = %v, want a DNS cache overflow", err)
 		}
 		close(r.unblockLookups)
@@ -292,8 +292,8 @@ func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 			t.Fatal(err)
 		}
 		conn, err := h.Connect(t.Context(), nil)
-		if got := strings.Join(d.dialedAddrs, " "); got != e.seen ||
-			(err == nil) != strings.HasSuffix(e.seen, d.reachableAddr) {
+		got := strings.Join(d.dialedAddrs, " ")
+		if got != e.seen || (err == nil) != strings.HasSuffix(e.seen, d.reachableAddr) {
 			t.Errorf("%s: dialled %q, want %q; %v", e.addresses, got, e.seen, err)
 		}
 		if err == nil {

@@ -105,8 +105,8 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 			}
 			f.mu.Unlock()
 			time.Sleep(time.Minute)
-			if s := &f.cluster.Stats; s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 ||
-				f.cluster.activeDials.Load() != 0 {
+			s := &f.cluster.Stats
+			if s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 || f.cluster.activeDials.Load() != 0 {
 				t.Errorf("at the end of the test, %d connections, %d pending requests and %d dials remain, want none",
 					s.ConnectionsActive.Load(), s.PendingActive.Load(), f.cluster.activeDials.Load())
 			}

@@ -61,8 +61,8 @@ func TestTunnelsShareAConnection(t *testing.T) {
 			f.checkHBONEConnCounts(2, 2, 2)
 			f.manager.Close()
 			f.checkHBONEConnCounts(2, 0, 0)
-			if _, err := f.cluster.manager.dialHops(context.Background(), podEndpoint(1).Hops,
-				dialParams{}); err == nil {
+			_, err := f.cluster.manager.dialHops(context.Background(), podEndpoint(1).Hops, dialParams{})
+			if err == nil {
 				f.t.Error("dialing after Close succeeded, want an error")
 			}
 			f.checkHBONEConnCounts(2, 0, 0)

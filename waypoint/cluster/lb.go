@@ -171,8 +171,8 @@ func (c *Cluster) pickByPolicy(v *snapshot, p *PickContext, attempt int) *Host {
 	if len(l.hosts) == 1 {
 		return l.hosts[0]
 	}
-	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random &&
-		lb.Policy != compiled.ClientSideWRR {
+	lb := &v.cfg.LB
+	if lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random && lb.Policy != compiled.ClientSideWRR {
 		return l.pickLeastRequest(lb, &c.roundRobinCounter)
 	}
 	h := c.pickFromHostSet(v, l)

@@ -116,8 +116,8 @@ func TestRoundRobinOrder(t *testing.T) {
 	// Times that previous hosts are skipped.
 	for attempts, want := range []string{"2", "3", "1", "1"} {
 		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3), LB: robin})
-		if got := pickHostsNTimes(c, 1,
-			PickContext{TriedHosts: c.Hosts()[1:], MaxRepicks: attempts}); got != want {
+		got := pickHostsNTimes(c, 1, PickContext{TriedHosts: c.Hosts()[1:], MaxRepicks: attempts})
+		if got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
 	}
@@ -198,7 +198,8 @@ func TestLocalityTrafficShares(t *testing.T) {
 		t.Errorf("table weights = %s, want 1, 3, 8 and 12 of 24", got)
 	}
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
-	if s := measurePickDistribution(t, c, 12000); !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
+	s := measurePickDistribution(t, c, 12000)
+	if !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
 		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
 		t.Errorf("shares = %v, want them to follow the locality weights", s)
 	}

@@ -91,8 +91,8 @@ type loadReportWeightCache struct {
 // host at most once.
 func (b *balancer) pickByLoadReportWeight(counter *atomic.Uint64, cfg *compiled.LoadReportConfig) *Host {
 	now := time.Now().UnixNano()
-	if due := b.orcaWeights.nextRecomputeUnixNano.Load(); now >= due &&
-		b.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
+	due := b.orcaWeights.nextRecomputeUnixNano.Load()
+	if now >= due && b.orcaWeights.nextRecomputeUnixNano.CompareAndSwap(due, now+int64(cfg.Update)) {
 		b.orcaWeights.weights.Store(computeLoadWeights(b.hosts, now, cfg))
 	}
 	weights := b.orcaWeights.weights.Load()

@@ -42,8 +42,8 @@ func TestParseTextLoadReport(t *testing.T) {
 		if (err != nil) != (c.want == "") {
 			t.Errorf("parseTextLoadReport(%q) = %v, want an error = %v", c.text, err, c.want == "")
 		}
-		if field, value, ok := strings.Cut(c.want, "="); ok &&
-			fmt.Sprint(findLargestORCAMetric(r, []string{"none", field})) != value {
+		field, value, ok := strings.Cut(c.want, "=")
+		if ok && fmt.Sprint(findLargestORCAMetric(r, []string{"none", field})) != value {
 			t.Errorf("report %q: metric %s = %v, want %v",
 				c.text, field, findLargestORCAMetric(r, []string{field}), value)
 		}
@@ -107,8 +107,8 @@ func TestDNSLookupFamily(t *testing.T) {
 			t.Errorf("lookupAddrs(family %d, %s): TTL = %v, want 1m", c.family, c.host, ttl)
 		}
 	}
-	if addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none",
-		time.Second); err == nil || addrs != nil {
+	addrs, _, err := lookupAddrs(t.Context(), &dualStackResolver{}, clusterv3.Cluster_AUTO, "none", time.Second)
+	if err == nil || addrs != nil {
 		t.Errorf(`lookupAddrs("none") = %v, %v, want only an error`, addrs, err)
 	}
 }

@@ -27,9 +27,10 @@ func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 	defer m.Close()
 	p := newPool(m)
 	for range 2000 {
-		if s, _, err := p.openStream(context.Background(), "k",
+		s, _, err := p.openStream(context.Background(), "k",
 			func(context.Context) (message.TransportConn, error) { return closedConn{}, nil },
-			poolConfig{}); err == nil {
+			poolConfig{})
+		if err == nil {
 			s.Reset(message.Cancel)
 		}
 	}

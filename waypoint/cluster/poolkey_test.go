@@ -47,14 +47,12 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 				e, got.SNI, got.ExpectedServerNames, e.sni, e.verify)
 		}
 	}
-	if got := c.TCPPoolKey(netip.AddrPort{},
-		netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" ||
-		got.ExpectedServerNames[0] != "db.example.com" {
+	got := c.TCPPoolKey(netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
+	if got.SNI != "db.example.com" || got.ExpectedServerNames[0] != "db.example.com" {
 		t.Errorf("TLS options of a TCP session = %+v, want db.example.com as SNI and expected name", got)
 	}
-	if _, plain := newSingleCluster(t,
-		&compiled.Cluster{}); plain.RequestPoolKey(&message.Head{Authority: "a"},
-		netip.AddrPort{}, netip.AddrPort{}) != nil {
+	_, plain := newSingleCluster(t, &compiled.Cluster{})
+	if plain.RequestPoolKey(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("RequestPoolKey() without per-request options returned a key, want nil")
 	}
 }
@@ -182,9 +180,10 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 		})
 		h := c.Hosts()[0]
 		for port := range uint16(maxIdleDedicatedConns + 50) {
-			if err := sendGETWithPoolKey(h,
+			err := sendGETWithPoolKey(h,
 				c.TCPPoolKey(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
-					netip.AddrPort{})); err != nil {
+					netip.AddrPort{}))
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -157,8 +157,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 			}
 			f.setDialResult(0, back)
 			took := f.advanceUntilLivenessState(Responsive)
-			if _, log = f.collectNewDialsAndLogs(); took != 6500*time.Millisecond ||
-				!strings.Contains(log, "is responding again") {
+			_, log = f.collectNewDialsAndLogs()
+			if took != 6500*time.Millisecond || !strings.Contains(log, "is responding again") {
 				t.Errorf("recovered after %v with log %s, want 6.5s and the recovery logged", took, log)
 			} else if f.hostUnderTest.IsExcluded() {
 				t.Error("the host is still excluded after it recovered")
@@ -184,8 +184,8 @@ func TestProbeBackoffAndRecovery(t *testing.T) {
 func TestOnlyOneRecoveryProbeRunsPerEndpoint(t *testing.T) {
 	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(f *livenessFixture) {
 		f.setDialResult(time.Hour, nil)
-		if _, err := f.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) ||
-			time.Since(f.startTime) != 1250*time.Millisecond {
+		_, err := f.hostUnderTest.Connect(context.Background(), nil)
+		if !errors.Is(err, ErrHostUnreachable) || time.Since(f.startTime) != 1250*time.Millisecond {
 			t.Errorf("Connect() = %v after %v, want ErrHostUnreachable after 1.25s", err, time.Since(f.startTime))
 		}
 		time.Sleep(13850 * time.Millisecond)
@@ -212,8 +212,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		if _, err := f.hostUnderTest.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("first Connect() = %v, want ErrHostUnreachable", err)
 		}
-		if took := f.advanceUntilLivenessState(Responsive); took != 4250*time.Millisecond ||
-			int(f.slowDialTicks.Load()) != 6*livenessTicksPerSecond {
+		took := f.advanceUntilLivenessState(Responsive)
+		if took != 4250*time.Millisecond || int(f.slowDialTicks.Load()) != 6*livenessTicksPerSecond {
 			t.Errorf("recovered after %v with a threshold of %d ticks, want 4.25s and %v",
 				took, f.slowDialTicks.Load(), 6*livenessTicksPerSecond)
 		}
@@ -233,8 +233,8 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		_, _ = w.hostUnderTest.Connect(context.Background(), nil)
 		synctest.Wait()
 		w.setDialResult(800*time.Millisecond, nil)
-		if took := w.advanceUntilLivenessState(Responsive); took != 3*time.Second ||
-			w.slowDialTicks.Load() != 0 {
+		took := w.advanceUntilLivenessState(Responsive)
+		if took != 3*time.Second || w.slowDialTicks.Load() != 0 {
 			t.Errorf("recovered after %v with a threshold of %d ticks, want 3s and 0",
 				took, w.slowDialTicks.Load())
 		}
@@ -274,8 +274,8 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 			f.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
 			f.advanceUntilLivenessState(Unreachable)
-			if _, err := f.hostUnderTest.AcquireStream(context.Background(), message.HTTP11,
-				nil); !errors.Is(err, ErrHostUnreachable) {
+			_, err := f.hostUnderTest.AcquireStream(context.Background(), message.HTTP11, nil)
+			if !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: AcquireStream() = %v, want ErrHostUnreachable", limit, err)
 			}
 			time.Sleep(5 * time.Second)
@@ -387,13 +387,13 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 				}
 			}
 			dialed, log := f.collectNewDialsAndLogs()
-			if got := strings.Join(tried, " "); got != want || dialed != "" ||
-				!strings.Contains(log, "does not respond to requests") {
+			got := strings.Join(tried, " ")
+			if got != want || dialed != "" || !strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
 			f.hostUnderTest.MarkResponsive()
-			if took := f.advanceUntilLivenessState(Responsive); took != livenessTickInterval ||
-				f.advanceUntilLivenessState(Unresponsive) != time.Minute {
+			took := f.advanceUntilLivenessState(Responsive)
+			if took != livenessTickInterval || f.advanceUntilLivenessState(Unresponsive) != time.Minute {
 				t.Errorf("recovered after %v and then the host %v, want %v and unresponsive after a minute",
 					took, f.hostUnderTest.Liveness(), livenessTickInterval)
 			}
@@ -536,7 +536,8 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			_, log := f.collectNewDialsAndLogs()
-			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines ||
+			_, left, _ := strings.Cut(log, "further_lines_left_out=")
+			if strings.Count(log, "\n") != c.lines ||
 				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: log = %s, want %v lines and further_lines_left_out=%q", c, log, c.lines, c.left)
 			}

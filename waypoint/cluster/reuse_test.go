@@ -125,9 +125,8 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *fakeKubernetesNode, _ *Host) {
 		for _, idle := range []time.Duration{0, shortIdleTimeout, shortIdleTimeout + 1, 1} {
 			f.pushConfig(func(c *compiled.Cluster) { c.IdleTimeout = idle })
-			if want := idle == shortIdleTimeout ||
-				idle == 1; f.manager.shortIdle[f.cluster] != want ||
-				len(f.manager.shortIdle) > 0 != want {
+			want := idle == shortIdleTimeout || idle == 1
+			if f.manager.shortIdle[f.cluster] != want || len(f.manager.shortIdle) > 0 != want {
 				f.t.Errorf("idle timeout %v: checked every second = %v, want %v", idle, !want, want)
 			}
 		}
@@ -198,8 +197,8 @@ func TestDialSettingsChangeReplacesConnections(t *testing.T) {
 				busy := f.acquireUpstreamStream(h, nil)
 				f.checkRequestUsesConn(h, nil, "2")
 				f.pushConfig(c.change)
-				if got := sendRequestAndReleaseStream(busy, "/"); got != "1" ||
-					!busy.SettingsVersion().HasCurrentTLS() {
+				got := sendRequestAndReleaseStream(busy, "/")
+				if got != "1" || !busy.SettingsVersion().HasCurrentTLS() {
 					f.t.Errorf(`response of the request in flight = %s, want "1" on a still valid connection`, got)
 				}
 				if c.kept {
@@ -351,8 +350,8 @@ func TestRemovedEndpointClosesConnections(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2},
 		func(f *fakeKubernetesNode, h *Host) {
 			f.pushConfig(func(c *compiled.Cluster) { c.Endpoints = nil })
-			if _, err := h.AcquireStream(context.Background(), message.HTTP2, nil); err == nil ||
-				f.manager.TunnelConnCount() != 0 {
+			_, err := h.AcquireStream(context.Background(), message.HTTP2, nil)
+			if err == nil || f.manager.TunnelConnCount() != 0 {
 				f.t.Errorf("AcquireStream() on a removed host = %v, want an error and no tunnel connection", err)
 			}
 		})
@@ -440,8 +439,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			f.checkRequestUsesConn(h, name(1), "1")
 			busy := f.acquireUpstreamStream(h, name(2))
 			f.checkConnectionStates(h, "closed at 0s", "open")
-			if _, err := h.AcquireStream(context.Background(), message.HTTP11,
-				name(3)); !errors.Is(err, ErrOverflow) {
+			_, err := h.AcquireStream(context.Background(), message.HTTP11, name(3))
+			if !errors.Is(err, ErrOverflow) {
 				f.t.Errorf("AcquireStream() with the only connection busy = %v, want ErrOverflow", err)
 			}
 			busy.Release()
@@ -457,8 +456,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 			f.checkRequestUsesConn(h, name(101), "101") // evicts the only idle connection
 			time.Sleep(30 * time.Second)
 			synctest.Wait()
-			if n := h.Stats.ConnectActive.Load(); n != maxIdleDedicatedConns ||
-				f.tunnels[99].closeDescription == "" {
+			n := h.Stats.ConnectActive.Load()
+			if n != maxIdleDedicatedConns || f.tunnels[99].closeDescription == "" {
 				f.t.Errorf("got %d connections and idle connection state %q, want %v and closed",
 					n, f.tunnels[99].closeDescription, maxIdleDedicatedConns)
 			}
@@ -468,8 +467,8 @@ func TestOldestPerSNIConnectionIsClosedAtLimit(t *testing.T) {
 func TestResponseHeaderLimits(t *testing.T) {
 	for _, heads := range []compiled.UpstreamHeaderOptions{{MaxCount: 1}, {MaxBytes: 1024}} {
 		withBothHTTPVersions(t, compiled.Cluster{Headers: heads}, func(f *fakeKubernetesNode, h *Host) {
-			if got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil),
-				"/long"); !strings.Contains(got, "head") {
+			got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil), "/long")
+			if !strings.Contains(got, "head") {
 				f.t.Errorf("with limits %+v: GET /long = %s, want an error about the response headers", heads, got)
 			}
 		})

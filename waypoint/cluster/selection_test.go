@@ -83,8 +83,8 @@ func TestLBPoliciesDistributeByWeight(t *testing.T) {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy
 		}
 		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
-		if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) ||
-			!approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
+		s := measurePickDistribution(t, c, 9000)
+		if !approxEqual(s["10.0.0.3:80"], heavy) || !approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d with weights 1, 1, 2: shares = %v, want %v for the third host", p, s, heavy)
 		}
 	}
@@ -134,8 +134,8 @@ func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down),
 		newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
-	if s := measurePickDistribution(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) ||
-		!approxEqual(s["10.0.1.1:80"], 0.3) {
+	s := measurePickDistribution(t, c, 9000)
+	if !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("shares = %v, want 0.7 and 0.3 by priority", s)
 	}
 }
@@ -295,8 +295,8 @@ func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
 					return err
 				}
 				defer l.Release()
-				if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"},
-					true); err != nil {
+				err = l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true)
+				if err != nil {
 					return err
 				}
 				if err := l.Stream.Flush(); err != nil {

@@ -53,8 +53,9 @@ func compileOutlierDetection(o *clusterv3.OutlierDetection) *compiled.OutlierDet
 		MaxEjectionPercent:            xdsvalue.ValueOr(o.GetMaxEjectionPercent(), 10),
 		LimitsUnresponsive:            o.GetMaxEjectionPercent() != nil,
 	}
-	if enforce, local := o.GetEnforcingFailurePercentage().GetValue(),
-		o.GetEnforcingFailurePercentageLocalOrigin().GetValue(); enforce+local > 0 {
+	enforce, local := o.GetEnforcingFailurePercentage().GetValue(),
+		o.GetEnforcingFailurePercentageLocalOrigin().GetValue()
+	if enforce+local > 0 {
 		out.FailurePercentage = &compiled.FailurePercentage{
 			Threshold:    xdsvalue.ValueOr(o.GetFailurePercentageThreshold(), 85),
 			MinRequests:  xdsvalue.ValueOr(o.GetFailurePercentageRequestVolume(), 50),

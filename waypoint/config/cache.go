@@ -257,7 +257,8 @@ func (c *Compiler) EDSNames() []string { return slices.Sorted(maps.Keys(c.cluste
 // since the previous call to EDSChanges, in unspecified order.
 func (c *Compiler) EDSChanges() (added, removed []string) {
 	for name, before := range c.prevEDSNames {
-		switch inUse := c.clustersByEDSName[name] != nil; {
+		inUse := c.clustersByEDSName[name] != nil
+		switch {
 		case inUse && !before:
 			added = append(added, name)
 		case before && !inUse:

@@ -75,8 +75,8 @@ func (co *compilation) compileCluster(name string) *compiled.Cluster {
 	var usage *fieldStats
 	var err error
 	if c.settings.edsName != "" {
-		if r, ok := from.lookupResource(TypeEndpoint, c.settings.edsName); ok &&
-			len(r.Serialized) >= largeAssignmentBytes {
+		r, ok := from.lookupResource(TypeEndpoint, c.settings.edsName)
+		if ok && len(r.Serialized) >= largeAssignmentBytes {
 			large, err = r.decodeLoadAssignmentLazily()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {

@@ -79,7 +79,8 @@ func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	want.FieldCounts = fieldCounts{}
 	want.UnsupportedFields = slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
 		func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
-	if got := c.ReportConfigProblems(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
+	got := c.ReportConfigProblems()
+	if !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
 		!slices.Equal(got.Unapplied, want.Unapplied) ||
 		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
 		!slices.Equal(got.Notes, want.Notes) {

@@ -308,8 +308,8 @@ func formatScalar(fd protoreflect.FieldDescriptor, v protoreflect.Value) string 
 			return d.AsDuration().String()
 		}
 		if fd.Message().ParentFile().Package() == "google.protobuf" {
-			if x := m.Descriptor().Fields().ByName("value"); x != nil && x.Message() == nil &&
-				x.Kind() != protoreflect.BytesKind {
+			x := m.Descriptor().Fields().ByName("value")
+			if x != nil && x.Message() == nil && x.Kind() != protoreflect.BytesKind {
 				return m.Get(x).String()
 			}
 		}

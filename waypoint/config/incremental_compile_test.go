@@ -169,14 +169,14 @@ func TestClusterIsWarmOnceEndpointsArrive(t *testing.T) {
 		t.Error("the cluster is warm without endpoints, want it warming")
 	}
 	res.Endpoints[helloworldClusterName] = cla
-	if config, _ = c.Compile(res); !config.Clusters[helloworldClusterName].Warm ||
-		len(config.Clusters[helloworldClusterName].Endpoints) != 2 {
+	config, _ = c.Compile(res)
+	if !config.Clusters[helloworldClusterName].Warm || len(config.Clusters[helloworldClusterName].Endpoints) != 2 {
 		t.Error("the cluster is not warm with two endpoints, want it warm")
 	}
 	// Sent instead of a removal.
 	res.Endpoints[helloworldClusterName] = Resource{Serialized: []byte{}}
-	if config, _ = c.Compile(res); !config.Clusters[helloworldClusterName].Warm ||
-		len(config.Clusters[helloworldClusterName].Endpoints) != 0 {
+	config, _ = c.Compile(res)
+	if !config.Clusters[helloworldClusterName].Warm || len(config.Clusters[helloworldClusterName].Endpoints) != 0 {
 		t.Error("the cluster is not warm and empty after an empty assignment, want both")
 	}
 }
@@ -191,8 +191,8 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	if config.Clusters[helloworldClusterName] != nil || slices.Contains(c.EDSNames(), helloworldClusterName) {
 		t.Error("the removed cluster is still compiled or subscribed, want it gone")
 	}
-	if ep := config.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr ==
-		nil || len(ep.Hops) > 0 {
+	ep := config.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]
+	if ep.ConfigErr == nil || len(ep.Hops) > 0 {
 		t.Error("the endpoint is still usable without its tunnel listener, want a ConfigErr")
 	}
 	config, _ = c.Compile(Resources{})

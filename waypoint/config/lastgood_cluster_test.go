@@ -90,8 +90,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 	})
 	config, report := c.CompileIncrementally(res, Changes{TypeCluster: {helloworldClusterName}}), c.Report()
 	checkProblemReportIsComplete(t, c)
-	if b := requireLastGoodVersionInUse(t, report); !strings.Contains(b.Reason, "missing.pem") ||
-		config.Clusters[helloworldClusterName].ConfigErr != nil {
+	b := requireLastGoodVersionInUse(t, report)
+	if !strings.Contains(b.Reason, "missing.pem") || config.Clusters[helloworldClusterName].ConfigErr != nil {
 		t.Errorf("unapplied resource = %+v, want a reason that names missing.pem, and the cluster still in use", b)
 	}
 	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
@@ -252,9 +252,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		if !c.NextWarmingDeadline().Equal(time.Now()) {
 			t.Errorf("the warming deadline is in %v, want it now", time.Until(c.NextWarmingDeadline()))
 		}
-		if p := c.CompileIncrementally(res,
-			Changes{}); !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) ||
-			wait != secretWaitTimeout {
+		p := c.CompileIncrementally(res, Changes{})
+		if !slices.Equal(firstEndpointTLSSecretNames(p), []string{"missing too"}) || wait != secretWaitTimeout {
 			t.Errorf(`secrets in use after %v = %v, want "missing too" after %v`,
 				wait, firstEndpointTLSSecretNames(p), secretWaitTimeout)
 		}
@@ -264,8 +263,8 @@ func TestSecretWaitTimesOut(t *testing.T) {
 		setClientCertificate(t, res, "there")
 		push()
 		setClientCertificate(t, res, "missing")
-		if got := firstEndpointTLSSecretNames(push()); !slices.Equal(got, []string{"there"}) ||
-			!c.NextWarmingDeadline().IsZero() {
+		got := firstEndpointTLSSecretNames(push())
+		if !slices.Equal(got, []string{"there"}) || !c.NextWarmingDeadline().IsZero() {
 			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextWarmingDeadline())
 		}
 	})

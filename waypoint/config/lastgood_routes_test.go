@@ -194,7 +194,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.Unapplied)
 			}
 			if serves != all {
-				if b := report.Unapplied; len(b) != 1 || b[0].ServesLastGood ||
+				b := report.Unapplied
+				if len(b) != 1 || b[0].ServesLastGood ||
 					!b[0].ShouldReportToIstiod ||
 					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
 					t.Errorf("unapplied resources = %+v, want the chain reported to istiod and failing closed", b)
@@ -204,8 +205,8 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 				t.Error(`another Service's update was not applied, want server name "new"`)
 			}
 			p.resources = loadSampleResources(t)
-			if chains, report = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
-				len(report.Unapplied) > 0 {
+			chains, report = p.compile()
+			if chains[helloworldClusterName].ConfigErr != nil || len(report.Unapplied) > 0 {
 				t.Errorf("unapplied resources after the revert = %+v, want none", report.Unapplied)
 			}
 		})
@@ -313,7 +314,8 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				}
 				p.editHTTPConnManager(helloworldClusterName,
 					func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
-				if chains, _ = p.compile(); chains[helloworldClusterName].ConfigErr != nil ||
+				chains, _ = p.compile()
+				if chains[helloworldClusterName].ConfigErr != nil ||
 					chains[helloworldClusterName].HTTP.ServerName != "newer" {
 					t.Error(`a push with the same invalid route failed the chain or was not applied, want server name "newer"`)
 				}
@@ -351,8 +353,8 @@ func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
 			return fc.GetName() == helloworldClusterName
 		})
 	})
-	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied,
-		func(b UnappliedResource) bool { return b.ServesLastGood }) {
+	_, report := p.compile()
+	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.ServesLastGood }) {
 		t.Errorf("unapplied resources after the deletion = %+v, want no last good version", report.Unapplied)
 	}
 	p.resources.Listeners["main_internal"] = broken

@@ -121,9 +121,8 @@ func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	}
 	l := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
-	if err := errors.Join(chain.validationErr,
-		checkUnsafeFields(c.result.stats...)); err != nil &&
-		l.err == nil {
+	err = errors.Join(chain.validationErr, checkUnsafeFields(c.result.stats...))
+	if err != nil && l.err == nil {
 		l.err = fmt.Errorf("listener %q: %w", l.listenerName, err)
 	}
 	c.result.tunnel = l
@@ -231,7 +230,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	if l.GetUseOriginalDst().GetValue() {
 		errs = append(errs, errors.New("use_original_dst: not supported"))
 	}
-	switch chains := c.result.chains; {
+	chains := c.result.chains
+	switch {
 	case len(chains) == 0:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasFilterChainMatch):

@@ -77,7 +77,8 @@ func findPortsMatchingPredicate(
 	for i, from := range edges[:len(edges)-1] {
 		to := edges[i+1]
 		matched, _ := evalPortPredicate(p, from, nil)
-		switch n := len(out); {
+		n := len(out)
+		switch {
 		case !matched || from == to:
 		case n > 0 && out[n-1].To == uint32(from):
 			out[n-1].To = uint32(to)

@@ -18,8 +18,8 @@ func TestPreviousListenerLookupSurvivesReordering(t *testing.T) {
 			pi.elements = append(pi.elements, &part)
 		}
 		for _, c := range now {
-			if got := pi.findByKey([]byte{byte(c)}); (got != nil) != strings.ContainsRune(before, c) ||
-				(got != nil && *got != string(c)) {
+			got := pi.findByKey([]byte{byte(c)})
+			if (got != nil) != strings.ContainsRune(before, c) || (got != nil && *got != string(c)) {
 				t.Errorf("%s: findByKey(%c) = %v, want a match only for a previous key", now, c, got)
 			}
 		}

@@ -14,8 +14,8 @@ func TestIstiodSampleResourcesAreValid(t *testing.T) {
 	res := loadSampleResources(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.ByType(typeURL, false) {
-			if problems := NewResourceValidator().validateResourceAndChains(typeURL, name,
-				r.Serialized); len(problems) > 0 {
+			problems := NewResourceValidator().validateResourceAndChains(typeURL, name, r.Serialized)
+			if len(problems) > 0 {
 				t.Errorf("validating %s: problems = %v, want none", name, problems)
 			}
 		}
@@ -110,9 +110,8 @@ func TestResourceNameMismatchIsRejected(t *testing.T) {
 		TypeEndpoint: helloworldClusterName,
 	} {
 		raw := res.ByType(typeURL, false)[name].Serialized
-		if got := formatErrors(NewResourceValidator().validateResourceAndChains(typeURL, "other",
-			raw)); !strings.Contains(got,
-			`the name inside the resource, "`+name+`", differs`) {
+		got := formatErrors(NewResourceValidator().validateResourceAndChains(typeURL, "other", raw))
+		if !strings.Contains(got, `the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("validating %s under another name = %s, want an error that the names differ", name, got)
 		}
 	}

@@ -131,8 +131,8 @@ func (c *chainCompiler) compileExecuteAction(
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.appendNested(action.Filters, name, config.GetTypedConfig(),
-			h); err != nil {
+		action.Filters, err = c.appendNested(action.Filters, name, config.GetTypedConfig(), h)
+		if err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
 	}

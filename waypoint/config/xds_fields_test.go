@@ -42,9 +42,10 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 		where, _, _ := strings.Cut(r.Reason, ": ")
 		where, _, _ = strings.Cut(where, " + ")
 		if where == "fields" {
-			if fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path,
+			fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path,
 				'.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+
-				1:])); fd.Message() == nil {
+				1:]))
+			if fd.Message() == nil {
 				t.Errorf("%s is not a message, so it has no fields to check", path)
 			}
 			continue

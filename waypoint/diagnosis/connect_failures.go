@@ -32,7 +32,8 @@ func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
 		}
 	}
 	throughTunnel, withTLS := fl.endpointUsesTunnelAndTLS()
-	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](fl.Err); {
+	statusErr, hasStatus := errors.AsType[*hbone.StatusError](fl.Err)
+	switch {
 	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
@@ -98,7 +99,8 @@ func (fl *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
 // classifyTLSError classifies a TLS error as a name mismatch, another
 // certificate error, or a general handshake failure.
 func classifyTLSError(err error) failures.Cause {
-	switch v, ok := errors.AsType[*identity.VerifyError](err); {
+	v, ok := errors.AsType[*identity.VerifyError](err)
+	switch {
 	case !ok && strings.Contains(err.Error(), "x509: "):
 		// crypto/tls reports a certificate that it cannot parse only as text.
 		return failures.TLSCertificate

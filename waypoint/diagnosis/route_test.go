@@ -25,8 +25,9 @@ func routeJSON(object, name, match string) string {
 func compileRoutes(t testing.TB, rules ...string) *route.Config {
 	t.Helper()
 	rc := &routev3.RouteConfiguration{}
-	if err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":[`+
-		strings.Join(rules, ",")+`]}]}`), rc); err != nil {
+	err := protojson.Unmarshal([]byte(`{"virtual_hosts":[{"name":"v","domains":["*"],"routes":[`+
+		strings.Join(rules, ",")+`]}]}`), rc)
+	if err != nil {
 		t.Fatal(err)
 	}
 	c, _, err := route.Compile(rc, route.Options{})

@@ -65,8 +65,8 @@ func TestBodilessAndUpgradeRequestsFlushHeaders(t *testing.T) {
 func TestUnsendableRequestIsReset(t *testing.T) {
 	fo, up := &forwarder{}, &writeRecordingUpstream{}
 	fo.lease.Stream = up
-	if f := fo.classifySendError(errors.New("no such head")); f == nil || f.endReason != endReasonUnsendableRequest ||
-		up.String() != "(reset)" {
+	f := fo.classifySendError(errors.New("no such head"))
+	if f == nil || f.endReason != endReasonUnsendableRequest || up.String() != "(reset)" {
 		t.Errorf("upstream, failure = %s, %+v, want a reset and endReasonUnsendableRequest", up.String(), f)
 	}
 }

@@ -68,8 +68,8 @@ func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 			filters:  []filter.BodyFilter{copyOnWriteUppercaseFilter{}, new(byteCountingBodyFilter)},
 		}
 		for range 2 {
-			if err := c.applyNewFilters(); err != nil || string(c.buffered) != strings.ToUpper(body) ||
-				c.trailer == nil || c.trailer.Len() != 1 {
+			err := c.applyNewFilters()
+			if err != nil || string(c.buffered) != strings.ToUpper(body) || c.trailer == nil || c.trailer.Len() != 1 {
 				t.Errorf("filtering %s = %s with trailers%s (error: %v), want upper case and one trailer",
 					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(c.buffered)),
 					formatHeaderFields(c.trailer), err)

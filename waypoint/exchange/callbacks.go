@@ -79,8 +79,8 @@ func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
 // readRequestBody implements ReadBody for the request. A stream timeout or a
 // client reset interrupts the read.
 func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
-	if available, all := e.fwd.body.source().Buffered(); available == 0 && !all && !e.fwd.body.complete &&
-		!e.fwd.body.hasReplacementBody() {
+	available, all := e.fwd.body.source().Buffered()
+	if available == 0 && !all && !e.fwd.body.complete && !e.fwd.body.hasReplacementBody() {
 		e.send100Continue()
 	}
 	down := e.downstream

@@ -34,8 +34,9 @@ func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 	const maxFiles = 10
 	coveredBlocks := func(test string) map[string]bool { // keys are "file:line.column,line.column"
 		profile := filepath.Join(t.TempDir(), "profile")
-		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile,
-			".").CombinedOutput(); err != nil {
+		out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile,
+			".").CombinedOutput()
+		if err != nil {
 			t.Fatalf("go test failed: %v\n%s", err, out)
 		}
 		text, err := os.ReadFile(profile)

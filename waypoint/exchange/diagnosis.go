@@ -63,8 +63,8 @@ func (e *exchange) diagnoseFailure() {
 		case e.phase != phaseComplete:
 			t.cause = failures.NoAnswer
 		default:
-			if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < http.StatusInternalServerError &&
-				!telemetry.ServerError(code) {
+			code, ok := r.GRPCStatus.Code()
+			if ok && r.ResponseCode < http.StatusInternalServerError && !telemetry.ServerError(code) {
 				// The application rejected the request, which is not a failure.
 				return
 			}

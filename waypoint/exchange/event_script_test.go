@@ -258,8 +258,8 @@ func (sr *testScriptRunner) serveHBONEStream(s *h2.Stream) {
 		sr.proxy.ServeStream(failingStream{s, sr}, &sr.connInfo, sr.ChainForNewRequest(), sr)
 		return
 	}
-	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil ||
-		s.Flush() != nil {
+	_, err := s.ReadHead(&message.Head{})
+	if err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 		return
 	}
 	c := &DownstreamConn{

@@ -34,8 +34,8 @@ func TestResetRepliesMatchEnvoy(t *testing.T) {
 			"remote connection failure" {
 		t.Errorf("resetReply() = %+v, want Envoy's 503 UF reply for a retried connection failure", r)
 	}
-	if got := endReasonConnTerminated.lateResetDetails(); got !=
-		"upstream_reset_after_response_started{connection_termination}" {
+	got := endReasonConnTerminated.lateResetDetails()
+	if got != "upstream_reset_after_response_started{connection_termination}" {
 		t.Errorf("reset details = %q, want upstream_reset_after_response_started with connection_termination", got)
 	}
 	if got := endReasonStreamIdleTimeout.lateResetDetails(); got != "stream_idle_timeout" {
@@ -57,8 +57,8 @@ func TestDropOverloadDropsFraction(t *testing.T) {
 		e.cluster.DropFraction = 0.25
 		e.endpointScript = slices.Repeat([]string{"200"}, requests)
 		got := e.sendRequests(slices.Repeat([]string{"GET /"}, requests))
-		if dropped := strings.Count(got, "= 503 DO drop_overload"); dropped < 25 || dropped > 135 ||
-			strings.Count(got, "= 200") != requests-dropped {
+		dropped := strings.Count(got, "= 503 DO drop_overload")
+		if dropped < 25 || dropped > 135 || strings.Count(got, "= 200") != requests-dropped {
 			t.Errorf("dropped %d of %d requests, want 25 to 135 and the rest served", dropped, requests)
 		}
 	})

@@ -49,8 +49,8 @@ func (p *scriptedPeer) recordEvent(text string, bytes bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	at := elapsedTruncatedTo100ms(p.startTime)
-	if n := len(p.receivedEvents); n > 0 && bytes && p.receivedEvents[n-1].isData &&
-		p.receivedEvents[n-1].sinceStart == at {
+	n := len(p.receivedEvents)
+	if n > 0 && bytes && p.receivedEvents[n-1].isData && p.receivedEvents[n-1].sinceStart == at {
 		p.receivedEvents[n-1].text += text // chunk boundaries are nondeterministic
 		return
 	}
@@ -182,7 +182,8 @@ func (p *scriptedPeer) runCommand(line string) {
 		return strings.Repeat(s[:1], n)
 	})
 	fields := parseHeaderFields(strings.Fields(text))
-	switch isHTTP1 := p.stream == nil; {
+	isHTTP1 := p.stream == nil
+	switch {
 	case verb == "sends" && !isHTTP1:
 		_, _ = p.stream.Write([]byte(text))
 		_ = p.stream.Flush()

@@ -44,8 +44,8 @@ func TestUnparsableRootIsSkipped(t *testing.T) {
 			t.Errorf("%d roots, want the one that can be read", len(s.TrustedRoots))
 		}
 	}
-	if text := log.String(); !strings.Contains(text, "skipping an invalid root") ||
-		!strings.Contains(text, "invalid version") {
+	text := log.String()
+	if !strings.Contains(text, "skipping an invalid root") || !strings.Contains(text, "invalid version") {
 		t.Errorf("the log does not name the skipped root:\n%s", text)
 	}
 	if err := store.SetTrustAnchors(odd); err == nil {

@@ -69,7 +69,8 @@ func (s *fakeCAServer) CreateCertificate(
 			return nil, err
 		}
 	}
-	if got := md.Get("authorization"); (s.expectedToken == "" && len(got) > 0) ||
+	got := md.Get("authorization")
+	if (s.expectedToken == "" && len(got) > 0) ||
 		(s.expectedToken != "" && (len(got) != 1 || got[0] != "Bearer "+s.expectedToken)) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
 	}
@@ -260,8 +261,8 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 		if d := time.Since(start); d < 250*time.Millisecond || d > 500*time.Millisecond {
 			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 		}
-		if seen := s.observedAttempts(); len(seen) != 3 || seen[0].grpcStatusCode == codes.OK ||
-			seen[2].grpcStatusCode != codes.OK {
+		seen := s.observedAttempts()
+		if len(seen) != 3 || seen[0].grpcStatusCode == codes.OK || seen[2].grpcStatusCode != codes.OK {
 			t.Errorf("attempts = %v, want three, the first failed and the last successful", seen)
 		}
 	})
@@ -484,8 +485,8 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 
 	c = base(t)
 	c.SDSSocket = "spire.sock" // the socket may appear later
-	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") ||
-		!strings.HasSuffix(got, "/spire.sock") {
+	got := testutil.Must(NewSource(c)).String()
+	if !strings.HasPrefix(got, "SDS server at /") || !strings.HasSuffix(got, "/spire.sock") {
 		t.Errorf("source = %q, want the SDS server at spire.sock", got)
 	}
 	c.SDSSocket = "../x"

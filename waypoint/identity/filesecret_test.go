@@ -66,8 +66,8 @@ func TestInvalidFileKeepsLastGoodSecret(t *testing.T) {
 func TestSystemBundleSkipsUnparsableCerts(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
-	if got := dropUnparsableCerts(slices.Concat(other, unparsableCert(t, ca.pem),
-		ca.pem)); string(got) != string(ca.pem) {
+	got := dropUnparsableCerts(slices.Concat(other, unparsableCert(t, ca.pem), ca.pem))
+	if string(got) != string(ca.pem) {
 		t.Errorf("dropUnparsableCerts() =\n%s\nwant only the CA certificate", got)
 	}
 }
@@ -221,9 +221,8 @@ func TestCRLSurvivesInvalidOrMissingFile(t *testing.T) {
 		list := ca.issueCRL(t)
 		wantActive := func(when string) {
 			t.Helper()
-			if got := findSecretStatus(s,
-				TrustBundleSecretName).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) !=
-				string(list) {
+			got := findSecretStatus(s, TrustBundleSecretName).Secret.GetValidationContext().GetCrl().GetInlineBytes()
+			if string(got) != string(list) {
 				t.Errorf("CRL %s = %q, want the last valid one", when, got)
 			}
 		}

@@ -224,14 +224,14 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		},
 	} {
 		wantError(t, applyRootsSecret(s, validation(c.context)), c.err)
-		if a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
-			!a[0].Equal(ca.cert) {
+		a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots
+		if len(a) != 1 || !a[0].Equal(ca.cert) {
 			t.Errorf("%s: the trusted roots changed, want the old ones kept", c.context)
 		}
 	}
 	wantError(t, applyRootsSecret(s, validation(`{"trusted_ca": {"inline_string": `+quoteJSON(next.pem)+`}}`)), "")
-	if a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots; len(a) != 1 ||
-		!a[0].Equal(next.cert) {
+	a := s.ensure(TrustBundleSecretName, false).current.Load().TrustedRoots
+	if len(a) != 1 || !a[0].Equal(next.cert) {
 		t.Error("the new roots are not in use, want them applied")
 	}
 

@@ -245,8 +245,8 @@ func TestMisencodedURISANsAreIgnored(t *testing.T) {
 			if got := uriSANs(c); !slices.Equal(got, tc.want) {
 				t.Errorf("%s: uriSANs() = %q, want %q", what, got, tc.want)
 			}
-			if got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}},
-				nil).URISAN; got != strings.Join(tc.want, "") {
+			got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}, nil).URISAN
+			if got != strings.Join(tc.want, "") {
 				t.Errorf("%s: identity %q, want %q", what, got, tc.want)
 			}
 		}

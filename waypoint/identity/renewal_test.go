@@ -182,8 +182,8 @@ func TestCARetryDelays(t *testing.T) {
 					t.Fatalf("%d requests, want more than %d", len(got), len(steps))
 				}
 				for i, st := range steps {
-					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].grpcStatusCode != st.wantCode ||
-						!st.pause.contains(pause) {
+					pause := got[i+1].endTime.Sub(got[i].endTime)
+					if got[i].grpcStatusCode != st.wantCode || !st.pause.contains(pause) {
 						t.Errorf("attempt %d = %v with a pause of %v, want %v with %v to %v",
 							i, got[i].grpcStatusCode, pause, st.wantCode, st.pause.shortest, st.pause.longest)
 					}
@@ -360,8 +360,8 @@ func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
 		s.source.CertSigner = ""
 		wantError(t, s.renew(t.Context()), "")
 		s.ca.withLock(func() {
-			if id, md := s.ca.receivedMetadata[0].Get("clusterid"),
-				s.ca.requests[0].GetMetadata(); id != nil || md != nil {
+			id, md := s.ca.receivedMetadata[0].Get("clusterid"), s.ca.requests[0].GetMetadata()
+			if id != nil || md != nil {
 				t.Errorf("cluster %q, metadata %v, want neither", id, md)
 			}
 		})

@@ -200,8 +200,9 @@ func TestSDSAckAndNack(t *testing.T) {
 			if got != c.got || !slices.Equal(c.stream.sentRequests, c.sent) {
 				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sentRequests, c.got, c.sent)
 			}
-			if logged, refused := strings.Contains(log.String(), "failed to apply"),
-				strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
+			logged, refused := strings.Contains(log.String(), "failed to apply"),
+				strings.Contains(fmt.Sprint(c.sent), nack)
+			if logged != refused {
 				t.Errorf("log = %q, want a failure logged only with a NACK", log.String())
 			}
 		})

@@ -127,7 +127,8 @@ func (h *secretHolder) load() (*secretVersion, error) {
 		return sec, nil
 	}
 	cause := errSecretNotReceived
-	switch p := h.notReadyErr.Load(); {
+	p := h.notReadyErr.Load()
+	switch {
 	case p != nil:
 		cause = *p
 	case strings.HasPrefix(h.name, "invalid://"):

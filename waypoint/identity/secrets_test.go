@@ -86,8 +86,8 @@ func TestSecretChangeDetection(t *testing.T) {
 		writeFile(t, c.ca.pem, s.rootDir, "ca.pem")
 		wantError(t, s.SetXDSSecret("roots", c.version,
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
-		if st := findSecretStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed ||
-			st.Version != c.version || st.Warming {
+		st := findSecretStatus(s, "roots")
+		if st.LastUpdated.Equal(now) != c.changed || st.Version != c.version || st.Warming {
 			t.Errorf("%s: status = %+v, want version %q, changed = %v and not warming",
 				c.what, st, c.version, c.changed)
 		}

@@ -45,8 +45,8 @@ func TestUnusedTLSContextExpiresAfterAnHour(t *testing.T) {
 		}
 
 		hbone := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
-		if first, again := testutil.Must(c.Server("used", hbone)),
-			testutil.Must(c.Server("used", hbone)); first == nil || first != again {
+		first, again := testutil.Must(c.Server("used", hbone)), testutil.Must(c.Server("used", hbone))
+		if first == nil || first != again {
 			t.Error("Server() returned different contexts for one key, want it cached")
 		}
 	})
@@ -293,8 +293,8 @@ func TestClientCertificateSelection(t *testing.T) {
 	}
 	srv, cli, _, err := runHandshake(t, server, without.Config(ConnOptions{}))
 	wantError(t, err, "")
-	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 ||
-		without.AuthenticatedPeer(&cs).LocalURISAN != "" {
+	cs := cli.ConnectionState()
+	if len(srv.ConnectionState().PeerCertificates) > 0 || without.AuthenticatedPeer(&cs).LocalURISAN != "" {
 		t.Error("a client without a certificate presented one, want none")
 	}
 }

@@ -40,7 +40,8 @@ func unsupportedFieldErrors(m protoreflect.Message, prefix string) (errs []error
 			"the resource sets fields that this gowaypoint version does not know"))
 	}
 	for fd, v := range m.Range {
-		switch path, rule := prefix+string(fd.Name()), xdsfields.Load().RuleForField(fd); {
+		path, rule := prefix+string(fd.Name()), xdsfields.Load().RuleForField(fd)
+		switch {
 		case rule.SupportLevel == xdsfields.FailClosed:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Reason))
 		case rule.SupportLevel != xdsfields.Supported || fd.Message() == nil ||

@@ -109,7 +109,8 @@ func compare(old, current *Plan, evaluate rbacEvaluatorFunc) (result Decision) {
 			if !stale && old.hasRBACAt(policies[0].configHash, position) {
 				continue
 			}
-			switch denial, certain := evaluate(policies[0].rbacFilter, passed, stale); {
+			denial, certain := evaluate(policies[0].rbacFilter, passed, stale)
+			switch {
 			case !certain:
 				result.Action = Drain
 			case denial != nil:

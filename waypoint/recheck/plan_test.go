@@ -107,8 +107,8 @@ func TestEffectOfFilterChangesOnInFlightRequest(t *testing.T) {
 		current, _ := runSampleRequestThroughFilters(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*Snapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := CheckRequest(old, current, s, FixedAttributes{}); got.Action != c.want ||
-				(got.PolicyDenial != nil) != (c.want == Deny) {
+			got := CheckRequest(old, current, s, FixedAttributes{})
+			if got.Action != c.want || (got.PolicyDenial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
 		}
@@ -125,8 +125,8 @@ func TestResetClearsSnapshots(t *testing.T) {
 	s.Save(x)
 	saved := &s.snapshots[0]
 	s.Reset()
-	if _, ok := saved.filterState.Get("key"); ok || saved.head.Path != "" ||
-		saved.dynamicMetadata.Get("jwt", "sub") != nil {
+	_, ok := saved.filterState.Get("key")
+	if ok || saved.head.Path != "" || saved.dynamicMetadata.Get("jwt", "sub") != nil {
 		t.Errorf("snapshot after Reset = %+v, want it empty", saved)
 	} else if len(s.snapshots) != 0 {
 		t.Errorf("got %d snapshots after Reset, want none", len(s.snapshots))

@@ -95,8 +95,8 @@ func TestRetryPolicyBoundaryValues(t *testing.T) {
 			BackoffMax:   250 * time.Millisecond,
 		}
 		change(want)
-		if got := compileOneRoute(t,
-			`route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
+		got := compileOneRoute(t, `route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry
+		if !reflect.DeepEqual(got, want) {
 			t.Errorf("retry policy of %s = %+v\nwant %+v", policy, got, want)
 		}
 	}
@@ -229,8 +229,9 @@ func TestResponseHeaderMutationsAreDetected(t *testing.T) {
 		"response" + add: true, "response" + remove: true, "response" + add + "response" + remove: true,
 	} {
 		// The weighted cluster is compiled later and must not reset the flag.
-		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).
-			VirtualHost.Config.ChangesResponses; got != want {
+		got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).
+			VirtualHost.Config.ChangesResponses
+		if got != want {
 			t.Errorf("%q: ChangesResponses = %t, want %v", ops, got, want)
 		}
 	}

@@ -132,9 +132,10 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.compileRegexRewrite(indexedField(path+".hash_policy", i)+
+			h.HeaderRewrite, err = c.compileRegexRewrite(indexedField(path+".hash_policy", i)+
 				".header.regex_rewrite",
-				s.Header.GetRegexRewrite()); err != nil {
+				s.Header.GetRegexRewrite())
+			if err != nil {
 				return nil, wrapFieldError(indexedField("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:

@@ -31,8 +31,9 @@ func TestNameMatcher(t *testing.T) {
 		`{"safe_regex": {"regex": "("}}`: "patterns[0]: safe_regex: error parsing regexp: missing closing ): `(`",
 		`{}`:                             "patterns[0]: custom: is not supported",
 	} {
-		if _, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
-			`{"patterns": [`+pattern+`]}`)); fmt.Sprint(err) != want {
+		_, err := CompileNameMatcher(filtertest.ParseJSON(t, &matcherv3.ListStringMatcher{},
+			`{"patterns": [`+pattern+`]}`))
+		if fmt.Sprint(err) != want {
 			t.Errorf("compiling %s: error = %v, want %s", pattern, err, want)
 		}
 	}
@@ -64,8 +65,8 @@ func TestCompileFilterMatch(t *testing.T) {
 		`{"prefix": "/", "headers": [{"name": "x-a", "string_match": {"custom": ` + extension +
 			`}}]}`: "headers[0]: string_match: custom: is not supported",
 	} {
-		if _, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{}, rule)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{}, rule))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want %q", rule, err, want)
 		}
 	}
@@ -95,8 +96,8 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 	}
 	weighted := &WeightedCluster{}
 	weighted.FilterConfigs = map[string]any{"cors": "own"}
-	if got, want := of("cors", weighted),
-		[]any{"cors for CONFIG", "cors for ROUTE", "own"}; !reflect.DeepEqual(got, want) {
+	got, want := of("cors", weighted), []any{"cors for CONFIG", "cors for ROUTE", "own"}
+	if !reflect.DeepEqual(got, want) {
 		t.Errorf("with a weighted cluster: %q, want %q", got, want)
 	}
 	if got, want := of("cors", nil), []any{"cors for CONFIG", "cors for ROUTE"}; !reflect.DeepEqual(got, want) {

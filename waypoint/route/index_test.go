@@ -107,8 +107,8 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f := cfg.VirtualHosts[0].routeIndex; f == nil || len(f.indexes) != maxIndexedAttributes ||
-		len(f.unindexedRoutes) != maxIndexedAttributes {
+	f := cfg.VirtualHosts[0].routeIndex
+	if f == nil || len(f.indexes) != maxIndexedAttributes || len(f.unindexedRoutes) != maxIndexedAttributes {
 		t.Fatalf("index = %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
 	}
 	for i := range 2 * maxIndexedAttributes {

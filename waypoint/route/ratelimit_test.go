@@ -126,8 +126,9 @@ func TestRateLimitOptionsApplyToDescriptors(t *testing.T) {
 			t.Errorf("compiling %s: %v", limit, err)
 			continue
 		}
-		if got := formatDescriptors(limits[0].AppendDescriptor(nil,
-			newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`)))); got != want {
+		got := formatDescriptors(limits[0].AppendDescriptor(nil,
+			newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`))))
+		if got != want {
 			t.Errorf("descriptors of %s = %q\nwant %q", limit, got, want)
 		}
 	}
@@ -230,8 +231,8 @@ func TestLimitOverrideFromMetadata(t *testing.T) {
 
 func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
-	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 ||
-		got[0].Hits != 1e9 {
+	got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000"))
+	if len(got) != 1 || got[0].Hits != 1e9 {
 		t.Errorf("AppendDescriptor() = %+v, want one descriptor with 1e9 hits", got)
 	}
 }
@@ -243,8 +244,8 @@ func TestMaximumHitsAddendIsAccepted(t *testing.T) {
 func TestUnsupportedFormatOperatorInHitsAddendIsRejected(t *testing.T) {
 	l := filtertest.ParseJSON(t, &routev3.RateLimit{},
 		`{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
-	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l},
-		Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
+	_, _, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{Format: format.Options{Report: func(string) {}}})
+	if !errors.Is(err, errUnsupported) {
 		t.Errorf("CompileRateLimits() error = %v, want errUnsupported", err)
 	}
 }
@@ -257,8 +258,8 @@ func TestRateLimitStageAndHeaderMode(t *testing.T) {
 			`route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+
 				option+
 				`}]}`).Forward.RateLimits[0]
-		if got := l.AppendDescriptor(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 ||
-			got[0].HeaderMode != want {
+		got := l.AppendDescriptor(nil, filtertest.New("GET", "/"))
+		if l.Stage != 10 || len(got) != 1 || got[0].HeaderMode != want {
 			t.Errorf("%s: stage %d with descriptors %+v, want stage 10 and one with header mode %v",
 				option, l.Stage, got, want)
 		}
@@ -328,8 +329,8 @@ func TestCompileHeadersForLocalReply(t *testing.T) {
 	if err != nil || len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
 		t.Fatalf("CompileHeaders() = %v, notes %q, want one warning about response_headers_to_add[2]", err, notes)
 	}
-	if got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record),
-		[]string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
+	got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}
+	if !reflect.DeepEqual(got, want) {
 		t.Errorf("HeaderPairs() = %q, want %q", got, want)
 	}
 }
@@ -340,8 +341,8 @@ func TestMissingOperatorValueIsOmitted(t *testing.T) {
 	r := filtertest.ParseJSON(t, &routev3.Route{},
 		`{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
 	ops, _, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{})
-	if got := ops.HeaderPairs(filtertest.New("GET", "/").Record); err != nil ||
-		!reflect.DeepEqual(got, []string{"x-a", "a"}) {
+	got := ops.HeaderPairs(filtertest.New("GET", "/").Record)
+	if err != nil || !reflect.DeepEqual(got, []string{"x-a", "a"}) {
 		t.Errorf("HeaderPairs() = %q, %v, want only x-a: a", got, err)
 	}
 }

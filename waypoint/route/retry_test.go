@@ -40,8 +40,8 @@ func TestRetriableRequestHeaders(t *testing.T) {
 	} {
 		request := &message.Head{Method: c.method}
 		request.Fields.Append("idempotency-key", "1")
-		if got := compileRetryJSON(t,
-			`{"retriable_request_headers": [`+c.matchers+`]}`).AllowsRequest(request); got != c.want {
+		got := compileRetryJSON(t, `{"retriable_request_headers": [`+c.matchers+`]}`).AllowsRequest(request)
+		if got != c.want {
 			t.Errorf("%s with [%s]: Allows = %v, want %v", c.method, c.matchers, got, c.want)
 		}
 	}

@@ -53,8 +53,8 @@ func TestRegexLiteralExtraction(t *testing.T) {
 	for expr, want := range map[string][2]string{
 		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
 	} {
-		if e, err := compileRegexMatcher(expr); err != nil ||
-			[2]string{e.requiredPrefix, e.requiredSubstring} != want {
+		e, err := compileRegexMatcher(expr)
+		if err != nil || [2]string{e.requiredPrefix, e.requiredSubstring} != want {
 			t.Errorf("compileRegexMatcher(%q): prefix = %q, substring = %q, error = %v, want %q",
 				expr, e.requiredPrefix, e.requiredSubstring, err, want)
 		}

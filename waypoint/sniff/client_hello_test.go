@@ -265,8 +265,8 @@ func goClientHello(name string) []byte {
 }
 
 func TestGoClientHelloIsParsed(t *testing.T) {
-	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) ||
-		err != nil {
+	got, _, err := inspectHello(goClientHello("Shop.Example"), 100)
+	if got != (Hello{TLS, "shop.example"}) || err != nil {
 		t.Errorf("inspectHello() = %+v, %v, want TLS with the server name shop.example", got, err)
 	}
 }

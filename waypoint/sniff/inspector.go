@@ -75,8 +75,8 @@ func (in *Inspector) readMore() error {
 		copy(grown, in.buf)
 		in.buf = grown
 	}
-	if p, ok := in.conn.(timeoutWaitingConn); ok && !in.deadline.IsZero() &&
-		!p.WaitReadableWithTimeout(time.Until(in.deadline)) {
+	p, ok := in.conn.(timeoutWaitingConn)
+	if ok && !in.deadline.IsZero() && !p.WaitReadableWithTimeout(time.Until(in.deadline)) {
 		return ErrTimeout
 	}
 	n, err := in.conn.Read(in.buf[len(in.buf):cap(in.buf)])

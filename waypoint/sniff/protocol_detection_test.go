@@ -66,8 +66,8 @@ func TestProtocolDetectionMatchesEnvoy(t *testing.T) {
 			}
 		}
 	}
-	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n",
-		1000); !errors.Is(err, errFirstLineTooLong) {
+	_, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n", 1000)
+	if !errors.Is(err, errFirstLineTooLong) {
 		t.Errorf("detectProtocol() of a 70 KB line = %v, want errFirstLineTooLong", err)
 	}
 }
@@ -99,8 +99,8 @@ func FuzzProtocol(f *testing.F) {
 				t.Errorf("protocol in reads of %d bytes = %v, want %v", readSize, p, whole)
 			}
 		}
-		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in),
-			maxFirstLineBytes))); err == nil &&
+		r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLineBytes)))
+		if err == nil &&
 			isMethod(r.Method) &&
 			(whole == compiled.UnknownProtocol ||
 				(whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1")) {

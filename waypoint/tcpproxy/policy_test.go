@@ -36,8 +36,8 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 				map[bool]string{false: noConnTranscriptText, true: resetTranscriptText}[later],
 				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
-			if r := m.accessLogRecords[0]; r.Authz.Policy != want || r.ResponseCodeDetails != want ||
-				r.UpstreamCluster != "c" {
+			r := m.accessLogRecords[0]
+			if r.Authz.Policy != want || r.ResponseCodeDetails != want || r.UpstreamCluster != "c" {
 				m.t.Errorf("record = %+v, want policy and details %q, and cluster c", r, want)
 			}
 		})

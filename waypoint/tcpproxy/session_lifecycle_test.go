@@ -301,8 +301,8 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				`after 0s DF, name_not_found name "other": does not match *.example`)
-			if got := m.accessLogRecords[0].UpstreamTransportFailureReason; got !=
-				`name "other": does not match *.example` {
+			got := m.accessLogRecords[0].UpstreamTransportFailureReason
+			if got != `name "other": does not match *.example` {
 				m.t.Errorf(`transport failure reason = %q, want that "other" does not match *.example`, got)
 			}
 		},
@@ -437,13 +437,13 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 			telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint",
 			telemetry.MetadataRoute: "",
 		} {
-			if v := got.Metadata.Lookup(source, "mine", []string{"from"}); v.GetStringValue() != from ||
-				got.Metadata.Lookup(source, "other", nil) != nil {
+			v := got.Metadata.Lookup(source, "mine", []string{"from"})
+			if v.GetStringValue() != from || got.Metadata.Lookup(source, "other", nil) != nil {
 				m.t.Errorf(`metadata "from" = %v, want %q and no other namespace`, v, from)
 			}
 		}
-		if reports := strings.Join(often.reports,
-			", "); reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
+		reports := strings.Join(often.reports, ", ")
+		if reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
 			m.t.Errorf(`reports = %q, want "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3"`, reports)
 		}
 		if counts, _ := m.env.RouteMetrics.Snapshot(); len(counts) != 1 || len(watcher.Requests) != 1 {

@@ -293,7 +293,8 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 					t.Errorf("got %d reports and %d dials, want %v reports and dialed = %v",
 						f.reportCount, f.dialCount, tt.reports, reached)
 				}
-				if st := &env.Stats; st.ActiveSessions.Load() != 0 ||
+				st := &env.Stats
+				if st.ActiveSessions.Load() != 0 ||
 					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
 					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
 					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with success = %v",
@@ -393,7 +394,8 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 		s := env.NewSession(hbone.FromNetConn(local), &filter.Conn{},
 			filterChainResolverFunc(func() *compiled.Chain { return chain }))
 		s.Serve(nil) // if admitted, it fails with no cluster
-		if begun := env.Stats.Failed.Load() == 1; begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
+		begun := env.Stats.Failed.Load() == 1
+		if begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
 			first.callCount != 1 || second.callCount != 1 {
 			t.Errorf("%v: started = %t with %d and %d checks, want a start only if allowed, and one check each",
 				result, begun, first.callCount, second.callCount)
@@ -439,7 +441,8 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 			},
 		}
 	})).Serve(nil)
-	if f := w.lastAccessLogRecord.Failure; f == nil || f.Cause != failures.EndpointReset ||
+	f := w.lastAccessLogRecord.Failure
+	if f == nil || f.Cause != failures.EndpointReset ||
 		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("failure = %+v, flags %v, want EndpointReset with the UC flag", f, w.lastAccessLogRecord.Flags)
 	}

@@ -117,8 +117,8 @@ func TestBindFollowsListeners(t *testing.T) {
 func TestBindRetriesFailedAddress(t *testing.T) {
 	s, config := newTestServer(t), configWithListeners(hboneAddress, otherAddress)
 	s.unbindableAddr = hboneAddress
-	if err := s.activateConfig(config); err == nil || !strings.Contains(err.Error(), hboneAddress) ||
-		s.IsListening(config) {
+	err := s.activateConfig(config)
+	if err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(config) {
 		t.Errorf("error = %v, listening = %v; want a failure for %s", err, s.IsListening(config), hboneAddress)
 	}
 	s.wantEvents(t, "open "+otherAddress)

@@ -114,8 +114,8 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 		if _, err := client.Check(context.Background(), &healthpb.HealthCheckRequest{}); err != nil {
 			t.Error(err)
 		}
-		if _, err := client.List(context.Background(),
-			&healthpb.HealthListRequest{}); status.Code(err) != codes.PermissionDenied {
+		_, err = client.List(context.Background(), &healthpb.HealthListRequest{})
+		if status.Code(err) != codes.PermissionDenied {
 			t.Error(err)
 		}
 	})

@@ -38,8 +38,8 @@ func TestAuthenticate(t *testing.T) {
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_059.0}, 0},
 		{map[string]any{"iss": "https://b", "nbf": 1_800_000_061.0}, 401},
 	} {
-		if _, status, reason := jwtsim.Authenticate(&jwtsim.Token{Claims: c.claims}, rules, now); status != c.status ||
-			(reason == "") != (status == 0) {
+		_, status, reason := jwtsim.Authenticate(&jwtsim.Token{Claims: c.claims}, rules, now)
+		if status != c.status || (reason == "") != (status == 0) {
 			t.Errorf("Authenticate(%v) = %d %s, want %d", c.claims, status, reason, c.status)
 		}
 	}

@@ -65,8 +65,8 @@ func TestAllRulesAreDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range lint.AllRuleDefinitions() {
-		if line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity,
-			r.Summary); !strings.Contains(string(raw), line) {
+		line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity, r.Summary)
+		if !strings.Contains(string(raw), line) {
 			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
 		}
 	}

@@ -71,7 +71,8 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 	if l.checkPathNormalized(x) {
 		return
 	}
-	if base := strings.TrimSuffix(v, "*"); base != v && !x.inNegativeField && x.containingPolicy.isAllow() && len(base) > 1 &&
+	base := strings.TrimSuffix(v, "*")
+	if base != v && !x.inNegativeField && x.containingPolicy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.reportFinding(l, "path-prefix",
 			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end with a slash", v, base), fmt.Sprintf("to match only %s and the paths below it, use %s and %s/*", base, base, base))
@@ -217,8 +218,8 @@ func (l *linter) checkHostPorts(p *lintedPolicy, hosts []string, field string, n
 		return
 	}
 	severity := l.severityByRule["host-port"]
-	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not &&
-		(p.targetsIngressGateway() || l.manifests.IsGateway(p.Namespace, labels)) {
+	labels := p.Spec.GetSelector().GetMatchLabels()
+	if p.isAllow() && !not && (p.targetsIngressGateway() || l.manifests.IsGateway(p.Namespace, labels)) {
 		// A gateway's clients use the default ports, and a mismatch only
 		// denies.
 		return

@@ -48,7 +48,8 @@ func (l *linter) checkJWTPolicies() {
 	}
 	existing := l.targetNamesByKind()
 	for i := range l.manifests.Authentications {
-		if ra := &l.manifests.Authentications[i]; !l.checkAuthenticationValidity(ra) &&
+		ra := &l.manifests.Authentications[i]
+		if !l.checkAuthenticationValidity(ra) &&
 			!l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
 			l.reportJWTNotRequired(ra)
 		}
@@ -63,8 +64,8 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 		if !ra.IsFieldWrittenInFile(field) {
 			field = "spec.targetRef.name"
 		}
-		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" &&
-			(l.manifests.HasKind(o.Kind, o.Namespace) || !l.mayHaveNamesake(o)) {
+		text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind])
+		if text != "" && (l.manifests.HasKind(o.Kind, o.Namespace) || !l.mayHaveNamesake(o)) {
 			l.reportAuthn(ra, "target-missing", field, text, hint)
 			return true
 		}

@@ -62,8 +62,8 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 			}
 			for _, anchor := range best {
 				// Two values can have the same key.
-				if at := f.rulesByPolicyValue[anchor]; len(at) == 0 ||
-					at[len(at)-1].inputOrder != one.inputOrder {
+				at := f.rulesByPolicyValue[anchor]
+				if len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder {
 					f.rulesByPolicyValue[anchor] = append(at, one)
 				}
 			}

@@ -99,8 +99,8 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 			continue
 		}
 		meta, _ := object["metadata"].(map[string]any)
-		if name := strings.TrimPrefix(f.Object, "AuthorizationPolicy "); object["kind"] == "AuthorizationPolicy" &&
-			meta["namespace"].(string)+"/"+meta["name"].(string) == name {
+		name := strings.TrimPrefix(f.Object, "AuthorizationPolicy ")
+		if object["kind"] == "AuthorizationPolicy" && meta["namespace"].(string)+"/"+meta["name"].(string) == name {
 			replaceAtPath(t, object, splitFieldPath(f.Edit.FieldPath), f.Edit.ReplacementValues)
 			edited = true
 			b, err := yaml.Marshal(object)

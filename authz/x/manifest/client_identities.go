@@ -38,8 +38,8 @@ func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	// A pod on the host network shares its address, and a finished pod's
 	// address may have been reused.
 	status := o.rootNode.memberValue("status")
-	if phase := status.stringField("phase"); o.Kind != "Pod" || w.template.HostNetwork || phase == "Succeeded" ||
-		phase == "Failed" {
+	phase := status.stringField("phase")
+	if o.Kind != "Pod" || w.template.HostNetwork || phase == "Succeeded" || phase == "Failed" {
 		return
 	}
 	addresses := []string{status.stringField("podIP")}

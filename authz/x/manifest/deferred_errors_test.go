@@ -25,8 +25,8 @@ func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
 			t.Errorf("%s: Load() error = %v, want one that names b.yaml", name, err)
 		}
-		if set, err := Load([]string{dir}, Options{SkipUnreadable: true}); err != nil ||
-			len(set.SkippedInputs) != 1 {
+		set, err := Load([]string{dir}, Options{SkipUnreadable: true})
+		if err != nil || len(set.SkippedInputs) != 1 {
 			t.Errorf("%s: Load() with SkipUnreadable = %v, want one skipped input", name, err)
 		}
 	}

@@ -116,7 +116,8 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 		return "is hidden; to evaluate it, pass --include " + p.resultReceiver.pattern(path.name), !mayBeApplied
 	}
 	// A kustomization can use a chart without listing its files.
-	if chart := chartOf(f.name); chart != "" && !f.outside && !p.isDisabled(path) &&
+	chart := chartOf(f.name)
+	if chart != "" && !f.outside && !p.isDisabled(path) &&
 		readFileWithinLimit(filepath.Join(chart, "Chart.yaml")) != nil {
 		return "is a Helm template; " + p.resultReceiver.renderStep("helm template "+shellPath(chart), chart), false
 	}

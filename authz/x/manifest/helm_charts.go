@@ -292,8 +292,8 @@ func isOtherChartValues(file string, n *documentNode) bool {
 		return false
 	}
 	p := documentParser{onError: func(int, string) {}}
-	if chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file),
-		"Chart.yaml"))); chart.stringField("name") != "" {
+	chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file), "Chart.yaml")))
+	if chart.stringField("name") != "" {
 		return !installsIstiod(chart.stringField("name"))
 	}
 	name := filepath.Base(filepath.Dir(file)) + "/" + filepath.Base(file)

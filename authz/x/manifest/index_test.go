@@ -27,8 +27,8 @@ func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 		for _, w := range set.WorkloadsWithLabels("default", selector) {
 			got += w.Name + " "
 		}
-		if looked := len(candidateIndexesForLabels(set.lazyLookupTables().workloadsByLabel, "default", selector)); got != want ||
-			looked > 2 {
+		looked := len(candidateIndexesForLabels(set.lazyLookupTables().workloadsByLabel, "default", selector))
+		if got != want || looked > 2 {
 			t.Errorf("%v: %q after a look at %d, want %q", selector, got, looked, want)
 		}
 	}

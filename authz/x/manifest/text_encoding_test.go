@@ -30,8 +30,8 @@ func TestReadTextEncodings(t *testing.T) {
 		}
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {
-		if _, err := Read([]SourceFile{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{}); err == nil ||
-			!strings.Contains(err.Error(), "UTF-8") {
+		_, err := Read([]SourceFile{{Name: file, Data: []byte("{\"kind\": \"caf\xe9\"}")}}, Options{})
+		if err == nil || !strings.Contains(err.Error(), "UTF-8") {
 			t.Errorf("Read() of %s in Latin-1: error = %v, want one about UTF-8", file, err)
 		}
 	}
@@ -57,8 +57,8 @@ func TestYAMLErrorsNameCopyPastedCharacters(t *testing.T) {
 			"p.yaml:6: document 1: invalid YAML: did not find expected",
 		},
 	} {
-		if _, err := Read([]SourceFile{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil ||
-			!strings.HasPrefix(err.Error(), c.want) {
+		_, err := Read([]SourceFile{{Name: "p.yaml", Data: []byte(c.text)}}, Options{})
+		if err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("Read(%q) error =\n%v, want %s", c.text, err, c.want)
 		}
 	}

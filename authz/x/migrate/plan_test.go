@@ -172,8 +172,8 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 				continue
 			}
 			changed++
-			if name, ok := strings.CutPrefix(target, "Service/shop/"); ok &&
-				slices.Contains(plan.Services, name) && !meshWideDeny {
+			name, ok := strings.CutPrefix(target, "Service/shop/")
+			if ok && slices.Contains(plan.Services, name) && !meshWideDeny {
 				fail("the waypoint decides differently")
 			}
 			if !slices.ContainsFunc(differences, func(d DecisionDifference) bool {

@@ -51,14 +51,14 @@ func (p *migrationPlanner) addSteps() {
 		services = append(services, istio.Object{Kind: "Service", Namespace: p.Namespace, Name: name})
 	}
 	for _, w := range p.originalMesh.Workloads(p.Namespace) {
-		if t := p.originalMesh.PodTemplate(w); w.Mode == istio.NotInMesh && !t.HostNetwork &&
-			w.Labels[mesh.LabelDataplaneMode] == "" {
+		t := p.originalMesh.PodTemplate(w)
+		if w.Mode == istio.NotInMesh && !t.HostNetwork && w.Labels[mesh.LabelDataplaneMode] == "" {
 			outside = append(outside, istio.Object{Kind: t.Kind, Namespace: w.Namespace, Name: w.Name})
 		}
 	}
 	for _, o := range p.ReplacedResources {
-		if x := p.originalMesh.Policy(o.Namespace, o.Name); o.Kind == "AuthorizationPolicy" &&
-			slices.Contains([]string{"DENY", "CUSTOM"}, x.Spec.GetAction().String()) {
+		x := p.originalMesh.Policy(o.Namespace, o.Name)
+		if o.Kind == "AuthorizationPolicy" && slices.Contains([]string{"DENY", "CUSTOM"}, x.Spec.GetAction().String()) {
 			denials = append(denials, o)
 		} else {
 			others = append(others, o)

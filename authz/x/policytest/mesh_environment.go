@@ -28,8 +28,9 @@ type MeshUnderTest struct {
 func (t *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	policies := t.Manifests.IstioPolicies()
 	// Report invalid policies even if no case exercises them.
-	if _, err := istio.Compile(policies,
-		istio.Target{Version: t.TargetOptions.Version, RootNamespace: t.Manifests.RootNamespace()}); err != nil {
+	_, err := istio.Compile(policies,
+		istio.Target{Version: t.TargetOptions.Version, RootNamespace: t.Manifests.RootNamespace()})
+	if err != nil {
 		return nil, t.Manifests.LocateErrors(err)
 	}
 	r := &policyTestRunner{

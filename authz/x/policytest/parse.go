@@ -221,8 +221,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 					one.Query.Path = "/"
 				}
 			}
-			if names := joinNonEmpty(caller.name, operation.name); names != "" &&
-				(len(clients) > 1 || len(operations) > 1) {
+			names := joinNonEmpty(caller.name, operation.name)
+			if names != "" && (len(clients) > 1 || len(operations) > 1) {
 				one.Name += " (" + names + ")"
 			}
 			out = append(out, one)

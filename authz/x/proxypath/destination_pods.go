@@ -398,8 +398,8 @@ func (f *pathFinder) possibleDataplaneModes(c *candidatePods, behindWaypoint boo
 // it.
 func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 	account := waypoint.GatewayOrWorkload.Name
-	if g := set.GatewayByName(waypoint.GatewayOrWorkload.Namespace, waypoint.GatewayOrWorkload.Name); g != nil &&
-		g.ServiceAccount != "" {
+	g := set.GatewayByName(waypoint.GatewayOrWorkload.Namespace, waypoint.GatewayOrWorkload.Name)
+	if g != nil && g.ServiceAccount != "" {
 		account = g.ServiceAccount
 	}
 	return istioname.Principal{
@@ -461,8 +461,8 @@ func (f *pathFinder) findInboundProxyOfPods(
 // isTCPAtSidecar reports whether a Service declares a port of w as TCP. The
 // sidecar then treats HTTP requests to that port as TCP too.
 func (f *pathFinder) isTCPAtSidecar(w *istio.Workload, port uint16) bool {
-	if declared, ok := f.manifests.FindServicePort(f.backend, f.port); ok &&
-		port == f.manifests.PodPort(f.backend, f.port, w) {
+	declared, ok := f.manifests.FindServicePort(f.backend, f.port)
+	if ok && port == f.manifests.PodPort(f.backend, f.port, w) {
 		return !declared.HTTP
 	}
 	return slices.ContainsFunc(f.manifests.ServicesOf(w), func(s *istio.Service) bool {

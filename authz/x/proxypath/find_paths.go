@@ -351,8 +351,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		return nil, nil
 	}
 	svc := f.manifests.Service(o)
-	if inherited, known := f.manifests.NamespaceWaypoint(o.Namespace); svc == nil && known &&
-		(inherited != nil || !f.isTargeted(o)) {
+	inherited, known := f.manifests.NamespaceWaypoint(o.Namespace)
+	if svc == nil && known && (inherited != nil || !f.isTargeted(o)) {
 		svc = &istio.Service{Object: o, Waypoint: inherited}
 	}
 	forAll := f.hasClassPolicy()

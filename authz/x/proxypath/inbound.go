@@ -51,8 +51,8 @@ func (f *pathFinder) possibleInboundConnectionModes(p *Proxy) []inboundConnectio
 	}
 	sidecar := p.Enforcer == istio.BySidecar
 	var all []inboundConnectionMode
-	if annotation := f.manifests.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" &&
-		p.WaypointIdentity == "" {
+	annotation := f.manifests.SidecarBypassAnnotation(w, p.Port)
+	if sidecar && annotation != "" && p.WaypointIdentity == "" {
 		if p.Port != 0 {
 			f.addNote("port %d bypasses %s because of the annotation %s, so no policy is enforced there",
 				p.Port, p, annotation)

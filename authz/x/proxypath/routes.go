@@ -245,7 +245,8 @@ func (f *pathFinder) meshTable(before []Proxy) mesh.Table {
 	// At a sidecar, a route for a more specific host hides a wildcard, even if
 	// the sidecar then does not use that route.
 	isWildcard := func(host string) bool { return strings.HasPrefix(host, "*") }
-	if first := groups[0][0]; len(before) == 0 && len(groups) == 1 && first.Kind == "VirtualService" &&
+	first := groups[0][0]
+	if len(before) == 0 && len(groups) == 1 && first.Kind == "VirtualService" &&
 		slices.ContainsFunc(first.Hosts, isWildcard) {
 		if i := slices.IndexFunc(routes, func(r *mesh.Route) bool { return r != first }); i >= 0 {
 			f.addRouteUnknown(0, first, "it has a wildcard host, and "+routes[i].String()+" may hide it")

@@ -58,8 +58,8 @@ func TestRequestHasAllAttributes(t *testing.T) {
 			r.Destination, r.RemoteIP, r.DirectRemoteIP)
 	}
 	q.IsTCPConnection = true
-	if r, err = q.ToAuthzRequest(pathnorm.Base); err != nil || r.HTTP ||
-		r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
+	r, err = q.ToAuthzRequest(pathnorm.Base)
+	if err != nil || r.HTTP || r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
 		t.Errorf("ToAuthzRequest() = %+v, %v, want a TCP connection without JWT metadata", r, err)
 	}
 	if _, err := (&query.Query{Path: "/%00"}).ToAuthzRequest(pathnorm.Base); err == nil {

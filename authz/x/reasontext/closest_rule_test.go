@@ -231,7 +231,8 @@ func generateRule(rng *rand.Rand, overlap bool) generatedRule {
 		op.Methods = []string{method}
 		mutate("method is", func(q *query.Query) { q.Method = pick(methods) })
 	}
-	switch extra := rng.IntN(15); {
+	extra := rng.IntN(15)
+	switch {
 	case !restricted || kind == 0:
 	case extra == 0:
 		op.Ports = []string{"80"}

@@ -223,8 +223,8 @@ func TestReadLogServiceExports(t *testing.T) {
 				t.Fatalf("readLog() = %d entries, %+v, want %v entries and no unparsed lines",
 					len(all), stats, 2*c.times)
 			}
-			if got := fmt.Sprint(all[0].Method, all[0].Path, all[1].Method,
-				all[1].Path); got != "GET/cart/1?x=1POST/pay" {
+			got := fmt.Sprint(all[0].Method, all[0].Path, all[1].Method, all[1].Path)
+			if got != "GET/cart/1?x=1POST/pay" {
 				t.Errorf("methods and paths = %s, want GET/cart/1?x=1POST/pay", got)
 			}
 			for _, e := range all {
@@ -297,7 +297,8 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 		toJSON(t, object{"log": istioLogLine}) + "\n" + toJSON(t, object{"log": own}) + "\n" +
 			toJSON(t, object{"log": odd, "level": "info"}),
 	} {
-		if _, s := readLog(t, traffic.LogReaderOptions{}, log); s.EntryCount != 1 || s.ApplicationLogLineCount != 1 ||
+		_, s := readLog(t, traffic.LogReaderOptions{}, log)
+		if s.EntryCount != 1 || s.ApplicationLogLineCount != 1 ||
 			s.UnparsedLines != 1 ||
 			s.LineCount != 3 || !strings.Contains(s.UnparsedExamples[0].Text, odd) {
 			t.Errorf("readLog(%q) stats = %+v, want one entry, one application line and one unparsed line", log, s)
@@ -309,9 +310,8 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 // the request's object is not used as the request's host. It names the machine
 // on which the log was collected.
 func TestLogCollectorHostIsNotRequestHost(t *testing.T) {
-	if all, _ := readLog(t, traffic.LogReaderOptions{},
-		`{"host":"node-1","http":{"method":"GET","path":"/"}}`); len(all) != 1 ||
-		all[0].Logged&traffic.Host != 0 {
+	all, _ := readLog(t, traffic.LogReaderOptions{}, `{"host":"node-1","http":{"method":"GET","path":"/"}}`)
+	if len(all) != 1 || all[0].Logged&traffic.Host != 0 {
 		t.Errorf("readLog() = %+v, want one entry without a host", all)
 	}
 }
@@ -327,8 +327,8 @@ func TestMalformedFieldsAreUnparsed(t *testing.T) {
 		`{"method":"GET","path":"/a b","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
 		`{"method":"GET","path":"page 7","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
 	} {
-		if all, stats := readLog(t, traffic.LogReaderOptions{}, line); len(all) != 0 || stats.UnparsedLines != 1 ||
-			len(stats.UnparsedExamples) != 1 {
+		all, stats := readLog(t, traffic.LogReaderOptions{}, line)
+		if len(all) != 0 || stats.UnparsedLines != 1 || len(stats.UnparsedExamples) != 1 {
 			t.Errorf("readLog(%q) = %+v, %+v, want no entries and one unparsed line", line, all, stats)
 		}
 	}
@@ -413,14 +413,13 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 		request:                     "2026-12-21T18:00:00.1Z stdout F GET /a cart",
 		"[%START_TIME%] " + request: `{"log":"[2026] GET /a cart\n","stream":"stdout"}`,
 	} {
-		if all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line); len(all) != 1 ||
-			all[0].Method != "GET" ||
-			all[0].Path != "/a" || all[0].Host != "cart" {
+		all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line)
+		if len(all) != 1 || all[0].Method != "GET" || all[0].Path != "/a" || all[0].Host != "cart" {
 			t.Errorf("format %q: readLog() = %+v, %+v, want one entry for GET cart/a", format, all, stats)
 		}
 	}
-	if all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"},
-		"GET /adm\nGET /a"); len(all) != 1 || stats.UnparsedLines != 1 {
+	all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"}, "GET /adm\nGET /a")
+	if len(all) != 1 || stats.UnparsedLines != 1 {
 		t.Errorf("readLog() with a truncated path = %+v, %+v, want one entry and one unparsed line", all, stats)
 	}
 }

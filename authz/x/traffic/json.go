@@ -143,7 +143,8 @@ func (m *jsonFieldMapper) parseObject(object map[string]any, e *LogEntry) (ok bo
 			httpRequestLinePattern.MatchString(m.longestValue))) {
 		return false, m.longestValue // the line can be under any key
 	}
-	if host := all[fieldHost]; host.keyPreferenceRank > 0 &&
+	host := all[fieldHost]
+	if host.keyPreferenceRank > 0 &&
 		normalizeKey(strings.TrimPrefix(host.name, host.parentObjectPath)) == "host" &&
 		host.parentObjectPath != method.parentObjectPath {
 		// It is the host on which the collector ran.
@@ -202,8 +203,8 @@ func (m *jsonFieldMapper) addFieldCandidate(key, within, name, value string, int
 		!strings.Contains(value, "/ns/") {
 		return // another tool's principal
 	}
-	if _, err := strconv.ParseUint(value, 10, 16); p.keyPreferenceRank > 0 &&
-		p.targetField == fieldStatus && err != nil {
+	_, err := strconv.ParseUint(value, 10, 16)
+	if p.keyPreferenceRank > 0 && p.targetField == fieldStatus && err != nil {
 		return // a severity, not an HTTP status
 	}
 	if p.keyPreferenceRank > 0 && p.targetField == fieldCluster && strings.Count(value, "|") != 3 {

@@ -197,8 +197,8 @@ func (r *LogReader) countUnparsedElement(v any) {
 		return
 	}
 	whole, _ := json.Marshal(v) //nolint:errcheck // v was decoded from JSON
-	if _, line = r.jsonFieldMapper.parseObject(object, new(LogEntry)); !strings.Contains(line, " ") ||
-		isProxyLogLine(string(whole)) {
+	_, line = r.jsonFieldMapper.parseObject(object, new(LogEntry))
+	if !strings.Contains(line, " ") || isProxyLogLine(string(whole)) {
 		line = string(whole)
 	}
 	r.countSkippedLine(line)

@@ -117,7 +117,8 @@ func (e *LogEntry) Target(set *manifest.Set) (istio.Object, bool) {
 	if e.destinationWorkload.Name == "" {
 		return o, ok
 	}
-	if s := set.Service(o); e.ServiceHost == "" ||
+	s := set.Service(o)
+	if e.ServiceHost == "" ||
 		(s != nil && s.Waypoint != nil && !e.HasClientIdentity(set.WaypointPrincipal(*s.Waypoint))) {
 		if w := e.Workload(set); w != nil {
 			return istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}, true

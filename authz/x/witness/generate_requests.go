@@ -289,8 +289,9 @@ func (g *requestGenerator) addRulePairs() {
 			if !ok {
 				continue
 			}
-			if alone, clear := g.missOtherRules(both, []*compiledRule{r, o},
-				func(o *compiledRule) bool { return !o.isAllow() }); clear {
+			alone, clear := g.missOtherRules(both, []*compiledRule{r, o},
+				func(o *compiledRule) bool { return !o.isAllow() })
+			if clear {
 				both = alone
 			}
 			if !g.addRequest(both) {

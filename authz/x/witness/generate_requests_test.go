@@ -116,9 +116,8 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 func TestUnmatchableRulesAreListed(t *testing.T) {
 	p := parsePolicies(t,
 		`rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
-	if got := mustGenerate(t, p,
-		witness.Options{}).Coverage.Unmatched; !slices.Equal(got,
-		[]string{"shop/p0 rules[0] to[0]"}) {
+	got := mustGenerate(t, p, witness.Options{}).Coverage.Unmatched
+	if !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Errorf("Unmatched = %q, want only shop/p0 rules[0] to[0]", got)
 	}
 	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)

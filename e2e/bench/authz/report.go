@@ -290,7 +290,8 @@ func formatValue(v float64, unit string) string {
 }
 
 func formatSeconds(s float64) string {
-	switch d := time.Duration(s * float64(time.Second)); {
+	d := time.Duration(s * float64(time.Second))
+	switch {
 	case d.Abs() >= time.Second:
 		return fmt.Sprintf("%.2f s", s)
 	case d.Abs() >= time.Millisecond:

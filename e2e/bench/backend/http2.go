@@ -56,7 +56,8 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 		handler = &grpcService{conn: c.Conn, server: s, name: *service, streams: map[uint32]*grpcCall{}}
 	}
 	for {
-		switch err := c.ReadAndHandleFrames(handler); {
+		err := c.ReadAndHandleFrames(handler)
+		switch {
 		case err == nil:
 		case errors.Is(err, errUnexpectedRequest):
 			s.failStream(st, err)

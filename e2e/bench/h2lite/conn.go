@@ -235,8 +235,9 @@ func (c *Conn) handleFrames(h Handler) error {
 		if len(b) < frameHeaderLen+n {
 			break
 		}
-		if err := c.handleFrame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1),
-			b[frameHeaderLen:frameHeaderLen+n]); err != nil {
+		err := c.handleFrame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1),
+			b[frameHeaderLen:frameHeaderLen+n])
+		if err != nil {
 			return err
 		}
 		b = b[frameHeaderLen+n:]

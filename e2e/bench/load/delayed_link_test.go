@@ -41,8 +41,8 @@ func TestLink(t *testing.T) {
 		_ = c.(*net.TCPConn).CloseWrite()
 	}()
 	got, err := io.ReadAll(c)
-	if took, least := time.Since(began),
-		2*delay+100*time.Millisecond; err != nil || !bytes.Equal(got, sent) || took < least {
+	took, least := time.Since(began), 2*delay+100*time.Millisecond
+	if err != nil || !bytes.Equal(got, sent) || took < least {
 		t.Errorf("%d of %d bytes after %v, want at least %v; %v", len(got), len(sent), took, least, err)
 	}
 }

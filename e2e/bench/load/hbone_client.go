@@ -380,7 +380,8 @@ func (t *Tunnel) Close() error {
 		return err
 	}
 	var b [1]byte
-	switch n, err := t.connectStream.Read(b[:]); {
+	n, err := t.connectStream.Read(b[:])
+	switch {
 	case n > 0:
 		return errors.New("received extra bytes after the last response")
 	case errors.Is(err, io.EOF):

@@ -84,8 +84,8 @@ func measureRequests(
 	if err == nil || err.Error() != errEnough.Error() { // errors.Is would hide a joined error
 		t.Fatalf("the run returned %v before %d requests were served", err, n)
 	}
-	if counted, served := int64(r.RequestCount), b.RequestCount(); counted > served-beforeRun ||
-		counted < (served-beforeWindow)/2 {
+	counted, served := int64(r.RequestCount), b.RequestCount()
+	if counted > served-beforeRun || counted < (served-beforeWindow)/2 {
 		t.Errorf("%d requests counted; %d served, %d of them before the window, want the count to match the window",
 			counted, served-beforeRun, beforeWindow-beforeRun)
 	}
@@ -294,8 +294,8 @@ func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
 	status := target.NewUnaryGRPCRequest(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 	status.WantGRPCStatus = "7"
 	for _, m := range []*load.HTTP2Request{short, status, target.NewDeniedHTTP2Request("GET", "/")} {
-		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil ||
-			!strings.Contains(err.Error(), "got response 200") {
+		_, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m)
+		if err == nil || !strings.Contains(err.Error(), "got response 200") {
 			t.Errorf("error %v; want one about the response", err)
 		}
 	}

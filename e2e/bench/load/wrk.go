@@ -103,8 +103,9 @@ func (wrk Wrk) parseOutput(out string) (*Result, error) {
 	at := 0
 	for i := range out {
 		if i == 0 || out[i-1] == '\n' {
-			if n, _ := fmt.Sscanf(out[i:], "figures %d %d %d %d %d %d %d %d", &requests, &micros, &bytes, &lost, &bad,
-				&p50, &p99, &p999); n == 8 {
+			n, _ := fmt.Sscanf(out[i:], "figures %d %d %d %d %d %d %d %d", &requests, &micros, &bytes, &lost, &bad,
+				&p50, &p99, &p999)
+			if n == 8 {
 				at++
 			}
 		}

@@ -42,8 +42,8 @@ func TestSpansCountsPostedSpans(t *testing.T) {
 		_ = resp.Body.Close() // the body is not needed
 		return resp.StatusCode
 	}
-	if got := post("/api/v2/spans",
-		`[{"traceId":"1","id":"2"},{"traceId":"1","id":"3"}]`); got != http.StatusAccepted || s.Count() != 2 {
+	got := post("/api/v2/spans", `[{"traceId":"1","id":"2"},{"traceId":"1","id":"3"}]`)
+	if got != http.StatusAccepted || s.Count() != 2 {
 		t.Errorf("POST /api/v2/spans: status %d, %d spans, want 202 and 2 spans", got, s.Count())
 	}
 	if got := post("/elsewhere", `[{"traceId":"1"}]`); got != http.StatusNotFound || s.Count() != 2 {

@@ -116,7 +116,8 @@ func TestStartOnCPUs(t *testing.T) {
 }
 
 func TestSetHighPriority(t *testing.T) {
-	switch err := proxyproc.SetHighPriority(true); {
+	err := proxyproc.SetHighPriority(true)
+	switch {
 	case os.Geteuid() != 0:
 		if err != nil && !errors.Is(err, fs.ErrPermission) {
 			t.Errorf("error %v; want none, or one about permission", err)

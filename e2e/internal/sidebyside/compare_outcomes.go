@@ -120,8 +120,8 @@ func (l *Lab) CompareOutcomes(
 	all := maps.Clone(envoyResult)
 	maps.Copy(all, waypointResult)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if a, b := fmt.Sprint(envoyResult[name]),
-			fmt.Sprint(waypointResult[name]); a != b && !known.MarkSeenIfExpected("counters", name, a, b) {
+		a, b := fmt.Sprint(envoyResult[name]), fmt.Sprint(waypointResult[name])
+		if a != b && !known.MarkSeenIfExpected("counters", name, a, b) {
 			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
 		}
 	}

@@ -270,8 +270,8 @@ func (p *ControlPlane) ReplaceResources(all []*discoveryv3.Resource) error {
 		url := r.GetResource().GetTypeUrl()
 		kept[url+" "+r.GetName()] = true
 		if set := p.resourcesByType[url]; set != nil {
-			if i, ok := set.indexByName[r.GetName()]; ok && proto.Equal(set.resources[i], r) &&
-				(url != typeEndpoint || !clusters[r.GetName()]) {
+			i, ok := set.indexByName[r.GetName()]
+			if ok && proto.Equal(set.resources[i], r) && (url != typeEndpoint || !clusters[r.GetName()]) {
 				continue
 			}
 		}

@@ -51,8 +51,8 @@ func (p PortProtocol) convertXDSResourcesFromHTTP(r *XDSResources, policy AllowP
 			return err
 		}
 		var chain jsonObject
-		if err := json.Unmarshal([]byte(strings.Replace(tcpFilterChainTemplate, `"@RULES@"`, string(rules), 1)),
-			&chain); err != nil {
+		err = json.Unmarshal([]byte(strings.Replace(tcpFilterChainTemplate, `"@RULES@"`, string(rules), 1)), &chain)
+		if err != nil {
 			return fmt.Errorf("testdata/tcp-chain.json: %w", err)
 		}
 		for _, l := range r.Listeners {

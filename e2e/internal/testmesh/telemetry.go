@@ -63,7 +63,8 @@ func (t TelemetryOptions) applyToResources(r *XDSResources) error {
 			l["access_log"] = parts.AccessLog.Listener
 		}
 		r.ForEachJSONObject(func(o jsonObject) {
-			switch prefix, _ := o["stat_prefix"].(string); {
+			prefix, _ := o["stat_prefix"].(string)
+			switch {
 			case prefix == "connect_terminate":
 				o["access_log"] = parts.AccessLog.Terminate
 			case prefix == "connect_originate":

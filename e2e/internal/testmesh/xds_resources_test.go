@@ -108,8 +108,8 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := strings.Contains(string(text),
-			"explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
+		got := strings.Contains(string(text), "explicit_http_config\":{\"http2_protocol_options\":{}}")
+		if got != (port == HTTP2) {
 			t.Errorf("port %d: upstream uses HTTP/2 = %v, want %v", port, got, !got)
 		}
 		for _, no := range map[PortProtocol][]string{

@@ -202,8 +202,8 @@ func (m *mesh) testGatewayOperations(t *testing.T) {
 		t.Error(err)
 	}
 	status := run(t, m.West, "waypoint status "+gatewayName+" -n istio-system")
-	if err := containsAll(status, "leads into network west", "is healthy"); err != nil ||
-		strings.Contains(status, "use-waypoint="+gatewayName) {
+	err := containsAll(status, "leads into network west", "is healthy")
+	if err != nil || strings.Contains(status, "use-waypoint="+gatewayName) {
 		t.Errorf("status treats the gateway as a waypoint (%v):\n%s", err, status)
 	}
 

@@ -234,8 +234,8 @@ func (w workload) replace(t *testing.T, line string) {
 	old := w.pod(t).Name
 	run(t, w.cluster, line)
 	eventually(t, func() error {
-		if _, err := w.cluster.KubeClient.CoreV1().Pods(w.namespace).Get(context.Background(), old,
-			metav1.GetOptions{}); err == nil {
+		_, err := w.cluster.KubeClient.CoreV1().Pods(w.namespace).Get(context.Background(), old, metav1.GetOptions{})
+		if err == nil {
 			return fmt.Errorf("pod %s still exists", old)
 		}
 		return nil

@@ -159,8 +159,9 @@ func (m *mesh) testDiagnosis(t *testing.T) {
 	waypointIn(m.East).restart(t) // close its tunnels
 	t.Run("wrong targetPort", func(t *testing.T) {
 		t.Cleanup(func() { m.apply(t, readManifest(t, "shop.yaml")) })
-		if err := m.West.Apply(t.Context(), strings.NewReplacer("CLUSTER", "west",
-			"port: 82, targetPort: 5000", "port: 82, targetPort: 8099").Replace(readManifest(t, "shop.yaml"))); err != nil {
+		err := m.West.Apply(t.Context(), strings.NewReplacer("CLUSTER", "west",
+			"port: 82, targetPort: 5000", "port: 82, targetPort: 8099").Replace(readManifest(t, "shop.yaml")))
+		if err != nil {
 			t.Fatal(err)
 		}
 		eventually(t, func() error {

@@ -90,8 +90,8 @@ func TestResolveResourceFieldRef(t *testing.T) {
 			t.Errorf("%s / %s = %q, %v, want %q", test.resource, test.divisor, got, err, test.want)
 		}
 	}
-	if _, err := (downwardAPI{}).resolveResourceFieldRef(c,
-		&corev1.ResourceFieldSelector{Resource: "limits.gpu"}); err == nil {
+	_, err := (downwardAPI{}).resolveResourceFieldRef(c, &corev1.ResourceFieldSelector{Resource: "limits.gpu"})
+	if err == nil {
 		t.Error("an unknown resource was resolved")
 	}
 }

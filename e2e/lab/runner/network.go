@@ -89,8 +89,8 @@ func (s *Sandbox) attachToBridge(addr netip.Prefix, node netip.Addr) error {
 		return err
 	}
 	return s.Do(func() error {
-		if err := errors.Join(netns.SetLinkUp("lo"), netns.AddAddress("eth0", addr),
-			netns.SetLinkUp("eth0")); err != nil {
+		err := errors.Join(netns.SetLinkUp("lo"), netns.AddAddress("eth0", addr), netns.SetLinkUp("eth0"))
+		if err != nil {
 			return err
 		}
 		return netlink.RouteAdd(&netlink.Route{Gw: node.AsSlice()})

@@ -103,7 +103,8 @@ func (p *pod) status(previous corev1.PodStatus) corev1.PodStatus {
 			failed++
 		}
 	}
-	switch n := len(p.containers); {
+	n := len(p.containers)
+	switch {
 	case done == n:
 		s.Phase = corev1.PodSucceeded
 	case done+failed == n:

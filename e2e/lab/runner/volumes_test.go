@@ -23,8 +23,8 @@ func TestWriteVolumeAtomically(t *testing.T) {
 		}
 		return string(data)
 	}
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")},
-		1); err != nil {
+	err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 1)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
@@ -37,15 +37,15 @@ func TestWriteVolumeAtomically(t *testing.T) {
 
 	// Writing the same contents again keeps the version, and different contents
 	// change it.
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")},
-		2); err != nil {
+	err = writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 2)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if link, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)); link != "..1" {
 		t.Errorf("version after an identical update = %s, want ..1", link)
 	}
-	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")},
-		3); err != nil {
+	err = writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")}, 3)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem"); got != "two" {

@@ -255,8 +255,8 @@ func (cs *MeshConfigStore) routeToEndpoint(s *workloadapi.Service, port uint32) 
 	// All of a lab's pods have the same locality, and a waypoint's Service
 	// prefers it.
 	isRemote := func(t target) bool { return !cs.isLocal(t.w.Network) }
-	if local := slices.DeleteFunc(slices.Clone(targets), isRemote); len(local) > 0 &&
-		len(s.GetLoadBalancing().GetRoutingPreference()) > 0 {
+	local := slices.DeleteFunc(slices.Clone(targets), isRemote)
+	if len(local) > 0 && len(s.GetLoadBalancing().GetRoutingPreference()) > 0 {
 		targets = local
 	}
 	chosen := targets[rand.IntN(len(targets))]

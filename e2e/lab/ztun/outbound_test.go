@@ -196,8 +196,8 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if resp.StatusCode != http.StatusTeapot {
 		t.Errorf("status = %s, want 418", resp.Status)
 	}
-	if authority, peers := <-authorities,
-		waypoint.PeerIdentities(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {
+	authority, peers := <-authorities, waypoint.PeerIdentities()
+	if authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientSPIFFEID}) {
 		t.Errorf("the waypoint received CONNECT %s from %q, want 10.96.0.1:80 from %v",
 			authority, peers, clientSPIFFEID)
 	}

@@ -137,9 +137,10 @@ func TestWrongPeerIdentityIsRejected(t *testing.T) {
 	_, app, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := newTestPool(t, c.issue(clientSPIFFEID), "spiffe://cluster.local/ns/default/sa/other",
+	_, err := newTestPool(t, c.issue(clientSPIFFEID), "spiffe://cluster.local/ns/default/sa/other",
 		hbone).Connect(ctx,
-		app); err == nil {
+		app)
+	if err == nil {
 		t.Error("a server with the wrong identity was accepted")
 	}
 	stranger := newTestCA(t).issue(clientSPIFFEID)

@@ -424,8 +424,9 @@ func sendFaultRequest(ut *sidebyside.ProxyUnderTest, f faultCase) (port int, err
 			return 0, err
 		}
 		defer func() { _ = conn.Close() }()
-		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`,
-			"\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.request)); err != nil {
+		_, err = io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`,
+			"\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.request))
+		if err != nil {
 			return 0, err
 		}
 		closeTimer := time.AfterFunc(responseTimeout, func() { _ = conn.Close() })

@@ -275,8 +275,8 @@ func (f *formatOperatorFixture) normalizedValue(
 		// The length of x-envoy-upstream-service-time varies, because one
 		// response takes 0 ms and another 12 ms.
 		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
-		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && serviceTime != "null" &&
-			serviceTime != "" {
+		n, err := strconv.Atoi(strings.Trim(v, `"`))
+		if err == nil && n > 0 && serviceTime != "null" && serviceTime != "" {
 			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}

@@ -260,8 +260,8 @@ func installHTTPPolicies(t *testing.T, r *testmesh.XDSResources, text string) {
 // installTCPPolicies is like installHTTPPolicies for a TCP port.
 func installTCPPolicies(t *testing.T, r *testmesh.XDSResources, text string) {
 	r.ForEachJSONObject(func(o map[string]any) {
-		if filters, ok := o["filters"].([]any); ok &&
-			o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
+		filters, ok := o["filters"].([]any)
+		if ok && o["name"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local" {
 			filters = slices.DeleteFunc(filters, func(f any) bool {
 				return f.(jsonObject)["name"] == "envoy.filters.network.rbac"
 			})

@@ -63,8 +63,9 @@ func TestRejectsEveryConfigThatEnvoyRejects(t *testing.T) {
 		template("/a{b}"): rejectedByAuthzOnly, template("/***"): rejectedByAuthzOnly,
 	} {
 		rules := &rbacv3.RBAC{}
-		if err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+
-			permission+`]}}}`), rules); err != nil {
+		err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+
+			permission+`]}}}`), rules)
+		if err != nil {
 			t.Fatalf("parsing %s: %v", permission, err)
 		}
 		p := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: rules}}}

@@ -72,8 +72,8 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want ||
-				authz.OneLine(name) != want {
+			want := slices.Contains(oracle.InlineHeaders, name)
+			if outcome.Allowed != want || authz.OneLine(name) != want {
 				t.Errorf("%s: inline in Envoy = %v and in authz = %v, want %v",
 					name, outcome.Allowed, authz.OneLine(name), want)
 			}

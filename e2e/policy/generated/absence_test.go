@@ -82,8 +82,8 @@ func withAssumptions(m Mesh, removed map[string]bool) Mesh {
 			withoutIstioLabels(o.Map("spec.template.metadata.labels"))
 		case o.Kind() == "Deployment" && removed["Namespace//"+o.Namespace()]:
 			// A pod's own data plane label takes effect.
-			if labels := o.Map("spec.template.metadata.labels"); labels["istio.io/dataplane-mode"] != nil &&
-				labels["sidecar.istio.io/inject"] == nil {
+			labels := o.Map("spec.template.metadata.labels")
+			if labels["istio.io/dataplane-mode"] != nil && labels["sidecar.istio.io/inject"] == nil {
 				labels["sidecar.istio.io/inject"] = "false"
 			}
 		case o.Kind() == "Service" && removed[o.ID()]:

@@ -137,7 +137,8 @@ func checkWithoutSource(m Mesh, r Request, withSource string, outcomes []Outcome
 	const reason = "requires mutual TLS"
 	allowed := slices.ContainsFunc(outcomes, func(o Outcome) bool { return o.Decision == Allow })
 	var result struct{ Because string }
-	if err := json.Unmarshal([]byte(out), &result); err != nil ||
+	err := json.Unmarshal([]byte(out), &result)
+	if err != nil ||
 		(code == 0 && strings.Contains(withSource, reason)) ||
 		(code == 1 && allowed && strings.Contains(result.Because, reason)) {
 		return fmt.Sprintf("check %v = %s, but the outcomes of a plaintext client are %v", r, out, outcomes)

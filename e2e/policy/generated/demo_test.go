@@ -179,7 +179,8 @@ func sendToDemo(t *testing.T, d *demorun.Demo, r Request) string {
 	defer func() { _ = response.Body.Close() }()
 	body := string(testutil.Must(io.ReadAll(response.Body)))
 	pod := strings.TrimSuffix(response.Header.Get("X-Hello-Instance"), "-0")
-	switch status := response.StatusCode; {
+	status := response.StatusCode
+	switch {
 	case strings.HasPrefix(body, "X-Demo-To: no service"):
 		return notServed
 	case status == http.StatusBadGateway, status == http.StatusServiceUnavailable:
@@ -209,8 +210,9 @@ func demoRequests(m Mesh, seed uint64) []Request {
 		if !strings.Contains(r.Path, "?") {
 			r.Path += g.maybe(25, "?b=1;2&v=a+b", "?", "/%2e%2e/admin", "//a", "?v=%zz")
 		}
-		if name, value, ok := strings.Cut(g.maybe(35, "X-Forwarded-For: 203.0.113.7", "X-Forwarded-Proto: https",
-			"X-Forwarded-Host: a.example", "Forwarded: for=203.0.113.7", "Proxy-Authorization: x"), ": "); ok {
+		name, value, ok := strings.Cut(g.maybe(35, "X-Forwarded-For: 203.0.113.7", "X-Forwarded-Proto: https",
+			"X-Forwarded-Host: a.example", "Forwarded: for=203.0.113.7", "Proxy-Authorization: x"), ": ")
+		if ok {
 			r.Header.Set(name, value)
 		}
 	}

@@ -73,8 +73,8 @@ func Edit(m Mesh, seed uint64, o Options) Mesh {
 		return edited
 	}
 	for {
-		if victim := m[r.IntN(len(m))]; r.IntN(3) == 0 && victim.Kind() != "Namespace" && victim.Name() != "istio" &&
-			victim.Name() != "authz" {
+		victim := m[r.IntN(len(m))]
+		if r.IntN(3) == 0 && victim.Kind() != "Namespace" && victim.Name() != "istio" && victim.Name() != "authz" {
 			return m.Without(victim.ID())
 		}
 		other := Generate(r.Uint64(), o)

@@ -100,7 +100,8 @@ func runAuthz(stdin string, args ...string) (string, int) {
 	c.SilenceUsage = true
 	c.SilenceErrors = true
 	var exit interface{ ExitCode() int }
-	switch err := c.Execute(); {
+	err := c.Execute()
+	switch {
 	case errors.As(err, &exit):
 		return out.String(), exit.ExitCode()
 	case err != nil:

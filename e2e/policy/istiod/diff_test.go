@@ -54,8 +54,8 @@ func TestDiffFilterChains(t *testing.T) {
 			t.Errorf("%s: diffFilterChains() = %q, %v, want a difference = %v", c.name, diff, err, c.differ)
 		}
 	}
-	if _, err := diffFilterChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}},
-		nil); err == nil {
+	_, err := diffFilterChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}}, nil)
+	if err == nil {
 		t.Error("diffFilterChains() with a malformed filter succeeded, want an error")
 	}
 }

@@ -57,7 +57,8 @@ spec:
 				}
 			}
 			for _, e := range msg.GetTcpLogs().GetLogEntry() {
-				if p := e.GetConnectionProperties(); msg.GetIdentifier().GetLogName() == "tcp-lines" &&
+				p := e.GetConnectionProperties()
+				if msg.GetIdentifier().GetLogName() == "tcp-lines" &&
 					p.GetReceivedBytes() == 10 && p.GetSentBytes() == 18 {
 					tcp = true
 				}
@@ -68,7 +69,8 @@ spec:
 		}
 		return nil
 	})
-	if r := entry.GetRequest(); r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" ||
+	r := entry.GetRequest()
+	if r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" ||
 		entry.GetResponse().GetResponseCode().GetValue() != 200 {
 		t.Errorf("HTTP log entry = %v, want /logged with x-user: alice and status 200", entry)
 	}

@@ -135,7 +135,8 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 		defer close(exited)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
 			p.mu.Lock()
-			switch line := lines.Text(); {
+			line := lines.Text()
+			switch {
 			case line == collectorReadyLine:
 				close(listening)
 			case line == batchRejectedLine:

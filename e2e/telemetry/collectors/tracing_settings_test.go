@@ -99,8 +99,8 @@ func TestTelemetryTracingSettings(t *testing.T) {
 	w3c, b3 := []string{"traceparent", "00-TRACE-" + caller + "-01"}, []string{"b3", "TRACE-" + caller}
 
 	header, silent := sendRequest("silent", w3c...)
-	if got := header.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" ||
-		header.Get("Saw-X-B3-Traceid") != "" {
+	got := header.Get("Saw-Traceparent")
+	if got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" || header.Get("Saw-X-B3-Traceid") != "" {
 		t.Errorf("without tracing, the backend received traceparent %q and headers %q, want the caller's context "+
 			"unchanged", got, header)
 	}

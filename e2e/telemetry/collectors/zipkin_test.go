@@ -99,8 +99,8 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 			t.Errorf("%s: the waypoint's span is %q, want %q, and took %d µs", path, waypoint.Name, want,
 				waypoint.Duration)
 		}
-		if got := waypoint.Tags["http.status_code"]; got != fmt.Sprint(status) ||
-			(waypoint.Tags["error"] != "") != (status >= 500) {
+		got := waypoint.Tags["http.status_code"]
+		if got != fmt.Sprint(status) || (waypoint.Tags["error"] != "") != (status >= 500) {
 			t.Errorf("%s: tags = %v, want status %v, and an error only from 500 up", path, waypoint.Tags, status)
 		}
 	}

@@ -43,8 +43,8 @@ func TestCustomMetricDefinitionIsExported(t *testing.T) {
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	fake.Eventually(t, "the metric is there", func() error {
-		if text := scrapeRegistry(t,
-			m); !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
+		text := scrapeRegistry(t, m)
+		if !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
 			return fmt.Errorf("not in\n%s", text)
 		}
 		return nil

@@ -157,7 +157,8 @@ func formatLabels(m *dto.Metric) string {
 	var lines [4][]string
 	for _, l := range m.GetLabel() {
 		i := 3
-		switch name := l.GetName(); {
+		name := l.GetName()
+		switch {
 		case strings.HasPrefix(name, "source_") || name == "reporter":
 			i = 0
 		case strings.HasPrefix(name, "destination_service"):

@@ -203,7 +203,8 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	fake.Eventually(t, "the overrides are gone", func() error {
 		request("10.96.0.11:80", "http://shop.example/a/b?c=d")
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
-			if text := formatLabels(s); strings.Contains(text, `destination_service_name="echo-v1"`) &&
+			text := formatLabels(s)
+			if strings.Contains(text, `destination_service_name="echo-v1"`) &&
 				strings.Contains(text, `source_app="sleep"`) && !strings.Contains(text, "method") {
 				return nil
 			}
@@ -233,8 +234,8 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 		}
 		return nil
 	})
-	if took := time.Since(opened); took < 800*time.Millisecond ||
-		took > 4500*time.Millisecond+machine.MaxDelaySince(opened) {
+	took := time.Since(opened)
+	if took < 800*time.Millisecond || took > 4500*time.Millisecond+machine.MaxDelaySince(opened) {
 		t.Errorf("the session was reported after %v, want about 1s", took)
 	}
 	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
@@ -246,8 +247,8 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	if _, s := findSeries(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
 		t.Error("istio_tcp_connections_opened_total is present, want it disabled")
 	}
-	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil ||
-		s.GetCounter().GetValue() != 0 {
+	_, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2")
+	if s == nil || s.GetCounter().GetValue() != 0 {
 		t.Errorf("closed connections series = %v, want 0", s)
 	}
 }

@@ -38,8 +38,8 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		} else if fmt.Sprint(check.DecidingPolicy) != fmt.Sprint(explain.DecidingPolicy) {
 			t.Fatalf("seed %d: deciding policy of check = %v, want that of explain, %v\nwaypoint authz check %q\n%s", seed, check.DecidingPolicy, explain.DecidingPolicy, args, text)
 		}
-		if want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]; !ok ||
-			checked != want {
+		want, ok := map[string]int{"ALLOW": 0, "DENY": 1, "DEPENDS": 2, "": 2}[check.Decision]
+		if !ok || checked != want {
 			t.Fatalf("seed %d: exit code for decision %q = %d, want %v\n%s", seed, check.Decision, checked, want, text)
 		}
 		if got := decisionFromProxies(explain); got != "" && got != explain.Decision {

@@ -73,7 +73,8 @@ func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
 				continue
 			}
 			r := out[i]
-			switch better := r.FromNetworkFilter && !p.FromNetworkFilter; {
+			better := r.FromNetworkFilter && !p.FromNetworkFilter
+			switch {
 			case better:
 				r.RecoveredPolicy = p
 			case r.FromNetworkFilter == p.FromNetworkFilter &&

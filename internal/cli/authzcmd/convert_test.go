@@ -79,7 +79,7 @@ func parseManifests(t *testing.T, text string) *manifest.Set {
 // placeholder.
 func TestConvertRecoversSidecarPolicies(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
-	if err := os.WriteFile(file, []byte(`apiVersion: v1
+	err := os.WriteFile(file, []byte(`apiVersion: v1
 kind: Namespace
 metadata: {name: shop, labels: {istio-injection: enabled}}
 ---
@@ -94,11 +94,13 @@ metadata: {name: read, namespace: shop}
 spec:
   selector: {matchLabels: {app: cart}}
   rules: [{to: [{operation: {methods: [GET]}}]}]
-`), 0o600); err != nil {
+`), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	filters := mustRunAuthz(t, nil, "convert", "-f", file)
-	if recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-")); !strings.Contains(recoveredYAML,
+	recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-"))
+	if !strings.Contains(recoveredYAML,
 		"selector:\n    matchLabels:\n      app: cart\n") || strings.Contains(recoveredYAML, "targetRefs") {
 		t.Errorf("convert printed:\n%s\nwant a selector for app: cart and no targetRefs", recoveredYAML)
 	}

@@ -154,8 +154,8 @@ func TestDiffComparesEachOverlay(t *testing.T) {
 		"before/test/p.yaml": policy("own", "b"), "after/test/p.yaml": policy("own", "b"),
 	} {
 		file = filepath.Join(dir, file)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750),
-			os.WriteFile(file, []byte(text), 0o600)); err != nil {
+		err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, []byte(text), 0o600))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -222,8 +222,9 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principal
 func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	dir := t.TempDir()
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")
-	if err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600),
-		os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600)); err != nil {
+	err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600),
+		os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600))
+	if err != nil {
 		t.Fatal(err)
 	}
 	out, code := runForStdout(t, "diff", before, after)

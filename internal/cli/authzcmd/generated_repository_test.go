@@ -140,7 +140,8 @@ func (p repositoryPart) files(name, image string) map[string]string {
 func (r *generatedRepository) edit(random *rand.Rand) bool {
 	r.parts = slices.Clone(r.parts)
 	p := &r.parts[0]
-	switch n := random.IntN(9); {
+	n := random.IntN(9)
+	switch {
 	case n < 3:
 		*[]*string{&r.image, &r.readme, &r.config}[n] = "v2"
 		return false

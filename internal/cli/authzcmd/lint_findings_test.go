@@ -107,7 +107,8 @@ func TestReplayNotesMatchCSVLogFormat(t *testing.T) {
 	c.SetOut(&out)
 	c.SetErr(&out)
 	err := c.Execute()
-	if text := out.String(); err != nil || !strings.Contains(text, `method is "method"`) ||
+	text := out.String()
+	if err != nil || !strings.Contains(text, `method is "method"`) ||
 		strings.Contains(text, "JSON") || strings.Contains(text, "proxy log messages") {
 		t.Errorf("replay printed %q, %v; want the columns, and no notes about JSON or proxy messages", text, err)
 	}

@@ -98,8 +98,8 @@ func runCommandCases(t *testing.T, all []commandCase) {
 				args[i] = strings.ReplaceAll(args[i], "$PWD", here)
 			}
 			out, code := runForStdout(t, args...)
-			if want, not := strings.CutPrefix(c.wantOutput, "!"); code != c.wantExitCode ||
-				strings.Contains(out, want) == not {
+			want, not := strings.CutPrefix(c.wantOutput, "!")
+			if code != c.wantExitCode || strings.Contains(out, want) == not {
 				t.Errorf("waypoint authz %s: want %q and exit code %d, got %d:\n%s", c.command, c.wantOutput,
 					c.wantExitCode, code, out)
 			}

@@ -83,8 +83,8 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	runMigrate(t, mesh, dir)
 	out, code := runMigrate(t, mesh, dir, "-o", "json") // unchanged files may be overwritten
 	var report struct{ Differences, Steps []any }
-	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 ||
-		len(report.Steps) != 5 {
+	err := json.Unmarshal([]byte(out), &report)
+	if err != nil || code != 1 || len(report.Differences) != 1 || len(report.Steps) != 5 {
 		t.Fatalf("exit code = %d (decoding error: %v), want 1 with one difference and five steps:\n%s", code, err, out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")

@@ -87,7 +87,8 @@ func (ch *checker) retry(c *cobra.Command) func(proxypath.Options) (*proxypath.A
 
 // addPathNotes adds to out what the user should know about the paths of plan.
 func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
-	if to := plan.Destination; out.Decision == "ALLOW" && to.Kind != "Workload" && to.Name != "*" &&
+	to := plan.Destination
+	if out.Decision == "ALLOW" && to.Kind != "Workload" && to.Name != "*" &&
 		!ch.manifests.Defines(to) && !ch.manifests.IsTargeted(to) {
 		out.Warnings = append(out.Warnings, manifest.ObjectName(to)+" is not in the input and no policy targets it, so other policies may apply to it")
 	}
@@ -160,8 +161,8 @@ func (ch *checker) evaluateWith(
 			r.proxyDecisions = []*proxyDecision{a}
 		}
 		// The destination may have policies that a diverted request does not reach.
-		if d := r.finalDecision(); r.routing != "" && d.Decision == "ALLOW" &&
-			len(d.request.authzContext.authzChain) == 0 {
+		d := r.finalDecision()
+		if r.routing != "" && d.Decision == "ALLOW" && len(d.request.authzContext.authzChain) == 0 {
 			d.Reason = "no policy sees the request: " + r.routing
 		}
 		all = append(all, r)

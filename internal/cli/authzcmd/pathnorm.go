@@ -27,7 +27,8 @@ func (ch *checker) addPathBypassWarning(out *checkResult) {
 		if err != nil {
 			continue
 		}
-		if r, err := ch.request.ToAuthzRequest(o); err == nil && r.Path != out.Request.Path &&
+		r, err := ch.request.ToAuthzRequest(o)
+		if err == nil && r.Path != out.Request.Path &&
 			ch.warnNormalization(out, r, "with pathNormalization "+mode+" it would be denied") {
 			return
 		}

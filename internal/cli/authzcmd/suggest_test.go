@@ -78,8 +78,8 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 		if !strings.Contains(out, "#   1 request: PATCH /admin from cluster.local/ns/web/sa/stranger") {
 			t.Errorf("seed %d: the output does not list the rare request:\n%s", seed, out)
 		}
-		if replayed, _ := runAuthz(t, "replay", "-f", policies,
-			access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
+		replayed, _ := runAuthz(t, "replay", "-f", policies, access)
+		if !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
 			t.Errorf("seed %d: replay printed:\n%s\nwant 400 allowed and 1 denied with:\n%s", seed, replayed, out)
 		}
 		for range 12 {
@@ -97,8 +97,8 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 			if code != want && strings.Contains(out, "name: "+r.service+"\n") {
 				t.Errorf("seed %d: %+v: exit code %d, want %d\n%s%s", seed, r, code, want, checkOutput, out)
 			}
-			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", r.logLine())); replayed != code &&
-				strings.Contains(out, "name: "+r.service+"\n") {
+			_, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", r.logLine()))
+			if replayed != code && strings.Contains(out, "name: "+r.service+"\n") {
 				t.Errorf("seed %d: %+v: exit status of replay = %d, want that of check, %d", seed, r, replayed, code)
 			}
 		}
@@ -150,12 +150,13 @@ func TestReplayInfersWaypointIdentity(t *testing.T) {
 	dir := t.TempDir()
 	mesh, log := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "access.log")
 	const line = `[2026-12-20T09:00:01.154Z] "GET /cart HTTP/1.1" 200 - via_upstream - "-" 0 12 3 2 "-" "curl/8.0" "9d0c1c1e" "cart:80" "10.244.1.9:8080" inbound-vip|80|http|cart.shop.svc.cluster.local; envoy://connect_originate/ 10.96.0.5:80 10.244.2.3:51034 - default`
-	if err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600),
-		os.WriteFile(log, []byte(line), 0o600)); err != nil {
+	err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600),
+		os.WriteFile(log, []byte(line), 0o600))
+	if err != nil {
 		t.Fatal(err)
 	}
-	if out, code := runAuthz(t, "replay", "-f", mesh, log); code != exitOK ||
-		!strings.Contains(out, "1 request: 1 allowed") {
+	out, code := runAuthz(t, "replay", "-f", mesh, log)
+	if code != exitOK || !strings.Contains(out, "1 request: 1 allowed") {
 		t.Errorf("exit code = %d, want 0 and one allowed request; output: %s", code, out)
 	}
 }

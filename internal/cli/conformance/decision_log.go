@@ -97,7 +97,8 @@ const tapReportTimeout = 3 * time.Second
 func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
-		if r := &results[i]; (r.Outcome == OutcomeNotTried && r.connReset) ||
+		r := &results[i]
+		if (r.Outcome == OutcomeNotTried && r.connReset) ||
 			(r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "") {
 			for d.lookup(&r.Request) == nil && time.Now().Before(end) {
 				time.Sleep(10 * time.Millisecond)

@@ -30,8 +30,8 @@ func TestResultsWaitForTapEventThatArrivesAfterResponse(t *testing.T) {
 			}
 			began := time.Now()
 			d.UpdateResults(results)
-			if took := time.Since(began); results[0].Outcome != c.want ||
-				took > min(c.after, tapReportTimeout)+10*time.Millisecond {
+			took := time.Since(began)
+			if results[0].Outcome != c.want || took > min(c.after, tapReportTimeout)+10*time.Millisecond {
 				t.Errorf("tap event after %v: outcome = %v after %v, want %v without further delay",
 					c.after, results[0].Outcome, took, c.want)
 			}

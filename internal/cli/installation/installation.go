@@ -162,7 +162,8 @@ func (i *Istio) readWaypoint(ctx context.Context, k kubectl.Command, o Options) 
 func choosePod(pods []object, gateway string) *object {
 	var chosen *object
 	for n := range pods {
-		switch p := &pods[n]; {
+		p := &pods[n]
+		switch {
 		case p.Metadata.Annotations[revisionLabel] == "":
 		case p.Metadata.Labels[replicas.GatewayLabel] == gateway:
 			return p

@@ -69,8 +69,8 @@ func TestBuildRejectsRemoteReferences(t *testing.T) {
 		dir := writeTempFiles(t, map[string]string{
 			"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]",
 		})
-		if _, err := Build(filepath.Join(dir, "prod")); err == nil ||
-			!strings.Contains(err.Error(), address+", which is not available locally") {
+		_, err := Build(filepath.Join(dir, "prod"))
+		if err == nil || !strings.Contains(err.Error(), address+", which is not available locally") {
 			t.Errorf(`Build() of %q: error = %v, want "not available locally"`, text, err)
 		}
 	}

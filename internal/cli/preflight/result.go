@@ -96,7 +96,8 @@ func (r *Result) Counts() (c Counts) {
 		}
 	}
 	for _, s := range r.Services {
-		switch findings := slices.Concat(s.Findings, all.Findings); {
+		findings := slices.Concat(s.Findings, all.Findings)
+		switch {
 		case s.Host == "":
 		case slices.ContainsFunc(findings, func(f IncompatibleSetting) bool { return f.FailsClosed }):
 			c.FailClosed++

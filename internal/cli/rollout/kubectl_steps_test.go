@@ -25,7 +25,8 @@ func outline(steps []KubectlStep) string {
 	for i := range steps {
 		s := &steps[i]
 		line := s.Args[0]
-		switch check := s.awaitedReadiness; {
+		check := s.awaitedReadiness
+		switch {
 		case check != nil && check.anyPod:
 			line = "any pod of " + check.waypoint.name
 		case check != nil && check.requiredImage != nil:

@@ -103,7 +103,8 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 			}
 		}
 	}
-	if ref := stringAt(old.Spec.Infrastructure, "parametersRef", "name"); ref != "" &&
+	ref := stringAt(old.Spec.Infrastructure, "parametersRef", "name")
+	if ref != "" &&
 		(m.from.namespace != m.to.namespace || ref != stringAt(next.Spec.Infrastructure, "parametersRef", "name")) {
 		addOnce(&c.Lost, "waypoint %s lacks the pod settings in ConfigMap %s/%s", m.to, m.from.namespace, ref)
 	}

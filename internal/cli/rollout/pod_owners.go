@@ -194,7 +194,8 @@ func (sn *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject,
 		return at, podTemplatePaths[0], nil
 	}
 	for _, path := range podTemplatePaths {
-		if parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject); ok &&
+		parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject)
+		if ok &&
 			(len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
 			return at, path, nil
 		}

@@ -30,7 +30,8 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	sn := shopNamespaceState(t, "waypoint", resourcesWithGatewayTargetRefs...)
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(sn, o)
-	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") ||
+	got := mutatingCommands(steps)
+	if err != nil || !strings.HasPrefix(got, attached+"apply") ||
 		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("Apply() = %v\n%s\n%q\nwant the policies retargeted first, and a note about the targetRef",
 			err, got, notes)
@@ -87,7 +88,8 @@ func TestDeleteRestoresPodWaypoint(t *testing.T) {
 	sn := shopNamespaceState(t, "")
 	sn.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
 	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
-	if got := mutatingCommands(steps); err != nil || !strings.Contains(got,
+	got := mutatingCommands(steps)
+	if err != nil || !strings.Contains(got,
 		`{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("commands = %v\n%s\nwant a patch that records the previous waypoint", err, got)
 	}

@@ -149,8 +149,8 @@ func (sn *Snapshot) chooseWaypoint(name string) waypointRef {
 	}
 	if !slices.Contains(names, name) && (name != "" || len(names) == 0) {
 		for _, o := range slices.Concat([]kubeObject{sn.Namespace}, sn.Services, sn.entries, sn.Pods) {
-			if w := sn.effectiveWaypoint(&o); w.name != "" && w.namespace != sn.namespaceName() &&
-				(name == "" || name == w.name) {
+			w := sn.effectiveWaypoint(&o)
+			if w.name != "" && w.namespace != sn.namespaceName() && (name == "" || name == w.name) {
 				return w
 			}
 		}

@@ -178,8 +178,8 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 			interrupted := stateAfterSteps(t, sn, steps[:i])
 			states = append(states, interrupted.formatWaypointsOfTestService())
 			again, _, err := Apply(interrupted, o)
-			if got := stateAfterSteps(t, interrupted, again).formatWaypointsOfTestService(); err != nil ||
-				!strings.HasSuffix(c.want, "| "+got) {
+			got := stateAfterSteps(t, interrupted, again).formatWaypointsOfTestService()
+			if err != nil || !strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v), want the final state of %q",
 					c.percent, i, got, err, c.want)
 			}

@@ -92,8 +92,8 @@ func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	block, _ := pem.Decode([]byte(good.GetCsr()))
 	block.Bytes[len(block.Bytes)-1] ^= 1 // corrupt the signature
 	bad := &securityv1.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(block))}
-	if _, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)),
-		bad); status.Code(err) != codes.InvalidArgument {
+	_, err = c.CreateCertificate(withToken(c.NewToken(waypointIdentity)), bad)
+	if status.Code(err) != codes.InvalidArgument {
 		t.Errorf("a key that the sender does not have: %v", err)
 	}
 }

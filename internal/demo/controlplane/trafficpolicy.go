@@ -20,7 +20,8 @@ import (
 
 // applyTrafficPolicy configures c from a DestinationRule, as istiod does.
 func (b *xdsBuilder) applyTrafficPolicy(c *clusterv3.Cluster, policy manifests.TrafficPolicy) {
-	switch balancer := policy.LoadBalancer; {
+	balancer := policy.LoadBalancer
+	switch {
 	case balancer.GetConsistentHash() != nil:
 		c.LbPolicy = clusterv3.Cluster_RING_HASH
 	case balancer.GetSimple() == networkingv1.LoadBalancerSettings_ROUND_ROBIN:
@@ -98,7 +99,8 @@ func outlierErrorThreshold(count *wrapperspb.UInt32Value) (threshold, enforcing 
 // policy does not use it.
 func hashPolicy(policy manifests.TrafficPolicy) []*routev3.RouteAction_HashPolicy {
 	var out routev3.RouteAction_HashPolicy
-	switch hash := policy.LoadBalancer.GetConsistentHash(); {
+	hash := policy.LoadBalancer.GetConsistentHash()
+	switch {
 	case hash.GetHttpHeaderName() != "":
 		out.PolicySpecifier = &routev3.RouteAction_HashPolicy_Header_{
 			Header: &routev3.RouteAction_HashPolicy_Header{HeaderName: hash.GetHttpHeaderName()},

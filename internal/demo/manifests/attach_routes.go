@@ -93,7 +93,8 @@ func (m *Mesh) isVisible(exportTo []string, namespace, serviceNamespace string) 
 // As in a cluster, these are not errors.
 func (r *meshReader) checkParents(route *Route) {
 	for _, p := range route.Parents {
-		switch s := r.mesh.Service(p.Namespace, p.Name); {
+		s := r.mesh.Service(p.Namespace, p.Name)
+		switch {
 		case s == nil:
 			r.warnf(route.source, "has no effect on Service %s/%s, which does not exist or does not use the waypoint",
 				p.Namespace, p.Name)
@@ -124,7 +125,8 @@ func (r *meshReader) checkBackends(route *Route) {
 		}
 		port := uint16(to.GetPort().GetNumber())
 		isSubset := func(subset *networkingv1.Subset) bool { return subset.GetName() == to.GetSubset() }
-		switch s := r.mesh.ServiceForHost(to.GetHost()); {
+		s := r.mesh.ServiceForHost(to.GetHost())
+		switch {
 		case s == nil:
 			r.warnf(route.source, "requests for the backend %s fail because it is not a Service in the manifests", name)
 		case port != 0 && s.Port(port) == nil:

@@ -159,7 +159,8 @@ func (mi *manifestIndex) recordDefinition(r *manifest.UndecodedResource) {
 	mi.definedObjects[r.Kind] = true
 	mi.definedObjects[r.String()] = true
 	outline := decodePartialObject(r)
-	switch spec := &outline.Spec; {
+	spec := &outline.Spec
+	switch {
 	case r.Kind == "Gateway":
 		mi.hasWaypoint = mi.hasWaypoint || isWaypointForServices(spec.GatewayClassName, outline.Metadata.Labels)
 	case r.Kind == "Pod":

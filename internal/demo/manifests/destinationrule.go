@@ -172,8 +172,8 @@ func (r *meshReader) checkPolicySettings(d *manifestDocument, path string, s pol
 		"minHealthPercent")
 	// HBONE already uses Istio's mutual TLS, so only TLS origination is
 	// missing.
-	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE ||
-		mode == networkingv1.ClientTLSSettings_MUTUAL {
+	mode := s.GetTls().GetMode()
+	if mode == networkingv1.ClientTLSSettings_SIMPLE || mode == networkingv1.ClientTLSSettings_MUTUAL {
 		r.warnIgnoredField(d, path+".tls")
 	}
 }

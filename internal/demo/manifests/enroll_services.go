@@ -18,7 +18,8 @@ func (r *meshReader) recordPolicyTargets(d *manifestDocument) {
 	}
 	spec := &decodePartialObject(d.UndecodedResource).Spec
 	for _, ref := range append(spec.TargetRefs, spec.TargetRef) {
-		switch w := (Waypoint{d.Namespace, ref.Name}); {
+		w := (Waypoint{d.Namespace, ref.Name})
+		switch {
 		case ref.Kind == "Service":
 			r.policyTargetServices[serviceKey(d.Namespace, ref.Name)] = true
 		case ref.Kind == "Gateway" && !slices.Contains(r.targetedGateways, w):
@@ -81,14 +82,15 @@ func (r *meshReader) enrollServices() error {
 			verb, other)
 		r.warnf(s.sourceManifest, "%s", problem)
 		excluded = append(excluded, s.sourceManifest.String()+" "+problem)
-		if forServices, defined := r.servesServices[other]; forServices ||
-			(!defined && r.mesh.assumedWaypoint) {
+		forServices, defined := r.servesServices[other]
+		if forServices || (!defined && r.mesh.assumedWaypoint) {
 			r.otherWaypoints = cmp.Or(r.otherWaypoints, other)
 		}
 	}
 	for _, s := range r.services {
 		list := &r.mesh.ServicesWithoutWaypoint
-		switch w, optOut := r.labeledWaypoint(s); {
+		w, optOut := r.labeledWaypoint(s)
+		switch {
 		case w == r.mesh.Waypoint:
 			list = &r.mesh.Services
 			if !r.mesh.assumedWaypoint &&

@@ -44,7 +44,8 @@ func (r *meshReader) readGateway(d *manifestDocument) error {
 		r.waypointNamespaces[d.Namespace] = true
 		r.mesh.assumedWaypoint = d.file.BuiltIn
 	}
-	switch w := r.mesh.Waypoint; {
+	w := r.mesh.Waypoint
+	switch {
 	case spec.GatewayClassName != istio.WaypointClass:
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
 	case !forServices:

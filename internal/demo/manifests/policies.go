@@ -80,7 +80,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
-			if t := ztunnelPolicyTargetForPod(pod); pod.UsesHBONE &&
+			t := ztunnelPolicyTargetForPod(pod)
+			if pod.UsesHBONE &&
 				(p.Namespace == pod.Namespace || p.Namespace == rootNamespace) &&
 				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
 				targets = []istio.Target{t}

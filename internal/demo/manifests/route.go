@@ -86,7 +86,8 @@ func (m *Mesh) RouteGroups(s *Service, port uint16) []*RouteGroup {
 // that have the same namespace and the same port in their parentRefs.
 func addToGroup(groups []*RouteGroup, r *Route, p mesh.Parent) []*RouteGroup {
 	name := r.Name
-	switch host := mesh.ServiceHost(p.Namespace, p.Name); {
+	host := mesh.ServiceHost(p.Namespace, p.Name)
+	switch {
 	case r.IsVirtualService():
 	case p.Port == 0:
 		name = r.Namespace + "~" + host

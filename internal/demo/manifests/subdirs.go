@@ -125,7 +125,8 @@ func DropSubdirectories(files []File, drop func(name string) bool) (kept []File,
 		}
 		kept = append(kept, f)
 		for _, r := range readValidResources([]File{f}) {
-			if old, ok := definitions[objectKey(r)]; ok && old.subdirectory != f.Subdir &&
+			old, ok := definitions[objectKey(r)]
+			if ok && old.subdirectory != f.Subdir &&
 				(resourceCanDenyRequests(r) || resourceCanDenyRequests(old.UndecodedResource)) &&
 				!bytes.Equal(old.JSON(), r.JSON()) {
 				return nil, nil, fmt.Errorf("%s is defined more than once, at %s and at %s; remove one definition",

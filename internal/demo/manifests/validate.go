@@ -67,7 +67,8 @@ func (v *validator) walk(path string, m protoreflect.Message) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		switch at := path + "." + f.JSONName(); {
+		at := path + "." + f.JSONName()
+		switch {
 		case !m.Has(f), f.IsMap():
 		case f.Kind() == protoreflect.Int32Kind && !f.IsList():
 			v.check(m.Get(f).Int() >= 0, at, "must not be negative")

@@ -221,8 +221,8 @@ func listenPorts(p *manifests.Pod) []uint16 {
 // connection, or "" if there is none.
 func peerPrincipal(s *h2.Stream) string {
 	conn, _ := s.Conn().Transport().(message.TransportConn)
-	if state := hbone.TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
-		len(state.PeerCertificates[0].URIs) == 1 {
+	state := hbone.TLSState(conn)
+	if state != nil && len(state.PeerCertificates) > 0 && len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
 	}
 	return ""

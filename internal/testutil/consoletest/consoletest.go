@@ -108,8 +108,8 @@ func (r *exampleRunner) runMarkdown(text string) (string, error) {
 		switch {
 		case fence == "" && isFence:
 			fence, info = mark, rest
-			if m := fileNamePattern.FindStringSubmatch(before); m != nil && !strings.Contains(info, " ") &&
-				info != "console" {
+			m := fileNamePattern.FindStringSubmatch(before)
+			if m != nil && !strings.Contains(info, " ") && info != "console" {
 				info += " " + m[1]
 			}
 			out.WriteString(line)

@@ -16,8 +16,8 @@ import (
 func compileGoogleGRPC(t *testing.T, uri, more string) (*GRPCService, error) {
 	t.Helper()
 	g := &corev3.GrpcService{}
-	if err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more),
-		g); err != nil {
+	err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more), g)
+	if err != nil {
 		t.Fatal(err)
 	}
 	return NewService(g)
@@ -64,8 +64,8 @@ func TestCredentialsAreRejected(t *testing.T) {
 		`"call_credentials": [{"access_token": "a"}]`, `"call_credentials_plugin": [{}]`,
 		`"credentials_factory_name": "a"`,
 	} {
-		if _, err := compileGoogleGRPC(t, "opa:1", ","+more); err == nil ||
-			!strings.Contains(err.Error(), "credentials: not supported") {
+		_, err := compileGoogleGRPC(t, "opa:1", ","+more)
+		if err == nil || !strings.Contains(err.Error(), "credentials: not supported") {
 			t.Errorf(`compiling %s: error = %v, want "credentials: not supported"`, more, err)
 		}
 	}
@@ -83,8 +83,8 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	response := &wrapperspb.StringValue{}
-	if err := s.WithInitialMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil ||
-		response.GetValue() != "a" {
+	err = s.WithInitialMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil)
+	if err != nil || response.GetValue() != "a" {
 		t.Errorf(`Call() = %v, %v, want "a", nil`, response, err)
 	}
 	if m.Get(s.Cluster) != nil {

@@ -262,8 +262,8 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 // existing key must not be mistaken for that key.
 func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &GRPCService{InitialMetadata: []string{"tenant", "a", "token", "b"}}
-	if got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadata; !slices.Equal(got,
-		[]string{"token", "b", "key", "token", "tenant", "c"}) {
+	got := s.WithInitialMetadata([]string{"key", "token", "tenant", "c"}).InitialMetadata
+	if !slices.Equal(got, []string{"token", "b", "key", "token", "tenant", "c"}) {
 		t.Errorf("metadata = %q, want token=b, key=token and tenant=c", got)
 	}
 }

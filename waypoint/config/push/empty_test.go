@@ -68,13 +68,13 @@ func TestEmptyConfigAppliesAfterDelayOrRepeatOnNewStream(t *testing.T) {
 				if w.computeRemainingDelay(full, full, 1) != 0 || len(w.describeDelayedConfig()) != 0 {
 					t.Fatal("a complete config was delayed, want it applied at once")
 				}
-				if wait := w.computeRemainingDelay(full, c.next, 1); wait != emptyConfigDelay ||
-					len(w.describeDelayedConfig()) != 1 {
+				wait := w.computeRemainingDelay(full, c.next, 1)
+				if wait != emptyConfigDelay || len(w.describeDelayedConfig()) != 1 {
 					t.Fatalf("delay = %v, want %v and one delayed config", wait, emptyConfigDelay)
 				}
 				c.event(w)
-				if got := w.computeRemainingDelay(full, c.next, 2) == 0; got != c.wantActive ||
-					(len(w.describeDelayedConfig()) == 0) != c.wantActive {
+				got := w.computeRemainingDelay(full, c.next, 2) == 0
+				if got != c.wantActive || (len(w.describeDelayedConfig()) == 0) != c.wantActive {
 					t.Errorf("applied = %v with delayed configs %v, want applied = %v",
 						got, w.describeDelayedConfig(), c.wantActive)
 				}

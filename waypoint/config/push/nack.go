@@ -126,7 +126,8 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	}
 	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
-		switch reason, skipped := n.SkippedPlugin(); {
+		reason, skipped := n.SkippedPlugin()
+		switch {
 		case noted[reason]:
 		case skipped:
 			noted[reason] = true

@@ -219,8 +219,8 @@ func (u *Updater) Run(ctx context.Context) error {
 		}
 		config := u.compilePendingXDSChanges()
 		waitOver = u.nextWarmingDeadlineChan()
-		if wait := u.emptyConfigDelayer.computeRemainingDelay(u.ActiveConfig.Load(), config,
-			u.XDS.Status().Streams); wait > 0 {
+		wait := u.emptyConfigDelayer.computeRemainingDelay(u.ActiveConfig.Load(), config, u.XDS.Status().Streams)
+		if wait > 0 {
 			emptyDelayOver = time.After(wait)
 			continue
 		}

@@ -111,8 +111,8 @@ func TestUserListValidation(t *testing.T) {
 		"ann": false, "ann:": false, ":x": false, "ann:secret": false, "ann:$apr1$x": false, "ann:{SHA}short": false,
 		strings.Repeat("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n", 2): false,
 	} {
-		if _, err := parseUserList(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}},
-			""); (err == nil) != ok {
+		_, err := parseUserList(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}}, "")
+		if (err == nil) != ok {
 			t.Errorf("parseUserList(%q) error = %v, want valid = %v", text, err, ok)
 		}
 	}

@@ -40,7 +40,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	switch n, err := strconv.ParseUint(x.Request.Fields.Value(header.ContentLength), 10, 64); {
+	n, err := strconv.ParseUint(x.Request.Fields.Value(header.ContentLength), 10, 64)
+	switch {
 	case err != nil:
 		x.AddBodyFilter(&limitedBody{parentFilter: f})
 	case n > f.maxBytes: // the codecs enforce Content-Length

@@ -140,7 +140,8 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
 		t.Fatalf("chain for port 5000 = %q, want the HTTP chain of the VIP", chain.Name)
 	}
-	if got := httpFilterNames(chain); got !=
+	got := httpFilterNames(chain)
+	if got !=
 		"envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors "+
 			"waypoint_upstream_peer_metadata istio.stats" {
 		t.Errorf("HTTP filters = %s, want rbac, grpc_stats, fault, cors, peer metadata and stats", got)

@@ -185,7 +185,8 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	if got := maps.Collect(r.ExceededCounts); !maps.Equal(got, want) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
-	if all := r.eventLog.Summaries(); len(all) != 1 || all[0].Count != 2 ||
+	all := r.eventLog.Summaries()
+	if len(all) != 1 || all[0].Count != 2 ||
 		!strings.Contains(fmt.Sprint(all[0].LatestSampleEvent), "sa/front exceeded the rate limit trial") {
 		t.Errorf("events = %+v, want two dry-run events for sa/front", all)
 	}

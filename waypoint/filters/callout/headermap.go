@@ -118,7 +118,8 @@ func (v HeaderView) Set(name, value string, add bool) HeaderMutationResult {
 	if name == "host" && v.Head != nil && v.Head.Method != "" {
 		name = ":authority"
 	}
-	switch pseudo := strings.HasPrefix(name, ":"); {
+	pseudo := strings.HasPrefix(name, ":")
+	switch {
 	case pseudo && v.Head == nil:
 		return SetHeaderPseudoInTrailers
 	case pseudo:

@@ -85,7 +85,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		name = "referer"
 		source, present = x.Request.Get(name)
 	}
-	switch from := hostFromURL(source); {
+	from := hostFromURL(source)
+	switch {
 	case from == "":
 		f.missingOriginCount.Inc()
 	case from == hostFromURL(x.Request.Scheme+"://"+x.Request.Authority), p.additionalOrigins.Match(from):

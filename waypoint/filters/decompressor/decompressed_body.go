@@ -60,7 +60,8 @@ func (b *decompressedBody) Read(p []byte) (int, error) {
 	b.outputBytes += uint64(n)
 	b.directionConfig.compressedBytes.Add(b.compressedInput.bytesRead - before)
 	b.directionConfig.uncompressedBytes.Add(uint64(n))
-	switch lib := &b.filter.library; {
+	lib := &b.filter.library
+	switch {
 	case b.compressedInput.err != nil:
 		n = 0
 		b.err = b.compressedInput.err

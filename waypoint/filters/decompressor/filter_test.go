@@ -254,8 +254,8 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 		filtertest.GetFakeCallbacks(x).Body = []byte("12345")
 		testEncodings()[0].buildFilter(t, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
-		if got := value("content-encoding") + "|" + value("content-length") + "|" +
-			value("accept-encoding"); got != c.want {
+		got := value("content-encoding") + "|" + value("content-length") + "|" + value("accept-encoding")
+		if got != c.want {
 			t.Errorf("%s %q: headers = %q, want %q", c.settings, c.headers, got, c.want)
 		}
 	}

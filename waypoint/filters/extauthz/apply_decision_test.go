@@ -115,8 +115,9 @@ func TestAllowedQueryCharacters(t *testing.T) {
 			t.Errorf("the result for %q depends on its position, want the same result", s)
 		}
 	}
-	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +
-		"`abcdefghijklmnopqrstuvwxyz{|}~"; plain.String() != want {
+	want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` +
+		"`abcdefghijklmnopqrstuvwxyz{|}~"
+	if plain.String() != want {
 		t.Errorf("safe query characters = %q, want %q", plain.String(), want)
 	}
 	if want := "*-.0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"; strict.String() != want {
@@ -141,7 +142,8 @@ func TestFailureReasonNamesInvalidMutation(t *testing.T) {
 		e.setResponse(`{"ok_response":{` + c.response + `}}`)
 		x := New("GET", "/")
 		e.grpcFilter("grpc", c.config).Request(x)
-		if r := x.TakeReply(); r.Cause != failures.AuthorizationService ||
+		r := x.TakeReply()
+		if r.Cause != failures.AuthorizationService ||
 			r.Reason != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: cause, reason = %v, %s, want AuthorizationService, invalid response: %v",
 				c.response, r.Cause, r.Reason, c.want)

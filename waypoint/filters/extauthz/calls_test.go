@@ -79,7 +79,8 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 		} {
 			e.deps.Outages = &callout.OutageTracker{}
 			runCheck()
-			if p := e.deps.Outages.Problems(); len(p) != 1 || p[0].AffectedScope != "cluster http" ||
+			p := e.deps.Outages.Problems()
+			if len(p) != 1 || p[0].AffectedScope != "cluster http" ||
 				(p[0].TrafficImpact == problems.ServesAll) != open {
 				t.Errorf(`%s%s: Problems() = %+v, want one for "cluster http" with serves all = %v`,
 					name, config, p, open)
@@ -147,8 +148,8 @@ func TestConnectionCheckTimesOut(t *testing.T) {
 	e.service.mu.Unlock()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
-	if d := e.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", ""); d == nil ||
-		d.ResponseCodeDetails != responseCodeDetailsError {
+	d := e.checkConnection(ctx, New("GET", "/").Conn, "grpc", "0.001s", "")
+	if d == nil || d.ResponseCodeDetails != responseCodeDetailsError {
 		t.Errorf("denial = %+v, want %v before the context ends", d, responseCodeDetailsError)
 	} else if ctx.Err() != nil {
 		t.Errorf("the check ended with its context (%v), want it to time out earlier", ctx.Err())

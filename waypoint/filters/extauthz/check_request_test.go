@@ -70,8 +70,9 @@ func TestCheckRequestAttributes(t *testing.T) {
 	if got := sentAttributes(""); got != "" {
 		t.Errorf("optional attributes by default = %q, want none", got)
 	}
-	if got := sentAttributes(
-		`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`); got != "SNI metadata route typed" {
+	got := sentAttributes(
+		`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`)
+	if got != "SNI metadata route typed" {
 		t.Errorf(`optional attributes = %q, want "SNI metadata route typed"`, got)
 	}
 }
@@ -233,9 +234,10 @@ func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
 		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
 		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
 	} {
-		if _, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
+		_, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{},
 			`{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+
-				config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
+				config+`}`))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}

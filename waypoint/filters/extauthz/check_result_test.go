@@ -54,12 +54,13 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		service := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
 		x := New("GET", "/")
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
-		if r := x.TakeReply(); passed != (want.details == "") || r.Details != want.details ||
-			r.Status != want.client {
+		r := x.TakeReply()
+		if passed != (want.details == "") || r.Details != want.details || r.Status != want.client {
 			t.Errorf("status %d: allowed = %v with reply %+v, want %+v", status, passed, r, want)
 		}
-		if got := filterWithHTTPService(t, service,
-			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {
+		got := filterWithHTTPService(t, service,
+			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue
+		if got != want.passesOpen {
 			t.Errorf("status %d with failure_mode_allow: allowed = %v, want %v", status, got, want.passesOpen)
 		}
 	}
@@ -80,8 +81,8 @@ func TestHeadersToRemove(t *testing.T) {
 		if f.Request(x) != filter.Continue {
 			t.Fatalf("%s: Request() replied %+v, want Continue", name, x.TakeReply())
 		}
-		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left,
-			[]string{"x-kept"}) {
+		left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines)))
+		if !slices.Equal(left, []string{"x-kept"}) {
 			t.Errorf("%s: forwarded headers = %v, want only x-kept", name, left)
 		}
 	}
@@ -117,8 +118,8 @@ func TestClientCannotForgePartialBodyHeader(t *testing.T) {
 			t.Fatalf("%s: Request() over gRPC stopped, want Continue", c.config)
 		}
 		checks := e.requests()
-		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got !=
-			c.want {
+		got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]
+		if got != c.want {
 			t.Errorf("%s: over gRPC the service gets %q, want %q", c.config, got, c.want)
 		}
 	}

@@ -68,9 +68,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
-		if _, err := NewHTTPCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
-			config)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, err := NewHTTPCompiler(o).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, config))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}
@@ -83,9 +82,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		`{"stat_prefix":"tcp","transport_api_version":"V3"}`:                       "grpc_service",
 		`{"stat_prefix":"tcp","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}}`: "V3",
 	} {
-		if _, err := NewNetworkFilterCompiler(o).New("authz",
-			ParseJSON(t, &networkv3.ExtAuthz{}, config)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, config))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v; want %q", config, err, want)
 		}
 	}

@@ -139,8 +139,8 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) 
 	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
 		return nil, wrapFieldError("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.ConfigWarningList, err = newAuthzService(c.GetGrpcService(), c.GetHttpService(), o); err == nil &&
-		f.service == nil {
+	f.service, f.ConfigWarningList, err = newAuthzService(c.GetGrpcService(), c.GetHttpService(), o)
+	if err == nil && f.service == nil {
 		err = errors.New("grpc_service or http_service is required")
 	}
 	return f, err

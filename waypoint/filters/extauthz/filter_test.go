@@ -193,13 +193,14 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 		if e.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
 			t.Fatalf("%s %s: Request() continued, want Stop", c.cluster, c.response)
 		}
-		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details ||
+		r := x.TakeReply()
+		if r.Status != c.status || r.Details != c.details ||
 			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
 			t.Errorf("%s %s: reply = %+v, want %v with %v and the UAEX flag",
 				c.cluster, c.response, r, c.status, c.details)
 		}
-		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" ||
-			!strings.Contains(a.Reason(), "service") {
+		a := &x.Record.Authz
+		if a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" || !strings.Contains(a.Reason(), "service") {
 			t.Errorf("%s %s: recorded decision = %+v, want a CUSTOM denial that mentions the service",
 				c.cluster, c.response, a)
 		}
@@ -271,12 +272,14 @@ func TestShadowMode(t *testing.T) {
 	if err := events.Run(ended); err != nil {
 		t.Fatal(err)
 	}
-	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 ||
+	got := log.String()
+	if strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 ||
 		strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {
 		t.Errorf("log = %v, want dry-run denials of two requests and one connection", got)
 	}
 	var counted strings.Builder
-	if err := e.deps.AuthzDecisionMetrics.WritePrometheus(&counted); err != nil ||
+	err := e.deps.AuthzDecisionMetrics.WritePrometheus(&counted)
+	if err != nil ||
 		strings.Count(counted.String(), "enforced") != 1 ||
 		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
 		t.Errorf("metrics = %v (error: %v), want one enforced series and a dry-run denial", counted.String(), err)

@@ -220,7 +220,8 @@ func (m *middleware) serveNextHandler(w http.ResponseWriter, r *http.Request) {
 		defer context.AfterFunc(ctx, c.stopWaitingForUpstream)()
 	}
 	rw, direct := w.(*responseWriter)
-	switch got, passes := c.forwardAndWait(r, direct && (*call)(rw) == c); {
+	got, passes := c.forwardAndWait(r, direct && (*call)(rw) == c)
+	switch {
 	case got != nil:
 		c.copyResponse(ctx, w, got)
 	case !passes:
@@ -301,7 +302,8 @@ func (m *middleware) Response(x *filter.Exchange) {
 func (c *call) deliverResponse() (passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	switch h := c.exchange.Response; {
+	h := c.exchange.Response
+	switch {
 	case c.isLocalReply || c.middlewareReturned:
 	case c.passThrough || h.Status == http.StatusSwitchingProtocols:
 		c.passThrough = true

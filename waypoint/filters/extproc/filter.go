@@ -190,9 +190,10 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 }
 
 func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.ExternalProcessor) (err error) {
-	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
+	f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
 		// Without mutation_rules, Envoy's default restrictions apply.
-		&rulesv3.HeaderMutationRules{})); err != nil {
+		&rulesv3.HeaderMutationRules{}))
+	if err != nil {
 		return fmt.Errorf("mutation_rules.%w", err)
 	}
 	forward := c.GetForwardRules()
@@ -202,9 +203,10 @@ func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.Extern
 	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL,
+	f.attributes, f.ConfigWarningList, err = compileAttributes(f.RouteOptions.Format.CEL,
 		c.GetRequestAttributes(),
-		c.GetResponseAttributes()); err != nil {
+		c.GetResponseAttributes())
+	if err != nil {
 		return err
 	}
 	base += "ext_proc."
@@ -263,7 +265,8 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
 	// As in Envoy, a route overrides only the virtual host's settings that it
 	// specifies.
 	for _, c := range route.FilterConfigs(x, f.Name()) {
-		switch r, ok := c.(*routeConfig); {
+		r, ok := c.(*routeConfig)
+		switch {
 		case !ok:
 		case r.disabled:
 			s, initial = f.routeOverridableSettings, nil

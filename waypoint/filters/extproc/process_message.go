@@ -43,9 +43,8 @@ func (se *session) sendAndApply(s httpDirection, h *message.Head) filter.Action 
 		if err == nil {
 			replaced, err = se.applyHeadersResponse(s, h, a, early)
 		}
-		if action := se.actionForError(err,
-			early != nil && early.holdsData()); action != filter.Continue ||
-			replaced {
+		action := se.actionForError(err, early != nil && early.holdsData())
+		if action != filter.Continue || replaced {
 			return action
 		}
 	}
@@ -207,8 +206,8 @@ func (se *session) roundTrip(s httpDirection, q *procRequest, startBody func()) 
 		}
 		// The processor may override the body mode before it responds to the
 		// headers.
-		if sentBytes := se.mode[s].isDuplex(); !se.overrideMode(a.GetModeOverride()) || sentBytes ||
-			!se.mode[s].isDuplex() {
+		sentBytes := se.mode[s].isDuplex()
+		if !se.overrideMode(a.GetModeOverride()) || sentBytes || !se.mode[s].isDuplex() {
 			return nil, spuriousMessageError(
 				"a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}
@@ -307,7 +306,8 @@ func (se *session) storeReturnedDynamicMetadata(a *procResponse) {
 // request headers, and either the processor's response or route_cache_action
 // calls for it.
 func (se *session) maybeClearRoute(s httpDirection, m *servicev3.CommonResponse) {
-	switch wanted := m.GetClearRouteCache(); {
+	wanted := m.GetClearRouteCache()
+	switch {
 	case s != dirRequest:
 	case m.GetHeaderMutation() == nil:
 		if wanted {
@@ -387,8 +387,8 @@ func (se *session) applyBodyResponse(
 	if partial && !se.responseMemory.Grow(len(body)) {
 		return rpc.ErrNoMemory
 	}
-	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial &&
-		((changed && n != len(body)) || (!changed && n != sentBytes)) {
+	n, err := strconv.Atoi(h.Fields.Value(header.ContentLength))
+	if err == nil && !partial && ((changed && n != len(body)) || (!changed && n != sentBytes)) {
 		return invalidMutationError("mismatch between content length and the length of the mutated body")
 	}
 	switch {

@@ -75,7 +75,8 @@ func (m processingMode) validate() error {
 	for s, names := range [...][2]string{
 		{"request_body_mode", "request_trailer_mode"}, {"response_body_mode", "response_trailer_mode"},
 	} {
-		switch p := m[s]; {
+		p := m[s]
+		switch {
 		case p.bodyMode == extprocv3.ProcessingMode_GRPC:
 			return errors.New(names[0] + ": GRPC is not supported")
 		case p.isDuplex() && !p.sendTrailers:

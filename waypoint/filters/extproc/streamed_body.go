@@ -336,7 +336,8 @@ func (sb *streamedBody) nextDuplexChunk() error {
 	if sb.direction == dirResponse {
 		r, t = a.GetResponseBody(), a.GetResponseTrailers()
 	}
-	switch streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse(); {
+	streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse()
+	switch {
 	case streamed != nil:
 		sb.session.parentFilter.incCounter("stream_msgs_received")
 		sb.unreadBytes = streamed.GetBody()

@@ -97,8 +97,8 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 func TestGRPCAbort(t *testing.T) {
 	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+hundredPercentJSON+`}}`)
 	got := x.TakeReply()
-	if code, ok := got.GRPCStatus.Code(); a != filter.Stop || !ok || code != 14 || got.Status != 200 ||
-		got.Body != "mine" {
+	code, ok := got.GRPCStatus.Code()
+	if a != filter.Stop || !ok || code != 14 || got.Status != 200 || got.Body != "mine" {
 		t.Errorf(`Request() = %v with reply %+v, want Stop, status 200, gRPC status 14 and body "mine"`, a, got)
 	}
 }
@@ -176,13 +176,13 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	// A header can lower the percentage but cannot raise it.
 	f.randomValues = []uint64{10}
-	if _, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
-		"x-envoy-fault-abort-request-percentage: 10"); a != filter.Continue {
+	_, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429", "x-envoy-fault-abort-request-percentage: 10")
+	if a != filter.Continue {
 		t.Error("Request() with a percentage equal to the random draw stopped, want Continue")
 	}
 	f.randomValues = []uint64{50}
-	if _, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429",
-		"x-envoy-fault-abort-request-percentage: 100"); a != filter.Continue {
+	_, a = f.sendRequest(t, config, "x-envoy-fault-abort-request: 429", "x-envoy-fault-abort-request-percentage: 100")
+	if a != filter.Continue {
 		t.Error("the percentage header raised the configured percentage, want Continue")
 	}
 	for _, bad := range []string{"99", "600", "-1", "x", ""} {
@@ -219,8 +219,8 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"delay":{}}`:                    "FaultDelaySecifier",
 		`{"delay":{"fixed_delay":"-1s"}}`: "FixedDelay",
 	} {
-		if _, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, err := c.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("NewPerRouteConfig(%s) error = %v, want it to contain %q", config, err, want)
 		}
 	}

@@ -182,7 +182,8 @@ func (jd *jsonDecoder) encodeDelimited(number protowire.Number, fill func() erro
 // encodeMessage encodes the JSON value text as a message of type d.
 func (jd *jsonDecoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
 	isObject, isArray := text[0] == '{', text[0] == '['
-	switch name := d.FullName(); {
+	name := d.FullName()
+	switch {
 	case !isObject && !isArray:
 		return jd.convertMessage(d, text, scalarMemoryPerInputByte*len(text))
 	case len(text) <= jd.largeMessageBytes:

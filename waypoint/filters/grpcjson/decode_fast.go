@@ -44,7 +44,8 @@ func appendFlatObject(out []byte, f protoreflect.FieldDescriptor, text []byte) (
 func appendScalar(wire []byte, f protoreflect.FieldDescriptor, value []byte) (_ []byte, ok bool) {
 	var n int64
 	var err error
-	switch kind := f.Kind(); {
+	kind := f.Kind()
+	switch {
 	case kind == protoreflect.StringKind && value[0] == '"' && !bytes.Contains(value, []byte(`\`)):
 		return appendField(wire, f.Number(), value[1:len(value)-1]), true
 	case kind == protoreflect.Int32Kind:

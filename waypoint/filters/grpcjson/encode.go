@@ -158,7 +158,8 @@ func (e *jsonEncoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte
 		}
 	}
 	cost := structureMemoryPerInputByte
-	switch name := d.FullName(); {
+	name := d.FullName()
+	switch {
 	case size != len(wire):
 		return errMalformedProtobuf
 	case size <= e.largeMessageBytes:

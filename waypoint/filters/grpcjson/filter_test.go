@@ -252,8 +252,8 @@ func FuzzCall(f *testing.F) {
 	}
 	transcoder := newTestServiceFilter(f, "")
 	f.Fuzz(func(t *testing.T, request string) {
-		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") &&
-			!strings.HasPrefix(got, "Raw") {
+		got := callEchoService(transcoder, request)
+		if strings.HasSuffix(got, " cut off") && !strings.HasPrefix(got, "Raw") {
 			t.Errorf("response = %q, want it complete", got)
 		}
 	})

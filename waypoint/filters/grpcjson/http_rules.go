@@ -71,12 +71,12 @@ func (rs *httpRuleSet) add(m protoreflect.MethodDescriptor, path string, annotat
 		if r.pathTemplate, err = parseTemplate(text); err != nil {
 			return fmt.Errorf("%s: %w", text, err)
 		}
-		if r.requestBodyField, r.requestIsHTTPBody, err = resolveBodyField(m.Input(),
-			annotation.GetBody()); err != nil {
+		r.requestBodyField, r.requestIsHTTPBody, err = resolveBodyField(m.Input(), annotation.GetBody())
+		if err != nil {
 			return fmt.Errorf("body: %w", err)
 		}
-		if r.responseBodyField, r.responseIsHTTPBody, err = resolveBodyField(m.Output(),
-			annotation.GetResponseBody()); err != nil {
+		r.responseBodyField, r.responseIsHTTPBody, err = resolveBodyField(m.Output(), annotation.GetResponseBody())
+		if err != nil {
 			return fmt.Errorf("response_body: %w", err)
 		}
 		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
@@ -143,8 +143,8 @@ const (
 // anyVerb is true, it is always treated as a verb.
 func (rs *httpRuleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
-	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) &&
-		(anyVerb || rs.customVerbs[path[i+1:]]) {
+	i := strings.LastIndexByte(path, ':')
+	if i > strings.LastIndexByte(path, '/') && i+1 < len(path) && (anyVerb || rs.customVerbs[path[i+1:]]) {
 		path, verb = path[:i], path[i+1:]
 	}
 	segments := strings.Split(strings.TrimRight(path, "/"), "/")[1:]

@@ -156,7 +156,8 @@ func (c *codec) normalizeJSONTree(tree any, d protoreflect.MessageDescriptor) (e
 }
 
 func (c *codec) normalizeValue(v any, f protoreflect.FieldDescriptor) (any, error) {
-	switch text, isText := v.(string); {
+	text, isText := v.(string)
+	switch {
 	case f.Message() != nil:
 		return v, c.normalizeJSONTree(v, f.Message())
 	case isText && f.Enum() != nil:

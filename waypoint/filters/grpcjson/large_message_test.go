@@ -84,7 +84,8 @@ func (g jsonGenerator) randomString() string {
 }
 
 func (g jsonGenerator) randomValue(depth int) string {
-	switch kind := g.IntN(5); {
+	kind := g.IntN(5)
+	switch {
 	case depth > 0 && kind < 2:
 		return g.join("[", "]", func(int) string { return g.randomValue(depth - 1) })
 	case depth > 0 && kind < 4:
@@ -150,8 +151,8 @@ func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 			if err := proto.Unmarshal(frame[frameHeaderLen:], messages[i]); err != nil {
 				t.Fatalf("seed %d: Unmarshal() failed: %v", seed, err)
 			}
-			if texts[i], _, err = c.decodeFrame(frame, unlimitedReservation()); err != nil ||
-				json.Unmarshal(texts[i], &values[i]) != nil {
+			texts[i], _, err = c.decodeFrame(frame, unlimitedReservation())
+			if err != nil || json.Unmarshal(texts[i], &values[i]) != nil {
 				t.Fatalf("seed %d: decodeFrame() = %s, %v, want valid JSON", seed, texts[i], err)
 			}
 		}

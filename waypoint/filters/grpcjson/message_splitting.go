@@ -18,7 +18,8 @@ func jsonElements(text []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		depth, start := 0, 1
 		for i := 1; i < len(text); i++ {
-			switch c := text[i]; {
+			c := text[i]
+			switch {
 			case c == '"':
 				i += jsonStringLen(text[i:]) - 1
 			case c == '{' || c == '[':

@@ -91,7 +91,8 @@ func (s *responseStream) Data(p []byte, trailers *header.Fields) (out []byte, _ 
 // delimiters that the print options require.
 func (s *responseStream) appendDelimitedMessage(out, text []byte) []byte {
 	before, after := "[", ""
-	switch p := s.options.GetPrintOptions(); {
+	p := s.options.GetPrintOptions()
+	switch {
 	case s.responseIsHTTPBody:
 		before = ""
 	case p.GetStreamSseStyleDelimited():

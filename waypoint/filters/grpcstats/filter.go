@@ -92,8 +92,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response starts counting response messages if the response has a gRPC content
 // type. Other responses, such as an intermediary's error page, are not counted.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.PrivateData(f).(*callState); ok &&
-		strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
+	c, ok := x.PrivateData(f).(*callState)
+	if ok && strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
 		x.AddBodyFilter(&c.responseFrames)
 	}
 }

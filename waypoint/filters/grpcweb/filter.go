@@ -105,8 +105,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !x.HasBody() {
 		return // any gRPC status is in the headers
 	}
-	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK &&
-		(message.IsGRPC(contentType) || (web && !text)) {
+	web, text := classifyContentType(contentType)
+	if x.Response.Status == http.StatusOK && (message.IsGRPC(contentType) || (web && !text)) {
 		x.AddBodyFilter(&responseEncoder{useBase64: a.useBase64})
 		return
 	}

@@ -172,7 +172,8 @@ func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 			h.DelByName(m.Name)
 			continue
 		}
-		switch v, ok := m.RenderValue(r); {
+		v, ok := m.RenderValue(r)
+		switch {
 		case !ok && m.Overwrites():
 			h.DelByName(m.Name)
 		case !ok || !m.AppliesTo(h):

@@ -128,8 +128,8 @@ func compileMetadataEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, erro
 			return nil, err
 		}
 		var ok bool
-		if e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(),
-			e.rewritePattern.NumSubexp()); !ok {
+		e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(), e.rewritePattern.NumSubexp())
+		if !ok {
 			e.rewritePattern = nil // Envoy accepts it but replaces nothing
 		}
 	}

@@ -126,8 +126,8 @@ func TestRequestHeadersAreCopiedToMetadata(t *testing.T) {
 			if got != c.want {
 				t.Errorf("metadata = %v, want %v", got, c.want)
 			}
-			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 &&
-				strings.HasPrefix(c.headers[0], "x-version") {
+			_, present := x.Request.Get("x-version")
+			if present == c.removed && len(c.headers) > 0 && strings.HasPrefix(c.headers[0], "x-version") {
 				t.Errorf("x-version present = %v, want %v", present, !present)
 			}
 		})
@@ -155,8 +155,9 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 		`{"header": "a", "on_header_missing": {"key": "k"}}`,
 		`{"header": "a", "on_header_present": {"key": "k", "value": "v", "regex_value_rewrite": {"pattern": {"regex": "a"}, "substitution": ""}}}`,
 	} {
-		if _, err := NewHTTPCompiler().New("h2m",
-			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
+		_, err := NewHTTPCompiler().New("h2m",
+			filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`))
+		if err == nil {
 			t.Errorf("compiling %s succeeded, want an error", rules)
 		}
 	}

@@ -65,7 +65,8 @@ func TestPlaceholderKeyIsReported(t *testing.T) {
 	keys := `{\"keys\":[{\"e\":\"AQAB\",\"kty\":\"RSA\",\"n\":\"` +
 		base64.RawURLEncoding.EncodeToString([]byte(istiodPlaceholderModulusPrefix+"https://keys.example")) + `\"}]}`
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"`+keys+`"}}`, "")
-	if n := Warnings(f); len(n) != 1 || !strings.Contains(n[0],
+	n := Warnings(f)
+	if len(n) != 1 || !strings.Contains(n[0],
 		`local_jwks: all tokens from issuer "me" will be rejected: istiod could not fetch the JWKS`) {
 		t.Errorf("warnings = %q, want one that istiod could not fetch the JWKS", n)
 	}

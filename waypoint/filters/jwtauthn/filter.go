@@ -247,7 +247,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v := &verification{exchange: x, filter: f, now: x.Record.Start}
 	// Saved before tokens are removed from it.
 	path := x.Request.Path
-	switch s := r.evaluate(v); {
+	s := r.evaluate(v)
+	switch {
 	case v.didClientDisconnect:
 		return filter.Abandon
 	case s != statusValid:

@@ -42,8 +42,8 @@ func TestIstiodConfigAllowsMissingOrValidToken(t *testing.T) {
 	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
 		t.Errorf(`sub in the metadata = %q, want "joe"`, got)
 	}
-	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 ||
-		got[1].GetStringValue() != "write" {
+	got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues()
+	if len(got) != 2 || got[1].GetStringValue() != "write" {
 		t.Errorf(`scope in the metadata = %v, want two scopes, the second "write"`, got)
 	}
 	for name, want := range map[string]string{"x-sub": "joe", "x-plan": "gold", "authorization": ""} {
@@ -125,8 +125,8 @@ func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	for _, alg := range []string{"none", "None", "NONE", "", "rs256"} {
 		unsigned := encode([]byte(`{"alg":"`+alg+`"}`)) + "." + encode([]byte(`{"iss":"me"}`)) + "."
 		for _, signature := range []string{"", "AA"} {
-			if got := runFilter(f,
-				New("GET", "/", bearerHeader(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
+			got := runFilter(f, New("GET", "/", bearerHeader(unsigned+signature)))
+			if !strings.HasPrefix(got, "401 Jwt ") {
 				t.Errorf("algorithm %q: reply = %q, want 401", alg, got)
 			}
 		}
@@ -383,8 +383,8 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"rules":[{"match":{"safe_regex":{"regex":"("}}}]}`:                                                       `rules[0].match.safe_regex`,
 		`{"requirement_map":{"x":{"requires_all":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}}`: `requirement_map["x"]: requirements[0]: provider "p"`,
 	} {
-		if _, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want %s", config, err, want)
 		}
 	}
@@ -395,8 +395,9 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 	if n := Warnings(f); len(n) != 1 {
 		t.Errorf("warnings = %q, want one", n)
 	}
-	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
-		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
+	got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/",
+		bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))))
+	if got != "401 Jwks doesn't have any valid public key" {
 		t.Errorf(`replies = %q, want only "401 Jwks doesn't have any valid public key"`, got)
 	}
 }

@@ -84,8 +84,8 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	}
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
-		if got := runFilter(f,
-			New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id)))); got != want {
+		got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id))))
+		if got != want {
 			t.Errorf("key %s: reply = %q, want %q", id, got, want)
 		}
 	}
@@ -238,15 +238,15 @@ func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
 			if got := runFilter(f, x); got != "" {
 				t.Fatalf("reply to a valid token = %q, want none", got)
 			}
-			if got := x.Metadata.Get(metadataNamespace,
-				"header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
+			got := x.Metadata.Get(metadataNamespace, "header").GetStructValue().GetFields()["alg"].GetStringValue()
+			if got != "RS256" {
 				t.Errorf("alg in the header metadata = %q, want RS256", got)
 			}
 			if n := GetFakeCallbacks(x).ClearRouteCalls; n != cleared {
 				t.Errorf("%s: ClearRouteCalls = %d, want %v", fields, n, cleared)
 			}
-			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil &&
-				p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
+			p := x.Metadata.Get(metadataNamespace, "payload")
+			if p != nil && p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
 				t.Errorf("payload metadata = %v, want the blank scope unchanged", p)
 			}
 		}

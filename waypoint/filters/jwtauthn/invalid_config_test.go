@@ -39,8 +39,8 @@ func TestInvalidConfigErrorNamesField(t *testing.T) {
 			`},"rules":[{"match":{"prefix":"/"},"requires":{"extract_only_without_validation":{}}}]}`: `extract_only_without_validation: `,
 		`{"providers":{"p":{}}}`: "JwksSourceSpecifier",
 	} {
-		if f, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		f, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s = %v, %v; want %q", config, f, err, want)
 		}
 	}

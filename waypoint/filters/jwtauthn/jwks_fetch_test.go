@@ -218,8 +218,8 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 				t.Errorf("cause, reason = %v, %s, want TokenKeysMissing because the waypoint could not fetch the JWKS",
 					r.Cause, r.Reason)
 			}
-			if p := s.outages.Problems(); len(p) != 1 || p[0].TrafficImpact != problems.ServesNone ||
-				!strings.Contains(p[0].Error, want) {
+			p := s.outages.Problems()
+			if len(p) != 1 || p[0].TrafficImpact != problems.ServesNone || !strings.Contains(p[0].Error, want) {
 				t.Errorf("problems %+v, want %q", p, want)
 			}
 			failed := time.Since(s.startTime)

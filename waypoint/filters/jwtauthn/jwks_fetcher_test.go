@@ -130,8 +130,8 @@ func TestUnknownKeyTriggersRefetch(t *testing.T) {
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	rotated := bearerHeader(w.sign(t, "ES256", `{"iss":"me"}`))
 	for range 3 {
-		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() ||
-			s.requestCount.Load() != 1 {
+		got := runFilter(f, New("GET", "/", rotated))
+		if got != "401 "+statusUnknownKey.String() || s.requestCount.Load() != 1 {
 			t.Fatalf("reply = %q after %d fetches, want 401 %v after 1", got, s.requestCount.Load(), statusUnknownKey)
 		}
 	}

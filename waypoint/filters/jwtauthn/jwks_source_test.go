@@ -66,15 +66,15 @@ func TestNewJWKSSource(t *testing.T) {
 		}
 	}
 	for timeout, want := range map[string]time.Duration{"2s": 2 * time.Second, "0s": defaultFetchTimeout} {
-		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
-			`{"http_uri":{"uri":"https://keys","cluster":"c","timeout":"`+timeout+`"}}`)); err != nil ||
-			got.timeout != want {
+		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
+			`{"http_uri":{"uri":"https://keys","cluster":"c","timeout":"`+timeout+`"}}`))
+		if err != nil || got.timeout != want {
 			t.Errorf("timeout %s: newJWKSSource() timeout = %v %v, want %v", timeout, got.timeout, err, want)
 		}
 	}
 	for _, uri := range []string{"", "keys", "/keys", "ftp://keys/", "http:///keys", "http://[keys/"} {
-		if got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{},
-			`{"http_uri":{"uri":"`+uri+`","cluster":"c"}}`)); err == nil {
+		got, err := newJWKSSource(ParseJSON(t, &jwtv3.RemoteJwks{}, `{"http_uri":{"uri":"`+uri+`","cluster":"c"}}`))
+		if err == nil {
 			t.Errorf("newJWKSSource(%q) = %+v, want an error", uri, got)
 		}
 	}

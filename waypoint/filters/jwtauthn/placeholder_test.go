@@ -55,8 +55,8 @@ func TestDetectsFakeJWKSFromNewerIstiod(t *testing.T) {
 
 func TestNonRSAKeysAreNotMistakenForIstiodFakeJWKS(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
-		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil ||
-			set.describeIstiodFetchFailure() != "" {
+		set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg)))
+		if err != nil || set.describeIstiodFetchFailure() != "" {
 			t.Errorf("parseJWKS() for %s: error = %v, want a set that is not istiod's placeholder", alg, err)
 		}
 	}

@@ -79,8 +79,8 @@ func TestEachRequestIsCountedOnce(t *testing.T) {
 			}
 			SetPerRouteConfig(x, route)
 		}
-		if got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`),
-			x); (got == "") != strings.HasPrefix(c.want, "allowed") {
+		got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`), x)
+		if (got == "") != strings.HasPrefix(c.want, "allowed") {
 			t.Errorf("%+v: reply = %q, want %v", c, got, c.want)
 		}
 		checkCounters(t, f.stats, c.want)
@@ -97,8 +97,8 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 	for name, forged := range map[string]bool{"x-all": true, "x-sub": true, "x-other": false} {
 		x := New("GET", "/", name+": 1")
 		got := runFilter(f, x)
-		if _, there := x.Request.Get(name); got != "" || there == forged ||
-			(GetFakeCallbacks(x).ClearRouteCalls == 1) != forged {
+		_, there := x.Request.Get(name)
+		if got != "" || there == forged || (GetFakeCallbacks(x).ClearRouteCalls == 1) != forged {
 			t.Errorf("%s: reply = %q, header present = %t, ClearRouteCalls = %d, want removed and cleared = %v",
 				name, got, there, GetFakeCallbacks(x).ClearRouteCalls, forged)
 		}
@@ -146,8 +146,8 @@ func TestTimeClaimsAreEnforcedWithClockSkew(t *testing.T) {
 	} {
 		x := New("GET", "/", bearerHeader(f.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
-		if got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", c.fields), ""),
-			x); got != expectedReplyForStatus(c.want) {
+		got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", c.fields), ""), x)
+		if got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s%s at %d: %q, want %v", c.claims, c.fields, c.now, got, c.want)
 		}
 	}
@@ -199,8 +199,8 @@ func TestMostSpecificProviderFailureIsReported(t *testing.T) {
 				x.Request.Fields.Append(name, tokens[s])
 			}
 		}
-		if got := runFilter(f.buildFilterWithRequirement(t, providers, c.requires),
-			x); got != expectedReplyForStatus(c.want) {
+		got := runFilter(f.buildFilterWithRequirement(t, providers, c.requires), x)
+		if got != expectedReplyForStatus(c.want) {
 			t.Errorf("%s: %v and %v: %q, want %v", c.requires, c.p, c.q, got, c.want)
 		}
 	}

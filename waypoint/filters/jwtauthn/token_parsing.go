@@ -167,7 +167,8 @@ func parseJSONObject(b []byte) (*structpb.Struct, bool) {
 func jsonDepth(b []byte) (deepest int) {
 	depth, quoted := 0, false
 	for i := 0; i < len(b); i++ {
-		switch c := b[i]; {
+		c := b[i]
+		switch {
 		case quoted && c == '\\':
 			i++
 		case c == '"':

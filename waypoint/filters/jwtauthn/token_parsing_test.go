@@ -136,8 +136,8 @@ func TestUnusableKeyErrors(t *testing.T) {
 		{"RS256", map[string]any{"e": "AA"}, "e is not a valid RSA exponent"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
 	} {
-		if _, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members)); err == nil ||
-			!strings.Contains(err.Error(), c.want) {
+		_, err := parseJWKS(jwksWithKeyFieldOverrides(t, c.alg, c.members))
+		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s %v: parseJWKS() error = %v, want %s", c.alg, c.members, err, c.want)
 		}
 	}

@@ -183,8 +183,8 @@ func (s *rateLimitSettings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o
 	if s.rateLimits, notes[0], err = route.CompileRateLimits(c.GetRateLimits(), o); err != nil {
 		return err
 	}
-	if s.responseHeaders, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(),
-		o); err != nil {
+	s.responseHeaders, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o)
+	if err != nil {
 		return err
 	}
 	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers",

@@ -237,8 +237,8 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
 	w.expectEqual(sendRequests(3, f, at(off)), "200 200 200")
 	w.expectEqual(sendRequests(3, f, defaultRequest), "200 200 429")
-	if _, err := w.compiler.NewPerRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{},
-		`{"stat_prefix":"x"}`)); err == nil || !strings.Contains(err.Error(), "token_bucket") {
+	_, err := w.compiler.NewPerRouteAt("", ParseJSON(t, &localv3.LocalRateLimit{}, `{"stat_prefix":"x"}`))
+	if err == nil || !strings.Contains(err.Error(), "token_bucket") {
 		t.Errorf("compiling a route without a bucket = %v, want an error about token_bucket", err)
 	}
 }

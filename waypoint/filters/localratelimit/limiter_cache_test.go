@@ -53,9 +53,8 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		}
 		w.expectEqual(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
 	}
-	if used, counted := heapAlloc()-before,
-		f.rateLimitSettings.limiters.perConnBytes.Load(); used > 2*maxConnLimiterBytes ||
-		counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
+	used, counted := heapAlloc()-before, f.rateLimitSettings.limiters.perConnBytes.Load()
+	if used > 2*maxConnLimiterBytes || counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
 		t.Errorf("300 connections with 500 users each hold %d bytes with %d counted, want close to %v",
 			used, counted, maxConnLimiterBytes)
 	}

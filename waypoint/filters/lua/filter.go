@@ -166,7 +166,8 @@ func (f *httpFilter) ConfigWarnings() (notes []string) {
 // filter_context value to pass to it. As in Envoy, no script runs if the route
 // names a script that does not exist.
 func (f *httpFilter) scriptForRequest(x *filter.Exchange) (*loadedScript, *structpb.Struct) {
-	switch r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig); {
+	r, ok := x.PerRouteFilterConfig(f.Name()).(*routeConfig)
+	switch {
 	case !ok:
 		return f.defaultScript, f.filterContext
 	case r.disabled:

@@ -205,8 +205,8 @@ func TestScriptModifiesResponse(t *testing.T) {
 	f.Response(x)
 	body := string(filtertest.GetFakeCallbacks(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
-	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" ||
-		length != "4" || log.Len() > 0 {
+	_, server := x.Response.Get("server")
+	if x.Response.Status != 410 || server || body != "gone" || length != "4" || log.Len() > 0 {
 		t.Errorf(`response, body, log = %+v, %q, %s, want 410 with "gone", its length, no server header and an empty log`,
 			x.Response, body, log)
 	}
@@ -233,8 +233,8 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	filtertest.GetFakeCallbacks(x).Body = []byte{}
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
-	if _, length := x.Response.Get("content-length"); body != "ABCDEF(6)" || err != nil ||
-		!strings.Contains(log.String(), `"script log: nil"`) {
+	_, length := x.Response.Get("content-length")
+	if body != "ABCDEF(6)" || err != nil || !strings.Contains(log.String(), `"script log: nil"`) {
 		t.Errorf(`body, error, log = %q, %v, %s, want "ABCDEF(6)" without content-length, and "script log: nil"`,
 			body, err, log)
 	} else if length {
@@ -278,7 +278,8 @@ func TestCompileRejectsInvalidScripts(t *testing.T) {
 	}
 	f, _ := buildFilter(t, scriptConfig(
 		"function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
-	if notes := fmt.Sprint(f.ConfigWarnings()); !strings.Contains(notes, "line 2: io.open is not supported") ||
+	notes := fmt.Sprint(f.ConfigWarnings())
+	if !strings.Contains(notes, "line 2: io.open is not supported") ||
 		!strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
 		t.Errorf("warnings = %s, want io.open on line 2 and setUpstreamOverrideHost on line 3", notes)
 	}
@@ -322,8 +323,8 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 		f.Request(x)
 		filters, counts = append(filters, f), counts+x.TakeReply().Body
 	}
-	if shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript; !shared ||
-		counts != "121" {
+	shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript
+	if !shared || counts != "121" {
 		t.Errorf("script shared = %v with counters %s, want true and 121", shared, counts)
 	}
 }

@@ -100,7 +100,8 @@ func setHeader(t *vm.Thread, add bool) int {
 	if strings.ContainsAny(value, "\r\n\x00") {
 		abortScriptf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
 	}
-	switch outcome := h.Set(name, value, add); {
+	outcome := h.Set(name, value, add)
+	switch {
 	case outcome == callout.SetHeaderInvalidPseudo:
 		abortScriptf("cannot set pseudo-header %.100q to %.100q", name, value)
 	case outcome == callout.SetHeaderInvalid:

@@ -47,7 +47,8 @@ func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
 	ls := runningScriptCall(t).luaState.script
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch isGauge, known := s.isGaugeByName[name]; {
+	isGauge, known := s.isGaugeByName[name]
+	switch {
 	case known && isGauge != gauge:
 		abortScriptf("statistic %.100q already exists with another type", name)
 	case !known && ls.metricsMemoryBytes+len(name)+statOverheadBytes > maxStatBytes:

@@ -115,8 +115,8 @@ func Baggage(node *corev3.Node) string {
 // "pod" if the kind is not recognized.
 func workloadKindFromOwner(owner, workload string) string {
 	rest, ok := strings.CutSuffix(owner, "s/"+workload)
-	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok &&
-		(kind == "deployment" || kind == "job" || kind == "cronjob") {
+	kind := rest[strings.LastIndexByte(rest, '/')+1:]
+	if ok && (kind == "deployment" || kind == "job" || kind == "cronjob") {
 		return kind
 	}
 	return "pod"

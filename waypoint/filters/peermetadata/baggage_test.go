@@ -118,8 +118,9 @@ func TestProxySendsItsBaggageHeader(t *testing.T) {
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("response baggage = %q, want %q", v, want)
 	}
-	if _, ok := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n",
-		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseFilter); ok {
+	_, ok := MustCompile(t, peermetadata.NewHTTPCompiler(testOptions), "n",
+		ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.ResponseFilter)
+	if ok {
 		t.Error("a filter without local metadata handles responses, want no empty baggage header")
 	}
 }

@@ -254,8 +254,8 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 		t.Errorf(`authority %q, metadata %q, want limits.shop and "t"`, a, m)
 	}
 	plan, _ := x.Request.Get("x-plan")
-	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed ||
-		x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
+	_, framed := x.Request.Get("transfer-encoding")
+	if plan != "gold" || framed || x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
 		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v, want the plan gold in both and no transfer-encoding",
 			plan, framed, x.Metadata.NamespaceAsStruct(filterName))
 	}
@@ -301,22 +301,25 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	}
 	f.expectCounters(map[string]uint64{"mine.over_limit": 1})
 
-	if r, headers = runFilter(f.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
-		f.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
+	r, headers = runFilter(f.buildFilter(serviceCluster, `"enable_retry_after_header":true`),
+		f.newRequest(perUserLimits, "x-user: joe"))
+	if r == nil || !strings.HasSuffix(headers, "retry-after 1") {
 		t.Errorf("reply headers = %q, want retry-after 1 last", headers)
 	}
-	if r, headers = runFilter(f.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
-		f.newRequest(perUserLimits, "x-user: joe")); r != nil ||
-		!strings.Contains(headers, "x-envoy-ratelimited true") {
+	r, headers = runFilter(f.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`),
+		f.newRequest(perUserLimits, "x-user: joe"))
+	if r != nil || !strings.Contains(headers, "x-envoy-ratelimited true") {
 		t.Errorf("reply and headers when not enforced = %+v, %s, want no reply and x-envoy-ratelimited", r, headers)
 	}
 	n := f.service.requestCount()
-	if r, _ = runFilter(f.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
-		f.newRequest(perUserLimits, "x-user: joe")); r != nil || f.service.requestCount() != n {
+	r, _ = runFilter(f.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`),
+		f.newRequest(perUserLimits, "x-user: joe"))
+	if r != nil || f.service.requestCount() != n {
 		t.Errorf("reply when not enabled = %+v, want none and no call", r)
 	}
-	if r, _ = runFilter(f.buildFilter(serviceCluster, `"request_type":"internal"`),
-		f.newRequest(perUserLimits, "x-user: joe")); r != nil {
+	r, _ = runFilter(f.buildFilter(serviceCluster, `"request_type":"internal"`),
+		f.newRequest(perUserLimits, "x-user: joe"))
+	if r != nil {
 		t.Errorf("reply with request_type internal = %+v, want none", r)
 	}
 }
@@ -338,9 +341,10 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 		}
 	}
 	f.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
-	if r, _ := runFilter(f.buildFilter(serviceCluster,
+	r, _ := runFilter(f.buildFilter(serviceCluster,
 		`"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`),
-		f.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
+		f.newRequest(perUserLimits, "x-user: joe"))
+	if r == nil || r.Status != 503 {
 		t.Errorf("reply = %+v, want 503", r)
 	}
 	// After the service recovers, the next request calls it immediately.
@@ -355,8 +359,8 @@ func TestCallToHangingServiceTimesOut(t *testing.T) {
 	w.service.mutateUnderLock(func(s *fakeService) { s.callBlockedSignal = make(chan struct{}) })
 	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even reach the service
-	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil ||
-		r.Details != "rate_limiter_error" {
+	r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe"))
+	if r == nil || r.Details != "rate_limiter_error" {
 		t.Errorf("reply = %+v, want rate_limiter_error", r)
 	}
 }
@@ -439,8 +443,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		if !strings.Contains(config, "domain") {
 			config += `,"domain":"x"`
 		}
-		if _, err := f.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil ||
-			!strings.Contains(err.Error(), want) {
+		_, err := f.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("compiling %s: error = %v, want %q", config, err, want)
 		}
 	}

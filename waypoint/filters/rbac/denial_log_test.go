@@ -159,8 +159,8 @@ func TestDryRunDenialIsReported(t *testing.T) {
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
 		t.Errorf("recorded decision = %+v, want Continue without a verdict", x.Record.Authz)
 	}
-	if got := strings.Join(r.flushLines(t),
-		"\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
+	got := strings.Join(r.flushLines(t), "\n")
+	if !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Errorf("log = %v, want a dry-run denial of GET / by shop/no-admin rules[2]", got)
 	}
@@ -202,7 +202,8 @@ func TestDeniedConnectionIsReported(t *testing.T) {
 	if got := formatAuthzLogFields(&c.Authz); got != "none||ALLOW|denied|"+reason {
 		t.Errorf("logged decision = %q, want %q", got, "none||ALLOW|denied|"+reason)
 	}
-	if got := strings.Join(r.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+
+	got := strings.Join(r.flushLines(t), "\n")
+	if got != `level=INFO msg="connection denied" source=`+Principal+
 		` policy=none reason="`+reason+
 		`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
 		t.Errorf(`log = %v, want one "connection denied" line with the reason %q and the hint about TCP`, got, reason)

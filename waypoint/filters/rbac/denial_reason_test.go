@@ -74,8 +74,8 @@ func TestDenialExplanationsAreRateLimitedByPolicySize(t *testing.T) {
 	defer a.release()
 	d := &DenialLogger{cpuLimiterForExplanations: tokenBucket{tokens: 5000, lastRefill: at}}
 	d.explainDecision(set, a, at)
-	if want := 5000 - explanationBaseTokenCost - set.Why(&a.authzRequest,
-		maxConditionsPerExplanation).Spent; d.cpuLimiterForExplanations.tokens != float64(want) {
+	want := 5000 - explanationBaseTokenCost - set.Why(&a.authzRequest, maxConditionsPerExplanation).Spent
+	if d.cpuLimiterForExplanations.tokens != float64(want) {
 		t.Errorf("%v clauses are left, want %d", d.cpuLimiterForExplanations.tokens, want)
 	}
 }

@@ -101,8 +101,8 @@ func TestDenyNamesThePolicy(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Fatal("Request(POST) was allowed, want Stop")
 	}
-	if r := x.TakeReply(); r.Details !=
-		"rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
+	r := x.TakeReply()
+	if r.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_post]-rule[0]]" {
 		t.Errorf("reply = %+v, want details that name ns[a]-policy[no_post]-rule[0]", r)
 	}
 	if x.Record.Policy != "ns[a]-policy[no post]-rule[0]" {
@@ -367,9 +367,9 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 	if f.Request(x) != filter.Continue {
 		t.Error("Request() on a route without rules stopped, want Continue")
 	}
-	if _, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
-		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil ||
-		!strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
+	_, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
+		`{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`))
+	if err == nil || !strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
 		t.Errorf("NewPerRouteConfig() error = %v, want one that names keep_matching", err)
 	}
 }
@@ -382,13 +382,14 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 		`{"shadow_matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"rules":{"policies":{"p":{"permissions":[{"any":true}],"principals":[{"any":true}],"condition":{}}}}}`,
 	} {
-		if f, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
-			ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
+		f, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
+			ParseJSON(t, &httpv3.RBAC{}, config))
+		if err == nil {
 			t.Errorf("compiling %s = %v, want an error", config, f)
 		}
 	}
-	if _, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n",
-		&networkv3.RBAC{}); err == nil {
+	_, err := rbac.NewHTTPCompiler(rbac.Options{Stats: metrics.NewStats()}).New("n", &networkv3.RBAC{})
+	if err == nil {
 		t.Error("New() with a network config succeeded, want an error")
 	}
 }
@@ -405,7 +406,8 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 		t.Errorf("Connect() to port 80 = %+v, want no denial", d)
 	}
 	conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:9000")
-	if d := f.Connect(conn); d == nil ||
+	d := f.Connect(conn)
+	if d == nil ||
 		d.TerminationDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" ||
 		d.ResponseFlag != 0 {
 		t.Errorf("Connect() to port 9000 = %+v, want a denial by no_9000 without a response flag", d)
@@ -416,9 +418,10 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	if len(Warnings(f)) != 1 {
 		t.Errorf("warnings = %q, want one", Warnings(f))
 	}
-	if _, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
+	_, err := rbac.NewNetworkFilterCompiler(rbac.Options{Stats: stats}).New("n",
 		ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-			singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
+			singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	if err == nil {
 		t.Error("compiling header rules for a network filter succeeded, want an error")
 	}
 }
@@ -598,8 +601,8 @@ func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 			seen["tcp"]++
 			f := MustCompile(t, rbac.NewNetworkFilterCompiler(rbac.Options{Stats: metrics.NewStats()}),
 				"envoy.filters.network.rbac", m)
-			if d := f.Connect(New("GET", "/").Conn); d == nil ||
-				d.TerminationDetails != "rbac_access_denied_matched_policy[none]" {
+			d := f.Connect(New("GET", "/").Conn)
+			if d == nil || d.TerminationDetails != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)
 			}
 		}

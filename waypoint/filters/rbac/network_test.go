@@ -232,8 +232,8 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 					Shadow                         bool
 				} `json:"rbac_audit_log"`
 			}
-			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal ||
-				l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
+			err := json.Unmarshal([]byte(line), &l)
+			if err != nil || l.Line.Principal != c.principal || l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
 				t.Errorf("%s: audit log = %s (error: %v), want principal %q, source %q and shadow = %v",
 					c.what, line, err, c.principal, c.log, i == 0)
 			}

@@ -86,7 +86,8 @@ func newPolicyDecisionTable(set *authz.PolicySet, dryRun bool, counts *metrics.D
 
 func describeDecision(d authz.Decision, names map[authz.Source]string) telemetry.Verdict {
 	v := telemetry.Verdict{Policy: d.Policy, Action: d.Action.String(), Allowed: d.Allowed}
-	switch s := d.Source; {
+	s := d.Source
+	switch {
 	case d.Policy == "":
 		v.Policy = telemetry.NoPolicy
 	case !s.IsZero():

@@ -201,8 +201,9 @@ func TestUnsupportedConfigIsRejected(t *testing.T) {
 			t.Errorf("%s\ngives error %v, want %q in it", config, err, want)
 		}
 	}
-	if _, err := setfilterstate.NewNetworkFilterCompiler(format.Options{}).New("n",
-		ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
+	_, err := setfilterstate.NewNetworkFilterCompiler(format.Options{}).New("n",
+		ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`))
+	if err == nil {
 		t.Error("compiling on_downstream_data succeeded, want an error")
 	}
 }

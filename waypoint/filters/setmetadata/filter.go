@@ -62,7 +62,8 @@ type httpFilter struct {
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	for _, e := range f.entries {
-		switch existing := x.Metadata.NamespaceAsStruct(e.GetMetadataNamespace()); {
+		existing := x.Metadata.NamespaceAsStruct(e.GetMetadataNamespace())
+		switch {
 		case existing == nil:
 			x.Metadata.Merge(e.GetMetadataNamespace(), e.GetValue())
 		case e.GetAllowOverwrite():

@@ -119,7 +119,8 @@ func (b *pluginBody) applyPluginActions() {
 	}
 	defer s.instance.unlock()
 	d := &s.stateByDirection[b.httpDirection]
-	switch reply := s.takeLocalReply(); {
+	reply := s.takeLocalReply()
+	switch {
 	case s.finished:
 		b.err = callout.ErrAborted
 	case reply != nil:
@@ -236,7 +237,8 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 		})
 		paused = false
 	}
-	switch reply := s.takeLocalReply(); {
+	reply := s.takeLocalReply()
+	switch {
 	case errors.Is(err, callout.ErrAborted):
 		return err
 	case err != nil:

@@ -75,8 +75,8 @@ func parseGRPCTarget(in *moduleInstance, a []uint64) (to *rpc.GRPCService, metho
 		}
 	}
 	to, err := rpc.NewService(g)
-	if clusters := in.plugin.host.Clusters; err != nil || to.DirectTarget != nil || clusters == nil ||
-		clusters.Get(to.Cluster) == nil {
+	clusters := in.plugin.host.Clusters
+	if err != nil || to.DirectTarget != nil || clusters == nil || clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
 	metadata, ok := decodeHeaderPairs(in.readBytes(a[6], a[7]))

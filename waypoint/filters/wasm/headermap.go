@@ -25,7 +25,8 @@ const (
 // the map is not available in the current callback. readOnly is true if the
 // plugin may not modify the map.
 func findHeaderMap(in *moduleInstance, mapType uint64) (m callout.HeaderView, readOnly bool) {
-	switch s := in.currentStream; {
+	s := in.currentStream
+	switch {
 	case mapType == mapHTTPCallResponseHeaders, mapType == mapGRPCInitialMetadata:
 		return callout.NewHeaderView(in.calloutResponse().responseHead), true
 	case mapType == mapHTTPCallResponseTrailers, mapType == mapGRPCTrailingMetadata:

@@ -363,7 +363,8 @@ func (in *moduleInstance) describeError(err error) error {
 	if in.cpuBudgetGlobal == nil {
 		return errors.New(text)
 	}
-	switch left := int32(in.cpuBudgetGlobal.Get()); { // the global is an i32
+	left := int32(in.cpuBudgetGlobal.Get())
+	switch { // the global is an i32
 	case left == meter.TrapStackExceeded:
 		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
 	case left == meter.TrapTableExceeded:

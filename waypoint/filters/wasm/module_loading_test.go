@@ -160,8 +160,8 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	}
 	close(open)
 	eventually(t, "the new version", waits.IsDoneLoading)
-	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil ||
-		requestGreetingHeader(next) != "three" {
+	next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three"))
+	if err != nil || requestGreetingHeader(next) != "three" {
 		t.Error(err)
 	}
 

@@ -133,8 +133,8 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 	if f.Request(x) != filter.Stop {
 		t.Error("Request() did not return Stop, want the request stopped")
 	}
-	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" ||
-		strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
+	r := x.TakeReply()
+	if r.Status != 403 || r.Body != "no\n" || strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
 		t.Errorf(`reply = %+v, want 403 "no" with two x-by headers`, r)
 	}
 }
@@ -173,8 +173,8 @@ func TestPluginModifiesBodies(t *testing.T) {
 		x.Response.Fields.Set(header.ContentLength, "5")
 		filtertest.GetFakeCallbacks(x).Body = []byte("hello")
 		f.Response(x)
-		if got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource); got != want ||
-			x.Response.Fields.Has(header.ContentLength) {
+		got := readBodyOrError(t, filtertest.GetFakeCallbacks(x).BodySource)
+		if got != want || x.Response.Fields.Has(header.ContentLength) {
 			t.Errorf("action %q: body = %q, want %q", do, got, want)
 		}
 	}
@@ -194,8 +194,8 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 	for _, s.synchronous = range []bool{true, false} {
 		s.instance.currentStream = s
 		code, _ := s.instance.lookUpProxyWasmProperty([]string{"response", "code"})
-		if a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 ||
-			binary.LittleEndian.Uint64(code) != 404 {
+		a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"})
+		if string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
 			t.Errorf(`in the header callback = %v: x-a = %q, code = %v, want "1" and 404`,
 				s.synchronous, a, code)
 		}

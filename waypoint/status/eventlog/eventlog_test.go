@@ -73,8 +73,8 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		if len(r.lines) != 2 || !strings.Contains(r.lines[1], "msg=then0 times=1000") {
 			t.Fatalf(`log = %q, want a second line with "msg=then0 times=1000"`, r.lines)
 		}
-		if all := l.Summaries(); len(all) != 1 || all[0].Count != 1001 ||
-			all[0].LatestSampleEvent != testEvent("then0") {
+		all := l.Summaries()
+		if len(all) != 1 || all[0].Count != 1001 || all[0].LatestSampleEvent != testEvent("then0") {
 			t.Errorf("Summaries() = %+v, want one with 1001 events and the sample then0", all)
 		}
 	})

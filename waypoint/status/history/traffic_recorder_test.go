@@ -105,13 +105,13 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 
 func TestLatencyBucketErrorIsAtMost25Percent(t *testing.T) {
 	for micros := uint64(0); micros <= math.MaxUint32; micros += micros/9 + 1 {
-		if bound := uint64(bucketUpperBound(latencyBucketOf(uint32(micros)))); bound < micros ||
-			bound > micros+micros/4 {
+		bound := uint64(bucketUpperBound(latencyBucketOf(uint32(micros))))
+		if bound < micros || bound > micros+micros/4 {
 			t.Fatalf("the bound for %d µs is %d, want at most 25%% above the value", micros, bound)
 		}
 	}
-	if last := latencyBucketOf(math.MaxUint32); last != numLatencyBuckets-1 ||
-		bucketUpperBound(last) != math.MaxUint32 {
+	last := latencyBucketOf(math.MaxUint32)
+	if last != numLatencyBuckets-1 || bucketUpperBound(last) != math.MaxUint32 {
 		t.Errorf("the last bucket is %d, with the bound %d, want %v and MaxUint32",
 			last, bucketUpperBound(last), numLatencyBuckets-1)
 	}

@@ -41,8 +41,8 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			if logged := log.String(); polls != wantPolls || !strings.Contains(logged, want) ||
-				(want == "" && logged != "") {
+			logged := log.String()
+			if polls != wantPolls || !strings.Contains(logged, want) || (want == "" && logged != "") {
 				t.Errorf("%d looks, want %d; the log has %q, want %q", polls, wantPolls, logged, want)
 			}
 			polls = 0

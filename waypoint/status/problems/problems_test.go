@@ -42,8 +42,8 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 		time.Sleep(time.Minute)
 		now = append(now, Problem{Kind: IstiodUnreachable, Reason: "away", TrafficImpact: ServesLastGoodConfig})
 		wantLogged(1, "istiod is unreachable")
-		if all := l.ListActiveProblems(); len(all) != 3 || !all[0].Since.Equal(began) ||
-			!all[2].Since.Equal(began.Add(time.Minute)) {
+		all := l.ListActiveProblems()
+		if len(all) != 3 || !all[0].Since.Equal(began) || !all[2].Since.Equal(began.Add(time.Minute)) {
 			t.Errorf("ListActiveProblems() = %+v, want three, the first since the start and the last since a minute later",
 				all)
 		}

@@ -49,8 +49,8 @@ func runFixtureFile(t *testing.T, file string) {
 		if slow := read(t, in, options, 1); removeErrorDetailsFromOutput(slow) != removeErrorDetailsFromOutput(got) {
 			t.Errorf("%s: read byte by byte:\n%s\nwant the same as read at once:\n%s", title, slow, got)
 		}
-		if apart := read(t, in, readHeadersIncrementallyOption+options,
-			1); removeErrorDetailsFromOutput(apart) != removeErrorDetailsFromOutput(got) {
+		apart := read(t, in, readHeadersIncrementallyOption+options, 1)
+		if removeErrorDetailsFromOutput(apart) != removeErrorDetailsFromOutput(got) {
 			t.Errorf("%s: with headers read incrementally:\n%s\nwant the same as read at once:\n%s", title, apart, got)
 		}
 		parts[i+1] = body + "\n----\n" + got
@@ -178,8 +178,8 @@ func readResponse(t *testing.T, in []byte, options string, bytesPerRead int) str
 	defer func() { _ = local.Close() }()
 	s := c.NewStream()
 	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
-	if m := strings.Fields(strings.TrimPrefix(options, readHeadersIncrementallyOption)); len(m) > 0 &&
-		m[0] == strings.ToUpper(m[0]) {
+	m := strings.Fields(strings.TrimPrefix(options, readHeadersIncrementallyOption))
+	if len(m) > 0 && m[0] == strings.ToUpper(m[0]) {
 		req.Method = m[0]
 	}
 	if _, p, ok := strings.Cut(options, "upgrade "); ok {

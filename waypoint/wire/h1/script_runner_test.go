@@ -201,7 +201,8 @@ func (sc *scriptRunner) takeOutput() []string {
 	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
 		held = append(held, "room")
 		// The amount depends on the size of the buffer that the pool returned.
-		if b := sc.streamUnderTest.reader.buf; b != nil && cap(b.data) > maxPooledBufferSize &&
+		b := sc.streamUnderTest.reader.buf
+		if b != nil && cap(b.data) > maxPooledBufferSize &&
 			cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
 			sc.t.Errorf("a buffer of %d bytes is charged %d, want its size less one pooled buffer", cap(b.data), taken)
 		}

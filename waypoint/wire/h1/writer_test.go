@@ -331,8 +331,8 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 	} {
 		wire := &memConn{}
 		s := NewClientConn(wire, Options{}).NewStream()
-		if err := s.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
-			len(wire.writtenOutput) > 0 {
+		err := s.WriteHead(&h, false)
+		if !errors.Is(err, errInvalidHeaders) || wire.wasReset || len(wire.writtenOutput) > 0 {
 			t.Errorf("%s: request WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or output",
 				name, err, wire.wasReset, wire.writtenOutput)
 		}
@@ -390,8 +390,8 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	}
 	wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 	_, s, _ = startExchange(t, wire, Options{})
-	if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")},
-		true); !errors.Is(err, errBodyTooShort) {
+	err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")}, true)
+	if !errors.Is(err, errBodyTooShort) {
 		t.Errorf("WriteHead() that ends a stream with a Content-Length = %v, want errBodyTooShort", err)
 	}
 }
@@ -426,8 +426,8 @@ func TestInformationalResponses(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := string(wire.writtenOutput); got !=
-		"HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
+	got := string(wire.writtenOutput)
+	if got != "HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
 		t.Errorf("wrote %q, want 100 Continue and 103 Early Hints, each with a link header",
 			got) // both were flushed immediately
 	}

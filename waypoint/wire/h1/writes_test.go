@@ -51,8 +51,8 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.unfreedBufferCount = 1
-	if err := message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.fakeZeroCopyConn}); err != nil ||
-		f.unfreedBufferCount != 0 {
+	err = message.WriteBlock(s, &testZeroCopyBuffer{[]byte(long), &f.fakeZeroCopyConn})
+	if err != nil || f.unfreedBufferCount != 0 {
 		t.Fatalf("WriteBlock() = %v with %v buffers not freed, want nil and 0", err, f.unfreedBufferCount)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {

@@ -152,8 +152,8 @@ func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.unfreedBufferCount = 1
-	if err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c}); err == nil || !c.wasReset ||
-		c.unfreedBufferCount != 0 {
+	err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c})
+	if err == nil || !c.wasReset || c.unfreedBufferCount != 0 {
 		t.Errorf("WriteBlock() = %v with reset = %v and %d unfreed buffers, want an error, a reset and 0",
 			err, c.wasReset, c.unfreedBufferCount)
 	}

@@ -361,8 +361,8 @@ func (c *Conn) handleTrailers(b *headerBlock, head *message.Head) (*message.Head
 	if !b.endStream {
 		b.markMalformed("trailers without END_STREAM")
 	}
-	if f := &head.Fields; !c.isClient &&
-		(f.Has(header.ContentLength) || f.Has(header.Host) || f.Has(header.Authorization)) {
+	f := &head.Fields
+	if !c.isClient && (f.Has(header.ContentLength) || f.Has(header.Host) || f.Has(header.Authorization)) {
 		// RFC 9110, 6.5.1.
 		b.markMalformed("trailers contain a header that is not allowed in trailers")
 	}

@@ -19,8 +19,8 @@ import (
 // existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	b := NewBudget(16 << 20)
-	if upTo, ok := b.AdjustInitialWindowForLoad(64); upTo != 64 ||
-		b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
+	upTo, ok := b.AdjustInitialWindowForLoad(64)
+	if upTo != 64 || b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
 		t.Errorf("with 64 requests: window = %d up to %d requests, want %v up to 64",
 			b.initialWindow(normalInitialWindow, true), upTo, normalInitialWindow)
 	} else if !ok {

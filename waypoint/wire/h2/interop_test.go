@@ -99,8 +99,8 @@ func TestLargeBodyWithGoServer(t *testing.T) {
 	c := dialClient(t, addr, Options{})
 	s := openStream(t, c, &message.Head{Method: "POST", Scheme: "https", Authority: "a", Path: "/"}, false)
 	go func() {
-		if _, err := io.CopyBuffer(struct{ io.Writer }{s}, &patternReader{n: largeBodySize()},
-			make([]byte, 64<<10)); err != nil {
+		_, err := io.CopyBuffer(struct{ io.Writer }{s}, &patternReader{n: largeBodySize()}, make([]byte, 64<<10))
+		if err != nil {
 			t.Error(err)
 		}
 		if err := s.CloseWrite(nil); err != nil {

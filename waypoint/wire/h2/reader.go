@@ -468,8 +468,8 @@ func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	}) {
 		return errControlFlood
 	}
-	if r := &c.reader; code == message.RefusedStream && !r.settingsAcked &&
-		r.earlyRefusals < maxRefusedStreamsBeforeSettingsAck {
+	r := &c.reader
+	if code == message.RefusedStream && !r.settingsAcked && r.earlyRefusals < maxRefusedStreamsBeforeSettingsAck {
 		r.earlyRefusals++
 		r.lastRefusedID = id
 		return nil

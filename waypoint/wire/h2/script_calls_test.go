@@ -25,7 +25,8 @@ func (sc *scriptRunner) runCallLine(words []string) {
 		return
 	}
 	d := sc.driverFor(uint32(id))
-	switch verb := words[1]; {
+	verb := words[1]
+	switch {
 	case d == nil, verb == "open":
 	case verb == "return", verb == "panic", verb == "suspend", verb == "suspend-slowly", verb == "go-on":
 		d.commands <- verb

@@ -288,8 +288,8 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 		}
 	}
 	sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) {
-		if s := sc.conn.Stats(); !mt.closed || (s.BytesRead != mt.bytesRead && !mt.supportsHalfClose) ||
-			s.BytesWritten != mt.bytesWritten { // bytes discarded by linger are not counted
+		s := sc.conn.Stats()
+		if !mt.closed || (s.BytesRead != mt.bytesRead && !mt.supportsHalfClose) || s.BytesWritten != mt.bytesWritten { // bytes discarded by linger are not counted
 			sc.t.Errorf("Stats() = %+v with closed = %v, want it closed with %d bytes read and %d written",
 				s, mt.closed, mt.bytesRead, mt.bytesWritten)
 		}

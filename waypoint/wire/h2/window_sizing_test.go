@@ -176,8 +176,8 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 			t.Errorf("%d requests: window = %d up to %d requests (usual: %v), want %v up to %v",
 				c.requests, got, upTo, usual, c.window, c.upTo)
 		}
-		if large, small := b.initialWindow(mib, false),
-			b.initialWindow(100, false); usual != (large == mib) || small != 100 {
+		large, small := b.initialWindow(mib, false), b.initialWindow(100, false)
+		if usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced under load",
 				c.requests, large, small)
 		}
@@ -261,8 +261,8 @@ func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 		{now: 110, read: 900, want: 4000, since: 110},
 	} {
 		w := recvWindow{size: 1000, sampleStartNanos: 100, sampleBytes: c.read}
-		if got := w.computeTargetSizeFromBDP(c.now, rtt); got != c.want || w.sampleStartNanos != c.since ||
-			w.sampleBytes != c.readAfter {
+		got := w.computeTargetSizeFromBDP(c.now, rtt)
+		if got != c.want || w.sampleStartNanos != c.since || w.sampleBytes != c.readAfter {
 			t.Errorf("computeTargetSizeFromBDP() = %d with window %+v, want %+v", got, w, c)
 		}
 	}
@@ -288,7 +288,8 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 			sampleBytes:           c.read,
 			hasPreviousRateSample: !c.first,
 		}
-		if got := w.targetSizeForLowRTT(c.now, rtt, c.queued); got != c.want ||
+		got := w.targetSizeForLowRTT(c.now, rtt, c.queued)
+		if got != c.want ||
 			w.sampleStartNanos != c.since ||
 			!w.hasPreviousRateSample || (w.sampleBytes == 0) != (c.since == c.now) {
 			t.Errorf("targetSizeForLowRTT() = %d with window %+v, want %+v", got, w, c)

@@ -143,9 +143,8 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
 	blocks := []zeroCopyPayload{{1, c}}
-	if n, err := fw.writeBatch(mt, []byte("x"), blocks); n != minZeroCopyBytes+1 || err != nil ||
-		blocks[0].pooledBuffer != nil ||
-		fw.vectoredWriteBufs[0] != nil {
+	n, err := fw.writeBatch(mt, []byte("x"), blocks)
+	if n != minZeroCopyBytes+1 || err != nil || blocks[0].pooledBuffer != nil || fw.vectoredWriteBufs[0] != nil {
 		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing retained",
 			n, err, blocks[0].pooledBuffer != nil, fw.vectoredWriteBufs[0] != nil)
 	}

@@ -93,7 +93,8 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		if err := <-a.serveErr; err != nil {
 			t.Error(err)
 		}
-		if cl := a.PendingConns; a.Stats.Active.Load() != 0 || len(a.Conns()) != 0 ||
+		cl := a.PendingConns
+		if a.Stats.Active.Load() != 0 || len(a.Conns()) != 0 ||
 			a.ConnLimit.openConns.Load() != 0 ||
 			cl.pendingCount != 0 || len(cl.pendingByClientIP) != 0 {
 			t.Errorf("%d active, %d tracked, %d counted and %d pending connections of %d clients remain, want none",

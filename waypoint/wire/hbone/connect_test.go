@@ -77,8 +77,9 @@ func TestConnectHandlesResponses(t *testing.T) {
 							false: "CONNECT  a:1  v false <nil>",
 							true:  "POST http a:1 / v false <nil>",
 						}[c.post]
-						if got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path,
-							h.Fields.Value(header.Baggage), end, err); got != want {
+						got := fmt.Sprintf("%s %s %s %s %s %v %v", h.Method, h.Scheme, h.Authority, h.Path,
+							h.Fields.Value(header.Baggage), end, err)
+						if got != want {
 							t.Errorf("CONNECT request = %q, want %q", got, want)
 						}
 						for _, status := range c.statuses {
@@ -137,8 +138,8 @@ func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 				_ = s.WaitReadable()
 			})
 			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
-			if info := PeerInfoOf(conn); err != nil || info == nil ||
-				*info != (PeerInfo{Baggage: "v", Identity: c.want}) {
+			info := PeerInfoOf(conn)
+			if err != nil || info == nil || *info != (PeerInfo{Baggage: "v", Identity: c.want}) {
 				t.Errorf(`URI SANs %v: PeerInfoOf() = %+v, %v, want identity %q and baggage "v"`,
 					c.uris, info, err, c.want)
 			}

@@ -40,8 +40,9 @@ func TestFramedWriteSendsOneDataFrame(t *testing.T) {
 			}
 			long <- len(b.Bytes())
 			_ = s.WriteHead(&message.Head{Status: 200}, false)
-			if err := s.AsTunnelConn().(message.FramedBodyWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b,
-				[]byte("\r\n")); err != nil {
+			err := s.AsTunnelConn().(message.FramedBodyWriter).WriteFramed([]byte("4000\r\n"), b.Bytes(), b,
+				[]byte("\r\n"))
+			if err != nil {
 				t.Error(err)
 			}
 			_ = s.CloseWrite(nil)
@@ -86,8 +87,8 @@ func TestFramedWriteSendsOneDataFrame(t *testing.T) {
 		if all > int(longest) {
 			frames = []int{int(longest), all - int(longest)}
 		}
-		if want := slices.Concat([]byte("4000\r\n"), body, []byte("\r\n")); !bytes.Equal(got, want) ||
-			!slices.Equal(sizes, frames) {
+		want := slices.Concat([]byte("4000\r\n"), body, []byte("\r\n"))
+		if !bytes.Equal(got, want) || !slices.Equal(sizes, frames) {
 			t.Errorf("frames of %d bytes, want %d; %d bytes in all", sizes, frames, len(got))
 		}
 	}

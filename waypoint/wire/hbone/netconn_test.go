@@ -82,8 +82,8 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 			if c.reset == 0 && tunnel.secondsUntilReset.Load() != 0 {
 				t.Errorf("%s: the tunnel was reset after a delay, want at once", c.name)
 			}
-			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite ||
-				(n == 0) != c.noWrite {
+			n, err := conn.Write([]byte("x"))
+			if errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite || (n == 0) != c.noWrite {
 				t.Errorf("%s: Write() = %d, %v, want a timeout = %v", c.name, n, err, c.noWrite)
 			}
 			time.Sleep(time.Hour)

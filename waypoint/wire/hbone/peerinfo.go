@@ -36,8 +36,8 @@ func ConnectWithPeerInfo(
 // URI.
 func peerIdentity(transport any) string {
 	conn, _ := transport.(message.TransportConn)
-	if state := TLSState(conn); state != nil && len(state.PeerCertificates) > 0 &&
-		len(state.PeerCertificates[0].URIs) == 1 {
+	state := TLSState(conn)
+	if state != nil && len(state.PeerCertificates) > 0 && len(state.PeerCertificates[0].URIs) == 1 {
 		return state.PeerCertificates[0].URIs[0].String()
 	}
 	return ""

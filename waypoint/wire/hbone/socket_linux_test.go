@@ -48,8 +48,8 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 	_ = s.Close()
 	for _, calls := range [][2]func([]byte) (int, error){{s.Read, s.TCPConn.Read}, {s.Write, s.TCPConn.Write}} {
 		n, got := calls[0](make([]byte, 1))
-		if _, want := calls[1](make([]byte, 1)); n != 0 || !errors.Is(got, net.ErrClosed) ||
-			got.Error() != want.Error() {
+		_, want := calls[1](make([]byte, 1))
+		if n != 0 || !errors.Is(got, net.ErrClosed) || got.Error() != want.Error() {
 			t.Errorf("call on a closed socket = %d, %v, want %v", n, got, want)
 		}
 	}
@@ -62,8 +62,8 @@ func TestRoundTripIsKernelMinRTT(t *testing.T) {
 	server, _ := newTLSPair(t)
 	kernel := func() (rtt time.Duration) {
 		_ = server.tlsRecordBatcher.readState.raw.Control(func(fd uintptr) {
-			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil &&
-				info.Min_rtt != 1<<32-1 {
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			if err == nil && info.Min_rtt != 1<<32-1 {
 				rtt = time.Duration(info.Min_rtt) * time.Microsecond
 			}
 		})

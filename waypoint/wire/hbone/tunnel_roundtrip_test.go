@@ -178,8 +178,8 @@ func TestTLSInsideATunnel(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	if err := tls.Client(hbone.ToNetConn(silent),
-		&tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx); err == nil {
+	err = tls.Client(hbone.ToNetConn(silent), &tls.Config{InsecureSkipVerify: true}).HandshakeContext(ctx)
+	if err == nil {
 		t.Error("the handshake with a silent peer succeeded, want an error")
 	}
 }

@@ -91,7 +91,8 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	b.WriteString("\n| Test | gowaypoint | Envoy |\n|---|---|---|\n")
 	reasons := map[string][]string{}
 	for _, test := range tests {
-		switch reason := integration.ExclusionReason(test); {
+		reason := integration.ExclusionReason(test)
+		switch {
 		case reason != "":
 			reasons[reason] = append(reasons[reason], test)
 		case ours[test] == integration.OutcomeSkip && envoy[test] == integration.OutcomeSkip:

@@ -37,8 +37,8 @@ func (g Generator) RandomIstioPolicySet(network bool) (*pair.ChainPolicies, erro
 				},
 			},
 		}
-		if target.Version, err = istio.ParseVersion(pickRandom(g,
-			[]string{"1.24.0", "1.27.0", "1.32.0", "1.32.0"})); err != nil {
+		target.Version, err = istio.ParseVersion(pickRandom(g, []string{"1.24.0", "1.27.0", "1.32.0", "1.32.0"}))
+		if err != nil {
 			return nil, err
 		}
 		if g.chanceOneIn(3) {

@@ -97,7 +97,8 @@ func (g Generator) stringsInMatcher(m proto.Message) []string {
 func (g Generator) pathForTemplate(template string) string {
 	var b strings.Builder
 	for i := 0; i < len(template); i++ {
-		switch c := template[i]; {
+		c := template[i]
+		switch {
 		case strings.HasPrefix(template[i:], "**"):
 			b.WriteString(pickRandom(g, []string{"", "x", "x/y", "x/", "/"}))
 			i++
@@ -124,9 +125,10 @@ func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
 	if !m.IsValid() || !visit(m.Interface()) {
 		return
 	}
-	if any, ok := m.Interface().(interface {
+	any, ok := m.Interface().(interface {
 		UnmarshalNew() (proto.Message, error)
-	}); ok {
+	})
+	if ok {
 		if inner, err := any.UnmarshalNew(); err == nil {
 			walkMessage(inner.ProtoReflect(), visit)
 		}
@@ -138,7 +140,8 @@ func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
 		if !m.Has(field) || field.Message() == nil {
 			continue
 		}
-		switch v := m.Get(field); {
+		v := m.Get(field)
+		switch {
 		case field.IsMap():
 			for _, key := range sortedKeys(v.Map()) {
 				walkMessage(v.Map().Get(key).Message(), visit)

@@ -176,7 +176,8 @@ func (g Generator) randomRequestTarget(c *valuesUsedInPolicies) string {
 	asIs := g.chanceOneIn(40)
 	b := make([]byte, 0, len(s))
 	for i := range len(s) {
-		switch c := s[i]; {
+		c := s[i]
+		switch {
 		case c >= 0x80 && !asIs:
 			b = fmt.Appendf(b, "%%%02x", c)
 		case c > 0x20 && c != 0x7f:
@@ -246,7 +247,8 @@ func dropOversizedMetadata(v *structpb.Value) *structpb.Value {
 }
 
 func (g Generator) randomClaimValue(constants []string, depth int) *structpb.Value {
-	switch n := g.IntN(12); {
+	n := g.IntN(12)
+	switch {
 	case n == 0:
 		return structpb.NewNullValue()
 	case n == 1:

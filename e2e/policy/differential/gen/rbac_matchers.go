@@ -123,7 +123,8 @@ func (g rbacGenerator) randomMetadataMatcher() *matcherv3.MetadataMatcher {
 
 func (g rbacGenerator) randomValueMatcher(depth int) *matcherv3.ValueMatcher {
 	m := &matcherv3.ValueMatcher{}
-	switch n := g.IntN(10); {
+	n := g.IntN(10)
+	switch {
 	case depth > 0 && n == 0:
 		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{
 			ListMatch: &matcherv3.ListMatcher{

@@ -47,7 +47,8 @@ func (g Generator) randomRegexMatcher(k attributeKind) *matcherv3.RegexMatcher {
 func (g Generator) randomRegex(k attributeKind, depth int) string {
 	var b strings.Builder
 	for range 1 + g.IntN(3) {
-		switch n := g.IntN(14); {
+		n := g.IntN(14)
+		switch {
 		case n < 4:
 			b.WriteString(regexp.QuoteMeta(g.randomWord(k)))
 		case n < 7:

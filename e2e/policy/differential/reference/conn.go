@@ -55,8 +55,9 @@ func (c *Conn) handshake(ctx context.Context) error {
 		return err
 	}
 	if c.spec.HasProxyProtocolHeader() {
-		if _, err := c.netConn.Write(proxyProtocolV2Header(c.spec.ProxyProtocolSource, c.spec.ProxyProtocolDestination,
-			nil)); err != nil {
+		_, err := c.netConn.Write(proxyProtocolV2Header(c.spec.ProxyProtocolSource, c.spec.ProxyProtocolDestination,
+			nil))
+		if err != nil {
 			return err
 		}
 	}

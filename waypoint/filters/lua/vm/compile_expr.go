@@ -25,7 +25,8 @@ func withoutParens(e *expr) *expr {
 // evalOperand emits code that evaluates e. It reserves a register unless e is a
 // constant or a local variable.
 func (c *compiler) evalOperand(e *expr) operand {
-	switch inner := withoutParens(e); {
+	inner := withoutParens(e)
+	switch {
 	case inner.kind == exprConstant:
 		return operand{registerOrConstant: c.constantOperand(inner.constantValue)}
 	case inner.kind == exprString:
@@ -178,7 +179,8 @@ func (c *compiler) evalIntoRegister(e *expr, to int) {
 	case exprConstant, exprString:
 		c.emit(opMove, to, c.evalOperand(e).registerOrConstant, 0, e.line)
 	case exprLocal:
-		switch v := e.variable; {
+		v := e.variable
+		switch {
 		case v.declaringFunction != c.functionNode:
 			c.emit(opGetUpvalue, to, c.upvalueIndex(v, e.line), 0, e.line)
 		case v.capturedByClosure:
@@ -269,7 +271,8 @@ func (c *compiler) compileTable(e *expr) {
 	create := c.emit(opNewTable, table, 0, 0, e.line)
 	var items, entries int32
 	for i := 0; i < len(e.subexprs); i += 2 {
-		switch key, value := e.subexprs[i], e.subexprs[i+1]; {
+		key, value := e.subexprs[i], e.subexprs[i+1]
+		switch {
 		case key != nil:
 			k, v := c.compileOperands(&expr{left: key, right: value, line: value.line})
 			c.emit(opSetIndexed, table, k, v, value.line)

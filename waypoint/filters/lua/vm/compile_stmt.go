@@ -149,7 +149,8 @@ func (c *compiler) evalAssignTarget(e *expr) assignmentLeftSide {
 
 func (c *compiler) emitStore(to assignmentLeftSide, value int32, line int) {
 	first := c.firstFreeRegister
-	switch v := to.variable; {
+	v := to.variable
+	switch {
 	case to.kind == exprIndex:
 		c.emit(opSetIndexed, c.toRegister(to.table, line), c.loadOperand(to.key, line), value, line,
 			describeExpr(to.left, c.functionNode))

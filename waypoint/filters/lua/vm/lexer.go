@@ -98,7 +98,8 @@ func (l *lexer) next() {
 		}
 	}
 	l.tokenStart = l.pos
-	switch c := l.peek(0); {
+	c := l.peek(0)
+	switch {
 	case l.pos == len(l.source):
 		l.token = tokenEOF
 	case isDigit(c), c == '.' && isDigit(l.peek(1)):
@@ -203,7 +204,8 @@ func (l *lexer) readLongString(level int, kind string) string {
 func (l *lexer) readQuotedString(quote byte) string {
 	var text []byte
 	for l.pos++; l.peek(0) != quote; {
-		switch c := l.peek(0); {
+		c := l.peek(0)
+		switch {
 		case l.pos >= len(l.source), isNewline(c):
 			l.raiseSyntaxError("unfinished string")
 		case c == '\\':

@@ -218,7 +218,8 @@ func (s formatSpec) formatDecimal(n float64) string {
 func writeQuoted(out *stringBuilder, text string) {
 	out.write(`"`)
 	for i := range len(text) {
-		switch c := text[i]; {
+		c := text[i]
+		switch {
 		case c == '"', c == '\\', c == '\n':
 			out.write(`\` + text[i:i+1])
 		case !inCharClass(c, 'c'):

@@ -172,7 +172,8 @@ func (p *parser) parseBlock(s *stmt, variables ...*variable) {
 }
 
 func (p *parser) parseStatement(s *stmt) {
-	switch opening := p.token; {
+	opening := p.token
+	switch {
 	case p.accept("if"):
 		s.kind = stmtIf
 		for more := true; more; more = p.accept("elseif") {
@@ -442,7 +443,8 @@ func (p *parser) parseField(object *expr) *expr {
 // indexes and calls that follow it.
 func (p *parser) parseSuffixedExpr() *expr {
 	var e *expr
-	switch line := p.line; {
+	line := p.line
+	switch {
 	case p.token == tokenName:
 		e = p.resolveName(p.parseName())
 	case p.accept("("):

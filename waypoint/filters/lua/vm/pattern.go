@@ -57,7 +57,8 @@ func (p *patternMatcher) match(s, i int) int {
 func (p *patternMatcher) matchItems(s, i int) int {
 	for s != noMatch && i < len(p.pattern) {
 		p.thread.CheckTime()
-		switch rest := p.pattern[i:]; {
+		rest := p.pattern[i:]
+		switch {
 		case strings.HasPrefix(rest, "()"):
 			return p.openCapture(s, i+2, capturePosition)
 		case rest[0] == '(':
@@ -78,7 +79,8 @@ func (p *patternMatcher) matchItems(s, i int) int {
 		if next < len(p.pattern) {
 			repeat = p.pattern[next]
 		}
-		switch matches := p.matchesClassAt(s, class); {
+		matches := p.matchesClassAt(s, class)
+		switch {
 		case repeat == '*', repeat == '+' && matches:
 			return p.matchGreedy(s, class, next+1, repeat == '+')
 		case repeat == '-':

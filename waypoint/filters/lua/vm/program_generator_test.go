@@ -187,7 +187,8 @@ var templatePlaceholder = regexp.MustCompile(`[$@][A-Za-z]`)
 func (g *programGenerator) expandTemplate(template string, depth int) string {
 	return templatePlaceholder.ReplaceAllStringFunc(template, func(p string) string {
 		kind := p[1]
-		switch simple := toLowerASCII(kind); {
+		simple := toLowerASCII(kind)
+		switch {
 		case p[0] == '@':
 			return g.pickVariable(kind)
 		case kind == 'V' && g.inVariadicFunction:

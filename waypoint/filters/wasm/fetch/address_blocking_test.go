@@ -21,8 +21,8 @@ func TestCheckAddressRejectsForbiddenAddresses(t *testing.T) {
 		"10.96.0.1:443": false, "100.100.100.201:80": false, "127.0.0.1:5000": false, "[2001:db8::1]:443": false,
 	} {
 		var forbidden *forbiddenAddressError
-		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want ||
-			(!want && err != nil) {
+		err := new(Fetcher).checkAddress("tcp", address, nil)
+		if errors.As(err, &forbidden) != want || (!want && err != nil) {
 			t.Errorf("checkAddress(%q) = %v, want forbidden = %v", address, err, want)
 		}
 	}
@@ -52,8 +52,8 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 		blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1,
 	} {
 		_, err := f.FetchModule(t.Context(), ModuleSource{URL: url})
-		if n := redirects.Swap(0); err == nil ||
-			!strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
+		n := redirects.Swap(0)
+		if err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
 			t.Errorf("fetching %s = %v, after %d redirects, want 127.0.0.1 rejected after %v", url, err, n, want)
 		}
 	}

@@ -98,8 +98,8 @@ func TestFetchOverHTTP(t *testing.T) {
 				path, got, err, requests, c.want, c.requests)
 		}
 	}
-	if _, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"}); err == nil ||
-		!strings.Contains(err.Error(), "scheme") {
+	_, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"})
+	if err == nil || !strings.Contains(err.Error(), "scheme") {
 		t.Error(err)
 	}
 }
@@ -110,7 +110,8 @@ func TestFetchFromRegistry(t *testing.T) {
 	const user, password = "reader", "open"
 	testRegistry := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if u, p, _ := r.BasicAuth(); (strings.Contains(r.URL.Path, "private") && (u != user || p != password)) ||
+		u, p, _ := r.BasicAuth()
+		if (strings.Contains(r.URL.Path, "private") && (u != user || p != password)) ||
 			(r.URL.Path == "/v2/" && u == "") {
 			w.Header().Set("WWW-Authenticate", "Basic")
 			w.WriteHeader(http.StatusUnauthorized)
@@ -180,8 +181,8 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), DefaultMaxModuleBytes>>20+1))
 	}))
 	defer server.Close()
-	if _, err := fetchModule(ModuleSource{URL: server.URL}); err == nil ||
-		!strings.Contains(err.Error(), "larger than 256 MiB") {
+	_, err := fetchModule(ModuleSource{URL: server.URL})
+	if err == nil || !strings.Contains(err.Error(), "larger than 256 MiB") {
 		t.Error(err)
 	}
 }

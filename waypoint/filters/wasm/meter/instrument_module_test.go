@@ -71,8 +71,8 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			t.Errorf("runModule(sum, %d) = %d, %v, want %v", x, got, err, x*(x+1)/2)
 		}
 	}
-	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3); err == nil ||
-		!strings.Contains(err.Error(), "unreachable") {
+	_, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 3)
+	if err == nil || !strings.Contains(err.Error(), "unreachable") {
 		t.Errorf(`runModule() over the limit = %v, want an "unreachable" trap`, err)
 	}
 	if _, err := runModule(t, mustInstrument(t, sum), 3*OperationsPerCPUTimeSlice, 5); err != nil {
@@ -96,8 +96,8 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 			})
 		}
 		began := time.Now()
-		if _, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10); err == nil ||
-			!strings.Contains(err.Error(), "unreachable") {
+		_, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10)
+		if err == nil || !strings.Contains(err.Error(), "unreachable") {
 			t.Errorf(`%s: runModule() error = %v, want an "unreachable" trap`, name, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {

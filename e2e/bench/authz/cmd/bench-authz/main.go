@@ -95,8 +95,9 @@ func run(ctx context.Context, o *commandFlags) error {
 	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
 		return err
 	}
-	if r.LibraryBenchmarkOutput, err = goCommand(ctx, library,
-		append(args, "-bench", libraryBenchmarkPattern, "./authz", "./authz/rbac")...); err != nil {
+	r.LibraryBenchmarkOutput, err = goCommand(ctx, library,
+		append(args, "-bench", libraryBenchmarkPattern, "./authz", "./authz/rbac")...)
+	if err != nil {
 		return err
 	}
 	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineBenchmarkOutput); err != nil {
@@ -119,8 +120,8 @@ func writeReport(o *commandFlags, r *authzbench.Report) error {
 	if _, err := os.Stdout.Write(text.Bytes()); err != nil {
 		return err
 	}
-	if err := os.WriteFile(o.outFile, text.Bytes(),
-		0o644); err != nil {
+	err := os.WriteFile(o.outFile, text.Bytes(), 0o644)
+	if err != nil {
 		return err
 	}
 	results, err := r.CheckTargets()
