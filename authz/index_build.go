@@ -335,7 +335,8 @@ func (tb *treeBuilder) mostSelectiveCondition(c policyToIndex) int8 {
 				continue
 			}
 		}
-		best, rarest = i, most
+		best = i
+		rarest = most
 	}
 	return int8(best)
 }

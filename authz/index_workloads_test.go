@@ -452,7 +452,8 @@ func BenchmarkManyAlternatives(b *testing.B) {
 			var permissions, principals authz.Or
 			for i := range n {
 				permission, principal := s.buildClausesOfNthPolicy(b, i, n)
-				permissions, principals = append(permissions, permission), append(principals, principal)
+				permissions = append(permissions, permission)
+				principals = append(principals, principal)
 			}
 			set := mustCompile(b, authz.Allow,
 				authz.Policy{Name: "p", Permissions: permissions, Principals: principals})

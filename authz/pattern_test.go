@@ -142,7 +142,8 @@ func FuzzWithoutFolding(f *testing.F) {
 		f.Add(expr, "aBc")
 	}
 	f.Fuzz(func(t *testing.T, expr, v string) {
-		expr, v = latin1ToUTF8(expr), strings.ToValidUTF8(v, "")
+		expr = latin1ToUTF8(expr)
+		v = strings.ToValidUTF8(v, "")
 		plain, err := regexp.Compile(expr)
 		if _, wide := findNonLatin1Escape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
 			return

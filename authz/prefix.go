@@ -88,9 +88,11 @@ func (t *affixTable) longestMatch(v string) int32 {
 		text := t.keys[middle]
 		n := t.commonPrefixOrSuffixLen(text, v, min(sharedFrom, sharedTo))
 		if n == len(text) || (n < len(v) && t.byteAt(text, n) < t.foldedByteAt(v, n)) {
-			from, sharedFrom = middle+1, n
+			from = middle + 1
+			sharedFrom = n
 		} else {
-			to, sharedTo = middle, n
+			to = middle
+			sharedTo = n
 		}
 	}
 	i := int32(from) - 1

@@ -136,11 +136,14 @@ func (e *requestEvaluator) explainClauseResult(c Clause, m ambiguousInputMode, r
 	var oneIsEnough bool
 	switch c := c.(type) {
 	case And:
-		operands, oneIsEnough = c, !result
+		operands = c
+		oneIsEnough = !result
 	case Or:
-		operands, oneIsEnough = c, result
+		operands = c
+		oneIsEnough = result
 	case *indexedOr:
-		operands, oneIsEnough = c.Or, result
+		operands = c.Or
+		oneIsEnough = result
 	case *Not:
 		return e.explainClauseResult(c.Clause, m.opposite(), !result)
 	case Always:

@@ -129,7 +129,8 @@ func ParseTemplate(text string) (Template, error) {
 		}
 		parts = append(parts, segment...)
 		if after, slash := strings.CutPrefix(rest, "/"); slash {
-			parts, rest = append(parts, "/"), after
+			parts = append(parts, "/")
+			rest = after
 			continue
 		}
 		if rest != "" { // a literal that ends the last segment

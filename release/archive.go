@@ -21,7 +21,8 @@ func (r *releaseBuilder) writeArchives(docs []bundledFile) error {
 		dir := "gowaypoint_" + r.version + "_" + t.os + "_" + t.arch
 		pack, extension := r.packTarball, ".tar.gz"
 		if t.os == "windows" {
-			pack, extension = r.packZip, ".zip"
+			pack = r.packZip
+			extension = ".zip"
 		}
 		packed, err := pack(dir, t.binaryName(), binary, docs)
 		if err != nil {

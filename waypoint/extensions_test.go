@@ -188,7 +188,8 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
-	requested, release = make(chan struct{}, 10), make(chan struct{})
+	requested = make(chan struct{}, 10)
+	release = make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stalled" {
 			requested <- struct{}{}

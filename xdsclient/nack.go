@@ -27,7 +27,8 @@ const (
 func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 	noun, separator := ShortType(typeURL), ", "
 	if i := pushOrderIndex(typeURL); i < len(typesInPushOrder) {
-		noun, separator = typesInPushOrder[i].noun, typesInPushOrder[i].separator
+		noun = typesInPushOrder[i].noun
+		separator = typesInPushOrder[i].separator
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "Error adding/updating %s(s) ", noun)

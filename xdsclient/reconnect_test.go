@@ -107,7 +107,8 @@ func measureReconnectDelays(t *testing.T, target string, attempts []reconnectTes
 		}
 		// Run counts the time in this callback as part of the attempt.
 		time.Sleep(attempts[ended].attemptDuration)
-		ended, lastEnd = ended+1, time.Now()
+		ended = ended + 1
+		lastEnd = time.Now()
 	}
 	c, err := New(Config{
 		Target:    target,

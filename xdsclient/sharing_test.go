@@ -77,7 +77,9 @@ func TestLargeResourceSharesMemoryWithPreviousVersion(t *testing.T) {
 				t.Errorf("push %d: copied %d bytes, want at most 80000", push, copied)
 			}
 		}
-		versions, want, last = append(versions, res), append(want, message), &cacheEntry{accepted: res}
+		versions = append(versions, res)
+		want = append(want, message)
+		last = &cacheEntry{accepted: res}
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {

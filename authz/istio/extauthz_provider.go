@@ -112,7 +112,8 @@ func outboundCluster(host string, port uint32) string {
 func (t *Target) lookupHost(service string) (host string, err error) {
 	namespace, host, found := strings.Cut(service, "/")
 	if !found {
-		namespace, host = "", service
+		namespace = ""
+		host = service
 	}
 	if t.Hosts == nil {
 		return host, nil

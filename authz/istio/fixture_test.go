@@ -198,7 +198,8 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 				Name:      o.Metadata.Name,
 				Spec:      &securityv1beta1.RequestAuthentication{},
 			}
-			authentications, spec = append(authentications, a), a.Spec
+			authentications = append(authentications, a)
+			spec = a.Spec
 		} else {
 			p := Policy{
 				Namespace:   ns,
@@ -206,7 +207,8 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 				Annotations: o.Metadata.Annotations,
 				Spec:        &securityv1beta1.AuthorizationPolicy{},
 			}
-			policies, spec = append(policies, p), p.Spec
+			policies = append(policies, p)
+			spec = p.Spec
 		}
 		if len(o.Spec) > 0 {
 			if err := protojson.Unmarshal(o.Spec, spec); err != nil {

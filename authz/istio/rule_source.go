@@ -184,7 +184,8 @@ func parseClaimPath(s string) ([]string, error) {
 			name, err := trimEnclosingSquareBrackets(s)
 			return []string{name}, err
 		}
-		out, rest = append(out, rest[1:end]), rest[end+1:]
+		out = append(out, rest[1:end])
+		rest = rest[end+1:]
 	}
 	return out, nil
 }
@@ -252,7 +253,8 @@ func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, e
 	}
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
-		ns, sa = t.policyNamespace, v
+		ns = t.policyNamespace
+		sa = v
 	}
 	ns = t.policyValueAsRegex(ns, t.target.Version.escapesServiceAccounts(), releasesEscapingServiceAccounts)
 	sa = t.policyValueAsRegex(sa, t.target.Version.escapesServiceAccounts(), releasesEscapingServiceAccounts)
@@ -292,20 +294,24 @@ func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
 		issuer, subject := v, ""
 		i := strings.LastIndexByte(v, '/')
 		if i >= 0 {
-			issuer, subject = v[:i], v[i+1:]
+			issuer = v[:i]
+			subject = v[i+1:]
 		}
 		iss, sub := exactMatcher(issuer), exactMatcher(subject)
 		switch {
 		case v == "*":
-			iss, sub = anything, anything
+			iss = anything
+			sub = anything
 		case strings.HasPrefix(v, "*") && i < 0:
-			iss, sub = anything, suffixMatcher(v[1:])
+			iss = anything
+			sub = suffixMatcher(v[1:])
 		case issuer == "*":
 			iss = anything
 		case strings.HasPrefix(v, "*"):
 			iss = suffixMatcher(issuer[1:])
 		case strings.HasSuffix(v, "*") && i < 0:
-			iss, sub = prefixMatcher(strings.TrimSuffix(v, "*")), anything
+			iss = prefixMatcher(strings.TrimSuffix(v, "*"))
+			sub = anything
 		case subject == "*":
 			sub = anything
 		case strings.HasSuffix(v, "*"):

@@ -53,7 +53,8 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	}
 	path, query := target, ""
 	if i := strings.IndexByte(target, '?'); i >= 0 {
-		path, query = target[:i], target[i:]
+		path = target[:i]
+		query = target[i:]
 	}
 	if path == "" {
 		return target, false, true
@@ -68,7 +69,8 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 	}
 	if o.Normalize && strings.Contains(path, ";") {
 		if p := stripDotSegmentParameters(path); p != path {
-			path, changed = p, true
+			path = p
+			changed = true
 		}
 	}
 	if o.Normalize && !isCanonical(path) {
@@ -76,10 +78,12 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 		if !valid {
 			return target, unescaped, false
 		}
-		path, changed = p, true
+		path = p
+		changed = true
 	}
 	if o.MergeSlashes && strings.Contains(path, "//") {
-		path, changed = mergeSlashes(path), true
+		path = mergeSlashes(path)
+		changed = true
 	}
 	if !changed {
 		return target, false, true

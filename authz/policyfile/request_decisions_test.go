@@ -119,7 +119,8 @@ func TestDryRunPredictsEnforcement(t *testing.T) {
 		var dry, enforced []string
 		for i, n := 0, combination; n > 0; i, n = i+1, n/3 {
 			if n%3 > 0 {
-				enforced, dry = append(enforced, specs[i]), append(dry, []string{"", "", "dry "}[n%3]+specs[i])
+				enforced = append(enforced, specs[i])
+				dry = append(dry, []string{"", "", "dry "}[n%3]+specs[i])
 			}
 		}
 		chain, reference := parseSpecs(t, dry...), parseSpecs(t, enforced...)

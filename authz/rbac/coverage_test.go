@@ -178,7 +178,8 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	case *httpv3.RBAC:
 		s = httpFilterRulesAndMatchers(m)
 	case *networkv3.RBAC:
-		s, l = extractNetworkRBACPolicies(m), networkLayer
+		s = extractNetworkRBACPolicies(m)
+		l = networkLayer
 	}
 	enforced, err := f.translate("", s.rules, s.matcher, l)
 	if err != nil {

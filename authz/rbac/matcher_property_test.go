@@ -461,7 +461,8 @@ func lookupMatchMapBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (a
 			if !ok {
 				break
 			}
-			candidates, rest = append(candidates, "*."+after), after
+			candidates = append(candidates, "*."+after)
+			rest = after
 		}
 		for _, c := range append(candidates, "*") {
 			for _, dm := range config.GetDomainMatchers() {

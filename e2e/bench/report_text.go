@@ -14,7 +14,8 @@ func (r *Report) WriteTextTable(w io.Writer) error {
 	for i, s := range r.Summary {
 		var headers, cells []string
 		for _, c := range textTableCells(s) {
-			headers, cells = append(headers, c.header), append(cells, c.text)
+			headers = append(headers, c.header)
+			cells = append(cells, c.text)
 		}
 		if i == 0 {
 			fmt.Fprintln(table, strings.Join(headers, "\t")+"\t")

@@ -196,7 +196,8 @@ func meshCalls(tunnel int) func() *load.Call {
 		call = load.Call{Method: "GET", Headers: call.Headers[:0], WantBodySize: meshBodySize(random)}
 		routes, pathCount := meshHTTPRoutes, 1_000_000
 		if meshUsesGRPC(service) {
-			routes, pathCount = meshGRPCRoutes, 10
+			routes = meshGRPCRoutes
+			pathCount = 10
 			call.BodySize = meshBodySize(random)
 			call.Method = "POST"
 		} else if random.IntN(4) == 0 {

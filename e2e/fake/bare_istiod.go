@@ -66,7 +66,8 @@ func StartIstiod(t testing.TB, manifests, meshYAML string) (*xds.FakeDiscoverySe
 	for last, quiet := int64(0), 0; quiet < 5; quiet++ {
 		time.Sleep(5 * time.Millisecond)
 		if now := d.InboundUpdates.Load(); now != last || d.CommittedUpdates.Load() < now {
-			last, quiet = now, -1
+			last = now
+			quiet = -1
 		}
 	}
 

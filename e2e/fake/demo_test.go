@@ -50,7 +50,8 @@ func runInDemo(t *testing.T, f *fixture) (lines int32) {
 	var own string
 	sections := f.sections
 	if sections[0].name == "manifests" {
-		own, sections = (&Mesh{T: t}).expandPlaceholders(sections[0].text), sections[1:]
+		own = (&Mesh{T: t}).expandPlaceholders(sections[0].text)
+		sections = sections[1:]
 	}
 	if f.meshConfig != "" || len(sections) == 0 || sections[0].name != "requests" {
 		return 0 // the demo has no MeshConfig
@@ -100,7 +101,8 @@ func manifestsForDemo(t *testing.T, own string) (text string, accounts, backends
 			}
 		}
 	}
-	accounts, backends = map[string]string{}, map[string]string{}
+	accounts = map[string]string{}
+	backends = map[string]string{}
 	supported := true
 	for key, o := range pods {
 		p := testutil.Must(toTyped[corev1.Pod](o))

@@ -193,7 +193,8 @@ func ztunnelAllows(policies []*security.Authorization, q *query.Query) bool {
 		case a.GetAction() == security.Action_DENY && matches:
 			return false
 		case a.GetAction() == security.Action_ALLOW:
-			allows, allowed = true, allowed || matches
+			allows = true
+			allowed = allowed || matches
 		}
 	}
 	return !allows || allowed

@@ -215,7 +215,8 @@ func (m *Mesh) waitForStableConfig() {
 		}
 		time.Sleep(10 * time.Millisecond)
 		if now := state(); now != last || pushing {
-			last, still = now, -1
+			last = now
+			still = -1
 		}
 	}
 }

@@ -196,7 +196,8 @@ func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 func ztunnelRuleMatchesConnection(m *security.Match, q *query.Query) bool {
 	var namespace, account string
 	if parts := strings.Split(q.ClientIdentity, "/"); len(parts) == 5 {
-		namespace, account = parts[2], parts[4]
+		namespace = parts[2]
+		account = parts[4]
 	}
 	empty := true
 	ok := true

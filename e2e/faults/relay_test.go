@@ -251,7 +251,8 @@ func (r *faultRelay) copyToWaypoint(c *relayedConn) {
 	for {
 		n, err := c.peerConn.Read(b)
 		if f := r.currentFault(); f != seen {
-			seen, passed = f, 0
+			seen = f
+			passed = 0
 		}
 		passed += n
 		t := seen

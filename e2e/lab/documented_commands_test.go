@@ -161,7 +161,8 @@ func (mt *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, pa
 // want. It returns 1 if the command ran, or logs the reason and returns 0 if
 // the command is skipped.
 func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
-	command, want = strings.TrimSpace(command), strings.TrimSpace(want)
+	command = strings.TrimSpace(command)
+	want = strings.TrimSpace(want)
 	if reason := docCommandSkipReason(command); reason != "" {
 		t.Logf("NOT RUN: %s\n\t%s", command, reason)
 		return 0
@@ -205,7 +206,8 @@ func extractDocCommands(page string) (lines []string) {
 	language, inside := "", false
 	for _, line := range strings.Split(page, "\n") {
 		if rest, fence := strings.CutPrefix(line, "```"); fence {
-			language, inside = rest, !inside
+			language = rest
+			inside = !inside
 			continue
 		}
 		if m := docCommandPattern.FindStringSubmatch(line); m != nil && inside && language == "" {

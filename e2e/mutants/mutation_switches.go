@@ -190,7 +190,8 @@ func (f *sourceFile) sourceWithInsertions(wraps []codeInsertion) []byte {
 	var out []byte
 	done := 0
 	for _, e := range edits {
-		out, done = append(append(out, f.src[done:e.at]...), e.text...), e.at+e.length
+		out = append(append(out, f.src[done:e.at]...), e.text...)
+		done = e.at + e.length
 	}
 	return append(out, f.src[done:]...)
 }

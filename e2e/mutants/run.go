@@ -136,7 +136,8 @@ func (b *mutantTestBinary) killsMutation(ctx context.Context, mu mutation) (bool
 		for k < len(tests) && tests[k].duration < limit {
 			k++
 		}
-		batches, tests = append(batches, tests[:k]), tests[k:]
+		batches = append(batches, tests[:k])
+		tests = tests[k:]
 	}
 	for _, batch := range batches {
 		timeout := 2 * time.Second

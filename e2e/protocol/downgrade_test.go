@@ -69,7 +69,8 @@ func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 		name, omitted := strings.CutPrefix(s, "-")
 		value := ""
 		if at := strings.Index(s[1:], ": "); !omitted && at >= 0 {
-			name, value = s[:at+1], s[at+3:]
+			name = s[:at+1]
+			value = s[at+3:]
 		}
 		for i := 0; len(blocks) == 1 && i < len(defaults); i += 2 {
 			if defaults[i] == name {

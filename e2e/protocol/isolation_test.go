@@ -87,10 +87,12 @@ func sendRandomRequest(ctx context.Context, rt http.RoundTripper, id string) (ok
 	method := http.MethodGet
 	switch rand.IntN(4) {
 	case 0:
-		method, body = http.MethodPost, strings.NewReader(strings.Repeat("b", rand.IntN(200_000)))
+		method = http.MethodPost
+		body = strings.NewReader(strings.Repeat("b", rand.IntN(200_000)))
 	case 1:
 		// Sent with chunked encoding.
-		method, body = http.MethodPut, io.MultiReader(strings.NewReader(strings.Repeat("c", rand.IntN(100_000))))
+		method = http.MethodPut
+		body = io.MultiReader(strings.NewReader(strings.Repeat("c", rand.IntN(100_000))))
 	case 2:
 		method = http.MethodHead
 	}

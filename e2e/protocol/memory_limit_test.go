@@ -190,7 +190,8 @@ func (e *proxyTestEnv) sendPartialRequests(t *testing.T) (all []*partialRequest)
 		testutil.NoError(t, err)
 		first, rest := "GET /small HTTP/1.1\r\nHost: hello", "world\r\n\r\n"
 		if i%2 == 1 {
-			first, rest = "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234", "56789"
+			first = "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234"
+			rest = "56789"
 		}
 		_, err = io.WriteString(c, first)
 		testutil.NoError(t, err)
@@ -380,7 +381,8 @@ func beginLargeTransfer(c io.Writer, path string) error {
 	method, length := "POST", fmt.Sprintf("Content-Length: %d\r\n", largeBodySize)
 	switch path {
 	case "/download", "/endless-download", "/slow-download":
-		method, length = "GET", ""
+		method = "GET"
+		length = ""
 	case "/swallow", "/slow-upload":
 		length = fmt.Sprintf("Content-Length: %d\r\n", endlessBodySize)
 	}

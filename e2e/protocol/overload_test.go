@@ -128,11 +128,13 @@ func (e *proxyTestEnv) startClientWithOtherIdentity(
 				d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout, LocalAddr: from}, Config: config}
 				raw, err := d.DialContext(t.Context(), "tcp", e.config.HBONEAddress())
 				if err != nil {
-					failed, h = append(failed, fmt.Errorf("connection: %w", err)), nil
+					failed = append(failed, fmt.Errorf("connection: %w", err))
+					h = nil
 					continue
 				}
 				if h, err = hbonepeer.NewClientConn(raw); err != nil {
-					failed, h = append(failed, err), nil
+					failed = append(failed, err)
+					h = nil
 					continue
 				}
 			}

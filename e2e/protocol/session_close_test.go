@@ -34,7 +34,8 @@ const maxCloseDelay = 100 * time.Millisecond
 func TestSessionClosesAfterLastByte(t *testing.T) {
 	sessions, size := 30, 3<<20
 	if *useFullSizeTransfers {
-		sessions, size = 50, 100_000_000
+		sessions = 50
+		size = 100_000_000
 	}
 	for name, tc := range map[string]struct {
 		network        string

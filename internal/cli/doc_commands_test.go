@@ -108,7 +108,8 @@ func commandsInPage(text string) (lines []string) {
 	language, inside := "", false
 	for _, line := range strings.Split(text, "\n") {
 		if rest, fence := strings.CutPrefix(line, "```"); fence {
-			language, inside = rest, !inside
+			language = rest
+			inside = !inside
 			continue
 		}
 		if m := commandLinePattern.FindStringSubmatch(line); m != nil && inside && language == "" {

@@ -24,11 +24,13 @@ func parseHostPort(text string, defaultPort uint16) (string, error) {
 	rest = strings.TrimSuffix(rest, "/")
 	host, port := rest, ""
 	if _, err := strconv.ParseUint(rest, 10, 16); err == nil {
-		host, port = "", rest
+		host = ""
+		port = rest
 	} else if ip, err := netip.ParseAddr(strings.Trim(rest, "[]")); err == nil {
 		host = ip.String()
 	} else if h, p, err := net.SplitHostPort(rest); err == nil {
-		host, port = h, p
+		host = h
+		port = p
 	}
 	if port == "" && defaultPort != 0 {
 		port = strconv.Itoa(int(defaultPort))

@@ -53,7 +53,8 @@ func parseLogLevel(s string) (level slog.Level, invalid []string) {
 		item = strings.TrimSpace(item)
 		scope, name, ok := strings.Cut(item, ":")
 		if !ok {
-			scope, name = "default", item
+			scope = "default"
+			name = item
 		}
 		switch known, ok := logLevels[strings.ToLower(name)]; {
 		case !ok && item != "":

@@ -141,7 +141,8 @@ spec:
 		changes, previous := -1, ""
 		for range 20 {
 			if _, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
-				changes, previous = changes+1, body
+				changes = changes + 1
+				previous = body
 			}
 		}
 		if warnings := d.mesh.Load().Warnings; changes != want || len(warnings) > 0 {

@@ -152,7 +152,8 @@ spec:
 // parseCurlArgs parses the arguments of a curl command that sends a request to
 // address.
 func parseCurlArgs(line, address string) (method, path string, header map[string]string) {
-	method, header = http.MethodGet, map[string]string{}
+	method = http.MethodGet
+	header = map[string]string{}
 	words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
 	for i := 0; i < len(words); i++ {
 		word := strings.Trim(words[i], "'")

@@ -83,7 +83,8 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 	// time.
 	defer func() {
 		if r := recover(); r != nil {
-			p, err = nil, fmt.Errorf("CEL expression %q: %v", expression, r)
+			p = nil
+			err = fmt.Errorf("CEL expression %q: %v", expression, r)
 		}
 	}()
 	if err := e.initOnce(); err != nil {

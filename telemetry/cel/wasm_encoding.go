@@ -21,7 +21,8 @@ import (
 func (e *Env) Raw(r *telemetry.Record, path ...string) (value []byte, ok bool) {
 	defer func() { // cel-go may panic, as in eval
 		if recover() != nil {
-			value, ok = nil, false
+			value = nil
+			ok = false
 		}
 	}()
 	e.mu.Lock()

@@ -168,7 +168,8 @@ func truncateOperator(op operator, maxBytes int, stringsOnly bool) operator {
 		start := len(dst)
 		dst, k := op(dst, r)
 		if len(dst)-start > maxBytes && (k == kindString || !stringsOnly) {
-			dst, k = dst[:start+maxBytes], kindString
+			dst = dst[:start+maxBytes]
+			k = kindString
 		}
 		return dst, k
 	}
@@ -520,7 +521,8 @@ func appendUpstreamConnIDs(dst []byte, r *record) ([]byte, valueKind) {
 func compilePath(p formatToken, _ Options) (operator, error) {
 	query, source, _ := strings.Cut(p.arg, ":")
 	source, _, _ = strings.Cut(source, ":") // Envoy ignores the rest
-	query, source = cmp.Or(query, "WQ"), cmp.Or(source, "ORIG_OR_PATH")
+	query = cmp.Or(query, "WQ")
+	source = cmp.Or(source, "ORIG_OR_PATH")
 	if query != "WQ" && query != "NQ" {
 		return nil, fmt.Errorf("invalid argument %q: expected WQ or NQ", query)
 	}
@@ -531,7 +533,8 @@ func compilePath(p formatToken, _ Options) (operator, error) {
 	case "PATH":
 		name = ":path"
 	case "ORIG_OR_PATH":
-		name, alt = "x-envoy-original-path", ":path"
+		name = "x-envoy-original-path"
+		alt = ":path"
 	default:
 		return nil, fmt.Errorf("invalid argument %q: expected ORIG, PATH or ORIG_OR_PATH", source)
 	}

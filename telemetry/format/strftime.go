@@ -164,7 +164,8 @@ func parseZoneOffset(s string) (timeAppender, int) {
 func parsePaddedConversion(s string) (timeAppender, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
-		n, flag = 1, s[0]
+		n = 1
+		flag = s[0]
 	}
 	width := 0
 	// Larger numbers are not plausible widths.

@@ -61,7 +61,8 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 func httpLabels(r *telemetry.Record) []labelPair {
 	protocol, status := "http", ""
 	if r.GRPC {
-		protocol, status = "grpc", grpcStatusLabel(r)
+		protocol = "grpc"
+		status = grpcStatusLabel(r)
 	}
 	return []labelPair{
 		{"request_protocol", protocol},
@@ -126,7 +127,8 @@ func securityPolicyLabel(r *telemetry.Record) string {
 // header provides the default host and name.
 func destinationServiceLabels(r *telemetry.Record, hostFallback bool) (host, name, namespace string) {
 	if hostFallback && r.Authority != "" {
-		host, name = r.Authority, r.Authority
+		host = r.Authority
+		name = r.Authority
 	}
 	switch {
 	case isFallbackCluster(r.UpstreamCluster):

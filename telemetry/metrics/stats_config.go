@@ -176,7 +176,8 @@ func compileMetricConfig(c *statsConfig, m *stats.MetricConfig, env *cel.Env, re
 			}
 			return
 		}
-		first, last = i, i
+		first = i
+		last = i
 	}
 	r, ok := compileOverrideRule(m, &c.expressions, env, report)
 	if !ok {

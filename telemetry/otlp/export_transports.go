@@ -145,7 +145,8 @@ func retryDelay(err error) (after time.Duration, retry bool) {
 	hasRetryInfo := false
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.RetryInfo); ok {
-			after, hasRetryInfo = max(info.GetRetryDelay().AsDuration(), 0), true
+			after = max(info.GetRetryDelay().AsDuration(), 0)
+			hasRetryInfo = true
 		}
 	}
 	switch s.Code() {

@@ -136,7 +136,8 @@ func detectStaticAttributes(c *corev3.TypedExtensionConfig, _ *Options) (found [
 func parseKeyValuePairs(list, separator string) (all [][2]string) {
 	for pair := range strings.SplitSeq(list, separator) {
 		k, v, ok := strings.Cut(pair, "=")
-		k, v = strings.TrimSpace(k), strings.TrimSpace(v)
+		k = strings.TrimSpace(k)
+		v = strings.TrimSpace(v)
 		if ok && k != "" && v != "" && !strings.Contains(v, "=") {
 			all = append(all, [2]string{k, v})
 		}

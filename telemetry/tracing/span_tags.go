@@ -96,7 +96,8 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	for i := range t.customTags {
 		if v, ok := t.customTags[i].Value(r); ok {
 			custom := spanTag{t.customTags[i].Name, v, t.customTags[i].Type}
-			tags, failed = setTag(tags, custom), custom.computeSpanErrorStatus(failed)
+			tags = setTag(tags, custom)
+			failed = custom.computeSpanErrorStatus(failed)
 		}
 	}
 	statusBlock := r.ResponseTrailers
@@ -106,7 +107,8 @@ func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	// This applies to any response with a grpc-status, including gRPC-Web.
 	if status := header(statusBlock, "grpc-status"); status != "" {
 		code := spanTag{name: "grpc.status_code", value: status}
-		tags, failed = setTag(tags, code), code.computeSpanErrorStatus(failed)
+		tags = setTag(tags, code)
+		failed = code.computeSpanErrorStatus(failed)
 		if message := header(statusBlock, "grpc-message"); message != "" {
 			tags = setTag(tags, spanTag{name: "grpc.message", value: message})
 		}

@@ -29,7 +29,8 @@ const readyPath = "/healthz/ready"
 func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	level, line := slog.LevelInfo, "Envoy proxy is ready"
 	if err := s.checkReady(); err != nil {
-		level, line = slog.LevelWarn, "Envoy proxy is NOT ready: "+err.Error()
+		level = slog.LevelWarn
+		line = "Envoy proxy is NOT ready: " + err.Error()
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else if strings.HasPrefix(r.UserAgent(), "kube-probe/") {
 		// Traffic begins after this probe, possibly before a running "waypoint

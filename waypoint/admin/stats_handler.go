@@ -23,7 +23,8 @@ func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
 	switch format := q.Get("format"); format {
 	case "", "text":
 	case "json":
-		write, contentType = s.dataSources.MetricsRegistry().Stats.WriteJSON, contentTypeJSON
+		write = s.dataSources.MetricsRegistry().Stats.WriteJSON
+		contentType = contentTypeJSON
 	default:
 		http.Error(w, "unknown format "+format+"; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
 		return

@@ -161,7 +161,8 @@ func (r *collectorReader) addTLS(c *compiled.Cluster, setting string, s *network
 			certificate = "file-cert:" + chain + "~" + key
 		}
 	case networking.ClientTLSSettings_ISTIO_MUTUAL:
-		certificate, roots = identity.WorkloadSecret, identity.TrustBundleSecretName
+		certificate = identity.WorkloadSecret
+		roots = identity.TrustBundleSecretName
 		ctx.Sni = cmp.Or(ctx.Sni, meshSNI)
 		if c.Protocol == compiled.UpstreamHTTP2 {
 			common.AlpnProtocols = []string{"istio", "h2"}

@@ -66,7 +66,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 				if len(args) == 0 {
 					return f, nil, fmt.Errorf("flag --%s requires a value", name)
 				}
-				value, args = args[0], args[1:]
+				value = args[0]
+				args = args[1:]
 			}
 			if known {
 				*target = value
@@ -91,7 +92,8 @@ func ParseFlags(args []string) (Flags, []SettingReport, error) {
 			}
 		default:
 			if takesNext {
-				value, args = args[0], args[1:]
+				value = args[0]
+				args = args[1:]
 			}
 			rep.add(false, "flag --"+name, value, "this flag has no effect in gowaypoint")
 		}

@@ -41,7 +41,8 @@ func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 			h := b.pickWeightedRoundRobin(uint64(n))
 			got[h]++
 			if h != last {
-				last, row = h, 0
+				last = h
+				row = 0
 			}
 			if row++; row > c.longest {
 				t.Errorf("weights %v: host %s was picked %d times in a row, want at most %v",

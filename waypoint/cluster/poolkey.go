@@ -164,7 +164,8 @@ func proxyProtocolHeader(v compiled.ProxyProtocol, k *PoolKey) []byte {
 	from, to := k.ClientAddr.Addr().Unmap(), k.LocalAddr.Addr().Unmap()
 	v4 := from.Is4() && to.Is4()
 	if !v4 { // mixed families are both sent as IPv6
-		from, to = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
+		from = netip.AddrFrom16(from.As16())
+		to = netip.AddrFrom16(to.As16())
 	}
 	if v == compiled.ProxyV1 {
 		family := "TCP6"

@@ -88,7 +88,8 @@ func (f *livenessFixture) collectNewDialsAndLogs() (dialed, log string) {
 	synctest.Wait()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	dialed, log = strings.Join(f.dialTimes, " "), f.log.String()
+	dialed = strings.Join(f.dialTimes, " ")
+	log = f.log.String()
 	f.dialTimes = nil
 	f.log.Reset()
 	return dialed, log

@@ -222,7 +222,8 @@ func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns 
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Close() })
-	conns, mu = new(int), &sync.Mutex{}
+	conns = new(int)
+	mu = &sync.Mutex{}
 	go func() {
 		for {
 			c, err := l.Accept()

@@ -110,7 +110,8 @@ func splitIntoRawFields(r Resource, sharedFields map[string][]byte) Resource {
 		if sharedFields[string(raw[:n])] == nil {
 			sharedFields[string(raw[:n])] = raw[:n:n]
 		}
-		fields, raw = append(fields, sharedFields[string(raw[:n])]), raw[n:]
+		fields = append(fields, sharedFields[string(raw[:n])])
+		raw = raw[n:]
 	}
 	return Resource{Fields: fields}
 }
@@ -205,7 +206,8 @@ func BenchmarkServiceChange(b *testing.B) {
 			for i := range b.N {
 				res, before := more, fewer
 				if i%2 == 1 {
-					res, before = fewer, more
+					res = fewer
+					before = more
 				}
 				if stage == "check" {
 					check.ValidateUpdate(TypeListener, "main_internal", res.Listeners["main_internal"],

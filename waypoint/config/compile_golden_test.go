@@ -63,7 +63,8 @@ func runFixture(t *testing.T, file string) {
 		if name == "samples" || name == "resources" {
 			config, rep := c.Compile(res)
 			checkProblemReportIsComplete(t, c)
-			program, report = dumpConfig(config), dumpReport(rep)
+			program = dumpConfig(config)
+			report = dumpReport(rep)
 		}
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
 	}

@@ -71,11 +71,13 @@ func (f substitutionFormatString) eval(ci *internalListenerConnInfo) (value stri
 		v, found := p.literal, true
 		switch p.operator {
 		case "DOWNSTREAM_LOCAL_ADDRESS":
-			v, found = ci.localAddr.String(), ci.localAddr.IsValid()
+			v = ci.localAddr.String()
+			found = ci.localAddr.IsValid()
 		case "DYNAMIC_METADATA":
 			v, found = ci.lookupMetadata(p.args[0], p.args[1:]...)
 		case "FILTER_STATE":
-			v, found = ci.filterState[p.args[0]].value, ci.filterState[p.args[0]].value != ""
+			v = ci.filterState[p.args[0]].value
+			found = ci.filterState[p.args[0]].value != ""
 		}
 		if !found {
 			ok = false

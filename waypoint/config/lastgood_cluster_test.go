@@ -102,7 +102,8 @@ func TestClusterWaitsForItsSecret(t *testing.T) {
 		t.Error("the cluster was recompiled without a change, want the held version")
 	}
 	available = true
-	config, report = c.CompileIncrementally(res, Changes{}), c.Report()
+	config = c.CompileIncrementally(res, Changes{})
+	report = c.Report()
 	checkProblemReportIsComplete(t, c)
 	// The endpoints now fail for an unrelated reason: this TLS socket replaces
 	// the socket that passes their destination to the tunnel.

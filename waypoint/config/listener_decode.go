@@ -49,7 +49,8 @@ func decodeListenerExceptChains(message [][]byte, old []rawChain) (*listenerv3.L
 			return isSameByteSlice(c.bytesWithProtobufTag, part)
 		})
 		if k >= 0 {
-			chains, old = append(chains, old[k]), old[k+1:]
+			chains = append(chains, old[k])
+			old = old[k+1:]
 			continue
 		}
 		rest, err := extractProtoFields(part, filterChainsFieldNumber, func(field, chain []byte) {

@@ -107,7 +107,8 @@ func appendDeterministic(out, raw []byte, m protoreflect.MessageDescriptor) []by
 			continue
 		}
 		if number != mapField {
-			entries, mapField = entries[:0], number
+			entries = entries[:0]
+			mapField = number
 		}
 		entries = append(entries, [2]int{start, len(out)})
 		if next, _, n := protowire.ConsumeTag(raw); len(entries) > 1 && (n < 0 || next != number) {

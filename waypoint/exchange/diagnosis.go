@@ -186,7 +186,8 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 	case endReasonStreamIdleTimeout:
 		limit = e.hcm.StreamIdleTimeout
 		if forward.IdleTimeout > 0 {
-			limit, setting = forward.IdleTimeout, "idle_timeout"
+			limit = forward.IdleTimeout
+			setting = "idle_timeout"
 		}
 	case endReasonMaxStreamDuration:
 		limit = e.hcm.MaxStreamDuration

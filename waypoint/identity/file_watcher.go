@@ -80,7 +80,8 @@ func (w *fileWatcher) run(inotify *fsnotify.Watcher) {
 	var errs chan error
 	if inotify != nil {
 		defer func() { _ = inotify.Close() }() // a close error is not actionable
-		events, errs = inotify.Events, inotify.Errors
+		events = inotify.Events
+		errs = inotify.Errors
 	}
 	resync := time.NewTicker(fileResyncInterval)
 	defer resync.Stop()

@@ -104,7 +104,8 @@ func compileSANMatcher(
 // (RFC 9525, section 6.3). Envoy also accepts wildcards inside a label, such as
 // "w*.example.com". The RFC has withdrawn those, and they do not match here.
 func dnsNameMatch(hostName, certName string) bool {
-	hostName, certName = strings.ToLower(hostName), strings.ToLower(certName)
+	hostName = strings.ToLower(hostName)
+	certName = strings.ToLower(certName)
 	if hostName == certName {
 		return true
 	}

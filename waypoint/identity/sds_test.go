@@ -89,7 +89,8 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 		case r := <-requests:
 			want := nonce
 			if len(open) > 0 {
-				want, open = open[0], open[1:]
+				want = open[0]
+				open = open[1:]
 			}
 			if r.GetResponseNonce() != want && nonce != "" {
 				a.recordProtocolError("nonce %q, want %q", r.GetResponseNonce(), want)
@@ -132,7 +133,8 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 		if err := stream.Send(response); err != nil {
 			return err
 		}
-		nonce, sent = response.GetNonce(), version
+		nonce = response.GetNonce()
+		sent = version
 		open = append(open, nonce)
 	}
 }

@@ -100,7 +100,8 @@ func compare(old, current *Plan, evaluate rbacEvaluatorFunc) (result Decision) {
 	if old == current {
 		return result
 	}
-	old, current = old.emptyIfNil(), current.emptyIfNil()
+	old = old.emptyIfNil()
+	current = current.emptyIfNil()
 	// passed counts the old stages up to the last match.
 	passed, stale := 0, false
 	policies := current.policies

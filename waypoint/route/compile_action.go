@@ -60,7 +60,8 @@ func (c *compiler) compileRouteAction(
 	}
 	policy, where := a.GetRetryPolicy(), path+".retry_policy"
 	if policy == nil {
-		policy, where = v.GetRetryPolicy(), "the virtual host's retry_policy"
+		policy = v.GetRetryPolicy()
+		where = "the virtual host's retry_policy"
 	}
 	if f.Retry, err = c.compileRetry(policy, where); err != nil {
 		return nil, wrapFieldError("retry_policy", err)

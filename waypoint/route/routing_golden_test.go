@@ -94,7 +94,8 @@ func runFixture(t *testing.T, name string) {
 			}
 			cfg, notes, fail = compileYAML(t, got)
 		case "error":
-			got, fail = fmt.Sprint(fail), nil
+			got = fmt.Sprint(fail)
+			fail = nil
 		case "notes":
 			got = strings.Join(notes, "\n")
 		case "request":

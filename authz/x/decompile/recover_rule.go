@@ -105,7 +105,8 @@ func parsePermission(p *rbacv3.Permission) (condition, bool, error) {
 		return condition{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
-		p, not = n, true
+		p = n
+		not = true
 	}
 	rules := []*rbacv3.Permission{p} // a single matcher may hold all values
 	if or := p.GetOrRules(); or != nil {
@@ -136,7 +137,8 @@ func parsePrincipal(p *rbacv3.Principal) (condition, bool, error) {
 		return condition{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
-		p, not = n, true
+		p = n
+		not = true
 	}
 	if m := p.GetFilterState(); m.GetKey() == authz.PeerDirectRemoteIP && m.GetAddressMatch() != nil {
 		it, err := parsePeerAddress(m.GetAddressMatch(), not)

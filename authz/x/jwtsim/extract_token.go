@@ -41,7 +41,8 @@ func ExtractToken(q *query.Query, rules []JWTRuleSettings) (token string, reader
 			case !looksLikeToken(text):
 				err = cmp.Or(err, fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one there", l, rules[i].DisplayName))
 			}
-			token, readers = text, append(readers, rules[i])
+			token = text
+			readers = append(readers, rules[i])
 		}
 	}
 	if err != nil {

@@ -97,9 +97,11 @@ func regexpToPathPatterns(expression string) (patterns []string, same bool) {
 	}
 	tails := []string{""}
 	if rest, ok := strings.CutSuffix(v, "(/.*)?"); ok {
-		v, tails = rest, []string{"", "/*"}
+		v = rest
+		tails = []string{"", "/*"}
 	} else if rest, ok := strings.CutSuffix(strings.Replace(v, "(.*)", ".*", 1), ".*"); ok {
-		v, tails = rest, []string{"*"}
+		v = rest
+		tails = []string{"*"}
 	}
 	segments := strings.Split(v, "/")
 	whole, same := false, true
@@ -286,7 +288,8 @@ func equivalentPathSpellings(p string) []equivalentURLPath {
 func (l *linter) checkPathBypass(p *lintedPolicy, t dnf.Constraint) {
 	list, field := t.Values, t.FieldPath
 	if p.isAllow() {
-		list, field = t.NotValues, t.NotValuesPath
+		list = t.NotValues
+		field = t.NotValuesPath
 	}
 	if len(list) == 0 || (!p.isAllow() && !p.isDeny()) || t.Name != "paths" {
 		return

@@ -55,9 +55,11 @@ func indexKeyForPolicyValue(a dnf.RequestAttribute, v string) (valueKey, bool) {
 	form, wild := byte('='), strings.IndexAny(v, "*{")
 	switch {
 	case v == "*" || wild > 0 || strings.HasPrefix(v, "{"):
-		form, v = '<', v[:wild]
+		form = '<'
+		v = v[:wild]
 	case wild == 0:
-		form, v = '>', v[1:]
+		form = '>'
+		v = v[1:]
 	}
 	return valueKey{a, form, len(v), v}, true
 }

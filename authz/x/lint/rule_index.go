@@ -54,7 +54,8 @@ func newBroaderRuleIndex(policies []*lintedPolicy) *broaderRuleFinder {
 					n += count[anchor]
 				}
 				if best == nil || n < least {
-					best, least = anchors, n
+					best = anchors
+					least = n
 				}
 			}
 			if best == nil {

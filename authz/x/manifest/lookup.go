@@ -78,7 +78,8 @@ func SuggestName(name string, knownNames []string) string {
 			return k
 		}
 		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || (d == distance && best == "") {
-			best, distance = k, d
+			best = k
+			distance = d
 		}
 	}
 	return best

@@ -171,11 +171,13 @@ func (l *multiEnvironmentLoader) recordOverlap(err error) bool {
 		}
 		cutA, cutB := cutPathsAfterFirstDifference(e.conflictingFile, e.File)
 		if a == b {
-			a, b = "", ""
+			a = ""
+			b = ""
 		}
 		l.deployments[a] = true
 		l.deployments[b] = true
-		a, b = cmp.Or(a, cutA), cmp.Or(b, cutB)
+		a = cmp.Or(a, cutA)
+		b = cmp.Or(b, cutB)
 		for _, f := range []string{a, b} {
 			if !slices.Contains(l.conflictingDirs, f) {
 				l.conflictingDirs = append(l.conflictingDirs, f)

@@ -34,7 +34,8 @@ func ReadResources(source SourceFile) ([]*UndecodedResource, error) {
 	var all []*UndecodedResource
 	var add func(at SourceLocation, n *documentNode, kind, version string)
 	add = func(at SourceLocation, n *documentNode, kind, version string) {
-		kind, version = cmp.Or(n.stringField("kind"), kind), cmp.Or(n.stringField("apiVersion"), version)
+		kind = cmp.Or(n.stringField("kind"), kind)
+		version = cmp.Or(n.stringField("apiVersion"), version)
 		if itemKind, ok := strings.CutSuffix(kind, "List"); ok && n.memberValue("items") != nil {
 			for _, item := range n.memberValue("items").elements() {
 				add(SourceLocation{at.File, at.DocumentNumber, item.line}, item, itemKind, version)

@@ -226,13 +226,15 @@ func parseExpectedPolicy(by string) (policy string, rule int, ok bool) {
 	if by == "none" {
 		return by, -1, true
 	}
-	policy, rule = by, -1
+	policy = by
+	rule = -1
 	if name, index, found := strings.Cut(by, "["); found {
 		n, err := strconv.Atoi(strings.TrimSuffix(index, "]"))
 		if err != nil || n < 0 || fmt.Sprintf("%s[%d]", name, n) != by {
 			return "", 0, false
 		}
-		policy, rule = name, n
+		policy = name
+		rule = n
 	}
 	namespace, name, found := strings.Cut(policy, "/")
 	return policy, rule, found && namespace != "" && name != "" && !strings.Contains(name, "/")

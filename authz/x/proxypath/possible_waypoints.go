@@ -28,7 +28,8 @@ func (f *pathFinder) possibleServiceWaypoints(o istio.Object) []waypointCase {
 	labeled, known := set.NamespaceWaypoint(o.Namespace)
 	s := set.Service(o)
 	if s != nil {
-		labeled, known = s.Waypoint, !s.WaypointUnknown
+		labeled = s.Waypoint
+		known = !s.WaypointUnknown
 	}
 	isTargeted := f.isTargeted(o)
 	switch {

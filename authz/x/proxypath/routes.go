@@ -274,7 +274,8 @@ func (f *pathFinder) routeGroup(r *mesh.Route) (key [3]string, attached bool) {
 			return [3]string{r.Namespace}, true
 		}
 		if p.Port == f.port || f.port == 0 {
-			key, attached = [3]string{r.Namespace, "", "one port"}, true
+			key = [3]string{r.Namespace, "", "one port"}
+			attached = true
 		}
 	}
 	if attached && f.port == 0 && len(f.manifests.Ports(o)) > 1 {

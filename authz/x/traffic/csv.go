@@ -198,7 +198,8 @@ func setAtPath(object map[string]any, path []string, value string) {
 			next = map[string]any{}
 			object[path[0]] = next
 		}
-		object, path = next, path[1:]
+		object = next
+		path = path[1:]
 	}
 	object[path[0]] = value
 }

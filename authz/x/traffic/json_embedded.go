@@ -190,7 +190,8 @@ func (r *LogReader) countUnparsedElement(v any) {
 	}
 	line, isText := v.(string)
 	if row := stringElements(v); len(row) > 0 {
-		line, isText = row[sortColumns(row)[0]], true
+		line = row[sortColumns(row)[0]]
+		isText = true
 	}
 	if isText {
 		r.countSkippedLine(line)

@@ -31,7 +31,8 @@ func (pg *PolicyGenerator) calledDestination(e *LogEntry, to istio.Object) (isti
 		// Only a policy for the whole Gateway applies to such a call.
 		namespace, name, _ := strings.Cut(e.waypoint, "/")
 		if w := e.Workload(pg.Mesh); w != nil && w.Waypoint != nil {
-			namespace, name = w.Waypoint.Namespace, w.Waypoint.Name
+			namespace = w.Waypoint.Namespace
+			name = w.Waypoint.Name
 		}
 		return gateway(namespace, name), true
 	}

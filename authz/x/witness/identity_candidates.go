@@ -177,9 +177,11 @@ func tokenCandidates(constraints []dnf.Constraint, known []string) []candidate {
 			i := strings.LastIndexByte(c.value, '/')
 			issuer, subject := c.value, "*"
 			if i >= 0 {
-				issuer, subject = c.value[:i], c.value[i+1:]
+				issuer = c.value[:i]
+				subject = c.value[i+1:]
 			} else if c.value != "*" && strings.HasPrefix(c.value, "*") {
-				issuer, subject = "*", c.value
+				issuer = "*"
+				subject = c.value
 			}
 			for _, iss := range exampleStringsForPattern(issuer) {
 				for _, sub := range exampleStringsForPattern(subject) {

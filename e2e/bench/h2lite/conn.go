@@ -320,7 +320,8 @@ func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) err
 func stripFramePadding(flags byte, p []byte, skip int) ([]byte, error) {
 	pad := 0
 	if flags&flagPadded != 0 && len(p) > 0 {
-		pad, p = int(p[0]), p[1:]
+		pad = int(p[0])
+		p = p[1:]
 	}
 	if len(p) < skip+pad {
 		return nil, errors.New("h2lite: frame is shorter than its padding")

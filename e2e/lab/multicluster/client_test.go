@@ -223,7 +223,8 @@ func (l *load) waitForSuccesses(t *testing.T) {
 	eventually(t, func() error {
 		lost, sent := l.counts()
 		if lost != lostBefore {
-			lostBefore, sentBefore = lost, sent
+			lostBefore = lost
+			sentBefore = sent
 		}
 		if sent < sentBefore+100 {
 			return fmt.Errorf("requests do not succeed: %d of %d failed", lost, sent)

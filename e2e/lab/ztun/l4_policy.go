@@ -112,7 +112,8 @@ func (c ConnInfoForAuthz) MatchesPolicy(p *security.Authorization) bool {
 func (c ConnInfoForAuthz) matchesAllConditions(m *security.Match) bool {
 	var namespace, account string
 	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
-		namespace, account = parts[2], parts[4]
+		namespace = parts[2]
+		account = parts[4]
 	}
 	client := func(s *security.StringMatch) bool { return c.Principal != "" && matchesString(s, c.Principal) }
 	within := func(s *security.StringMatch) bool { return matchesString(s, namespace) }

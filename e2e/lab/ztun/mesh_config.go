@@ -140,7 +140,8 @@ func (cs *MeshConfigStore) serviceByIP(ip netip.Addr) (found *workloadapi.Servic
 				length = int(*a.Length)
 			}
 			if ok && cs.isLocal(a.Network) && length > bits && netip.PrefixFrom(base, length).Masked().Contains(ip) {
-				found, bits = s, length
+				found = s
+				bits = length
 			}
 		}
 	}

@@ -207,7 +207,8 @@ func flattenJSON(leaves map[string]string, at string, v any) {
 		for i, inner := range v {
 			name := fmt.Sprint(i)
 			if pair, ok := inner.(jsonObject); ok && pair["key"] != nil {
-				name, inner = fmt.Sprint(pair["key"]), pair["value"]
+				name = fmt.Sprint(pair["key"])
+				inner = pair["value"]
 			}
 			flattenJSON(leaves, at+"."+name, inner)
 		}

@@ -88,7 +88,8 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 			names, value, ok := strings.Cut(inner, ": ")
 			into := f.envoyValueByRequest
 			if rest, isOurs := strings.CutPrefix(names, "ours, "); isOurs {
-				names, into = rest, f.waypointValueByRequest
+				names = rest
+				into = f.waypointValueByRequest
 			}
 			if !ok {
 				t.Fatalf(`%s:%d: got line %q, want "requests: value"`, operatorFixtureFile, i+1, inner)

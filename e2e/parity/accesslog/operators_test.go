@@ -187,8 +187,8 @@ func compareFormatOperatorValues(
 					// docs/reference/envoy-differences.md.
 					continue
 				}
-				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]),
-					f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
+				a = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name])
+				b = f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
 				// Control characters differ, as described in
 				// e2e/parity/differences.md.
 				if a != b && (logEncodings[i].json || f.format != "%QUERY_PARAM(ctl)%") {

@@ -165,15 +165,21 @@ func describeRequest(q *servicev3.ProcessingRequest) (phase, text string, end bo
 	}
 	switch m := q.GetRequest().(type) {
 	case *servicev3.ProcessingRequest_RequestHeaders:
-		phase, end = "request_headers", m.RequestHeaders.GetEndOfStream()
+		phase = "request_headers"
+		end = m.RequestHeaders.GetEndOfStream()
 		headers(m.RequestHeaders.GetHeaders())
 	case *servicev3.ProcessingRequest_ResponseHeaders:
-		phase, end = "response_headers", m.ResponseHeaders.GetEndOfStream()
+		phase = "response_headers"
+		end = m.ResponseHeaders.GetEndOfStream()
 		headers(m.ResponseHeaders.GetHeaders())
 	case *servicev3.ProcessingRequest_RequestBody:
-		phase, end, text = "request_body", m.RequestBody.GetEndOfStream(), string(m.RequestBody.GetBody())
+		phase = "request_body"
+		end = m.RequestBody.GetEndOfStream()
+		text = string(m.RequestBody.GetBody())
 	case *servicev3.ProcessingRequest_ResponseBody:
-		phase, end, text = "response_body", m.ResponseBody.GetEndOfStream(), string(m.ResponseBody.GetBody())
+		phase = "response_body"
+		end = m.ResponseBody.GetEndOfStream()
+		text = string(m.ResponseBody.GetBody())
 	case *servicev3.ProcessingRequest_RequestTrailers:
 		phase = "request_trailers"
 		headers(m.RequestTrailers.GetTrailers())

@@ -105,7 +105,8 @@ func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		id += in.Get(field("id")).String()
-		texts, body = append(texts, strings.ReplaceAll(string(text), " ", "")), body[5+n:]
+		texts = append(texts, strings.ReplaceAll(string(text), " ", ""))
+		body = body[5+n:]
 	}
 	w.Header().Set("Content-Type", "application/grpc")
 	if id == "missing" {

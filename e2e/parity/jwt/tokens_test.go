@@ -104,7 +104,8 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 	}
 	signingKey := jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Alg), Key: i[k.Alg]}
 	if k.UsePublicKeyAsHMACSecret {
-		signingKey, o = jose.SigningKey{Algorithm: jose.HS256, Key: []byte(i.jwks(t, "RS256-"))}, nil
+		signingKey = jose.SigningKey{Algorithm: jose.HS256, Key: []byte(i.jwks(t, "RS256-"))}
+		o = nil
 	}
 	s, err := jose.NewSigner(signingKey, o)
 	if err != nil {

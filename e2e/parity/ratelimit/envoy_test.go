@@ -248,7 +248,8 @@ func TestRateLimitingMatchesEnvoy(t *testing.T) {
 	for end := time.Now().Add(testutil.WaitLimit); len(envoyRequests) != len(waypointRequests) &&
 		time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
-		envoyRequests, waypointRequests = services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
+		envoyRequests = services["Envoy"].receivedRequests()
+		waypointRequests = services["ours"].receivedRequests()
 	}
 	for i := range got[lab.Envoy] {
 		a, b := got[lab.Envoy][i].ObservedValues, got[lab.Waypoint][i].ObservedValues

@@ -282,7 +282,8 @@ func waitUntilNoNewSpans(all map[*sidebyside.ProxyUnderTest]*trafficRecorder) {
 	last, since := -1, time.Now()
 	for time.Since(since) < 1500*time.Millisecond {
 		if n := count(); n != last {
-			last, since = n, time.Now()
+			last = n
+			since = time.Now()
 		}
 		time.Sleep(20 * time.Millisecond)
 	}

@@ -141,7 +141,8 @@ func generatePolicySets(seed, load uint64, network bool) ([]*pair.ChainPolicies,
 		if err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", p.GeneratedBy, err)
 		}
-		sets, compiled = append(sets, p), append(compiled, c)
+		sets = append(sets, p)
+		compiled = append(compiled, c)
 	}
 	return sets, compiled, nil
 }

@@ -47,7 +47,8 @@ func firstDifference(
 		r := newReport()
 		r.compareEnvoyReply(c, e.Port(c.Listener), sets[q.PolicySet], compiled[q.PolicySet], q.Request, reply)
 		if len(r.Failures) > 0 && first < 0 {
-			first, description = q.PolicySet, r.Failures[0].Description
+			first = q.PolicySet
+			description = r.Failures[0].Description
 		}
 	})
 	return first, description, err

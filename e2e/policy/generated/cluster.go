@@ -165,7 +165,8 @@ func (c *Cluster) deployGateway(o Object, podIP, serviceIP netip.Addr) Mesh {
 	if o.Text("spec.gatewayClassName") == "istio" {
 		p.name += "-istio"
 		p.kind = gatewayPod
-		manager, port = "istio.io-gateway-controller", "name: http, port: 80, targetPort: 80"
+		manager = "istio.io-gateway-controller"
+		port = "name: http, port: 80, targetPort: 80"
 	}
 	p.account = p.name
 	p.labels = map[string]string{nameLabel: o.Name(), "gateway.istio.io/managed": manager}

@@ -110,9 +110,11 @@ func selectChain(l *listenerv3.Listener, f *flow) *listenerv3.FilterChain {
 	transportProtocol, protocol := "raw_buffer", ""
 	switch {
 	case f.transport == mutualTLS && f.routed:
-		transportProtocol, protocol = "tls", "istio-http/1.1"
+		transportProtocol = "tls"
+		protocol = "istio-http/1.1"
 	case f.transport == mutualTLS:
-		transportProtocol, protocol = "tls", "istio"
+		transportProtocol = "tls"
+		protocol = "istio"
 	case !f.TCP:
 		protocol = "http/1.1"
 	}

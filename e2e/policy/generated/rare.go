@@ -63,7 +63,8 @@ func (g *generator) rarePolicy() Object {
 	namespace, attachment := g.attachment()
 	switch {
 	case g.chance(25):
-		namespace, attachment = "shop", "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}"
+		namespace = "shop"
+		attachment = "selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: waypoint}}"
 	case strings.Count(attachment, "kind:") == 1:
 		attachment = strings.NewReplacer("targetRefs: [", "targetRef: ", "]", "").Replace(attachment)
 	}

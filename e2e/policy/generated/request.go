@@ -179,7 +179,8 @@ func reachable(all []Outcome) []Outcome {
 // Changed reports whether the outcomes of one request in two meshes prove that
 // its decision differs. Load balancing can hide a change, but not fake one.
 func Changed(before, after []Outcome) (from, to Decision, changed bool) {
-	before, after = reachable(before), reachable(after)
+	before = reachable(before)
+	after = reachable(after)
 	disjoint := len(before) > 0 && len(after) > 0
 	for _, a := range before {
 		for _, b := range after {

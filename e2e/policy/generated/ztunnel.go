@@ -120,7 +120,8 @@ func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 			return false
 		}
 		if a.GetAction() == security.Action_ALLOW {
-			hasAllow, allowed = true, allowed || matches
+			hasAllow = true
+			allowed = allowed || matches
 		}
 	}
 	return allowed || !hasAllow
@@ -130,7 +131,8 @@ func (c *Cluster) ztunnelAllows(p *pod, f *flow) bool {
 func matchesConnection(m *security.Match, f *flow) bool {
 	var namespace, account string
 	if parts := strings.Split(f.identity, "/"); len(parts) == 5 {
-		namespace, account = parts[2], parts[4]
+		namespace = parts[2]
+		account = parts[4]
 	}
 	is := func(value string) func(*security.StringMatch) bool {
 		return func(s *security.StringMatch) bool {

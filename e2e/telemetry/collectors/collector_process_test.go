@@ -94,7 +94,8 @@ func runCollector(protocol, address, behavior string) error {
 	f, config := otlpreceiver.NewFactory(),
 		receiverConfig{"protocols": receiverConfig{protocol: receiverConfig{"endpoint": address}}}
 	if protocol == "zipkin" {
-		f, config = zipkinreceiver.NewFactory(), receiverConfig{"endpoint": address}
+		f = zipkinreceiver.NewFactory()
+		config = receiverConfig{"endpoint": address}
 	}
 	if _, err := startReceiver(f, config, consume, consumertest.NewNop()); err != nil {
 		return err

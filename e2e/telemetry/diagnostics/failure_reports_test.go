@@ -115,18 +115,20 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 	shown := false
 	switch {
 	case r.wantCause != "":
-		logged, series = " failed\" .* cause="+r.wantCause+" ", `waypoint_failures_total{cause="`+r.wantCause+`"}`
+		logged = " failed\" .* cause=" + r.wantCause + " "
+		series = `waypoint_failures_total{cause="` + r.wantCause + `"}`
 		for _, f := range top.FailureCounts {
 			shown = shown || (f.Cause.String() == r.wantCause && matchesRow(f.Reason, f.TroubleshootingHint))
 		}
 	case r.wantDenyingPolicy != "":
-		logged, series = " denied\" .* policy="+r.wantDenyingPolicy+" ",
-			`waypoint_authz_decisions_total{policy="`+r.wantDenyingPolicy+`"`
+		logged = " denied\" .* policy=" + r.wantDenyingPolicy + " "
+		series = `waypoint_authz_decisions_total{policy="` + r.wantDenyingPolicy + `"`
 		shown = slices.ContainsFunc(top.Decisions, func(p admin.DecisionCount) bool {
 			return p.Policy == r.wantDenyingPolicy && p.Result == "denied" && p.Decisions > 0
 		}) && slices.ContainsFunc(top.Denials, func(d *tap.Request) bool { return matchesRow(d.Reason, r.wantHint) })
 	case r.wantRetried != "":
-		logged, series = `needed a retry".* cause=`+r.wantRetried+" ", "istio_requests_total{"
+		logged = `needed a retry".* cause=` + r.wantRetried + " "
+		series = "istio_requests_total{"
 		shown = slices.ContainsFunc(top.Retried, matchesGroup) &&
 			slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool { return c.Retries > 0 })
 	case r.wantSkipped != "":
@@ -134,7 +136,8 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		series = `waypoint_problems{problem="failing_open"}`
 		shown = slices.ContainsFunc(top.FailedOpen, matchesGroup)
 	case r.applicationStatus != "":
-		logged, series = `application responded.* status=`+r.applicationStatus+" ", "istio_requests_total{"
+		logged = `application responded.* status=` + r.applicationStatus + " "
+		series = "istio_requests_total{"
 		shown = slices.ContainsFunc(top.AppClientErrors, matchesGroup)
 		// Istio's metric has no response flag for a status that the application
 		// sent.
@@ -143,7 +146,8 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 				!strings.Contains(line, `response_flags="-"`)
 		}), "")
 	default:
-		logged, series = "problem="+r.wantConfigProblem+" ", `waypoint_problems{problem="`+r.wantConfigProblem+`"}`
+		logged = "problem=" + r.wantConfigProblem + " "
+		series = `waypoint_problems{problem="` + r.wantConfigProblem + `"}`
 		for _, p := range top.Problems {
 			shown = shown || (string(p.Kind) == r.wantConfigProblem && matchesRow(p.Reason, p.Hint))
 		}

@@ -118,7 +118,8 @@ func findSeries(
 		if series != nil {
 			t.Errorf("%s of %s has several series, want one", metric, service)
 		}
-		labels, series = l, m
+		labels = l
+		series = m
 	}
 	return labels, series
 }

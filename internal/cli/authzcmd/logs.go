@@ -55,7 +55,8 @@ func (l *accessLogFlags) readLogFile(
 			return err
 		}
 		defer func() { _ = f.Close() }()
-		name, log = file, io.Reader(f)
+		name = file
+		log = io.Reader(f)
 	}
 	var firstErr error
 	err := r.Read(name, log, func(e *traffic.LogEntry) {

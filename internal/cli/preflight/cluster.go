@@ -120,7 +120,8 @@ func ListWaypoints(ctx context.Context, k kubectl.Command) (all []WaypointReport
 func listWaypoints(ctx context.Context, o ClusterOptions) ([]envoyfilter.Gateway, error) {
 	scope, where := "--all-namespaces", "the cluster"
 	if o.Namespace != "" {
-		scope, where = "--namespace="+o.Namespace, "namespace "+o.Namespace
+		scope = "--namespace=" + o.Namespace
+		where = "namespace " + o.Namespace
 	}
 	var list struct{ Items []envoyfilter.Gateway }
 	if err := o.Kubectl.Get(ctx, &list, "gateways.gateway.networking.k8s.io", scope); err != nil {

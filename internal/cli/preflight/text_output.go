@@ -105,7 +105,8 @@ func formatFindings(list []IncompatibleSetting) string {
 		effect, action := "differs", "none, unless you rely on this setting"
 		switch {
 		case s.FailsClosed:
-			effect, action = "fails closed", "remove the setting, or keep this waypoint on Envoy"
+			effect = "fails closed"
+			action = "remove the setting, or keep this waypoint on Envoy"
 		case s.Blocking:
 			effect = "blocks the switch"
 		}

@@ -149,7 +149,8 @@ func TestSampleBlamesOnlyTheWaypoint(t *testing.T) {
 		s, err := sampleReplica(t.Context(), func(string) ([]byte, error) {
 			top := fmt.Appendf(nil, `{"routes":[{"service":"a","requests":%d}],`+
 				`"failures":[{"id":"1","service":"a","cause":%q,"count":%d}]}`, requests, c.cause, count)
-			count, requests = c.after, 100
+			count = c.after
+			requests = 100
 			return top, nil
 		}, 0, readTop)
 		if err != nil || (len(s.faults()) > 0) != c.want {

@@ -98,7 +98,8 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 			if c.Matches(p.istioVersion) {
 				// This is also the state after an upgrade of Istio under a
 				// pinned version, which keeps the filter in force.
-				result, state = Warning, "is applied, but would not be applied to Envoy "+envoy
+				result = Warning
+				state = "is applied, but would not be applied to Envoy " + envoy
 			}
 			message := fmt.Sprintf("a patch of EnvoyFilter %s %s: its proxyVersion is %s, and the waypoint reports version %s", c.Filter, state, c.Expression, p.istioVersion)
 			if c.Differs(sn.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {

@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 	output, ok := fakeKubectlOutput[os.Args[4]]
 	for kind := range strings.SplitSeq(os.Args[4], ",") { // A call fails if any of its kinds does.
 		if failure := fakeKubectlOutput[kind]; failure != "" && !strings.HasPrefix(failure, "{") {
-			output, ok = failure, true
+			output = failure
+			ok = true
 		}
 	}
 	switch {

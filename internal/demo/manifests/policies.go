@@ -78,7 +78,8 @@ func (r *meshReader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	}
 	targets, unenforced := []istio.Target{waypoint}, notTargetedMessage
 	if len(manifest.TargetRefs(&p)) == 0 {
-		targets, unenforced = nil, "it selects no pod in the mesh"
+		targets = nil
+		unenforced = "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
 			t := ztunnelPolicyTargetForPod(pod)
 			if pod.UsesHBONE &&

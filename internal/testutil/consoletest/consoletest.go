@@ -107,7 +107,8 @@ func (r *exampleRunner) runMarkdown(text string) (string, error) {
 		mark, rest, isFence := parseCodeFence(line)
 		switch {
 		case fence == "" && isFence:
-			fence, info = mark, rest
+			fence = mark
+			info = rest
 			m := fileNamePattern.FindStringSubmatch(before)
 			if m != nil && !strings.Contains(info, " ") && info != "console" {
 				info += " " + m[1]
@@ -225,7 +226,8 @@ func (r *exampleRunner) runCommand(command string) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		stdin, words = bytes.NewReader(data), words[3:]
+		stdin = bytes.NewReader(data)
+		words = words[3:]
 	}
 	if len(words) == 0 || words[0] != r.program {
 		return "", fmt.Errorf("not a command that can be run here; %s, `cat … | %s` and `echo $?` are",
@@ -233,7 +235,8 @@ func (r *exampleRunner) runCommand(command string) (string, error) {
 	}
 	var into string
 	if n := len(words); n > 2 && words[n-2] == ">" {
-		into, words = words[n-1], words[:n-2]
+		into = words[n-1]
+		words = words[:n-2]
 	}
 	var out, file bytes.Buffer
 	stdout := io.Writer(&out)
@@ -263,7 +266,8 @@ func splitShellWords(line string) ([]string, error) {
 		case quote != 0:
 			word.WriteRune(c)
 		case c == '\'' || c == '"':
-			quote, inWord = c, true
+			quote = c
+			inWord = true
 		case c == ' ' || c == '\t' || c == '\n':
 			if inWord {
 				words = append(words, word.String())

@@ -205,7 +205,8 @@ func (g *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 		rule = fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: "+
 			"{methods: [POST], paths: [\"/%s/%d/*\"]}\n", g.teamIndex+i%3+1, name, i)
 	case i == 2*servicesPerNamespace:
-		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
+		head = "  action: DENY\n" + target
+		rule = "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
 	case i == 2*servicesPerNamespace+1:
 		head = "  selector:\n    matchLabels: {tier: back}\n"
 		rule = fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", g.name)
@@ -213,7 +214,8 @@ func (g *namespaceManifestGenerator) writePolicy(b *strings.Builder, i int) {
 		head = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n"
 		rule = "  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
 	default:
-		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
+		head = "  action: DENY\n"
+		rule = fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
 	}
 	for k := range i % 4 {
 		if !g.generateRealisticMesh || strings.HasPrefix(head, "  action: DENY") || strings.Contains(head, "tier: back") {

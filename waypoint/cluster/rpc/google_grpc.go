@@ -44,7 +44,8 @@ func parseTarget(uri string) (authority string, to cluster.GoogleGRPCTarget, ok 
 	host, port, err := net.SplitHostPort(authority)
 	if err != nil {
 		// gRPC's default port.
-		host, port = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]"), "443"
+		host = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]")
+		port = "443"
 	}
 	_, err = netip.ParseAddr(host)
 	isName := host != "" && host != "unix" &&

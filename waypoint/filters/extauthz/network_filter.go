@@ -112,7 +112,8 @@ func (f *networkFilter) authorize(
 		f.incCounter("ok")
 	case err == nil && a.GetErrorResponse() == nil:
 		f.incCounter("denied")
-		details, reason = responseCodeDetailsDenied, "denied by the authorization service"
+		details = responseCodeDetailsDenied
+		reason = "denied by the authorization service"
 	default:
 		f.incCounter("error")
 		if f.failOpen {

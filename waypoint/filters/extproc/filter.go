@@ -269,7 +269,8 @@ func (f *httpFilter) settingsFor(x *filter.Exchange) *routeOverridableSettings {
 		switch {
 		case !ok:
 		case r.disabled:
-			s, initial = f.routeOverridableSettings, nil
+			s = f.routeOverridableSettings
+			initial = nil
 		default:
 			r.overrideFilterSettings(&s)
 			initial = append(initial, r.initialMetadata)

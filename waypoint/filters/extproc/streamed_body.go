@@ -334,7 +334,8 @@ func (sb *streamedBody) nextDuplexChunk() error {
 	}
 	r, t := a.GetRequestBody(), a.GetRequestTrailers()
 	if sb.direction == dirResponse {
-		r, t = a.GetResponseBody(), a.GetResponseTrailers()
+		r = a.GetResponseBody()
+		t = a.GetResponseTrailers()
 	}
 	streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse()
 	switch {

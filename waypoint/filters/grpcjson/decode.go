@@ -85,7 +85,8 @@ func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracte
 		whole := false
 		for _, p := range paths {
 			if p[0].Number() == f.number {
-				below, whole = append(below, p[1:]), whole || len(p) == 1 || f.wireType != protowire.BytesType
+				below = append(below, p[1:])
+				whole = whole || len(p) == 1 || f.wireType != protowire.BytesType
 			}
 		}
 		switch {
@@ -93,7 +94,8 @@ func extractFieldsFromProtoBytes(wire []byte, paths []fieldPath) (rest, extracte
 			extracted = append(extracted, f.bytesWithTag...)
 		case below != nil:
 			r, x := extractFieldsFromProtoBytes(f.payload, below)
-			rest, extracted = appendField(rest, f.number, r), appendField(extracted, f.number, x)
+			rest = appendField(rest, f.number, r)
+			extracted = appendField(extracted, f.number, x)
 		default:
 			rest = append(rest, f.bytesWithTag...)
 		}

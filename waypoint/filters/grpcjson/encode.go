@@ -289,7 +289,8 @@ func (e *jsonEncoder) writeRepeatedField(f protoreflect.FieldDescriptor, wire []
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
 				n := packedFieldSplitOffset(f.Kind(), packed, e.largeMessageBytes)
-				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
+				batch = appendField(batch, w.number, packed[:n])
+				packed = packed[n:]
 				err = flush()
 			}
 		}

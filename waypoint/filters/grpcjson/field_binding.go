@@ -131,7 +131,8 @@ func unescape(text, keep string) string {
 		c := text[i]
 		if c == '%' && i+2 < len(text) {
 			if b, err := hex.DecodeString(text[i+1 : i+3]); err == nil && strings.IndexByte(keep, b[0]) < 0 {
-				c, i = b[0], i+2
+				c = b[0]
+				i = i + 2
 			}
 		}
 		out = append(out, c)

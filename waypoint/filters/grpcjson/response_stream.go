@@ -96,9 +96,11 @@ func (s *responseStream) appendDelimitedMessage(out, text []byte) []byte {
 	case s.responseIsHTTPBody:
 		before = ""
 	case p.GetStreamSseStyleDelimited():
-		before, after = "data: ", "\n\n"
+		before = "data: "
+		after = "\n\n"
 	case p.GetStreamNewlineDelimited():
-		before, after = "", "\n"
+		before = ""
+		after = "\n"
 	case s.wroteMessage:
 		before = ","
 	}

@@ -305,7 +305,8 @@ func TestFetchRetryBackoff(t *testing.T) {
 			if wait > limit {
 				t.Errorf("wait %d = %v, want at most %v", i, wait, limit)
 			}
-			limit, longest = min(2*limit, 32*time.Millisecond), max(longest, wait)
+			limit = min(2*limit, 32*time.Millisecond)
+			longest = max(longest, wait)
 		}
 		if len(times) != 101 || longest <= 2*time.Millisecond {
 			t.Errorf("got %d attempts, at most %v apart, want 101 with a growing backoff", len(times), longest)

@@ -321,7 +321,8 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 			scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
-		filters, counts = append(filters, f), counts+x.TakeReply().Body
+		filters = append(filters, f)
+		counts = counts + x.TakeReply().Body
 	}
 	shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript
 	if !shared || counts != "121" {

@@ -169,9 +169,11 @@ func (o *outboundCall) sendAndWait(t *vm.Thread, in *invocation) int {
 	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
 		vm.AbortScript(vm.ErrMemoryLimit)
 	case errors.Is(err, context.DeadlineExceeded):
-		head, body = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+		head = &message.Head{Status: http.StatusGatewayTimeout}
+		body = []byte("upstream request timeout")
 	case errors.Is(err, cluster.ErrNoHealthyHost):
-		head, body = &message.Head{Status: http.StatusServiceUnavailable}, []byte("no healthy upstream")
+		head = &message.Head{Status: http.StatusServiceUnavailable}
+		body = []byte("no healthy upstream")
 	case err != nil:
 		reason := "connection termination"
 		if _, ok := errors.AsType[*cluster.ConnectError](err); ok {

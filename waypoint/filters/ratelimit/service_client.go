@@ -198,7 +198,8 @@ func (f *httpFilter) rateLimitHeaders(
 			send = descriptors[i].HeaderMode == route.LimitHeadersOn
 		}
 		if nearest == nil || s.GetLimitRemaining() < nearest.GetLimitRemaining() {
-			nearest, disclose = s, send
+			nearest = s
+			disclose = send
 		}
 		if w := windowSeconds(l); w > 0 && send {
 			policy.WriteString(", " + strconv.FormatUint(uint64(l.GetRequestsPerUnit()), 10) + ";w=" +

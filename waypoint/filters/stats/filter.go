@@ -89,7 +89,8 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	}
 	requests, responses := x.Record.RequestMessages, x.Record.ResponseMessages
 	if x.GRPCMessages != nil { // grpc_stats is later in the chain
-		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
+		requests = x.GRPCMessages.Requests.Load()
+		responses = x.GRPCMessages.Responses.Load()
 	}
 	f.grpcStreamTracker.untrack(s, x.Record, requests, responses)
 	x.SetPrivateData(f, nil)

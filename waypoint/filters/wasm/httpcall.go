@@ -151,9 +151,11 @@ func httpCall(in *moduleInstance, a []uint64) abiStatus {
 				in.unlock()
 			}
 			if err != nil && ctx.Err() != nil { // Envoy also synthesizes a 504 on timeout
-				head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+				head = &message.Head{Status: http.StatusGatewayTimeout}
+				text = []byte("upstream request timeout")
 			} else if err != nil {
-				head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
+				head = &message.Head{Status: http.StatusServiceUnavailable}
+				text = []byte(err.Error())
 			}
 			in.invokeRootCallback(nil, &calloutResult{responseHead: head, body: text}, onHTTPCallResponse,
 				rootContextID, token,

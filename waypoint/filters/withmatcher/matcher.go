@@ -174,7 +174,8 @@ func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (requestPredicate,
 	// One true part decides an "or", and one false part decides an "and".
 	list, deciding := p.GetAndMatcher(), false
 	if list == nil {
-		list, deciding = p.GetOrMatcher(), true
+		list = p.GetOrMatcher()
+		deciding = true
 	}
 	var parts []requestPredicate
 	for _, one := range list.GetPredicate() {

@@ -167,7 +167,8 @@ func (e *Evictor) isBelowFairShareLocked(
 	if l := e.tunnelCountsByConn[requesterAddr]; l != nil { // otherwise it has just connected
 		mine = l.busyStreams
 		if l.totalsForClient != busiest {
-			mine, theirs = l.totalsForClient.load(), busiest.load()
+			mine = l.totalsForClient.load()
+			theirs = busiest.load()
 		}
 	}
 	return 2*mine < theirs

@@ -133,7 +133,8 @@ func (r *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) 
 	contentType := "text/plain"
 	if use != nil {
 		rec.LocalReplyBody = text
-		text, contentType = string(use.template.Append(nil, rec)), use.contentType
+		text = string(use.template.Append(nil, rec))
+		contentType = use.contentType
 	}
 	// The original content type does not apply to a changed body, but one that
 	// the mapper has set does.

@@ -267,7 +267,8 @@ func (l *Log) dequeueLogLine(now time.Time) (c *Counter, times int, event Loggab
 	}
 	c = l.pending[i]
 	l.pending = slices.Delete(l.pending, i, i+1)
-	times, event = c.countSinceLastLine, c.nextEventToLog
+	times = c.countSinceLastLine
+	event = c.nextEventToLog
 	c.nextEventToLog = nil
 	c.countSinceLastLine = 0
 	c.sampled = false

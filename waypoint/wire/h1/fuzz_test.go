@@ -288,7 +288,8 @@ func FuzzChunks(f *testing.F) {
 					if d.remaining < 0 {
 						t.Fatalf("remaining = %v, want at least 0", d.remaining)
 					}
-					out, chunk = append(out, data...), left
+					out = append(out, data...)
+					chunk = left
 				}
 			}
 			return out, d.state, false

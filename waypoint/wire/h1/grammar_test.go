@@ -137,7 +137,8 @@ func TestChunkedCodingLimits(t *testing.T) {
 		}, Options{})
 		n, err := io.Copy(io.Discard, withBufferedLenAssertions(s))
 		if message.AsMalformed(err) != nil {
-			n, err = -1, nil
+			n = -1
+			err = nil
 		}
 		if n != c.size || err != nil {
 			t.Errorf("%s: %d bytes, %v; want %d", c.name, n, err, c.size)
@@ -151,7 +152,8 @@ func TestArenaStringsAreImmutable(t *testing.T) {
 	var got, want []string
 	for n := range 300 {
 		p := []byte(strings.Repeat(string(rune('a'+n%26)), n*4))
-		got, want = append(got, copyToPooledString(p)), append(want, string(p))
+		got = append(got, copyToPooledString(p))
+		want = append(want, string(p))
 		clear(p)
 	}
 	for i := range got {

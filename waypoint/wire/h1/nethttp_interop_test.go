@@ -149,7 +149,8 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 			body = io.MultiReader(body) // an unknown length forces chunked coding
 		}
 		if method == "HEAD" || size == 0 {
-			body, size = nil, 0
+			body = nil
+			size = 0
 		}
 		req, err := http.NewRequestWithContext(context.Background(), method, "http://"+l.Addr().String()+path, body)
 		if err != nil {

@@ -379,6 +379,7 @@ func (r *messageReader) buffered() (n int, complete bool) {
 		if len(data) == 0 {
 			return n, false
 		}
-		n, u = n+len(data), rest
+		n = n + len(data)
+		u = rest
 	}
 }

@@ -202,7 +202,8 @@ func (f *frameFixture) runScriptLine(line string) {
 	words = words[2:]
 	if len(words) > 0 {
 		if n, err := strconv.ParseUint(words[0], 10, 32); err == nil {
-			id, words = uint32(n), words[1:]
+			id = uint32(n)
+			words = words[1:]
 		}
 	}
 	end, more, pad, repeat := false, false, -1, 1

@@ -61,7 +61,8 @@ func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
 	}
 	// Copy the strings. Table entries are long-lived, and a substring could
 	// keep alive a buffer that holds the headers of one or more whole messages.
-	name, value = strings.Clone(name), strings.Clone(value)
+	name = strings.Clone(name)
+	value = strings.Clone(value)
 	at := len(b.b)
 	// WriteField can only return errors from output.Write, which never fails.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})

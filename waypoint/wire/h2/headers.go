@@ -53,7 +53,8 @@ func parseHeadersPayload(h frameHeader, p []byte) (fragment []byte, selfDependen
 		if len(p) == 0 {
 			return nil, false, newConnError(message.FrameSizeError, "padded HEADERS frame has no pad length")
 		}
-		padding, p = int(p[0]), p[1:]
+		padding = int(p[0])
+		p = p[1:]
 	}
 	if h.has(flagPriority) {
 		if len(p) < 5 {

@@ -31,7 +31,8 @@ func (c *Conn) ShedStream() bool {
 		switch {
 		case victim == nil, slow && !victimStalled, slow && s.id < victim.id,
 			!slow && !victimStalled && s.id > victim.id:
-			victim, victimStalled = s, slow
+			victim = s
+			victimStalled = slow
 		}
 	})
 	if victim == nil {

@@ -176,7 +176,8 @@ func (c *Conn) terminate(err error) {
 
 	code, reason := message.NoError, ""
 	if ce, ok := errors.AsType[*ConnError](err); ok && !ce.SentByPeer {
-		code, reason = ce.Code, ce.Reason
+		code = ce.Code
+		reason = ce.Reason
 		c.opts.Logger.Debug("h2: connection error", "code", errorCodeName(code), "reason", reason)
 	}
 	c.writer.close(func(b []byte) []byte { return appendGoAwayFrame(b, last, code, reason) })

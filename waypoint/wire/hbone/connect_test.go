@@ -29,7 +29,8 @@ func openStreamToHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)
 	t.Cleanup(func() { _, _ = a.Close(), b.Close() })
 	local, remote := a, b
 	if cfg != nil {
-		local, remote = TLSClient(a, &tls.Config{InsecureSkipVerify: true}), TLSServer(b, cfg)
+		local = TLSClient(a, &tls.Config{InsecureSkipVerify: true})
+		remote = TLSServer(b, cfg)
 	}
 	client, server := h2.NewClient(local, h2.Options{}), h2.NewServer(remote, h2.Options{}, handler)
 	go func() { _ = client.Serve() }()

@@ -175,7 +175,8 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 		case ok:
 			value += "," + e.Value
 		default:
-			value, ok = e.Value, true
+			value = e.Value
+			ok = true
 		}
 	}
 	return value, ok

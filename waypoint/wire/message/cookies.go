@@ -29,7 +29,8 @@ func (h *Head) Cookie(name string) (value string, ambiguous, ok bool) {
 			if ok && v != value {
 				return value, true, true
 			}
-			value, ok = v, true
+			value = v
+			ok = true
 		}
 	}
 	return value, false, ok

@@ -26,7 +26,8 @@ func (h *Head) QueryParam(name string, decode func(string) string) (value string
 		if ok && v != value {
 			return value, true, true
 		}
-		value, ok = v, true
+		value = v
+		ok = true
 	}
 	return value, false, ok
 }

@@ -151,7 +151,8 @@ func (e *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 func (e *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
 	v, ok := e.FilterState.FilterState(m.GetKey())
 	if m.GetKey() == authz.PeerDirectRemoteIP {
-		v, ok = e.DirectRemoteIP.String(), e.DirectRemoteIP.IsValid()
+		v = e.DirectRemoteIP.String()
+		ok = e.DirectRemoteIP.IsValid()
 	}
 	if !ok {
 		return false

@@ -35,7 +35,8 @@ func (e *Envoy) Dial(ctx context.Context, c *pair.ConnSettings) (*Conn, error) {
 	network, address := "unix", unixSocketPath(e.dir, c.Listener)
 	if !c.Listener.UnixSocket {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(c.Source, 0))
-		network, address = "tcp", netip.AddrPortFrom(c.Destination, e.Port(c.Listener)).String()
+		network = "tcp"
+		address = netip.AddrPortFrom(c.Destination, e.Port(c.Listener)).String()
 	}
 	raw, err := d.DialContext(ctx, network, address)
 	if err != nil {

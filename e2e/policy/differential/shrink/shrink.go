@@ -43,7 +43,8 @@ func Minimize[T any](p T, smaller func(T) []T, limit int, findFailing func([]T) 
 				return p, err
 			}
 			if i >= 0 {
-				p, found = chunk[i], i
+				p = chunk[i]
+				found = i
 				break
 			}
 		}

@@ -174,7 +174,8 @@ func (t *Thread) enterCall(slot, args int, results returnTarget) {
 			clear(t.stack[t.stackTop : base+p.paramCount])
 		} else if p.variadic {
 			copy(t.stack[t.stackTop:], t.stack[base:base+p.paramCount])
-			base, varargs = t.stackTop, args-p.paramCount
+			base = t.stackTop
+			varargs = args - p.paramCount
 		}
 	}
 	t.frames = t.frames[:len(t.frames)+1]
@@ -236,7 +237,8 @@ func (t *Thread) returnFromCall(first, n int) {
 		switch to.actionAfterReturn {
 		case afterReturnFinishPcall:
 			t.stack[at-1] = Bool(true)
-			first, n = at-1, n+1
+			first = at - 1
+			n = n + 1
 			continue
 		case afterReturnSkipJumpIfTrue, afterReturnSkipJumpIfFalse:
 			if t.stack[at].Truthy() == (to.actionAfterReturn == afterReturnSkipJumpIfTrue) {

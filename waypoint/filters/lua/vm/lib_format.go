@@ -160,7 +160,8 @@ func (s formatSpec) writeFloat(out *stringBuilder, n float64) {
 	n = math.Abs(n)
 	switch {
 	case math.IsNaN(n):
-		prefix, text = "", "nan"
+		prefix = ""
+		text = "nan"
 		if s.hasFlag(" ") {
 			prefix = " "
 		}
@@ -174,7 +175,8 @@ func (s formatSpec) writeFloat(out *stringBuilder, n float64) {
 		text = s.formatDecimal(n)
 	}
 	if s.verb != toLowerASCII(s.verb) {
-		prefix, text = strings.ToUpper(prefix), strings.ToUpper(text)
+		prefix = strings.ToUpper(prefix)
+		text = strings.ToUpper(text)
 	}
 	s.writePadded(out, prefix, text, finite)
 }

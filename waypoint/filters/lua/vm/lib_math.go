@@ -139,7 +139,8 @@ func bitLibrary() NativeFuncsByName {
 			format := "%0*x"
 			digits := t.OptInt(2, 8)
 			if digits < 0 {
-				format, digits = "%0*X", -digits
+				format = "%0*X"
+				digits = -digits
 			}
 			digits = min(digits, 254)
 			text := fmt.Sprintf(format, digits, x)

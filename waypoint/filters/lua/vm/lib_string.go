@@ -49,7 +49,8 @@ func substring(text string, first, last int) string {
 	if last < 0 {
 		last += len(text) + 1
 	}
-	first, last = max(first, 1), min(last, len(text))
+	first = max(first, 1)
+	last = min(last, len(text))
 	if first > last {
 		return ""
 	}
@@ -162,7 +163,8 @@ func stringGsub(t *Thread) int {
 		}
 		out.write(text[copied:from])
 		p.writeReplacement(&out, replacement, from, end)
-		copied, next = end, max(end, from+1)
+		copied = end
+		next = max(end, from+1)
 	}
 	if n == 0 && t.Arg(1).asLuaString() != nil {
 		return t.Return(t.Arg(1), Int(0))

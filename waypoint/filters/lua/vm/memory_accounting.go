@@ -214,7 +214,8 @@ func (w *heapWalker) visitTable(t *Table) {
 	if t.metatable != nil {
 		w.markTable(t.metatable)
 		if mode := t.metatable.Get(w.modeMetafieldName).asLuaString(); mode != nil && len(mode.text) < 16 {
-			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
+			weakKeys = strings.Contains(mode.text, "k")
+			weakValues = strings.Contains(mode.text, "v")
 			w.weakTables = append(w.weakTables, t)
 		}
 	}

@@ -109,7 +109,8 @@ func (t *Thread) lookup(object, key Value) (v, handler Value) {
 		case handler.function() != nil:
 			return object, handler
 		case !handler.IsNil():
-			object, operand = handler, noOperand
+			object = handler
+			operand = noOperand
 		case table != nil:
 			return Value{}, Value{}
 		default:
@@ -159,7 +160,8 @@ func (t *Thread) setField(object, key, v Value) (done bool) {
 			t.startMetamethod(returnTarget{}, handler, object, key, v)
 			return false
 		}
-		object, operand = handler, noOperand
+		object = handler
+		operand = noOperand
 	}
 	t.runtimeError("loop in settable")
 	return true
@@ -306,7 +308,8 @@ func (t *Thread) concat(first, last int) (done bool) {
 		handler := t.binaryMetamethod(x, y, eventConcat)
 		if handler.IsNil() {
 			if !isStringOrNumber(x) {
-				y, last = x, last-1
+				y = x
+				last = last - 1
 			}
 			t.raiseConcatError(y, last-first)
 		}

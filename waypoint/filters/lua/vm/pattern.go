@@ -93,7 +93,8 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			}
 			i = next + 1
 		case matches:
-			s, i = s+1, next
+			s = s + 1
+			i = next
 		default:
 			return noMatch
 		}
@@ -273,9 +274,11 @@ func inBracketSet(c byte, set string) bool {
 	for set != "" {
 		found, n := set[0] == c, 1
 		if set[0] == '%' && len(set) > 1 {
-			found, n = inCharClass(c, set[1]), 2
+			found = inCharClass(c, set[1])
+			n = 2
 		} else if len(set) > 2 && set[1] == '-' {
-			found, n = set[0] <= c && c <= set[2], 3
+			found = set[0] <= c && c <= set[2]
+			n = 3
 		}
 		if found {
 			return !negated

@@ -48,7 +48,8 @@ func (s *State) openLibraries() {
 		for _, name := range strings.Fields(feature.functionNames) {
 			field := name
 			if library, rest, ok := strings.Cut(name, "."); ok {
-				table, field = s.globals.Field(library).Table(), rest
+				table = s.globals.Field(library).Table()
+				field = rest
 			}
 			s.SetField(table, field, s.NewFunction(func(t *Thread) int {
 				t.RaiseUnsupported("%s is not supported: %s", name, feature.reason)
@@ -264,7 +265,9 @@ func debugGetInfo(t *Thread) int {
 	source := "[C]"
 	defined := -1
 	if p := fn.proto; p != nil {
-		what, source, defined = "Lua", p.chunkName, p.definitionLine
+		what = "Lua"
+		source = p.chunkName
+		defined = p.definitionLine
 		if defined == 0 {
 			what = "main"
 		}

@@ -48,7 +48,8 @@ func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) 
 		}
 		if rank > best {
 			a := s.dockerConfig.AuthConfigs[key]
-			best, auth = rank, authn.FromConfig(authn.AuthConfig{
+			best = rank
+			auth = authn.FromConfig(authn.AuthConfig{
 				Username:      a.Username,
 				Password:      a.Password,
 				IdentityToken: a.IdentityToken,

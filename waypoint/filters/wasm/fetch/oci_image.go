@@ -83,7 +83,8 @@ func extractModule(img v1.Image, limit int64) ([]byte, error) {
 	layer, packed := layers[len(layers)-1], true
 	for _, l := range layers {
 		if t, err := l.MediaType(); err == nil && t == moduleLayerType {
-			layer, packed = l, false
+			layer = l
+			packed = false
 		}
 	}
 	if packed {

@@ -72,7 +72,8 @@ func (r *binaryReader) readLengthPrefixed() []byte { return r.readBytes(r.readU3
 // readLimits reads the initial and the maximum size of a memory or a table.
 func (r *binaryReader) readLimits() (initial, limit uint64) {
 	flags := r.readByte()
-	initial, limit = uint64(r.readU32()), 1<<32-1
+	initial = uint64(r.readU32())
+	limit = 1<<32 - 1
 	if flags&1 != 0 {
 		limit = uint64(r.readU32())
 	}

@@ -93,7 +93,8 @@ func (f *funcRewriter) rewrite(body []byte, index uint32) ([]byte, error) {
 		case opCall, opCallIndirect:
 			skipOperands(r, op)
 			f.rewrittenBody = append(append(f.rewrittenBody, code[from:at]...), beforeCall...)
-			from, calls = at, true
+			from = at
+			calls = true
 		case 0xfc:
 			const tableGrow = 15
 			if subOpcode := r.readU32(); subOpcode == tableGrow {
