@@ -54,7 +54,10 @@ func grpcInteropApp(t *testing.T) func(net.Conn) {
 		if err != nil {
 			return
 		}
-		go func() { _, _ = io.Copy(up, c); _ = up.(*net.TCPConn).CloseWrite() }()
+		go func() {
+			_, _ = io.Copy(up, c)
+			_ = up.(*net.TCPConn).CloseWrite()
+		}()
 		_, _ = io.Copy(c, up)
 		_ = c.Close()
 	}

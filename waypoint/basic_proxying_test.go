@@ -390,7 +390,10 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 		dials.Add(1)
 		return cl.openTunnel(httpServiceAddr)
 	}}}
-	post := func() int { s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
+	post := func() int {
+		s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "")
+		return s
+	}
 	if s := post(); s != 403 {
 		t.Fatalf("POST status before the policy change = %d, want 403", s)
 	}
@@ -487,7 +490,10 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	}
 	m.ads.publishResourcesFromFile("config/testdata/lds.json") // restores the policy
 	ended := make(chan error, 1)
-	go func() { _, err := r.ReadByte(); ended <- err }()
+	go func() {
+		_, err := r.ReadByte()
+		ended <- err
+	}()
 	select {
 	case err := <-ended:
 		var reset *message.ResetError

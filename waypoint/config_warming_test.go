@@ -120,7 +120,10 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	h := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
-	get := func() int { status, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); return status }
+	get := func() int {
+		status, _ := doRequest(t, h, "GET", "http://helloworld/hello", "")
+		return status
+	}
 
 	m.pushConfigAndWait(t, func() {
 		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {

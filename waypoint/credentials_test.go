@@ -212,11 +212,14 @@ func TestNoOutputRevealsCredentials(t *testing.T) {
 	}
 	outputs := map[string]func() string{
 		"the process log": log.String,
-		"the access log":  func() string { b, _ := os.ReadFile(accessLog); return string(b) },
-		"spans":           spans.String,
-		"/recent":         get("/recent"),
-		"/top":            get("/top"),
-		"/tap":            live.String,
+		"the access log": func() string {
+			b, _ := os.ReadFile(accessLog)
+			return string(b)
+		},
+		"spans":   spans.String,
+		"/recent": get("/recent"),
+		"/top":    get("/top"),
+		"/tap":    live.String,
 	}
 	for name, read := range outputs {
 		for _, c := range cases {

@@ -110,7 +110,11 @@ func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, sessi
 			return nil, sessionDenied
 		}
 		s := &echoSession{w: w, r: bufio.NewReader(resp.Body), requestID: req.Header.Get("X-Id")}
-		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
+		s.close = func() {
+			cancel()
+			_ = resp.Body.Close()
+			h.CloseIdleConnections()
+		}
 		if resp.StatusCode != http.StatusOK {
 			defer s.closeIfOpen()
 			return nil, classifyLocalReply(resp)

@@ -123,6 +123,9 @@ func (d *delayedConn) Write(p []byte) (int, error) {
 }
 
 func (d *delayedConn) Close() error {
-	d.delayedWrites <- func() bool { _ = d.Conn.Close(); return false }
+	d.delayedWrites <- func() bool {
+		_ = d.Conn.Close()
+		return false
+	}
 	return nil
 }

@@ -44,7 +44,10 @@ func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 		testutil.NoError(t, err)
 		switch f := frame.(type) {
 		case *http2.SettingsFrame:
-			testutil.NoError(t, f.ForeachSetting(func(s http2.Setting) error { got[s.ID] = s.Val; return nil }))
+			testutil.NoError(t, f.ForeachSetting(func(s http2.Setting) error {
+				got[s.ID] = s.Val
+				return nil
+			}))
 		case *http2.WindowUpdateFrame:
 			window += f.Increment
 		case *http2.PingFrame:

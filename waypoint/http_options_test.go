@@ -227,7 +227,10 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		}
 	}
 	ended := make(chan error, 1)
-	go func() { _, err := r.ReadByte(); ended <- err }()
+	go func() {
+		_, err := r.ReadByte()
+		ended <- err
+	}()
 	select {
 	case <-closed:
 	case err := <-ended:

@@ -100,7 +100,10 @@ func listenerEditDenyingTCP(t *testing.T) func(*listenerv3.Listener) {
 func waitForReadError(t *testing.T, r io.Reader) {
 	t.Helper()
 	failed := make(chan error, 1)
-	go func() { _, err := r.Read(make([]byte, 1)); failed <- err }()
+	go func() {
+		_, err := r.Read(make([]byte, 1))
+		failed <- err
+	}()
 	select {
 	case err := <-failed:
 		if err == nil {

@@ -243,7 +243,10 @@ func connectTunnelToApp(t message.TransportConn, app func(net.Conn)) {
 		return
 	}
 	tcp := c.(*net.TCPConn)
-	t.OnReset(func(*message.ResetError) { _ = tcp.SetLinger(0); _ = tcp.Close() })
+	t.OnReset(func(*message.ResetError) {
+		_ = tcp.SetLinger(0)
+		_ = tcp.Close()
+	})
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

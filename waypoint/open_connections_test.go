@@ -206,7 +206,10 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	m.pushConfigAndWait(t, func() { m.editMainListener(withDenyPolicyForPath(t, "/hello/refused")) })
 	for kind, s := range deniedStreams {
 		ended := make(chan error, 1)
-		go func() { _, err := s.reader.Read(make([]byte, 1)); ended <- err }()
+		go func() {
+			_, err := s.reader.Read(make([]byte, 1))
+			ended <- err
+		}()
 		select {
 		case err := <-ended:
 			if err == nil || err == io.EOF {

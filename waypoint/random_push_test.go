@@ -306,7 +306,10 @@ func (ps *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
 		}
 	})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startHBONEPod(podV2IP, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
+	m.startHBONEPod(podV2IP, func(c net.Conn) {
+		_, _ = io.Copy(c, c)
+		_ = c.Close()
+	})
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV2IP+":9000")
 	return m
 }

@@ -232,7 +232,10 @@ const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGI
 // are counted.
 func TestTCPMetrics(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
+	m.startHBONEPod(podV1IP, func(c net.Conn) {
+		_, _ = io.Copy(c, c)
+		_ = c.Close()
+	})
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)

@@ -166,7 +166,10 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 			}, h.HttpFilters...)
 		})
 	}
-	get := func() int { s, _ := doRequest(t, client, "GET", "http://helloworld:5000/hello", ""); return s }
+	get := func() int {
+		s, _ := doRequest(t, client, "GET", "http://helloworld:5000/hello", "")
+		return s
+	}
 	if s := get(); s != 200 {
 		t.Fatalf("GET status = %v, want 200", s)
 	}

@@ -155,7 +155,11 @@ func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (sto
 		}
 		return nil
 	})
-	return func() int64 { cancel(); wg.Wait(); return failed.Load() }
+	return func() int64 {
+		cancel()
+		wg.Wait()
+		return failed.Load()
+	}
 }
 
 // TestEnablingTLSUnderLoadStopsPlaintext verifies that no request is sent in

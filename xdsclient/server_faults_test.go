@@ -248,7 +248,10 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 		return nil
 	}})
 	c, _, _ := startClient(t, p, addr, nil)
-	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
+	testutil.WaitFor(t, "it arrives", func() bool {
+		_, ok := c.Get(TypeCluster, "large")
+		return ok
+	})
 	r, _ := c.Get(TypeCluster, "large")
 	if !bytes.Equal(r.Bytes(), want) || !proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
 		t.Error("the cached resource differs from the sent bytes")

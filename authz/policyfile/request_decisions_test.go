@@ -90,7 +90,10 @@ func TestRequestSettersAffectPolicyDecision(t *testing.T) {
 		"invalid claims": {
 			func(r *authz.Request) error { return r.SetClaims(map[string]any{"a": t.Log}) }, false, true,
 		},
-		"no headers": {func(r *authz.Request) error { r.SetHeaders(nil); return nil }, false, false},
+		"no headers": {func(r *authz.Request) error {
+			r.SetHeaders(nil)
+			return nil
+		}, false, false},
 	} {
 		r := &authz.Request{HTTP: true, Method: "GET", Path: "/"}
 		r.SetHeaders(http.Header{"X-Team": {"ops"}})

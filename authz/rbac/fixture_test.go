@@ -291,7 +291,10 @@ func toProtobufStructs(t testing.TB, all map[string]map[string]any) map[string]*
 
 type testFilterState map[string]string
 
-func (s testFilterState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
+func (s testFilterState) FilterState(key string) (string, bool) {
+	v, ok := s[key]
+	return v, ok
+}
 
 type testMetadata [2]map[string]*structpb.Struct
 

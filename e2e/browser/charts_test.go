@@ -65,7 +65,10 @@ func checkPageLayouts(ctx context.Context, t *testing.T, name string) {
 func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	t.Cleanup(func() { cancel(); <-done })
+	t.Cleanup(func() {
+		cancel()
+		<-done
+	})
 	go func() {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {

@@ -49,7 +49,10 @@ func (fr *fixtureRunner) sendRequest(r *fixtureRequest) (*requestOutcome, error)
 	return fr.doHTTP(r, from, addr)
 }
 
-func hasKey(m map[string]string, k string) bool { _, ok := m[k]; return ok }
+func hasKey(m map[string]string, k string) bool {
+	_, ok := m[k]
+	return ok
+}
 
 func (fr *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*requestOutcome, error) {
 	grpc := hasKey(r.options, "grpc")

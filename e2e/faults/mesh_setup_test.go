@@ -237,8 +237,14 @@ func startServer(t *testing.T, serve func(net.Listener) error) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	done := make(chan struct{})
-	go func() { defer close(done); _ = serve(l) }() // returns when the listener is closed
-	t.Cleanup(func() { _ = l.Close(); <-done })
+	go func() {
+		defer close(done)
+		_ = serve(l) // returns when the listener is closed
+	}()
+	t.Cleanup(func() {
+		_ = l.Close()
+		<-done
+	})
 	return l.Addr().String()
 }
 

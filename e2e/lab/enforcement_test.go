@@ -185,7 +185,10 @@ func (d *deniedRequestSender) start() (end func()) {
 			}
 		})
 	}
-	return func() { stop(); workers.Wait() }
+	return func() {
+		stop()
+		workers.Wait()
+	}
 }
 
 func (d *deniedRequestSender) recordResponse(method string, r helloResponse) {

@@ -76,7 +76,10 @@ func (l *Lab) redirectPodTrafficIntoMesh(sandbox *runner.Sandbox, identity *ztun
 		endOutbound()
 		return nil, err
 	}
-	return func() { endOutbound(); endInbound() }, nil
+	return func() {
+		endOutbound()
+		endInbound()
+	}, nil
 }
 
 // startKubeProxy forwards the connections that a pod outside the mesh opens to

@@ -63,7 +63,10 @@ func serveHBONE(
 			}()
 		}
 	}()
-	t.Cleanup(func() { _ = l.Close(); <-done })
+	t.Cleanup(func() {
+		_ = l.Close()
+		<-done
+	})
 }
 
 // relayTunnelToBackend passes one end of a new TCP connection to app and relays

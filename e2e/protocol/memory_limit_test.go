@@ -130,7 +130,10 @@ func watchMemory(t *testing.T, e *proxyTestEnv) (peak func() int64) {
 			}
 		}
 	}()
-	return func() int64 { close(end); return <-done }
+	return func() int64 {
+		close(end)
+		return <-done
+	}
 }
 
 // openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
@@ -510,8 +513,14 @@ func backendFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
 	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
 	done := make(chan struct{})
-	go func() { defer close(done); _ = server.Serve(l) }() // returns after Close
-	t.Cleanup(func() { _ = server.Close(); <-done })
+	go func() {
+		defer close(done)
+		_ = server.Serve(l) // returns after Close
+	}()
+	t.Cleanup(func() {
+		_ = server.Close()
+		<-done
+	})
 	return l.deliver
 }
 
@@ -539,5 +548,8 @@ func (l *chanListener) Accept() (net.Conn, error) {
 	}
 }
 
-func (l *chanListener) Close() error   { close(l.closed); return nil }
+func (l *chanListener) Close() error {
+	close(l.closed)
+	return nil
+}
 func (l *chanListener) Addr() net.Addr { return &net.TCPAddr{} }

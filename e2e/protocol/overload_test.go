@@ -204,8 +204,14 @@ func (e *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 		Logger:        slog.New(slog.DiscardHandler),
 	})
 	done := make(chan struct{})
-	go func() { defer close(done); _ = c.Serve() }()
-	e.t.Cleanup(func() { c.Close(nil); <-done })
+	go func() {
+		defer close(done)
+		_ = c.Serve()
+	}()
+	e.t.Cleanup(func() {
+		c.Close(nil)
+		<-done
+	})
 	return c, nil
 }
 
@@ -273,8 +279,15 @@ func newStartFuncForLightweightPod(t *testing.T) func(string, *tls.Config) {
 		}
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
-		go func() { defer close(done); _ = a.Serve(ctx, l) }() // returns after cancel
-		t.Cleanup(func() { cancel(); <-done; a.Close() })
+		go func() {
+			defer close(done)
+			_ = a.Serve(ctx, l) // returns after cancel
+		}()
+		t.Cleanup(func() {
+			cancel()
+			<-done
+			a.Close()
+		})
 	}
 }
 
@@ -364,7 +377,10 @@ func (e *proxyTestEnv) openHBONEPortConns(count int, onConnect func(net.Conn) er
 func clientHello(config *tls.Config) ([]byte, error) {
 	near, far := net.Pipe()
 	defer near.Close() //nolint:errcheck // closing a pipe cannot fail
-	go func() { _ = tls.Client(far, config).Handshake(); _ = far.Close() }()
+	go func() {
+		_ = tls.Client(far, config).Handshake()
+		_ = far.Close()
+	}()
 	b := make([]byte, 16<<10)
 	k, err := near.Read(b)
 	if k == 0 {

@@ -154,7 +154,10 @@ func (l *singleConnListener) Accept() (net.Conn, error) {
 		return nil, net.ErrClosed
 	}
 }
-func (l *singleConnListener) Close() error   { l.closeOnce.Do(func() { close(l.closed) }); return nil }
+func (l *singleConnListener) Close() error {
+	l.closeOnce.Do(func() { close(l.closed) })
+	return nil
+}
 func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // ServeHTTP sends r through the waypoint on a new in-memory connection and

@@ -20,7 +20,10 @@ func adminEndpointSources(
 		Version:         version,
 		Revision:        buildRevision(),
 		LogLevel:        level,
-		Quit:            func() { quit(); os.Exit(0) }, // exit immediately, without draining
+		Quit: func() {
+			quit()
+			os.Exit(0) // without draining
+		},
 	}
 }
 

@@ -66,7 +66,10 @@ func TestLogCloseDoesNotBlockOnStalledReader(t *testing.T) {
 		log.Info(strings.Repeat("x", 1000))
 	}
 	closed := make(chan struct{})
-	go func() { files.Close(); close(closed) }()
+	go func() {
+		files.Close()
+		close(closed)
+	}()
 	select {
 	case <-closed:
 	case <-time.After(30 * time.Second):

@@ -350,7 +350,11 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 	// interrupt cancels ctx.
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	var wg sync.WaitGroup
-	d.closers = append(d.closers, func() { stop(); wg.Wait(); store.Close() })
+	d.closers = append(d.closers, func() {
+		stop()
+		wg.Wait()
+		store.Close()
+	})
 	wg.Go(func() {
 		if err := d.waypointServer.Run(run); err != nil {
 			d.log.Error("waypoint stopped", "error", err)

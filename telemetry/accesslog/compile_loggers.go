@@ -214,7 +214,10 @@ func compileLogFormat(f *corev3.SubstitutionFormatString, o format.Options) (for
 	return line, nil
 }
 
-var lineBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 1024); return &b }}
+var lineBufferPool = sync.Pool{New: func() any {
+	b := make([]byte, 0, 1024)
+	return &b
+}}
 
 // Log writes r to each logger whose filter matches it. It does not block.
 func (l *Logs) Log(r *telemetry.Record) {

@@ -66,7 +66,10 @@ func loggedPaths(t *testing.T, filter string, records ...telemetry.Record) (path
 
 type headerMap map[string]string
 
-func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h headerMap) Get(name string) (string, bool) {
+	v, ok := h[name]
+	return v, ok
+}
 
 // TestFiltersSelectRecords verifies which of five sample requests each type of
 // access log filter selects.
@@ -253,7 +256,10 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 		all = append(all, logs)
 	}
 	all[0].Log(&telemetry.Record{ResponseCode: 200, Path: "/1"})
-	testutil.WaitFor(t, "the first line", func() bool { b, _ := os.ReadFile(path); return string(b) == "200 /1 -\n" })
+	testutil.WaitFor(t, "the first line", func() bool {
+		b, _ := os.ReadFile(path)
+		return string(b) == "200 /1 -\n"
+	})
 	gone := filepath.Join(t.TempDir(), "directory")
 	if err := errors.Join(os.Rename(path, path+".1"), os.Mkdir(gone, 0o700)); err != nil {
 		t.Fatal(err)

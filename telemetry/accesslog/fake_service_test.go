@@ -180,7 +180,10 @@ var otelHTTPLoggerJSON = strings.NewReplacer(grpcServiceJSON+`,`, ``,
 
 type fakeHeaders map[string]string
 
-func (h fakeHeaders) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h fakeHeaders) Get(name string) (string, bool) {
+	v, ok := h[name]
+	return v, ok
+}
 func (h fakeHeaders) Lines(yield func(string, string) bool) {
 	for k, v := range h {
 		if !yield(k, v) {

@@ -41,7 +41,10 @@ func compileMetadataFilter(f *accesslogv3.MetadataFilter) (recordFilter, error) 
 func compileValueMatcher(m *matcherv3.ValueMatcher) (func(*structpb.Value) bool, error) {
 	switch m.GetMatchPattern().(type) {
 	case *matcherv3.ValueMatcher_NullMatch_:
-		return func(v *structpb.Value) bool { _, ok := v.GetKind().(*structpb.Value_NullValue); return ok }, nil
+		return func(v *structpb.Value) bool {
+			_, ok := v.GetKind().(*structpb.Value_NullValue)
+			return ok
+		}, nil
 	case *matcherv3.ValueMatcher_PresentMatch:
 		return func(*structpb.Value) bool { return m.GetPresentMatch() }, nil
 	case *matcherv3.ValueMatcher_BoolMatch:

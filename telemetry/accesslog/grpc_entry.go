@@ -24,7 +24,10 @@ import (
 // newHTTPEntry converts the record of an HTTP request to the entry that Envoy
 // would send to an access log service.
 func newHTTPEntry(r *telemetry.Record, c *grpcv3.HttpGrpcAccessLogConfig) *datav3.HTTPAccessLogEntry {
-	header := func(name string) string { v, _ := r.RequestHeader(name); return v }
+	header := func(name string) string {
+		v, _ := r.RequestHeader(name)
+		return v
+	}
 	e := &datav3.HTTPAccessLogEntry{
 		CommonProperties: commonEntryProperties(r, c.GetCommonConfig()),
 		Request: &datav3.HTTPRequestProperties{

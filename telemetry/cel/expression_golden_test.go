@@ -41,7 +41,10 @@ func (h headerList) Lines(yield func(name, value string) bool) {
 
 type fakeFilterState map[string]string
 
-func (s fakeFilterState) Plain(key string) (string, bool)     { v, ok := s[key]; return v, ok }
+func (s fakeFilterState) Plain(key string) (string, bool) {
+	v, ok := s[key]
+	return v, ok
+}
 func (s fakeFilterState) Field(string, string) (string, bool) { return "", false }
 
 type fakeMetadata map[string]*structpb.Struct

@@ -128,7 +128,10 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 		closed, sent := 0, 0
 		any := Load{math.MaxInt, math.MaxInt}
 		q := NewQueue(QueueOptions[int]{
-			Send:    func(_ context.Context, batch []int) error { sent += len(batch); return nil },
+			Send: func(_ context.Context, batch []int) error {
+				sent += len(batch)
+				return nil
+			},
 			Close:   func() { closed++ },
 			Size:    func(int) int { return 1 },
 			Buffer:  any,

@@ -17,11 +17,17 @@ import (
 
 type headerMap map[string]string
 
-func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h headerMap) Get(name string) (string, bool) {
+	v, ok := h[name]
+	return v, ok
+}
 
 type fakeFilterState map[string]string
 
-func (s fakeFilterState) Plain(key string) (string, bool) { v, ok := s[key]; return v, ok }
+func (s fakeFilterState) Plain(key string) (string, bool) {
+	v, ok := s[key]
+	return v, ok
+}
 func (s fakeFilterState) Field(key, name string) (string, bool) {
 	v, ok := s[key+"."+name]
 	return v, ok

@@ -57,7 +57,10 @@ var strftimeConversions = map[byte]timeAppender{
 	'C': zeroPaddedFormatter(2, func(t time.Time) int { return t.Year() / 100 }),
 	'G': zeroPaddedFormatter(1, isoYear),
 	'g': zeroPaddedFormatter(2, func(t time.Time) int { return isoYear(t) % 100 }),
-	'V': zeroPaddedFormatter(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
+	'V': zeroPaddedFormatter(2, func(t time.Time) int {
+		_, w := t.ISOWeek()
+		return w
+	}),
 	'k': spacePaddedFormatter(time.Time.Hour),
 	'l': spacePaddedFormatter(func(t time.Time) int { return (t.Hour()+11)%12 + 1 }),
 	'u': zeroPaddedFormatter(1, func(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }),
@@ -69,7 +72,10 @@ var strftimeConversions = map[byte]timeAppender{
 	't': literalTextFormatter("\t"), '%': literalTextFormatter("%"),
 }
 
-func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
+func isoYear(t time.Time) int {
+	y, _ := t.ISOWeek()
+	return y
+}
 
 func literalTextFormatter(s string) timeAppender {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }

@@ -58,7 +58,10 @@ func formatAsLine(f *Format, err error) (Line, error) {
 func NewlineJSON(j *JSON) Line { return jsonLine{j} }
 
 // IsJSON reports whether l produces a JSON object followed by a newline.
-func IsJSON(l Line) bool { _, ok := l.(jsonLine); return ok }
+func IsJSON(l Line) bool {
+	_, ok := l.(jsonLine)
+	return ok
+}
 
 type jsonLine struct{ *JSON }
 

@@ -226,7 +226,10 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(200, func() { c.ObserveMessages(&r, "", 1, 1) }); n != 0 {
 		t.Errorf("ObserveMessages allocates %v times, want 0", n)
 	}
-	if n := testing.AllocsPerRun(200, func() { conn := c.OpenTCP(&r); conn.Close(&r) }); n != 0 {
+	if n := testing.AllocsPerRun(200, func() {
+		conn := c.OpenTCP(&r)
+		conn.Close(&r)
+	}); n != 0 {
 		t.Errorf("OpenTCP and Close allocate %v times, want 0", n)
 	}
 }

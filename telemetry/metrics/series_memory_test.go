@@ -101,7 +101,10 @@ type countingWriter struct {
 	bytesWritten int
 }
 
-func (c *countingWriter) Write(b []byte) (int, error) { c.bytesWritten += len(b); return c.w.Write(b) }
+func (c *countingWriter) Write(b []byte) (int, error) {
+	c.bytesWritten += len(b)
+	return c.w.Write(b)
+}
 
 func megabytes(n int) float64 { return float64(n) / 1e6 }
 

@@ -191,7 +191,10 @@ func (p *Provider) Close(ctx context.Context) {
 	}
 	wg.Wait()
 	done := make(chan struct{})
-	go func() { p.drainingExporters.Wait(); close(done) }()
+	go func() {
+		p.drainingExporters.Wait()
+		close(done)
+	}()
 	select {
 	case <-done:
 	case <-ctx.Done():

@@ -38,7 +38,10 @@ func TestQueuedSpansDoNotRetainHeaderMemory(t *testing.T) {
 func checkHeadersAreGarbageCollected(t *testing.T, fill func(r *telemetry.Record, head string)) {
 	t.Helper()
 	p := NewProvider(testOptions(func(string) (Dialer, error) {
-		return func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }, nil
+		return func(ctx context.Context) (net.Conn, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}, nil
 	}))
 	defer func() {
 		ctx, cancel := context.WithCancel(t.Context())

@@ -28,9 +28,12 @@ import (
 // headerMap implements Carrier and telemetry.Headers.
 type headerMap map[string]string
 
-func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
-func (h headerMap) Set(name Header, value string)  { h[name.String()] = value }
-func (h headerMap) Del(name Header)                { delete(h, name.String()) }
+func (h headerMap) Get(name string) (string, bool) {
+	v, ok := h[name]
+	return v, ok
+}
+func (h headerMap) Set(name Header, value string) { h[name.String()] = value }
+func (h headerMap) Del(name Header)               { delete(h, name.String()) }
 
 const testRequestID = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // has the sampling value 1 of 10,000
 

@@ -110,7 +110,10 @@ func TestExportersAreShared(t *testing.T) {
 		runtime.GC() // the request outlives its configuration
 		s.Finish(sampleTelemetryRecord(), "op")
 	}()
-	testutil.WaitFor(t, "the unused exporter to stop", func() bool { runtime.GC(); return exporters() == 0 })
+	testutil.WaitFor(t, "the unused exporter to stop", func() bool {
+		runtime.GC()
+		return exporters() == 0
+	})
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 1}) {
 		t.Errorf("Counts() = %+v, want 1 sent", c)

@@ -138,7 +138,10 @@ func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	peakConns = &atomic.Int64{}
 	var open atomic.Int64
 	var wg sync.WaitGroup
-	t.Cleanup(func() { _ = l.Close(); wg.Wait() })
+	t.Cleanup(func() {
+		_ = l.Close()
+		wg.Wait()
+	})
 	go func() {
 		for {
 			c, err := l.Accept()
@@ -243,7 +246,10 @@ func TestMaxPendingRequests(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
-	go func() { _, err := h.AcquireStream(ctx, message.HTTP11, nil); waiting <- err }()
+	go func() {
+		_, err := h.AcquireStream(ctx, message.HTTP11, nil)
+		waiting <- err
+	}()
 	testutil.WaitFor(t, "a pending request", func() bool { return c.Stats.PendingActive.Load() > 0 })
 	_, err = h.AcquireStream(context.Background(), message.HTTP11, nil)
 	if !errors.Is(err, ErrOverflow) || c.Stats.RequestOverflows.Load() != 1 {

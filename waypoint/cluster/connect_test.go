@@ -98,7 +98,10 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 	received := make(chan string, 1)
 	m := NewManager(Options{Dialer: dialerFunc(func(context.Context, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
-		go func() { all, _ := io.ReadAll(theirs); received <- string(all) }()
+		go func() {
+			all, _ := io.ReadAll(theirs)
+			received <- string(all)
+		}()
 		return ours, nil
 	})})
 	defer m.Close()

@@ -254,7 +254,10 @@ func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
 					wg.Go(func() { generateLoad(c, 2*time.Minute, every, path) })
 				}
 				done := make(chan struct{})
-				go func() { wg.Wait(); close(done) }()
+				go func() {
+					wg.Wait()
+					close(done)
+				}()
 				for {
 					select {
 					case <-done:

@@ -131,7 +131,11 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 ) (dial func(context.Context) (message.TransportConn, error), count func() int) {
 	var mu sync.Mutex
 	n := 0
-	count = func() int { mu.Lock(); defer mu.Unlock(); return n }
+	count = func() int {
+		mu.Lock()
+		defer mu.Unlock()
+		return n
+	}
 	return func(ctx context.Context) (message.TransportConn, error) {
 		mu.Lock()
 		n++

@@ -250,7 +250,10 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 				"strict": cluster("strict", false), "logical": cluster("logical", true),
 			},
 		})
-		reaches := func(name string) bool { _, err := m.Get(name).PickHost(&PickContext{}); return err == nil }
+		reaches := func(name string) bool {
+			_, err := m.Get(name).PickHost(&PickContext{})
+			return err == nil
+		}
 		// waitForLookups waits until each cluster has looked the name up again.
 		waitForLookups := func() {
 			before := r.lookupCount("a.example")

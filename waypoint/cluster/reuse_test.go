@@ -297,7 +297,10 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 				if pick() != old || old.closed {
 					f.t.Errorf("%s: an identical push replaced or closed the host, want it kept", kind)
 				}
-				f.pushConfig(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
+				f.pushConfig(func(next *compiled.Cluster) {
+					set(next, c.after)
+					next.AutoSANValidation = c.checks
+				})
 				now := pick()
 				if gen.HasCurrentTLS() != c.holds || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: stream still valid = %v, old host closed = %v, want %v and %v",

@@ -44,9 +44,15 @@ func (u *writeRecordingUpstream) WriteHead(*message.Head, bool) error {
 	u.WriteString("(head)")
 	return nil
 }
-func (u *writeRecordingUpstream) Flush() error                    { u.WriteString("(flush)"); return nil }
-func (u *writeRecordingUpstream) CloseWrite(*header.Fields) error { u.WriteString("(end)"); return nil }
-func (u *writeRecordingUpstream) Reset(message.ResetCode)         { u.WriteString("(reset)") }
+func (u *writeRecordingUpstream) Flush() error {
+	u.WriteString("(flush)")
+	return nil
+}
+func (u *writeRecordingUpstream) CloseWrite(*header.Fields) error {
+	u.WriteString("(end)")
+	return nil
+}
+func (u *writeRecordingUpstream) Reset(message.ResetCode) { u.WriteString("(reset)") }
 
 // newExchangeWithBody returns an exchange whose request body has arrived but
 // has not been read.

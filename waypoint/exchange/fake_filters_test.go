@@ -39,7 +39,10 @@ var testFiltersByName = map[string]filter.HTTPFilter{
 var testFilterConstructorsByName = map[string]func(string) filter.HTTPFilter{
 	// This filter reads up to v bytes of both bodies and reports them in a
 	// header.
-	"read-body": func(v string) filter.HTTPFilter { n, _ := strconv.Atoi(v); return bodyReadingFilter{maxReadBytes: n} },
+	"read-body": func(v string) filter.HTTPFilter {
+		n, _ := strconv.Atoi(v)
+		return bodyReadingFilter{maxReadBytes: n}
+	},
 	"set-header": func(v string) filter.HTTPFilter { // sets the request header NAME:VALUE
 		name, value, _ := strings.Cut(v, ":")
 		return requestFilterFunc(func(x *filter.Exchange) filter.Action {

@@ -89,7 +89,10 @@ func TestAccessLogSeesAllMetadataSourcesAndHeaders(t *testing.T) {
 					t.Errorf("lines %s, want %s", s, want)
 				}
 				first := 0
-				headers.(telemetry.HeaderLines).Lines(func(string, string) bool { first++; return false })
+				headers.(telemetry.HeaderLines).Lines(func(string, string) bool {
+					first++
+					return false
+				})
 				if first != 1 {
 					t.Errorf("the callback ran for %d lines, want 1", first)
 				}

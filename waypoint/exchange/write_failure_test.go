@@ -30,7 +30,10 @@ func (s failingStream) WriteHead(h *message.Head, end bool) error {
 }
 
 func (s failingStream) Write(p []byte) (n int, err error) {
-	err = s.writeUnlessScriptedToFail("bodies", func() error { n, err = s.Stream.Write(p); return err })
+	err = s.writeUnlessScriptedToFail("bodies", func() error {
+		n, err = s.Stream.Write(p)
+		return err
+	})
 	return n, err
 }
 

@@ -245,7 +245,10 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		}
 		wantError(t, applyCertificateSecret(s, in), "none.pem")
 	}
-	taken := func(*tlsv3.Secret) error { t.Error("another secret was taken"); return nil }
+	taken := func(*tlsv3.Secret) error {
+		t.Error("another secret was taken")
+		return nil
+	}
 	wantError(t, applySDSResponse(&discoveryv3.DiscoveryResponse{
 		Resources: []*anypb.Any{testutil.Any(&tlsv3.Secret{Name: "other"})},
 	}, "default", taken), `does not contain secret "default"`)

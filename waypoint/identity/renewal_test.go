@@ -283,7 +283,10 @@ func TestCancelStopsCertificateRequests(t *testing.T) {
 				s.ca.withLock(func() { prepare(s.ca) })
 				ctx, cancel := context.WithCancel(t.Context())
 				var before string
-				time.AfterFunc(time.Millisecond, func() { before = s.log.String(); cancel() })
+				time.AfterFunc(time.Millisecond, func() {
+					before = s.log.String()
+					cancel()
+				})
 				if err := s.source.Run(ctx, s.store); !errors.Is(err, context.Canceled) {
 					t.Errorf("Run() = %v, want context.Canceled", err)
 				}

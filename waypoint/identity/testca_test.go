@@ -274,7 +274,10 @@ func runHandshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn,
 		_ = c.Close()
 	}
 	<-done
-	t.Cleanup(func() { _ = c.Close(); _ = srv.Close() })
+	t.Cleanup(func() {
+		_ = c.Close()
+		_ = srv.Close()
+	})
 	return srv, cli, srvErr, cliErr
 }
 

@@ -65,7 +65,10 @@ func TestConstantHeadersDoNotAllocate(t *testing.T) {
 		response_headers_to_remove: [x-b], route: {cluster: c}`)
 	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	r.ApplyRequest(h, nil, rec)
-	if n := testing.AllocsPerRun(100, func() { r.ApplyRequest(h, nil, rec); r.ApplyResponse(h, nil, rec) }); n != 0 {
+	if n := testing.AllocsPerRun(100, func() {
+		r.ApplyRequest(h, nil, rec)
+		r.ApplyResponse(h, nil, rec)
+	}); n != 0 {
 		t.Errorf("got %v allocations, want 0", n)
 	}
 }

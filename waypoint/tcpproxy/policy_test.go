@@ -92,7 +92,10 @@ func TestConfigUpdateDuringDeferredAuthzCheck(t *testing.T) {
 		m.setFilters(networkFilterFunc(func(c *filter.Conn) *filter.Denial {
 			c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 				DeduplicationKey: "service",
-				CallService:      func(context.Context) *filter.Denial { time.Sleep(time.Second); return nil },
+				CallService: func(context.Context) *filter.Denial {
+					time.Sleep(time.Second)
+					return nil
+				},
 			})
 			return nil
 		}))

@@ -91,6 +91,11 @@ func TestOpenSessionDrainsWhenAuthzFilterIsAdded(t *testing.T) {
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText, "after 0s - denied")
 		},
 	} {
-		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); run(m) }) })
+		t.Run(name, func(t *testing.T) {
+			withTestMesh(t, func(m *testMesh) {
+				m.startSession()
+				run(m)
+			})
+		})
 	}
 }

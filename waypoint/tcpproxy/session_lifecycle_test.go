@@ -109,7 +109,12 @@ func TestCloseAndResetPropagate(t *testing.T) {
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, resetTranscriptText, "after 0s - upstream_tls_changed")
 		},
 	} {
-		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); do(m) }) })
+		t.Run(name, func(t *testing.T) {
+			withTestMesh(t, func(m *testMesh) {
+				m.startSession()
+				do(m)
+			})
+		})
 	}
 }
 
@@ -513,7 +518,10 @@ type closeRecorder struct {
 	closed bool
 }
 
-func (c *closeRecorder) Close() error { c.closed = true; return c.TransportConn.Close() }
+func (c *closeRecorder) Close() error {
+	c.closed = true
+	return c.TransportConn.Close()
+}
 
 // TestBothConnectionsAreClosed verifies that both sockets are closed after both
 // sides have finished normally.

@@ -75,7 +75,10 @@ func newTestPeer(c message.TransportConn) *testPeer {
 
 type writerFunc func([]byte)
 
-func (w writerFunc) Write(b []byte) (int, error) { w(b); return len(b), nil }
+func (w writerFunc) Write(b []byte) (int, error) {
+	w(b)
+	return len(b), nil
+}
 
 func (p *testPeer) recordData(b []byte) {
 	p.mu.Lock()

@@ -24,9 +24,15 @@ type idleListener struct {
 	close  func()
 }
 
-func (l *idleListener) Accept() (net.Conn, error) { <-l.closed; return nil, net.ErrClosed }
-func (l *idleListener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(l.addr) }
-func (l *idleListener) Close() error              { l.close(); return nil }
+func (l *idleListener) Accept() (net.Conn, error) {
+	<-l.closed
+	return nil, net.ErrClosed
+}
+func (l *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
+func (l *idleListener) Close() error {
+	l.close()
+	return nil
+}
 
 // A testServer is a Server that opens no sockets. It records when it would open
 // and close them.
@@ -58,7 +64,10 @@ func (s *testServer) listen(a netip.AddrPort) (net.Listener, error) {
 	}
 	s.recordEvent("open " + a.String())
 	closed := make(chan struct{})
-	return &idleListener{a, closed, sync.OnceFunc(func() { s.recordEvent("close " + a.String()); close(closed) })}, nil
+	return &idleListener{a, closed, sync.OnceFunc(func() {
+		s.recordEvent("close " + a.String())
+		close(closed)
+	})}, nil
 }
 
 func (s *testServer) recordEvent(event string) {

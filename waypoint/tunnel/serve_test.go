@@ -74,7 +74,10 @@ func (*externalAuthzFilter) Name() string { return "guard" }
 func (f *externalAuthzFilter) Connect(c *filter.Conn) *filter.Denial {
 	c.PendingChecks = append(c.PendingChecks, filter.PendingCheck{
 		DeduplicationKey: "guard",
-		CallService:      func(context.Context) *filter.Denial { f.calls++; return f.denial },
+		CallService: func(context.Context) *filter.Denial {
+			f.calls++
+			return f.denial
+		},
 	})
 	return nil
 }

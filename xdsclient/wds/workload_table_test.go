@@ -20,8 +20,14 @@ func newWorkload(uid string, addresses ...string) *Workload {
 	return w
 }
 
-func setWorkloadNetwork(network string, w *Workload) *Workload { w.Network = network; return w }
-func withHostNetwork(w *Workload) *Workload                    { w.HostNetwork = true; return w }
+func setWorkloadNetwork(network string, w *Workload) *Workload {
+	w.Network = network
+	return w
+}
+func withHostNetwork(w *Workload) *Workload {
+	w.HostNetwork = true
+	return w
+}
 
 func TestLookupByAddressChoosesWorkload(t *testing.T) {
 	for _, c := range []struct {

@@ -19,7 +19,10 @@ func parseZtunnelLine(text string) (field func(string) string, ok bool) {
 		return nil, false
 	}
 	values := parseLogfmt(rest)
-	return func(name string) string { s, _ := values[name].(string); return s }, true
+	return func(name string) string {
+		s, _ := values[name].(string)
+		return s
+	}, true
 }
 
 // findZtunnelEntry finds a ztunnel log entry in the JSON object v, in which a

@@ -18,7 +18,10 @@ func TestOpenLoopKeepsItsRate(t *testing.T) {
 				r, err := openLoop(t.Context(), make([]*Tunnel, 20), 1000,
 					MeasurementWindow{Warmup: 100 * time.Millisecond, Duration: time.Second},
 					func(d time.Duration) { time.Sleep(d + oversleep) },
-					func(*Tunnel) error { time.Sleep(latency); return nil })
+					func(*Tunnel) error {
+						time.Sleep(latency)
+						return nil
+					})
 				testutil.NoError(t, err)
 				if rate := r.RequestsPerSecond(); rate < 995 || rate > 1005 {
 					t.Errorf("%.0f requests per second, want 1000", rate)

@@ -64,7 +64,10 @@ func (m *Monitor) Start(t testing.TB) {
 			m.sleepAndRecordWakeupDelay()
 		}
 	})
-	t.Cleanup(func() { _ = client.Close(); wg.Wait() })
+	t.Cleanup(func() {
+		_ = client.Close()
+		wg.Wait()
+	})
 }
 
 // probe records the duration of one round trip on c.

@@ -135,7 +135,10 @@ func (c *Client) relay(l net.Listener, target string) {
 			}
 			var up sync.WaitGroup
 			// Either side may have closed.
-			up.Go(func() { _, _ = io.Copy(out, in); _ = out.(*net.TCPConn).CloseWrite() })
+			up.Go(func() {
+				_, _ = io.Copy(out, in)
+				_ = out.(*net.TCPConn).CloseWrite()
+			})
 			_, _ = io.Copy(in, out)
 			_ = in.(*net.TCPConn).CloseWrite() // either side may have closed
 			up.Wait()

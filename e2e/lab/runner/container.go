@@ -306,7 +306,10 @@ func (c *container) environment(
 		return nil, nil, errors.New("envFrom is not known to the pod runner")
 	}
 	values := map[string]string{}
-	lookup = func(name string) (string, bool) { v, ok := values[name]; return v, ok }
+	lookup = func(name string) (string, bool) {
+		v, ok := values[name]
+		return v, ok
+	}
 	env = slices.Concat([]string{defaultPathEnv, "HOSTNAME=" + a.pod.Name, "HOME=/"},
 		c.pod.runner.ContainerEnv, image.Env)
 	for _, e := range c.spec.Env {

@@ -11,7 +11,10 @@ import (
 
 func TestExpandVariables(t *testing.T) {
 	env := map[string]string{"NS": "default", "EMPTY": ""}
-	lookup := func(name string) (string, bool) { v, ok := env[name]; return v, ok }
+	lookup := func(name string) (string, bool) {
+		v, ok := env[name]
+		return v, ok
+	}
 	for in, want := range map[string]string{
 		"$(NS).svc.cluster.local": "default.svc.cluster.local",
 		"waypoint.$(NS)":          "waypoint.default",

@@ -123,8 +123,14 @@ func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int
 	// Close both directions when either one ends. That is sufficient for the
 	// requests that tools send.
 	done := make(chan struct{}, 2)
-	go func() { _, _ = io.Copy(conn, stream); done <- struct{}{} }()
-	go func() { _, _ = io.Copy(stream, conn); done <- struct{}{} }()
+	go func() {
+		_, _ = io.Copy(conn, stream)
+		done <- struct{}{}
+	}()
+	go func() {
+		_, _ = io.Copy(stream, conn)
+		done <- struct{}{}
+	}()
 	<-done
 	_ = conn.Close() // stops the other direction
 	_ = stream.Close()

@@ -125,7 +125,10 @@ func addXDSResourcesForTestCases(
 	rc["virtual_hosts"] = hosts
 }
 
-func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
+func mergeObjects(a, b jsonObject) jsonObject {
+	maps.Copy(a, b)
+	return a
+}
 
 // ignoredHeaders lists the headers that are excluded from comparisons, because
 // they are added regardless of external authorization. e2e/parity/accesslog and

@@ -156,7 +156,10 @@ func configureCases(r *testmesh.XDSResources, service string, cases []rateLimitC
 	rc["virtual_hosts"] = hosts
 }
 
-func mergeObjects(a, b jsonObject) jsonObject { maps.Copy(a, b); return a }
+func mergeObjects(a, b jsonObject) jsonObject {
+	maps.Copy(a, b)
+	return a
+}
 
 func hostForCase(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 

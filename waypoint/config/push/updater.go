@@ -203,7 +203,10 @@ func (u *Updater) ScheduleRecompile() {
 // Run compiles and activates configuration changes until ctx is canceled.
 func (u *Updater) Run(ctx context.Context) error {
 	// Readiness and warming clusters may depend on a secret.
-	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.updateNotifier.Notify() })
+	cancel := u.Secrets.Subscribe(func(string) {
+		u.forceCompile.Store(true)
+		u.updateNotifier.Notify()
+	})
 	defer cancel()
 	var emptyDelayOver, waitOver <-chan time.Time
 	for {

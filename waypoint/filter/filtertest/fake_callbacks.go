@@ -163,7 +163,10 @@ func (c *FakeCallbacks) SleepUnlessAborted(d time.Duration) bool {
 // returns false if c.ClientAborted is set and f is not nil.
 func (c *FakeCallbacks) OnAbort(f func()) bool {
 	if f != nil && c.ClientAbortSignal != nil && !c.ClientAborted {
-		go func() { <-c.ClientAbortSignal; f() }()
+		go func() {
+			<-c.ClientAbortSignal
+			f()
+		}()
 	}
 	return !c.ClientAborted || f == nil
 }

@@ -253,7 +253,10 @@ func TestRequestEncodingHeadersAreUpdated(t *testing.T) {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
 		filtertest.GetFakeCallbacks(x).Body = []byte("12345")
 		testEncodings()[0].buildFilter(t, c.settings).Request(x)
-		value := func(name string) string { v, _ := x.Request.Get(name); return v }
+		value := func(name string) string {
+			v, _ := x.Request.Get(name)
+			return v
+		}
 		got := value("content-encoding") + "|" + value("content-length") + "|" + value("accept-encoding")
 		if got != c.want {
 			t.Errorf("%s %q: headers = %q, want %q", c.settings, c.headers, got, c.want)

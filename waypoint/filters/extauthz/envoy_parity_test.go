@@ -289,7 +289,10 @@ func formatHeaders(list []string) (all string) {
 // description of the result.
 func runFilterAndFormatResult(f filter.HTTPFilter, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
-		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })
+		h.Lines(func(name, value string) bool {
+			all += " " + name + "=" + value
+			return true
+		})
 		return all
 	}
 	switch f.Request(x) {

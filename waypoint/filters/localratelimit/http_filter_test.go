@@ -231,7 +231,11 @@ func TestRoutesHaveSeparateBuckets(t *testing.T) {
 	other := w.buildRouteConfig("virtual_hosts[0].routes[1]", twoTokenBucket+`,`+alwaysEnforcedJSON)
 	off := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket)
 	at := func(config any) func() *filter.Exchange {
-		return func() *filter.Exchange { x := defaultRequest(); SetPerRouteConfig(x, config); return x }
+		return func() *filter.Exchange {
+			x := defaultRequest()
+			SetPerRouteConfig(x, config)
+			return x
+		}
 	}
 	w.expectEqual(sendRequests(3, f, at(one)), "200 200 429")
 	w.expectEqual(sendRequests(3, f, at(other)), "200 200 429")
@@ -250,7 +254,11 @@ func TestBucketsSurviveConfigUpdate(t *testing.T) {
 	w := newFixture(t)
 	f := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON)
 	r := w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
-	onRoute := func() *filter.Exchange { x := defaultRequest(); SetPerRouteConfig(x, r); return x }
+	onRoute := func() *filter.Exchange {
+		x := defaultRequest()
+		SetPerRouteConfig(x, r)
+		return x
+	}
 	w.expectEqual(sendRequests(2, f, defaultRequest)+" "+sendRequests(2, f, onRoute), "200 200 200 200")
 	f2 := w.buildFilter(twoTokenBucket + `,` + alwaysEnforcedJSON + `,"status":{"code":503}`)
 	r = w.buildRouteConfig("virtual_hosts[0]", twoTokenBucket+`,`+alwaysEnforcedJSON)
@@ -262,7 +270,10 @@ func TestBucketsSurviveConfigUpdate(t *testing.T) {
 
 	// The buckets of a configuration are released when it is no longer in use.
 	c := w.buildFilter(twoTokenBucket).limitersByConfig
-	testutil.WaitFor(t, "the buckets to be released", func() bool { runtime.GC(); return c.Len() == 0 })
+	testutil.WaitFor(t, "the buckets to be released", func() bool {
+		runtime.GC()
+		return c.Len() == 0
+	})
 }
 
 // TestIdleLimitersAreRemoved verifies that limiters with full, unused buckets

@@ -102,8 +102,14 @@ func metricDeltaArg(t *vm.Thread) int64 {
 func counterMethods() vm.NativeFuncsByName {
 	of := selfUserdata[*metrics.Counter]
 	return vm.NativeFuncsByName{
-		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
-		"add":   func(t *vm.Thread) int { of(t).Add(uint64(metricDeltaArg(t))); return 0 },
+		"inc": func(t *vm.Thread) int {
+			of(t).Inc()
+			return 0
+		},
+		"add": func(t *vm.Thread) int {
+			of(t).Add(uint64(metricDeltaArg(t)))
+			return 0
+		},
 		"value": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(of(t).Value()))) },
 	}
 }
@@ -111,11 +117,26 @@ func counterMethods() vm.NativeFuncsByName {
 func gaugeMethods() vm.NativeFuncsByName {
 	of := selfUserdata[*metrics.Gauge]
 	return vm.NativeFuncsByName{
-		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
-		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
-		"add":   func(t *vm.Thread) int { of(t).Add(metricDeltaArg(t)); return 0 },
-		"sub":   func(t *vm.Thread) int { of(t).Add(-metricDeltaArg(t)); return 0 },
-		"set":   func(t *vm.Thread) int { of(t).Set(uint64(metricDeltaArg(t))); return 0 },
+		"inc": func(t *vm.Thread) int {
+			of(t).Add(1)
+			return 0
+		},
+		"dec": func(t *vm.Thread) int {
+			of(t).Add(-1)
+			return 0
+		},
+		"add": func(t *vm.Thread) int {
+			of(t).Add(metricDeltaArg(t))
+			return 0
+		},
+		"sub": func(t *vm.Thread) int {
+			of(t).Add(-metricDeltaArg(t))
+			return 0
+		},
+		"set": func(t *vm.Thread) int {
+			of(t).Set(uint64(metricDeltaArg(t)))
+			return 0
+		},
 		"value": func(t *vm.Thread) int { return t.Return(vm.NumberValue(float64(of(t).Value()))) },
 	}
 }

@@ -126,7 +126,10 @@ func TestStartupIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	limit.Store(1 << 30)
-	eventually(t, "the plugin starts", func() bool { _, err := pm.httpFilterCompiler().New("wasm", config); return err == nil })
+	eventually(t, "the plugin starts", func() bool {
+		_, err := pm.httpFilterCompiler().New("wasm", config)
+		return err == nil
+	})
 	if !waitErr.awaitedResource.IsDoneLoading() {
 		t.Error("IsDoneLoading() = false, want true so that the chain is recompiled")
 	}

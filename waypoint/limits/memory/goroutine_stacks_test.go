@@ -24,10 +24,18 @@ func TestGoroutineStacksAreCountedBeforeNextGC(t *testing.T) {
 	before := l.maxRequests.Load()
 
 	var open, closed sync.WaitGroup
-	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests need the memory freed
+	t.Cleanup(func() {
+		closed.Wait()
+		runtime.GC() // other tests need the memory freed
+	})
 	open.Add(tunnels)
 	for range tunnels {
-		closed.Go(func() { growStackThenCall(16, func() { open.Done(); <-t.Context().Done() }) })
+		closed.Go(func() {
+			growStackThenCall(16, func() {
+				open.Done()
+				<-t.Context().Done()
+			})
+		})
 	}
 	open.Wait()
 	for inFlight.Load() <= before/2 {

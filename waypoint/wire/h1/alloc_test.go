@@ -41,7 +41,10 @@ type benchmarkConn struct{ memConn }
 func (c *benchmarkConn) CanReadWithoutBlocking() bool { return len(c.unreadInput) > 0 }
 
 // Write discards b, because the recorded output would grow without limit.
-func (c *benchmarkConn) Write(b []byte) (int, error) { c.writeCount++; return len(b), nil }
+func (c *benchmarkConn) Write(b []byte) (int, error) {
+	c.writeCount++
+	return len(b), nil
+}
 
 func newProxyBenchmark() *proxyBenchmark {
 	b := &proxyBenchmark{downstreamConn: &benchmarkConn{}, upstreamConn: &benchmarkConn{}}

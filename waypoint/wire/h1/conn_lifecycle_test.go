@@ -398,7 +398,10 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 		"bytes that nobody asked for": func(p *net.TCPConn) { _, _ = io.WriteString(p, "HTTP/1.1 200 OK\r\n\r\n") },
 		"the backend closes":          func(p *net.TCPConn) { _ = p.Close() },
 		"the backend half-closes":     func(p *net.TCPConn) { _ = p.CloseWrite() },
-		"the backend resets":          func(p *net.TCPConn) { _ = p.SetLinger(0); _ = p.Close() },
+		"the backend resets": func(p *net.TCPConn) {
+			_ = p.SetLinger(0)
+			_ = p.Close()
+		},
 	} {
 		local, peer := newTCPPair(t)
 		c := NewClientConn(local, Options{})

@@ -23,10 +23,16 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 		t.Fatal(err)
 	}
 	running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{})
-	s.OnReset(func(*message.ResetError) { close(running); <-release })
+	s.OnReset(func(*message.ResetError) {
+		close(running)
+		<-release
+	})
 	go conn.simulateReset(&message.ResetError{ResetByPeer: true})
 	<-running
-	go func() { s.OnReset(nil); close(returned) }()
+	go func() {
+		s.OnReset(nil)
+		close(returned)
+	}()
 	select {
 	case <-returned:
 		t.Error("OnReset(nil) returned while the function ran")

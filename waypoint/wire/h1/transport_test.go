@@ -67,7 +67,10 @@ func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = peer.Close(); _ = local.Close() })
+	t.Cleanup(func() {
+		_ = peer.Close()
+		_ = local.Close()
+	})
 	return &tcpConn{TCPConn: local.(*net.TCPConn)}, peer.(*net.TCPConn)
 }
 
@@ -100,7 +103,13 @@ func (c *memConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (c *memConn) CloseWrite() error                 { c.closed = true; return nil }
-func (c *memConn) Close() error                      { c.closed = true; return nil }
+func (c *memConn) CloseWrite() error {
+	c.closed = true
+	return nil
+}
+func (c *memConn) Close() error {
+	c.closed = true
+	return nil
+}
 func (c *memConn) Reset(message.ResetCode)           { c.wasReset = true }
 func (c *memConn) OnReset(func(*message.ResetError)) {}

@@ -84,8 +84,11 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	b.addUnread(1001)
 	var overloadCalls atomic.Int32
 	server, client := newConnPair(t, Options{
-		Budget:             b,
-		ShouldRefuseStream: func() bool { overloadCalls.Add(1); return true },
+		Budget: b,
+		ShouldRefuseStream: func() bool {
+			overloadCalls.Add(1)
+			return true
+		},
 	}, Options{}, echoHandler)
 	s := openStream(t, client, getRequest("/"), true)
 	var h message.Head

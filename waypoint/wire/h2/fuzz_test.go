@@ -98,7 +98,10 @@ func FuzzServer(f *testing.F) {
 			}
 			c := NewServer(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)}, fixtureHandler)
 			done := make(chan struct{})
-			go func() { _ = c.Serve(); close(done) }()
+			go func() {
+				_ = c.Serve()
+				close(done)
+			}()
 			select {
 			case <-done:
 			case <-time.After(10 * time.Second):
@@ -176,7 +179,10 @@ func FuzzClient(f *testing.F) {
 		}
 		_ = c.Serve()
 		done := make(chan struct{})
-		go func() { all.Wait(); close(done) }()
+		go func() {
+			all.Wait()
+			close(done)
+		}()
 		select {
 		case <-done:
 		case <-time.After(10 * time.Second):

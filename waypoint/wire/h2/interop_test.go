@@ -225,7 +225,10 @@ func TestGoClientOpensTunnel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { _, _ = pw.Write([]byte("ping")); _ = pw.Close() }()
+	go func() {
+		_, _ = pw.Write([]byte("ping"))
+		_ = pw.Close()
+	}()
 	got, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK || string(got) != "ping" || err != nil {
@@ -297,7 +300,10 @@ func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
 		})
 	}
 	all.Wait()
-	testutil.WaitFor(t, "the stalled stream has something", func() bool { n, _ := stalled.Buffered(); return n > 0 })
+	testutil.WaitFor(t, "the stalled stream has something", func() bool {
+		n, _ := stalled.Buffered()
+		return n > 0
+	})
 	if n, _ := stalled.Buffered(); n > 64<<10 {
 		t.Errorf("the stalled stream buffers %d bytes, want at most 64 KiB", n)
 	}

@@ -96,7 +96,10 @@ func TestResetBeforeHeadersAreWritten(t *testing.T) {
 		wrote, reset := make(chan error, 1), make(chan struct{})
 		go func() { wrote <- s.WriteHead(getRequest("/"), false) }()
 		time.Sleep(time.Millisecond) // let WriteHead block on the lock
-		go func() { s.resetNow(message.Cancel); close(reset) }()
+		go func() {
+			s.resetNow(message.Cancel)
+			close(reset)
+		}()
 		testutil.WaitFor(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
 		client.writer.mu.Unlock()
 		if err := <-wrote; err == nil {

@@ -212,7 +212,10 @@ func newPeerScript(client bool, long, other int) *scriptedPeerInput {
 		EndHeaders:    true,
 		EndStream:     true,
 	}),
-		func(v *observedConnState) { v.countsPerStream[1].endStreamCount++; v.countsPerStream[1].trailerCount++ })
+		func(v *observedConnState) {
+			v.countsPerStream[1].endStreamCount++
+			v.countsPerStream[1].trailerCount++
+		})
 
 	headers(2, false)
 	data(2, other, 0, false)

@@ -21,7 +21,10 @@ func TestClearingResetCallbackWaitsForRunningCallback(t *testing.T) {
 		if _, err := s.ReadHead(&h); err != nil {
 			return
 		}
-		s.OnReset(func(*message.ResetError) { close(running); <-release })
+		s.OnReset(func(*message.ResetError) {
+			close(running)
+			<-release
+		})
 		close(ready)
 		<-running
 		s.OnReset(nil)

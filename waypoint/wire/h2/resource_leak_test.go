@@ -78,7 +78,10 @@ func TestRandomOperationsLeakNothing(t *testing.T) {
 type streamAsConn struct{ *Stream }
 
 func (c streamAsConn) CloseWrite() error { return c.Stream.CloseWrite(nil) }
-func (c streamAsConn) Close() error      { c.Reset(message.Cancel); return nil }
+func (c streamAsConn) Close() error {
+	c.Reset(message.Cancel)
+	return nil
+}
 
 // doRandomOperations performs a random sequence of reads, writes, closes and
 // resets on c.

@@ -215,7 +215,10 @@ func (p *scriptedPeer) describeFrame(frame http2.Frame) string {
 			return "ACK"
 		}
 		text = "SETTINGS"
-		_ = f.ForeachSetting(func(s http2.Setting) error { text += fmt.Sprintf(" %d=%d", s.ID, s.Val); return nil })
+		_ = f.ForeachSetting(func(s http2.Setting) error {
+			text += fmt.Sprintf(" %d=%d", s.ID, s.Val)
+			return nil
+		})
 	}
 	return text
 }

@@ -168,7 +168,10 @@ func (sc *scriptRunner) applyOption(o *Options, word string) {
 	case name == "budget":
 		sc.budget.SetLimit(int64(sc.parseInt(value)))
 	case name == "overloaded":
-		o.ShouldRefuseStream = func() bool { sc.appendOutputLinef(0, "= asked whether to refuse"); return value == "refuse" }
+		o.ShouldRefuseStream = func() bool {
+			sc.appendOutputLinef(0, "= asked whether to refuse")
+			return value == "refuse"
+		}
 	default:
 		sc.t.Fatal("unknown option ", word)
 	}

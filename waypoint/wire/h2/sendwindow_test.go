@@ -76,7 +76,10 @@ func newManualFlowControlClient(t *testing.T, stream, connection uint32) *manual
 		nextStreamID: 1,
 		dataFrames:   make(chan *http2.DataFrame),
 	}
-	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
+	t.Cleanup(func() {
+		c.server.Close(nil)
+		_ = nc.Close()
+	})
 	c.enc = hpack.NewEncoder(&c.headerBlockBuf)
 	c.firstStreamIDToCapture.Store(1 << 31)
 	c.failTestOnError(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))

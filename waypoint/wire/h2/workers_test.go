@@ -39,7 +39,10 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		var running sync.WaitGroup
 		running.Add(2 * maxIdleWorkers)
 		for range 2 * maxIdleWorkers {
-			serve(func() { running.Done(); <-release })
+			serve(func() {
+				running.Done()
+				<-release
+			})
 		}
 		running.Wait()
 		if n := idle(); n != 0 {

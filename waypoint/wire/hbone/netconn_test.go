@@ -69,7 +69,10 @@ func TestExpiredDeadlineResetsTunnel(t *testing.T) {
 		{
 			name:  "Reset of TLS in it",
 			reset: 0,
-			set:   func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil },
+			set: func(c net.Conn) error {
+				TLSClient(c, &tls.Config{}).Reset(message.Cancel)
+				return nil
+			},
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,10 @@ import (
 
 func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 	var all []protoreflect.MapKey
-	m.Range(func(k protoreflect.MapKey, _ protoreflect.Value) bool { all = append(all, k); return true })
+	m.Range(func(k protoreflect.MapKey, _ protoreflect.Value) bool {
+		all = append(all, k)
+		return true
+	})
 	slices.SortFunc(all, func(a, b protoreflect.MapKey) int { return cmp.Compare(a.String(), b.String()) })
 	return all
 }

@@ -166,7 +166,10 @@ func TestFetchFromRegistry(t *testing.T) {
 // zeroReader yields an endless stream of zero bytes.
 type zeroReader struct{}
 
-func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) {
+	clear(p)
+	return len(p), nil
+}
 
 // TestOversizedModuleIsRejected verifies that a file that unpacks to more than
 // the size limit is not read to its end.
