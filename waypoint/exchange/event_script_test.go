@@ -36,8 +36,8 @@ import (
 //
 // Each test case starts with configuration lines, as described at
 // [TestScriptedHTTP1Connections]. Each following line is one action. WHO is
-// "client", "endpoint" or "mirror", where "mirror" is the endpoint of the mirror
-// cluster "m".
+// "client", "endpoint", "mirror" (the endpoint of the mirror cluster "m") or
+// "failover" (the endpoint that "cluster failover-endpoint" adds).
 //
 //	client METHOD PATH [NAME:VALUE …] […]  send request headers; a final "…" means a body follows
 //	endpoint STATUS [NAME:VALUE …] […]     send response headers for the last request
@@ -45,12 +45,13 @@ import (
 //	WHO ends [NAME:VALUE …]                end the body, with trailers
 //	WHO writes TEXT                        send raw bytes; "|" is CRLF
 //	WHO resets [REFUSED_STREAM]            reset the request
-//	WHO closes, WHO breaks                 half-close or reset the connection
-//	dial open|refused|DURATION             accept, reject or delay new upstream tunnels
-//	fail-writes heads|bodies|flushes|ends  fail such writes to a client on the HBONE port
+//	WHO closes, WHO resets-connection      half-close or reset the connection
+//	dial accept|refused|DURATION           accept, reject or delay new upstream tunnels
+//	fail-writes KIND                       fail writes to a client on the HBONE port; KIND
+//	                                       is headers, data, flush or end-stream
 //	wait DURATION                          advance the clock
-//	push [FILTER, …]                       activate a filter chain with these filters;
-//	                                       "push nothing" removes the chain
+//	push [FILTER, …]                       activate a filter chain with these filters
+//	push no-chain, push tcp                remove the chain, or replace it with a TCP proxy
 //	push tls                               require TLS to the endpoint
 //	recheck                                check in-flight requests against the new chain
 //	drain                                  start shutting down the proxy
@@ -62,7 +63,7 @@ import (
 // options change the output:
 //
 //   - "print record" adds the whole telemetry record.
-//   - "print watchers" adds the route metrics, the tap and the failure log.
+//   - "print telemetry" adds the route metrics, the tap and the failure log.
 //   - "print no-endpoint" omits the endpoint's events, which can race with a
 //     reset.
 func TestScriptedRequestEventOrder(t *testing.T) {
@@ -95,7 +96,7 @@ func runTestScriptSection(t *testing.T, section string) string {
 		synctest.Wait()
 		out.WriteString(sr.formatEvents(before))
 	}
-	out.WriteString("  counted" + formatCounters("", &sr.proxy.Stats) + sr.formatClusterCounters("c", "") +
+	out.WriteString("  counters:" + formatCounters("", &sr.proxy.Stats) + sr.formatClusterCounters("c", "") +
 		sr.formatClusterCounters("m", "mirror.") + sr.formatTelemetryCounts() + "\n")
 	sr.close()
 	if strings.HasSuffix(section, "\n\n") {
@@ -201,7 +202,7 @@ func (sr *testScriptRunner) startProxy() {
 	if sr.memoryExhausted {
 		sr.proxy.Admission = newOutOfMemoryLimiter(&sr.proxy.Stats.Active)
 	}
-	if slices.Contains(sr.responseHeadersToPrint, "watchers") {
+	if slices.Contains(sr.responseHeadersToPrint, "telemetry") {
 		sr.enableTelemetryObservers()
 	}
 	sr.pushClusters()
@@ -330,11 +331,11 @@ func (sr *testScriptRunner) serveEndpointTunnel(s *h2.Stream) {
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
-	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "mirror", "10.0.0.3:80": "spare"}[h.Authority]
+	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "mirror", "10.0.0.3:80": "failover"}[h.Authority]
 	sr.mu.Lock()
 	behavior := sr.upstreamDialBehavior
 	sr.mu.Unlock()
-	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:told"})}
+	h = message.Head{Status: 200, Fields: parseHeaderFields([]string{"baggage:cart"})}
 	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
 		time.Sleep(delay)
 	} else if behavior == "refused" && role == "endpoint" {
@@ -392,7 +393,7 @@ func (sr *testScriptRunner) runPeerStep(role, line string) {
 	if begins {
 		s, err := sr.clientConn.Open()
 		if err != nil {
-			sr.proxyEventLog.recordEvent("the client's connection takes no more requests", false)
+			sr.proxyEventLog.recordEvent("the client's connection cannot open a stream", false)
 			return
 		}
 		sr.addPeer(role, sr.clientTunnel, s)
@@ -414,7 +415,7 @@ func (sr *testScriptRunner) runPeerStep(role, line string) {
 
 func (sr *testScriptRunner) pushConfig(spec string) {
 	switch spec {
-	case "nothing":
+	case "no-chain":
 		sr.activeChain.Store(nil)
 	case "tcp":
 		sr.activeChain.Store(&compiled.Chain{TCP: &compiled.TCPProxy{}})

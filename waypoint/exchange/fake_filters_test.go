@@ -25,7 +25,7 @@ var testFiltersByName = map[string]filter.HTTPFilter{
 	"fail-response-body bad":  failingResponseBodyFilter{}, // fails on a response body with "bad"
 	"fail-request-body bad":   failingRequestBodyFilter{},  // fails on a request body with "bad"
 	"size-trailer":            bodySizeTrailerFilter{},     // adds the body size as a trailer
-	"take-over-body":          bodyPassthroughFilter{},     // takes both bodies and returns them
+	"take-body":               bodyPassthroughFilter{},     // takes both bodies and returns them
 	"append-suffix":           bodySuffixFilter{},          // appends a suffix to both bodies
 	"replace-body":            bodyReplacer{},              // sets both bodies to "other"
 	"replace-response":        responseReplacer{},          // replaces the response with a reply

@@ -326,7 +326,7 @@ func (e *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		switch action {
 		case "closes":
 			return
-		case "says": // sends raw bytes and closes
+		case "writes": // sends raw bytes and closes
 			fmt.Fprint(c, strings.ReplaceAll(rest, "|", "\r\n"))
 			return
 		case "waits":
@@ -335,14 +335,14 @@ func (e *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 		case "echoes":
 			got := r.Method + " " + abbreviateTrailingRepeat(string(body))
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(got), got)
-		case "sees": // echoes the target and the named headers
+		case "echoes-headers": // echoes the target and the named headers
 			got := r.Method + " " + r.RequestURI + " " + r.Host
 			for _, name := range strings.Fields(rest) {
 				got += fmt.Sprintf(" %s:%s", name, strings.Join(r.Header.Values(name), ","))
 			}
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(got), got)
 		default:
-			fmt.Fprintf(c, "HTTP/1.1 %s Told\r\ncontent-length: %d\r\n\r\n%s", action, len(rest), rest)
+			fmt.Fprintf(c, "HTTP/1.1 %s Test\r\ncontent-length: %d\r\n\r\n%s", action, len(rest), rest)
 		}
 	}
 }

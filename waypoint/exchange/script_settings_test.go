@@ -109,7 +109,7 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"hcm tls":              func(w *testEnv, _ string) { w.usesTLS = true },
 	"hcm config-error":     func(w *testEnv, v string) { w.chain.ConfigErr = errors.New(v) },
 	"hcm allow-connect":    func(w *testEnv, _ string) { w.httpManager.HTTP2.AllowConnect = true },
-	"cluster protocol":     func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
+	"cluster http2":        func(w *testEnv, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
 	"cluster max-pending": func(w *testEnv, v string) { // one connection, v pending requests
 		n, _ := strconv.Atoi(v)
 		w.cluster.CircuitBreakers.MaxConnections = 1
@@ -117,8 +117,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	},
 	"cluster failover-endpoint": func(w *testEnv, _ string) { // a second endpoint at the next priority
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
-			Key:         "spare",
-			DisplayName: "spare",
+			Key:         "failover",
+			DisplayName: "failover",
 			Address:     netip.MustParseAddrPort("10.0.0.3:80"),
 			Weight:      1,
 			Priority:    1,
@@ -130,8 +130,8 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 		w.cluster.LB.Policy = compiled.RoundRobin
 		w.cluster.Endpoints[0].Weight = 9
 		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
-			Key:         "spare",
-			DisplayName: "spare",
+			Key:         "failover",
+			DisplayName: "failover",
 			Address:     netip.MustParseAddrPort("10.0.0.3:80"),
 			Weight:      1,
 		})

@@ -65,7 +65,7 @@ func (p *scriptedPeer) recordReset(resetErr *message.ResetError) {
 		text:       "reset " + http2.ErrCode(resetErr.Code).String(),
 	}
 	if resetErr.ConnLost {
-		p.resetEvent.text = "no connection any more"
+		p.resetEvent.text = "connection lost"
 	}
 }
 
@@ -124,7 +124,7 @@ func (p *scriptedPeer) recordBody(from io.Reader) bool {
 func (p *scriptedPeer) receiveHTTP1() {
 	p.tunnel.OnReset(p.recordReset)
 	if p.recordBody(p.tunnel) {
-		p.recordEvent("the connection's end", false)
+		p.recordEvent("EOF", false)
 	}
 }
 
@@ -199,7 +199,7 @@ func (p *scriptedPeer) runCommand(line string) {
 		_ = p.stream.CloseWrite(&fields)
 	case verb == "closes":
 		_ = p.tunnel.CloseWrite()
-	case verb == "breaks", verb == "resets" && isHTTP1:
+	case verb == "resets-connection", verb == "resets" && isHTTP1:
 		p.tunnel.Reset(message.Cancel)
 	case verb == "resets" && rest == "REFUSED_STREAM":
 		p.stream.Reset(message.RefusedStream)
@@ -231,7 +231,7 @@ func (p *scriptedPeer) sendHeaders(first, rest string, fields header.Fields) {
 		_ = p.stream.Flush()
 		return
 	}
-	text := fmt.Sprintf("HTTP/1.1 %d Told\r\n", h.Status)
+	text := fmt.Sprintf("HTTP/1.1 %d Test\r\n", h.Status)
 	if h.Status == 0 {
 		text = fmt.Sprintf("%s %s HTTP/1.1\r\nhost: a\r\n", h.Method, h.Path)
 	}

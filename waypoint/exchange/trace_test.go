@@ -114,7 +114,7 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
 			w.httpManager.Tracer = tracer
 			w.responseHeadersToPrint = []string{"x-envoy-decorator-operation"}
-			w.endpointScript = []string{"sees x-request-id x-b3-sampled"}
+			w.endpointScript = []string{"echoes-headers x-request-id x-b3-sampled"}
 			var callout message.Head
 			var e *exchange
 			w.httpManager.Filters = []compiled.Filter{

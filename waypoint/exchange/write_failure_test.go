@@ -26,11 +26,11 @@ func (s failingStream) writeUnlessScriptedToFail(operation string, do func() err
 }
 
 func (s failingStream) WriteHead(h *message.Head, end bool) error {
-	return s.writeUnlessScriptedToFail("heads", func() error { return s.Stream.WriteHead(h, end) })
+	return s.writeUnlessScriptedToFail("headers", func() error { return s.Stream.WriteHead(h, end) })
 }
 
 func (s failingStream) Write(p []byte) (n int, err error) {
-	err = s.writeUnlessScriptedToFail("bodies", func() error {
+	err = s.writeUnlessScriptedToFail("data", func() error {
 		n, err = s.Stream.Write(p)
 		return err
 	})
@@ -43,8 +43,8 @@ func (s failingStream) WriteBlock(b message.Block) error {
 	return err
 }
 
-func (s failingStream) Flush() error { return s.writeUnlessScriptedToFail("flushes", s.Stream.Flush) }
+func (s failingStream) Flush() error { return s.writeUnlessScriptedToFail("flush", s.Stream.Flush) }
 
 func (s failingStream) CloseWrite(trailer *header.Fields) error {
-	return s.writeUnlessScriptedToFail("ends", func() error { return s.Stream.CloseWrite(trailer) })
+	return s.writeUnlessScriptedToFail("end-stream", func() error { return s.Stream.CloseWrite(trailer) })
 }

@@ -24,7 +24,7 @@ import (
 //	# title   start a test case
 //	server ..., client ...   the role under test and its options (scriptRunner.applyOption)
 //	> ...     an action of the peer (scriptRunner.runPeerLine); frames separated by ";" arrive together
-//	! ...     a method call on the connection (scriptRunner.runConnectionCommand), or on a stream if
+//	! ...     a method call on the connection (scriptRunner.runCallLine), or on a stream if
 //	          the line starts with a stream ID (streamDriver.callStreamMethod)
 //	  < ...   a frame that the connection sends
 //	  = ...   the result of a call, or a callback

@@ -52,18 +52,19 @@ func main() {
 	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
 	// The defaults for time keep a run of the default set under 30 minutes.
-	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for open loops and the mesh workload")
-	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for open loops and the mesh workload")
+	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for fixed-rate scenarios and the mesh workload")
+	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for fixed-rate scenarios and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
-	flag.IntVar(&o.tailRequests, "tail-requests", 25_000, "least number of requests in a sample under disturbance")
+	flag.IntVar(&o.tailRequests, "tail-requests", 25_000,
+		"minimum number of requests per measurement in the scenarios that measure tail latency")
 	flag.IntVar(&o.rounds, "rounds", 3,
 		"number of rounds; the default set runs some scenarios only once; 0 only reads the -from files")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "comma-separated CPUs for the proxy; empty means all")
 	flag.StringVar(&o.loadGeneratorCPUs, "load-cpus", "0",
 		"comma-separated CPUs for the load generator and the backend; empty means all")
 	flag.StringVar(&o.waypointBinary, "waypoint", "", "waypoint binary to measure (default: build this checkout)")
-	flag.StringVar(&o.baselineBinary, "baseline", "", "waypoint binary for the subject baseline")
+	flag.StringVar(&o.baselineBinary, "baseline", "", "waypoint binary to run as the proxy named baseline")
 	flag.StringVar(&o.jsonFile, "json", "", "file for the raw results (default: .cache/bench/<time>.json)")
 	flag.StringVar(&o.profileDir, "profiles", "",
 		"directory for CPU and heap profiles of the waypoint; profiling distorts the results")

@@ -44,7 +44,7 @@ func main() {
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "duration of each run")
 	flag.IntVar(&o.envoyRounds, "rounds", 3, "number of measurements of each Envoy listener")
 	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "duration of each Envoy measurement")
-	flag.IntVar(&o.subcommandRounds, "folders", 1, "runs of waypoint authz per policy directory")
+	flag.IntVar(&o.subcommandRounds, "folders", 1, "number of runs of each waypoint authz command per policy directory")
 	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute,
 		"time limit for all benchmarks, which take three minutes on two idle CPUs")
 	flag.Parse()
