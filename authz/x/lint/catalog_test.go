@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"go/types"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -35,7 +36,7 @@ func TestReportedRulesAreInCatalog(t *testing.T) {
 			case *ast.CallExpr:
 				calls = append(calls, n)
 			case *ast.FuncDecl:
-				if i := paramIndex(n, "rule"); i >= 0 {
+				if i := paramIndex(n, "rule string"); i >= 0 {
 					ruleParam[n.Name.Name] = i
 				}
 			}
@@ -52,8 +53,14 @@ func TestReportedRulesAreInCatalog(t *testing.T) {
 		if !ok || i >= len(call.Args) {
 			continue
 		}
+		// A caller's rule is checked there, and fixture_test.go checks the IDs that
+		// come from package istio.
+		if arg := types.ExprString(call.Args[i]); arg == "rule" || arg == "t.ID" {
+			continue
+		}
 		literal, ok := call.Args[i].(*ast.BasicLit)
-		if !ok || literal.Kind != token.STRING {
+		if !ok {
+			t.Errorf("%s: the rule must be a string literal, so that this test can check it", fset.Position(call.Pos()))
 			continue
 		}
 		checked++
@@ -67,13 +74,14 @@ func TestReportedRulesAreInCatalog(t *testing.T) {
 	}
 }
 
-// paramIndex returns the position of the named parameter of f, or -1.
-func paramIndex(f *ast.FuncDecl, name string) int {
+// paramIndex returns the position of a parameter of f, which is given with its
+// type, or -1.
+func paramIndex(f *ast.FuncDecl, param string) int {
 	var params []string
 	for _, field := range f.Type.Params.List {
 		for _, ident := range field.Names {
-			params = append(params, ident.Name)
+			params = append(params, ident.Name+" "+types.ExprString(field.Type))
 		}
 	}
-	return slices.Index(params, name)
+	return slices.Index(params, param)
 }
