@@ -14,8 +14,8 @@
 // tags and header values all use it.
 //
 // This package and its subpackages guarantee the following:
-//   - They import no other package of the project, except for the string
-//     matchers of authz/x/xdsmatch.
+//   - They do not import the proxy. From the rest of the project, they use only
+//     authz/x/xdsmatch, authz/x/redact and internal/istioname.
 //   - The hot paths of metrics and text formats do not allocate in steady
 //     state.
 //   - No exporter, log sink or collector ever blocks a request. Queues are

@@ -25,7 +25,7 @@ type Report struct {
 	// MeasureSeconds and WarmupSeconds are the durations that the [Lab] used.
 	MeasureSeconds float64 `json:"measure_seconds,omitempty"`
 	WarmupSeconds  float64 `json:"warmup_seconds,omitempty"`
-	// TailRequests is the least number of requests in a sample under disturbance.
+	// TailRequests is the minimum number of requests per measurement of tail latency.
 	TailRequests int `json:"tail_requests,omitempty"`
 	// LongSeconds and LongWarmupSeconds apply to open loops and the mesh workload.
 	LongSeconds       float64  `json:"long_seconds,omitempty"`

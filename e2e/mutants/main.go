@@ -2,7 +2,7 @@
 // and reports those that no test detects. Typical mutations negate a condition,
 // remove a statement, or remove the early return after a failed check.
 //
-//	make mutants SEED=7 ARGS='-n 100 -in access' | tee survivors
+//	make mutants SEED=7 ARGS='-n 100 -in datapath' | tee survivors
 //	make mutants ARGS='-again $PWD/survivors'
 //
 // Each seed selects a different sample of mutations. The source files are not
@@ -34,14 +34,14 @@ import (
 // packageGroups maps the group names that -in accepts to the directories of the
 // packages to mutate.
 var packageGroups = map[string][]string{
-	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac",
+	"authorization": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac",
 		"waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
 		"waypoint/identity"},
-	"path": {
+	"datapath": {
 		"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/wire/h1", "waypoint/wire/h2", "waypoint/wire/hbone",
 		"waypoint/tcpproxy",
 	},
-	"verdicts": {"internal/cli/observe", "internal/cli/rollout", "telemetry/tap", "authz/x/mesh"},
+	"commands": {"internal/cli/observe", "internal/cli/rollout", "telemetry/tap", "authz/x/mesh"},
 }
 
 // lineNumberRegexp matches the line number in a mutation's description, which
@@ -62,8 +62,8 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 1, "seed of the random sample")
 	flag.IntVar(&o.mutationSampleSize, "n", 300, "number of mutants in each group; 0 means all")
 	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "number of mutants to test in parallel")
-	flag.StringVar(&o.packageGroupNames, "in", "access,path,verdicts",
-		"package directories, or groups: access (authorization), path (the data path), verdicts (the commands' checks)")
+	flag.StringVar(&o.packageGroupNames, "in", "authorization,datapath,commands",
+		"comma-separated package directories or groups of packages to mutate")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
 		"run only the short tests of the mutated package, which is faster but catches less")
 	flag.StringVar(&o.survivingMutantsFile, "again", "",

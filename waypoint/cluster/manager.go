@@ -130,7 +130,7 @@ func (m *Manager) UpdateNamedClusters(config *compiled.Config, names iter.Seq[st
 	for name := range names {
 		cfg := clusters[name]
 		if cfg == nil {
-			continue // removed; Prune handles it
+			continue // removed; PruneRemovedClusters handles it
 		}
 		c := known[name]
 		if c == nil {

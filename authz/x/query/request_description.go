@@ -1,7 +1,7 @@
 // Package query describes a request to evaluate against policies, in the form
 // in which users write it. Queries are built from the flags of "waypoint authz
 // check", from the cases of a test table, and as witnesses for "waypoint authz
-// diff".
+// diff". The proxy builds one to print the command that explains a denial.
 //
 //	q := query.Query{ClientIdentity: "cluster.local/ns/shop/sa/web", Method: "GET", Path: "/cart", Host: "cart", Port: 80}
 //	r, err := q.ToAuthzRequest(pathnorm.Base)

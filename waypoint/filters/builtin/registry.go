@@ -11,7 +11,7 @@
 // and other filters that change the data sent upstream are deliberately absent.
 //
 // Unimplemented filters that cannot deny a request, such as a cache, are listed
-// in fields/fields.txt. Their chains work without them.
+// in xdsfields/fields.txt. Their chains work without them.
 package builtin
 
 import (

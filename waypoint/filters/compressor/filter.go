@@ -9,7 +9,7 @@
 //
 // The filter is configured by
 // envoy.extensions.filters.http.compressor.v3.Compressor, and per route by
-// CompressorPerRoute. fields/fields.txt lists the supported fields. The gzip
+// CompressorPerRoute. xdsfields/fields.txt lists the supported fields. The gzip
 // and zstd libraries are built in, and [Options] can add others. If the
 // configured library is unavailable, the proxy reports that and compresses
 // nothing. It fails closed on an unknown string matcher.

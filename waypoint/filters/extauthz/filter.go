@@ -11,7 +11,7 @@
 //
 // The HTTP filter is configured by
 // envoy.extensions.filters.http.ext_authz.v3.ExtAuthz, and by ExtAuthzPerRoute
-// on routes. fields/fields.txt lists the supported fields. The service is
+// on routes. xdsfields/fields.txt lists the supported fields. The service is
 // either a configured cluster, which is called over gRPC (envoy_grpc) or HTTP
 // with its TLS and HBONE settings, or an address (google_grpc). Envoy's runtime
 // is not supported, so runtime keys have their default values.

@@ -19,7 +19,7 @@
 //
 // The filter is configured by
 // envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and by
-// ExtProcPerRoute on routes. fields/fields.txt lists the supported fields. The
+// ExtProcPerRoute on routes. xdsfields/fields.txt lists the supported fields. The
 // processor is a configured cluster, or an address (google_grpc).
 //
 // The filter chain fails closed on google_grpc with credentials, the body mode
