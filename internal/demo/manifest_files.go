@@ -75,8 +75,8 @@ func skipUnrelatedManifestDirs(userFiles, defaults []manifests.File) ([]manifest
 			return nil, nil, errors.Join(loadErr, err)
 		}
 		if _, err := load(kept); err == nil && len(dropped) > 0 {
-			return kept, []string{fmt.Sprintf("ignoring subdirectories (%s) because including them causes an "+
-				"error:\n%v", strings.Join(dropped, ", "), cause)}, nil
+			return kept, []string{fmt.Sprintf("ignoring subdirectories (%s) because including them causes an error:\n%v",
+				strings.Join(dropped, ", "), cause)}, nil
 		}
 	}
 	return userFiles, nil, loadErr

@@ -277,6 +277,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		missing.problem = "has an Argo CD Application whose path " + path + " is not in this repository"
 		if chart := source.stringField("chart"); chart != "" {
 			missing.problem = "installs the Helm chart " + chart + ", which was not rendered"
+			missing.isChart = true
 		}
 		a.source.step = p.resultReceiver.renderStep(command, sourceFile(file))
 		a.unevaluated = []unevaluatedField{missing}

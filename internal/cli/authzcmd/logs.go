@@ -78,8 +78,8 @@ func noLogEntriesError(s *traffic.ReadStats) error {
 	for _, x := range s.UnparsedExamples {
 		text += fmt.Sprintf("\n  %s:%d: %s", x.File, x.Line, strconv.Quote(x.Text))
 	}
-	return errors.New(text + "\nFor a text log, pass MeshConfig's accessLogFormat with --format. For a JSON log, map " +
-		"its keys with --field")
+	return errors.New(text + "\nFor a text log, pass MeshConfig's accessLogFormat with --format. " +
+		"For a JSON log, map its keys with --field")
 }
 
 // checkCallsComplete returns an error if the output of "waypoint authz observe"

@@ -190,9 +190,8 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 }
 
 func (f *httpFilter) initHeaderRulesAndCounters(base string, c *extprocv3.ExternalProcessor) (err error) {
-	f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(),
-		// Without mutation_rules, Envoy's default restrictions apply.
-		&rulesv3.HeaderMutationRules{}))
+	// Without mutation_rules, Envoy's default restrictions apply.
+	f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(), &rulesv3.HeaderMutationRules{}))
 	if err != nil {
 		return fmt.Errorf("mutation_rules.%w", err)
 	}

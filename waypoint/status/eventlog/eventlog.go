@@ -254,16 +254,15 @@ func (l *Log) dequeueLogLine(now time.Time) (c *Counter, times int, event Loggab
 			next = i
 		}
 	}
-	var i int
-	switch {
-	case first >= 0 && l.limiterForNewEvents.take(now):
-		i = first
-	case next >= 0 && l.limiterForRepeatedEvents.take(now):
-		i = next
-	case first >= 0 || next >= 0:
-		return nil, 0, nil, time.Second / linesPerSecond
-	default:
+	if first < 0 && next < 0 {
 		return nil, 0, nil, wait
+	}
+	i := first
+	if first < 0 || !l.limiterForNewEvents.take(now) {
+		if next < 0 || !l.limiterForRepeatedEvents.take(now) {
+			return nil, 0, nil, time.Second / linesPerSecond
+		}
+		i = next
 	}
 	c = l.pending[i]
 	l.pending = slices.Delete(l.pending, i, i+1)
