@@ -133,6 +133,8 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 			"env/prod.yaml changed"},
 		{"template has another image", commit(chart, oneFile("chart/values.yaml", "app: {account: a, version: v2}")), diff,
 			exitOK, "no changes"},
+		{"unchanged ytt template", commit(mergeFiles(mesh, oneFile("ytt.yaml", "#@ load(\"@ytt:data\", \"data\")\n"+
+			policyYAML("ytt", cartSelector+denyAllSpec))), nil), diff, exitOK, "no changes"},
 		{"script", commit(mesh, oneFile("up.sh", "kubectl label ns shop istio-injection-\n")), diff, exitError, "up.sh"},
 		{"documentation", commit(mesh, oneFile("docs/policy.md", deny)), diff, exitOK, "no changes"},
 		{"ConfigMap", commit(root, oneFile("c.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n")), diff,
