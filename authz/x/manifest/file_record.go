@@ -147,6 +147,9 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 
 // reportLeftOut reports a manifest that nothing deploys.
 func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
+	if p.reportIfIndirect(f) {
+		return
+	}
 	text := readFileWithinLimit(f.name)
 	reason, certain := p.leftOutReason(f)
 	p.enqueue(func(r *manifestReader) {
@@ -229,11 +232,7 @@ func (p *deploymentPlanner) reportSubmodules(f *foundFile) {
 		p.enqueue(func(r *manifestReader) {
 			reason := "has the submodule " + string(m[1]) + ", which is not checked out; run `git -C " +
 				shellPath(filepath.Dir(f.name)) + " submodule update --init`, or " + r.excludeStep(name)
-			if impact == ImpactNone {
-				r.addOpaque(SourceLocation{File: f.name}, reason, text)
-			} else {
-				r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: impact}, text)
-			}
+			r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: impact}, text)
 		})
 	}
 }
@@ -246,7 +245,13 @@ const maxScriptBytes = 1 << 20
 // objects of the mesh. It returns false if f is irrelevant.
 func (p *deploymentPlanner) reportOtherFile(f *foundFile) bool {
 	isTemplate := isTemplateFile(f.name)
-	if isDocumentation(f.name) || (f.size > maxScriptBytes && !isTemplate) {
+	if isDocumentation(f.name) {
+		return false
+	}
+	if p.reportIfIndirect(f) {
+		return true
+	}
+	if f.size > maxScriptBytes && !isTemplate {
 		return false
 	}
 	text := readFileWithinLimit(f.name)

@@ -109,7 +109,8 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 			exitError, "kubectl kustomize b/cluster | flux build"},
 		{"submodule is added", commit(mesh, oneFile(".gitmodules", "[submodule \"p\"]\n\tpath = p\n")), diff, exitError,
 			"git -C b submodule update --init"},
-		{"unused submodule", commit(mergeFiles(mesh, oneFile(".gitmodules", "path = theme")), nil), diff, exitOK, "no changes"},
+		{"unused submodule", commit(mergeFiles(mesh, oneFile(".gitmodules", "path = theme")), nil), diff, exitOK,
+			"a change to a submodule cannot be seen"},
 		{"trust domain that a policy names", commit(
 			mergeFiles(mesh, map[string]string{
 				"mesh.yaml": "trustDomain: old.org",

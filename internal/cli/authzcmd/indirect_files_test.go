@@ -1,0 +1,109 @@
+package authzcmd
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+func lfsPointer(id int) string {
+	return fmt.Sprintf("version https://git-lfs.github.com/spec/v1\noid sha256:%064d\nsize 300\n", id)
+}
+
+// tarball returns a compressed archive in which each named file holds text.
+func tarball(t *testing.T, text string, modified int64, names ...string) string {
+	t.Helper()
+	var b bytes.Buffer
+	compressed := gzip.NewWriter(&b)
+	archive := tar.NewWriter(compressed)
+	for _, name := range names {
+		header := &tar.Header{Name: name, Size: int64(len(text)), ModTime: time.Unix(modified, 0)}
+		if err := archive.WriteHeader(header); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := archive.Write([]byte(text)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := archive.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := compressed.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return b.String()
+}
+
+func TestFilesWhoseContentIsElsewhere(t *testing.T) {
+	mesh := map[string]string{"m.yaml": sidecarMesh(), "p.yaml": policyYAML("all", cartSelector+", rules: [{}]")}
+	with := func(name, text string) map[string]string { return mergeFiles(mesh, oneFile(name, text)) }
+	edit := func(name, before, after string) map[string]string {
+		return commit(with(name, before), oneFile(name, after))
+	}
+	listed := mergeFiles(mesh, map[string]string{
+		"kustomization.yaml": "resources: [m.yaml, p.yaml, base]",
+		"base":               "shared",
+		"shared/README":      "A directory that base links to.",
+	})
+	const diff, check = "diff a b", "check ." + checkAdmin
+	chart := func(text string, modified int64) string {
+		return tarball(t, text, modified, "c/Chart.yaml", "c/templates/p.yaml")
+	}
+	runCommandCases(t, []commandCase{
+		{"pointer may hold a policy", with("deny.yaml", lfsPointer(1)), check, exitError, "DEPENDS"},
+		{"pointer is excluded", with("deny.yaml", lfsPointer(1)), check + " --exclude deny.yaml", exitOK, "ALLOW"},
+		{"pointer changes", edit("deny.yaml", lfsPointer(1), lfsPointer(2)), diff, exitError, "git -C b lfs pull"},
+		{"pointer is unchanged", edit("deny.yaml", lfsPointer(1), lfsPointer(1)), diff, exitOK, "no changes"},
+		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff, exitError, "git -C b lfs pull"},
+		{"pointer to data", edit("model.bin", lfsPointer(1), lfsPointer(2)), diff, exitOK, "no changes"},
+		{"link as text", with("deny.yaml", "../shared/deny.yaml"), check, exitError, "DEPENDS"},
+		{"link as text changes", edit("deny.yaml", "../1.yaml", "../2.yaml"), diff, exitError,
+			"git -C b -c core.symlinks=true checkout ./deny.yaml"},
+		{"link to a base as text", listed, check, exitError, "DEPENDS"},
+		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitError, "b/current changed"},
+		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff, exitOK, "no changes"},
+		{"chart changes", edit("c.tgz", chart("a", 1), chart("b", 1)), diff, exitError, "helm template b/c.tgz"},
+		{"chart is packaged again", edit("c.tgz", chart("a", 1), chart("a", 2)), diff, exitOK, "no changes"},
+		{"chart with a policy", with("c.tgz", chart(policyAsHelmTemplate, 1)), check, exitError, "DEPENDS"},
+		{"chart without policies", with("c.tgz", chart(deploymentTemplate, 1)), check, exitOK, "ALLOW"},
+		{"other archive", edit("app.tar.gz", tarball(t, "a", 1, "app"), tarball(t, "b", 1, "app")), diff, exitOK,
+			"no changes"},
+	})
+}
+
+func TestDiffWithHiddenLinks(t *testing.T) {
+	for _, tt := range []struct {
+		name, before, after string
+		want                string
+		wantCode            int
+	}{
+		{".p.yaml", "../1/p.yaml", "../2/p.yaml", "pass --include ./.p.yaml", exitError},
+		{".p.yaml", "../1/p.yaml", "../1/p.yaml", "no changes", exitOK},
+		{".policies", "../1", "../2", "pass --include ./.policies", exitError},
+		{".#m.yaml", "editor.1", "editor.2", "no changes", exitOK},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			writeFile(t, "1/p.yaml", policyYAML("deny", cartSelector+denyAdminSpec))
+			writeFile(t, "2/p.yaml", policyYAML("deny", cartSelector+denyAllSpec))
+			for side, target := range map[string]string{"a/": tt.before, "b/": tt.after} {
+				writeFile(t, side+"m.yaml", sidecarMesh())
+				if err := os.Symlink(target, side+tt.name); err != nil {
+					t.Fatal(err)
+				}
+			}
+			out, code := runForStdout(t, "diff", "a", "b")
+			if code != tt.wantCode {
+				t.Errorf("exit code = %d, want %d", code, tt.wantCode)
+			}
+			if !strings.Contains(out, tt.want) {
+				t.Errorf("output lacks %q:\n%s", tt.want, out)
+			}
+		})
+	}
+}
