@@ -3,6 +3,7 @@ package delivery
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -28,10 +29,10 @@ func TestLossesAreLogged(t *testing.T) {
 				}})),
 		}
 		began := time.Now()
-		expectLog := func(want string) {
+		expectLog := func(step, want string) {
 			t.Helper()
 			if got := strings.TrimSpace(log.String()); got != want {
-				t.Errorf("after %v: logged %q, want %q", time.Since(began), got, want)
+				t.Errorf("%s at %v: logged %q, want %q", step, time.Since(began), got, want)
 			}
 			log.Reset()
 		}
@@ -40,13 +41,13 @@ func TestLossesAreLogged(t *testing.T) {
 			time.Sleep(d)
 			l.Add(lost, err)
 			l.Tell(lost == 0)
-			expectLog(want)
+			expectLog(fmt.Sprintf("Add(%d, %v) and Tell()", lost, err), want)
 		}
 		waits := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)
 			l.Waits(errCollectorBusy)
-			expectLog(want)
+			expectLog("Waits()", want)
 		}
 		down, full := errors.New("refused"), errors.New("full")
 		const wait = `level=WARN msg="failed to send spans to the trace collector; retrying" error=busy`
@@ -68,9 +69,9 @@ func TestLossesAreLogged(t *testing.T) {
 		after(time.Minute, 3, down, lost+"3")
 		after(time.Second, 4, down, "")
 		l.End()
-		expectLog(lost + "4")
+		expectLog("first End()", lost+"4")
 		l.End()
-		expectLog("")
+		expectLog("second End()", "")
 
 		// A collector may accept all items and still return a warning.
 		const warning = `level=WARN msg="the trace collector accepted spans with a warning" warning="use v2"`
