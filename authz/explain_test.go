@@ -179,9 +179,14 @@ func TestExplainTopPicksMostRelevantPolicies(t *testing.T) {
 		for _, p := range x.Policies {
 			got += p.Policy
 		}
-		if got != c.want || x.Nearest != c.nearest || x.Omitted != 4-len(c.want) {
-			t.Errorf("%d for %v: %q, nearest %d, %d omitted; want %q, nearest %d", c.n, c.request.Headers, got,
-				x.Nearest, x.Omitted, c.want, c.nearest)
+		if got != c.want {
+			t.Errorf("ExplainTop(%v, %d): policies = %q, want %q", c.request.Headers, c.n, got, c.want)
+		}
+		if x.Nearest != c.nearest {
+			t.Errorf("ExplainTop(%v, %d): Nearest = %d, want %d", c.request.Headers, c.n, x.Nearest, c.nearest)
+		}
+		if want := 4 - len(c.want); x.Omitted != want {
+			t.Errorf("ExplainTop(%v, %d): Omitted = %d, want %d", c.request.Headers, c.n, x.Omitted, want)
 		}
 	}
 }

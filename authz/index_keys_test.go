@@ -205,8 +205,13 @@ func TestIndexLimitsAttributeCount(t *testing.T) {
 	last, further, again := x.extractFromClause(newHeaderEqualsOneClause("a")),
 		x.extractFromClause(newHeaderEqualsOneClause("b")),
 		x.extractFromClause(newHeaderEqualsOneClause("a"))
-	if last == nil || further != nil || again == nil {
-		t.Errorf("conditions of the last, an extra and again the last attribute = %v, %v, %v, want only the extra one nil",
-			last, further, again)
+	if last == nil {
+		t.Error("the last attribute within the limit has no condition, want one")
+	}
+	if further != nil {
+		t.Errorf("condition of an attribute beyond the limit = %v, want nil", further)
+	}
+	if again == nil {
+		t.Error("a known attribute has no condition after the limit is reached, want one")
 	}
 }

@@ -40,9 +40,14 @@ func TestDecisionsForEachAction(t *testing.T) {
 			t.Errorf("%v: Decide() of a miss = %#v (%s), want %#v (%v)", c.action, d, d, c.miss, c.missedIs)
 		}
 		all := slices.Collect(s.Decisions())
-		if !slices.Equal(all, []Decision{c.match, c.miss}) || s.Action() != c.action || s.Len() != 1 {
-			t.Errorf("%v: the set has %d policies, action %v and decisions %v, want one policy with a match and a miss",
-				c.action, s.Len(), s.Action(), all)
+		if want := []Decision{c.match, c.miss}; !slices.Equal(all, want) {
+			t.Errorf("%v: Decisions() = %v, want %v", c.action, all, want)
+		}
+		if got := s.Action(); got != c.action {
+			t.Errorf("%v: Action() = %v, want %v", c.action, got, c.action)
+		}
+		if got := s.Len(); got != 1 {
+			t.Errorf("%v: Len() = %d, want 1", c.action, got)
 		}
 		for d := range s.Decisions() {
 			if d != c.match {
@@ -107,17 +112,29 @@ func TestChainReportsCustomAuditAndDryRunResults(t *testing.T) {
 		return all
 	}
 	v := chain.Decide(requestWithHeaders("a"))
-	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny",
-		"allowed by dry allow"} ||
-		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
-		t.Errorf("Decide() with every stage matching = %v at stage %d with %q, want allowed at stage 4, subject to the provider",
-			v, v.Stage, names(v))
+	wantNames := [4]string{
+		"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny", "allowed by dry allow",
+	}
+	if got := names(v); got != wantNames {
+		t.Errorf("every stage matches: decisions = %q, want %q", got, wantNames)
+	}
+	if v.Stage != 4 {
+		t.Errorf("every stage matches: Stage = %d, want 4", v.Stage)
+	}
+	const wantVerdict = "allowed by allow, provided that the extension provider of opa allows it"
+	if got := v.String(); got != wantVerdict {
+		t.Errorf("every stage matches: verdict = %q, want %q", got, wantVerdict)
 	}
 	v = chain.Decide(requestWithHeaders())
-	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} ||
-		v.Stage != 4 || v.Allowed {
-		t.Errorf("Decide() with no stage matching = %v at stage %d with %q, want denied at stage 4",
-			v, v.Stage, names(v))
+	wantNames = [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"}
+	if got := names(v); got != wantNames {
+		t.Errorf("no stage matches: decisions = %q, want %q", got, wantNames)
+	}
+	if v.Stage != 4 {
+		t.Errorf("no stage matches: Stage = %d, want 4", v.Stage)
+	}
+	if v.Allowed {
+		t.Error("no stage matches: Allowed = true, want false")
 	}
 	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
 		t.Errorf("Decide() of an empty chain = %#v, want allowed at stage -1", v)

@@ -131,9 +131,15 @@ func TestRegexCompilesToExpectedGlob(t *testing.T) {
 		{"a.+(.*).+(b)c", glob{[]string{"a", "bc"}, []int{2}}, false},
 	} {
 		got, ok := regexToGlobs(c.expr)
-		if _, plain := parseSimpleGlob(c.expr); !ok || plain != c.plain || !reflect.DeepEqual(got, []glob{c.want}) {
-			t.Errorf("globs of %s = %v, %v with simple = %v, want %v with simple = %v",
-				c.expr, got, ok, plain, c.want, c.plain)
+		if !ok {
+			t.Errorf("%s: regexToGlobs() failed, want %v", c.expr, c.want)
+			continue
+		}
+		if want := []glob{c.want}; !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: regexToGlobs() = %v, want %v", c.expr, got, want)
+		}
+		if _, plain := parseSimpleGlob(c.expr); plain != c.plain {
+			t.Errorf("%s: parseSimpleGlob() ok = %t, want %t", c.expr, plain, c.plain)
 		}
 	}
 	if got, ok := regexToGlobs("(a"); ok {

@@ -20,15 +20,39 @@ func TestDenialExplanationNamesClosestPolicy(t *testing.T) {
 	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")),
 		policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
 	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: fakeHeaders{}}
-	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
-		t.Errorf("Why() = %+v, want policy b with one reason, and 4 of 4 policies examined", w)
+	w := s.Why(r, 1000)
+	if w.Policy.Policy != "b" {
+		t.Errorf(`no match: policy = %q, want "b"`, w.Policy.Policy)
 	}
-	if w := s.Why(r, 4); w.Policy.Policy != "a" || w.Looked != 1 || w.Spent > 4 {
-		t.Errorf("Why() with a budget of 4 = %+v, want only policy a examined", w)
+	if w.Looked != 4 {
+		t.Errorf("no match: Looked = %d, want 4", w.Looked)
+	}
+	if w.Policies != 4 {
+		t.Errorf("no match: Policies = %d, want 4", w.Policies)
+	}
+	if len(w.Policy.Reasons) != 1 {
+		t.Errorf("no match: reasons = %v, want one", w.Policy.Reasons)
+	}
+	w = s.Why(r, 4)
+	if w.Policy.Policy != "a" {
+		t.Errorf(`budget of 4: policy = %q, want "a"`, w.Policy.Policy)
+	}
+	if w.Looked != 1 {
+		t.Errorf("budget of 4: Looked = %d, want 1", w.Looked)
+	}
+	if w.Spent > 4 {
+		t.Errorf("budget of 4: Spent = %d, want at most 4", w.Spent)
 	}
 	r.Headers = fakeHeaders{"x-d": {"yes"}}
-	if w := s.Why(r, 1000); w.Policy.Policy != "d" || !w.Policy.Matched || !w.Decision.Allowed {
-		t.Errorf("Why() = %+v, want allowed by the matching policy d", w)
+	w = s.Why(r, 1000)
+	if w.Policy.Policy != "d" {
+		t.Errorf(`with x-d: policy = %q, want "d"`, w.Policy.Policy)
+	}
+	if !w.Policy.Matched {
+		t.Error("with x-d: Policy.Matched = false, want true")
+	}
+	if !w.Decision.Allowed {
+		t.Error("with x-d: Decision.Allowed = false, want true")
 	}
 }
 
@@ -137,9 +161,20 @@ func TestShortExplanationLimitsClausesExamined(t *testing.T) {
 			d := s.Decide(r)
 			full := s.Explain(r).Policies[0]
 			w := s.Why(r, c.clauses)
-			if w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 ||
-				!reflect.DeepEqual(w.Policy, full) {
-				t.Errorf("%s: Why() with an exact budget = %+v, want the full explanation", name, w)
+			if w.Decision != d {
+				t.Errorf("%s, exact budget: Decision = %v, want %v", name, w.Decision, d)
+			}
+			if w.Spent != c.clauses {
+				t.Errorf("%s, exact budget: Spent = %d, want %d", name, w.Spent, c.clauses)
+			}
+			if w.Looked != 1 {
+				t.Errorf("%s, exact budget: Looked = %d, want 1", name, w.Looked)
+			}
+			if w.Policies != 1 {
+				t.Errorf("%s, exact budget: Policies = %d, want 1", name, w.Policies)
+			}
+			if !reflect.DeepEqual(w.Policy, full) {
+				t.Errorf("%s, exact budget: Policy = %+v, want %+v", name, w.Policy, full)
 			}
 			want := Why{Decision: d, Policies: 1}
 			if d.Allowed { // the deciding policy is still named

@@ -67,12 +67,38 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		t.Fatal(err)
 	}
 	client := netip.MustParseAddr("10.0.0.1")
-	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != cartAddMethod || !r.PathNormalized ||
-		r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
-		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client ||
-		r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
-		t.Errorf("Request() = %+v, want a POST to https://shop.example:443%v from %v to 10.0.0.2:443",
-			r, cartAddMethod, client)
+	if !r.HTTP {
+		t.Error("HTTP = false, want true")
+	}
+	if r.Method != "POST" {
+		t.Errorf(`Method = %q, want "POST"`, r.Method)
+	}
+	if r.Scheme != "https" {
+		t.Errorf(`Scheme = %q, want "https"`, r.Scheme)
+	}
+	if r.Path != cartAddMethod {
+		t.Errorf("Path = %q, want %q", r.Path, cartAddMethod)
+	}
+	if !r.PathNormalized {
+		t.Error("PathNormalized = false, want true")
+	}
+	if r.Authority != "shop.example:443" {
+		t.Errorf(`Authority = %q, want "shop.example:443"`, r.Authority)
+	}
+	if r.ServerName != "shop.example" {
+		t.Errorf(`ServerName = %q, want "shop.example"`, r.ServerName)
+	}
+	if r.SourceIP != client {
+		t.Errorf("SourceIP = %v, want %v", r.SourceIP, client)
+	}
+	if r.DirectRemoteIP != client {
+		t.Errorf("DirectRemoteIP = %v, want %v", r.DirectRemoteIP, client)
+	}
+	if r.RemoteIP != client {
+		t.Errorf("RemoteIP = %v, want %v", r.RemoteIP, client)
+	}
+	if want := netip.MustParseAddrPort("10.0.0.2:443"); r.Destination != want {
+		t.Errorf("Destination = %v, want %v", r.Destination, want)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
 		t.Errorf("peer principal = %q, want %q", id, webIdentity)
@@ -98,9 +124,24 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 		},
 	} {
 		r, err := grpcauthz.Options{Port: 443}.Request(incomingContext(client), cartAddMethod)
-		if err != nil || r.SourceIP.IsValid() || r.RemoteIP.IsValid() || r.Destination.IsValid() ||
-			r.Scheme != "http" || r.Metadata != nil {
-			t.Errorf("%s: Request() = %+v, %v, want scheme http without addresses or metadata", name, r, err)
+		if err != nil {
+			t.Errorf("%s: Request() failed: %v", name, err)
+			continue
+		}
+		if r.SourceIP.IsValid() {
+			t.Errorf("%s: SourceIP = %v, want none", name, r.SourceIP)
+		}
+		if r.RemoteIP.IsValid() {
+			t.Errorf("%s: RemoteIP = %v, want none", name, r.RemoteIP)
+		}
+		if r.Destination.IsValid() {
+			t.Errorf("%s: Destination = %v, want none", name, r.Destination)
+		}
+		if r.Scheme != "http" {
+			t.Errorf(`%s: Scheme = %q, want "http"`, name, r.Scheme)
+		}
+		if r.Metadata != nil {
+			t.Errorf("%s: Metadata = %v, want nil", name, r.Metadata)
 		}
 	}
 	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil ||

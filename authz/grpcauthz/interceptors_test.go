@@ -126,10 +126,13 @@ func TestDenialLogNamesClient(t *testing.T) {
 		loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
 	_, err := healthpb.NewHealthClient(dial(t, at,
 		credentials.NewTLS(ca.ClientConfig(webIdentity)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
-	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+webIdentity) ||
-		!strings.Contains(log.String(), "address=127.0.0.1:") {
-		t.Errorf("error = %v, log = %s, want PermissionDenied with the client's identity and address logged",
-			err, log.String())
+	if status.Code(err) != codes.PermissionDenied {
+		t.Errorf("Check() error = %v, want PermissionDenied", err)
+	}
+	for _, want := range []string{"source=" + webIdentity, "address=127.0.0.1:"} {
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("log = %q, want it to contain %q", log.String(), want)
+		}
 	}
 }
 

@@ -202,8 +202,14 @@ func TestUnsafeUpgradesAreStripped(t *testing.T) {
 		status, body := sendRawRequest(t, s.Listener.Addr().String(),
 			"GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: "+
 				"AAMAAABkAAQCAAAAAAIAAAAA\r\nUpgrade: "+c.upgrade+"\r\n")
-		if status != "200 OK" || body != "HTTP/1.1" || offered != c.reaches {
-			t.Errorf("%q: %s %q, and the handler is offered %q, want %q", c.upgrade, status, body, offered, c.reaches)
+		if status != "200 OK" {
+			t.Errorf(`Upgrade %q: status = %q, want "200 OK"`, c.upgrade, status)
+		}
+		if body != "HTTP/1.1" {
+			t.Errorf(`Upgrade %q: body = %q, want "HTTP/1.1"`, c.upgrade, body)
+		}
+		if offered != c.reaches {
+			t.Errorf("Upgrade %q: upgrade offered to the handler = %q, want %q", c.upgrade, offered, c.reaches)
 		}
 	}
 	// net/http passes the preface of prior-knowledge HTTP/2 to the handler as a
@@ -259,9 +265,18 @@ func TestRequestPassedToNextHandler(t *testing.T) {
 		r.Header = c.sent
 		got = nil
 		guarded.ServeHTTP(httptest.NewRecorder(), r)
-		if got == nil || (got == r) != c.same || got.URL.String() != "/a" || !reflect.DeepEqual(got.Header, c.header) {
-			t.Errorf("%s: the handler got %+v (same request: %t), want /a with %v and same = %v",
-				c.name, got, got == r, c.header, c.same)
+		if got == nil {
+			t.Errorf("%s: the handler was not called", c.name)
+			continue
+		}
+		if same := got == r; same != c.same {
+			t.Errorf("%s: handler got the original request = %t, want %t", c.name, same, c.same)
+		}
+		if got.URL.String() != "/a" {
+			t.Errorf(`%s: URL = %q, want "/a"`, c.name, got.URL)
+		}
+		if !reflect.DeepEqual(got.Header, c.header) {
+			t.Errorf("%s: headers = %v, want %v", c.name, got.Header, c.header)
 		}
 	}
 }

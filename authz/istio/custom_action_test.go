@@ -129,9 +129,11 @@ func TestUnusableProviderDeniesRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := rules.Custom[0]
-		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) ||
-			(got.HTTP == nil) != (c.want != "") {
+		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) {
 			t.Errorf("providers %s: Bad = %q, want %q", c.providers, got.Bad, c.want)
+		}
+		if wantNil := c.want != ""; (got.HTTP == nil) != wantNil {
+			t.Errorf("providers %s: HTTP = %+v, want nil = %t", c.providers, got.HTTP, wantNil)
 		}
 		if noted := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); noted != (c.want != "") {
 			t.Errorf("providers %s: notes = %q, want a note about denials = %v", c.providers, rules.Notes, c.want != "")
@@ -225,8 +227,14 @@ func TestChainReportsCustomActionProvider(t *testing.T) {
 			if v.Custom != nil {
 				called = v.Custom.Policy
 			}
-			if v.Allowed != c.allowed || called != c.called || v.Policy != c.policy {
-				t.Errorf("allowed, provider, policy = %v, %q, %q, want %+v", v.Allowed, called, v.Policy, c)
+			if v.Allowed != c.allowed {
+				t.Errorf("port %d, TCP %t: Allowed = %v, want %v", c.port, tcp, v.Allowed, c.allowed)
+			}
+			if called != c.called {
+				t.Errorf("port %d, TCP %t: CUSTOM policy = %q, want %q", c.port, tcp, called, c.called)
+			}
+			if v.Policy != c.policy {
+				t.Errorf("port %d, TCP %t: Policy = %q, want %q", c.port, tcp, v.Policy, c.policy)
 			}
 		}
 	}
@@ -276,8 +284,14 @@ func TestMultipleProvidersUnusableInOlderIstio(t *testing.T) {
 	target := helloworldTarget
 	target.Version = V127
 	got := mustCompile(t, target, customPolicy("p"), customPolicy("q")).Custom
-	if len(got) != 1 || got[0].Provider != "" || !strings.Contains(got[0].Bad, "several providers (p, q)") {
-		t.Errorf(`CUSTOM filters = %+v, want one that is unusable because of "several providers (p, q)"`, got)
+	if len(got) != 1 {
+		t.Fatalf("CUSTOM filters = %+v, want one", got)
+	}
+	if got[0].Provider != "" {
+		t.Errorf(`Provider = %q, want ""`, got[0].Provider)
+	}
+	if !strings.Contains(got[0].Bad, "several providers (p, q)") {
+		t.Errorf(`Bad = %q, want it to contain "several providers (p, q)"`, got[0].Bad)
 	}
 }
 

@@ -76,8 +76,14 @@ func TestPoliciesAreNotDroppedSilently(t *testing.T) {
 		{"Kustomization", "{namespace: shop, resources: [other.yaml]}", "moves AuthorizationPolicy deny"},
 	} {
 		err := load(c.name, c.text)
-		if err == nil || !strings.Contains(err.Error(), c.name) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: Load() error = %v, want one with %q and %q", c.text, err, c.name, c.want)
+		if err == nil {
+			t.Errorf("%s: Load() succeeded, want an error with %q", c.text, c.want)
+			continue
+		}
+		for _, want := range []string{c.name, c.want} {
+			if !strings.Contains(err.Error(), want) {
+				t.Errorf("%s: Load() error = %q, want it to contain %q", c.text, err.Error(), want)
+			}
 		}
 	}
 	const harmless = "{namespace: shop, resources: [allow.yaml, ../service], patches: [{target: {kind: Service}, patch: x}]}"

@@ -180,9 +180,11 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 	}
 	checkOnlyAllowed("/two")
 	mount("kind: AuthorizationPolicy\napiVersion: security.istio.io/v1\nmetadata: {name: p}\nspec: {rule: []}\n")
-	if err := <-changes; err == nil || w.Err() == nil || !strings.Contains(err.Error(), "did you mean rules?") {
-		t.Fatalf(`after an invalid update, reported error = %v and Err() = %v, want "did you mean rules?"`,
-			err, w.Err())
+	if err := <-changes; err == nil || !strings.Contains(err.Error(), "did you mean rules?") {
+		t.Fatalf(`after an invalid update, reported error = %v, want "did you mean rules?"`, err)
+	}
+	if w.Err() == nil {
+		t.Fatal("after an invalid update, Err() = nil, want an error")
 	}
 	checkOnlyAllowed("/two")
 	if err := os.Rename(filepath.Join(dir, "..data"), filepath.Join(dir, "..gone")); err != nil {

@@ -64,9 +64,17 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if f.Enforced != nil || !f.PerRuleStats || f.RulesStatPrefix != "r_" ||
-		f.ShadowRulesStatPrefix != "istio_ext_authz_" {
-		t.Errorf("FromHTTP() = %+v, want only shadow rules, per-rule stats, and prefixes r_ and istio_ext_authz_", f)
+	if f.Enforced != nil {
+		t.Errorf("Enforced = %v, want nil", f.Enforced)
+	}
+	if !f.PerRuleStats {
+		t.Error("PerRuleStats = false, want true")
+	}
+	if f.RulesStatPrefix != "r_" {
+		t.Errorf(`RulesStatPrefix = %q, want "r_"`, f.RulesStatPrefix)
+	}
+	if f.ShadowRulesStatPrefix != "istio_ext_authz_" {
+		t.Errorf(`ShadowRulesStatPrefix = %q, want "istio_ext_authz_"`, f.ShadowRulesStatPrefix)
 	}
 	if want := (Keys{"istio_ext_authz_shadow_effective_policy_id",
 		"istio_ext_authz_shadow_engine_result"}); f.ShadowKeys != want {
@@ -76,9 +84,14 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 		t.Errorf("EnforcedKeys = %+v, want %+v", f.EnforcedKeys, want)
 	}
 	d := f.Shadow.Decide(&authz.Request{HTTP: true, Path: "/checked/x"})
-	if d.Policy != "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]" || d.Source.Provider != "opa" ||
-		Result(d) != "denied" {
-		t.Errorf("Shadow.Decide() = %+v, want denied by rule 1 of a/b with provider opa", d)
+	if want := "istio-ext-authz-opa-ns[a]-policy[b]-rule[1]"; d.Policy != want {
+		t.Errorf("shadow policy = %q, want %q", d.Policy, want)
+	}
+	if d.Source.Provider != "opa" {
+		t.Errorf(`shadow provider = %q, want "opa"`, d.Source.Provider)
+	}
+	if got := Result(d); got != "denied" {
+		t.Errorf(`shadow result = %q, want "denied"`, got)
 	}
 	if d := f.Enforced.Decide(&authz.Request{HTTP: true, Path: "/checked/x"}); !d.Allowed {
 		t.Error("Decide() denied by shadow rules, want allowed")
@@ -103,9 +116,14 @@ func TestFromHTTPPerRoute(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if own.Enforced.Action() != authz.Deny || own.RulesStatPrefix != "own_" ||
-		own.ShadowKeys.Result != "s_shadow_engine_result" {
-		t.Errorf("FromHTTPPerRoute() = %+v, want DENY rules, prefix own_ and the filter's shadow keys", own)
+	if got := own.Enforced.Action(); got != authz.Deny {
+		t.Errorf("override with rules: action = %v, want %v", got, authz.Deny)
+	}
+	if own.RulesStatPrefix != "own_" {
+		t.Errorf(`override with rules: RulesStatPrefix = %q, want "own_"`, own.RulesStatPrefix)
+	}
+	if own.ShadowKeys.Result != "s_shadow_engine_result" {
+		t.Errorf(`override with rules: ShadowKeys.Result = %q, want "s_shadow_engine_result"`, own.ShadowKeys.Result)
 	}
 	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
 		t.Errorf("FromHTTPPerRoute() = %+v, want the filter's prefix and keys", off)
@@ -135,9 +153,14 @@ func TestFromNetwork(t *testing.T) {
 	if d.Allowed || d.Details != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("Decide() with empty rules = %+v, want denied by policy none", d)
 	}
-	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond ||
-		f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
-		t.Errorf(`FromNetwork() = %+v, want prefix "tcp.", a delay of 1.5s and the dry-run policy key`, f)
+	if f.StatPrefix != "tcp." {
+		t.Errorf(`StatPrefix = %q, want "tcp."`, f.StatPrefix)
+	}
+	if f.DelayDeny != 1500*time.Millisecond {
+		t.Errorf("DelayDeny = %v, want 1.5s", f.DelayDeny)
+	}
+	if want := "istio_dry_run_allow_shadow_effective_policy_id"; f.ShadowKeys.Policy != want {
+		t.Errorf("ShadowKeys.Policy = %q, want %q", f.ShadowKeys.Policy, want)
 	}
 	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
 		!f.Enforced.Decide(&authz.Request{}).Allowed {
@@ -223,16 +246,30 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 
 func TestAbsentRulesAllowRequests(t *testing.T) {
 	set, err := Compile(nil)
-	if set != nil || err != nil || !set.Decide(&authz.Request{}).Allowed {
-		t.Errorf("Compile(nil) = %v, %v, want a nil set that allows", set, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if set != nil {
+		t.Errorf("Compile(nil) = %v, want nil", set)
+	}
+	if d := set.Decide(&authz.Request{}); !d.Allowed {
+		t.Errorf("Decide() without rules = %v, want allowed", d)
 	}
 	for name, f := range map[string]func() (*Filter, error){
 		"http":    func() (*Filter, error) { return FromHTTP(&httpv3.RBAC{}) },
 		"no http": func() (*Filter, error) { return FromHTTP(nil) },
 		"network": func() (*Filter, error) { return FromNetwork(nil) },
 	} {
-		if f, err := f(); err != nil || f.Enforced != nil || f.Shadow != nil {
-			t.Errorf("%s: compiled filter = %+v, %v, want no enforced or shadow rules", name, f, err)
+		filter, err := f()
+		if err != nil {
+			t.Errorf("%s: %v", name, err)
+			continue
+		}
+		if filter.Enforced != nil {
+			t.Errorf("%s: Enforced = %v, want nil", name, filter.Enforced)
+		}
+		if filter.Shadow != nil {
+			t.Errorf("%s: Shadow = %v, want nil", name, filter.Shadow)
 		}
 	}
 }

@@ -89,9 +89,14 @@ func resolveBlob(t *testing.T, files map[string]tarFile, d ociDescriptor, mediaT
 	if !ok {
 		t.Fatalf("blob %s is missing from the image", d.Digest)
 	}
-	if d.MediaType != mediaType || d.Size != len(f.data) || d.Digest != "sha256:"+sha256Hex(f.data) {
-		t.Fatalf("the blob of %+v has %d bytes with digest %s, want them to match the descriptor",
-			d, len(f.data), sha256Hex(f.data))
+	if d.MediaType != mediaType {
+		t.Fatalf("descriptor %s: MediaType = %q, want %q", d.Digest, d.MediaType, mediaType)
+	}
+	if d.Size != len(f.data) {
+		t.Fatalf("descriptor %s: Size = %d, want %d", d.Digest, d.Size, len(f.data))
+	}
+	if got := "sha256:" + sha256Hex(f.data); got != d.Digest {
+		t.Fatalf("digest of the blob = %s, want %s", got, d.Digest)
 	}
 	return f.data
 }
@@ -148,14 +153,26 @@ func TestImageContents(t *testing.T) {
 				t.Errorf("oci-layout = %s, want only imageLayoutVersion 1.0.0", got)
 			}
 			ix := decodeJSON[ociIndex](t, files["index.json"].data)
-			if len(ix.Manifests) != 1 || ix.SchemaVersion != 2 || ix.MediaType != indexMediaType {
-				t.Fatalf("index = %+v, want an OCI index of schema 2 with one manifest", ix)
+			if ix.SchemaVersion != 2 {
+				t.Fatalf("index schema version = %d, want 2", ix.SchemaVersion)
+			}
+			if ix.MediaType != indexMediaType {
+				t.Fatalf("index media type = %q, want %q", ix.MediaType, indexMediaType)
+			}
+			if len(ix.Manifests) != 1 {
+				t.Fatalf("index manifests = %+v, want one", ix.Manifests)
 			}
 			at := ix.Manifests[0]
-			if *at.Platform != (platform{arch, "linux"}) ||
-				at.Annotations["org.opencontainers.image.ref.name"] != "1.2.3" ||
-				at.Annotations["io.containerd.image.name"] != "docker.io/gowaypoint/waypoint:1.2.3" {
-				t.Errorf("index entry = %+v, want linux/%v tagged docker.io/gowaypoint/waypoint:1.2.3", at, arch)
+			if want := (platform{arch, "linux"}); *at.Platform != want {
+				t.Errorf("platform = %+v, want %+v", *at.Platform, want)
+			}
+			for key, want := range map[string]string{
+				"org.opencontainers.image.ref.name": "1.2.3",
+				"io.containerd.image.name":          "docker.io/gowaypoint/waypoint:1.2.3",
+			} {
+				if got := at.Annotations[key]; got != want {
+					t.Errorf("annotation %s = %q, want %q", key, got, want)
+				}
 			}
 			m := decodeJSON[ociManifest](t, resolveBlob(t, files, at, manifestMediaType))
 			if len(m.Layers) != 1 {
@@ -164,10 +181,17 @@ func TestImageContents(t *testing.T) {
 			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configMediaType))
 			packed := resolveBlob(t, files, m.Layers[0], layerMediaType)
 			docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
-			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) ||
-				!slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
-				!slices.Equal(docker[0].RepoTags, []string{"gowaypoint/waypoint:1.2.3"}) {
-				t.Errorf("manifest.json = %+v, want the OCI config and layer, tagged gowaypoint/waypoint:1.2.3", docker)
+			if len(docker) != 1 {
+				t.Fatalf("manifest.json = %+v, want one entry", docker)
+			}
+			if want := blobPath(m.Config.Digest); docker[0].Config != want {
+				t.Errorf("manifest.json: Config = %q, want %q", docker[0].Config, want)
+			}
+			if want := []string{blobPath(m.Layers[0].Digest)}; !slices.Equal(docker[0].Layers, want) {
+				t.Errorf("manifest.json: Layers = %q, want %q", docker[0].Layers, want)
+			}
+			if want := []string{"gowaypoint/waypoint:1.2.3"}; !slices.Equal(docker[0].RepoTags, want) {
+				t.Errorf("manifest.json: RepoTags = %q, want %q", docker[0].RepoTags, want)
 			}
 
 			content := readFile(t, binary)
@@ -200,13 +224,27 @@ func readFile(t *testing.T, file string) []byte {
 
 func checkImageConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 	t.Helper()
-	if c.OS != "linux" || c.Architecture != arch || !c.Created.Equal(time.Unix(1700000000, 0)) || len(c.History) != 1 {
-		t.Errorf("config = %+v, want linux/%v, the fixed creation time and one history entry", c, arch)
+	if c.OS != "linux" {
+		t.Errorf(`OS = %q, want "linux"`, c.OS)
+	}
+	if c.Architecture != arch {
+		t.Errorf("Architecture = %q, want %q", c.Architecture, arch)
+	}
+	if want := time.Unix(1700000000, 0); !c.Created.Equal(want) {
+		t.Errorf("Created = %v, want %v", c.Created, want)
+	}
+	if len(c.History) != 1 {
+		t.Errorf("History = %+v, want one entry", c.History)
 	}
 	r := c.Config
-	if r.User != "1337:1337" || r.WorkingDir != "/" ||
-		!slices.Equal(r.Entrypoint, []string{"/usr/local/bin/pilot-agent"}) {
-		t.Errorf("config = %+v, want user 1337:1337, directory / and the entrypoint pilot-agent", r)
+	if r.User != "1337:1337" {
+		t.Errorf(`User = %q, want "1337:1337"`, r.User)
+	}
+	if r.WorkingDir != "/" {
+		t.Errorf(`WorkingDir = %q, want "/"`, r.WorkingDir)
+	}
+	if want := []string{"/usr/local/bin/pilot-agent"}; !slices.Equal(r.Entrypoint, want) {
+		t.Errorf("Entrypoint = %q, want %q", r.Entrypoint, want)
 	}
 	if !slices.Contains(r.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+sha256Hex(binary)) ||
 		!slices.ContainsFunc(r.Env, func(e string) bool {
@@ -227,9 +265,14 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 	}
 	for _, name := range names {
 		h := files[name].header
-		if !h.ModTime.Equal(time.Unix(1700000000, 0)) || h.Uname != "" || h.Gname != "" {
-			t.Errorf("%s: time, user and group = %v %q %q, want Unix time 1700000000 and empty names",
-				name, h.ModTime, h.Uname, h.Gname)
+		if want := time.Unix(1700000000, 0); !h.ModTime.Equal(want) {
+			t.Errorf("%s: ModTime = %v, want %v", name, h.ModTime, want)
+		}
+		if h.Uname != "" {
+			t.Errorf(`%s: Uname = %q, want ""`, name, h.Uname)
+		}
+		if h.Gname != "" {
+			t.Errorf(`%s: Gname = %q, want ""`, name, h.Gname)
 		}
 	}
 	for name, want := range map[string]struct {
@@ -256,10 +299,18 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 			continue
 		}
 		h := f.header
-		if h.Typeflag != want.kind || h.Mode != want.mode || h.Uid != want.uid || h.Gid != want.gid ||
-			string(f.data) != want.data {
-			t.Errorf("%s: type %c, mode %o, owner %d:%d, %d bytes, want %+v",
-				name, h.Typeflag, h.Mode, h.Uid, h.Gid, len(f.data), want)
+		if h.Typeflag != want.kind {
+			t.Errorf("%s: type = %q, want %q", name, h.Typeflag, want.kind)
+		}
+		if h.Mode != want.mode {
+			t.Errorf("%s: mode = %o, want %o", name, h.Mode, want.mode)
+		}
+		if h.Uid != want.uid || h.Gid != want.gid {
+			t.Errorf("%s: owner = %d:%d, want %d:%d", name, h.Uid, h.Gid, want.uid, want.gid)
+		}
+		if string(f.data) != want.data {
+			t.Errorf("%s: content = %.80q (%d bytes), want %.80q (%d bytes)",
+				name, f.data, len(f.data), want.data, len(want.data))
 		}
 	}
 	if files["usr/local/bin/waypoint"].header.Linkname != "usr/local/bin/pilot-agent" {

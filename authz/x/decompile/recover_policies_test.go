@@ -141,10 +141,16 @@ func TestRBACNotGeneratedByIstiodIsNotDecompiled(t *testing.T) {
 			t.Fatalf("parsing %s: %v", name, err)
 		}
 		found := decompile.RecoverPolicies([]decompile.RBACFilterRules{{Rules: config.GetRules()}})
-		if len(found) != 1 || found[0].FailureReason == "" || found[0].Spec.GetRules() != nil {
-			t.Errorf("%s: RecoverPolicies() = %+v, want one policy with a failure reason and no rules", name, found)
-		} else {
-			t.Logf("%s: %s", name, found[0].FailureReason)
+		if len(found) != 1 {
+			t.Errorf("%s: RecoverPolicies() = %+v, want one policy", name, found)
+			continue
 		}
+		if found[0].FailureReason == "" {
+			t.Errorf("%s: FailureReason is empty, want a reason", name)
+		}
+		if rules := found[0].Spec.GetRules(); rules != nil {
+			t.Errorf("%s: rules = %v, want none", name, rules)
+		}
+		t.Logf("%s: %s", name, found[0].FailureReason)
 	}
 }

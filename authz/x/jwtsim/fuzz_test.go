@@ -35,9 +35,16 @@ func FuzzToken(f *testing.F) {
 		for _, known := range [][]jwtsim.JWTRuleSettings{nil, rules} {
 			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
 			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden
-			if rejected == (claims != nil) || rejected == (reason == "") || (!rejected && status != 0) {
-				t.Errorf("Authenticate(%q) = %v, %d, %q, want either claims or a 401 or 403 with a reason",
-					payload, claims, status, reason)
+			if rejected == (claims != nil) {
+				t.Errorf("Authenticate(%q): status %d with claims %v, want either claims or a 401 or 403",
+					payload, status, claims)
+			}
+			if rejected == (reason == "") {
+				t.Errorf("Authenticate(%q): status %d with reason %q, want a reason exactly for a 401 or 403",
+					payload, status, reason)
+			}
+			if !rejected && status != 0 {
+				t.Errorf("Authenticate(%q): status = %d, want 0, 401 or 403", payload, status)
 			}
 		}
 	})

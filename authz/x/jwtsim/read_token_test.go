@@ -29,8 +29,16 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 			if from == string(utf16le) {
 				continue // a shell cannot pass UTF-16
 			}
-			if got, err := ReadToken(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
-				t.Errorf(`ReadToken(%q) = %+v, %v, want a token with issuer "a"`, from, got, err)
+			got, err := ReadToken(from)
+			if err != nil {
+				t.Errorf("ReadToken(%q): %v", from, err)
+				continue
+			}
+			if got.DecodeErr != nil {
+				t.Errorf("ReadToken(%q): DecodeErr = %v, want nil", from, got.DecodeErr)
+			}
+			if got.Claims["iss"] != "a" {
+				t.Errorf(`ReadToken(%q): issuer = %v, want "a"`, from, got.Claims["iss"])
 			}
 		}
 	}

@@ -52,9 +52,15 @@ func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
 		found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
-		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
-			t.Errorf("several = %v: findings = %v, want shadowed-rule with severity %v and no fix",
-				several, found, want)
+		if i < 0 {
+			t.Errorf("several = %v: findings = %v, want shadowed-rule among them", several, found)
+			continue
+		}
+		if found[i].Severity != want {
+			t.Errorf("several = %v: Severity = %v, want %v", several, found[i].Severity, want)
+		}
+		if found[i].Fix != "" {
+			t.Errorf(`several = %v: Fix = %q, want ""`, several, found[i].Fix)
 		}
 	}
 }

@@ -25,8 +25,16 @@ func TestReadTextEncodings(t *testing.T) {
 			"\n", "\r")),
 	} {
 		set, err := Read([]SourceFile{{Name: "p.yaml", Data: data}}, Options{})
-		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != "one" {
-			t.Errorf(`%s: Read() = %+v, %v, want the single policy "one"`, name, set, err)
+		if err != nil {
+			t.Errorf("%s: Read() failed: %v", name, err)
+			continue
+		}
+		if len(set.Policies) != 1 {
+			t.Errorf("%s: number of policies = %d, want 1", name, len(set.Policies))
+			continue
+		}
+		if set.Policies[0].Name != "one" {
+			t.Errorf(`%s: policy name = %q, want "one"`, name, set.Policies[0].Name)
 		}
 	}
 	for _, file := range []string{"p.yaml", "p.json"} {

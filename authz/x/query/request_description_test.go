@@ -35,9 +35,20 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Path != "/cart?x=it's" || r.Method != "GET" || r.Authority != "cart:80" || r.Scheme != "http" ||
-		r.ServerName != "sni" {
-		t.Errorf(`ToAuthzRequest() = %+v, want GET http://cart:80/cart?x=it's with server name "sni"`, r)
+	if r.Path != "/cart?x=it's" {
+		t.Errorf(`Path = %q, want "/cart?x=it's"`, r.Path)
+	}
+	if r.Method != "GET" {
+		t.Errorf(`Method = %q, want "GET"`, r.Method)
+	}
+	if r.Authority != "cart:80" {
+		t.Errorf(`Authority = %q, want "cart:80"`, r.Authority)
+	}
+	if r.Scheme != "http" {
+		t.Errorf(`Scheme = %q, want "http"`, r.Scheme)
+	}
+	if r.ServerName != "sni" {
+		t.Errorf(`ServerName = %q, want "sni"`, r.ServerName)
 	}
 	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != "spiffe://cluster.local/ns/shop/sa/web" {
 		t.Errorf("peer principal = %v, %v, want spiffe://cluster.local/ns/shop/sa/web", id, ok)
@@ -52,15 +63,25 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	if got := jwt.GetFields()["payload"].GetStructValue().GetFields()["iss"].GetStringValue(); got != "me" {
 		t.Errorf(`iss claim = %q, want "me"`, got)
 	}
-	if r.Destination != netip.MustParseAddrPort("10.96.0.1:80") || r.RemoteIP.String() != "1.2.3.4" ||
-		r.DirectRemoteIP.String() != "10.0.0.1" {
-		t.Errorf("destination, remote IP and direct remote IP = %v %v %v, want 10.96.0.1:80 1.2.3.4 10.0.0.1",
-			r.Destination, r.RemoteIP, r.DirectRemoteIP)
+	if want := netip.MustParseAddrPort("10.96.0.1:80"); r.Destination != want {
+		t.Errorf("Destination = %v, want %v", r.Destination, want)
+	}
+	if got := r.RemoteIP.String(); got != "1.2.3.4" {
+		t.Errorf(`RemoteIP = %q, want "1.2.3.4"`, got)
+	}
+	if got := r.DirectRemoteIP.String(); got != "10.0.0.1" {
+		t.Errorf(`DirectRemoteIP = %q, want "10.0.0.1"`, got)
 	}
 	q.IsTCPConnection = true
 	r, err = q.ToAuthzRequest(pathnorm.Base)
-	if err != nil || r.HTTP || r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn") != nil {
-		t.Errorf("ToAuthzRequest() = %+v, %v, want a TCP connection without JWT metadata", r, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r.HTTP {
+		t.Error("TCP connection: HTTP = true, want false")
+	}
+	if got := r.Metadata.Metadata(authz.DynamicMetadata, "envoy.filters.http.jwt_authn"); got != nil {
+		t.Errorf("TCP connection: JWT metadata = %v, want nil", got)
 	}
 	if _, err := (&query.Query{Path: "/%00"}).ToAuthzRequest(pathnorm.Base); err == nil {
 		t.Error("ToAuthzRequest() with an escaped NUL succeeded, want an error")

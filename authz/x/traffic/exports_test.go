@@ -219,17 +219,25 @@ func TestReadLogServiceExports(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			all, stats := readLog(t, traffic.LogReaderOptions{}, c.log)
-			if len(all) != 2*c.times || stats.EntryCount != len(all) || stats.UnparsedLines != 0 {
-				t.Fatalf("readLog() = %d entries, %+v, want %v entries and no unparsed lines",
-					len(all), stats, 2*c.times)
+			if len(all) != 2*c.times {
+				t.Fatalf("readLog() returned %d entries, want %d; stats: %+v", len(all), 2*c.times, stats)
+			}
+			if stats.EntryCount != len(all) {
+				t.Errorf("EntryCount = %d, want %d", stats.EntryCount, len(all))
+			}
+			if stats.UnparsedLines != 0 {
+				t.Errorf("UnparsedLines = %d, want 0", stats.UnparsedLines)
 			}
 			got := fmt.Sprint(all[0].Method, all[0].Path, all[1].Method, all[1].Path)
 			if got != "GET/cart/1?x=1POST/pay" {
 				t.Errorf("methods and paths = %s, want GET/cart/1?x=1POST/pay", got)
 			}
 			for _, e := range all {
-				if o, ok := e.ServiceObject(); !ok || o.Name != "cart" || e.Host != "cart:80" {
-					t.Errorf("entry = %+v, want Service cart and host cart:80", e)
+				if o, ok := e.ServiceObject(); !ok || o.Name != "cart" {
+					t.Errorf("ServiceObject() = %+v, %t, want Service cart", o, ok)
+				}
+				if e.Host != "cart:80" {
+					t.Errorf(`Host = %q, want "cart:80"`, e.Host)
 				}
 			}
 		})
@@ -246,15 +254,33 @@ func TestReadZtunnelLog(t *testing.T) {
 		` error="connection closed due to policy rejection: explicitly denied by: shop/a"`
 	all, stats := readLog(t, traffic.LogReaderOptions{},
 		strings.Join([]string{line, strings.Replace(line, "inbound", "outbound", 1), same, denied}, "\n"))
-	if len(all) != 3 || stats.ApplicationLogLineCount != 1 || stats.UnparsedLines != 0 {
-		t.Fatalf("readLog() = %d entries, %+v, want 3 entries and one application line", len(all), stats)
+	if len(all) != 3 {
+		t.Fatalf("readLog() returned %d entries, want 3; stats: %+v", len(all), stats)
+	}
+	if stats.ApplicationLogLineCount != 1 {
+		t.Errorf("ApplicationLogLineCount = %d, want 1", stats.ApplicationLogLineCount)
+	}
+	if stats.UnparsedLines != 0 {
+		t.Errorf("UnparsedLines = %d, want 0", stats.UnparsedLines)
 	}
 	for i, e := range all {
-		if !e.IsTCPConnection || e.Port != 9080 || e.ClientIdentity != "spiffe://cluster.local/ns/default/sa/curl" ||
-			e.SourceIP.String() != "10.244.1.12" || e.ServiceHost != "cart.shop.svc.cluster.local" ||
-			e.WasDenied != (i == 2) {
-			t.Errorf("entry = %+v, want a TCP connection from curl at 10.244.1.12 to cart:9080 with denied = %v",
-				e, i == 2)
+		if !e.IsTCPConnection {
+			t.Errorf("entry %d: IsTCPConnection = false, want true", i)
+		}
+		if e.Port != 9080 {
+			t.Errorf("entry %d: Port = %d, want 9080", i, e.Port)
+		}
+		if want := "spiffe://cluster.local/ns/default/sa/curl"; e.ClientIdentity != want {
+			t.Errorf("entry %d: ClientIdentity = %q, want %q", i, e.ClientIdentity, want)
+		}
+		if got := e.SourceIP.String(); got != "10.244.1.12" {
+			t.Errorf(`entry %d: SourceIP = %q, want "10.244.1.12"`, i, got)
+		}
+		if want := "cart.shop.svc.cluster.local"; e.ServiceHost != want {
+			t.Errorf("entry %d: ServiceHost = %q, want %q", i, e.ServiceHost, want)
+		}
+		if want := i == 2; e.WasDenied != want {
+			t.Errorf("entry %d: WasDenied = %t, want %t", i, e.WasDenied, want)
 		}
 	}
 }
@@ -271,9 +297,19 @@ func TestReadZtunnelLogExports(t *testing.T) {
 		`{"_source":{"src":{"addr":"10.0.0.1:1","identity":"spiffe://td/ns/a/sa/b"},"dst":{"hbone_addr":"10.0.0.2:9080"},"direction":"inbound"}}`,
 		"src_addr,src_identity,dst_hbone_addr,direction\n10.0.0.1:1,spiffe://td/ns/a/sa/b,10.0.0.2:9080,inbound",
 	} {
-		if all, stats := readLog(t, traffic.LogReaderOptions{}, log); len(all) != 1 ||
-			all[0].ClientIdentity != "spiffe://td/ns/a/sa/b" || all[0].Port != 9080 || stats.UnparsedLines != 0 {
-			t.Errorf("readLog(%q) = %+v, %+v, want one entry from a/b to port 9080", log, all, stats)
+		all, stats := readLog(t, traffic.LogReaderOptions{}, log)
+		if len(all) != 1 {
+			t.Errorf("readLog(%q): got %d entries, want 1; stats: %+v", log, len(all), stats)
+			continue
+		}
+		if all[0].ClientIdentity != "spiffe://td/ns/a/sa/b" {
+			t.Errorf(`readLog(%q): ClientIdentity = %q, want "spiffe://td/ns/a/sa/b"`, log, all[0].ClientIdentity)
+		}
+		if all[0].Port != 9080 {
+			t.Errorf("readLog(%q): Port = %d, want 9080", log, all[0].Port)
+		}
+		if stats.UnparsedLines != 0 {
+			t.Errorf("readLog(%q): UnparsedLines = %d, want 0", log, stats.UnparsedLines)
 		}
 	}
 }
@@ -298,10 +334,21 @@ func TestUnparsedLinesInJSONAreCounted(t *testing.T) {
 			toJSON(t, object{"log": odd, "level": "info"}),
 	} {
 		_, s := readLog(t, traffic.LogReaderOptions{}, log)
-		if s.EntryCount != 1 || s.ApplicationLogLineCount != 1 ||
-			s.UnparsedLines != 1 ||
-			s.LineCount != 3 || !strings.Contains(s.UnparsedExamples[0].Text, odd) {
-			t.Errorf("readLog(%q) stats = %+v, want one entry, one application line and one unparsed line", log, s)
+		if s.EntryCount != 1 {
+			t.Errorf("readLog(%q): EntryCount = %d, want 1", log, s.EntryCount)
+		}
+		if s.ApplicationLogLineCount != 1 {
+			t.Errorf("readLog(%q): ApplicationLogLineCount = %d, want 1", log, s.ApplicationLogLineCount)
+		}
+		if s.LineCount != 3 {
+			t.Errorf("readLog(%q): LineCount = %d, want 3", log, s.LineCount)
+		}
+		if s.UnparsedLines != 1 {
+			t.Errorf("readLog(%q): UnparsedLines = %d, want 1", log, s.UnparsedLines)
+			continue
+		}
+		if !strings.Contains(s.UnparsedExamples[0].Text, odd) {
+			t.Errorf("readLog(%q): unparsed example = %q, want it to contain %q", log, s.UnparsedExamples[0].Text, odd)
 		}
 	}
 }
@@ -328,8 +375,14 @@ func TestMalformedFieldsAreUnparsed(t *testing.T) {
 		`{"method":"GET","path":"page 7","upstream_cluster":"outbound|80||cart.shop.svc.cluster.local"}`,
 	} {
 		all, stats := readLog(t, traffic.LogReaderOptions{}, line)
-		if len(all) != 0 || stats.UnparsedLines != 1 || len(stats.UnparsedExamples) != 1 {
-			t.Errorf("readLog(%q) = %+v, %+v, want no entries and one unparsed line", line, all, stats)
+		if len(all) != 0 {
+			t.Errorf("readLog(%q): entries = %+v, want none", line, all)
+		}
+		if stats.UnparsedLines != 1 {
+			t.Errorf("readLog(%q): UnparsedLines = %d, want 1", line, stats.UnparsedLines)
+		}
+		if len(stats.UnparsedExamples) != 1 {
+			t.Errorf("readLog(%q): UnparsedExamples = %+v, want one", line, stats.UnparsedExamples)
 		}
 	}
 }
@@ -343,8 +396,11 @@ func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	}
 	log := "time,message\n1," + csvQuote(istioLogLine) + "\n2,\"open" + strings.Repeat("\nx", 4<<20)
 	err = r.Read("log.csv", strings.NewReader(log), func(*traffic.LogEntry) {})
-	if err == nil || !strings.Contains(err.Error(), "unclosed quote") || r.Stats.EntryCount != 1 {
-		t.Errorf(`Read() = %v with stats %+v, want an "unclosed quote" error after one entry`, err, r.Stats)
+	if err == nil || !strings.Contains(err.Error(), "unclosed quote") {
+		t.Errorf(`Read() error = %v, want "unclosed quote"`, err)
+	}
+	if r.Stats.EntryCount != 1 {
+		t.Errorf("EntryCount = %d, want 1", r.Stats.EntryCount)
 	}
 }
 
@@ -393,9 +449,24 @@ func TestFormatOperatorSyntax(t *testing.T) {
 	if len(all) != 1 || stats.UnparsedLines != 0 {
 		t.Fatalf("readLog() = %d entries, %+v, want one entry and no unparsed lines", len(all), stats)
 	}
-	if e := all[0]; e.Method != "GET" || e.Path != "/cart" || e.Status != 200 || e.Host != "cart:80" ||
-		e.ClientIdentity != "spiffe://cluster.local/ns/web/sa/front" || e.ServiceHost != "cart.shop.svc.cluster.local" {
-		t.Errorf("entry = %+v, want GET cart:80/cart from web/front to cart.shop with status 200", e)
+	e := all[0]
+	if e.Method != "GET" {
+		t.Errorf(`Method = %q, want "GET"`, e.Method)
+	}
+	if e.Path != "/cart" {
+		t.Errorf(`Path = %q, want "/cart"`, e.Path)
+	}
+	if e.Status != 200 {
+		t.Errorf("Status = %d, want 200", e.Status)
+	}
+	if e.Host != "cart:80" {
+		t.Errorf(`Host = %q, want "cart:80"`, e.Host)
+	}
+	if want := "spiffe://cluster.local/ns/web/sa/front"; e.ClientIdentity != want {
+		t.Errorf("ClientIdentity = %q, want %q", e.ClientIdentity, want)
+	}
+	if want := "cart.shop.svc.cluster.local"; e.ServiceHost != want {
+		t.Errorf("ServiceHost = %q, want %q", e.ServiceHost, want)
 	}
 }
 
@@ -414,8 +485,19 @@ func TestFormatsWithAmbiguousSeparators(t *testing.T) {
 		"[%START_TIME%] " + request: `{"log":"[2026] GET /a cart\n","stream":"stdout"}`,
 	} {
 		all, stats := readLog(t, traffic.LogReaderOptions{Format: format}, line)
-		if len(all) != 1 || all[0].Method != "GET" || all[0].Path != "/a" || all[0].Host != "cart" {
-			t.Errorf("format %q: readLog() = %+v, %+v, want one entry for GET cart/a", format, all, stats)
+		if len(all) != 1 {
+			t.Errorf("format %q: readLog() returned %d entries, want 1; stats: %+v", format, len(all), stats)
+			continue
+		}
+		e := all[0]
+		if e.Method != "GET" {
+			t.Errorf(`format %q: Method = %q, want "GET"`, format, e.Method)
+		}
+		if e.Path != "/a" {
+			t.Errorf(`format %q: Path = %q, want "/a"`, format, e.Path)
+		}
+		if e.Host != "cart" {
+			t.Errorf(`format %q: Host = %q, want "cart"`, format, e.Host)
 		}
 	}
 	all, stats := readLog(t, traffic.LogReaderOptions{Format: "%REQ(:METHOD)% %REQ(:PATH):4%"}, "GET /adm\nGET /a")

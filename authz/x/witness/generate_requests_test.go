@@ -87,10 +87,20 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 	p := parsePolicies(t, policyYAMLUsingAllFields)
 	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
-	if c.TotalRuleBranches != 8 || c.MatchedRuleBranches != 8 ||
-		c.ClausesTestedInIsolation != c.ClauseCount ||
-		c.SearchLimitReached || len(c.Unmatched) > 0 {
-		t.Errorf("coverage = %+v, want all 8 branches matched and every clause tested within the search limit", c)
+	if c.TotalRuleBranches != 8 {
+		t.Errorf("TotalRuleBranches = %d, want 8", c.TotalRuleBranches)
+	}
+	if c.MatchedRuleBranches != 8 {
+		t.Errorf("MatchedRuleBranches = %d, want 8", c.MatchedRuleBranches)
+	}
+	if c.ClausesTestedInIsolation != c.ClauseCount {
+		t.Errorf("ClausesTestedInIsolation = %d, want %d", c.ClausesTestedInIsolation, c.ClauseCount)
+	}
+	if c.SearchLimitReached {
+		t.Error("SearchLimitReached = true, want false")
+	}
+	if len(c.Unmatched) > 0 {
+		t.Errorf("Unmatched = %+v, want none", c.Unmatched)
 	}
 	allowed := 0
 	set := compileChain(t, p)
