@@ -19,8 +19,14 @@ func TestFlagsKeepOrder(t *testing.T) {
 	if got := Flags(0).String(); got != "-" {
 		t.Errorf("empty set prints %q, want -", got)
 	}
-	if !flags.Has(FlagUpstreamRetryLimitExceeded) || flags.Has(FlagNoRouteFound) || flags.Has(FlagNone) {
-		t.Errorf("Has() on %v returns a wrong result, want true only for the added flags", flags)
+	if !flags.Has(FlagUpstreamRetryLimitExceeded) {
+		t.Errorf("%v: Has(FlagUpstreamRetryLimitExceeded) = false, want true", flags)
+	}
+	if flags.Has(FlagNoRouteFound) {
+		t.Errorf("%v: Has(FlagNoRouteFound) = true, want false", flags)
+	}
+	if flags.Has(FlagNone) {
+		t.Errorf("%v: Has(FlagNone) = true, want false", flags)
 	}
 }
 
@@ -47,8 +53,10 @@ func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
 	for f := FlagNone + 1; f <= 10; f++ {
 		flags.Set(f)
 	}
-	if !flags.Has(1) || !flags.Has(8) || flags.Has(9) {
-		t.Errorf("full set = %v, want flags 1 to 8 without 9", flags)
+	for f, want := range map[Flag]bool{1: true, 8: true, 9: false} {
+		if got := flags.Has(f); got != want {
+			t.Errorf("full set %v: Has(%d) = %t, want %t", flags, f, got, want)
+		}
 	}
 }
 

@@ -142,8 +142,14 @@ func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
 		t.Fatalf("the request has %d initial versions, want none", len(got.GetInitialResourceVersions()))
 	}
 	u := m.receiveResponse(clusterResponse(n - 2))
-	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {
-		t.Fatalf("update = %v, want two removals and no changes", u)
+	if u == nil {
+		t.Fatal("receiveResponse() = nil, want an update")
+	}
+	if len(u.Removed) != 2 {
+		t.Fatalf("number of removed resources = %d, want 2", len(u.Removed))
+	}
+	if len(u.Changed) != 0 {
+		t.Fatalf("number of changed resources = %d, want 0", len(u.Changed))
 	}
 	m.finishResponse(nil, time.Now())
 	if got := len(m.snapshotForTypeURL(TypeCluster).Entries); got != n-2 {
@@ -180,8 +186,14 @@ func TestKeepaliveParams(t *testing.T) {
 		{Config{Keepalive: 5 * time.Minute, KeepaliveTimeout: time.Minute}, 5 * time.Minute, time.Minute},
 	} {
 		got := c.config.keepaliveParams()
-		if got.Time != c.time || got.Timeout != c.timeout || got.PermitWithoutStream {
-			t.Errorf("keepaliveParams() = %+v, want time %v and timeout %v, only with a stream", got, c.time, c.timeout)
+		if got.Time != c.time {
+			t.Errorf("Time = %v, want %v", got.Time, c.time)
+		}
+		if got.Timeout != c.timeout {
+			t.Errorf("Timeout = %v, want %v", got.Timeout, c.timeout)
+		}
+		if got.PermitWithoutStream {
+			t.Error("PermitWithoutStream = true, want false")
 		}
 	}
 }

@@ -146,9 +146,24 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 	if !cp.sawRequest("send CDS node=" + cp.nodeID) {
 		t.Errorf("requests = %q, want a CDS request with the node", cp.requests)
 	}
-	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 ||
-		s.BytesSent == 0 {
-		t.Errorf("Status() = %+v, want connected on one stream, with traffic and no failures", s)
+	status := c.Status()
+	if !status.Connected {
+		t.Error("Connected = false, want true")
+	}
+	if status.Since.IsZero() {
+		t.Error("Since is zero, want the time of the connection")
+	}
+	if status.Streams != 1 {
+		t.Errorf("Streams = %d, want 1", status.Streams)
+	}
+	if status.Failures != 0 {
+		t.Errorf("Failures = %d, want 0", status.Failures)
+	}
+	if status.BytesReceived == 0 {
+		t.Error("BytesReceived = 0, want at least 1")
+	}
+	if status.BytesSent == 0 {
+		t.Error("BytesSent = 0, want at least 1")
 	}
 
 	// The handler receives the change to one cluster and the removal of
@@ -183,9 +198,20 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 		t.Errorf(`accepted listeners = %q, want "l1 l3"`, got)
 	}
 	s := c.Snapshot(TypeListener)
-	if len(s.Entries) != 2 || s.Rejected != 1 || s.Entries[0].Failure == nil || s.Entries[0].Accepted == nil ||
-		s.Entries[1].Failure != nil {
-		t.Errorf("Snapshot() = %+v, want two entries, the first rejected with its last accepted version", s)
+	if len(s.Entries) != 2 {
+		t.Fatalf("Entries = %+v, want two", s.Entries)
+	}
+	if s.Rejected != 1 {
+		t.Errorf("Rejected = %d, want 1", s.Rejected)
+	}
+	if s.Entries[0].Failure == nil {
+		t.Error("Entries[0].Failure = nil, want the rejection")
+	}
+	if s.Entries[0].Accepted == nil {
+		t.Error("Entries[0].Accepted = nil, want the last accepted version")
+	}
+	if s.Entries[1].Failure != nil {
+		t.Errorf("Entries[1].Failure = %+v, want nil", s.Entries[1].Failure)
 	}
 	if got := c.Status().Streams; got != 1 {
 		t.Errorf("Streams = %d, want 1", got)

@@ -134,9 +134,14 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 	c, _, lines := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "connected", func() bool { return c.Status().Connected })
 	s := c.Status()
-	if s.Failures != uint64(len(streamErrors)) || s.Streams != uint64(len(streamErrors))+1 ||
-		s.ControlPlane != "istiod-1" {
-		t.Errorf("Status() = %+v, want %v failures and then a stream to istiod-1", s, len(streamErrors))
+	if want := uint64(len(streamErrors)); s.Failures != want {
+		t.Errorf("Failures = %d, want %d", s.Failures, want)
+	}
+	if want := uint64(len(streamErrors)) + 1; s.Streams != want {
+		t.Errorf("Streams = %d, want %d", s.Streams, want)
+	}
+	if s.ControlPlane != "istiod-1" {
+		t.Errorf(`ControlPlane = %q, want "istiod-1"`, s.ControlPlane)
 	}
 	for reason, want := range map[string]int{
 		"PermissionDenied: no identities": 1, "Unauthenticated: token expired": 1,
@@ -171,8 +176,15 @@ func TestClientWaitsForSilentServer(t *testing.T) {
 	testutil.WaitFor(t, "the stream opens", func() bool { return c.Status().Streams == 1 })
 	c.Subscribe(TypeSecret, "kubernetes://tls")
 	<-subscribed
-	if s := c.Status(); s.Connected || s.Failures != 0 || h.updateLog() != "" {
-		t.Errorf("status %+v, updates %q, want not connected, without failures or updates", s, h.updateLog())
+	s := c.Status()
+	if s.Connected {
+		t.Error("Connected = true, want false")
+	}
+	if s.Failures != 0 {
+		t.Errorf("Failures = %d, want 0", s.Failures)
+	}
+	if got := h.updateLog(); got != "" {
+		t.Errorf("updates = %q, want none", got)
 	}
 }
 

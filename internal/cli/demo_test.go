@@ -69,8 +69,14 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 	if err := json.Unmarshal([]byte(run(1, "replay", "-f", seen, "-o", "json", log)), &replayed); err != nil {
 		t.Fatal(err)
 	}
-	if replayed.Allowed < 20 || replayed.Denied == 0 || replayed.Unknown != 0 {
-		t.Errorf("replay = %+v, want at least 20 allowed, some denied and none unknown", replayed)
+	if replayed.Allowed < 20 {
+		t.Errorf("replay allowed %d requests, want at least 20", replayed.Allowed)
+	}
+	if replayed.Denied == 0 {
+		t.Error("replay denied no requests, want at least one")
+	}
+	if replayed.Unknown != 0 {
+		t.Errorf("requests with an unknown decision = %d, want 0", replayed.Unknown)
 	}
 	for _, g := range replayed.Groups {
 		if g.Client == "cluster.local/ns/default/sa/curl" && g.Method == http.MethodGet && g.Path == "/hello" {

@@ -69,8 +69,14 @@ func TestRecentRequestsOfReplicasAreMerged(t *testing.T) {
 
 	out, code := runCommand(t, "tap", "-n", "shop", "--last", "3", kubectl)
 	paths := strings.Join(regexp.MustCompile(`/order\d`).FindAllString(out, -1), " ")
-	if want := "/order1 /order2 /order3"; code != 0 || paths != want || !strings.Contains(out, "2 of 3") {
-		t.Errorf("tap --last 3: exit code %d, output %q; want 0, %s, and 2 of 3 replicas", code, out, want)
+	if code != 0 {
+		t.Errorf("tap --last 3: exit code = %d, want 0; output:\n%s", code, out)
+	}
+	if paths != "/order1 /order2 /order3" {
+		t.Errorf("tap --last 3: paths = %q, want \"/order1 /order2 /order3\"; output:\n%s", paths, out)
+	}
+	if !strings.Contains(out, "2 of 3") {
+		t.Errorf("tap --last 3: output does not contain %q:\n%s", "2 of 3", out)
 	}
 
 	dashboard := awaitURL(t, startCommand(t, "dashboard", "-n", "shop", "--listen", "127.0.0.1:0", kubectl),

@@ -170,9 +170,15 @@ func TestConformanceOnTCPPorts(t *testing.T) {
 			results := d.runConformance(t, plan, 50) // /tap reports at most 100 per second
 			agree, differ := conformance.Count(results, conformance.OutcomeAsExpected),
 				conformance.Count(results, conformance.OutcomeMismatch)
-			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
-				t.Errorf("results = %+v, want matches, no failures, and mismatches only with an injected fault",
-					results)
+			if want := fault.name != "none"; (differ != 0) != want {
+				t.Errorf("got %d mismatches, want mismatches = %t; results: %+v", differ, want, results)
+			}
+			if agree == 0 {
+				t.Errorf("no result is as expected, want at least one; results: %+v", results)
+			}
+			if agree+differ != len(results) {
+				t.Errorf("%d of %d results are matches or mismatches, want all; results: %+v",
+					agree+differ, len(results), results)
 			}
 		})
 	}
@@ -202,11 +208,14 @@ func TestConformanceFindsFaults(t *testing.T) {
 				t.Fatal(err)
 			}
 			differ := conformance.Count(results, conformance.OutcomeMismatch)
-			if (differ == 0) != (fault.name == "none") ||
-				conformance.Count(results, conformance.OutcomeFailed) > 0 ||
-				differ+conformance.Count(results, conformance.OutcomeAsExpected) < 100 {
-				t.Errorf("want at least 100 results, no failures, and mismatches only with an injected fault; got:\n%v",
-					report.String())
+			if want := fault.name != "none"; (differ != 0) != want {
+				t.Errorf("got %d mismatches, want mismatches = %t; report:\n%s", differ, want, report.String())
+			}
+			if n := conformance.Count(results, conformance.OutcomeFailed); n > 0 {
+				t.Errorf("%d requests failed, want none; report:\n%s", n, report.String())
+			}
+			if n := differ + conformance.Count(results, conformance.OutcomeAsExpected); n < 100 {
+				t.Errorf("got %d matches and mismatches, want at least 100; report:\n%s", n, report.String())
 			}
 		})
 	}

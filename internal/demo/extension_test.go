@@ -84,9 +84,14 @@ func TestRateLimitGuideExampleWorks(t *testing.T) {
 	for ; status == http.StatusOK && allowed < 20; status, retryAfter = checkout("ann") {
 		allowed++
 	}
-	if allowed < 5 || status != http.StatusTooManyRequests || retryAfter == "" {
-		t.Errorf("after %d allowed requests: status %d, Retry-After %q, want a 429 with Retry-After after at least 5",
-			allowed, status, retryAfter)
+	if allowed < 5 {
+		t.Errorf("%d requests were allowed, want at least 5", allowed)
+	}
+	if status != http.StatusTooManyRequests {
+		t.Errorf("status after %d allowed requests = %d, want 429", allowed, status)
+	}
+	if retryAfter == "" {
+		t.Error("the last response has no Retry-After header, want one")
 	}
 	if status, _ := checkout("bob"); status != http.StatusOK {
 		t.Errorf("status for another user = %d, want 200", status)

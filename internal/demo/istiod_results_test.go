@@ -235,9 +235,13 @@ func TestBannerOffersNoRequestThatZtunnelDenies(t *testing.T) {
 	var out bytes.Buffer
 	d.printBanner(&out)
 	got := out.String()
-	if strings.Contains(got, "curl ") || !strings.Contains(got, "go to helloworld.default:5000") ||
-		!strings.Contains(got, "(1 pod)") {
-		t.Errorf("the banner is\n%s\nwant the default Service, \"1 pod\" and no curl command", got)
+	if strings.Contains(got, "curl ") {
+		t.Errorf("banner:\n%s\nwant no curl command", got)
+	}
+	for _, want := range []string{"go to helloworld.default:5000", "(1 pod)"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("banner does not contain %q:\n%s", want, got)
+		}
 	}
 }
 

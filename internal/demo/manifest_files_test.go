@@ -171,9 +171,14 @@ func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 		t.Fatal(err)
 	}
 	files, notes, err := readManifests(Options{ManifestPaths: []string{dir}})
-	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "is defined more than once") {
-		t.Errorf("readManifests() = %d files, notes %q, %v, want 2 files and a note about the conflict",
-			len(files), notes, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(files) != 2 {
+		t.Errorf("readManifests() returned %d files, want 2", len(files))
+	}
+	if want := "is defined more than once"; len(notes) == 0 || !strings.Contains(notes[0], want) {
+		t.Errorf("notes = %q, want the first to contain %q", notes, want)
 	}
 }
 

@@ -256,10 +256,15 @@ func TestVirtualServiceFaultsAndNames(t *testing.T) {
 	for path, route := range map[string]string{"/named": "rule.match", "/unnamed": ""} {
 		status, _ := sendRequest(t, d, "GET", path, nil)
 		e := (<-seen).logEntry
-		if status != 503 || strings.Trim(e.Route, "-") != route ||
-			!strings.Contains(e.FailureReason+e.TroubleshootingHint, "VirtualService v.default") {
-			t.Errorf("%s: status %d, log entry %+v, want 503 on route %q with a reason that names the VirtualService",
-				path, status, e, route)
+		if status != 503 {
+			t.Errorf("%s: status = %d, want 503", path, status)
+		}
+		if got := strings.Trim(e.Route, "-"); got != route {
+			t.Errorf("%s: logged route = %q, want %q", path, got, route)
+		}
+		if !strings.Contains(e.FailureReason+e.TroubleshootingHint, "VirtualService v.default") {
+			t.Errorf(`%s: reason and hint = %q, want it to contain "VirtualService v.default"`,
+				path, e.FailureReason+e.TroubleshootingHint)
 		}
 	}
 	r := httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/grpc", http.NoBody)

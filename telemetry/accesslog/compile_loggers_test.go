@@ -210,10 +210,16 @@ func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	cel := strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "CEL(request.pth)", 1)
 	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fluentd), parseAccessLog(t, cel)},
 		Outputs{Files: files}, format.Options{})
-	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") ||
-		!strings.Contains(unsupported[1], "access_log[1]") ||
-		!strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
-		t.Errorf("unsupported settings = %q, want the Fluentd logger and the CEL attribute request.pth", unsupported)
+	if len(unsupported) != 2 {
+		t.Fatalf("unsupported settings = %q, want two", unsupported)
+	}
+	if !strings.Contains(unsupported[0], "FluentdAccessLogConfig") {
+		t.Errorf(`first unsupported setting = %q, want it to contain "FluentdAccessLogConfig"`, unsupported[0])
+	}
+	for _, want := range []string{"access_log[1]", "%CEL%: attribute request.pth"} {
+		if !strings.Contains(unsupported[1], want) {
+			t.Errorf("second unsupported setting = %q, want it to contain %q", unsupported[1], want)
+		}
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
 		t.Error("Empty() is true for the compiled logs or false for nil, want the opposite")

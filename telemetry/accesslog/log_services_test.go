@@ -157,10 +157,18 @@ func TestOTLPLogsOverHTTP(t *testing.T) {
 		if err == nil {
 			err = proto.Unmarshal(body, export)
 		}
-		if err != nil || r.Header.Get("Content-Type") != "application/x-protobuf" || r.URL.Path != "/v1/logs" ||
-			r.Header.Get("X-Tenant") != "blue" {
-			t.Errorf("export request = %s %v (error: %v), want protobuf at /v1/logs with X-Tenant: blue",
-				r.URL, r.Header, err)
+		if err != nil {
+			t.Errorf("reading the export request: %v", err)
+			return
+		}
+		if got := r.Header.Get("Content-Type"); got != "application/x-protobuf" {
+			t.Errorf(`Content-Type = %q, want "application/x-protobuf"`, got)
+		}
+		if r.URL.Path != "/v1/logs" {
+			t.Errorf(`path = %q, want "/v1/logs"`, r.URL.Path)
+		}
+		if got := r.Header.Get("X-Tenant"); got != "blue" {
+			t.Errorf(`X-Tenant = %q, want "blue"`, got)
 		}
 	}))
 	defer server.Close()

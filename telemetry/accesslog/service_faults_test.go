@@ -72,11 +72,19 @@ func TestDeliveryFailuresAreLogged(t *testing.T) {
 				!strings.Contains(wait, "connection refused") {
 				t.Errorf(`%s: first log line = %s, want a retry after "connection refused"`, name, wait)
 			}
-			if !strings.Contains(lost,
-				`msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`) ||
-				!strings.Contains(lost, "connection refused") ||
-				!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
-				t.Errorf("%s: rest of the log = %s, want one line about one dropped entry", name, lost)
+			for _, want := range []string{
+				`msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`,
+				"connection refused",
+			} {
+				if !strings.Contains(lost, want) {
+					t.Errorf("%s: rest of the log = %q, want it to contain %q", name, lost, want)
+				}
+			}
+			if !strings.HasSuffix(lost, " lost=1\n") {
+				t.Errorf("%s: rest of the log = %q, want it to end with lost=1", name, lost)
+			}
+			if n := strings.Count(lost, "\n"); n != 1 {
+				t.Errorf("%s: rest of the log has %d lines, want 1:\n%s", name, n, lost)
 			}
 		}
 	})

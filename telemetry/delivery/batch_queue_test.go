@@ -108,9 +108,14 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
 				got := snapshotCounts(&counts)
-				if got != c.want || !slices.Equal(batches, c.batches) || q.totalSize != (Load{}) {
-					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want,
-						c.batches, q.totalSize)
+				if got != c.want {
+					t.Errorf("counts = %+v, want %+v", got, c.want)
+				}
+				if !slices.Equal(batches, c.batches) {
+					t.Errorf("batches = %v, want %v", batches, c.batches)
+				}
+				if q.totalSize != (Load{}) {
+					t.Errorf("totalSize after Stop() = %+v, want zero", q.totalSize)
 				}
 				n := strings.Count(log.String(), "the queue is full because the collector is not keeping up")
 				if n > 1 || (n > 0) != (c.want.dropped > 0) {
@@ -146,9 +151,14 @@ func TestIdleQueueStopsAndRestarts(t *testing.T) {
 			q.Put(i)
 			time.Sleep(2 * time.Minute)
 			synctest.Wait()
-			if q.senderRunning || closed != i+1 || sent != i+1 {
-				t.Errorf("round %d: running = %v, closed = %d, sent = %d, want false and %v of each",
-					i, q.senderRunning, closed, sent, i+1)
+			if q.senderRunning {
+				t.Errorf("round %d: senderRunning = true, want false", i)
+			}
+			if closed != i+1 {
+				t.Errorf("round %d: closed = %d, want %d", i, closed, i+1)
+			}
+			if sent != i+1 {
+				t.Errorf("round %d: sent = %d, want %d", i, sent, i+1)
 			}
 		}
 		q.Stop(t.Context())

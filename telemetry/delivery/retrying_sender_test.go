@@ -54,9 +54,14 @@ func TestBatchWaitsForCollector(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *scriptedCollector, err error) {
 		last := c.attemptTimes[len(c.attemptTimes)-1]
-		if err != nil || last > downtime+2*LongestPause || waited != len(c.attemptTimes)-1 {
-			t.Errorf("delivered after %v with error %v, %d attempts and %d waits, want prompt success and one wait per retry",
-				last, err, len(c.attemptTimes), waited)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if limit := downtime + 2*LongestPause; last > limit {
+			t.Errorf("delivered after %v, want within %v", last, limit)
+		}
+		if retries := len(c.attemptTimes) - 1; waited != retries {
+			t.Errorf("waited %d times, want %d, once per retry", waited, retries)
 		}
 		if c.attemptTimes[1] > 2*FirstPause {
 			t.Errorf("second attempt after %v, want within %v", c.attemptTimes[1], 2*FirstPause)
@@ -99,10 +104,15 @@ func TestSenderRespectsRetryAfter(t *testing.T) {
 			}
 			return nil
 		}, func(t *testing.T, c *scriptedCollector, err error) {
-			if len(c.attemptTimes) != attempts || (err == nil) != (attempts == 2) ||
-				(attempts == 2 && c.attemptTimes[1] != after) {
-				t.Errorf("Retry-After %v: attempts at %v, error = %v, want %v attempts",
-					after, c.attemptTimes, err, attempts)
+			if wantErr := attempts != 2; (err != nil) != wantErr {
+				t.Errorf("Retry-After %v: error = %v, want an error = %t", after, err, wantErr)
+			}
+			if len(c.attemptTimes) != attempts {
+				t.Errorf("Retry-After %v: attempts at %v, want %d attempts", after, c.attemptTimes, attempts)
+				return
+			}
+			if attempts == 2 && c.attemptTimes[1] != after {
+				t.Errorf("Retry-After %v: second attempt after %v, want %v", after, c.attemptTimes[1], after)
 			}
 		})
 	}

@@ -255,8 +255,13 @@ func TestJSONFormatOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = CompileJSON(s, testOptions)
-	if err == nil || !strings.Contains(err.Error(), `"key"`) || !strings.Contains(err.Error(), "NOPE") {
-		t.Errorf("error is %v, want key and operator in it", err)
+	if err == nil {
+		t.Fatal("CompileJSON() with an unknown operator succeeded, want an error")
+	}
+	for _, want := range []string{`"key"`, "NOPE"} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("CompileJSON() error = %q, want it to contain %q", err.Error(), want)
+		}
 	}
 }
 

@@ -105,9 +105,14 @@ func TestOverflowCountsEveryRequest(t *testing.T) {
 	}
 	keys := 0
 	m.forEachCacheShard(func(s *seriesCacheShard) { keys += len(s.entries) })
-	if counted != 20_000 || len(m.seriesByLabels) != 1000 || keys > 10_000 {
-		t.Errorf("counted %d requests in %d label sets with %d keys, want 20000 in 1000 with at most 10000",
-			counted, len(m.seriesByLabels), keys)
+	if counted != 20_000 {
+		t.Errorf("counted %d requests, want 20000", counted)
+	}
+	if len(m.seriesByLabels) != 1000 {
+		t.Errorf("number of label sets = %d, want 1000", len(m.seriesByLabels))
+	}
+	if keys > 10_000 {
+		t.Errorf("the cache has %d keys, want at most 10000", keys)
 	}
 	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
 		t.Errorf("the overflow was logged %d times, want once: %s", n, log.String())

@@ -39,11 +39,16 @@ func TestCustomMetricDefinitions(t *testing.T) {
 		},
 	})
 	all := strings.Join(unsupported, "\n")
-	if len(unsupported) != 5 ||
-		strings.Count(all, "a metric with this name already exists") != 3 ||
-		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
-		t.Errorf("unsupported settings = %q, want five: three name conflicts, the broken value and the drop",
-			unsupported)
+	if len(unsupported) != 5 {
+		t.Errorf("unsupported settings = %q, want five", unsupported)
+	}
+	if n := strings.Count(all, "a metric with this name already exists"); n != 3 {
+		t.Errorf("got %d name conflicts, want 3:\n%s", n, all)
+	}
+	for _, want := range []string{"definitions[broken].value", "metrics[errors].drop"} {
+		if !strings.Contains(all, want) {
+			t.Errorf("list of unsupported settings does not contain %q:\n%s", want, all)
+		}
 	}
 	for _, r := range []telemetry.Record{
 		{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201},

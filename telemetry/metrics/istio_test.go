@@ -324,9 +324,20 @@ func TestSeriesBeyondLimitOverflow(t *testing.T) {
 		t.Errorf("log = %q, want one line with label_sets=3", log.String())
 	}
 	card := m.Cardinality()
-	if card.LabelSets != 3 || card.Max != 3 || card.Refused != 7 ||
-		card.Labels[0] != (LabelValues{"source_principal", 3}) || card.Labels[1].Values != 1 {
-		t.Errorf("Cardinality() = %+v, want 3 of 3 label sets, 7 refused, and source_principal first", card)
+	if card.LabelSets != 3 {
+		t.Errorf("LabelSets = %d, want 3", card.LabelSets)
+	}
+	if card.Max != 3 {
+		t.Errorf("Max = %d, want 3", card.Max)
+	}
+	if card.Refused != 7 {
+		t.Errorf("Refused = %d, want 7", card.Refused)
+	}
+	if want := (LabelValues{"source_principal", 3}); card.Labels[0] != want {
+		t.Errorf("Labels[0] = %+v, want %+v", card.Labels[0], want)
+	}
+	if card.Labels[1].Values != 1 {
+		t.Errorf("Labels[1].Values = %d, want 1", card.Labels[1].Values)
 	}
 }
 
@@ -525,9 +536,13 @@ func TestLaterOverrideWins(t *testing.T) {
 				Dimensions:   map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"},
 			},
 		}})
-	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") ||
-		!strings.Contains(unsupported[0]+unsupported[1], "[le]") {
-		t.Errorf("unsupported settings = %q, want the labels __name__ and le", unsupported)
+	if len(unsupported) != 2 {
+		t.Fatalf("unsupported settings = %q, want two", unsupported)
+	}
+	for _, want := range []string{"[__name__]", "[le]"} {
+		if !strings.Contains(unsupported[0]+unsupported[1], want) {
+			t.Errorf("unsupported settings = %q, want one with %q", unsupported, want)
+		}
 	}
 	r := sampleHTTPTelemetryRecord()
 	c.ObserveHTTP(&r)
@@ -564,11 +579,15 @@ func TestCustomHistogramBuckets(t *testing.T) {
 			t.Errorf("the metrics do not contain %s", want)
 		}
 	}
-	n := strings.Count(got, `le="0.5"`)
-	if n != 1 || strings.Contains(got, `le="2"`) ||
-		strings.Contains(got, `le="3"`) {
-		t.Errorf("%d histograms have the default bounds; istio_request_bytes has them, whose name in Envoy does not begin so:\n%s",
-			n, got)
+	// Only istio_request_bytes keeps the default bounds, because its name in
+	// Envoy starts with none of the configured prefixes.
+	if n := strings.Count(got, `le="0.5"`); n != 1 {
+		t.Errorf("%d histograms have the default bounds, want 1:\n%s", n, got)
+	}
+	for _, unwanted := range []string{`le="2"`, `le="3"`} {
+		if strings.Contains(got, unwanted) {
+			t.Errorf("metrics:\n%s\nwant no bucket with %s", got, unwanted)
+		}
 	}
 }
 

@@ -67,10 +67,15 @@ func TestMatchRestrictsOverride(t *testing.T) {
 			{Name: "request_bytes", Match: "request.pth == '/'", Drop: true},
 		}})
 	all := strings.Join(unsupported, "\n")
-	if len(unsupported) != 2 ||
-		!strings.Contains(all, "metrics[response_bytes].match") ||
-		!strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
-		t.Errorf("unsupported settings = %q, want the matches of response_bytes and request_bytes", unsupported)
+	if len(unsupported) != 2 {
+		t.Errorf("unsupported settings = %q, want two", unsupported)
+	}
+	for _, want := range []string{
+		"metrics[response_bytes].match", "metrics[request_bytes].match: attribute request.pth",
+	} {
+		if !strings.Contains(all, want) {
+			t.Errorf("list of unsupported settings does not contain %q:\n%s", want, all)
+		}
 	}
 	for _, r := range []telemetry.Record{
 		{Path: "/healthz", ResponseCode: 200}, {Path: "/a", ResponseCode: 200}, {Path: "/b", ResponseCode: 200},

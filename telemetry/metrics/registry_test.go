@@ -64,8 +64,11 @@ envoy_server_uptime{} 42
 		}
 	}
 	err := json.Unmarshal([]byte(js.String()), &parsed)
-	if err != nil || len(parsed.Stats) != 1 || parsed.Stats[0].Value != 42 {
-		t.Errorf("JSON output = %s (error: %v), want one stat with the value 42", js.String(), err)
+	if err != nil {
+		t.Fatalf("decoding the JSON output: %v\n%s", err, js.String())
+	}
+	if len(parsed.Stats) != 1 || parsed.Stats[0].Value != 42 {
+		t.Errorf("JSON output = %s, want one stat with the value 42", js.String())
 	}
 	if v, ok := s.Lookup("server.uptime"); !ok || v != 42 {
 		t.Errorf(`Lookup("server.uptime") = %d, %v, want 42, true`, v, ok)

@@ -17,9 +17,11 @@ func TestDurationBucketBoundsAreAccurate(t *testing.T) {
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
 		i := durationBucketIndex(us)
 		bound := bucketUpperBound(i)
-		if bound < us || bound > us+us/8+1 || i < last {
-			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d), want a bound at most 1/8 above the value, in ascending buckets",
-				us, i, bound, last)
+		if limit := us + us/8 + 1; bound < us || bound > limit {
+			t.Fatalf("%d µs: upper bound of bucket %d = %d µs, want %d to %d", us, i, bound, us, limit)
+		}
+		if i < last {
+			t.Fatalf("%d µs: bucket = %d, want at least the previous bucket, %d", us, i, last)
 		}
 		last = i
 	}
@@ -84,10 +86,15 @@ func TestPerRouteCountersRunOnlyWhileBeingRead(t *testing.T) {
 	for i := range 2 * maxCountedRoutes {
 		request(200, 1, func(x *telemetry.Record) { x.RouteName = fmt.Sprint(i) })
 	}
-	if got, _ := r.Snapshot(); len(got) != maxCountedRoutes+1 || got[0].Route != "other" ||
-		got[0].Requests != maxCountedRoutes {
-		t.Errorf(`Snapshot() = %d routes, first %v, want %v routes with "other" first`,
-			len(got), got[0], maxCountedRoutes+1)
+	routes, _ := r.Snapshot()
+	if len(routes) != maxCountedRoutes+1 {
+		t.Fatalf("Snapshot() returned %d routes, want %d", len(routes), maxCountedRoutes+1)
+	}
+	if routes[0].Route != "other" {
+		t.Errorf(`first route = %q, want "other"`, routes[0].Route)
+	}
+	if routes[0].Requests != maxCountedRoutes {
+		t.Errorf("requests of the first route = %d, want %d", routes[0].Requests, maxCountedRoutes)
 	}
 }
 

@@ -20,8 +20,11 @@ func TestTagExtractionMatchesEnvoy(t *testing.T) {
 		"tcp.rbac.istio_dry_run_allow_.shadow_denied",
 	} {
 		s.EnvoyCounter(name).Inc()
-		if n, ok := s.Lookup(name); !ok || n != 1 || s.EnvoyCounter(name).Value() != 1 {
+		if n, ok := s.Lookup(name); !ok || n != 1 {
 			t.Errorf("Lookup(%q) = %d, %v, want 1, true", name, n, ok)
+		}
+		if n := s.EnvoyCounter(name).Value(); n != 1 {
+			t.Errorf("EnvoyCounter(%q).Value() = %d, want 1", name, n)
 		}
 	}
 	const want = `# TYPE envoy_http_rbac counter

@@ -105,9 +105,13 @@ func TestRarelyUsedSeriesIsKept(t *testing.T) {
 	observe(201)
 	observe(202)
 	got := renderMetrics(t, m)
-	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) ||
-		!strings.Contains(got, `response_code="202"`) {
-		t.Errorf("metrics:\n%s\nwant the series for 200 evicted, and those for 201 and 202 kept", got)
+	if strings.Contains(got, `response_code="200"`) {
+		t.Errorf("metrics:\n%s\nwant the series for 200 evicted", got)
+	}
+	for _, want := range []string{`response_code="201"`, `response_code="202"`} {
+		if !strings.Contains(got, want) {
+			t.Errorf("metrics:\n%s\nwant the series with %s kept", got, want)
+		}
 	}
 }
 

@@ -212,8 +212,11 @@ func TestRetryableHTTPStatuses(t *testing.T) {
 	c.retryAfter = soon
 	var later *delivery.RetryableError
 	err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})
-	if !errors.As(err, &later) || later.After < 20*time.Second || later.After > 30*time.Second {
-		t.Errorf("Logs() with Retry-After %s = %v, want a retry in 20s to 30s", soon, later)
+	if !errors.As(err, &later) {
+		t.Fatalf("Retry-After %s: Logs() = %v, want a RetryableError", soon, err)
+	}
+	if later.After < 20*time.Second || later.After > 30*time.Second {
+		t.Errorf("Retry-After %s: After = %v, want 20s to 30s", soon, later.After)
 	}
 }
 

@@ -92,9 +92,23 @@ func TestDenialIsShownWithReason(t *testing.T) {
 	}
 	all.Observe(newTelemetryRecord(markRecordDenied))
 	got := <-w.Requests
-	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` ||
-		got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
-		t.Errorf("watched request = %+v, want a 403 on port 80 after 1.5ms, denied by shop/read for its method", got)
+	if got.Verdict != "denied" {
+		t.Errorf(`Verdict = %q, want "denied"`, got.Verdict)
+	}
+	if got.Policy != "shop/read" {
+		t.Errorf(`Policy = %q, want "shop/read"`, got.Policy)
+	}
+	if want := `method is "POST", wanted "GET"`; got.Reason != want {
+		t.Errorf("Reason = %q, want %q", got.Reason, want)
+	}
+	if got.Status != 403 {
+		t.Errorf("Status = %d, want 403", got.Status)
+	}
+	if got.Millis != 1.5 {
+		t.Errorf("Millis = %v, want 1.5", got.Millis)
+	}
+	if got.Port != 80 {
+		t.Errorf("Port = %d, want 80", got.Port)
 	}
 	w.Close()
 	w.Close()

@@ -236,8 +236,11 @@ func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
 			continued++
 		}
 	}
-	if begun < 50 || begun > 300 || continued != 5000 { // the loop may cross a minute boundary
-		t.Errorf("sampled %d root spans and %d child spans, want 50 to 300 and 5000", begun, continued)
+	if begun < 50 || begun > 300 { // the loop may cross a minute boundary
+		t.Errorf("sampled %d root spans, want 50 to 300", begun)
+	}
+	if continued != 5000 {
+		t.Errorf("sampled %d child spans, want 5000", continued)
 	}
 
 	var r rootSpanLimiter

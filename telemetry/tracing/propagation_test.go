@@ -50,9 +50,14 @@ func TestSamplingDecision(t *testing.T) {
 		{"no number, but a reason", `{}`, headerMap{}, "zzzzzzzz-0b1c-9f3a-8f7e-1c2b3a4d5e6f", NotTraced, 0},
 	} {
 		got, reason := newTracer(t, p, c.config).Decide(c.headers, c.id)
-		if reason != c.want || (c.digit != 0 && got[traceReasonDigitIndex] != c.digit) ||
-			(c.digit == 0 && got != c.id) {
-			t.Errorf("%s: Decide() = %s, %v, want reason %v and the matching request ID", c.name, got, reason, c.want)
+		if reason != c.want {
+			t.Errorf("%s: reason = %v, want %v", c.name, reason, c.want)
+		}
+		if c.digit != 0 && got[traceReasonDigitIndex] != c.digit {
+			t.Errorf("%s: request ID = %q, want the reason digit %q", c.name, got, c.digit)
+		}
+		if c.digit == 0 && got != c.id {
+			t.Errorf("%s: request ID = %q, want %q", c.name, got, c.id)
 		}
 	}
 	tr, _, err := p.Tracer(parseTracingConfig(t, `{}`), RequestIDConfig{})
@@ -195,9 +200,15 @@ func TestB3FallsBackToW3C(t *testing.T) {
 	span := tr.Start(headerMap{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}, NotTraced)
 	out := headerMap{"b3": "old"}
 	span.Inject(out)
-	if out["x-b3-traceid"] != "4bf92f3577b34da6a3ce929d0e0e4736" || out["x-b3-parentspanid"] != "00f067aa0ba902b7" ||
-		out["traceparent"] != "00-4bf92f3577b34da6a3ce929d0e0e4736-"+out["x-b3-spanid"]+"-01" || out["b3"] != "" {
-		t.Errorf("injected headers = %v, want the W3C trace continued in B3 and traceparent", out)
+	for name, want := range map[string]string{
+		"x-b3-traceid":      "4bf92f3577b34da6a3ce929d0e0e4736",
+		"x-b3-parentspanid": "00f067aa0ba902b7",
+		"traceparent":       "00-4bf92f3577b34da6a3ce929d0e0e4736-" + out["x-b3-spanid"] + "-01",
+		"b3":                "",
+	} {
+		if got := out[name]; got != want {
+			t.Errorf("injected %s = %q, want %q", name, got, want)
+		}
 	}
 }
 

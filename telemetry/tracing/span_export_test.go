@@ -39,10 +39,18 @@ func TestZipkinExport(t *testing.T) {
 	span := tr.Start(in, NotTraced) // the caller's decision takes precedence
 	out := headerMap{}
 	span.Inject(out)
-	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" ||
-		out["x-b3-sampled"] != "1" ||
-		len(out["x-b3-spanid"]) != 16 || out["x-b3-spanid"] == "a2fb4a1d1a96d312" || out["traceparent"] != "" {
-		t.Errorf("injected headers = %v, want only B3 headers for a new sampled child span", out)
+	for name, want := range map[string]string{
+		"x-b3-traceid":      "463ac35c9f6413ad48485a3953bb6124",
+		"x-b3-parentspanid": "a2fb4a1d1a96d312",
+		"x-b3-sampled":      "1",
+		"traceparent":       "",
+	} {
+		if got := out[name]; got != want {
+			t.Errorf("injected %s = %q, want %q", name, got, want)
+		}
+	}
+	if id := out["x-b3-spanid"]; len(id) != 16 || id == "a2fb4a1d1a96d312" {
+		t.Errorf("injected x-b3-spanid = %q, want a new ID of 16 digits", id)
 	}
 	span.Finish(sampleTelemetryRecord(), "reviews.default.svc.cluster.local:8000/*")
 	r := sampleTelemetryRecord()
@@ -57,14 +65,32 @@ func TestZipkinExport(t *testing.T) {
 		t.Fatalf("%d spans, want 2", len(z.spans))
 	}
 	s := z.spans[0]
-	if s.TraceID.String() != "463ac35c9f6413ad48485a3953bb6124" || s.ID.String() != out["x-b3-spanid"] ||
-		s.ParentID.String() != "a2fb4a1d1a96d312" {
-		t.Errorf("trace, span and parent IDs = %v, %v, %v, want the injected ones", s.TraceID, s.ID, s.ParentID)
+	if got, want := s.TraceID.String(), "463ac35c9f6413ad48485a3953bb6124"; got != want {
+		t.Errorf("TraceID = %q, want %q", got, want)
 	}
-	if s.Kind != model.Server || s.Name != "reviews.default.svc.cluster.local:8000/*" || s.Shared ||
-		s.Duration != 15*time.Millisecond ||
-		s.LocalEndpoint.ServiceName != "waypoint.default" || s.LocalEndpoint.IPv4.String() != "10.1.1.1" {
-		t.Errorf("span = %+v at %+v, want a 15ms server span of waypoint.default at 10.1.1.1", s, s.LocalEndpoint)
+	if got := s.ID.String(); got != out["x-b3-spanid"] {
+		t.Errorf("ID = %q, want %q", got, out["x-b3-spanid"])
+	}
+	if got := s.ParentID.String(); got != "a2fb4a1d1a96d312" {
+		t.Errorf(`ParentID = %q, want "a2fb4a1d1a96d312"`, got)
+	}
+	if s.Kind != model.Server {
+		t.Errorf("Kind = %v, want %v", s.Kind, model.Server)
+	}
+	if want := "reviews.default.svc.cluster.local:8000/*"; s.Name != want {
+		t.Errorf("Name = %q, want %q", s.Name, want)
+	}
+	if s.Shared {
+		t.Error("Shared = true, want false")
+	}
+	if s.Duration != 15*time.Millisecond {
+		t.Errorf("Duration = %v, want 15ms", s.Duration)
+	}
+	if s.LocalEndpoint.ServiceName != "waypoint.default" {
+		t.Errorf(`LocalEndpoint.ServiceName = %q, want "waypoint.default"`, s.LocalEndpoint.ServiceName)
+	}
+	if got := s.LocalEndpoint.IPv4.String(); got != "10.1.1.1" {
+		t.Errorf(`LocalEndpoint.IPv4 = %q, want "10.1.1.1"`, got)
 	}
 	compareTags(t, s.Tags, wantSpanTags)
 	var events []string
@@ -76,14 +102,27 @@ func TestZipkinExport(t *testing.T) {
 		t.Errorf("events = %s, want %v", got, wantSpanTimingEvents)
 	}
 	s = z.spans[1]
-	if s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" || s.TraceID.High == 0 {
-		t.Errorf("span of a failed request = %+v, want a root span with an error", s)
+	if s.ParentID != nil {
+		t.Errorf("span of a failed request: ParentID = %v, want nil", s.ParentID)
+	}
+	if s.Tags["error"] != "true" {
+		t.Errorf(`span of a failed request: error tag = %q, want "true"`, s.Tags["error"])
+	}
+	if s.Name != "reviews:8000" {
+		t.Errorf(`span of a failed request: Name = %q, want "reviews:8000"`, s.Name)
+	}
+	if s.TraceID.High == 0 {
+		t.Errorf("span of a failed request: TraceID = %v, want 128 bits", s.TraceID)
 	}
 	q := z.requests[0]
-	if q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" ||
-		q.Header.Get("Content-Type") != "application/json" {
-		t.Errorf("request = %s%s with headers %v, want JSON at zipkin.istio-system/api/v2/spans",
-			q.Host, q.URL, q.Header)
+	if q.Host != "zipkin.istio-system" {
+		t.Errorf(`export request: Host = %q, want "zipkin.istio-system"`, q.Host)
+	}
+	if q.URL.Path != "/api/v2/spans" {
+		t.Errorf(`export request: path = %q, want "/api/v2/spans"`, q.URL.Path)
+	}
+	if got := q.Header.Get("Content-Type"); got != "application/json" {
+		t.Errorf(`export request: Content-Type = %q, want "application/json"`, got)
 	}
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Errorf("Counts() = %+v, want 2 sent", c)
@@ -126,26 +165,50 @@ func otelTracingJSON(service string) string {
 
 func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out headerMap) {
 	t.Helper()
-	if req == nil || len(req.ResourceSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans) != 1 ||
-		len(req.ResourceSpans[0].ScopeSpans[0].Spans) != 2 {
-		t.Fatalf("request = %v, want one resource and one scope with two spans", req)
+	if req == nil {
+		t.Fatal("export request = nil, want one with two spans")
+	}
+	if len(req.ResourceSpans) != 1 {
+		t.Fatalf("number of resources = %d, want 1", len(req.ResourceSpans))
+	}
+	if n := len(req.ResourceSpans[0].ScopeSpans); n != 1 {
+		t.Fatalf("number of scopes = %d, want 1", n)
+	}
+	if n := len(req.ResourceSpans[0].ScopeSpans[0].Spans); n != 2 {
+		t.Fatalf("number of spans = %d, want 2", n)
 	}
 	res := map[string]string{}
 	for _, a := range req.ResourceSpans[0].Resource.Attributes {
 		res[a.Key] = a.Value.GetStringValue()
 	}
-	if res["service.name"] != "waypoint.default" || res["team"] != "blue" || res["tier"] != "gold" ||
-		res["telemetry.sdk.language"] != "go" {
-		t.Errorf("resource = %v, want waypoint.default with team, tier and the SDK language", res)
+	for key, want := range map[string]string{
+		"service.name": "waypoint.default", "team": "blue", "tier": "gold", "telemetry.sdk.language": "go",
+	} {
+		if got := res[key]; got != want {
+			t.Errorf("resource attribute %s = %q, want %q", key, got, want)
+		}
 	}
 	s := req.ResourceSpans[0].ScopeSpans[0].Spans[0]
 	if got := fmt.Sprintf("00-%x-%x-01", s.TraceId, s.SpanId); got != out["traceparent"] {
 		t.Errorf("exported span = %s, want the injected %s", got, out["traceparent"])
 	}
-	if s.Kind != tracepb.Span_SPAN_KIND_SERVER || s.Name != "op" ||
-		fmt.Sprintf("%x", s.ParentSpanId) != "00f067aa0ba902b7" || s.TraceState != "a=1" ||
-		s.EndTimeUnixNano-s.StartTimeUnixNano != 15e6 || s.Status.GetCode() != tracepb.Status_STATUS_CODE_UNSET {
-		t.Errorf(`span = %v, want the 15ms server span "op" with the caller's parent and trace state`, s)
+	if s.Kind != tracepb.Span_SPAN_KIND_SERVER {
+		t.Errorf("Kind = %v, want %v", s.Kind, tracepb.Span_SPAN_KIND_SERVER)
+	}
+	if s.Name != "op" {
+		t.Errorf(`Name = %q, want "op"`, s.Name)
+	}
+	if got := fmt.Sprintf("%x", s.ParentSpanId); got != "00f067aa0ba902b7" {
+		t.Errorf(`ParentSpanId = %q, want "00f067aa0ba902b7"`, got)
+	}
+	if s.TraceState != "a=1" {
+		t.Errorf(`TraceState = %q, want "a=1"`, s.TraceState)
+	}
+	if got := s.EndTimeUnixNano - s.StartTimeUnixNano; got != 15e6 {
+		t.Errorf("duration = %dns, want 15ms", got)
+	}
+	if got := s.Status.GetCode(); got != tracepb.Status_STATUS_CODE_UNSET {
+		t.Errorf("status code = %v, want %v", got, tracepb.Status_STATUS_CODE_UNSET)
 	}
 	tags := map[string]string{}
 	for _, a := range s.Attributes {
@@ -244,8 +307,11 @@ func TestOTLPExportOverGRPC(t *testing.T) {
 	}
 	md := <-recv.requestMetadata
 	a := md.Get(":authority")
-	if len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" || len(md.Get("x-key")) != 1 {
-		t.Errorf("metadata = %v, want the collector's authority and x-key", md)
+	if want := "otel.obs.svc.cluster.local:4317"; len(a) != 1 || a[0] != want {
+		t.Errorf(":authority = %q, want only %q", a, want)
+	}
+	if got := md.Get("x-key"); len(got) != 1 {
+		t.Errorf("x-key = %q, want one value", got)
 	}
 	checkOTLPRequest(t, <-recv.requests, out)
 }
@@ -259,9 +325,18 @@ func TestOTLPExportOverHTTP(t *testing.T) {
 		if err == nil {
 			err = proto.Unmarshal(body, msg)
 		}
-		if err != nil || r.URL.Path != "/v1/traces" || r.Host != "otel.example.com" || r.Header.Get("X-Key") != "k" {
-			t.Errorf("request = %s %s %v (error: %v), want otel.example.com/v1/traces with X-Key",
-				r.Host, r.URL, r.Header, err)
+		// Do not return early: the test waits for a message on got.
+		if err != nil {
+			t.Errorf("reading the export request: %v", err)
+		}
+		if r.URL.Path != "/v1/traces" {
+			t.Errorf(`path = %q, want "/v1/traces"`, r.URL.Path)
+		}
+		if r.Host != "otel.example.com" {
+			t.Errorf(`Host = %q, want "otel.example.com"`, r.Host)
+		}
+		if key := r.Header.Get("X-Key"); key != "k" {
+			t.Errorf(`X-Key = %q, want "k"`, key)
 		}
 		got <- msg
 		w.Header().Set("Content-Type", "application/x-protobuf")
@@ -305,8 +380,17 @@ func TestUnresponsiveCollectorDoesNotBlock(t *testing.T) {
 		defer cancel()
 		p.Close(ctx)
 		c := p.Counts()
-		if c.Sent != 0 || c.Dropped == 0 || c.Failed == 0 || c.Dropped+c.Failed != spans {
-			t.Errorf("Counts() = %+v, want all %d spans dropped or failed, and some of each", c, spans)
+		if c.Sent != 0 {
+			t.Errorf("Sent = %d, want 0", c.Sent)
+		}
+		if c.Dropped == 0 {
+			t.Error("Dropped = 0, want at least 1")
+		}
+		if c.Failed == 0 {
+			t.Error("Failed = 0, want at least 1")
+		}
+		if c.Dropped+c.Failed != spans {
+			t.Errorf("Dropped + Failed = %d + %d, want %d in total", c.Dropped, c.Failed, spans)
 		}
 		late := tr.Start(headerMap{}, Sampled)
 		late.Finish(sampleTelemetryRecord(), "op")

@@ -1,6 +1,7 @@
 package tracing
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -40,10 +41,18 @@ func TestGRPCStatusTags(t *testing.T) {
 		for _, tag := range tags {
 			got[tag.name] = tag.value
 		}
-		if got["grpc.status_code"] != c.status || got["grpc.message"] != c.message ||
-			(got["error"] == "true") != (c.fail != "") || failed != (c.fail == "true") {
-			t.Errorf("headers %v, trailers %v: failed = %t, tags = %v, want status %q, message %q and failure %q",
-				c.head, c.trailer, failed, got, c.status, c.message, c.fail)
+		name := fmt.Sprintf("headers %v, trailers %v", c.head, c.trailer)
+		if got["grpc.status_code"] != c.status {
+			t.Errorf("%s: grpc.status_code = %q, want %q", name, got["grpc.status_code"], c.status)
+		}
+		if got["grpc.message"] != c.message {
+			t.Errorf("%s: grpc.message = %q, want %q", name, got["grpc.message"], c.message)
+		}
+		if want := c.fail != ""; (got["error"] == "true") != want {
+			t.Errorf("%s: error tag = %q, want it set = %t", name, got["error"], want)
+		}
+		if want := c.fail == "true"; failed != want {
+			t.Errorf("%s: failed = %t, want %t", name, failed, want)
 		}
 	}
 }

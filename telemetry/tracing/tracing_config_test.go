@@ -129,8 +129,13 @@ func TestIstiodConfigIsFullySupported(t *testing.T) {
 	}
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, string(bytes.TrimSpace(b)))
-	if tr.randomSampling != 100 || tr.clientSampling != 10000 || len(tr.customTags) < 20 {
-		t.Errorf("got random %d, client %d, %d tags, want 100, 10000 and at least 20 tags",
-			tr.randomSampling, tr.clientSampling, len(tr.customTags))
+	if tr.randomSampling != 100 {
+		t.Errorf("randomSampling = %d, want 100", tr.randomSampling)
+	}
+	if tr.clientSampling != 10000 {
+		t.Errorf("clientSampling = %d, want 10000", tr.clientSampling)
+	}
+	if len(tr.customTags) < 20 {
+		t.Errorf("got %d custom tags, want at least 20", len(tr.customTags))
 	}
 }

@@ -71,8 +71,14 @@ func TestDecodeAppliesDefaults(t *testing.T) {
 	if id := got.Identity(); id != "spiffe://cluster.local/ns/default/sa/default" {
 		t.Errorf("Identity() = %s, want spiffe://cluster.local/ns/default/sa/default", id)
 	}
-	if !got.Healthy || got.HostNetwork || got.WorkloadType != Deployment {
-		t.Errorf("Decode() = %+v, want a healthy Deployment without host networking", got)
+	if !got.Healthy {
+		t.Error("Healthy = false, want true")
+	}
+	if got.HostNetwork {
+		t.Error("HostNetwork = true, want false")
+	}
+	if got.WorkloadType != Deployment {
+		t.Errorf("WorkloadType = %v, want %v", got.WorkloadType, Deployment)
 	}
 }
 

@@ -160,16 +160,28 @@ func TestDiffComparesEachOverlay(t *testing.T) {
 		}
 	}
 	out, code := runForStdout(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
-	if code != exitDenied || !strings.HasPrefix(out, "# With prod, test\n") ||
-		strings.Count(out, "### Gains access") != 1 {
-		t.Errorf("exit code = %d, want %v and one section for prod and test; output: %s", code, exitDenied, out)
+	if code != exitDenied {
+		t.Errorf("exit code = %d, want %d", code, exitDenied)
+	}
+	if want := "# With prod, test\n"; !strings.HasPrefix(out, want) {
+		t.Errorf("output does not start with %q:\n%s", want, out)
+	}
+	if n := strings.Count(out, "### Gains access"); n != 1 {
+		t.Errorf("output has %d sections about gained access, want 1:\n%s", n, out)
 	}
 	// An old input without overlays has one variant, which is compared with
 	// each new overlay.
 	out, code = runForStdout(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
-	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") ||
-		!strings.Contains(out, "shop/own was added") {
-		t.Errorf("exit code = %d, want %v and a section per overlay; output: %s", code, exitDenied, out)
+	if code != exitDenied {
+		t.Errorf("old input without overlays: exit code = %d, want %d", code, exitDenied)
+	}
+	if want := "with prod:\n"; !strings.HasPrefix(out, want) {
+		t.Errorf("old input without overlays: output does not start with %q:\n%s", want, out)
+	}
+	for _, want := range []string{"\nwith test:\n", "shop/own was added"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("old input without overlays: output does not contain %q:\n%s", want, out)
+		}
 	}
 }
 
@@ -228,8 +240,14 @@ func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, code := runForStdout(t, "diff", before, after)
-	if code != exitDenied || !strings.Contains(out, "1 decision change found") ||
-		!strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
-		t.Errorf("exit code = %d, want %v and one denial of web/front; output: %s", code, exitDenied, out)
+	if code != exitDenied {
+		t.Errorf("exit code = %d, want %d", code, exitDenied)
+	}
+	for _, want := range []string{
+		"1 decision change found", "ALLOWED -> DENIED", "from cluster.local/ns/web/sa/front",
+	} {
+		if !strings.Contains(out, want) {
+			t.Errorf("output does not contain %q:\n%s", want, out)
+		}
 	}
 }

@@ -108,9 +108,16 @@ func TestReplayNotesMatchCSVLogFormat(t *testing.T) {
 	c.SetErr(&out)
 	err := c.Execute()
 	text := out.String()
-	if err != nil || !strings.Contains(text, `method is "method"`) ||
-		strings.Contains(text, "JSON") || strings.Contains(text, "proxy log messages") {
-		t.Errorf("replay printed %q, %v; want the columns, and no notes about JSON or proxy messages", text, err)
+	if err != nil {
+		t.Fatalf("replay failed: %v\n%s", err, text)
+	}
+	if want := `method is "method"`; !strings.Contains(text, want) {
+		t.Errorf("output does not contain %q:\n%s", want, text)
+	}
+	for _, unwanted := range []string{"JSON", "proxy log messages"} {
+		if strings.Contains(text, unwanted) {
+			t.Errorf("output contains %q, want it absent:\n%s", unwanted, text)
+		}
 	}
 }
 

@@ -84,15 +84,31 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	out, code := runMigrate(t, mesh, dir, "-o", "json") // unchanged files may be overwritten
 	var report struct{ Differences, Steps []any }
 	err := json.Unmarshal([]byte(out), &report)
-	if err != nil || code != 1 || len(report.Differences) != 1 || len(report.Steps) != 5 {
-		t.Fatalf("exit code = %d (decoding error: %v), want 1 with one difference and five steps:\n%s", code, err, out)
+	if err != nil {
+		t.Fatalf("decoding the report: %v; output:\n%s", err, out)
+	}
+	if code != 1 {
+		t.Fatalf("exit code = %d, want 1; output:\n%s", code, out)
+	}
+	if len(report.Differences) != 1 {
+		t.Fatalf("number of differences = %d, want 1; output:\n%s", len(report.Differences), out)
+	}
+	if len(report.Steps) != 5 {
+		t.Fatalf("number of steps = %d, want 5; output:\n%s", len(report.Steps), out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")
 	if err := os.WriteFile(file, []byte("edited"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	out, code = runMigrate(t, mesh, dir)
-	if text, err := os.ReadFile(file); err != nil || code != 2 || string(text) != "edited" {
-		t.Errorf("exit code = %d, file = %q, %v, want 2 and the edit kept:\n%s", code, text, err, out)
+	text, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if code != 2 {
+		t.Errorf("exit code after an edit = %d, want 2; output:\n%s", code, out)
+	}
+	if string(text) != "edited" {
+		t.Errorf(`edited file = %q, want "edited"`, text)
 	}
 }

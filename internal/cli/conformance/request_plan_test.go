@@ -73,9 +73,13 @@ func TestPlanOmitsUnpermittedRequests(t *testing.T) {
 	}
 	allowed, denied := 0, 0
 	for _, r := range mustPlan(t, Options{Paths: []string{"/cart/*"}}).Requests {
-		if !strings.HasPrefix(r.Query.Path, "/cart/") || strings.ContainsAny(r.Query.Path, "%") ||
-			strings.Contains(r.Query.Path, "..") {
-			t.Errorf("planned path = %q, want a plain path below /cart/", r.Query.Path)
+		if !strings.HasPrefix(r.Query.Path, "/cart/") {
+			t.Errorf("planned path = %q, want a path below /cart/", r.Query.Path)
+		}
+		for _, unwanted := range []string{"%", ".."} {
+			if strings.Contains(r.Query.Path, unwanted) {
+				t.Errorf("planned path = %q, want it not to contain %q", r.Query.Path, unwanted)
+			}
 		}
 		if r.ExpectAllowed {
 			allowed++

@@ -68,8 +68,14 @@ func TestRunReportsKubectlErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			installFakeKubectl(t, `printf '%s\n' '`+c.stderr+`' >&2; exit 3`)
 			_, err := DefaultCommand.Run(t.Context(), "", "get", "a b")
-			if err == nil || err.Error() != c.want || IsForbidden(err) != c.forbidden {
-				t.Errorf("error = %v, forbidden = %v; want %s, %v", err, IsForbidden(err), c.want, c.forbidden)
+			if err == nil {
+				t.Fatalf("Run() succeeded, want the error %q", c.want)
+			}
+			if err.Error() != c.want {
+				t.Errorf("Run() error = %q, want %q", err, c.want)
+			}
+			if got := IsForbidden(err); got != c.forbidden {
+				t.Errorf("IsForbidden() = %v, want %v", got, c.forbidden)
 			}
 			if _, ok := errors.AsType[*exec.ExitError](err); ok {
 				t.Error("the error exposes kubectl's exit code")

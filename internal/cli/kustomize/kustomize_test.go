@@ -35,9 +35,13 @@ func TestBuild(t *testing.T) {
 		"prod/kustomization.yaml": "namespace: shop\nnamePrefix: prod-\nresources: [../base]",
 	})
 	out, err := Build(filepath.Join(dir, "prod"))
-	if err != nil || !strings.Contains(string(out), "name: prod-read") ||
-		!strings.Contains(string(out), "namespace: shop") {
-		t.Errorf("Build() = %q, %v, want prod-read in namespace shop", out, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"name: prod-read", "namespace: shop"} {
+		if !strings.Contains(string(out), want) {
+			t.Errorf("built manifest does not contain %q:\n%s", want, string(out))
+		}
 	}
 }
 

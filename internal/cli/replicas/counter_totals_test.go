@@ -36,15 +36,26 @@ func TestTotalsAddHistograms(t *testing.T) {
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
-	if len(got.RouteCounts) != 1 || got.RouteCounts[0].Requests != 100 ||
-		!reflect.DeepEqual(got.RouteCounts[0].Durations, want) {
-		t.Errorf("routes = %+v, want 100 requests with durations %v", got.RouteCounts, want)
+	if len(got.RouteCounts) != 1 {
+		t.Fatalf("RouteCounts = %+v, want one route", got.RouteCounts)
 	}
-	if len(got.Decisions) != 1 || got.Decisions[0].Decisions != 600 ||
-		len(got.FailureCounts) != 1 ||
-		got.FailureCounts[0].Count != 600 {
-		t.Errorf("policies = %+v, failures = %+v; want 600 since the pods started", got.Decisions,
-			got.FailureCounts)
+	if got.RouteCounts[0].Requests != 100 {
+		t.Errorf("Requests = %d, want 100", got.RouteCounts[0].Requests)
+	}
+	if !reflect.DeepEqual(got.RouteCounts[0].Durations, want) {
+		t.Errorf("Durations = %v, want %v", got.RouteCounts[0].Durations, want)
+	}
+	if len(got.Decisions) != 1 {
+		t.Fatalf("Decisions = %+v, want one policy", got.Decisions)
+	}
+	if got.Decisions[0].Decisions != 600 {
+		t.Errorf("decisions since the pods started = %d, want 600", got.Decisions[0].Decisions)
+	}
+	if len(got.FailureCounts) != 1 {
+		t.Fatalf("FailureCounts = %+v, want one entry", got.FailureCounts)
+	}
+	if got.FailureCounts[0].Count != 600 {
+		t.Errorf("failures since the pods started = %d, want 600", got.FailureCounts[0].Count)
 	}
 }
 

@@ -48,9 +48,11 @@ func TestEffectsOfApply(t *testing.T) {
 			t.Fatal(err)
 		}
 		e := sn.Effects(kubectl.DefaultCommand, "cart-waypoint", steps)
-		if (len(e.Unsafe) > 0) != (c.unsafe != "") || !strings.Contains(fmt.Sprint(e.Unsafe), c.unsafe) ||
-			!strings.Contains(fmt.Sprint(e.Fixes, e.Intended), c.other) {
-			t.Errorf("%s: got %+v, want unsafe changes %q and also %q", c.name, e, c.unsafe, c.other)
+		if (len(e.Unsafe) > 0) != (c.unsafe != "") || !strings.Contains(fmt.Sprint(e.Unsafe), c.unsafe) {
+			t.Errorf("%s: unsafe changes = %q, want %q", c.name, e.Unsafe, c.unsafe)
+		}
+		if got := fmt.Sprint(e.Fixes, e.Intended); !strings.Contains(got, c.other) {
+			t.Errorf("%s: fixes and intended changes = %s, want %q among them", c.name, got, c.other)
 		}
 	}
 }

@@ -75,11 +75,20 @@ func TestReadNamespace(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if sn.namespaceWaypoint() != (waypointRef{"shop", "old"}) || len(sn.extensionResources) != 1 ||
-		len(sn.networkPolicies) != 1 ||
-		len(sn.Pods) != 1 || sn.findGateway("old") == nil {
-		t.Errorf("ReadNamespace() = %+v, want waypoint shop/old with its Gateway, one extension, one NetworkPolicy and one pod",
-			sn)
+	if got, want := sn.namespaceWaypoint(), (waypointRef{"shop", "old"}); got != want {
+		t.Errorf("namespaceWaypoint() = %v, want %v", got, want)
+	}
+	if len(sn.extensionResources) != 1 {
+		t.Errorf("number of extension resources = %d, want 1", len(sn.extensionResources))
+	}
+	if len(sn.networkPolicies) != 1 {
+		t.Errorf("number of NetworkPolicies = %d, want 1", len(sn.networkPolicies))
+	}
+	if len(sn.Pods) != 1 {
+		t.Errorf("number of pods = %d, want 1", len(sn.Pods))
+	}
+	if sn.findGateway("old") == nil {
+		t.Error(`findGateway("old") = nil, want the Gateway`)
 	}
 	const want = "telemetries.telemetry.istio.io is forbidden"
 	if len(sn.unread) != 1 || !strings.Contains(joinUnread(sn.unread).Error(), want) {
@@ -110,9 +119,15 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 		log := t.TempDir() + "/calls"
 		err := RunKubectlSteps(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
 		calls, readErr := os.ReadFile(log)
-		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
-			t.Errorf("with step %d failing: errors = %v, %v, want an error and no later step; calls:\n%s",
-				i, err, readErr, calls)
+		if err == nil {
+			t.Errorf("with step %d failing: RunKubectlSteps() succeeded, want an error", i)
+		}
+		if readErr != nil {
+			t.Errorf("with step %d failing: %v", i, readErr)
+			continue
+		}
+		if n := strings.Count(string(calls), "\n"); n != i+1 {
+			t.Errorf("with step %d failing: kubectl ran %d times, want %d:\n%s", i, n, i+1, calls)
 		}
 	}
 }

@@ -31,10 +31,14 @@ func TestApplyRetargetsPoliciesFirst(t *testing.T) {
 	o := DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "service", TrafficPercent: 100}
 	steps, notes, err := Apply(sn, o)
 	got := mutatingCommands(steps)
-	if err != nil || !strings.HasPrefix(got, attached+"apply") ||
-		!strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
-		t.Errorf("Apply() = %v\n%s\n%q\nwant the policies retargeted first, and a note about the targetRef",
-			err, got, notes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := attached + "apply"; !strings.HasPrefix(got, want) {
+		t.Errorf("commands:\n%s\nwant the policies retargeted first:\n%s", got, want)
+	}
+	if want := "add this targetRef to its manifest"; !strings.Contains(strings.Join(notes, "\n"), want) {
+		t.Errorf("notes = %q, want one with %q", notes, want)
 	}
 	if lost := sn.Effects(nil, "cart-waypoint", steps).Unsafe; len(lost) > 0 {
 		t.Errorf("got unsafe changes %q, want none", lost)

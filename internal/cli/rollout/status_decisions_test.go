@@ -179,9 +179,16 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 				failures = append(failures, check.Message)
 			}
 		}
-		if r.OK != (c.failure == "") || !strings.Contains(fmt.Sprint(failures), c.failure) ||
-			(r.OK && (formatFailuresAndWarnings(t, r) != "") != c.warns) {
-			t.Errorf("%s: got %+v, want failure %q and warnings %v", c.name, r.Checks, c.failure, c.warns)
+		if want := c.failure == ""; r.OK != want {
+			t.Errorf("%s: OK = %t, want %t; checks: %+v", c.name, r.OK, want, r.Checks)
+		}
+		if !strings.Contains(fmt.Sprint(failures), c.failure) {
+			t.Errorf("%s: failures = %q, want one with %q", c.name, failures, c.failure)
+		}
+		if r.OK {
+			if warnings := formatFailuresAndWarnings(t, r); (warnings != "") != c.warns {
+				t.Errorf("%s: warnings = %q, want warnings = %t", c.name, warnings, c.warns)
+			}
 		}
 	}
 }

@@ -88,10 +88,21 @@ func TestIntervalStatsTable(t *testing.T) {
 	if got := s.Table(1); got != short {
 		t.Errorf("Table(1) =\n%s\nwant:\n%v", got, short)
 	}
-	if len(s.Routes) != 2 || s.Routes[0].Requests != 600 || s.Routes[0].ErrorRatio != 0.01 ||
-		s.Routes[0].P50LatencyMillis != 1 ||
-		s.Routes[0].P99LatencyMillis != 1 {
-		t.Errorf("routes = %+v, want two, the first with 600 requests, 1%% errors and a latency of 1ms", s.Routes)
+	if len(s.Routes) != 2 {
+		t.Fatalf("Routes = %+v, want two", s.Routes)
+	}
+	first := s.Routes[0]
+	if first.Requests != 600 {
+		t.Errorf("first route: Requests = %v, want 600", first.Requests)
+	}
+	if first.ErrorRatio != 0.01 {
+		t.Errorf("first route: ErrorRatio = %v, want 0.01", first.ErrorRatio)
+	}
+	if first.P50LatencyMillis != 1 {
+		t.Errorf("first route: P50LatencyMillis = %v, want 1", first.P50LatencyMillis)
+	}
+	if first.P99LatencyMillis != 1 {
+		t.Errorf("first route: P99LatencyMillis = %v, want 1", first.P99LatencyMillis)
 	}
 }
 

@@ -87,12 +87,35 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 			t.Fatal(err)
 		}
 		canonical, revision := p.CanonicalService()
-		if w.UID != workloadUID(p) || w.Name != p.Name || w.Namespace != p.Namespace || w.CanonicalName != canonical ||
-			w.CanonicalRevision != revision ||
-			w.ClusterID != clusterID || w.WorkloadName != p.WorkloadName || w.WorkloadType.String() != "pod" ||
-			w.Identity() != p.ServiceAccount.Principal() ||
-			len(w.Addresses) != 1 || w.Addresses[0] != p.IP {
-			t.Errorf("decoded workload = %+v, want the fields of pod %s", w, p.Name)
+		if want := workloadUID(p); w.UID != want {
+			t.Errorf("pod %s: UID = %q, want %q", p.Name, w.UID, want)
+		}
+		if w.Name != p.Name {
+			t.Errorf("pod %s: Name = %q, want %q", p.Name, w.Name, p.Name)
+		}
+		if w.Namespace != p.Namespace {
+			t.Errorf("pod %s: Namespace = %q, want %q", p.Name, w.Namespace, p.Namespace)
+		}
+		if w.CanonicalName != canonical {
+			t.Errorf("pod %s: CanonicalName = %q, want %q", p.Name, w.CanonicalName, canonical)
+		}
+		if w.CanonicalRevision != revision {
+			t.Errorf("pod %s: CanonicalRevision = %q, want %q", p.Name, w.CanonicalRevision, revision)
+		}
+		if w.ClusterID != clusterID {
+			t.Errorf("pod %s: ClusterID = %q, want %q", p.Name, w.ClusterID, clusterID)
+		}
+		if w.WorkloadName != p.WorkloadName {
+			t.Errorf("pod %s: WorkloadName = %q, want %q", p.Name, w.WorkloadName, p.WorkloadName)
+		}
+		if got := w.WorkloadType.String(); got != "pod" {
+			t.Errorf(`pod %s: WorkloadType = %q, want "pod"`, p.Name, got)
+		}
+		if got, want := w.Identity(), p.ServiceAccount.Principal(); got != want {
+			t.Errorf("pod %s: Identity() = %q, want %q", p.Name, got, want)
+		}
+		if len(w.Addresses) != 1 || w.Addresses[0] != p.IP {
+			t.Errorf("pod %s: Addresses = %v, want [%v]", p.Name, w.Addresses, p.IP)
 		}
 	}
 }
