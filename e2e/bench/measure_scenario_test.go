@@ -114,9 +114,23 @@ func runShortMeasurement(t *testing.T, lab *Lab, kind proxyproc.ProxyKind, scena
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Requests == 0 || s.RequestsPerSec == 0 || s.P50Micros == 0 || s.P99Micros < s.P50Micros ||
-		s.CPUMicrosPerReq == 0 || s.Memory.ResidentBytes == 0 || s.UpstreamTunnels == 0 {
-		t.Errorf("the sample is incomplete: %+v", s)
+	if s.Requests == 0 {
+		t.Error("Requests = 0, want at least 1")
+	}
+	if s.RequestsPerSec == 0 {
+		t.Error("RequestsPerSec = 0, want a nonzero rate")
+	}
+	if s.P50Micros == 0 || s.P99Micros < s.P50Micros {
+		t.Errorf("latency: p50 = %vµs, p99 = %vµs, want 0 < p50 <= p99", s.P50Micros, s.P99Micros)
+	}
+	if s.CPUMicrosPerReq == 0 {
+		t.Error("CPUMicrosPerReq = 0, want a nonzero time")
+	}
+	if s.Memory.ResidentBytes == 0 {
+		t.Error("Memory.ResidentBytes = 0, want a nonzero size")
+	}
+	if s.UpstreamTunnels == 0 {
+		t.Error("UpstreamTunnels = 0, want at least 1")
 	}
 	return s
 }

@@ -30,19 +30,36 @@ func TestSummaryIsMedianAndRatio(t *testing.T) {
 		t.Fatalf("summary = %+v, want two rows with envoy first", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
-	if e.CPURatioToReference != 0 || e.MedianSample.CPUMicrosPerReq != 100 || e.RoundCount != 3 {
-		t.Errorf("reference row = %+v, want no ratio, 100µs of CPU and 3 rounds", e)
+	if e.CPURatioToReference != 0 {
+		t.Errorf("reference row: CPURatioToReference = %v, want 0", e.CPURatioToReference)
 	}
-	if w.CPURatioToReference != 0.1 || w.RequestRateRatio != 100_000.0/10_500 ||
-		math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
-		t.Errorf("summary = %+v, want ratios of 0.1 for CPU, 9.52 for rate and 0.4 for memory", w)
+	if e.MedianSample.CPUMicrosPerReq != 100 {
+		t.Errorf("reference row: MedianSample.CPUMicrosPerReq = %v, want 100", e.MedianSample.CPUMicrosPerReq)
+	}
+	if e.RoundCount != 3 {
+		t.Errorf("reference row: RoundCount = %v, want 3", e.RoundCount)
+	}
+	if w.CPURatioToReference != 0.1 {
+		t.Errorf("CPURatioToReference = %v, want 0.1", w.CPURatioToReference)
+	}
+	if want := 100_000.0 / 10_500; w.RequestRateRatio != want {
+		t.Errorf("RequestRateRatio = %v, want %v", w.RequestRateRatio, want)
+	}
+	if math.Abs(w.MemoryRatioToReference-0.4) > 1e-9 {
+		t.Errorf("MemoryRatioToReference = %v, want 0.4", w.MemoryRatioToReference)
 	}
 }
 
 func TestMedianOfTwoIsTheirMean(t *testing.T) {
 	m := medianSample([]*Sample{newSample("r", "s", 1, 10, 4), newSample("r", "s", 2, 20, 8)})
-	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.WorkingSetBytes != 6 {
-		t.Errorf("medianSample() = %+v, want 1.5µs of CPU, 15 requests/s and a working set of 6 bytes", m)
+	if m.CPUMicrosPerReq != 1.5 {
+		t.Errorf("CPUMicrosPerReq = %v, want 1.5", m.CPUMicrosPerReq)
+	}
+	if m.RequestsPerSec != 15 {
+		t.Errorf("RequestsPerSec = %v, want 15", m.RequestsPerSec)
+	}
+	if m.Memory.WorkingSetBytes != 6 {
+		t.Errorf("Memory.WorkingSetBytes = %v, want 6", m.Memory.WorkingSetBytes)
 	}
 }
 
@@ -168,8 +185,14 @@ func TestWhichScenariosRunForOnlyOneRound(t *testing.T) {
 
 func TestSelectScenarios(t *testing.T) {
 	scenarios, err := SelectScenarios("4x99,policies-1000", "")
-	if err != nil || len(scenarios) != 2 || scenarios[1].Policy.PolicyCount != 1000 {
-		t.Errorf("SelectScenarios() = %+v, error %v, want two, the second with 1000 policies", scenarios, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(scenarios) != 2 {
+		t.Fatalf("SelectScenarios() = %+v, want two scenarios", scenarios)
+	}
+	if scenarios[1].Policy.PolicyCount != 1000 {
+		t.Errorf("PolicyCount of the second scenario = %d, want 1000", scenarios[1].Policy.PolicyCount)
 	}
 	if _, err := SelectScenarios("4x98", ""); err == nil || !strings.Contains(err.Error(), "4x99") {
 		t.Errorf("error %v; want one that lists the scenarios", err)

@@ -24,10 +24,14 @@ func TestBenchmarkCostsAreParsedAndQuadraticGrowthFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g.InputSizes != [3]int{100, 1000, 10000} || g.CostPerInputSize != [3]float64{40, 50.5, 5050} ||
-		g.GrowthRelativeToLinear() != 10 {
-		t.Errorf("parseGoBenchOutput() = %+v, factor %v, want costs 40, 50.5 and 5050 with factor 10",
-			g, g.GrowthRelativeToLinear())
+	if want := [3]int{100, 1000, 10000}; g.InputSizes != want {
+		t.Errorf("InputSizes = %v, want %v", g.InputSizes, want)
+	}
+	if want := [3]float64{40, 50.5, 5050}; g.CostPerInputSize != want {
+		t.Errorf("CostPerInputSize = %v, want %v", g.CostPerInputSize, want)
+	}
+	if got := g.GrowthRelativeToLinear(); got != 10 {
+		t.Errorf("GrowthRelativeToLinear() = %v, want 10", got)
 	}
 	r := &Report{
 		ScalabilityResults: []ScalabilityResult{g, {Description: "flat", InputSizes: g.InputSizes, CostPerInputSize: [3]float64{1, 1, 1}}},

@@ -21,8 +21,15 @@ func TestChooseScalingCPUs(t *testing.T) {
 		{nil, []int{last}, []int{last, last - 1}},
 	} {
 		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseCPUsForScalingTest()
-		if !ok || !slices.Equal(one, c.one) || !slices.Equal(two, c.two) {
-			t.Errorf("%v: %v and %v, want %v and %v", c.own, one, two, c.one, c.two)
+		if !ok {
+			t.Errorf("ProxyCPUs %v: chooseCPUsForScalingTest() failed, want %v and %v", c.own, c.one, c.two)
+			continue
+		}
+		if !slices.Equal(one, c.one) {
+			t.Errorf("ProxyCPUs %v: CPUs for one core = %v, want %v", c.own, one, c.one)
+		}
+		if !slices.Equal(two, c.two) {
+			t.Errorf("ProxyCPUs %v: CPUs for two cores = %v, want %v", c.own, two, c.two)
 		}
 	}
 }

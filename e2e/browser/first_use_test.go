@@ -65,9 +65,15 @@ func TestQuickStart(t *testing.T) {
 	}
 
 	tap := exec.CommandContext(t.Context(), os.Getenv("WAYPOINT_BINARY"), "tap", "--admin", d.adminURL, "--last", "5")
-	if out, err := tap.Output(); err != nil || strings.Count(string(out), "\n") != 1 ||
-		!strings.Contains(string(out), `method is "POST"`) {
-		t.Errorf("tap --last 5 printed %q, %v; want one line for the POST", out, err)
+	out, err = tap.Output()
+	if err != nil {
+		t.Fatalf("tap --last 5 failed: %v\n%s", err, out)
+	}
+	if n := strings.Count(string(out), "\n"); n != 1 {
+		t.Errorf("tap --last 5 printed %d lines, want 1:\n%s", n, out)
+	}
+	if want := `method is "POST"`; !strings.Contains(string(out), want) {
+		t.Errorf("tap --last 5 printed %q, want it to contain %q", out, want)
 	}
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)

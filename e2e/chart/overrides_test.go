@@ -34,9 +34,20 @@ func TestAllValuesCanBeOverridden(t *testing.T) {
 		t.Errorf("testdata/every.yaml does not override %v", path)
 	}
 	_, objects := mustRender(t, string(values))
-	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 ||
-		len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
-		t.Errorf("rendered objects = %+v, want one PrometheusRule and two of each other kind", objects)
+	if len(objects.Deployments) != 2 {
+		t.Errorf("number of Deployments = %d, want 2", len(objects.Deployments))
+	}
+	if len(objects.PrometheusRules) != 1 {
+		t.Errorf("number of PrometheusRules = %d, want 1", len(objects.PrometheusRules))
+	}
+	if len(objects.PodMonitors) != 2 {
+		t.Errorf("number of PodMonitors = %d, want 2", len(objects.PodMonitors))
+	}
+	if len(objects.NetworkPolicies) != 2 {
+		t.Errorf("number of NetworkPolicies = %d, want 2", len(objects.NetworkPolicies))
+	}
+	if len(objects.ConfigMaps) != 2 {
+		t.Errorf("number of ConfigMaps = %d, want 2", len(objects.ConfigMaps))
 	}
 }
 

@@ -77,16 +77,28 @@ func TestExamplesMatchGolden(t *testing.T) {
 
 func checkObjectsConsistent(t *testing.T, o Objects) {
 	t.Helper()
-	if len(o.Deployments) == 0 || len(o.Services) != len(o.Deployments) || len(o.Gateways) != len(o.Deployments) {
-		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments),
-			len(o.Services), len(o.Gateways))
+	if len(o.Deployments) == 0 {
+		t.Fatal("got no Deployments, want one per waypoint")
+	}
+	if len(o.Services) != len(o.Deployments) {
+		t.Fatalf("got %d Services, want %d, one per Deployment", len(o.Services), len(o.Deployments))
+	}
+	if len(o.Gateways) != len(o.Deployments) {
+		t.Fatalf("got %d Gateways, want %d, one per Deployment", len(o.Gateways), len(o.Deployments))
 	}
 	for key, d := range o.Deployments {
 		pod := labels.Set(d.Spec.Template.Labels)
 		selects := func(owner string, selector *metav1.LabelSelector) {
 			s, err := metav1.LabelSelectorAsSelector(selector)
-			if err != nil || s.Empty() || !s.Matches(pod) {
-				t.Errorf("%s: %s does not select the pods: %v %v", key, owner, selector, err)
+			if err != nil {
+				t.Errorf("%s: %s has the invalid selector %v: %v", key, owner, selector, err)
+				return
+			}
+			if s.Empty() {
+				t.Errorf("%s: %s has an empty selector, want one for its pods", key, owner)
+			}
+			if !s.Matches(pod) {
+				t.Errorf("%s: %s has the selector %v, want one that matches the pod labels %v", key, owner, s, pod)
 			}
 			for other, od := range o.Deployments {
 				if other != key && od.Namespace == d.Namespace && s.Matches(labels.Set(od.Spec.Template.Labels)) {
@@ -100,9 +112,15 @@ func checkObjectsConsistent(t *testing.T, o Objects) {
 			selects("a topologySpreadConstraint", c.LabelSelector)
 		}
 		if h, ok := o.Autoscalers[key]; ok {
-			if h.Spec.ScaleTargetRef.Kind != d.Kind || h.Spec.ScaleTargetRef.Name != d.Name ||
-				h.Spec.ScaleTargetRef.APIVersion != d.APIVersion {
-				t.Errorf("%s: HPA target = %+v, want the Deployment", key, h.Spec.ScaleTargetRef)
+			target := h.Spec.ScaleTargetRef
+			if target.Kind != d.Kind {
+				t.Errorf("%s: HPA target kind = %q, want %q", key, target.Kind, d.Kind)
+			}
+			if target.Name != d.Name {
+				t.Errorf("%s: HPA target name = %q, want %q", key, target.Name, d.Name)
+			}
+			if target.APIVersion != d.APIVersion {
+				t.Errorf("%s: HPA target API version = %q, want %q", key, target.APIVersion, d.APIVersion)
 			}
 			if d.Spec.Replicas != nil {
 				t.Errorf("%s: replicas are set although an HPA sets them: every upgrade would undo its work", key)
@@ -167,18 +185,40 @@ func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 	}
 	a := g.Spec.Addresses[0]
 	want := fmt.Sprintf("%s.%s.svc.cluster.local", s.Name, s.Namespace)
-	if a.Type == nil || *a.Type != gatewayv1.HostnameAddressType || a.Value != want {
-		t.Errorf("%s: address %v, want Hostname %s", g.Name, a, want)
+	if a.Type == nil {
+		t.Fatalf("Gateway %s: the address has no type, want Hostname", g.Name)
+	}
+	if *a.Type != gatewayv1.HostnameAddressType {
+		t.Errorf("Gateway %s: address type = %s, want Hostname", g.Name, *a.Type)
+	}
+	if a.Value != want {
+		t.Errorf("Gateway %s: address = %q, want %q", g.Name, a.Value, want)
 	}
 	ports := map[string]string{}
 	for _, p := range s.Spec.Ports {
 		ports[p.Name] = fmt.Sprintf("%d %s %s", p.Port, p.Protocol, *p.AppProtocol)
 	}
-	if len(ports) != 2 || ports["mesh"] != "15008 TCP hbone" || ports["status-port"] != "15021 TCP tcp" {
-		t.Errorf("Service %s: ports %v, want mesh on 15008 and status-port on 15021", s.Name, ports)
+	if len(ports) != 2 {
+		t.Errorf("Service %s: ports = %v, want two", s.Name, ports)
 	}
-	if l := g.Spec.Listeners; len(l) != 1 || l[0].Name != "mesh" || l[0].Port != 15008 || l[0].Protocol != "HBONE" {
-		t.Errorf("Gateway %s: listeners %v, want only mesh with HBONE on 15008", g.Name, l)
+	if ports["mesh"] != "15008 TCP hbone" {
+		t.Errorf(`Service %s: port mesh = %q, want "15008 TCP hbone"`, s.Name, ports["mesh"])
+	}
+	if ports["status-port"] != "15021 TCP tcp" {
+		t.Errorf(`Service %s: port status-port = %q, want "15021 TCP tcp"`, s.Name, ports["status-port"])
+	}
+	if len(g.Spec.Listeners) != 1 {
+		t.Fatalf("Gateway %s: listeners = %v, want one", g.Name, g.Spec.Listeners)
+	}
+	listener := g.Spec.Listeners[0]
+	if listener.Name != "mesh" {
+		t.Errorf(`Gateway %s: listener name = %q, want "mesh"`, g.Name, listener.Name)
+	}
+	if listener.Port != 15008 {
+		t.Errorf("Gateway %s: listener port = %d, want 15008", g.Name, listener.Port)
+	}
+	if listener.Protocol != "HBONE" {
+		t.Errorf(`Gateway %s: listener protocol = %q, want "HBONE"`, g.Name, listener.Protocol)
 	}
 	if s.Spec.Selector["gateway.networking.k8s.io/gateway-name"] != g.Name {
 		t.Errorf("%s: Service selector = %v, want the Gateway's name, by which istiod finds the pods",
@@ -195,20 +235,41 @@ waypoints: [{name: a}, {name: b, podMonitor: {enabled: false}, networkPolicy: {e
 extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespace: shop}, data: {a: "1"}}]
 `)
 	m, n := o.PodMonitors["shop/a"], o.NetworkPolicies["shop/a"]
-	if m == nil || n == nil || len(o.PodMonitors)+len(o.NetworkPolicies) != 2 {
-		t.Fatalf("PodMonitors = %v, NetworkPolicies = %v, want one of each", o.PodMonitors, o.NetworkPolicies)
+	if m == nil || len(o.PodMonitors) != 1 {
+		t.Fatalf("PodMonitors = %v, want only shop/a", o.PodMonitors)
+	}
+	if n == nil || len(o.NetworkPolicies) != 1 {
+		t.Fatalf("NetworkPolicies = %v, want only shop/a", o.NetworkPolicies)
 	}
 	pod := o.Deployments["shop/a"].Spec.Template
 	for _, selector := range []*metav1.LabelSelector{&m.Spec.Selector, &n.Spec.PodSelector} {
 		s, err := metav1.LabelSelectorAsSelector(selector)
-		if err != nil || s.Empty() || !s.Matches(labels.Set(pod.Labels)) {
-			t.Errorf("%v does not select the pods: %v", selector, err)
+		if err != nil {
+			t.Errorf("invalid selector %v: %v", selector, err)
+			continue
+		}
+		if s.Empty() {
+			t.Errorf("selector %v is empty, want one for the pods", selector)
+		}
+		if !s.Matches(labels.Set(pod.Labels)) {
+			t.Errorf("selector = %v, want one that matches the pod labels %v", s, pod.Labels)
 		}
 	}
 	e := m.Spec.PodMetricsEndpoints
-	if len(e) != 1 || e[0].Path != pod.Annotations["prometheus.io/path"] || e[0].Interval != "15s" ||
-		m.Labels["release"] != "prometheus" || m.Labels["helm.sh/chart"] == "" {
-		t.Errorf("PodMonitor = %+v, want one endpoint with the pod's path and 15s, and the release and chart labels", m)
+	if len(e) != 1 {
+		t.Fatalf("PodMonitor: endpoints = %+v, want one", e)
+	}
+	if want := pod.Annotations["prometheus.io/path"]; e[0].Path != want {
+		t.Errorf("PodMonitor: path = %q, want %q", e[0].Path, want)
+	}
+	if e[0].Interval != "15s" {
+		t.Errorf(`PodMonitor: interval = %q, want "15s"`, e[0].Interval)
+	}
+	if m.Labels["release"] != "prometheus" {
+		t.Errorf(`PodMonitor: label release = %q, want "prometheus"`, m.Labels["release"])
+	}
+	if m.Labels["helm.sh/chart"] == "" {
+		t.Errorf("PodMonitor: labels = %v, want helm.sh/chart among them", m.Labels)
 	}
 	if !slices.ContainsFunc(pod.Spec.Containers[0].Ports,
 		func(p corev1.ContainerPort) bool { return p.Name == e[0].Port }) {
@@ -233,9 +294,13 @@ waypoints:
 	if a == nil || b == nil || c == nil {
 		t.Fatalf("Deployments = %v, want shop/a, other/b and other/c", o.Deployments)
 	}
-	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil ||
-		o.DisruptionBudgets["other/b"] != nil {
-		t.Errorf("want an HPA and a PDB for a and neither for b; got %v and %v", o.Autoscalers, o.DisruptionBudgets)
+	for key, want := range map[string]bool{"shop/a": true, "other/b": false} {
+		if got := o.Autoscalers[key] != nil; got != want {
+			t.Errorf("%s has an HPA = %t, want %t", key, got, want)
+		}
+		if got := o.DisruptionBudgets[key] != nil; got != want {
+			t.Errorf("%s has a PDB = %t, want %t", key, got, want)
+		}
 	}
 	if *b.Spec.Replicas != 0 {
 		t.Errorf("b has %d replicas, want 0", *b.Spec.Replicas)
@@ -277,10 +342,14 @@ func TestDashboardsRenderAsConfigMaps(t *testing.T) {
 	if c == nil {
 		t.Fatalf("ConfigMaps = %v, want the dashboard's", o.ConfigMaps)
 	}
-	if c.Labels["grafana_dashboard"] != "1" || c.Labels["team"] != "mesh" ||
-		c.Annotations["grafana_folder"] != "Istio" {
-		t.Errorf("dashboard metadata = %v, want labels grafana_dashboard=1 and team=mesh, and folder Istio",
-			c.ObjectMeta)
+	if c.Labels["grafana_dashboard"] != "1" {
+		t.Errorf(`label grafana_dashboard = %q, want "1"`, c.Labels["grafana_dashboard"])
+	}
+	if c.Labels["team"] != "mesh" {
+		t.Errorf(`label team = %q, want "mesh"`, c.Labels["team"])
+	}
+	if c.Annotations["grafana_folder"] != "Istio" {
+		t.Errorf(`annotation grafana_folder = %q, want "Istio"`, c.Annotations["grafana_folder"])
 	}
 	file, err := fs.ReadFile(charts.WaypointChartFS(), "dashboards/waypoint.json")
 	if err != nil || c.Data["waypoint.json"] != strings.TrimSpace(string(file)) {
@@ -332,8 +401,14 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got.Metadata.Version != "9.8.7" || got.Metadata.AppVersion != "9.8.7" || got.Validate() != nil {
-		t.Errorf("chart metadata = %+v (error: %v), want a valid chart of version 9.8.7", got.Metadata, got.Validate())
+	if got.Metadata.Version != "9.8.7" {
+		t.Errorf(`Version = %q, want "9.8.7"`, got.Metadata.Version)
+	}
+	if got.Metadata.AppVersion != "9.8.7" {
+		t.Errorf(`AppVersion = %q, want "9.8.7"`, got.Metadata.AppVersion)
+	}
+	if err := got.Validate(); err != nil {
+		t.Errorf("Validate() = %v, want nil", err)
 	}
 	if got := len(got.Templates); got != len(want.Templates) {
 		t.Errorf("got %d templates, want %v", got, len(want.Templates))

@@ -66,9 +66,15 @@ func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 			t.Fatal(err)
 		}
 		out, err := mt.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
-		if err != nil || strings.Contains(out, "Warning") ||
-			strings.Count(out, "serverside-applied (server dry run)") != len(rendered.Manifests) {
-			t.Errorf("%s: kubectl apply = %v, want every manifest applied without warnings:\n%s", name, err, out)
+		if err != nil {
+			t.Errorf("%s: kubectl apply failed: %v\n%s", name, err, out)
+			continue
+		}
+		if strings.Contains(out, "Warning") {
+			t.Errorf("%s: kubectl apply printed a warning, want none:\n%s", name, out)
+		}
+		if n := strings.Count(out, "serverside-applied (server dry run)"); n != len(rendered.Manifests) {
+			t.Errorf("%s: kubectl applied %d manifests, want %d:\n%s", name, n, len(rendered.Manifests), out)
 		}
 	}
 }

@@ -187,8 +187,14 @@ func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	load.stopAndCheck(t)
 	slow.stopAndCheck(t)
 	exit, ok := mt.PodRunner.LastContainerExit(testNamespace, old.Name)
-	if !ok || exit.Code != 0 || exit.SignaledAt.IsZero() {
-		t.Fatalf("the old waypoint ended with %+v (known: %v), want exit code 0 after SIGTERM", exit, ok)
+	if !ok {
+		t.Fatalf("no exit is recorded for the old waypoint %s", old.Name)
+	}
+	if exit.Code != 0 {
+		t.Fatalf("exit code of the old waypoint = %d, want 0", exit.Code)
+	}
+	if exit.SignaledAt.IsZero() {
+		t.Fatal("the old waypoint exited without a signal, want an exit after SIGTERM")
 	}
 	t.Logf("the old waypoint took %v to end", exit.ShutdownDuration)
 	select {

@@ -20,8 +20,17 @@ apiVersion: v1
 kind: Service
 metadata: {name: b, namespace: a}
 `))
-	if err != nil || len(objects) != 2 || objects[0].GetName() != "a" || objects[1].GetNamespace() != "a" {
-		t.Errorf("parseManifests() = %v, %v, want namespace a and an object in it", objects, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(objects) != 2 {
+		t.Fatalf("parseManifests() = %v, want two objects", objects)
+	}
+	if got := objects[0].GetName(); got != "a" {
+		t.Errorf(`name of the first object = %q, want "a"`, got)
+	}
+	if got := objects[1].GetNamespace(); got != "a" {
+		t.Errorf(`namespace of the second object = %q, want "a"`, got)
 	}
 	if _, err := parseManifests([]byte("kind: [")); err == nil {
 		t.Error("parseManifests() with invalid YAML succeeded, want an error")

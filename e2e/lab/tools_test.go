@@ -121,8 +121,13 @@ func (mt *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 		http.StatusForbidden)
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := mt.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
-	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
-		t.Errorf("istioctl authz check = %v, want the ALLOW policy get-only in:\n%s", err, out)
+	if err != nil {
+		t.Fatalf("istioctl authz check failed: %v\n%s", err, out)
+	}
+	for _, want := range []string{"get-only." + testNamespace, "ALLOW"} {
+		if !strings.Contains(out, want) {
+			t.Errorf("output of istioctl authz check does not contain %q:\n%s", want, out)
+		}
 	}
 	mt.deleteManifests(ctx, t, getOnlyPolicy)
 	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, http.StatusOK)

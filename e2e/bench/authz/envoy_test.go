@@ -31,7 +31,13 @@ func TestEnvoyReturnsExpectedDecisions(t *testing.T) {
 		}
 	}
 	cost, err := e.Measure(ctx, BaselineWithoutRBACFilter, 300*time.Millisecond)
-	if err != nil || cost.RequestCount == 0 || cost.CPUTime == 0 {
-		t.Errorf("Measure() = %+v, %v, want a nonzero request count and CPU time", cost, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if cost.RequestCount == 0 {
+		t.Error("RequestCount = 0, want at least 1")
+	}
+	if cost.CPUTime == 0 {
+		t.Error("CPUTime = 0, want a positive time")
 	}
 }

@@ -42,7 +42,13 @@ func TestLink(t *testing.T) {
 	}()
 	got, err := io.ReadAll(c)
 	took, least := time.Since(began), 2*delay+100*time.Millisecond
-	if err != nil || !bytes.Equal(got, sent) || took < least {
-		t.Errorf("%d of %d bytes after %v, want at least %v; %v", len(got), len(sent), took, least, err)
+	if err != nil {
+		t.Fatalf("ReadAll() failed after %d of %d bytes: %v", len(got), len(sent), err)
+	}
+	if !bytes.Equal(got, sent) {
+		t.Errorf("the %d bytes received differ from the %d bytes sent", len(got), len(sent))
+	}
+	if took < least {
+		t.Errorf("the round trip took %v, want at least %v", took, least)
 	}
 }

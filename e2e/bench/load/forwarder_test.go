@@ -42,8 +42,13 @@ func TestForwarderTunnelsConnections(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if f.Err() != nil || b.TunnelCount() != conns || b.ConnectionCount() < 3 {
-		t.Errorf("got %d tunnels on %d connections, error %v, want %v tunnels on at least 3 connections",
-			b.TunnelCount(), b.ConnectionCount(), f.Err(), conns)
+	if err := f.Err(); err != nil {
+		t.Fatalf("the forwarder failed: %v", err)
+	}
+	if got := b.TunnelCount(); got != conns {
+		t.Errorf("TunnelCount() = %d, want %d", got, conns)
+	}
+	if got := b.ConnectionCount(); got < 3 {
+		t.Errorf("ConnectionCount() = %d, want at least 3", got)
 	}
 }

@@ -98,9 +98,14 @@ func TestClosedLoopCountMatchesBackend(t *testing.T) {
 	r := measureRequests(t, b, 1000, func(ctx context.Context, w load.MeasurementWindow) (*load.Result, error) {
 		return load.RunClosedLoop(ctx, tunnels, target.NewGetRequest("/", backend.DefaultBodyLength), w)
 	})
-	if b.TunnelCount() != 20 || b.ConnectionCount() != 2 || b.Err() != nil {
-		t.Errorf("got %d tunnels on %d connections, error %v, want 20 tunnels on 2 connections",
-			b.TunnelCount(), b.ConnectionCount(), b.Err())
+	if err := b.Err(); err != nil {
+		t.Fatalf("the backend failed: %v", err)
+	}
+	if got := b.TunnelCount(); got != 20 {
+		t.Errorf("TunnelCount() = %d, want 20", got)
+	}
+	if got := b.ConnectionCount(); got != 2 {
+		t.Errorf("ConnectionCount() = %d, want 2", got)
 	}
 	if p50, p99 := r.Latency.Quantile(0.5), r.Latency.Quantile(0.99); p50 <= 0 || p99 < p50 {
 		t.Errorf("latency: p50 %v, p99 %v, want 0 < p50 <= p99", p50, p99)
@@ -205,9 +210,14 @@ func TestConnectionChurnDialsPerRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.RequestCount == 0 || b.ConnectionCount() != b.RequestCount() || b.TunnelCount() != b.RequestCount() {
-		t.Errorf("%d requests counted, %d served through %d tunnels on %d connections, want one connection per request",
-			r.RequestCount, b.RequestCount(), b.TunnelCount(), b.ConnectionCount())
+	if r.RequestCount == 0 {
+		t.Error("RequestCount = 0, want at least 1")
+	}
+	if got, want := b.ConnectionCount(), b.RequestCount(); got != want {
+		t.Errorf("ConnectionCount() = %d, want %d, one per request", got, want)
+	}
+	if got, want := b.TunnelCount(), b.RequestCount(); got != want {
+		t.Errorf("TunnelCount() = %d, want %d, one per request", got, want)
 	}
 }
 

@@ -12,9 +12,17 @@ func TestParseWrkOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.RequestCount != 1000 || r.RequestsPerSecond() != 500 || r.Latency.Quantile(0.99) != 900*time.Microsecond ||
-		r.Latency.Quantile(0.999) != 1200*time.Microsecond {
-		t.Errorf("parseOutput() = %+v, want 1000 requests at 500/s, with p99 900µs and p99.9 1.2ms", r)
+	if r.RequestCount != 1000 {
+		t.Errorf("RequestCount = %d, want 1000", r.RequestCount)
+	}
+	if got := r.RequestsPerSecond(); got != 500 {
+		t.Errorf("RequestsPerSecond() = %v, want 500", got)
+	}
+	if got := r.Latency.Quantile(0.99); got != 900*time.Microsecond {
+		t.Errorf("p99 = %v, want 900µs", got)
+	}
+	if got := r.Latency.Quantile(0.999); got != 1200*time.Microsecond {
+		t.Errorf("p99.9 = %v, want 1.2ms", got)
 	}
 	for name, out := range map[string]string{
 		"nothing":         before,

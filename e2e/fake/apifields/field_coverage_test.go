@@ -72,9 +72,12 @@ func readFieldCoverageTable(t *testing.T) map[string]fieldCoverageRow {
 			continue
 		}
 		columns := strings.Split(line, " | ")
-		if len(columns) != 3 || columns[2] == "" ||
-			!slices.Contains([]string{"fixture", "test", "unreachable", "unsupported", "untested"}, columns[1]) {
-			t.Fatalf("fields.txt:%d: want \"field, field | class | test or reason\", got %q", i+1, line)
+		if len(columns) != 3 || columns[2] == "" {
+			t.Fatalf(`fields.txt:%d: got %q, want "field, field | class | test or reason"`, i+1, line)
+		}
+		classes := []string{"fixture", "test", "unreachable", "unsupported", "untested"}
+		if !slices.Contains(classes, columns[1]) {
+			t.Fatalf("fields.txt:%d: class = %q, want one of %q", i+1, columns[1], classes)
 		}
 		for name := range strings.SplitSeq(columns[0], ", ") {
 			if _, ok := table[message+"."+name]; ok {

@@ -105,9 +105,11 @@ func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
 	for sent := 0; ; sent += 1000 {
 		w.availableBytes -= 1000
 		if n := w.recordBytesRead(1000); n > 0 {
-			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 || w.availableBytes != StreamWindowBytes {
-				t.Errorf("WINDOW_UPDATE = %d bytes with a window of %d, want about a third and a full window",
-					n, w.availableBytes)
+			if n < StreamWindowBytes/3 || n > StreamWindowBytes/3+2000 {
+				t.Errorf("WINDOW_UPDATE = %d bytes, want about a third of %d", n, StreamWindowBytes)
+			}
+			if w.availableBytes != StreamWindowBytes {
+				t.Errorf("availableBytes = %d, want %d", w.availableBytes, StreamWindowBytes)
 			}
 			return
 		}
@@ -166,7 +168,13 @@ func TestReadReturnsDataBeforeResetError(t *testing.T) {
 	})
 	got, err := io.ReadAll(s)
 	var reset *ResetError
-	if string(got) != "answer" || !errors.As(err, &reset) || reset.Code != http2.ErrCodeNo {
-		t.Errorf(`ReadAll() = %q, %v, want "answer" and a reset with NO_ERROR`, got, err)
+	if !errors.As(err, &reset) {
+		t.Fatalf("ReadAll() error = %v, want a ResetError", err)
+	}
+	if reset.Code != http2.ErrCodeNo {
+		t.Errorf("reset code = %v, want NO_ERROR", reset.Code)
+	}
+	if string(got) != "answer" {
+		t.Errorf(`ReadAll() = %q, want "answer"`, got)
 	}
 }

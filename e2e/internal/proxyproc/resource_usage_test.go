@@ -75,10 +75,18 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b[0] != 1 || m.PeakResidentBytes < size || m.ResidentBytes < size || m.AnonymousBytes < size ||
-		m.AnonymousBytes > m.ResidentBytes ||
-		m.ResidentBytes > m.PeakResidentBytes {
-		t.Errorf("MemoryOf() = %+v, want consistent values of at least %d bytes", m, size)
+	if b[0] != 1 { // also keeps b alive during the measurement
+		t.Errorf("b[0] = %d, want 1", b[0])
+	}
+	if m.PeakResidentBytes < size {
+		t.Errorf("PeakResidentBytes = %d, want at least %d", m.PeakResidentBytes, size)
+	}
+	if m.ResidentBytes < size || m.ResidentBytes > m.PeakResidentBytes {
+		t.Errorf("ResidentBytes = %d, want between %d and the peak, %d", m.ResidentBytes, size, m.PeakResidentBytes)
+	}
+	if m.AnonymousBytes < size || m.AnonymousBytes > m.ResidentBytes {
+		t.Errorf("AnonymousBytes = %d, want between %d and the resident size, %d",
+			m.AnonymousBytes, size, m.ResidentBytes)
 	}
 	if err := proxyproc.ResetPeakMemory(os.Getpid()); err != nil {
 		t.Error(err)

@@ -75,12 +75,24 @@ func TestVolumeFilesAreReadFromAPI(t *testing.T) {
 	ctx := context.Background()
 
 	got, err := source.read(ctx, configMap("root", false))
-	if err != nil || string(got["root-cert.pem"]) != "PEM" || len(got) != 2 {
-		t.Errorf("read() of the whole ConfigMap = %v, %v, want both keys", got, err)
+	if err != nil {
+		t.Fatalf("read() of the whole ConfigMap: %v", err)
+	}
+	if string(got["root-cert.pem"]) != "PEM" {
+		t.Errorf(`read() of the whole ConfigMap: root-cert.pem = %q, want "PEM"`, got["root-cert.pem"])
+	}
+	if len(got) != 2 {
+		t.Errorf("read() of the whole ConfigMap: files = %q, want two", got)
 	}
 	got, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "other", Path: "a/b"}))
-	if err != nil || string(got["a/b"]) != "o" || len(got) != 1 {
-		t.Errorf("read() of one key = %v, %v, want only a/b", got, err)
+	if err != nil {
+		t.Fatalf("read() of one key: %v", err)
+	}
+	if string(got["a/b"]) != "o" {
+		t.Errorf(`read() of one key: a/b = %q, want "o"`, got["a/b"])
+	}
+	if len(got) != 1 {
+		t.Errorf("read() of one key: files = %q, want one", got)
 	}
 	if _, err = source.read(ctx, configMap("root", false, corev1.KeyToPath{Key: "none", Path: "x"})); err == nil {
 		t.Error("read() of a missing key succeeded, want an error")

@@ -70,9 +70,14 @@ spec:
 		return nil
 	})
 	r := entry.GetRequest()
-	if r.GetPath() != "/logged" || r.GetRequestHeaders()["x-user"] != "alice" ||
-		entry.GetResponse().GetResponseCode().GetValue() != 200 {
-		t.Errorf("HTTP log entry = %v, want /logged with x-user: alice and status 200", entry)
+	if got := r.GetPath(); got != "/logged" {
+		t.Errorf(`logged path = %q, want "/logged"`, got)
+	}
+	if got := r.GetRequestHeaders()["x-user"]; got != "alice" {
+		t.Errorf(`logged x-user = %q, want "alice"`, got)
+	}
+	if got := entry.GetResponse().GetResponseCode().GetValue(); got != 200 {
+		t.Errorf("logged status = %d, want 200", got)
 	}
 	if got := entry.GetCommonProperties().GetUpstreamCluster(); !strings.HasPrefix(got, "inbound-vip|80|http|echo-v1") {
 		t.Errorf("upstream cluster = %q, want that of echo-v1", got)

@@ -91,9 +91,20 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 			return nil
 		})
 		outside, waypoint, inside := by["client CLIENT"], by["waypoint.default SERVER"], by["backend SERVER"]
-		if outside.ID == "" || waypoint.ParentID != outside.ID || inside.ParentID != waypoint.ID ||
-			inside.ID == waypoint.ID {
-			t.Errorf("%s: the trace does not join: %+v", path, by)
+		if outside.ID == "" {
+			t.Errorf("%s: spans = %+v, want one from the client", path, by)
+			continue
+		}
+		if waypoint.ParentID != outside.ID {
+			t.Errorf("%s: parent of the waypoint's span = %q, want the client's span %q",
+				path, waypoint.ParentID, outside.ID)
+		}
+		if inside.ParentID != waypoint.ID {
+			t.Errorf("%s: parent of the backend's span = %q, want the waypoint's span %q",
+				path, inside.ParentID, waypoint.ID)
+		}
+		if inside.ID == waypoint.ID {
+			t.Errorf("%s: the backend and the waypoint share the span ID %q, want different IDs", path, inside.ID)
 		}
 		if want := "shop.default.svc.cluster.local:80/*"; waypoint.Name != want || waypoint.Duration <= 0 {
 			t.Errorf("%s: the waypoint's span is %q, want %q, and took %d µs", path, waypoint.Name, want,

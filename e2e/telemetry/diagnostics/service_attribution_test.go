@@ -57,9 +57,15 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.calledService, r.wantCause, got)
 		}
 	}
-	if got.Backend != host(r.wantTapBackend) || got.RewrittenPath != r.wantTapRewrittenPath ||
-		(r.applicationStatus != "" && got.RespondedBy != "application") {
-		t.Errorf("unexpected live request: %+v", got)
+	if want := host(r.wantTapBackend); got.Backend != want {
+		t.Errorf("live request to %s: Backend = %q, want %q", r.calledService, got.Backend, want)
+	}
+	if got.RewrittenPath != r.wantTapRewrittenPath {
+		t.Errorf("live request to %s: RewrittenPath = %q, want %q",
+			r.calledService, got.RewrittenPath, r.wantTapRewrittenPath)
+	}
+	if r.applicationStatus != "" && got.RespondedBy != "application" {
+		t.Errorf(`live request to %s: RespondedBy = %q, want "application"`, r.calledService, got.RespondedBy)
 	}
 	fake.Eventually(t, "the route's counts", func() error {
 		var top admin.TopResponse

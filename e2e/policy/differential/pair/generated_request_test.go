@@ -69,10 +69,23 @@ func TestToAuthzRequest(t *testing.T) {
 		HeaderLines:   []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}},
 	}
 	view, ok := r.ToAuthzRequest(c, 80)
-	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() ||
-		view.DirectRemoteIP != loopback || view.Destination != proxied {
-		t.Errorf("ToAuthzRequest() = %+v, want H/b?c, with the proxied source and destination and a loopback peer",
-			view)
+	if !ok {
+		t.Fatal("ToAuthzRequest() rejected the request, want it converted")
+	}
+	if view.Path != "/b?c" {
+		t.Errorf(`Path = %q, want "/b?c"`, view.Path)
+	}
+	if view.Authority != "H" {
+		t.Errorf(`Authority = %q, want "H"`, view.Authority)
+	}
+	if view.SourceIP != proxied.Addr() {
+		t.Errorf("SourceIP = %v, want %v", view.SourceIP, proxied.Addr())
+	}
+	if view.DirectRemoteIP != loopback {
+		t.Errorf("DirectRemoteIP = %v, want %v", view.DirectRemoteIP, loopback)
+	}
+	if view.Destination != proxied {
+		t.Errorf("Destination = %v, want %v", view.Destination, proxied)
 	}
 	for i, want := range []string{"1", "2"} {
 		if got, ok := view.Headers.Header("x-a", i); !ok || got != want {

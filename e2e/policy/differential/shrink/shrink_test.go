@@ -49,10 +49,17 @@ func TestShrink(t *testing.T) {
 		if !faulty(got) {
 			t.Fatal("the shrunk case passes, want it to fail like the original")
 		}
-		if len(got.Request.HeaderLines) > 0 || got.Request.RequestTarget != "/%" || got.Request.Claims != nil ||
-			countPolicies(got.PolicySet) > 1 {
-			t.Errorf("stream %d: shrunk to %d policies and %+v, want one policy and a bare request for /%%",
-				i, countPolicies(got.PolicySet), got.Request)
+		if len(got.Request.HeaderLines) > 0 {
+			t.Errorf("stream %d: shrunk headers = %v, want none", i, got.Request.HeaderLines)
+		}
+		if got.Request.RequestTarget != "/%" {
+			t.Errorf("stream %d: shrunk request target = %q, want %q", i, got.Request.RequestTarget, "/%")
+		}
+		if got.Request.Claims != nil {
+			t.Errorf("stream %d: shrunk claims = %v, want nil", i, got.Request.Claims)
+		}
+		if n := countPolicies(got.PolicySet); n > 1 {
+			t.Errorf("stream %d: shrunk to %d policies, want at most 1", i, n)
 		}
 	}
 	if shrunk < 5 {
