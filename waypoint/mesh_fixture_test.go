@@ -146,7 +146,7 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 				m.t.Errorf("the server failed: %v", err)
 			}
 		case <-time.After(20 * time.Second):
-			m.t.Error("the server does not end")
+			m.t.Error("the server did not exit within 20s of being stopped")
 		}
 	})
 	testutil.Eventually(m.t, "ready", func() error { return s.Ready() })

@@ -168,7 +168,7 @@ func (s *fakeSDSStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
 // version, and that an invalid secret is NACKed with the reason and the last
 // good version.
 func TestSDSAckAndNack(t *testing.T) {
-	type answers = []*discoveryv3.DiscoveryResponse
+	type responses = []*discoveryv3.DiscoveryResponse
 	good, bad := newSDSResponse("1", &tlsv3.Secret{Name: "a"}), newSDSResponse("2", &tlsv3.Secret{Name: "b"})
 	const subscribe, ack, nack, gone = "//OK/", "1/n1/OK/",
 		`/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
@@ -180,16 +180,16 @@ func TestSDSAckAndNack(t *testing.T) {
 	}{
 		"no stream":                  {fakeSDSStream{closed: true}, nil, false, "no connection"},
 		"it ends before the request": {fakeSDSStream{}, nil, false, gone},
-		"it ends without an answer":  {fakeSDSStream{maxSends: 9}, []string{subscribe}, false, gone},
+		"it ends without a response": {fakeSDSStream{maxSends: 9}, []string{subscribe}, false, gone},
 		"a bad secret": {
-			fakeSDSStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone,
+			fakeSDSStream{maxSends: 9, responses: responses{bad}}, []string{subscribe, nack}, false, gone,
 		},
 		"a good one, then a bad one": {
-			fakeSDSStream{maxSends: 9, responses: answers{good, bad}},
+			fakeSDSStream{maxSends: 9, responses: responses{good, bad}},
 			[]string{subscribe, ack, "1" + nack}, true, gone,
 		},
 		"it ends before the confirmation": {
-			fakeSDSStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone,
+			fakeSDSStream{maxSends: 1, responses: responses{good}}, []string{subscribe}, true, gone,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -241,8 +241,11 @@ func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 					ServiceAccount: "c",
 				},
 			})).String()
-			if d := time.Since(start); d != c.waits || !strings.HasPrefix(got, c.source) {
-				t.Errorf("%q after %v, want %q after %v", got, d, c.source, c.waits)
+			if d := time.Since(start); d != c.waits {
+				t.Errorf("socket appears after %v: NewSource() took %v, want %v", c.appearsAfter, d, c.waits)
+			}
+			if !strings.HasPrefix(got, c.source) {
+				t.Errorf("socket appears after %v: NewSource() = %q, want prefix %q", c.appearsAfter, got, c.source)
 			}
 			if !server.Stop() {
 				wantError(t, (<-listening).Close(), "")

@@ -48,7 +48,11 @@ func TestRecordReaderStopsAtEachRecord(t *testing.T) {
 		}
 	}
 	if !bytes.Equal(got, stream) {
-		t.Error("the data that was read differs from the data that was sent")
+		i := 0
+		for i < len(stream) && got[i] == stream[i] {
+			i++
+		}
+		t.Errorf("the %d bytes read differ from the %d bytes sent, starting at offset %d", len(got), len(stream), i)
 	}
 	if r.buf != nil {
 		t.Error("the reader holds a buffer although it has no data")
