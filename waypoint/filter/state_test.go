@@ -87,16 +87,27 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	m.Set("a", "k", structpb.NewStringValue("v"))
 	m.Merge("a", &structpb.Struct{Fields: map[string]*structpb.Value{"s": structpb.NewStructValue(&structpb.Struct{
 		Fields: map[string]*structpb.Value{"deep": structpb.NewNumberValue(1)}})}})
-	if m.Get("a", "k").GetStringValue() != "v" || m.Get("a", "s", "deep").GetNumberValue() != 1 ||
-		m.Get("a", "k", "no") != nil {
-		t.Errorf(`metadata = %v, want k = "v" and s.deep = 1`, m.NamespaceAsStruct("a"))
+	if got := m.Get("a", "k").GetStringValue(); got != "v" {
+		t.Errorf(`a.k = %q, want "v"`, got)
+	}
+	if got := m.Get("a", "s", "deep").GetNumberValue(); got != 1 {
+		t.Errorf("a.s.deep = %v, want 1", got)
+	}
+	if got := m.Get("a", "k", "no"); got != nil {
+		t.Errorf("a.k.no = %v, want nil", got)
 	}
 	if m.Get("a").GetStructValue() != m.NamespaceAsStruct("a") || m.NamespaceAsStruct("b") != nil {
 		t.Error("Get() with an empty path differs from NamespaceAsStruct(), or a missing namespace is not nil")
 	}
 	m.Reset()
-	if m.Get("a", "k") != nil || m.Get("a") != nil || m.NamespaceAsStruct("a") != nil {
-		t.Errorf("metadata after Reset = %v, want none", m.NamespaceAsStruct("a"))
+	if got := m.Get("a", "k"); got != nil {
+		t.Errorf(`Get("a", "k") after Reset = %v, want nil`, got)
+	}
+	if got := m.Get("a"); got != nil {
+		t.Errorf(`Get("a") after Reset = %v, want nil`, got)
+	}
+	if got := m.NamespaceAsStruct("a"); got != nil {
+		t.Errorf(`NamespaceAsStruct("a") after Reset = %v, want nil`, got)
 	}
 	for i := range 2 * maxReusedMetadata {
 		m.SetString(strconv.Itoa(i), "k", "v")

@@ -63,10 +63,17 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 			action := f.Request(x)
 			r := x.TakeReply()
 			if c.user == "" {
-				if action != filter.Stop || r.Status != 401 || r.Details != c.details ||
-					!strings.HasPrefix(r.Headers[1], `Basic realm="`) {
-					t.Errorf("action %v, reply %+v, want Stop and a 401 with %v and a Basic challenge",
-						action, r, c.details)
+				if action != filter.Stop {
+					t.Fatalf("Request() = %v, want Stop", action)
+				}
+				if r.Status != 401 {
+					t.Errorf("status = %d, want 401", r.Status)
+				}
+				if r.Details != c.details {
+					t.Errorf("details = %q, want %q", r.Details, c.details)
+				}
+				if want := `Basic realm="`; !strings.HasPrefix(r.Headers[1], want) {
+					t.Errorf("challenge = %q, want prefix %q", r.Headers[1], want)
 				}
 				return
 			}

@@ -164,10 +164,20 @@ func TestRejectionNamesClientAndLimit(t *testing.T) {
 		f.Request(x)
 		r := x.TakeReply()
 		code, _ := r.GRPCStatus.Code()
-		if r.Status != 429 || code != 8 || r.ResponseFlag != telemetry.FlagRateLimited ||
-			r.Cause != failures.RateLimited ||
-			r.Reason != want {
-			t.Errorf("%s: got %+v, want the reason %q", config, r, want)
+		if r.Status != 429 {
+			t.Errorf("%s: status = %d, want 429", config, r.Status)
+		}
+		if code != 8 {
+			t.Errorf("%s: gRPC status = %d, want 8", config, code)
+		}
+		if want := telemetry.FlagRateLimited; r.ResponseFlag != want {
+			t.Errorf("%s: response flag = %v, want %v", config, r.ResponseFlag, want)
+		}
+		if r.Cause != failures.RateLimited {
+			t.Errorf("%s: cause = %v, want %v", config, r.Cause, failures.RateLimited)
+		}
+		if r.Reason != want {
+			t.Errorf("%s: reason = %q, want %q", config, r.Reason, want)
 		}
 	}
 }
@@ -186,9 +196,15 @@ func TestCountersAndDryRunLog(t *testing.T) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
 	all := r.eventLog.Summaries()
-	if len(all) != 1 || all[0].Count != 2 ||
-		!strings.Contains(fmt.Sprint(all[0].LatestSampleEvent), "sa/front exceeded the rate limit trial") {
-		t.Errorf("events = %+v, want two dry-run events for sa/front", all)
+	if len(all) != 1 {
+		t.Fatalf("Summaries() = %+v, want one", all)
+	}
+	if all[0].Count != 2 {
+		t.Errorf("dry-run events = %d, want 2", all[0].Count)
+	}
+	const wantEvent = "sa/front exceeded the rate limit trial"
+	if got := fmt.Sprint(all[0].LatestSampleEvent); !strings.Contains(got, wantEvent) {
+		t.Errorf("latest event = %q, want it to contain %q", got, wantEvent)
 	}
 	runtime.KeepAlive(f)
 }

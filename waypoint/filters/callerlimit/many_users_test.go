@@ -88,8 +88,14 @@ func TestFullTableIsReportedAsOverload(t *testing.T) {
 			if grown := heap() - before; allowed < want || grown > memory*3/100 {
 				t.Errorf("%d users took %d of %d bytes, want at least %d users in 3%%", allowed, grown, memory, want)
 			}
-			if reply.Status != 503 || reply.Cause != failures.Overload || !strings.Contains(reply.Reason, "no room") {
-				t.Errorf("a new user of a full table got %+v, want a 503 that names the cause", reply)
+			if reply.Status != 503 {
+				t.Errorf("new user of a full table: status = %d, want 503", reply.Status)
+			}
+			if reply.Cause != failures.Overload {
+				t.Errorf("new user of a full table: cause = %v, want %v", reply.Cause, failures.Overload)
+			}
+			if !strings.Contains(reply.Reason, "no room") {
+				t.Errorf(`new user of a full table: reason = %q, want it to contain "no room"`, reply.Reason)
 			}
 			for series, n := range r.ExceededCounts {
 				if n != 0 {

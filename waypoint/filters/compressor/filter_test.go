@@ -159,8 +159,14 @@ func TestAcceptEncodingSelectionMatchesEnvoy(t *testing.T) {
 		x, h := roundTrip(t, chain, accept, 1000)
 		got, _ := h.Get("content-encoding")
 		vary, _ := h.Get("vary")
-		if _, length := h.Get("content-length"); got != want || vary != "Accept-Encoding" || length != (want == "") {
-			t.Errorf("%q: %q, want %q; vary %q, content-length is there: %v", accept, got, want, vary, length)
+		if got != want {
+			t.Errorf("accept-encoding %q: content-encoding = %q, want %q", accept, got, want)
+		}
+		if vary != "Accept-Encoding" {
+			t.Errorf(`accept-encoding %q: vary = %q, want "Accept-Encoding"`, accept, vary)
+		}
+		if _, length := h.Get("content-length"); length != (want == "") {
+			t.Errorf("accept-encoding %q: content-length present = %v, want %v", accept, length, want == "")
 		}
 		callFinishOnFilters(chain, x)
 	}

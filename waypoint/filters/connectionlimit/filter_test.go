@@ -20,8 +20,14 @@ func TestConnectionsAboveLimitAreRejected(t *testing.T) {
 		t.Fatal("Connect() within the limit of two was denied, want it allowed")
 	}
 	d := connect(3)
-	if d == nil || d.TerminationDetails != "over_connection_limit" || d.CloseDelay.Seconds() != 1 {
-		t.Fatalf("third Connect() = %+v, want over_connection_limit with a delay of 1s", d)
+	if d == nil {
+		t.Fatal("third Connect() was allowed, want a denial")
+	}
+	if want := "over_connection_limit"; d.TerminationDetails != want {
+		t.Fatalf("TerminationDetails = %q, want %q", d.TerminationDetails, want)
+	}
+	if d.CloseDelay.Seconds() != 1 {
+		t.Fatalf("CloseDelay = %v, want 1s", d.CloseDelay)
 	}
 	end(1)
 	if connect(4) == nil {

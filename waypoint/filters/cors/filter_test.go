@@ -34,8 +34,14 @@ func roundTrip(
 	preflight = f.Request(x) == filter.Stop
 	if preflight {
 		r := x.TakeReply()
-		if r.Status != 200 || r.Body != "" || r.Details != "cors_response" {
-			t.Errorf("reply = %+v, want an empty 200 with cors_response", r)
+		if r.Status != 200 {
+			t.Errorf("preflight status = %d, want 200", r.Status)
+		}
+		if r.Body != "" {
+			t.Errorf("preflight body = %q, want none", r.Body)
+		}
+		if r.Details != "cors_response" {
+			t.Errorf(`preflight details = %q, want "cors_response"`, r.Details)
 		}
 		for i := 0; i < len(r.Headers); i += 2 {
 			x.Response.Fields.Append(r.Headers[i], r.Headers[i+1])

@@ -315,9 +315,17 @@ func TestRequestBodyLimit(t *testing.T) {
 			checks := e.requests()
 			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
 			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
-		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge ||
-			r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
-			t.Errorf(`%+v: reply = %+v, want 413 with cause AuthorizationLimit and reason "3"`, c, r)
+		} else {
+			r := x.TakeReply()
+			if want := http.StatusRequestEntityTooLarge; r.Status != want {
+				t.Errorf("%+v: status = %d, want %d", c, r.Status, want)
+			}
+			if want := failures.AuthorizationLimit; r.Cause != want {
+				t.Errorf("%+v: cause = %v, want %v", c, r.Cause, want)
+			}
+			if r.Reason != "3" {
+				t.Errorf(`%+v: reason = %q, want "3"`, c, r.Reason)
+			}
 		}
 		if got != c.want {
 			t.Errorf("%+v: checked body = %q, want %q", c, got, c.want)

@@ -80,10 +80,15 @@ func TestServiceFailureIsReportedAsProblem(t *testing.T) {
 			e.deps.Outages = &callout.OutageTracker{}
 			runCheck()
 			p := e.deps.Outages.Problems()
-			if len(p) != 1 || p[0].AffectedScope != "cluster http" ||
-				(p[0].TrafficImpact == problems.ServesAll) != open {
-				t.Errorf(`%s%s: Problems() = %+v, want one for "cluster http" with serves all = %v`,
-					name, config, p, open)
+			if len(p) != 1 {
+				t.Errorf("%s%s: Problems() = %+v, want one", name, config, p)
+				continue
+			}
+			if p[0].AffectedScope != "cluster http" {
+				t.Errorf(`%s%s: AffectedScope = %q, want "cluster http"`, name, config, p[0].AffectedScope)
+			}
+			if (p[0].TrafficImpact == problems.ServesAll) != open {
+				t.Errorf("%s%s: TrafficImpact = %v, want ServesAll = %v", name, config, p[0].TrafficImpact, open)
 			}
 		}
 	}
@@ -132,9 +137,21 @@ func TestConnectionDenialReason(t *testing.T) {
 	} {
 		e.setResponse(c.response)
 		d := e.checkConnection(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")
-		if d == nil || d.Cause != c.cause || d.AuthzDecision.Detail != c.detail+d.Reason ||
-			!strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") || d.AuthzDecision.Allowed {
-			t.Errorf("denial = %+v, want %+v", d, c)
+		if d == nil {
+			t.Errorf("%s %s: the connection was allowed, want a denial", c.cluster, c.response)
+			continue
+		}
+		if d.Cause != c.cause {
+			t.Errorf("%s %s: cause = %v, want %v", c.cluster, c.response, d.Cause, c.cause)
+		}
+		if want := c.detail + d.Reason; d.AuthzDecision.Detail != want {
+			t.Errorf("%s %s: detail = %q, want %q", c.cluster, c.response, d.AuthzDecision.Detail, want)
+		}
+		if !strings.Contains(d.Reason, c.reason) || (d.Reason == "") != (c.reason == "") {
+			t.Errorf("%s %s: reason = %q, want %q", c.cluster, c.response, d.Reason, c.reason)
+		}
+		if d.AuthzDecision.Allowed {
+			t.Errorf("%s %s: Allowed = true, want false", c.cluster, c.response)
 		}
 	}
 }
@@ -209,10 +226,14 @@ func TestPrincipalsFromTLS(t *testing.T) {
 		checks := e.requests()
 		for _, q := range checks[len(checks)-2:] {
 			from, to := q.GetAttributes().GetSource(), q.GetAttributes().GetDestination()
-			if from.GetPrincipal() != "spiffe://client" || to.GetPrincipal() != "spiffe://server" ||
-				from.GetCertificate() != want {
-				t.Errorf("%s: source = %v, destination = %v, want the TLS principals and certificate %q",
-					config, from, to, want)
+			if got := from.GetPrincipal(); got != "spiffe://client" {
+				t.Errorf(`%s: source principal = %q, want "spiffe://client"`, config, got)
+			}
+			if got := to.GetPrincipal(); got != "spiffe://server" {
+				t.Errorf(`%s: destination principal = %q, want "spiffe://server"`, config, got)
+			}
+			if got := from.GetCertificate(); got != want {
+				t.Errorf("%s: source certificate = %q, want %q", config, got, want)
 			}
 		}
 	}

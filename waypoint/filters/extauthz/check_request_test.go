@@ -45,8 +45,14 @@ func TestCheckRequestAttributes(t *testing.T) {
 		checks := e.requests()
 		a := checks[len(checks)-1].GetAttributes()
 		h := a.GetRequest().GetHttp()
-		if h.GetPath() != "/!" || a.GetSource().GetService() != "web!" || h.GetHeaders()["x-a"] != "1,€!" {
-			t.Errorf(`attributes = %+v, want invalid UTF-8 replaced with "!" in the path, source service and x-a`, a)
+		if got := h.GetPath(); got != "/!" {
+			t.Errorf(`path = %q, want "/!"`, got)
+		}
+		if got := a.GetSource().GetService(); got != "web!" {
+			t.Errorf(`source service = %q, want "web!"`, got)
+		}
+		if got := h.GetHeaders()["x-a"]; got != "1,€!" {
+			t.Errorf(`x-a = %q, want "1,€!"`, got)
 		}
 		var got []string
 		for name, is := range map[string]bool{
@@ -103,13 +109,24 @@ func TestConnectionCheckAttributes(t *testing.T) {
 		}
 		checks := e.requests()
 		a := checks[len(checks)-1].GetAttributes()
-		if a.GetDestination().GetService() != "shop.example" || a.GetSource().GetAddress() != nil ||
-			a.GetDestination().GetAddress().GetSocketAddress().GetPortValue() != 80 ||
-			(a.GetTlsSession().GetSni() == "shop.example") != want ||
-			(a.GetMetadataContext().GetFilterMetadata()["mine"] != nil) != want ||
-			len(a.GetMetadataContext().GetFilterMetadata()) > 1 {
-			t.Errorf("%s: attributes = %+v, want shop.example:80, no source address, and SNI and metadata = %v",
-				config, a, want)
+		if got := a.GetDestination().GetService(); got != "shop.example" {
+			t.Errorf(`%s: destination service = %q, want "shop.example"`, config, got)
+		}
+		if got := a.GetSource().GetAddress(); got != nil {
+			t.Errorf("%s: source address = %v, want nil", config, got)
+		}
+		if got := a.GetDestination().GetAddress().GetSocketAddress().GetPortValue(); got != 80 {
+			t.Errorf("%s: destination port = %d, want 80", config, got)
+		}
+		if sni := a.GetTlsSession().GetSni(); (sni == "shop.example") != want {
+			t.Errorf("%s: SNI = %q, want shop.example included = %v", config, sni, want)
+		}
+		namespaces := a.GetMetadataContext().GetFilterMetadata()
+		if (namespaces["mine"] != nil) != want {
+			t.Errorf("%s: metadata = %v, want namespace mine included = %v", config, namespaces, want)
+		}
+		if len(namespaces) > 1 {
+			t.Errorf("%s: metadata = %v, want at most one namespace", config, namespaces)
 		}
 	}
 }

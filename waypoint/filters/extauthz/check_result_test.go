@@ -55,8 +55,14 @@ func TestHTTPServiceStatusCodes(t *testing.T) {
 		x := New("GET", "/")
 		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
 		r := x.TakeReply()
-		if passed != (want.details == "") || r.Details != want.details || r.Status != want.client {
-			t.Errorf("status %d: allowed = %v with reply %+v, want %+v", status, passed, r, want)
+		if passed != (want.details == "") {
+			t.Errorf("service status %d: allowed = %v, want %v", status, passed, want.details == "")
+		}
+		if r.Details != want.details {
+			t.Errorf("service status %d: details = %q, want %q", status, r.Details, want.details)
+		}
+		if r.Status != want.client {
+			t.Errorf("service status %d: reply status = %d, want %d", status, r.Status, want.client)
 		}
 		got := filterWithHTTPService(t, service,
 			`,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue

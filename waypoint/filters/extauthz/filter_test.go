@@ -194,15 +194,28 @@ func TestServiceFailureDeniesByDefault(t *testing.T) {
 			t.Fatalf("%s %s: Request() continued, want Stop", c.cluster, c.response)
 		}
 		r := x.TakeReply()
-		if r.Status != c.status || r.Details != c.details ||
-			r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
-			t.Errorf("%s %s: reply = %+v, want %v with %v and the UAEX flag",
-				c.cluster, c.response, r, c.status, c.details)
+		if r.Status != c.status {
+			t.Errorf("%s %s: status = %d, want %d", c.cluster, c.response, r.Status, c.status)
+		}
+		if r.Details != c.details {
+			t.Errorf("%s %s: details = %q, want %q", c.cluster, c.response, r.Details, c.details)
+		}
+		if r.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
+			t.Errorf("%s %s: response flag = %v, want UAEX", c.cluster, c.response, r.ResponseFlag)
 		}
 		a := &x.Record.Authz
-		if a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" || !strings.Contains(a.Reason(), "service") {
-			t.Errorf("%s %s: recorded decision = %+v, want a CUSTOM denial that mentions the service",
-				c.cluster, c.response, a)
+		if a.Verdict == nil {
+			t.Errorf("%s %s: no decision was recorded, want a denial", c.cluster, c.response)
+			continue
+		}
+		if a.Allowed {
+			t.Errorf("%s %s: recorded Allowed = true, want false", c.cluster, c.response)
+		}
+		if a.Action != "CUSTOM" {
+			t.Errorf(`%s %s: recorded action = %q, want "CUSTOM"`, c.cluster, c.response, a.Action)
+		}
+		if !strings.Contains(a.Reason(), "service") {
+			t.Errorf("%s %s: recorded reason = %q, want it to mention the service", c.cluster, c.response, a.Reason())
 		}
 		x = New("GET", "/")
 		passes := e.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(x) == filter.Continue
@@ -279,10 +292,14 @@ func TestShadowMode(t *testing.T) {
 	}
 	var counted strings.Builder
 	err := e.deps.AuthzDecisionMetrics.WritePrometheus(&counted)
-	if err != nil ||
-		strings.Count(counted.String(), "enforced") != 1 ||
-		!strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
-		t.Errorf("metrics = %v (error: %v), want one enforced series and a dry-run denial", counted.String(), err)
+	if err != nil {
+		t.Fatalf("WritePrometheus(): %v", err)
+	}
+	if n := strings.Count(counted.String(), "enforced"); n != 1 {
+		t.Errorf("got %d enforced series, want 1:\n%s", n, counted.String())
+	}
+	if want := `result="denied",enforcement="dry_run"`; !strings.Contains(counted.String(), want) {
+		t.Errorf("metrics do not contain %s:\n%s", want, counted.String())
 	}
 }
 
@@ -385,10 +402,20 @@ func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
 	q := c.PendingChecks[0]
 	e.setResponse(`{"status":{"code":7}}`)
 	d := q.CallService(t.Context())
-	if d == nil || d.ResponseCodeDetails != responseCodeDetailsDenied ||
-		d.ResponseFlag != telemetry.FlagUnauthorizedExternalService ||
-		d.AuthzDecision.Policy != "shop/ask" || d.AuthzDecision.Rule != "2" {
-		t.Errorf("denial = %+v, want %v with the UAEX flag, by rule 2 of shop/ask", d, responseCodeDetailsDenied)
+	if d == nil {
+		t.Fatal("CallService() allowed the connection, want a denial")
+	}
+	if want := responseCodeDetailsDenied; d.ResponseCodeDetails != want {
+		t.Errorf("details = %q, want %q", d.ResponseCodeDetails, want)
+	}
+	if d.ResponseFlag != telemetry.FlagUnauthorizedExternalService {
+		t.Errorf("response flag = %v, want UAEX", d.ResponseFlag)
+	}
+	if d.AuthzDecision.Policy != "shop/ask" {
+		t.Errorf(`policy = %q, want "shop/ask"`, d.AuthzDecision.Policy)
+	}
+	if d.AuthzDecision.Rule != "2" {
+		t.Errorf(`rule = %q, want "2"`, d.AuthzDecision.Rule)
 	}
 	e.setResponse(`bad`)
 	if d = q.CallService(t.Context()); d == nil || d.ResponseCodeDetails != responseCodeDetailsError {

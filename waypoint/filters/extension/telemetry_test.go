@@ -39,8 +39,14 @@ func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 		}
 		filtertest.GetFakeCallbacks(x).EndRequest()
 		got := span.SpanContext()
-		if got.TraceID().String() != want || got.SpanID().String() != x.Record.SpanID || !got.IsSampled() {
-			t.Errorf("got span context %v, want trace %s", got, want)
+		if got.TraceID().String() != want {
+			t.Errorf("trace ID = %s, want %s", got.TraceID(), want)
+		}
+		if got.SpanID().String() != x.Record.SpanID {
+			t.Errorf("span ID = %s, want %s", got.SpanID(), x.Record.SpanID)
+		}
+		if !got.IsSampled() {
+			t.Errorf("the span of trace %s is not sampled, want it sampled", want)
 		}
 		// otelhttp creates its span with this provider.
 		if span.TracerProvider() != otel.GetTracerProvider() {

@@ -194,9 +194,11 @@ func TestProcessorResponsesAreAppliedToRequest(t *testing.T) {
 				t.Errorf("the record has the tolerated failure %+v; want one: %t", got, want)
 			}
 			GetFakeCallbacks(x).EndRequest()
-			if status != c.status || !strings.HasPrefix(body, c.body) || (c.body == "" && body != "") {
-				t.Errorf("%d %q, want %d %q; the service was shown %v", status, body, c.status, c.body,
-					p.receivedMessages)
+			if status != c.status {
+				t.Errorf("status = %d, want %d; the service received %v", status, c.status, p.receivedMessages)
+			}
+			if !strings.HasPrefix(body, c.body) || (c.body == "" && body != "") {
+				t.Errorf("body = %q, want %q; the service received %v", body, c.body, p.receivedMessages)
 			}
 			<-p.streamEnded // the processor sees the stream end
 		})

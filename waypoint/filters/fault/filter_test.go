@@ -81,9 +81,17 @@ func TestAbortRepliesWithConfiguredStatus(t *testing.T) {
 		t.Fatalf("Request() = %v, want Stop", a)
 	}
 	got := x.TakeReply()
-	if got.Status != 418 || got.Body != "fault filter abort" || got.Details != "fault_filter_abort" ||
-		got.ResponseFlag != telemetry.FlagFaultInjected {
-		t.Errorf(`reply = %+v, want 418 "fault filter abort" with the FI flag`, got)
+	if got.Status != 418 {
+		t.Errorf("status = %d, want 418", got.Status)
+	}
+	if got.Body != "fault filter abort" {
+		t.Errorf(`body = %q, want "fault filter abort"`, got.Body)
+	}
+	if got.Details != "fault_filter_abort" {
+		t.Errorf(`details = %q, want "fault_filter_abort"`, got.Details)
+	}
+	if want := telemetry.FlagFaultInjected; got.ResponseFlag != want {
+		t.Errorf("response flag = %v, want %v", got.ResponseFlag, want)
 	}
 	if x.Metadata.Get("envoy.filters.http.fault", "why").GetStringValue() != "test" {
 		t.Error("filter_metadata was not written")
@@ -98,8 +106,17 @@ func TestGRPCAbort(t *testing.T) {
 	x, a := newFixture(t).sendRequest(t, `{"abort":{"grpc_status":14,"response_body":"mine",`+hundredPercentJSON+`}}`)
 	got := x.TakeReply()
 	code, ok := got.GRPCStatus.Code()
-	if a != filter.Stop || !ok || code != 14 || got.Status != 200 || got.Body != "mine" {
-		t.Errorf(`Request() = %v with reply %+v, want Stop, status 200, gRPC status 14 and body "mine"`, a, got)
+	if a != filter.Stop {
+		t.Errorf("Request() = %v, want Stop", a)
+	}
+	if !ok || code != 14 {
+		t.Errorf("GRPCStatus.Code() = %d, %v, want 14, true", code, ok)
+	}
+	if got.Status != 200 {
+		t.Errorf("status = %d, want 200", got.Status)
+	}
+	if got.Body != "mine" {
+		t.Errorf(`body = %q, want "mine"`, got.Body)
 	}
 }
 
@@ -108,8 +125,14 @@ func TestDelayThenAbort(t *testing.T) {
 	config := `{"delay":{"fixed_delay":"2s",` + hundredPercentJSON + `},"abort":{"http_status":503,` +
 		hundredPercentJSON + `}}`
 	x, a := f.sendRequest(t, config)
-	if a != filter.Stop || f.totalDelay != 2*time.Second || x.Record.Flags.String() != "DI,FI" {
-		t.Errorf("Request() = %v after %v, flags %v, want Stop after 2s with DI,FI", a, f.totalDelay, x.Record.Flags)
+	if a != filter.Stop {
+		t.Errorf("Request() = %v, want Stop", a)
+	}
+	if f.totalDelay != 2*time.Second {
+		t.Errorf("delay = %v, want 2s", f.totalDelay)
+	}
+	if got := x.Record.Flags.String(); got != "DI,FI" {
+		t.Errorf(`response flags = %q, want "DI,FI"`, got)
 	}
 	f.expectStats(t, map[string]uint64{"aborts_injected": 1, "delays_injected": 1, "active_faults": 1})
 	f.faultFilter.Finish(x)
@@ -166,8 +189,14 @@ func TestHeaderControlledFaults(t *testing.T) {
 	}
 	f.randomValues = []uint64{10}
 	x, a := f.sendRequest(t, config, "x-envoy-fault-delay-request: 1500", "x-envoy-fault-abort-request: 429")
-	if got := x.TakeReply(); a != filter.Stop || f.totalDelay != 1500*time.Millisecond || got.Status != 429 {
-		t.Errorf("Request() = %v after %v: %+v, want a 429 after 1.5s", a, f.totalDelay, got)
+	if a != filter.Stop {
+		t.Errorf("Request() with fault headers = %v, want Stop", a)
+	}
+	if f.totalDelay != 1500*time.Millisecond {
+		t.Errorf("delay = %v, want 1.5s", f.totalDelay)
+	}
+	if got := x.TakeReply().Status; got != 429 {
+		t.Errorf("status = %d, want 429", got)
 	}
 	f.randomValues = []uint64{10}
 	x, _ = f.sendRequest(t, config, "x-envoy-fault-abort-grpc-request: 3", "x-envoy-fault-abort-request: 429")

@@ -25,9 +25,14 @@ func TestPooledCallStateIsReset(t *testing.T) {
 	f.Response(x)
 	pass("\x00\x00\x00")
 	f.Finish(x)
-	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.PrivateData(f) != nil {
-		t.Errorf("got %d messages with leftover state %v, %v, want 2 and none",
-			x.Record.RequestMessages, x.GRPCMessages, x.PrivateData(f))
+	if x.Record.RequestMessages != 2 {
+		t.Errorf("RequestMessages = %d, want 2", x.Record.RequestMessages)
+	}
+	if x.GRPCMessages != nil {
+		t.Errorf("GRPCMessages after Finish = %v, want nil", x.GRPCMessages)
+	}
+	if got := x.PrivateData(f); got != nil {
+		t.Errorf("PrivateData() after Finish = %v, want nil", got)
 	}
 	c.messageCounts.ReuseGeneration.Store(0) // changes with each reuse, by design
 	for _, direction := range []*frameCounter{&c.requestFrames, &c.responseFrames} {

@@ -219,8 +219,14 @@ func TestFailedJWKSFetchDelaysNextFetch(t *testing.T) {
 					r.Cause, r.Reason)
 			}
 			p := s.outages.Problems()
-			if len(p) != 1 || p[0].TrafficImpact != problems.ServesNone || !strings.Contains(p[0].Error, want) {
-				t.Errorf("problems %+v, want %q", p, want)
+			if len(p) != 1 {
+				t.Fatalf("Problems() = %+v, want one that contains %q", p, want)
+			}
+			if p[0].TrafficImpact != problems.ServesNone {
+				t.Errorf("TrafficImpact = %v, want %v", p[0].TrafficImpact, problems.ServesNone)
+			}
+			if !strings.Contains(p[0].Error, want) {
+				t.Errorf("problem's error = %q, want it to contain %q", p[0].Error, want)
 			}
 			failed := time.Since(s.startTime)
 			s.setResponse(http.StatusOK, s.jwksJSON(t, "HS256"))

@@ -98,9 +98,14 @@ func TestForgedClaimHeadersAreRemoved(t *testing.T) {
 		x := New("GET", "/", name+": 1")
 		got := runFilter(f, x)
 		_, there := x.Request.Get(name)
-		if got != "" || there == forged || (GetFakeCallbacks(x).ClearRouteCalls == 1) != forged {
-			t.Errorf("%s: reply = %q, header present = %t, ClearRouteCalls = %d, want removed and cleared = %v",
-				name, got, there, GetFakeCallbacks(x).ClearRouteCalls, forged)
+		if got != "" {
+			t.Errorf("%s: reply = %q, want none", name, got)
+		}
+		if there == forged {
+			t.Errorf("%s: header present = %t, want %t", name, there, !forged)
+		}
+		if n := GetFakeCallbacks(x).ClearRouteCalls; (n == 1) != forged {
+			t.Errorf("%s: ClearRouteCalls = %d, want route cleared once = %t", name, n, forged)
 		}
 	}
 }

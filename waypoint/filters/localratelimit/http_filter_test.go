@@ -142,9 +142,14 @@ func TestBucketLimitsAndRefills(t *testing.T) {
 		t.Fatal("Request() over the limit did not return Stop")
 	}
 	r := x.TakeReply()
-	if r.Body != "local_rate_limited" || r.Details != "local_rate_limited" ||
-		r.ResponseFlag != telemetry.FlagRateLimited {
-		t.Errorf("reply = %+v, want local_rate_limited with the RL flag", r)
+	if r.Body != "local_rate_limited" {
+		t.Errorf(`body = %q, want "local_rate_limited"`, r.Body)
+	}
+	if r.Details != "local_rate_limited" {
+		t.Errorf(`details = %q, want "local_rate_limited"`, r.Details)
+	}
+	if want := telemetry.FlagRateLimited; r.ResponseFlag != want {
+		t.Errorf("response flag = %v, want %v", r.ResponseFlag, want)
 	}
 }
 

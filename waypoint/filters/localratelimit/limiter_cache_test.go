@@ -54,9 +54,11 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		w.expectEqual(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
 	}
 	used, counted := heapAlloc()-before, f.rateLimitSettings.limiters.perConnBytes.Load()
-	if used > 2*maxConnLimiterBytes || counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
-		t.Errorf("300 connections with 500 users each hold %d bytes with %d counted, want close to %v",
-			used, counted, maxConnLimiterBytes)
+	if used > 2*maxConnLimiterBytes {
+		t.Errorf("300 connections with 500 users each hold %d bytes, want at most %d", used, 2*maxConnLimiterBytes)
+	}
+	if counted > maxConnLimiterBytes || counted < maxConnLimiterBytes/2 {
+		t.Errorf("counted bytes = %d, want %d to %d", counted, maxConnLimiterBytes/2, maxConnLimiterBytes)
 	}
 	runtime.KeepAlive(f)
 }

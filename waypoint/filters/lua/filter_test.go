@@ -129,10 +129,20 @@ func TestRespondSendsLocalReply(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	action := f.Request(x)
 	r := x.TakeReply()
-	if action != filter.Stop || r.Status != 403 || r.Body != "no" ||
-		fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
-		t.Errorf(`action %v, reply %+v, log %s, want Stop with 403 "no", two x-why headers and an empty log`,
-			action, r, log)
+	if action != filter.Stop {
+		t.Errorf("Request() = %v, want Stop", action)
+	}
+	if r.Status != 403 {
+		t.Errorf("status = %d, want 403", r.Status)
+	}
+	if r.Body != "no" {
+		t.Errorf(`body = %q, want "no"`, r.Body)
+	}
+	if got := fmt.Sprint(r.Headers); got != "[x-why a x-why b]" {
+		t.Errorf(`headers = %q, want "[x-why a x-why b]"`, got)
+	}
+	if log.Len() > 0 {
+		t.Errorf("log = %q, want it empty", log)
 	}
 }
 
@@ -206,9 +216,20 @@ func TestScriptModifiesResponse(t *testing.T) {
 	body := string(filtertest.GetFakeCallbacks(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
 	_, server := x.Response.Get("server")
-	if x.Response.Status != 410 || server || body != "gone" || length != "4" || log.Len() > 0 {
-		t.Errorf(`response, body, log = %+v, %q, %s, want 410 with "gone", its length, no server header and an empty log`,
-			x.Response, body, log)
+	if x.Response.Status != 410 {
+		t.Errorf("status = %d, want 410", x.Response.Status)
+	}
+	if server {
+		t.Error("the response has a server header, want none")
+	}
+	if body != "gone" {
+		t.Errorf(`body = %q, want "gone"`, body)
+	}
+	if length != "4" {
+		t.Errorf(`content-length = %q, want "4"`, length)
+	}
+	if log.Len() > 0 {
+		t.Errorf("log = %q, want it empty", log)
 	}
 }
 
@@ -234,10 +255,16 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 	f.Response(x)
 	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
 	_, length := x.Response.Get("content-length")
-	if body != "ABCDEF(6)" || err != nil || !strings.Contains(log.String(), `"script log: nil"`) {
-		t.Errorf(`body, error, log = %q, %v, %s, want "ABCDEF(6)" without content-length, and "script log: nil"`,
-			body, err, log)
-	} else if length {
+	if err != nil {
+		t.Fatalf("RunBodyFilters(): %v", err)
+	}
+	if body != "ABCDEF(6)" {
+		t.Errorf(`body = %q, want "ABCDEF(6)"`, body)
+	}
+	if want := `"script log: nil"`; !strings.Contains(log.String(), want) {
+		t.Errorf("log does not contain %s:\n%s", want, log)
+	}
+	if length {
 		t.Error("the response has a content-length, want none")
 	}
 }

@@ -89,8 +89,15 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 			x.Request.Fields.Append("stream", "1")
 			f.Request(x)
 			passed, err := filtertest.RunBodyFilters(x, nil, "secret")
-			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
-				t.Errorf("streamed body = %q with error %v, want nothing forwarded and status %v", passed, err, status)
+			reply, ok := errors.AsType[*filter.Reply](err)
+			if !ok {
+				t.Fatalf("streamed body: error = %v, want a *filter.Reply", err)
+			}
+			if reply.Status != status {
+				t.Errorf("streamed body: status = %d, want %d", reply.Status, status)
+			}
+			if passed != "" {
+				t.Errorf("streamed body: forwarded %q, want nothing", passed)
 			}
 			filtertest.GetFakeCallbacks(x).EndRequest()
 			if budget.HeldBytes() > maxIdleLuaStateBytes {
@@ -154,8 +161,11 @@ func TestAddedDataCountsAgainstMemoryBudget(t *testing.T) {
 	x := newPOST([]byte("a"))
 	f.Request(x)
 	life := filtertest.GetFakeCallbacks(x)
-	if n := life.ReservedMemoryBytes; n < 1e5 || n >= 1e6 || len(life.ReplacedBody) != 1e6 {
-		t.Errorf("%d bytes are reserved with a body of %d, want only the metadata's 100,000", n, len(life.ReplacedBody))
+	if n := life.ReservedMemoryBytes; n < 1e5 || n >= 1e6 {
+		t.Errorf("%d bytes are reserved, want the metadata's 100,000 without the body's 1,000,000", n)
+	}
+	if n := len(life.ReplacedBody); n != 1e6 {
+		t.Errorf("replaced body has %d bytes, want 1,000,000", n)
 	}
 	x = newPOST([]byte("a"))
 	filtertest.GetFakeCallbacks(x).OutOfMemory = true
@@ -190,9 +200,14 @@ func TestBufferedUploadsShareScriptMemoryLimit(t *testing.T) {
 			life.EndRequest()
 		}
 	}
-	if held := budget.HeldBytes(); failed == 0 || len(open) < 15 || held < int64(len(open))*8*32<<10 || held > 6<<20 {
-		t.Errorf("%d uploads hold %d bytes and %d failed, want at least 15 within 6 MiB and some failures",
-			len(open), held, failed)
+	if failed == 0 {
+		t.Error("no upload failed, want some failures")
+	}
+	if len(open) < 15 {
+		t.Errorf("open uploads = %d, want at least 15", len(open))
+	}
+	if held, least := budget.HeldBytes(), int64(len(open))*8*32<<10; held < least || held > 6<<20 {
+		t.Errorf("%d uploads hold %d bytes, want %d bytes to 6 MiB", len(open), held, least)
 	}
 	for _, life := range open {
 		life.EndRequest()

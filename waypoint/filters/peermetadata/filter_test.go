@@ -103,14 +103,25 @@ func TestMetadataExchangeFilterLooksUpPeer(t *testing.T) {
 	f := MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"enable_discovery":true,"protocol":"istio-peer-exchange"}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || c.ClientWorkload != webWorkloadPeer || len(Warnings(f)) != 0 {
-		t.Errorf("peer %+v, notes %q, want the web workload and no warnings", c.ClientWorkload, Warnings(f))
+	if d := f.Connect(c); d != nil {
+		t.Errorf("Connect() = %+v, want no denial", d)
+	}
+	if c.ClientWorkload != webWorkloadPeer {
+		t.Errorf("peer = %+v, want %+v", c.ClientWorkload, webWorkloadPeer)
+	}
+	if got := Warnings(f); len(got) != 0 {
+		t.Errorf("warnings = %q, want none", got)
 	}
 	f = MustCompile(t, peermetadata.NewMetadataExchangeCompiler(testOptions), "istio.metadata_exchange",
 		ParseJSON(t, &structpb.Struct{}, `{"additional_labels":["a"]}`))
 	c = New("GET", "/").Conn
-	if f.Connect(c) != nil || c.ClientWorkload != nil || len(Warnings(f)) != 1 {
-		t.Errorf("without enable_discovery: peer %+v, notes %q, want no peer and one warning",
-			c.ClientWorkload, Warnings(f))
+	if d := f.Connect(c); d != nil {
+		t.Errorf("without enable_discovery: Connect() = %+v, want no denial", d)
+	}
+	if c.ClientWorkload != nil {
+		t.Errorf("without enable_discovery: peer = %+v, want nil", c.ClientWorkload)
+	}
+	if got := Warnings(f); len(got) != 1 {
+		t.Errorf("without enable_discovery: warnings = %q, want one", got)
 	}
 }

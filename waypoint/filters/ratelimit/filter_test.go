@@ -255,9 +255,14 @@ func TestRequestUnderLimitIsAllowed(t *testing.T) {
 	}
 	plan, _ := x.Request.Get("x-plan")
 	_, framed := x.Request.Get("transfer-encoding")
-	if plan != "gold" || framed || x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
-		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v, want the plan gold in both and no transfer-encoding",
-			plan, framed, x.Metadata.NamespaceAsStruct(filterName))
+	if plan != "gold" {
+		t.Errorf(`x-plan = %q, want "gold"`, plan)
+	}
+	if framed {
+		t.Error("the request has a transfer-encoding header, want none")
+	}
+	if got := x.Metadata.Get(filterName, "plan").GetStringValue(); got != "gold" {
+		t.Errorf(`plan in the metadata = %q, want "gold"`, got)
 	}
 	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
 
@@ -280,9 +285,20 @@ func TestRequestOverLimitIsRejected(t *testing.T) {
 	f := newFixture(t)
 	f.service.setResponse(overLimitResponse)
 	r, headers := runFilter(f.buildFilter(serviceCluster, ""), f.newRequest(perUserLimits, "x-user: joe"))
-	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" ||
-		r.ResponseFlag != telemetry.FlagRateLimited {
-		t.Fatalf(`reply = %+v, want 429 "slower" with request_rate_limited and the RL flag`, r)
+	if r == nil {
+		t.Fatal("the request was allowed, want a 429 reply")
+	}
+	if r.Status != 429 {
+		t.Fatalf("status = %d, want 429", r.Status)
+	}
+	if r.Body != "slower" {
+		t.Fatalf(`body = %q, want "slower"`, r.Body)
+	}
+	if r.Details != "request_rate_limited" {
+		t.Fatalf(`details = %q, want "request_rate_limited"`, r.Details)
+	}
+	if want := telemetry.FlagRateLimited; r.ResponseFlag != want {
+		t.Fatalf("response flag = %v, want %v", r.ResponseFlag, want)
 	}
 	if headers != "content-type text/x x-envoy-ratelimited true" {
 		t.Errorf("reply headers = %q, want content-type text/x and x-envoy-ratelimited true", headers)
@@ -334,10 +350,24 @@ func TestServiceErrorFollowsFailureMode(t *testing.T) {
 		}
 		r, headers := runFilter(f.buildFilter(to, `"failure_mode_deny":true`),
 			f.newRequest(perUserLimits, "x-user: joe"))
-		if r == nil || r.Status != 500 || r.Body != "" || headers != "" ||
-			r.Details != "rate_limiter_error" ||
-			r.ResponseFlag != telemetry.FlagRateLimitServiceError {
-			t.Errorf("%s: reply = %+v %s, want an empty 500 with rate_limiter_error and the RLSE flag", to, r, headers)
+		if r == nil {
+			t.Errorf("%s: the request was allowed with failure_mode_deny, want a 500 reply", to)
+			continue
+		}
+		if r.Status != 500 {
+			t.Errorf("%s: status = %d, want 500", to, r.Status)
+		}
+		if r.Body != "" {
+			t.Errorf("%s: body = %q, want none", to, r.Body)
+		}
+		if headers != "" {
+			t.Errorf("%s: headers = %q, want none", to, headers)
+		}
+		if r.Details != "rate_limiter_error" {
+			t.Errorf(`%s: details = %q, want "rate_limiter_error"`, to, r.Details)
+		}
+		if r.ResponseFlag != telemetry.FlagRateLimitServiceError {
+			t.Errorf("%s: response flag = %v, want RLSE", to, r.ResponseFlag)
 		}
 	}
 	f.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})

@@ -80,14 +80,26 @@ func TestAllowPolicyDeniesUnmatchedRequests(t *testing.T) {
 		t.Fatal("Request(POST) was allowed, want Stop")
 	}
 	r := x.TakeReply()
-	if r.Status != 403 || r.Body != "RBAC: access denied" ||
-		r.Details != "rbac_access_denied_matched_policy[none]" || r.ResponseFlag != 0 {
-		t.Errorf(`reply = %+v, want 403 "RBAC: access denied" with policy none and no response flag`, r)
+	if r.Status != 403 {
+		t.Errorf("status = %d, want 403", r.Status)
 	}
-	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" ||
-		x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
-		t.Errorf("policy %q, metadata %v, want denied without a policy",
-			x.Record.Policy, x.Metadata.NamespaceAsStruct(httpMetadataNamespace))
+	if r.Body != "RBAC: access denied" {
+		t.Errorf(`body = %q, want "RBAC: access denied"`, r.Body)
+	}
+	if want := "rbac_access_denied_matched_policy[none]"; r.Details != want {
+		t.Errorf("details = %q, want %q", r.Details, want)
+	}
+	if r.ResponseFlag != 0 {
+		t.Errorf("response flag = %v, want none", r.ResponseFlag)
+	}
+	if x.Record.Policy != "" {
+		t.Errorf("recorded policy = %q, want none", x.Record.Policy)
+	}
+	if got := metadataString(x, "enforced_engine_result"); got != "denied" {
+		t.Errorf(`enforced_engine_result = %q, want "denied"`, got)
+	}
+	if got := x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id"); got != nil {
+		t.Errorf("enforced_effective_policy_id = %v, want nil", got)
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0,
@@ -407,10 +419,14 @@ func TestNetworkFilterEnforcesPortRules(t *testing.T) {
 	}
 	conn.LocalAddr = netip.MustParseAddrPort("10.96.0.10:9000")
 	d := f.Connect(conn)
-	if d == nil ||
-		d.TerminationDetails != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" ||
-		d.ResponseFlag != 0 {
-		t.Errorf("Connect() to port 9000 = %+v, want a denial by no_9000 without a response flag", d)
+	if d == nil {
+		t.Fatal("Connect() to port 9000 was allowed, want a denial")
+	}
+	if want := "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]"; d.TerminationDetails != want {
+		t.Errorf("TerminationDetails = %q, want %q", d.TerminationDetails, want)
+	}
+	if d.ResponseFlag != 0 {
+		t.Errorf("response flag = %v, want none", d.ResponseFlag)
 	}
 	checkCounters(t, stats, map[string]uint64{
 		"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2,
@@ -462,12 +478,15 @@ func TestMatcherTreeDecidesLikeEnvoy(t *testing.T) {
 			t.Errorf("%s: allowed = %v with details %q, want details %q", c.value, passed, details, c.details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
-		if metadataString(x, "enforced_effective_policy_id") != c.policy ||
-			metadataString(x, "enforced_engine_result") != result ||
-			metadataString(x, "shadow_effective_policy_id") != c.policy ||
-			metadataString(x, "shadow_engine_result") != result {
-			t.Errorf("%s: metadata = %v, want %v by %q, both enforced and shadow",
-				c.value, x.Metadata.NamespaceAsStruct(httpMetadataNamespace), result, c.policy)
+		for key, want := range map[string]string{
+			"enforced_effective_policy_id": c.policy,
+			"enforced_engine_result":       result,
+			"shadow_effective_policy_id":   c.policy,
+			"shadow_engine_result":         result,
+		} {
+			if got := metadataString(x, key); got != want {
+				t.Errorf("%s: %s = %q, want %q", c.value, key, got, want)
+			}
 		}
 		hint := ""
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v != nil {

@@ -62,10 +62,14 @@ func TestConnectionRecordsDecision(t *testing.T) {
 		if conn.Authz.Verdict != nil {
 			policy = conn.Authz.Policy
 		}
-		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") ||
-			!strings.Contains(conn.Authz.Detail, c.detail) {
-			t.Errorf("%s: passes %t, policy %q, detail %q, want %v, %q and %q",
-				c.config, passes, policy, conn.Authz.Detail, c.passes, c.policy, c.detail)
+		if passes != c.passes {
+			t.Errorf("%s: allowed = %t, want %t", c.config, passes, c.passes)
+		}
+		if policy != c.policy {
+			t.Errorf("%s: policy = %q, want %q", c.config, policy, c.policy)
+		}
+		if (c.detail == "") != (conn.Authz.Detail == "") || !strings.Contains(conn.Authz.Detail, c.detail) {
+			t.Errorf("%s: detail = %q, want %q", c.config, conn.Authz.Detail, c.detail)
 		}
 	}
 }
@@ -233,9 +237,18 @@ func TestSourceInAuditAndDenialLogs(t *testing.T) {
 				} `json:"rbac_audit_log"`
 			}
 			err := json.Unmarshal([]byte(line), &l)
-			if err != nil || l.Line.Principal != c.principal || l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
-				t.Errorf("%s: audit log = %s (error: %v), want principal %q, source %q and shadow = %v",
-					c.what, line, err, c.principal, c.log, i == 0)
+			if err != nil {
+				t.Errorf("%s: decoding the audit log line %q: %v", c.what, line, err)
+				continue
+			}
+			if l.Line.Principal != c.principal {
+				t.Errorf("%s: logged principal = %q, want %q", c.what, l.Line.Principal, c.principal)
+			}
+			if l.Line.Source != c.log {
+				t.Errorf("%s: logged source = %q, want %q", c.what, l.Line.Source, c.log)
+			}
+			if want := i == 0; l.Line.Shadow != want {
+				t.Errorf("%s: logged shadow = %v, want %v", c.what, l.Line.Shadow, want)
 			}
 			if l.Line.Destination != "10.96.0.10:80" {
 				t.Errorf("%s: logged destination = %q, want 10.96.0.10:80", c.what, l.Line.Destination)

@@ -134,8 +134,14 @@ func TestPluginActsOnRequestHeaders(t *testing.T) {
 		t.Error("Request() did not return Stop, want the request stopped")
 	}
 	r := x.TakeReply()
-	if r.Status != 403 || r.Body != "no\n" || strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
-		t.Errorf(`reply = %+v, want 403 "no" with two x-by headers`, r)
+	if r.Status != 403 {
+		t.Errorf("status = %d, want 403", r.Status)
+	}
+	if want := "no\n"; r.Body != want {
+		t.Errorf("body = %q, want %q", r.Body, want)
+	}
+	if got, want := strings.Join(r.Headers, " "), "x-by plugin x-by twice"; got != want {
+		t.Errorf("headers = %q, want %q", got, want)
 	}
 }
 
@@ -195,9 +201,12 @@ func TestPropertiesAreReadableInResponseCallbacks(t *testing.T) {
 		s.instance.currentStream = s
 		code, _ := s.instance.lookUpProxyWasmProperty([]string{"response", "code"})
 		a, _ := s.instance.lookUpProxyWasmProperty([]string{"request", "headers", "x-a"})
-		if string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
-			t.Errorf(`in the header callback = %v: x-a = %q, code = %v, want "1" and 404`,
-				s.synchronous, a, code)
+		if string(a) != "1" {
+			t.Errorf(`in the header callback = %v: x-a = %q, want "1"`, s.synchronous, a)
+		}
+		if len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
+			t.Errorf("in the header callback = %v: response code = %v, want 404 in 8 little-endian bytes",
+				s.synchronous, code)
 		}
 	}
 }
@@ -261,8 +270,15 @@ func TestPluginFailureIsIsolated(t *testing.T) {
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
 	f.Finish(x)
-	if got := x.Record.Tolerated; got == nil || !got.FailedOpen || !strings.Contains(got.Said, "Wasm plugin") {
-		t.Errorf("after a trap with FAIL_OPEN, the record has %+v; want the plugin's failure", got)
+	tolerated := x.Record.Tolerated
+	if tolerated == nil {
+		t.Fatal("no tolerated failure was recorded after a trap with FAIL_OPEN")
+	}
+	if !tolerated.FailedOpen {
+		t.Error("FailedOpen = false, want true")
+	}
+	if !strings.Contains(tolerated.Said, "Wasm plugin") {
+		t.Errorf(`failure message = %q, want it to contain "Wasm plugin"`, tolerated.Said)
 	}
 }
 

@@ -61,7 +61,15 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 			"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.store("open sesame"), "LEVEL": "info",
 		})
 		a, b := &corev3.TypedExtensionConfig{}, &corev3.TypedExtensionConfig{}
-		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !areExtensionConfigsEqual(t, a, b) {
+		if err := proto.Unmarshal(got, a); err != nil {
+			t.Errorf("%s: decoding the result of Redact(): %v", name, err)
+			continue
+		}
+		if err := proto.Unmarshal(want, b); err != nil {
+			t.Errorf("%s: decoding the wanted config: %v", name, err)
+			continue
+		}
+		if !areExtensionConfigsEqual(t, a, b) {
 			t.Errorf("%s: Redact() = %v, want %v", name, a, b)
 		}
 		if strings.Contains(string(got), "sesame") || secrets.pullSecretByName(secrets.store("open sesame")) != "open sesame" {

@@ -53,8 +53,11 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 	} {
 		_, err := f.FetchModule(t.Context(), ModuleSource{URL: url})
 		n := redirects.Swap(0)
-		if err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
-			t.Errorf("fetching %s = %v, after %d redirects, want 127.0.0.1 rejected after %v", url, err, n, want)
+		if err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") {
+			t.Errorf("fetching %s: error = %v, want 127.0.0.1 rejected", url, err)
+		}
+		if n != want {
+			t.Errorf("fetching %s: redirects = %d, want %d", url, n, want)
 		}
 	}
 }

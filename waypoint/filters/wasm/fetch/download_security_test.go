@@ -64,8 +64,15 @@ func TestErrorsOmitCredentials(t *testing.T) {
 	defer server.Close()
 	for _, path := range []string{"/abort?signature=made-up", "/redirect", `/abort?a="b"&c=made-up`} {
 		_, err := fetchModule(ModuleSource{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
-		if err == nil || strings.Contains(err.Error(), "made-up") || !strings.Contains(err.Error(), "/abort") {
-			t.Errorf("fetching %s: error = %v, want one that names /abort without the credentials", path, err)
+		if err == nil {
+			t.Errorf("fetching %s: got no error, want one", path)
+			continue
+		}
+		if strings.Contains(err.Error(), "made-up") {
+			t.Errorf("fetching %s: error %q reveals the credentials", path, err)
+		}
+		if !strings.Contains(err.Error(), "/abort") {
+			t.Errorf("fetching %s: error = %q, want it to name /abort", path, err)
 		}
 	}
 }

@@ -92,10 +92,21 @@ func TestFetchOverHTTP(t *testing.T) {
 	} {
 		requests = 0
 		got, err := fetchModule(ModuleSource{URL: server.URL + path, SHA256: c.sha})
-		if (c.want == "" && (err != nil || !bytes.Equal(got, emptyModule))) ||
-			(c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) || requests != c.requests {
-			t.Errorf("fetchModule(%s) = %q, %v after %d requests, want error %q after %v",
-				path, got, err, requests, c.want, c.requests)
+		if requests != c.requests {
+			t.Errorf("fetchModule(%s): requests = %d, want %d", path, requests, c.requests)
+		}
+		if c.want != "" {
+			if err == nil || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("fetchModule(%s): error = %v, want it to contain %q", path, err, c.want)
+			}
+			continue
+		}
+		if err != nil {
+			t.Errorf("fetchModule(%s): %v", path, err)
+			continue
+		}
+		if !bytes.Equal(got, emptyModule) {
+			t.Errorf("fetchModule(%s): module = %q, want %q", path, got, emptyModule)
 		}
 	}
 	_, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"})
