@@ -52,9 +52,20 @@ func TestConnectFailureAtEachProtocolLayer(t *testing.T) {
 			f.setTunnelBehavior(c.delay, c.rejects)
 			_, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
-			if !ok || err.Error() != c.want || ce.TimedOut != c.timeout || ce.dialedDirectly != (len(c.hops) == 1) ||
-				c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
-				f.t.Errorf("after %v: %#v, want %s", time.Since(f.startTime), err, c.want)
+			if !ok {
+				f.t.Fatalf("%s: AcquireStream() error = %#v, want a *ConnectError", c.want, err)
+			}
+			if err.Error() != c.want {
+				f.t.Errorf("AcquireStream() error = %q, want %q", err, c.want)
+			}
+			if ce.TimedOut != c.timeout {
+				f.t.Errorf("%s: TimedOut = %v, want %v", c.want, ce.TimedOut, c.timeout)
+			}
+			if want := len(c.hops) == 1; ce.dialedDirectly != want {
+				f.t.Errorf("%s: dialedDirectly = %v, want %v", c.want, ce.dialedDirectly, want)
+			}
+			if took := time.Since(f.startTime); c.timeout != (took == 200*time.Millisecond) {
+				f.t.Errorf("%s: failed after %v, want failure at the 200ms timeout = %v", c.want, took, c.timeout)
 			}
 			if got := h.Stats.ConnectFail.Load(); got != 1 {
 				f.t.Errorf("%s: Stats.ConnectFail = %v, want 1", c.want, got)
@@ -159,9 +170,18 @@ func TestClusterOptionsDetermineConnPoolKey(t *testing.T) {
 		},
 			client, client)
 		names := k.tlsOptions("pod")
-		if *k != c.want || names.HostName != "pod" || (names.SNI != "") != k.SendSNI ||
-			(names.ExpectedServerNames != nil) != k.VerifyServerName {
-			t.Errorf("%+v with %+v, want %+v", k, names, c.want)
+		if *k != c.want {
+			t.Errorf("RequestPoolKey() = %+v, want %+v", *k, c.want)
+		}
+		if names.HostName != "pod" {
+			t.Errorf(`key %+v: HostName = %q, want "pod"`, *k, names.HostName)
+		}
+		if (names.SNI != "") != k.SendSNI {
+			t.Errorf("key %+v: SNI = %q, want one only with SendSNI", *k, names.SNI)
+		}
+		if (names.ExpectedServerNames != nil) != k.VerifyServerName {
+			t.Errorf("key %+v: ExpectedServerNames = %q, want some only with VerifyServerName",
+				*k, names.ExpectedServerNames)
 		}
 	}
 	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.TCPPoolKey(client, client) != nil {
@@ -240,9 +260,14 @@ func TestProxyOriginatedRequestsUpdateCounters(t *testing.T) {
 	})
 	withBothHTTPVersions(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 		f.setTunnelBehavior(0, true)
-		if _, err := lease(f, time.Second); err == nil || h.InFlightCount() != 0 || !h.Ejected() {
-			f.t.Errorf("lease() to a refusing host = %v with %d active and ejected = %v, want an error, 0 and true",
-				err, h.InFlightCount(), h.Ejected())
+		if _, err := lease(f, time.Second); err == nil {
+			f.t.Error("lease() to a refusing host succeeded, want an error")
+		}
+		if got := h.InFlightCount(); got != 0 {
+			f.t.Errorf("InFlightCount() = %d, want 0", got)
+		}
+		if !h.Ejected() {
+			f.t.Error("Ejected() = false, want true")
 		}
 		if _, err := lease(f, time.Second); !errors.Is(err, ErrNoHealthyHost) {
 			f.t.Errorf("lease() without endpoints = %v, want ErrNoHealthyHost", err)
@@ -304,10 +329,16 @@ func TestProxyOriginatedRequestsSkipUnreachableHost(t *testing.T) {
 					p.setBehavior(h, podDead)
 				}
 				err := reach(c)
-				if err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 {
-					t.Errorf("%s: error = %v, %d active, %d ejected, want success, zero counts and the second host excluded",
-						name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
-				} else if !c.Hosts()[1].IsExcluded() {
+				if err != nil {
+					t.Fatalf("%s: reaching the cluster: %v", name, err)
+				}
+				if got := c.Stats.RequestsActive.Load(); got != 0 {
+					t.Errorf("%s: RequestsActive = %d, want 0", name, got)
+				}
+				if got := c.Stats.Ejections.Load(); got != 0 {
+					t.Errorf("%s: Ejections = %d, want 0", name, got)
+				}
+				if !c.Hosts()[1].IsExcluded() {
 					t.Errorf("%s: the second host is in use, want it excluded", name)
 				}
 				start := time.Now()

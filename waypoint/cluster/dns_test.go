@@ -104,8 +104,17 @@ func TestDNSCacheEviction(t *testing.T) {
 		}
 		want("a fourth", "[1 3 4]")
 		e := hosts[4].Endpoint()
-		if !hosts[2].closed || e.Hostname != "192.0.2.4" || e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
-			t.Errorf("evicted host closed = %v, new endpoint = %+v, want true and 192.0.2.4:443", hosts[2].closed, e)
+		if !hosts[2].closed {
+			t.Error("the evicted host is open, want it closed")
+		}
+		if e.Hostname != "192.0.2.4" {
+			t.Errorf(`new endpoint's hostname = %q, want "192.0.2.4"`, e.Hostname)
+		}
+		if got := e.Address.String(); got != "192.0.2.4:443" {
+			t.Errorf(`new endpoint's address = %q, want "192.0.2.4:443"`, got)
+		}
+		if e.Weight != 1 {
+			t.Errorf("new endpoint's weight = %d, want 1", e.Weight)
 		}
 		for _, n := range []int{1, 3, 4} {
 			hosts[n].BeginRequest()
@@ -180,15 +189,27 @@ func TestDNSRefreshFollowsConfig(t *testing.T) {
 			for _, h := range m.Get("c").Hosts() {
 				e := h.Endpoint()
 				got += e.Hostname + "@" + e.Key + " "
-				if e.DisplayName != e.Key || e.Address.String() != e.Key ||
-					e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
-					t.Errorf("%s: endpoint = %+v, want its key as name and addresses, and a TLS key only with a hostname",
-						when, e)
+				if e.DisplayName != e.Key {
+					t.Errorf("%s: DisplayName = %q, want %q", when, e.DisplayName, e.Key)
+				}
+				if got := e.Address.String(); got != e.Key {
+					t.Errorf("%s: Address = %q, want %q", when, got, e.Key)
+				}
+				if e.Hops[0].Dial != e.Key {
+					t.Errorf("%s: Hops[0].Dial = %q, want %q", when, e.Hops[0].Dial, e.Key)
+				}
+				if key := endpointTLSKey(e.Hops); (key == "") != (e.Hostname == "") {
+					t.Errorf("%s: TLS key = %q with hostname %q, want both or neither", when, key, e.Hostname)
 				}
 			}
-			if strings.TrimSpace(got) != endpoints || r.lookupCount("a") != a || r.lookupCount("b") != b {
-				t.Errorf("%s: endpoints = %s after %d and %d lookups, want %v after %v and %v",
-					when, got, r.lookupCount("a"), r.lookupCount("b"), endpoints, a, b)
+			if got := strings.TrimSpace(got); got != endpoints {
+				t.Errorf("%s: endpoints = %q, want %q", when, got, endpoints)
+			}
+			if got := r.lookupCount("a"); got != a {
+				t.Errorf("%s: lookups of a = %d, want %d", when, got, a)
+			}
+			if got := r.lookupCount("b"); got != b {
+				t.Errorf("%s: lookups of b = %d, want %d", when, got, b)
 			}
 		}
 		push("a", "b")

@@ -106,9 +106,14 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 			f.mu.Unlock()
 			time.Sleep(time.Minute)
 			s := &f.cluster.Stats
-			if s.ConnectionsActive.Load() != 0 || s.PendingActive.Load() != 0 || f.cluster.activeDials.Load() != 0 {
-				t.Errorf("at the end of the test, %d connections, %d pending requests and %d dials remain, want none",
-					s.ConnectionsActive.Load(), s.PendingActive.Load(), f.cluster.activeDials.Load())
+			if got := s.ConnectionsActive.Load(); got != 0 {
+				t.Errorf("active connections at the end of the test = %d, want 0", got)
+			}
+			if got := s.PendingActive.Load(); got != 0 {
+				t.Errorf("pending requests at the end of the test = %d, want 0", got)
+			}
+			if got := f.cluster.activeDials.Load(); got != 0 {
+				t.Errorf("active dials at the end of the test = %d, want 0", got)
 			}
 		}()
 		do(f, first)

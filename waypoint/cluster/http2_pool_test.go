@@ -37,9 +37,14 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 			n++
 		}
 	}
-	if len(f.serverConns) != made || n != open || f.manager.TunnelConnCount() != pooled {
-		f.t.Errorf("%d connections were made, %d are open, %d in the pool; want %d, %d, %d", len(f.serverConns), n,
-			f.manager.TunnelConnCount(), made, open, pooled)
+	if got := len(f.serverConns); got != made {
+		f.t.Errorf("connections made = %d, want %d", got, made)
+	}
+	if n != open {
+		f.t.Errorf("open connections = %d, want %d", n, open)
+	}
+	if got := f.manager.TunnelConnCount(); got != pooled {
+		f.t.Errorf("pooled connections = %d, want %d", got, pooled)
 	}
 	f.manager.hboneConnPool.mu.Lock()
 	if pooled == 0 && len(f.manager.hboneConnPool.groups) > 0 {
@@ -176,9 +181,14 @@ func TestCallersShareAPendingDial(t *testing.T) {
 					failed++
 				}
 			}
-			if concurrent != c.concurrent || count() != c.total || failed != c.failures {
-				f.t.Errorf("got %d concurrent dials, %d in total and %d failures, want %+v",
-					concurrent, count(), failed, c)
+			if concurrent != c.concurrent {
+				f.t.Errorf("%+v: concurrent dials = %d, want %d", c, concurrent, c.concurrent)
+			}
+			if got := count(); got != c.total {
+				f.t.Errorf("%+v: total dials = %d, want %d", c, got, c.total)
+			}
+			if failed != c.failures {
+				f.t.Errorf("%+v: failures = %d, want %d", c, failed, c.failures)
 			}
 		})
 	}

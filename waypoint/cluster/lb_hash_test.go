@@ -71,9 +71,11 @@ func TestConsistentHashing(t *testing.T) {
 			}
 			// The existing hosts lose ring entries or table slots to the new
 			// one, so a few hashes move among them.
-			if moved < 400 || moved > 1500 || strayed > 500 {
-				t.Errorf("adding a sixth host moved %d of 5000 hashes, %d to old hosts, want 400 to 1500 and at most 500",
-					moved, strayed)
+			if moved < 400 || moved > 1500 {
+				t.Errorf("adding a sixth host moved %d of 5000 hashes, want 400 to 1500", moved)
+			}
+			if strayed > 500 {
+				t.Errorf("adding a sixth host moved %d hashes to old hosts, want at most 500", strayed)
 			}
 		})
 	}

@@ -199,9 +199,14 @@ func TestLocalityTrafficShares(t *testing.T) {
 	}
 	const stays = 1.4 * 4 / 6 // traffic that stays in priority 0
 	s := measurePickDistribution(t, c, 12000)
-	if !approxEqual(s["10.0.0.3:80"], stays*1.4/5.4) ||
-		!approxEqual(s["10.0.0.5:80"], stays*3/5.4) || !approxEqual(s["10.0.0.1:80"], stays*0.5/5.4) {
-		t.Errorf("shares = %v, want them to follow the locality weights", s)
+	for host, want := range map[string]float64{
+		"10.0.0.1:80": stays * 0.5 / 5.4,
+		"10.0.0.3:80": stays * 1.4 / 5.4,
+		"10.0.0.5:80": stays * 3 / 5.4,
+	} {
+		if !approxEqual(s[host], want) {
+			t.Errorf("share of %s = %.3f, want about %.3f", host, s[host], want)
+		}
 	}
 }
 

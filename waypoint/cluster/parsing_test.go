@@ -100,10 +100,17 @@ func TestDNSLookupFamily(t *testing.T) {
 			got = append(got, a.String())
 		}
 		slices.Sort(got)
-		if err != nil || strings.Join(got, " ") != c.want || r.lastNetwork != c.network {
-			t.Errorf("lookupAddrs(family %d, %s) = %v, %v over %s, want %v over %v",
-				c.family, c.host, got, err, r.lastNetwork, c.want, c.network)
-		} else if ttl != time.Minute {
+		if err != nil {
+			t.Errorf("lookupAddrs(family %d, %s): %v", c.family, c.host, err)
+			continue
+		}
+		if got := strings.Join(got, " "); got != c.want {
+			t.Errorf("lookupAddrs(family %d, %s): addresses = %q, want %q", c.family, c.host, got, c.want)
+		}
+		if r.lastNetwork != c.network {
+			t.Errorf("lookupAddrs(family %d, %s): network = %q, want %q", c.family, c.host, r.lastNetwork, c.network)
+		}
+		if ttl != time.Minute {
 			t.Errorf("lookupAddrs(family %d, %s): TTL = %v, want 1m", c.family, c.host, ttl)
 		}
 	}

@@ -42,9 +42,11 @@ func TestTLSNamesFromAuthority(t *testing.T) {
 			q.Fields.Append("x-name", e.header)
 		}
 		got := c.RequestPoolKey(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
-		if got.SNI != e.sni || len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
-			t.Errorf("%+v: SNI %q, certificate %q, want %q and %q",
-				e, got.SNI, got.ExpectedServerNames, e.sni, e.verify)
+		if got.SNI != e.sni {
+			t.Errorf("%+v: SNI = %q, want %q", e, got.SNI, e.sni)
+		}
+		if len(got.ExpectedServerNames) != 1 || got.ExpectedServerNames[0] != e.verify {
+			t.Errorf("%+v: ExpectedServerNames = %q, want only %q", e, got.ExpectedServerNames, e.verify)
 		}
 	}
 	got := c.TCPPoolKey(netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")

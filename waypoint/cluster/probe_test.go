@@ -389,8 +389,14 @@ func TestUnresponsiveHostGetsPeriodicRequestToTestRecovery(t *testing.T) {
 			}
 			dialed, log := f.collectNewDialsAndLogs()
 			got := strings.Join(tried, " ")
-			if got != want || dialed != "" || !strings.Contains(log, "does not respond to requests") {
-				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
+			if got != want {
+				t.Errorf("tried at %s, want %s", got, want)
+			}
+			if dialed != "" {
+				t.Errorf("dialed at %q, want no dials", dialed)
+			}
+			if want := "does not respond to requests"; !strings.Contains(log, want) {
+				t.Errorf("log = %q, want it to contain %q", log, want)
 			}
 			f.hostUnderTest.MarkResponsive()
 			took := f.advanceUntilLivenessState(Responsive)
@@ -538,9 +544,11 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 			}
 			_, log := f.collectNewDialsAndLogs()
 			_, left, _ := strings.Cut(log, "further_lines_left_out=")
-			if strings.Count(log, "\n") != c.lines ||
-				!strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
-				t.Errorf("%+v: log = %s, want %v lines and further_lines_left_out=%q", c, log, c.lines, c.left)
+			if n := strings.Count(log, "\n"); n != c.lines {
+				t.Errorf("%+v: log has %d lines, want %d:\n%s", c, n, c.lines, log)
+			}
+			if !strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
+				t.Errorf("%+v: further_lines_left_out = %q, want %q", c, left, c.left)
 			}
 			time.Sleep(time.Minute)
 		}

@@ -105,8 +105,15 @@ func TestResolverReturnsShortestTTL(t *testing.T) {
 	for _, truncate := range []bool{false, true} {
 		r := NewResolver(startDNSServer(t, truncate))
 		addrs, ttl, err := r.Lookup(t.Context(), "ip4", "long.example.")
-		if err != nil || ttl != 7*time.Second || !slices.Equal(addrs, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) {
-			t.Errorf("truncated = %v: Lookup() = %v for %v, %v, want 192.0.2.1 for 7s", truncate, addrs, ttl, err)
+		if err != nil {
+			t.Errorf("truncated = %v: Lookup(): %v", truncate, err)
+			continue
+		}
+		if ttl != 7*time.Second {
+			t.Errorf("truncated = %v: TTL = %v, want 7s", truncate, ttl)
+		}
+		if want := []netip.Addr{netip.MustParseAddr("192.0.2.1")}; !slices.Equal(addrs, want) {
+			t.Errorf("truncated = %v: addresses = %v, want %v", truncate, addrs, want)
 		}
 		if _, ttl, err := r.Lookup(t.Context(), "ip4", "short.example."); err == nil || ttl != 0 {
 			t.Errorf("Lookup() of an unknown name = TTL %v, %v, want 0 and an error", ttl, err)
@@ -175,8 +182,15 @@ func TestResolverRetransmitsLostQuery(t *testing.T) {
 	}
 	start := time.Now()
 	addrs, _, err := NewResolver(r).Lookup(t.Context(), "ip", "long.example.")
-	if took := time.Since(start); err != nil || len(addrs) != 1 || took > 4*time.Second {
-		t.Errorf("Lookup() = %v, %v after %v, want one address within 4s", addrs, err, took)
+	took := time.Since(start)
+	if err != nil {
+		t.Fatalf("Lookup() failed after %v: %v", took, err)
+	}
+	if len(addrs) != 1 {
+		t.Errorf("Lookup() = %v, want one address", addrs)
+	}
+	if took > 4*time.Second {
+		t.Errorf("Lookup() took %v, want at most 4s", took)
 	}
 }
 
@@ -303,8 +317,11 @@ func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 		}
 		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
 		for i, family := range []string{"IPv4", "IPv6"} { // retransmissions may add queries
-			if n := queries[i].Load(); !isNameNotFound(err) || n < want[i] || (want[i] == 0 && n > 0) {
-				t.Errorf("%s: %d questions for %s, want %d; %v", network, n, family, want[i], err)
+			if !isNameNotFound(err) {
+				t.Errorf("%s: Lookup() error = %v, want name not found", network, err)
+			}
+			if n := queries[i].Load(); n < want[i] || (want[i] == 0 && n > 0) {
+				t.Errorf("%s: %s queries = %d, want %d", network, family, n, want[i])
 			}
 		}
 	}

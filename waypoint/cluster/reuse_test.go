@@ -28,11 +28,23 @@ func TestConnectionsAreReused(t *testing.T) {
 			}
 			for i, fresh := range []bool{true, false, false} {
 				l := f.acquireUpstreamStream(h, nil)
-				if l.IsNewConn != fresh || l.Host != h || l.ConnTelemetry.ID != 1 ||
-					l.ConnTelemetry.LocalText != envoyInternalClientAddress ||
-					l.ConnTelemetry.TLS != nil || !l.SettingsVersion().isUpToDate() {
-					f.t.Errorf("request %d: lease = %+v on %+v, want connection 1, new = %v, without TLS",
-						i, l, l.ConnTelemetry, fresh)
+				if l.IsNewConn != fresh {
+					f.t.Errorf("request %d: IsNewConn = %v, want %v", i, l.IsNewConn, fresh)
+				}
+				if l.Host != h {
+					f.t.Errorf("request %d: Host = %p, want %p", i, l.Host, h)
+				}
+				if l.ConnTelemetry.ID != 1 {
+					f.t.Errorf("request %d: connection ID = %d, want 1", i, l.ConnTelemetry.ID)
+				}
+				if want := envoyInternalClientAddress; l.ConnTelemetry.LocalText != want {
+					f.t.Errorf("request %d: local address = %q, want %q", i, l.ConnTelemetry.LocalText, want)
+				}
+				if l.ConnTelemetry.TLS != nil {
+					f.t.Errorf("request %d: TLS = %+v, want nil", i, l.ConnTelemetry.TLS)
+				}
+				if !l.SettingsVersion().isUpToDate() {
+					f.t.Errorf("request %d: the lease's settings are out of date", i)
 				}
 				if info := l.PeerInfo(); info == nil || info.Baggage != "pod at 10.0.0.1:80" {
 					f.t.Errorf(`request %d: PeerInfo() = %+v, want the baggage "pod at 10.0.0.1:80"`, i, info)
@@ -41,12 +53,17 @@ func TestConnectionsAreReused(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			f.checkConnectionStates(h, "open")
-			if !h.LastConnected().Equal(f.startTime) || h.Stats.ConnectTotal.Load() != 1 ||
-				f.manager.TunnelConnCount() != 1 {
-				f.t.Errorf("connected at %v, %d times over %d connections, want once at the start",
-					h.LastConnected(), h.Stats.ConnectTotal.Load(), f.manager.TunnelConnCount())
-			} else if f.cluster.Stats.ConnectionsTotal.Load() != 1 {
-				f.t.Errorf("the cluster's ConnectionsTotal = %d, want 1", f.cluster.Stats.ConnectionsTotal.Load())
+			if got := h.LastConnected(); !got.Equal(f.startTime) {
+				f.t.Errorf("LastConnected() = %v, want %v", got, f.startTime)
+			}
+			if got := h.Stats.ConnectTotal.Load(); got != 1 {
+				f.t.Errorf("the host's ConnectTotal = %d, want 1", got)
+			}
+			if got := f.manager.TunnelConnCount(); got != 1 {
+				f.t.Errorf("TunnelConnCount() = %d, want 1", got)
+			}
+			if got := f.cluster.Stats.ConnectionsTotal.Load(); got != 1 {
+				f.t.Errorf("the cluster's ConnectionsTotal = %d, want 1", got)
 			}
 		})
 }
@@ -486,9 +503,14 @@ func TestUpstreamHTTPVersion(t *testing.T) {
 		runWithFakeKubernetesNode(t, compiled.Cluster{Protocol: protocol}, func(f *fakeKubernetesNode, h *Host) {
 			for i, client := range []message.Version{one, two} {
 				l, err := h.AcquireStream(context.Background(), client, nil)
-				if err != nil || l.Stream.Version() != want[i] || l.PeerInfo() != nil {
-					f.t.Fatalf("protocol %d with a %v client: AcquireStream() = %+v, %v, want %v",
-						protocol, client, l, err, want[i])
+				if err != nil {
+					f.t.Fatalf("protocol %d with a %v client: AcquireStream(): %v", protocol, client, err)
+				}
+				if got := l.Stream.Version(); got != want[i] {
+					f.t.Fatalf("protocol %d with a %v client: version = %v, want %v", protocol, client, got, want[i])
+				}
+				if got := l.PeerInfo(); got != nil {
+					f.t.Fatalf("protocol %d with a %v client: PeerInfo() = %+v, want nil", protocol, client, got)
 				}
 				sendRequestAndReleaseStream(&l, "/")
 			}

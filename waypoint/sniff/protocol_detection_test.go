@@ -123,8 +123,15 @@ func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
 		"PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.UnknownProtocol,
 	} {
 		got, read, err := detectProtocol(in, 5)
-		if got != want || string(read) != in || err != nil {
-			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)
+		if err != nil {
+			t.Errorf("detectProtocol(%q): %v", in, err)
+			continue
+		}
+		if got != want {
+			t.Errorf("detectProtocol(%q): protocol = %v, want %v", in, got, want)
+		}
+		if string(read) != in {
+			t.Errorf("detectProtocol(%q): read %q, want the whole input", in, read)
 		}
 	}
 }
@@ -138,8 +145,16 @@ func TestLeadingEmptyLinesAreSkipped(t *testing.T) {
 		"\r\n\r\n" + HTTP2Preface: compiled.H2C,
 		"\r\n\r\nhello\r\n":       compiled.UnknownProtocol, "\r\rGET /admin HTTP/1.1\r\n": compiled.UnknownProtocol,
 	} {
-		if got, read, err := detectProtocol(in, 3); got != want || !strings.HasPrefix(in, string(read)) || err != nil {
-			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)
+		got, read, err := detectProtocol(in, 3)
+		if err != nil {
+			t.Errorf("detectProtocol(%q): %v", in, err)
+			continue
+		}
+		if got != want {
+			t.Errorf("detectProtocol(%q): protocol = %v, want %v", in, got, want)
+		}
+		if !strings.HasPrefix(in, string(read)) {
+			t.Errorf("detectProtocol(%q): read %q, want a prefix of the input", in, read)
 		}
 	}
 }

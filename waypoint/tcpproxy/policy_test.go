@@ -37,8 +37,14 @@ func TestDenialRecordNamesPolicyAndCluster(t *testing.T) {
 				"after 0s - denied")
 			want := map[bool]string{false: "old", true: "new"}[later]
 			r := m.accessLogRecords[0]
-			if r.Authz.Policy != want || r.ResponseCodeDetails != want || r.UpstreamCluster != "c" {
-				m.t.Errorf("record = %+v, want policy and details %q, and cluster c", r, want)
+			if r.Authz.Policy != want {
+				m.t.Errorf("logged policy = %q, want %q", r.Authz.Policy, want)
+			}
+			if r.ResponseCodeDetails != want {
+				m.t.Errorf("logged details = %q, want %q", r.ResponseCodeDetails, want)
+			}
+			if r.UpstreamCluster != "c" {
+				m.t.Errorf(`logged cluster = %q, want "c"`, r.UpstreamCluster)
 			}
 		})
 	}

@@ -26,8 +26,13 @@ func TestChainRemovedBeforeServe(t *testing.T) {
 	down := &resetRecorder{}
 	env.NewSession(down, &filter.Conn{},
 		filterChainResolverFunc(func() *compiled.Chain { return nil })).Serve(nil)
-	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.ActiveSessions.Load() != 0 {
-		t.Errorf("resets %v, denied %d, active %d, want one reset, one denial and none active",
-			down.codes, env.Stats.Denied.Load(), env.Stats.ActiveSessions.Load())
+	if len(down.codes) != 1 {
+		t.Errorf("resets = %v, want one", down.codes)
+	}
+	if got := env.Stats.Denied.Load(); got != 1 {
+		t.Errorf("Denied = %d, want 1", got)
+	}
+	if got := env.Stats.ActiveSessions.Load(); got != 0 {
+		t.Errorf("ActiveSessions = %d, want 0", got)
 	}
 }

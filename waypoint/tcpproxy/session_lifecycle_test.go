@@ -196,13 +196,27 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText,
 				"after 0s UF,URX, port_closed CONNECT failed with status 503")
 			r := m.accessLogRecords[0]
-			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" ||
-				r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
-				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" {
-				m.t.Errorf("record = %+v, want a second attempt to pod2 after pod1, no bytes sent, and a CONNECT failure with 503",
-					r)
-			} else if m.session.failedHost.EndpointKey != two {
-				m.t.Errorf("failed host = %v, want %v", m.session.failedHost.EndpointKey, two)
+			if r.Attempts != 2 {
+				m.t.Errorf("Attempts = %d, want 2", r.Attempts)
+			}
+			if r.EarlierHosts != "pod1," {
+				m.t.Errorf(`EarlierHosts = %q, want "pod1,"`, r.EarlierHosts)
+			}
+			if r.UpstreamHost != "pod2" {
+				m.t.Errorf(`UpstreamHost = %q, want "pod2"`, r.UpstreamHost)
+			}
+			if r.Destination.Name != "pod2" {
+				m.t.Errorf(`Destination.Name = %q, want "pod2"`, r.Destination.Name)
+			}
+			if r.UpstreamWireBytesSent != 0 {
+				m.t.Errorf("UpstreamWireBytesSent = %d, want 0", r.UpstreamWireBytesSent)
+			}
+			const wantReason = "CONNECT 10.0.0.2:80: CONNECT failed with status 503"
+			if got := r.UpstreamTransportFailureReason; got != wantReason {
+				m.t.Errorf("UpstreamTransportFailureReason = %q, want %q", got, wantReason)
+			}
+			if got := m.session.failedHost.EndpointKey; got != two {
+				m.t.Errorf("failed host = %v, want %v", got, two)
 			}
 			ejected(m, 2)
 		},
@@ -501,9 +515,14 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {
 			t.Errorf("unexpected error attributed to the other side: %v", err)
 		})
-		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
-			t.Errorf("%q: got %d and %d resets with %d bytes unread, want 1, 1 and %v",
-				c.prefix, down.resets, up.resets, from.reader.Len(), c.left)
+		if down.resets != 1 {
+			t.Errorf("prefix %q: downstream resets = %d, want 1", c.prefix, down.resets)
+		}
+		if up.resets != 1 {
+			t.Errorf("prefix %q: upstream resets = %d, want 1", c.prefix, up.resets)
+		}
+		if got := from.reader.Len(); got != c.left {
+			t.Errorf("prefix %q: unread bytes = %d, want %d", c.prefix, got, c.left)
 		}
 		s.abort(&reasonIdleTimeout)
 		if down.resets != 1 || s.reasonClosedByProxy != nil {

@@ -278,15 +278,26 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 				}
 				r := &f.lastAccessLogRecord
 				lasted, _ := r.Duration.Get()
-				if f.logCount != 1 || r.ConnectionTerminationDetails != tt.details ||
-					(tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag)) || lasted != tt.lasts {
-					t.Errorf("logged %d times: %q, flags %v, after %v, want once with %q and flag %v after %v",
-						f.logCount, r.ConnectionTerminationDetails, r.Flags, lasted, tt.details, tt.flag, tt.lasts)
+				if f.logCount != 1 {
+					t.Errorf("access log records = %d, want 1", f.logCount)
 				}
-				if r.BytesReceived != r.BytesSent || r.BytesReceived < tt.bytes ||
-					(tt.bytes == 0) != (r.BytesSent == 0) {
-					t.Errorf("received %d bytes, sent %d, want equal counts of at least %v",
-						r.BytesReceived, r.BytesSent, tt.bytes)
+				if got := r.ConnectionTerminationDetails; got != tt.details {
+					t.Errorf("termination details = %q, want %q", got, tt.details)
+				}
+				if tt.flag != telemetry.FlagNone && !r.Flags.Has(tt.flag) {
+					t.Errorf("flags = %v, want them to include %v", r.Flags, tt.flag)
+				}
+				if lasted != tt.lasts {
+					t.Errorf("duration = %v, want %v", lasted, tt.lasts)
+				}
+				if r.BytesReceived != r.BytesSent {
+					t.Errorf("received %d bytes and sent %d, want equal counts", r.BytesReceived, r.BytesSent)
+				}
+				if r.BytesReceived < tt.bytes {
+					t.Errorf("BytesReceived = %d, want at least %d", r.BytesReceived, tt.bytes)
+				}
+				if (tt.bytes == 0) != (r.BytesSent == 0) {
+					t.Errorf("BytesSent = %d, want nonzero = %v", r.BytesSent, tt.bytes != 0)
 				}
 				reached := tt.reports > 1
 				if f.reportCount != tt.reports || (f.dialCount == 1) != reached {
@@ -294,14 +305,17 @@ func TestAccessLogRecordsHowSessionEnded(t *testing.T) {
 						f.reportCount, f.dialCount, tt.reports, reached)
 				}
 				st := &env.Stats
-				if st.ActiveSessions.Load() != 0 ||
-					(st.Denied.Load()+st.Failed.Load() == 0) != reached ||
-					m.Get("c").Stats.ConnectionsActive.Load() != 0 {
-					t.Errorf("active %d, denied %d, failed %d, connections %d, want one finished session with success = %v",
-						st.ActiveSessions.Load(), st.Denied.Load(), st.Failed.Load(),
-						m.Get("c").Stats.ConnectionsActive.Load(), reached)
-				} else if st.TotalSessions.Load() != 1 {
-					t.Errorf("TotalSessions = %d, want 1", st.TotalSessions.Load())
+				if got := st.ActiveSessions.Load(); got != 0 {
+					t.Errorf("ActiveSessions = %d, want 0", got)
+				}
+				if denied, failed := st.Denied.Load(), st.Failed.Load(); (denied+failed == 0) != reached {
+					t.Errorf("Denied = %d and Failed = %d, want success = %v", denied, failed, reached)
+				}
+				if got := m.Get("c").Stats.ConnectionsActive.Load(); got != 0 {
+					t.Errorf("the cluster's ConnectionsActive = %d, want 0", got)
+				}
+				if got := st.TotalSessions.Load(); got != 1 {
+					t.Errorf("TotalSessions = %d, want 1", got)
 				}
 			})
 		})
@@ -395,10 +409,17 @@ func TestSessionWaitsForDeferredAuthzChecks(t *testing.T) {
 			filterChainResolverFunc(func() *compiled.Chain { return chain }))
 		s.Serve(nil) // if admitted, it fails with no cluster
 		begun := env.Stats.Failed.Load() == 1
-		if begun != (result == nil) || begun == (env.Stats.Denied.Load() == 1) ||
-			first.callCount != 1 || second.callCount != 1 {
-			t.Errorf("%v: started = %t with %d and %d checks, want a start only if allowed, and one check each",
-				result, begun, first.callCount, second.callCount)
+		if begun != (result == nil) {
+			t.Errorf("denial %v: started = %t, want %t", result, begun, result == nil)
+		}
+		if n := env.Stats.Denied.Load(); begun == (n == 1) {
+			t.Errorf("denial %v: Denied = %d with started = %t, want either a start or one denial", result, n, begun)
+		}
+		if first.callCount != 1 {
+			t.Errorf("denial %v: checks by the first filter = %d, want 1", result, first.callCount)
+		}
+		if second.callCount != 1 {
+			t.Errorf("denial %v: checks by the second filter = %d, want 1", result, second.callCount)
 		}
 		if result == nil {
 			if d := s.runFilters(chain); d != nil {
@@ -442,8 +463,13 @@ func TestUpstreamErrorIsLoggedAsFailure(t *testing.T) {
 		}
 	})).Serve(nil)
 	f := w.lastAccessLogRecord.Failure
-	if f == nil || f.Cause != failures.EndpointReset ||
-		!w.lastAccessLogRecord.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
-		t.Errorf("failure = %+v, flags %v, want EndpointReset with the UC flag", f, w.lastAccessLogRecord.Flags)
+	if f == nil {
+		t.Fatal("no failure was logged, want EndpointReset")
+	}
+	if f.Cause != failures.EndpointReset {
+		t.Errorf("cause = %v, want %v", f.Cause, failures.EndpointReset)
+	}
+	if flags := w.lastAccessLogRecord.Flags; !flags.Has(telemetry.FlagUpstreamConnectionTermination) {
+		t.Errorf("flags = %v, want them to include UC", flags)
 	}
 }

@@ -289,9 +289,14 @@ func (m *testMesh) checkTranscriptsAndAccessLog(client, server, log string) {
 			got += strings.TrimRight(fmt.Sprint(", ", f.Cause, " ", f.Setting, f.Said), " ")
 		}
 	}
-	if m.client.transcript() != client || m.server.transcript() != server || got != log {
-		m.t.Errorf("the client has %.80q, the server %.80q, the log %q; want %.80q, %.80q, %q", m.client.transcript(),
-			m.server.transcript(), got, client, server, log)
+	if got := m.client.transcript(); got != client {
+		m.t.Errorf("client transcript = %.80q, want %.80q", got, client)
+	}
+	if got := m.server.transcript(); got != server {
+		m.t.Errorf("server transcript = %.80q, want %.80q", got, server)
+	}
+	if got != log {
+		m.t.Errorf("access log = %q, want %q", got, log)
 	}
 }
 

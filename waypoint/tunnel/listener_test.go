@@ -127,8 +127,11 @@ func TestBindRetriesFailedAddress(t *testing.T) {
 	s, config := newTestServer(t), configWithListeners(hboneAddress, otherAddress)
 	s.unbindableAddr = hboneAddress
 	err := s.activateConfig(config)
-	if err == nil || !strings.Contains(err.Error(), hboneAddress) || s.IsListening(config) {
-		t.Errorf("error = %v, listening = %v; want a failure for %s", err, s.IsListening(config), hboneAddress)
+	if err == nil || !strings.Contains(err.Error(), hboneAddress) {
+		t.Errorf("activateConfig() = %v, want an error that names %s", err, hboneAddress)
+	}
+	if s.IsListening(config) {
+		t.Error("IsListening() after a failed bind = true, want false")
 	}
 	s.wantEvents(t, "open "+otherAddress)
 	s.unbindableAddr = ""

@@ -143,8 +143,15 @@ func TestRefusedStreamIsRetriedOnce(t *testing.T) {
 	s := &fakeService{}
 	m := newClusterManager(t, s.serve(t), cluster.Options{})
 	s.refusedStreams.Store(1)
-	if got, err := callService(t.Context(), m); got != "a" || err != nil || s.calls.Load() != 2 {
-		t.Errorf(`callService() = %q, %v after %d calls, want "a" after 2`, got, err, s.calls.Load())
+	got, err := callService(t.Context(), m)
+	if err != nil {
+		t.Fatalf("callService(): %v", err)
+	}
+	if got != "a" {
+		t.Errorf(`callService() = %q, want "a"`, got)
+	}
+	if got := s.calls.Load(); got != 2 {
+		t.Errorf("calls = %d, want 2", got)
 	}
 	s.refusedStreams.Store(1000)
 	if _, err := callService(t.Context(), m); err == nil || s.calls.Load() != 4 {

@@ -271,9 +271,16 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 			t.Error(err)
 		}
 		response := &message.Head{}
-		if end, err := u.ReadHead(response); err != nil || end || response.Upgrade != "websocket" {
-			t.Errorf("ReadHead() = %v, %v with headers %v, want a websocket upgrade with the stream open",
-				end, err, response)
+		upstreamEnded, err := u.ReadHead(response)
+		if err != nil {
+			t.Errorf("ReadHead(): %v", err)
+			return
+		}
+		if upstreamEnded {
+			t.Error("ReadHead() ended the stream, want it open")
+		}
+		if response.Upgrade != "websocket" {
+			t.Errorf(`response's Upgrade = %q, want "websocket"`, response.Upgrade)
 		}
 		if err := s.WriteHead(response, false); err != nil {
 			t.Error(err)
@@ -283,7 +290,7 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 			_, err := io.Copy(u, s)
 			done <- errors.Join(err, u.CloseWrite(nil))
 		}()
-		_, err := io.Copy(s, u)
+		_, err = io.Copy(s, u)
 		if err = errors.Join(err, s.CloseWrite(nil), <-done); err != nil {
 			t.Error(err)
 		}
@@ -308,8 +315,14 @@ func TestUpgradeThroughBothCodecs(t *testing.T) {
 	_ = backend.CloseWrite()
 	cr := bufio.NewReader(client)
 	resp, err := http.ReadResponse(cr, nil)
-	if err != nil || resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" {
-		t.Fatalf("ReadResponse() = %v, %v, want 101 with a websocket upgrade", resp, err)
+	if err != nil {
+		t.Fatalf("ReadResponse(): %v", err)
+	}
+	if want := http.StatusSwitchingProtocols; resp.StatusCode != want {
+		t.Fatalf("status = %d, want %d", resp.StatusCode, want)
+	}
+	if got := resp.Header.Get("Upgrade"); got != "websocket" {
+		t.Fatalf(`Upgrade = %q, want "websocket"`, got)
 	}
 	_ = resp.Body.Close() // a 101 response has no body
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
@@ -446,8 +459,15 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 	_, _ = peer.Read(make([]byte, 1000))
 	_, _ = io.WriteString(peer, "HTTP/1.1 413 Too Much\r\nContent-Length: 0\r\n\r\n")
 	h := &message.Head{}
-	if end, err := s.ReadHead(h); err != nil || !end || h.Status != 413 {
-		t.Errorf("ReadHead() = %v, %v with headers %v, want 413 without a body", end, err, h)
+	end, err := s.ReadHead(h)
+	if err != nil {
+		t.Fatalf("ReadHead(): %v", err)
+	}
+	if !end {
+		t.Error("ReadHead() left the stream open, want a response without a body")
+	}
+	if h.Status != 413 {
+		t.Errorf("status = %d, want 413", h.Status)
 	}
 	if c.Reusable() {
 		t.Error("Reusable() during a request = true, want false")
@@ -481,8 +501,15 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 		t.Fatal(err)
 	}
 	var h message.Head
-	if end, err := s.ReadHead(&h); err != nil || !end || h.Authority != "a" {
-		t.Errorf("ReadHead() = %v, %v with headers %+v, want a complete request for host a", end, err, h)
+	end, err := s.ReadHead(&h)
+	if err != nil {
+		t.Fatalf("ReadHead(): %v", err)
+	}
+	if !end {
+		t.Error("ReadHead() left the stream open, want a complete request")
+	}
+	if h.Authority != "a" {
+		t.Errorf(`authority = %q, want "a"`, h.Authority)
 	}
 }
 

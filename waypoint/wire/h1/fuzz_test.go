@@ -116,9 +116,17 @@ func FuzzRequests(f *testing.F) {
 		var a, b strings.Builder
 		describeFields(&a, &h)
 		describeFields(&b, &again)
-		if a.String() != b.String() || h.Method != again.Method || h.Path != again.Path ||
-			h.Authority != again.Authority {
-			t.Fatalf("forwarded request = %+v, want %+v", again, h)
+		if a.String() != b.String() {
+			t.Fatalf("forwarded headers = %q, want %q", b.String(), a.String())
+		}
+		if again.Method != h.Method {
+			t.Fatalf("forwarded method = %q, want %q", again.Method, h.Method)
+		}
+		if again.Path != h.Path {
+			t.Fatalf("forwarded path = %q, want %q", again.Path, h.Path)
+		}
+		if again.Authority != h.Authority {
+			t.Fatalf("forwarded authority = %q, want %q", again.Authority, h.Authority)
 		}
 	})
 }
@@ -225,8 +233,14 @@ func FuzzResponses(f *testing.F) {
 		}
 		h, body, err := parse(0)
 		h2, body2, err2 := parse(3)
-		if (err == nil) != (err2 == nil) || (h.Status != h2.Status && err == nil) || body != body2 {
-			t.Fatalf("response read in pieces = %v %q %v, want %v %q %v", h2, body2, err2, h, body, err)
+		if (err == nil) != (err2 == nil) {
+			t.Fatalf("response read in pieces: error = %v, want %v", err2, err)
+		}
+		if err == nil && h.Status != h2.Status {
+			t.Fatalf("response read in pieces: status = %d, want %d", h2.Status, h.Status)
+		}
+		if body2 != body {
+			t.Fatalf("response read in pieces: body = %q, want %q", body2, body)
 		}
 		var r *message.ResetError
 		if err != nil && message.AsMalformed(err) == nil && !errors.As(err, &r) {
@@ -249,10 +263,14 @@ func FuzzResponses(f *testing.F) {
 			}
 			got, err := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
-			if resp.StatusCode != h.Status || string(got) != body ||
-				(err != nil && !strings.Contains(err.Error(), "trailer")) {
-				t.Fatalf("response = %d %q, want net/http's %d %q %v\n%q",
-					h.Status, body, resp.StatusCode, got, err, in)
+			if err != nil && !strings.Contains(err.Error(), "trailer") {
+				t.Fatalf("input %q: net/http cannot read the body: %v", in, err)
+			}
+			if resp.StatusCode != h.Status {
+				t.Fatalf("input %q: status = %d, want net/http's %d", in, h.Status, resp.StatusCode)
+			}
+			if string(got) != body {
+				t.Fatalf("input %q: body = %q, want net/http's %q", in, body, got)
 			}
 			return
 		}

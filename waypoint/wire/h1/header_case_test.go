@@ -85,8 +85,14 @@ func TestResponseHeaderLimits(t *testing.T) {
 			err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true)
 			_, rerr := s.ReadHead(&message.Head{})
 			m := message.AsMalformed(rerr)
-			if err != nil || c.ok != (rerr == nil) || (!c.ok && (m == nil || m.Status != 502)) {
-				t.Errorf("request error = %v, response error = %v, want success = %v, or else a 502", err, rerr, c.ok)
+			if err != nil {
+				t.Fatalf("WriteHead(): %v", err)
+			}
+			if c.ok != (rerr == nil) {
+				t.Fatalf("ReadHead() error = %v, want success = %v", rerr, c.ok)
+			}
+			if !c.ok && (m == nil || m.Status != 502) {
+				t.Errorf("ReadHead() error = %v, want a malformed response with status 502", rerr)
 			}
 		})
 	}

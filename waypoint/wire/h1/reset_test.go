@@ -28,7 +28,14 @@ func TestNothingIsReadAfterAReset(t *testing.T) {
 	}
 	s.Reset(message.Cancel)
 	var reset *message.ResetError
-	if n, err := s.Read(b); n != 0 || !errors.As(err, &reset) || reset.ResetByPeer {
-		t.Errorf("Read() after the reset = %d, %v, want 0 and a local reset", n, err)
+	n, err := s.Read(b)
+	if !errors.As(err, &reset) {
+		t.Fatalf("Read() after the reset: error = %v, want a *message.ResetError", err)
+	}
+	if n != 0 {
+		t.Errorf("Read() after the reset returned %d bytes, want 0", n)
+	}
+	if reset.ResetByPeer {
+		t.Error("ResetByPeer = true, want false")
 	}
 }

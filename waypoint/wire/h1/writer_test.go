@@ -332,9 +332,14 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		wire := &memConn{}
 		s := NewClientConn(wire, Options{}).NewStream()
 		err := s.WriteHead(&h, false)
-		if !errors.Is(err, errInvalidHeaders) || wire.wasReset || len(wire.writtenOutput) > 0 {
-			t.Errorf("%s: request WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or output",
-				name, err, wire.wasReset, wire.writtenOutput)
+		if !errors.Is(err, errInvalidHeaders) {
+			t.Errorf("%s: request WriteHead() = %v, want errInvalidHeaders", name, err)
+		}
+		if wire.wasReset {
+			t.Errorf("%s: request WriteHead() reset the connection, want it open", name)
+		}
+		if len(wire.writtenOutput) > 0 {
+			t.Errorf("%s: request WriteHead() sent %q, want nothing", name, wire.writtenOutput)
 		}
 		if h.Fields.Len() == 0 {
 			continue
@@ -342,10 +347,14 @@ func TestHeaderInjectionIsRejected(t *testing.T) {
 		h.Status = 200
 		wire = &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		_, server, _ := startExchange(t, wire, Options{})
-		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) || wire.wasReset ||
-			len(wire.writtenOutput) > 0 {
-			t.Errorf("%s: response WriteHead() = %v, reset %v, sent %q, want errInvalidHeaders without a reset or output",
-				name, err, wire.wasReset, wire.writtenOutput)
+		if err := server.WriteHead(&h, false); !errors.Is(err, errInvalidHeaders) {
+			t.Errorf("%s: response WriteHead() = %v, want errInvalidHeaders", name, err)
+		}
+		if wire.wasReset {
+			t.Errorf("%s: response WriteHead() reset the connection, want it open", name)
+		}
+		if len(wire.writtenOutput) > 0 {
+			t.Errorf("%s: response WriteHead() sent %q, want nothing", name, wire.writtenOutput)
 		}
 		if err := server.WriteHead(&message.Head{Status: 502}, true); err != nil || len(wire.writtenOutput) == 0 {
 			t.Errorf("%s: WriteHead(502) after the rejected headers = %v, want it written", name, err)

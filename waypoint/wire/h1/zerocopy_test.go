@@ -95,9 +95,14 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 			if err := ss.CloseWrite(nil); err != nil {
 				t.Fatal(err)
 			}
-			if up.zeroCopyReadCount < 5 || down.zeroCopyWriteCount < 5 || up.unfreedBufferCount != 0 {
-				t.Errorf("got %d zero-copy reads, %d writes and %d unfreed buffers, want at least 5, at least 5 and 0",
-					up.zeroCopyReadCount, down.zeroCopyWriteCount, up.unfreedBufferCount)
+			if up.zeroCopyReadCount < 5 {
+				t.Errorf("zero-copy reads = %d, want at least 5", up.zeroCopyReadCount)
+			}
+			if down.zeroCopyWriteCount < 5 {
+				t.Errorf("zero-copy writes = %d, want at least 5", down.zeroCopyWriteCount)
+			}
+			if up.unfreedBufferCount != 0 {
+				t.Errorf("unfreed buffers = %d, want 0", up.unfreedBufferCount)
 			}
 			// Parse the output to verify its framing.
 			again := NewClientConn(&memConn{unreadInput: down.writtenOutput}, Options{}).NewStream()
@@ -153,8 +158,13 @@ func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 	}
 	c.unfreedBufferCount = 1
 	err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c})
-	if err == nil || !c.wasReset || c.unfreedBufferCount != 0 {
-		t.Errorf("WriteBlock() = %v with reset = %v and %d unfreed buffers, want an error, a reset and 0",
-			err, c.wasReset, c.unfreedBufferCount)
+	if err == nil {
+		t.Error("WriteBlock() succeeded, want an error")
+	}
+	if !c.wasReset {
+		t.Error("the connection was not reset, want a reset")
+	}
+	if c.unfreedBufferCount != 0 {
+		t.Errorf("unfreed buffers = %d, want 0", c.unfreedBufferCount)
 	}
 }

@@ -97,9 +97,11 @@ func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 		t.Errorf("the overload callback ran %d times, want 1", n)
 	}
 	var e *message.ResetError
-	if !errors.As(err, &e) || !e.IsRefusedStream() || server.Stats().StreamsRefused != 1 {
-		t.Errorf("ReadHead() error = %v with %v streams refused, want REFUSED_STREAM and 1",
-			err, server.Stats().StreamsRefused)
+	if !errors.As(err, &e) || !e.IsRefusedStream() {
+		t.Errorf("ReadHead() error = %v, want REFUSED_STREAM", err)
+	}
+	if got := server.Stats().StreamsRefused; got != 1 {
+		t.Errorf("StreamsRefused = %d, want 1", got)
 	}
 }
 

@@ -25,9 +25,16 @@ func TestEndOfStreamFollowsLastByte(t *testing.T) {
 			_, err := io.CopyN(io.Discard, s, size)
 			testutil.NoError(t, err)
 			lastByteAt := time.Now()
-			if rest, err := io.ReadAll(s); err != nil || len(rest) > 0 || time.Since(lastByteAt) != 0 {
-				t.Errorf("after %d bytes: ReadAll() = %d more bytes, %v after %v, want EOF at once",
-					size, len(rest), err, time.Since(lastByteAt))
+			rest, err := io.ReadAll(s)
+			if err != nil {
+				t.Errorf("after %d bytes: ReadAll(): %v", size, err)
+				continue
+			}
+			if len(rest) > 0 {
+				t.Errorf("after %d bytes: read %d more bytes, want none", size, len(rest))
+			}
+			if d := time.Since(lastByteAt); d != 0 {
+				t.Errorf("after %d bytes: EOF arrived after %v, want it at once", size, d)
 			}
 		}
 	})

@@ -158,8 +158,14 @@ func TestHeadersAndTrailersWithGoClient(t *testing.T) {
 	}
 	body, _ := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
-	if resp.StatusCode != http.StatusCreated || string(body) != "hello" || resp.Trailer.Get("X-Sum") != "5" {
-		t.Errorf(`response = %d %q %v, want 201 "hello" with the trailer X-Sum: 5`, resp.StatusCode, body, resp.Trailer)
+	if resp.StatusCode != http.StatusCreated {
+		t.Errorf("status = %d, want %d", resp.StatusCode, http.StatusCreated)
+	}
+	if string(body) != "hello" {
+		t.Errorf(`body = %q, want "hello"`, body)
+	}
+	if got := resp.Trailer.Get("X-Sum"); got != "5" {
+		t.Errorf(`trailer X-Sum = %q, want "5"`, got)
 	}
 	if got, want := resp.Header.Get("X-Saw"), "GET svc.example:80 /p?q=1 a=1; b=2 true"; got != want {
 		t.Errorf("saw %q, want %q", got, want)
@@ -197,8 +203,14 @@ func TestHeadersAndTrailersWithGoServer(t *testing.T) {
 	}
 	final, end := readHead(t, s)
 	saw, _ := final.Get("x-saw")
-	if final.Status != 404 || end || saw != "POST waypoint /p a=1 body t" {
-		t.Errorf(`status, end, x-saw = %d %v %q, want 404 false "POST waypoint /p a=1 body t"`, final.Status, end, saw)
+	if final.Status != 404 {
+		t.Errorf("final status = %d, want 404", final.Status)
+	}
+	if end {
+		t.Error("the final headers ended the stream, want it open")
+	}
+	if want := "POST waypoint /p a=1 body t"; saw != want {
+		t.Errorf("x-saw = %q, want %q", saw, want)
 	}
 	body, err := io.ReadAll(s)
 	if string(body) != "gone" || err != nil {
@@ -231,8 +243,14 @@ func TestGoClientOpensTunnel(t *testing.T) {
 	}()
 	got, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
-	if resp.StatusCode != http.StatusOK || string(got) != "ping" || err != nil {
-		t.Errorf(`tunnel response = %d %q %v, want 200 "ping"`, resp.StatusCode, got, err)
+	if err != nil {
+		t.Fatalf("reading from the tunnel: %v", err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		t.Errorf("status = %d, want %d", resp.StatusCode, http.StatusOK)
+	}
+	if string(got) != "ping" {
+		t.Errorf(`tunnel data = %q, want "ping"`, got)
 	}
 }
 

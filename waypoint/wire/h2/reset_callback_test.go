@@ -69,8 +69,11 @@ func TestOnlyTunnelDataStaysReadableAfterReset(t *testing.T) {
 		}
 		b, err := io.ReadAll(s)
 		var e *message.ResetError
-		if string(b) != want || !errors.As(err, &e) || e.Code != message.Cancel {
-			t.Errorf("%s: ReadAll() = %q, %v, want %q and a reset with CANCEL", request.Method, b, err, want)
+		if string(b) != want {
+			t.Errorf("%s: body = %q, want %q", request.Method, b, want)
+		}
+		if !errors.As(err, &e) || e.Code != message.Cancel {
+			t.Errorf("%s: ReadAll() error = %v, want a reset with CANCEL", request.Method, err)
 		}
 	}
 }

@@ -292,9 +292,15 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 	}
 	sc.transport.mutateAndWakeWaiters(func(mt *memoryTransport) {
 		s := sc.conn.Stats()
-		if !mt.closed || (s.BytesRead != mt.bytesRead && !mt.supportsHalfClose) || s.BytesWritten != mt.bytesWritten { // bytes discarded by linger are not counted
-			sc.t.Errorf("Stats() = %+v with closed = %v, want it closed with %d bytes read and %d written",
-				s, mt.closed, mt.bytesRead, mt.bytesWritten)
+		if !mt.closed {
+			sc.t.Error("the transport is open at the end of the test, want it closed")
+		}
+		// Bytes discarded by linger are not counted.
+		if s.BytesRead != mt.bytesRead && !mt.supportsHalfClose {
+			sc.t.Errorf("Stats().BytesRead = %d, want %d", s.BytesRead, mt.bytesRead)
+		}
+		if s.BytesWritten != mt.bytesWritten {
+			sc.t.Errorf("Stats().BytesWritten = %d, want %d", s.BytesWritten, mt.bytesWritten)
 		}
 	})
 }

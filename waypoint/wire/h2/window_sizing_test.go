@@ -172,18 +172,28 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 	} {
 		b := NewBudget(mib)
 		upTo, usual := b.AdjustInitialWindowForLoad(c.requests)
-		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
-			t.Errorf("%d requests: window = %d up to %d requests (usual: %v), want %v up to %v",
-				c.requests, got, upTo, usual, c.window, c.upTo)
+		if got := b.initialWindow(64*kib, true); got != c.window {
+			t.Errorf("%d requests: window = %d, want %d", c.requests, got, c.window)
+		}
+		if upTo != c.upTo {
+			t.Errorf("%d requests: upTo = %d, want %d", c.requests, upTo, c.upTo)
+		}
+		if want := c.window == 64*kib; usual != want {
+			t.Errorf("%d requests: usual = %v, want %v", c.requests, usual, want)
 		}
 		large, small := b.initialWindow(mib, false), b.initialWindow(100, false)
 		if usual != (large == mib) || small != 100 {
 			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced under load",
 				c.requests, large, small)
 		}
-		if b.reserveWindowGrowth(c.growth+1) || !b.reserveWindowGrowth(c.growth) ||
-			b.RecvWindowGrowthBytes() != c.growth {
-			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.RecvWindowGrowthBytes(), c.growth)
+		if b.reserveWindowGrowth(c.growth + 1) {
+			t.Errorf("%d requests: reserveWindowGrowth(%d) = true, want false", c.requests, c.growth+1)
+		}
+		if !b.reserveWindowGrowth(c.growth) {
+			t.Errorf("%d requests: reserveWindowGrowth(%d) = false, want true", c.requests, c.growth)
+		}
+		if got := b.RecvWindowGrowthBytes(); got != c.growth {
+			t.Errorf("%d requests: RecvWindowGrowthBytes() = %d, want %d", c.requests, got, c.growth)
 		}
 	}
 }
@@ -262,8 +272,14 @@ func TestReceiveWindowIsSizedFromBytesPerRoundTrip(t *testing.T) {
 	} {
 		w := recvWindow{size: 1000, sampleStartNanos: 100, sampleBytes: c.read}
 		got := w.computeTargetSizeFromBDP(c.now, rtt)
-		if got != c.want || w.sampleStartNanos != c.since || w.sampleBytes != c.readAfter {
-			t.Errorf("computeTargetSizeFromBDP() = %d with window %+v, want %+v", got, w, c)
+		if got != c.want {
+			t.Errorf("%+v: computeTargetSizeFromBDP() = %d, want %d", c, got, c.want)
+		}
+		if w.sampleStartNanos != c.since {
+			t.Errorf("%+v: sampleStartNanos = %d, want %d", c, w.sampleStartNanos, c.since)
+		}
+		if w.sampleBytes != c.readAfter {
+			t.Errorf("%+v: sampleBytes = %d, want %d", c, w.sampleBytes, c.readAfter)
 		}
 	}
 }
@@ -289,10 +305,17 @@ func TestWindowTargetForLowRTT(t *testing.T) {
 			hasPreviousRateSample: !c.first,
 		}
 		got := w.targetSizeForLowRTT(c.now, rtt, c.queued)
-		if got != c.want ||
-			w.sampleStartNanos != c.since ||
-			!w.hasPreviousRateSample || (w.sampleBytes == 0) != (c.since == c.now) {
-			t.Errorf("targetSizeForLowRTT() = %d with window %+v, want %+v", got, w, c)
+		if got != c.want {
+			t.Errorf("%+v: targetSizeForLowRTT() = %d, want %d", c, got, c.want)
+		}
+		if w.sampleStartNanos != c.since {
+			t.Errorf("%+v: sampleStartNanos = %d, want %d", c, w.sampleStartNanos, c.since)
+		}
+		if !w.hasPreviousRateSample {
+			t.Errorf("%+v: hasPreviousRateSample = false, want true", c)
+		}
+		if restarted := c.since == c.now; (w.sampleBytes == 0) != restarted {
+			t.Errorf("%+v: sampleBytes = %d, want zero = %v", c, w.sampleBytes, restarted)
 		}
 	}
 }

@@ -53,9 +53,20 @@ func TestFrameHeaderEncoding(t *testing.T) {
 	want := http2.FrameHeader{Length: 0x010203, Flags: 5, StreamID: 0x06070809}
 	for _, length := range []int{0x010203, 0x0a0b0c} {
 		h, err := http2.ReadFrameHeader(bytes.NewReader(b))
-		if err != nil || int(h.Length) != length || h.Type != want.Type || h.Flags != want.Flags ||
-			h.StreamID != want.StreamID {
-			t.Errorf("ReadFrameHeader(% x) = %v, %v, want %v with length %v", b, h, err, want, length)
+		if err != nil {
+			t.Fatalf("ReadFrameHeader(% x): %v", b, err)
+		}
+		if int(h.Length) != length {
+			t.Errorf("ReadFrameHeader(% x): Length = %d, want %d", b, h.Length, length)
+		}
+		if h.Type != want.Type {
+			t.Errorf("ReadFrameHeader(% x): Type = %v, want %v", b, h.Type, want.Type)
+		}
+		if h.Flags != want.Flags {
+			t.Errorf("ReadFrameHeader(% x): Flags = %v, want %v", b, h.Flags, want.Flags)
+		}
+		if h.StreamID != want.StreamID {
+			t.Errorf("ReadFrameHeader(% x): StreamID = %d, want %d", b, h.StreamID, want.StreamID)
 		}
 		if got := parseFrameHeader(b); got != (frameHeader{length, frameData, 5, want.StreamID}) {
 			t.Errorf("parseFrameHeader(% x) = %+v, want DATA with length %v, flags 5 and stream %v",

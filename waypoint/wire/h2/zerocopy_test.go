@@ -81,8 +81,14 @@ func TestByteQueuePopsEntireBufferOrNothing(t *testing.T) {
 		got = append(got, k.Bytes()...)
 		k.Free()
 	}
-	if !bytes.Equal(got, text) || q.head != nil || q.tail != nil || q.popChunk(1) != nil {
-		t.Errorf("popped %d bytes and left %v, want %v and an empty queue", len(got), q, len(text))
+	if !bytes.Equal(got, text) {
+		t.Errorf("the %d popped bytes differ from the %d queued bytes", len(got), len(text))
+	}
+	if q.head != nil || q.tail != nil {
+		t.Errorf("head, tail of the drained queue = %p, %p, want both nil", q.head, q.tail)
+	}
+	if q.popChunk(1) != nil {
+		t.Error("popChunk() on the drained queue returned a chunk, want nil")
 	}
 }
 
@@ -144,9 +150,17 @@ func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	c.writePos += minZeroCopyBytes
 	blocks := []zeroCopyPayload{{1, c}}
 	n, err := fw.writeBatch(mt, []byte("x"), blocks)
-	if n != minZeroCopyBytes+1 || err != nil || blocks[0].pooledBuffer != nil || fw.vectoredWriteBufs[0] != nil {
-		t.Errorf("writeBatch() = %d, %v, retaining the block = %v and its bytes = %v, want all written and nothing retained",
-			n, err, blocks[0].pooledBuffer != nil, fw.vectoredWriteBufs[0] != nil)
+	if err != nil {
+		t.Fatalf("writeBatch(): %v", err)
+	}
+	if n != minZeroCopyBytes+1 {
+		t.Errorf("writeBatch() = %d, want %d", n, minZeroCopyBytes+1)
+	}
+	if blocks[0].pooledBuffer != nil {
+		t.Error("writeBatch() retained the block, want it released")
+	}
+	if fw.vectoredWriteBufs[0] != nil {
+		t.Error("writeBatch() retained the written bytes, want them released")
 	}
 }
 

@@ -94,12 +94,20 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 			t.Error(err)
 		}
 		cl := a.PendingConns
-		if a.Stats.Active.Load() != 0 || len(a.Conns()) != 0 ||
-			a.ConnLimit.openConns.Load() != 0 ||
-			cl.pendingCount != 0 || len(cl.pendingByClientIP) != 0 {
-			t.Errorf("%d active, %d tracked, %d counted and %d pending connections of %d clients remain, want none",
-				a.Stats.Active.Load(), len(a.Conns()), a.ConnLimit.openConns.Load(), cl.pendingCount,
-				len(cl.pendingByClientIP))
+		if got := a.Stats.Active.Load(); got != 0 {
+			t.Errorf("at the end of the test: active connections = %d, want 0", got)
+		}
+		if got := len(a.Conns()); got != 0 {
+			t.Errorf("at the end of the test: tracked connections = %d, want 0", got)
+		}
+		if got := a.ConnLimit.openConns.Load(); got != 0 {
+			t.Errorf("at the end of the test: connections counted toward the limit = %d, want 0", got)
+		}
+		if cl.pendingCount != 0 {
+			t.Errorf("at the end of the test: pending connections = %d, want 0", cl.pendingCount)
+		}
+		if got := len(cl.pendingByClientIP); got != 0 {
+			t.Errorf("at the end of the test: clients with pending connections = %d, want 0", got)
 		}
 	})
 }

@@ -140,9 +140,11 @@ func TestPeerIdentityRequiresExactlyOneURISAN(t *testing.T) {
 			})
 			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
 			info := PeerInfoOf(conn)
-			if err != nil || info == nil || *info != (PeerInfo{Baggage: "v", Identity: c.want}) {
-				t.Errorf(`URI SANs %v: PeerInfoOf() = %+v, %v, want identity %q and baggage "v"`,
-					c.uris, info, err, c.want)
+			if err != nil {
+				t.Fatalf("URI SANs %v: ConnectWithPeerInfo(): %v", c.uris, err)
+			}
+			if want := (PeerInfo{Baggage: "v", Identity: c.want}); info == nil || *info != want {
+				t.Errorf("URI SANs %v: PeerInfoOf() = %+v, want %+v", c.uris, info, want)
 			}
 		})
 	}

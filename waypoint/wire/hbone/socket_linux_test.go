@@ -49,8 +49,15 @@ func TestSocketErrorsMatchTCPConn(t *testing.T) {
 	for _, calls := range [][2]func([]byte) (int, error){{s.Read, s.TCPConn.Read}, {s.Write, s.TCPConn.Write}} {
 		n, got := calls[0](make([]byte, 1))
 		_, want := calls[1](make([]byte, 1))
-		if n != 0 || !errors.Is(got, net.ErrClosed) || got.Error() != want.Error() {
-			t.Errorf("call on a closed socket = %d, %v, want %v", n, got, want)
+		if !errors.Is(got, net.ErrClosed) {
+			t.Errorf("call on a closed socket: error = %v, want net.ErrClosed", got)
+			continue
+		}
+		if got.Error() != want.Error() {
+			t.Errorf("call on a closed socket: error = %q, want %q", got, want)
+		}
+		if n != 0 {
+			t.Errorf("call on a closed socket: n = %d, want 0", n)
 		}
 	}
 	if s.writeState.buf != nil {

@@ -56,8 +56,11 @@ func TestSocketBehavesLikeTCPConn(t *testing.T) {
 		var b [8]byte
 		_, err := s.Read(b[:])
 		var n net.Error
-		if !errors.Is(err, os.ErrDeadlineExceeded) || !errors.As(err, &n) || !n.Timeout() {
-			t.Errorf("Read() error = %v, want a timeout", err)
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("Read() error = %v, want os.ErrDeadlineExceeded", err)
+		}
+		if !errors.As(err, &n) || !n.Timeout() {
+			t.Errorf("Read() error = %v, want a net.Error that reports a timeout", err)
 		}
 		_ = s.SetReadDeadline(time.Time{})
 		_, _ = peer.Write([]byte("hello"))

@@ -44,8 +44,14 @@ func TestRepeatedHeadersStaySeparate(t *testing.T) {
 
 	f.Set(Cookie, "c=3")
 	f.SetByName("x-own", "three")
-	if f.Len() != 2 || f.At(0).Value != "c=3" || f.At(1).Value != "three" {
-		t.Errorf("headers after Set() = %v, want only the first position of each name", f.All())
+	if f.Len() != 2 {
+		t.Fatalf("headers after Set() = %v, want two", f.All())
+	}
+	if got := f.At(0).Value; got != "c=3" {
+		t.Errorf(`first value after Set() = %q, want "c=3"`, got)
+	}
+	if got := f.At(1).Value; got != "three" {
+		t.Errorf(`second value after Set() = %q, want "three"`, got)
 	}
 	f.DelByName("x-own")
 	f.Del(Cookie)

@@ -87,9 +87,14 @@ func TestFieldsMatchesSliceModel(t *testing.T) {
 				if len(values) > 0 {
 					first = values[0]
 				}
-				if f.Has(id) != (len(values) > 0) || f.Count(id) != len(values) || f.Value(id) != first {
-					t.Fatalf("round %d, step %d: %s: Has %v, Count %d, Value %q; want %q", round, step, name, f.Has(id),
-						f.Count(id), f.Value(id), values)
+				if got, want := f.Has(id), len(values) > 0; got != want {
+					t.Fatalf("round %d, step %d: Has(%s) = %v, want %v", round, step, name, got, want)
+				}
+				if got := f.Count(id); got != len(values) {
+					t.Fatalf("round %d, step %d: Count(%s) = %d, want %d", round, step, name, got, len(values))
+				}
+				if got := f.Value(id); got != first {
+					t.Fatalf("round %d, step %d: Value(%s) = %q, want %q", round, step, name, got, first)
 				}
 			}
 			if f.Len() != len(list) {

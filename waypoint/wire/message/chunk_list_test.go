@@ -37,8 +37,14 @@ func TestChunkListSharesOnlyLargeUnchangedBlocks(t *testing.T) {
 		}
 		blocks = append(blocks, block)
 	}
-	if got := list.AppendTo(nil); !bytes.Equal(got, want) || list.Len() != len(want) || list.Cap() < len(want) {
-		t.Errorf("the list has %d bytes, Len %d and Cap %d, want the %d bytes kept", len(got), list.Len(), list.Cap(), len(want))
+	if got := list.AppendTo(nil); !bytes.Equal(got, want) {
+		t.Errorf("AppendTo() returned %d bytes that differ from the %d bytes kept", len(got), len(want))
+	}
+	if list.Len() != len(want) {
+		t.Errorf("Len() = %d, want %d", list.Len(), len(want))
+	}
+	if list.Cap() < len(want) {
+		t.Errorf("Cap() = %d, want at least %d", list.Cap(), len(want))
 	}
 	list.Free()
 	for i, block := range blocks {

@@ -43,10 +43,18 @@ func TestChunkForwardsPooledBufferWithoutCopy(t *testing.T) {
 		from, to := &singleBlockReader{data: []byte("body")}, &recordingBlockWriter{}
 		c, ok := ReadChunkZeroCopy(from, 10)
 		c.Bytes = filter(c.Bytes)
-		if err := c.Send(to); err != nil || to.String() != want || from.freeCount != 1 {
-			t.Errorf("%q, want %q; freed %d times; %v", to.String(), want, from.freeCount, err)
-		} else if !ok {
-			t.Error("no chunk was read without copying, want one")
+		if err := c.Send(to); err != nil {
+			t.Errorf("chunk %q: Send(): %v", want, err)
+			continue
+		}
+		if to.String() != want {
+			t.Errorf("chunk %q: sent %q, want %q", want, to.String(), want)
+		}
+		if from.freeCount != 1 {
+			t.Errorf("chunk %q: the block was freed %d times, want 1", want, from.freeCount)
+		}
+		if !ok {
+			t.Errorf("chunk %q: no chunk was read without copying, want one", want)
 		}
 	}
 	if _, ok := ReadChunkZeroCopy(nil, 10); ok {

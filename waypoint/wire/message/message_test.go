@@ -34,8 +34,17 @@ func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	c.CopyFrom(h)
 	h.Fields.SetByName("x-a", "3")
 	h.Reset()
-	if v, _ := c.Get("x-a"); v != "1" || c.Path != "/a?b" || h.Method != "" || h.Fields.Len() != 0 {
-		t.Errorf("copy = %+v, reset original = %+v, want an independent copy", c, h)
+	if v, _ := c.Get("x-a"); v != "1" {
+		t.Errorf(`copy's x-a = %q, want "1"`, v)
+	}
+	if c.Path != "/a?b" {
+		t.Errorf(`copy's path = %q, want "/a?b"`, c.Path)
+	}
+	if h.Method != "" {
+		t.Errorf("original's method after Reset = %q, want none", h.Method)
+	}
+	if h.Fields.Len() != 0 {
+		t.Errorf("original's headers after Reset = %v, want none", h.Fields.All())
 	}
 }
 
