@@ -149,10 +149,14 @@ func TestWebSocketUpgrade(t *testing.T) {
 	resp, err := http.ReadResponse(r, nil)
 	testutil.NoError(t, err)
 	_ = resp.Body.Close() // a 101 response has no body
-	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" ||
-		resp.Header.Get("Sec-Websocket-Accept") != "a" {
-		t.Fatalf("upgrade response = %d %v, want 101 with Upgrade: websocket and Sec-Websocket-Accept: a",
-			resp.StatusCode, resp.Header)
+	if want := http.StatusSwitchingProtocols; resp.StatusCode != want {
+		t.Fatalf("status = %d, want %d", resp.StatusCode, want)
+	}
+	if got := resp.Header.Get("Upgrade"); got != "websocket" {
+		t.Fatalf(`Upgrade = %q, want "websocket"`, got)
+	}
+	if got := resp.Header.Get("Sec-Websocket-Accept"); got != "a" {
+		t.Fatalf(`Sec-Websocket-Accept = %q, want "a"`, got)
 	}
 	for i := range 5 {
 		line := fmt.Sprintf("frame %d\n", i)
@@ -243,10 +247,18 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close() // already read to the end
-		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 ||
-			resp.Header.Get("Content-Length") != "" {
-			t.Errorf("%s: response = %d %q %v %v, want 204 without a body or Content-Length",
-				name, resp.StatusCode, b, resp.Header, err)
+		if err != nil {
+			t.Errorf("%s: reading the body: %v", name, err)
+			continue
+		}
+		if resp.StatusCode != http.StatusNoContent {
+			t.Errorf("%s: status = %d, want %d", name, resp.StatusCode, http.StatusNoContent)
+		}
+		if len(b) > 0 {
+			t.Errorf("%s: body = %q, want none", name, b)
+		}
+		if got := resp.Header.Get("Content-Length"); got != "" {
+			t.Errorf("%s: Content-Length = %q, want none", name, got)
 		}
 	}
 }

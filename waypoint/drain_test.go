@@ -81,8 +81,15 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		t.Errorf(`response to a late client = %d %q, want 200 "done"`, s, b)
 	}
 	close(release)
-	if a := <-slow; a.err != nil || a.status != 200 || a.body != "done" {
-		t.Errorf(`result of the request in flight = %+v, want 200 "done"`, a)
+	a := <-slow
+	if a.err != nil {
+		t.Fatalf("the request in flight failed: %v", a.err)
+	}
+	if a.status != 200 {
+		t.Errorf("status of the request in flight = %d, want 200", a.status)
+	}
+	if a.body != "done" {
+		t.Errorf(`body of the request in flight = %q, want "done"`, a.body)
 	}
 	select {
 	case err := <-m.waypointExitErr:

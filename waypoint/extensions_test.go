@@ -329,7 +329,13 @@ func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {
 		t.Errorf("got status %d, want 403", status)
 	}
 	status, body := doRequest(t, client, http.MethodPost, "http://helloworld/hello", strings.Repeat("x", 300_000))
-	if status != 200 || body != "300000" || arrived.Load() != 1 {
-		t.Errorf("got %d %q after %d upstream requests, want 200, 300000 and 1", status, body, arrived.Load())
+	if status != 200 {
+		t.Errorf("status = %d, want 200", status)
+	}
+	if body != "300000" {
+		t.Errorf(`body = %q, want "300000"`, body)
+	}
+	if got := arrived.Load(); got != 1 {
+		t.Errorf("upstream requests = %d, want 1", got)
 	}
 }

@@ -51,11 +51,16 @@ func TestFailureReasonIsReported(t *testing.T) {
 			const reason = "Service helloworld.default port 5000 has no endpoints: " +
 				"its selector matches no ready pod, or no pod has its named targetPort"
 			got := waitForFileLines(t, logPath, 3)
-			if got[0] != "200 - -, -" || got[1] != "403 - -, -" ||
-				!strings.HasPrefix(got[2],
-					"503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
-				t.Errorf("access log:\n%s\nwant a 200, a 403, and a 503 with the reason %q and its hint",
-					strings.Join(got, "\n"), reason)
+			if got[0] != "200 - -, -" {
+				t.Errorf(`first access log line = %q, want "200 - -, -"`, got[0])
+			}
+			if got[1] != "403 - -, -" {
+				t.Errorf(`second access log line = %q, want "403 - -, -"`, got[1])
+			}
+			const wantPrefix = "503 no_endpoints " + reason +
+				", Check that the selector of Service helloworld.default matches"
+			if !strings.HasPrefix(got[2], wantPrefix) {
+				t.Errorf("third access log line = %q, want prefix %q", got[2], wantPrefix)
 			}
 			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + reason + `" look_at="`
 			if quiet {
@@ -69,8 +74,11 @@ func TestFailureReasonIsReported(t *testing.T) {
 				})
 			}
 			n := strings.Count(log.String(), "request failed")
-			if n > 1 || (quiet && n > 0) || strings.Contains(log.String(), "token=x") {
-				t.Errorf("log:\n%s\nwant at most one failure line (none if quiet), without the query", log.String())
+			if n > 1 || (quiet && n > 0) {
+				t.Errorf("log has %d failure lines, want at most one (none if quiet):\n%s", n, log.String())
+			}
+			if strings.Contains(log.String(), "token=x") {
+				t.Errorf("log contains the query token=x:\n%s", log.String())
 			}
 			var b bytes.Buffer
 			testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
@@ -82,8 +90,14 @@ func TestFailureReasonIsReported(t *testing.T) {
 				}
 			}
 			all := m.server.FailureLog().FailureGroups()
-			if len(all) != 1 || all[0].Reason != reason || all[0].Count != 1 {
-				t.Errorf("FailureGroups() = %+v, want one failure with reason %q", all, reason)
+			if len(all) != 1 {
+				t.Fatalf("FailureGroups() = %+v, want one", all)
+			}
+			if all[0].Reason != reason {
+				t.Errorf("failure group's reason = %q, want %q", all[0].Reason, reason)
+			}
+			if all[0].Count != 1 {
+				t.Errorf("failure group's count = %d, want 1", all[0].Count)
 			}
 		})
 	}

@@ -54,9 +54,13 @@ func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 			done = f.IsAck()
 		}
 	}
-	if got[http2.SettingMaxConcurrentStreams] != streams || got[http2.SettingInitialWindowSize] != streamWindow ||
-		window != connectionWindow {
-		t.Errorf("got the settings %v and a connection window of %d, want %v streams and windows of %v and %v",
-			got, window, streams, streamWindow, connectionWindow)
+	if n := got[http2.SettingMaxConcurrentStreams]; n != streams {
+		t.Errorf("MAX_CONCURRENT_STREAMS = %d, want %d", n, streams)
+	}
+	if n := got[http2.SettingInitialWindowSize]; n != streamWindow {
+		t.Errorf("INITIAL_WINDOW_SIZE = %d, want %d", n, streamWindow)
+	}
+	if window != connectionWindow {
+		t.Errorf("connection window = %d, want %d", window, connectionWindow)
 	}
 }

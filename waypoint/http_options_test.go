@@ -116,13 +116,17 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
 	got, err := readRawHeaders(bufio.NewReader(c))
 	testutil.NoError(t, err)
-	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") ||
-		!strings.Contains(got, "\r\nserver: ") {
-		t.Errorf("response headers:\n%s\nwant the endpoint's spelling, and added headers in lower case", got)
+	// Forwarded headers keep their spelling, and added headers are lower case.
+	for _, want := range []string{"\r\nX-bar: 1\r\n", "\r\nContent-Length: 0\r\n", "\r\nserver: "} {
+		if !strings.Contains(got, want) {
+			t.Errorf("response headers do not contain %q:\n%s", want, got)
+		}
 	}
-	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") ||
-		!strings.Contains(got, "\r\nx-request-id: ") {
-		t.Errorf("request headers:\n%s\nwant the client's spelling, and added headers in lower case", got)
+	got = <-heads
+	for _, want := range []string{"\r\nX-FOO: 1\r\n", "\r\nHOST: a\r\n", "\r\nx-request-id: "} {
+		if !strings.Contains(got, want) {
+			t.Errorf("request headers do not contain %q:\n%s", want, got)
+		}
 	}
 }
 
@@ -174,9 +178,14 @@ func TestSlowRequestGets408(t *testing.T) {
 			fmt.Fprint(c, request)
 			r := bufio.NewReader(c)
 			head, err := readRawHeaders(r)
-			if err != nil || !strings.HasPrefix(head, "HTTP/1.1 408 ") ||
-				!strings.Contains(head, "\r\nconnection: close\r\n") {
-				t.Fatalf("response = %s (error: %v), want 408 with connection: close", head, err)
+			if err != nil {
+				t.Fatalf("reading the response headers: %v (read %q)", err, head)
+			}
+			if !strings.HasPrefix(head, "HTTP/1.1 408 ") {
+				t.Fatalf("response = %q, want status 408", head)
+			}
+			if !strings.Contains(head, "\r\nconnection: close\r\n") {
+				t.Fatalf("response = %q, want connection: close", head)
 			}
 			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
 				t.Errorf(`body = %q, %v, want the prefix "request "`, body, err)

@@ -110,9 +110,14 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 					return
 				}
 				m.pushConfigAndWait(t, func() { m.editListener(listener, withDenyPolicyForPath(t, "/elsewhere")) })
-				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
-					t.Errorf("after another push: status = %d with %d checks and %d tunnels, want 200, 1 and 1",
-						s, a.checkCount.Load(), tunnels.Load())
+				if got := get(); got != 200 {
+					t.Errorf("after another push: status = %d, want 200", got)
+				}
+				if got := a.checkCount.Load(); got != 1 {
+					t.Errorf("after another push: checks = %d, want 1", got)
+				}
+				if got := tunnels.Load(); got != 1 {
+					t.Errorf("after another push: tunnels = %d, want 1", got)
 				}
 			})
 		}

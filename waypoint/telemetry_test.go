@@ -188,16 +188,25 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 				t.Fatal("timed out waiting for a span")
 			}
 			tags, _ := s["tags"].(map[string]any)
-			if s["kind"] != "SERVER" || s["name"] != "helloworld.default.svc.cluster.local:5000/*" ||
-				tags["istio.source_workload"] != "sleep" ||
-				(tags["http.status_code"] != "200" && tags["http.status_code"] != "403") {
-				t.Errorf("span = %v, want a SERVER span from sleep to helloworld with status 200 or 403", s)
+			if s["kind"] != "SERVER" {
+				t.Errorf(`span kind = %q, want "SERVER"`, s["kind"])
+			}
+			if want := "helloworld.default.svc.cluster.local:5000/*"; s["name"] != want {
+				t.Errorf("span name = %q, want %q", s["name"], want)
+			}
+			if got := tags["istio.source_workload"]; got != "sleep" {
+				t.Errorf(`istio.source_workload = %q, want "sleep"`, got)
+			}
+			if got := tags["http.status_code"]; got != "200" && got != "403" {
+				t.Errorf(`http.status_code = %#v, want "200" or "403"`, got)
 			}
 			var hops []string
 			for _, a := range s["annotations"].([]any) {
 				name, took, _ := strings.Cut(fmt.Sprint(a.(map[string]any)["value"]), " ")
-				if d, err := time.ParseDuration(took); err != nil || d < 0 || d > 10*time.Second {
-					t.Errorf("annotation = %v, want a duration of at most 10s", a)
+				if d, err := time.ParseDuration(took); err != nil {
+					t.Errorf("annotation %v: %v", a, err)
+				} else if d < 0 || d > 10*time.Second {
+					t.Errorf("duration of %s = %v, want 0 to 10s", name, d)
 				}
 				hops = append(hops, name)
 			}

@@ -109,9 +109,14 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	for _, l := range decodeDumpSection(t, sections, &adminv3.ListenersConfigDump{}).GetDynamicListeners() {
 		switch l.GetName() {
 		case rejectedListenerName:
-			if l.GetActiveState() != nil || !strings.Contains(l.GetErrorState().GetDetails(), "must be set") ||
-				l.GetErrorState().GetFailedConfiguration() == nil {
-				t.Errorf("dump of the rejected listener = %v, want only an error state with its config", l)
+			if got := l.GetActiveState(); got != nil {
+				t.Errorf("rejected listener's active state = %v, want nil", got)
+			}
+			if got := l.GetErrorState().GetDetails(); !strings.Contains(got, "must be set") {
+				t.Errorf(`rejected listener's error details = %q, want them to contain "must be set"`, got)
+			}
+			if l.GetErrorState().GetFailedConfiguration() == nil {
+				t.Error("rejected listener's error state has no failed configuration")
 			}
 		case "odd": // istioctl also drops the unknown content
 			if l.GetActiveState() == nil {
@@ -229,9 +234,15 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	if got["ROOTCA"].GetValidationContext().GetTrustedCa().GetInlineBytes() == nil {
 		t.Errorf("secret ROOTCA = %v, want its trusted CA inline", got["ROOTCA"])
 	}
-	if warm := secrets.GetDynamicWarmingSecrets(); len(warm) != 1 || warm[0].GetName() != "kubernetes://never" ||
-		warm[0].GetVersionInfo() != "uninitialized" {
-		t.Errorf("warming secrets = %v, want only kubernetes://never, uninitialized", warm)
+	warm := secrets.GetDynamicWarmingSecrets()
+	if len(warm) != 1 {
+		t.Fatalf("warming secrets = %v, want one", warm)
+	}
+	if got := warm[0].GetName(); got != "kubernetes://never" {
+		t.Errorf(`warming secret's name = %q, want "kubernetes://never"`, got)
+	}
+	if got := warm[0].GetVersionInfo(); got != "uninitialized" {
+		t.Errorf(`warming secret's version = %q, want "uninitialized"`, got)
 	}
 }
 
@@ -254,9 +265,14 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 	}
 	boot := decodeDumpSection(t, parseConfigDump(t, e.getAdminBody("/config_dump?mask=bootstrap.node.id")),
 		&adminv3.BootstrapConfigDump{})
-	if boot.GetBootstrap().GetNode().GetId() != nodeID ||
-		boot.GetBootstrap().GetDynamicResources() != nil || boot.GetLastUpdated() != nil {
-		t.Errorf("masked bootstrap = %v, want only the node ID", boot)
+	if got := boot.GetBootstrap().GetNode().GetId(); got != nodeID {
+		t.Errorf("masked node ID = %q, want %q", got, nodeID)
+	}
+	if got := boot.GetBootstrap().GetDynamicResources(); got != nil {
+		t.Errorf("masked dynamic resources = %v, want nil", got)
+	}
+	if got := boot.GetLastUpdated(); got != nil {
+		t.Errorf("masked update time = %v, want nil", got)
 	}
 
 	one := e.getAdminBody(

@@ -53,16 +53,23 @@ func TestClustersEndpoint(t *testing.T) {
 		if internal.GetServerListenerName() != "connect_originate" || internal.GetEndpointId() != "10.244.0.2:5000" {
 			t.Errorf("host address = %v, want 10.244.0.2:5000 through connect_originate", h.GetAddress())
 		}
-		if h.GetHealthStatus().GetEdsHealthStatus() != corev3.HealthStatus_HEALTHY || h.GetWeight() != 1 ||
-			!c.GetAddedViaApi() {
-			t.Errorf("cluster status = %v, want added via API, with a healthy host of weight 1", c)
+		if got, want := h.GetHealthStatus().GetEdsHealthStatus(), corev3.HealthStatus_HEALTHY; got != want {
+			t.Errorf("host health = %v, want %v", got, want)
+		}
+		if got := h.GetWeight(); got != 1 {
+			t.Errorf("host weight = %d, want 1", got)
+		}
+		if !c.GetAddedViaApi() {
+			t.Error("added_via_api = false, want true")
 		}
 		stats := map[string]uint64{}
 		for _, st := range h.GetStats() {
 			stats[st.GetName()] = st.GetValue()
 		}
-		if stats["cx_total"] != 2 || stats["rq_active"] != 1 || stats["rq_success"] != 3 {
-			t.Errorf("host stats = %v, want cx_total 2, rq_active 1 and rq_success 3", stats)
+		for name, want := range map[string]uint64{"cx_total": 2, "rq_active": 1, "rq_success": 3} {
+			if stats[name] != want {
+				t.Errorf("host stat %s = %d, want %d", name, stats[name], want)
+			}
 		}
 		return
 	}
@@ -104,9 +111,14 @@ func TestLoggingEndpoint(t *testing.T) {
 func TestInfoEndpoints(t *testing.T) {
 	e := newTestEnv(t)
 	info := parseProtoJSON(t, e.getAdminBody("/server_info"), &adminv3.ServerInfo{})
-	if info.GetNode().GetId() != nodeID || !strings.HasPrefix(info.GetVersion(), "0123456789abcdef/1.2.3/") ||
-		strings.Count(info.GetVersion(), "/") != 4 {
-		t.Errorf("GET /server_info = %v, want node %v and a five-part version with the commit and 1.2.3", info, nodeID)
+	if got := info.GetNode().GetId(); got != nodeID {
+		t.Errorf("node ID = %q, want %q", got, nodeID)
+	}
+	if got, want := info.GetVersion(), "0123456789abcdef/1.2.3/"; !strings.HasPrefix(got, want) {
+		t.Errorf("version = %q, want prefix %q", got, want)
+	}
+	if got := info.GetVersion(); strings.Count(got, "/") != 4 {
+		t.Errorf("version = %q, want five parts", got)
 	}
 	var script struct{ State string }
 	if err := json.Unmarshal([]byte(e.getAdminBody("/server_info")), &script); err != nil || script.State != "LIVE" {
@@ -121,9 +133,21 @@ func TestInfoEndpoints(t *testing.T) {
 	if len(root) != 1 || len(leaf) != 1 {
 		t.Fatalf("GET /certs = %v, want one root and one leaf", certs)
 	}
-	if c := leaf[0]; c.GetPath() != "default" || c.GetSerialNumber() != "abc" || c.GetDaysUntilExpiration() != 2 ||
-		c.GetSubjectAltNames()[0].GetUri() != "spiffe://cluster.local/ns/ns/sa/w" || c.GetExpirationTime() == nil {
-		t.Errorf(`leaf = %v, want "default" with serial abc, the waypoint's URI SAN and two days left`, c)
+	c := leaf[0]
+	if got := c.GetPath(); got != "default" {
+		t.Errorf(`leaf path = %q, want "default"`, got)
+	}
+	if got := c.GetSerialNumber(); got != "abc" {
+		t.Errorf(`leaf serial number = %q, want "abc"`, got)
+	}
+	if got := c.GetDaysUntilExpiration(); got != 2 {
+		t.Errorf("days until the leaf expires = %d, want 2", got)
+	}
+	if got, want := c.GetSubjectAltNames()[0].GetUri(), "spiffe://cluster.local/ns/ns/sa/w"; got != want {
+		t.Errorf("leaf URI SAN = %q, want %q", got, want)
+	}
+	if c.GetExpirationTime() == nil {
+		t.Error("leaf has no expiration time")
 	}
 
 	_, port, _ := strings.Cut(e.adminServer.PrometheusAddr().String(), "]:")
@@ -137,10 +161,14 @@ func TestInfoEndpoints(t *testing.T) {
 	}
 	statuses := parseProtoJSON(t, e.getAdminBody("/listeners?format=json"), &adminv3.Listeners{}).GetListenerStatuses()
 	last := statuses[len(statuses)-1]
-	if last.GetName() != "connect_terminate" ||
-		last.GetLocalAddress().GetSocketAddress().GetPortValue() != 15008 ||
-		len(last.GetAdditionalLocalAddresses()) != 1 {
-		t.Errorf("listeners = %v, want connect_terminate last, on port 15008 with one additional address", statuses)
+	if got := last.GetName(); got != "connect_terminate" {
+		t.Errorf(`last listener's name = %q, want "connect_terminate"`, got)
+	}
+	if got := last.GetLocalAddress().GetSocketAddress().GetPortValue(); got != 15008 {
+		t.Errorf("last listener's port = %d, want 15008", got)
+	}
+	if got := last.GetAdditionalLocalAddresses(); len(got) != 1 {
+		t.Errorf("last listener's additional addresses = %v, want one", got)
 	}
 
 	m := parseProtoJSON(t, e.getAdminBody("/memory"), &adminv3.Memory{})
@@ -152,9 +180,13 @@ func TestInfoEndpoints(t *testing.T) {
 		t.Errorf("GET /init_dump = %q, want the secret kubernetes://never and no cluster", got)
 	}
 	got := e.getAdminBody("/")
-	if !strings.Contains(got, `<a href="/config_dump">`) ||
-		strings.Contains(got, `href="/quitquitquit"`) || strings.Contains(got, `method="post"`) {
-		t.Errorf("GET / = %q, want a link to /config_dump and no way to change state", got)
+	if want := `<a href="/config_dump">`; !strings.Contains(got, want) {
+		t.Errorf("GET / = %q, want it to contain %q", got, want)
+	}
+	for _, unwanted := range []string{`href="/quitquitquit"`, `method="post"`} {
+		if strings.Contains(got, unwanted) {
+			t.Errorf("GET / = %q, want it not to contain %q", got, unwanted)
+		}
 	}
 	if got := e.getAdminBody("/help"); !strings.Contains(got, "\n  /logging: ") {
 		t.Errorf("GET /help = %q, want it to list /logging", got)
@@ -278,17 +310,26 @@ func TestStatsEndpoint(t *testing.T) {
 		}
 	}
 	err := json.Unmarshal([]byte(e.getAdminBody("/stats?format=json&filter=server.memory_heap_size")), &all)
-	if err != nil || len(all.Stats) != 1 || all.Stats[0].Value == 0 {
-		t.Errorf("GET /stats?format=json = %v, %v, want one nonzero heap size", all, err)
+	if err != nil {
+		t.Fatalf("decoding /stats?format=json: %v", err)
+	}
+	if len(all.Stats) != 1 {
+		t.Fatalf("stats = %v, want only the heap size", all.Stats)
+	}
+	if all.Stats[0].Value == 0 {
+		t.Error("heap size = 0, want nonzero")
 	}
 	for _, path := range []string{"/stats/prometheus?filter=xds-grpc", "/stats?format=prometheus&filter=xds-grpc"} {
 		prom := e.getAdminBody(path)
-		if !strings.Contains(prom,
-			"# TYPE envoy_cluster_upstream_cx_active "+
-				"gauge\nenvoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n") ||
-			strings.Contains(prom, "istio_build") || strings.Contains(prom, "server_uptime") {
-			t.Errorf("GET %v = %q, want the xds-grpc connection gauge, without istio_build or server_uptime",
-				path, prom)
+		const want = "# TYPE envoy_cluster_upstream_cx_active gauge\n" +
+			"envoy_cluster_upstream_cx_active{cluster_name=\"xds-grpc\"} 1\n"
+		if !strings.Contains(prom, want) {
+			t.Errorf("GET %s: body = %q, want it to contain %q", path, prom, want)
+		}
+		for _, unwanted := range []string{"istio_build", "server_uptime"} {
+			if strings.Contains(prom, unwanted) {
+				t.Errorf("GET %s: body = %q, want it not to contain %q", path, prom, unwanted)
+			}
 		}
 	}
 	e.expectStatus(http.StatusBadRequest, http.MethodGet, "/stats?filter=(")
@@ -317,8 +358,14 @@ func TestSeriesEndpointReportsCardinality(t *testing.T) {
 	}
 	var c metrics.Cardinality
 	err := json.Unmarshal([]byte(e.getAdminBody("/series?format=json")), &c)
-	if err != nil || c.LabelSets != 7 || c.Labels[0].Name != "response_code" {
-		t.Errorf("GET /series = %+v, %v, want 7 label sets with response_code first", c, err)
+	if err != nil {
+		t.Fatalf("decoding /series?format=json: %v", err)
+	}
+	if c.LabelSets != 7 {
+		t.Errorf("LabelSets = %d, want 7", c.LabelSets)
+	}
+	if c.Labels[0].Name != "response_code" {
+		t.Errorf(`first label = %q, want "response_code"`, c.Labels[0].Name)
 	}
 	// A metrics filter keeps only the matching series and their TYPE line.
 	got = e.getAdminBody("/stats/prometheus?filter=istio_requests_total.*response_code=.20[12].")
@@ -352,8 +399,25 @@ func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 	if err := json.Unmarshal([]byte(e.getAdminBody("/census?format=json")), &c); err != nil {
 		t.Fatal(err)
 	}
-	if c.Counts["honoured"] == 0 || len(c.Refusals) == 0 || len(c.Fields) == 0 || c.Fields[0].Path == "" ||
-		c.Fields[0].Class != "inert" || c.Settings[0].Setting != "env FOO" || !c.Settings[0].Loud {
-		t.Errorf("report = %+v, want supported, rejected and inert fields, and a warning about env FOO", c)
+	if c.Counts["honoured"] == 0 {
+		t.Errorf("counts = %v, want some supported fields", c.Counts)
+	}
+	if len(c.Refusals) == 0 {
+		t.Error("the report lists no rejected fields, want some")
+	}
+	if len(c.Fields) == 0 {
+		t.Fatal("the report lists no fields, want some")
+	}
+	if c.Fields[0].Path == "" {
+		t.Error("the first field has no path")
+	}
+	if c.Fields[0].Class != "inert" {
+		t.Errorf(`first field's class = %q, want "inert"`, c.Fields[0].Class)
+	}
+	if c.Settings[0].Setting != "env FOO" {
+		t.Errorf(`first setting = %q, want "env FOO"`, c.Settings[0].Setting)
+	}
+	if !c.Settings[0].Loud {
+		t.Error("first setting's Loud = false, want true")
 	}
 }

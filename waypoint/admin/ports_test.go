@@ -61,9 +61,14 @@ func TestStatusPort(t *testing.T) {
 		a := e.do(http.MethodGet, status, path)
 		agent, proxy := strings.Index(a.body, "istio_agent_startup_duration_seconds"),
 			strings.Index(a.body, "envoy_server_live")
-		if a.status != http.StatusOK || agent < 0 || proxy < agent ||
-			!strings.HasPrefix(a.header.Get("Content-Type"), "text/plain; version=0.0.4") {
-			t.Errorf("GET %s = %+v, want 200 in the text format, with agent metrics before proxy metrics", path, a)
+		if a.status != http.StatusOK {
+			t.Errorf("GET %s: status = %d, want %d", path, a.status, http.StatusOK)
+		}
+		if agent < 0 || proxy < agent {
+			t.Errorf("GET %s: body = %q, want agent metrics followed by proxy metrics", path, a.body)
+		}
+		if got, want := a.header.Get("Content-Type"), "text/plain; version=0.0.4"; !strings.HasPrefix(got, want) {
+			t.Errorf("GET %s: Content-Type = %q, want prefix %q", path, got, want)
 		}
 		for _, want := range []string{`istio_agent_cert_expiry_seconds{resource_name="ROOTCA"}`,
 			`istio_agent_cert_expiry_seconds{resource_name="default"}`, "istio_agent_xds_proxy_responses",
@@ -258,9 +263,14 @@ func TestCrossSiteRequestsAreRejected(t *testing.T) {
 func TestPrometheusPortServesOnlyProxyMetrics(t *testing.T) {
 	e := newTestEnv(t)
 	a := e.do(http.MethodGet, e.adminServer.PrometheusAddr(), "/stats/prometheus")
-	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) ||
-		strings.Contains(a.body, "istio_agent_") {
-		t.Errorf("GET /stats/prometheus = %+v, want 200 with istio_build and without agent metrics", a)
+	if a.status != http.StatusOK {
+		t.Errorf("status = %d, want %d", a.status, http.StatusOK)
+	}
+	if want := `istio_build{component="proxy",tag="1.31.0"} 1`; !strings.Contains(a.body, want) {
+		t.Errorf("body = %q, want it to contain %q", a.body, want)
+	}
+	if strings.Contains(a.body, "istio_agent_") {
+		t.Errorf("body = %q, want no agent metrics", a.body)
 	}
 	for _, path := range []string{"/", "/metrics", "/config_dump", "/stats"} {
 		if a := e.do(http.MethodGet, e.adminServer.PrometheusAddr(), path); a.status != http.StatusNotFound {
@@ -284,9 +294,14 @@ func TestListenAddresses(t *testing.T) {
 	}
 	src = e.adminDataSources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
-	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthListenerAddr() == nil {
-		t.Errorf("Listen() = %v with admin address %v and health address %v, want only a health address",
-			err, none.AdminAddr(), none.HealthListenerAddr())
+	if err := none.Listen(); err != nil {
+		t.Fatalf("Listen() with only a health address: %v", err)
+	}
+	if got := none.AdminAddr(); got != nil {
+		t.Errorf("AdminAddr() = %v, want nil", got)
+	}
+	if none.HealthListenerAddr() == nil {
+		t.Error("HealthListenerAddr() = nil, want an address")
 	}
 	none.Close()
 	none.Close()

@@ -250,10 +250,17 @@ func TestLoadReadsGowaypointEnvVars(t *testing.T) {
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=localhost", life: life(0, 0, 20), reported: true},
 	} {
 		b := loadWithEnv(t, c.env)
-		if b.LogDenialReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life ||
-			fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
-			t.Errorf("with %s: denial reasons, lifetime and DNS ranges = %v %+v %v, quiet = %v, want %+v",
-				c.env, b.LogDenialReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges, b.DisableFailureLog, c)
+		if b.LogDenialReasons != c.reasons {
+			t.Errorf("with %s: LogDenialReasons = %v, want %v", c.env, b.LogDenialReasons, c.reasons)
+		}
+		if b.DisableFailureLog != c.quiet {
+			t.Errorf("with %s: DisableFailureLog = %v, want %v", c.env, b.DisableFailureLog, c.quiet)
+		}
+		if b.ConnectionLifetime != c.life {
+			t.Errorf("with %s: ConnectionLifetime = %+v, want %+v", c.env, b.ConnectionLifetime, c.life)
+		}
+		if got, want := fmt.Sprint(b.DynamicDNSAllowedRanges), cmp.Or(c.allowed, "[]"); got != want {
+			t.Errorf("with %s: DynamicDNSAllowedRanges = %s, want %s", c.env, got, want)
 		}
 		if reported := slices.ContainsFunc(b.UnsupportedSettings, func(r SettingReport) bool {
 			return strings.Contains(r.Setting, gowaypointEnvPrefix)

@@ -49,7 +49,13 @@ func TestTypedStructStaysStructEvenIfProtoTypeIsRegistered(t *testing.T) {
 	}
 	a := testutil.Any(&udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + name, Value: value})
 	e, err := decodeAny(a)
-	if err != nil || e.TypeName != name || !proto.Equal(e.Message, value) {
-		t.Errorf("decodeAny() = %+v, %v, want type %v with the struct %v", e, err, name, value)
+	if err != nil {
+		t.Fatalf("decodeAny(): %v", err)
+	}
+	if e.TypeName != name {
+		t.Errorf("TypeName = %q, want %q", e.TypeName, name)
+	}
+	if !proto.Equal(e.Message, value) {
+		t.Errorf("Message = %v, want %v", e.Message, value)
 	}
 }

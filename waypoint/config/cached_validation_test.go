@@ -107,8 +107,11 @@ func TestCachedValidationMatchesUncached(t *testing.T) {
 			}
 		}
 	}
-	if checked < all || bad < all/3 || bad > 4*checked-all/3 {
-		t.Errorf("checked %d resources with %d invalid results, want a mix of valid and invalid", checked, bad)
+	if checked < all {
+		t.Errorf("checked %d resources, want at least %d", checked, all)
+	}
+	if bad < all/3 || bad > 4*checked-all/3 {
+		t.Errorf("got %d invalid results, want %d to %d", bad, all/3, 4*checked-all/3)
 	}
 }
 

@@ -80,10 +80,16 @@ func checkProblemReportIsComplete(t *testing.T, c *Compiler) {
 	want.UnsupportedFields = slices.DeleteFunc(slices.Clone(want.UnsupportedFields),
 		func(e UnsupportedField) bool { return e.Class == xdsfields.IgnoredWithoutEffect })
 	got := c.ReportConfigProblems()
-	if !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) ||
-		!slices.Equal(got.Unapplied, want.Unapplied) ||
-		!slices.Equal(got.FailClosedResources, want.FailClosedResources) ||
-		!slices.Equal(got.Notes, want.Notes) {
-		t.Errorf("ReportConfigProblems() =\n%+v\nwant the problems in the full report:\n%+v", *got, want)
+	if !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) {
+		t.Errorf("UnsupportedFields = %+v, want %+v", got.UnsupportedFields, want.UnsupportedFields)
+	}
+	if !slices.Equal(got.Unapplied, want.Unapplied) {
+		t.Errorf("Unapplied = %+v, want %+v", got.Unapplied, want.Unapplied)
+	}
+	if !slices.Equal(got.FailClosedResources, want.FailClosedResources) {
+		t.Errorf("FailClosedResources = %+v, want %+v", got.FailClosedResources, want.FailClosedResources)
+	}
+	if !slices.Equal(got.Notes, want.Notes) {
+		t.Errorf("Notes = %+v, want %+v", got.Notes, want.Notes)
 	}
 }

@@ -20,8 +20,14 @@ func TestIstiodSamplesAreFullySupported(t *testing.T) {
 	for _, n := range rep.Notes {
 		t.Errorf("unexpected warning about %s: %s", n.Resource, n.Text)
 	}
-	if len(config.Listeners) != 1 || config.Listeners[0].Name != "connect_terminate" || config.Listeners[0].TLS == nil {
-		t.Fatalf("listeners = %+v, want only connect_terminate, with TLS", config.Listeners)
+	if len(config.Listeners) != 1 {
+		t.Fatalf("listeners = %+v, want one", config.Listeners)
+	}
+	if config.Listeners[0].Name != "connect_terminate" {
+		t.Fatalf(`listener name = %q, want "connect_terminate"`, config.Listeners[0].Name)
+	}
+	if config.Listeners[0].TLS == nil {
+		t.Fatal("the listener has no TLS configuration")
 	}
 	t.Logf("%d honoured, %d inert", rep.FieldCounts[xdsfields.Supported],
 		rep.FieldCounts[xdsfields.IgnoredWithoutEffect])

@@ -25,9 +25,14 @@ import (
 // its last valid version. It returns the report's entry for that resource.
 func requireLastGoodVersionInUse(t *testing.T, r *Report) UnappliedResource {
 	t.Helper()
-	if len(r.Unapplied) != 1 || !r.Unapplied[0].ServesLastGood || r.Unapplied[0].Reason == "" {
-		t.Fatalf("unapplied resources = %+v, want one that serves its last good version, with a reason",
-			r.Unapplied)
+	if len(r.Unapplied) != 1 {
+		t.Fatalf("unapplied resources = %+v, want one", r.Unapplied)
+	}
+	if !r.Unapplied[0].ServesLastGood {
+		t.Fatalf("unapplied resource %+v does not serve its last good version", r.Unapplied[0])
+	}
+	if r.Unapplied[0].Reason == "" {
+		t.Fatalf("unapplied resource %+v has no reason", r.Unapplied[0])
 	}
 	return r.Unapplied[0]
 }

@@ -195,10 +195,20 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			}
 			if serves != all {
 				b := report.Unapplied
-				if len(b) != 1 || b[0].ServesLastGood ||
-					!b[0].ShouldReportToIstiod ||
-					!strings.Contains(b[0].Resource, helloworldClusterName) || b[0].Reason == "" {
-					t.Errorf("unapplied resources = %+v, want the chain reported to istiod and failing closed", b)
+				if len(b) != 1 {
+					t.Fatalf("unapplied resources = %+v, want one", b)
+				}
+				if b[0].ServesLastGood {
+					t.Error("ServesLastGood = true, want false")
+				}
+				if !b[0].ShouldReportToIstiod {
+					t.Error("ShouldReportToIstiod = false, want true")
+				}
+				if !strings.Contains(b[0].Resource, helloworldClusterName) {
+					t.Errorf("Resource = %q, want it to contain %q", b[0].Resource, helloworldClusterName)
+				}
+				if b[0].Reason == "" {
+					t.Error("the unapplied resource has no reason")
 				}
 			}
 			if chains[other].HTTP.ServerName != "new" {
@@ -288,11 +298,14 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 			p.compile()
 			p.editHTTPConnManager(helloworldClusterName, x.change)
 			chains, report := p.compile()
-			if len(report.Unapplied) != 1 ||
-				report.Unapplied[0].ServesLastGood != (x.equivalent != nil) ||
-				!report.Unapplied[0].ShouldReportToIstiod {
-				t.Errorf("unapplied resources = %+v, want one reported to istiod, with last good = %v",
-					report.Unapplied, x.equivalent != nil)
+			if len(report.Unapplied) != 1 {
+				t.Fatalf("unapplied resources = %+v, want one", report.Unapplied)
+			}
+			if got, want := report.Unapplied[0].ServesLastGood, x.equivalent != nil; got != want {
+				t.Errorf("ServesLastGood = %v, want %v", got, want)
+			}
+			if !report.Unapplied[0].ShouldReportToIstiod {
+				t.Error("ShouldReportToIstiod = false, want true")
 			}
 			if x.equivalent == nil {
 				if chains[helloworldClusterName].ConfigErr == nil {

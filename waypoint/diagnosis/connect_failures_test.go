@@ -80,9 +80,13 @@ func TestNoMessageCallsTheGatewayAnEndpoint(t *testing.T) {
 		failure.Cause = cause
 		f := failure.DiagnoseFailure()
 		text := f.Reason() + " " + f.Hint()
-		if strings.Count(text, "192.0.2.3") != strings.Count(text, "gateway 192.0.2.3") ||
-			strings.Contains(text, "port 15008 of") || strings.Contains(text, "port 15008 serves") {
-			t.Errorf("%s: %q mistakes the gateway for the pod", cause, text)
+		if strings.Count(text, "192.0.2.3") != strings.Count(text, "gateway 192.0.2.3") {
+			t.Errorf("%s: message %q names 192.0.2.3 without calling it a gateway", cause, text)
+		}
+		for _, unwanted := range []string{"port 15008 of", "port 15008 serves"} {
+			if strings.Contains(text, unwanted) {
+				t.Errorf("%s: message = %q, want it not to contain %q", cause, text, unwanted)
+			}
 		}
 		if strings.Contains(text, "192.0.2.3") && !strings.Contains(text, "in another network") {
 			t.Errorf("%s: %q does not say that the pod is remote", cause, text)

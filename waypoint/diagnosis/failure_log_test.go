@@ -38,9 +38,17 @@ func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
 		}
 		all = l.FailureGroups()
 	})
-	if strings.Count(lines, "cause=token_refused") != 2 || len(all) != 2 || all[0].Count+all[1].Count != 3 ||
-		all[0].FailureGroupID == all[1].FailureGroupID {
-		t.Errorf("log = %s, groups = %+v, want two lines and two distinct groups with three failures", lines, all)
+	if n := strings.Count(lines, "cause=token_refused"); n != 2 {
+		t.Errorf("log has %d token_refused lines, want 2:\n%s", n, lines)
+	}
+	if len(all) != 2 {
+		t.Fatalf("FailureGroups() = %+v, want two", all)
+	}
+	if n := all[0].Count + all[1].Count; n != 3 {
+		t.Errorf("failures in both groups = %d, want 3", n)
+	}
+	if all[0].FailureGroupID == all[1].FailureGroupID {
+		t.Errorf("both groups have the ID %v, want distinct IDs", all[0].FailureGroupID)
 	}
 }
 
@@ -60,9 +68,14 @@ func TestClientInputIsSanitized(t *testing.T) {
 			})
 	})
 	line = strings.TrimSuffix(line, "\n")
-	if strings.ContainsAny(line, "\n\r\x1b\x00\u202e") || strings.Contains(line, "secret") || len(line) > 1500 {
-		t.Errorf("log line = %q (%d bytes), want at most 1500 bytes without control characters or secrets",
-			line, len(line))
+	if strings.ContainsAny(line, "\n\r\x1b\x00\u202e") {
+		t.Errorf("log line = %q, want no control characters", line)
+	}
+	if strings.Contains(line, "secret") {
+		t.Errorf("log line = %q, want no secrets", line)
+	}
+	if len(line) > 1500 {
+		t.Errorf("log line has %d bytes, want at most 1500", len(line))
 	}
 	if !strings.Contains(line, "no valid key: keys[0]; keys[1] ") {
 		t.Errorf(`log line = %q, want it to contain "no valid key: keys[0]; keys[1] "`, line)

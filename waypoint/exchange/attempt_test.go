@@ -27,9 +27,17 @@ func TestTelemetryListsEarlierAttempts(t *testing.T) {
 	fo.rec.Link = &telemetry.UpstreamConn{ID: 12}
 	fo.recordEndpoint(&compiled.Endpoint{DisplayName: "unreachable"})
 	fo.recordEndpoint(&compiled.Endpoint{DisplayName: "last"})
-	if r := &fo.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
-		t.Errorf(`earlier hosts %q and connections %q, last host %s on %v, want "first,", "12,", last and nil`,
-			r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
+	if fo.rec.EarlierHosts != "first," {
+		t.Errorf(`EarlierHosts = %q, want "first,"`, fo.rec.EarlierHosts)
+	}
+	if fo.rec.EarlierLinks != "12," {
+		t.Errorf(`EarlierLinks = %q, want "12,"`, fo.rec.EarlierLinks)
+	}
+	if fo.rec.UpstreamHost != "last" {
+		t.Errorf(`UpstreamHost = %q, want "last"`, fo.rec.UpstreamHost)
+	}
+	if fo.rec.Link != nil {
+		t.Errorf("Link = %+v, want nil", fo.rec.Link)
 	}
 }
 
@@ -66,8 +74,14 @@ func TestUnsendableRequestIsReset(t *testing.T) {
 	fo, up := &forwarder{}, &writeRecordingUpstream{}
 	fo.lease.Stream = up
 	f := fo.classifySendError(errors.New("no such head"))
-	if f == nil || f.endReason != endReasonUnsendableRequest || up.String() != "(reset)" {
-		t.Errorf("upstream, failure = %s, %+v, want a reset and endReasonUnsendableRequest", up.String(), f)
+	if f == nil {
+		t.Fatal("classifySendError() = nil, want a failure")
+	}
+	if want := endReasonUnsendableRequest; f.endReason != want {
+		t.Errorf("endReason = %+v, want %+v", f.endReason, want)
+	}
+	if got := up.String(); got != "(reset)" {
+		t.Errorf(`upstream transcript = %q, want "(reset)"`, got)
 	}
 }
 
@@ -84,8 +98,18 @@ func TestNoResponseFailureIdentifiesEndpoint(t *testing.T) {
 	fo.lease.Stream = up
 	fo.lease.Host = host
 	fo.deadlines.onDownstreamReset(&message.ResetError{})
-	if _, f := fo.receiveHeaders(); f == nil || f.host != host || !errors.Is(f.err, io.EOF) || up.String() != "(reset)" {
-		t.Errorf("upstream, failure = %s, %+v, want a reset and EOF from the picked host", up.String(), f)
+	_, f := fo.receiveHeaders()
+	if f == nil {
+		t.Fatal("receiveHeaders() succeeded, want a failure")
+	}
+	if f.host != host {
+		t.Errorf("failure's host = %p, want the picked host %p", f.host, host)
+	}
+	if !errors.Is(f.err, io.EOF) {
+		t.Errorf("failure's error = %v, want EOF", f.err)
+	}
+	if got := up.String(); got != "(reset)" {
+		t.Errorf(`upstream transcript = %q, want "(reset)"`, got)
 	}
 }
 

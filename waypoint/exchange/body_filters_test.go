@@ -17,9 +17,18 @@ func TestReadBodyStopsAtLimit(t *testing.T) {
 	for limit, want := range map[int]string{0: "", 1: "h", 4: "hell", 5: "hello", 6: "hello"} {
 		e := newExchangeWithBody("hello")
 		got, all, err := e.ReadBody(limit)
-		if string(got) != want || all != (limit >= 5) || err != nil || e.fwd.rec.BytesReceived != uint64(len(want)) {
-			t.Errorf("ReadBody(%d) = %q, %t, %v with %d bytes received, want %q",
-				limit, got, all, err, e.fwd.rec.BytesReceived, want)
+		if err != nil {
+			t.Errorf("ReadBody(%d): %v", limit, err)
+			continue
+		}
+		if string(got) != want {
+			t.Errorf("ReadBody(%d): body = %q, want %q", limit, got, want)
+		}
+		if all != (limit >= 5) {
+			t.Errorf("ReadBody(%d): complete = %t, want %t", limit, all, limit >= 5)
+		}
+		if n := e.fwd.rec.BytesReceived; n != uint64(len(want)) {
+			t.Errorf("ReadBody(%d): BytesReceived = %d, want %d", limit, n, len(want))
 		}
 	}
 	e := newExchangeWithBody("hello")
@@ -69,10 +78,17 @@ func TestBodyFilterAddedAfterBufferingSeesBodyOnce(t *testing.T) {
 		}
 		for range 2 {
 			err := c.applyNewFilters()
-			if err != nil || string(c.buffered) != strings.ToUpper(body) || c.trailer == nil || c.trailer.Len() != 1 {
-				t.Errorf("filtering %s = %s with trailers%s (error: %v), want upper case and one trailer",
-					abbreviateRepeatedChars(body), abbreviateRepeatedChars(string(c.buffered)),
-					formatHeaderFields(c.trailer), err)
+			if err != nil {
+				t.Errorf("filtering %s: %v", abbreviateRepeatedChars(body), err)
+				continue
+			}
+			if got := string(c.buffered); got != strings.ToUpper(body) {
+				t.Errorf("filtering %s: body = %s, want it in upper case",
+					abbreviateRepeatedChars(body), abbreviateRepeatedChars(got))
+			}
+			if c.trailer == nil || c.trailer.Len() != 1 {
+				t.Errorf("filtering %s: got trailers%s, want one",
+					abbreviateRepeatedChars(body), formatHeaderFields(c.trailer))
 			}
 		}
 	}

@@ -103,10 +103,15 @@ func TestSmallBodyIsSentInlineAndLargeBodyInBackground(t *testing.T) {
 			}
 			got, pumped := sendBody(t, e)
 			long := size > maxSmallBodyBytes
-			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long ||
-				e.fwd.body.holdForRetry() == long {
-				t.Errorf("%d bytes, read ahead %t: sent %s, in the background = %t, retriable = %t, want %v and %v",
-					size, readAhead, got, pumped, e.fwd.body.holdForRetry(), long, !long)
+			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") {
+				t.Errorf("%d bytes, read ahead %t: sent %s, want prefix %s and suffix (end)",
+					size, readAhead, got, want)
+			}
+			if pumped != long {
+				t.Errorf("%d bytes, read ahead %t: sent in the background = %t, want %t", size, readAhead, pumped, long)
+			}
+			if held := e.fwd.body.holdForRetry(); held == long {
+				t.Errorf("%d bytes, read ahead %t: holdForRetry() = %t, want %t", size, readAhead, held, !long)
 			}
 			if n := e.fwd.proxy.MemoryBudget.HeldBytes(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held, want 0", size, readAhead, n)

@@ -17,9 +17,14 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 		if r == endReasonRetriableResponse { // the upstream response is forwarded
 			continue
 		}
-		if r.responseCodeDetails == "" || (r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError) ||
-			(r.responseCodeDetails == "{}" && r.replyBody == "") {
-			t.Errorf("end reason %d = %+v, want details, and a cause for an error status", k, r)
+		if r.responseCodeDetails == "" {
+			t.Errorf("end reason %d (%+v) has no response code details", k, r)
+		}
+		if r.localReplyStatus >= 400 && r.cause == failures.Unknown && r != endReasonFilterError {
+			t.Errorf("end reason %d (%+v) has an error status but no cause", k, r)
+		}
+		if r.responseCodeDetails == "{}" && r.replyBody == "" {
+			t.Errorf(`end reason %d (%+v) has the details "{}" but no reply body`, k, r)
 		}
 	}
 }
@@ -28,11 +33,21 @@ func TestEndReasonsHaveDetailsAndCause(t *testing.T) {
 // is reset before or during its response.
 func TestResetRepliesMatchEnvoy(t *testing.T) {
 	r := endReasonConnectFailure.resetReply("delayed connect error: Connection refused", true)
-	if r.Status != 503 || r.ResponseFlag != telemetry.FlagUpstreamConnectionFailure || r.Details !=
-		"upstream_reset_before_response_started{remote_connection_failure|delayed_connect_error:_Connection_refused}" ||
-		r.Body != "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: "+
-			"remote connection failure" {
-		t.Errorf("resetReply() = %+v, want Envoy's 503 UF reply for a retried connection failure", r)
+	if r.Status != 503 {
+		t.Errorf("status = %d, want 503", r.Status)
+	}
+	if want := telemetry.FlagUpstreamConnectionFailure; r.ResponseFlag != want {
+		t.Errorf("response flag = %v, want %v", r.ResponseFlag, want)
+	}
+	const wantDetails = "upstream_reset_before_response_started" +
+		"{remote_connection_failure|delayed_connect_error:_Connection_refused}"
+	if r.Details != wantDetails {
+		t.Errorf("details = %q, want %q", r.Details, wantDetails)
+	}
+	const wantBody = "upstream connect error or disconnect/reset before headers. " +
+		"retried and the latest reset reason: remote connection failure"
+	if r.Body != wantBody {
+		t.Errorf("body = %q, want %q", r.Body, wantBody)
 	}
 	got := endReasonConnTerminated.lateResetDetails()
 	if got != "upstream_reset_after_response_started{connection_termination}" {
@@ -58,8 +73,11 @@ func TestDropOverloadDropsFraction(t *testing.T) {
 		e.endpointScript = slices.Repeat([]string{"200"}, requests)
 		got := e.sendRequests(slices.Repeat([]string{"GET /"}, requests))
 		dropped := strings.Count(got, "= 503 DO drop_overload")
-		if dropped < 25 || dropped > 135 || strings.Count(got, "= 200") != requests-dropped {
-			t.Errorf("dropped %d of %d requests, want 25 to 135 and the rest served", dropped, requests)
+		if dropped < 25 || dropped > 135 {
+			t.Errorf("dropped %d of %d requests, want 25 to 135", dropped, requests)
+		}
+		if served := strings.Count(got, "= 200"); served != requests-dropped {
+			t.Errorf("served %d requests, want the %d that were not dropped", served, requests-dropped)
 		}
 	})
 }

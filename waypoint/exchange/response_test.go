@@ -144,8 +144,13 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	},
 		&fakeUnbufferedUpstreamStream{remainingBytes: size}
 	e.copyResponseBody(up)
-	if e.phase != phaseComplete || e.fwd.rec.BytesSent != size || up.readCount > size/maxFilterChunkBytes+1 {
-		t.Errorf("sent %d bytes in %d reads with complete = %t, want %v in large reads",
-			e.fwd.rec.BytesSent, up.readCount, e.phase == phaseComplete, size)
+	if e.phase != phaseComplete {
+		t.Errorf("phase = %v, want %v", e.phase, phaseComplete)
+	}
+	if e.fwd.rec.BytesSent != size {
+		t.Errorf("BytesSent = %d, want %d", e.fwd.rec.BytesSent, size)
+	}
+	if up.readCount > size/maxFilterChunkBytes+1 {
+		t.Errorf("reads = %d, want at most %d", up.readCount, size/maxFilterChunkBytes+1)
 	}
 }

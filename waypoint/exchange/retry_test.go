@@ -257,10 +257,14 @@ func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e.fwd.req.Fields.Append("x-envoy-max-retries", "4")
 	s := &e.fwd.retry
 	s.loadPolicy(nil, &e.fwd.req.Fields)
-	if s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 ||
-		e.fwd.req.Fields.Len() != 0 {
-		t.Errorf("retry state = %+v with headers %v, want 4 retries on 5xx and the headers removed",
-			s, e.fwd.req.Fields.All())
+	if s.retryOn&route.Retry5xx == 0 {
+		t.Errorf("retryOn = %b, want it to include Retry5xx", s.retryOn)
+	}
+	if s.maxRetries != 4 {
+		t.Errorf("maxRetries = %d, want 4", s.maxRetries)
+	}
+	if e.fwd.req.Fields.Len() != 0 {
+		t.Errorf("remaining headers = %v, want none", e.fwd.req.Fields.All())
 	}
 	s.release()
 	s.loadPolicy(nil, &e.fwd.req.Fields)

@@ -125,10 +125,21 @@ func TestTracePropagationAndSpanName(t *testing.T) {
 			}
 			w.httpManager.AccessLogs = []filter.AccessLogger{accessLogFunc(func(r *telemetry.Record) {
 				e = (*exchange)(r.Metadata.(*accessLogMetadata))
-				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked ||
-					r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
-					t.Errorf("%s: record = %+v, want trace a, span b, request ID %v and sampled = %v",
-						c.request, r, marked, c.span != "")
+				if r.TraceID != "000000000000000a" {
+					t.Errorf(`%s: TraceID = %q, want "000000000000000a"`, c.request, r.TraceID)
+				}
+				if r.SpanID != "000000000000000b" {
+					t.Errorf(`%s: SpanID = %q, want "000000000000000b"`, c.request, r.SpanID)
+				}
+				if r.RequestID != marked {
+					t.Errorf("%s: RequestID = %q, want %q", c.request, r.RequestID, marked)
+				}
+				if want := c.span != ""; r.Sampled != want {
+					t.Errorf("%s: Sampled = %v, want %v", c.request, r.Sampled, want)
+				}
+				if (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
+					t.Errorf("%s: Wanted = %v with Sampled = %v, want WantPolicyTime exactly when sampled",
+						c.request, r.Wanted, r.Sampled)
 				}
 			})}
 			if got := w.sendRequests([]string{"GET / " + c.request}); !strings.Contains(got, c.want) {

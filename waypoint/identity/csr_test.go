@@ -262,8 +262,14 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 			t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 		}
 		seen := s.observedAttempts()
-		if len(seen) != 3 || seen[0].grpcStatusCode == codes.OK || seen[2].grpcStatusCode != codes.OK {
-			t.Errorf("attempts = %v, want three, the first failed and the last successful", seen)
+		if len(seen) != 3 {
+			t.Fatalf("attempts = %v, want three", seen)
+		}
+		if seen[0].grpcStatusCode == codes.OK {
+			t.Error("first attempt's status = OK, want a failure")
+		}
+		if seen[2].grpcStatusCode != codes.OK {
+			t.Errorf("last attempt's status = %v, want OK", seen[2].grpcStatusCode)
 		}
 	})
 }

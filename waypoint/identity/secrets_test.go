@@ -87,9 +87,14 @@ func TestSecretChangeDetection(t *testing.T) {
 		wantError(t, s.SetXDSSecret("roots", c.version,
 			parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
 		st := findSecretStatus(s, "roots")
-		if st.LastUpdated.Equal(now) != c.changed || st.Version != c.version || st.Warming {
-			t.Errorf("%s: status = %+v, want version %q, changed = %v and not warming",
-				c.what, st, c.version, c.changed)
+		if changed := st.LastUpdated.Equal(now); changed != c.changed {
+			t.Errorf("%s: LastUpdated changed = %v, want %v", c.what, changed, c.changed)
+		}
+		if st.Version != c.version {
+			t.Errorf("%s: Version = %q, want %q", c.what, st.Version, c.version)
+		}
+		if st.Warming {
+			t.Errorf("%s: Warming = true, want false", c.what)
 		}
 		if c.changed {
 			wantNotified("roots")
@@ -245,9 +250,14 @@ func TestTrustBundlePEMParsing(t *testing.T) {
 	certs, skipped, err := parseRoots(slices.Concat(
 		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw),
 		block("X509 CERTIFICATE", ca.cert.Raw)))
-	if err != nil || len(certs) != 3 || len(skipped) != 1 || !strings.HasPrefix(skipped[0], "certificate 2 (SHA-256 ") {
-		t.Errorf("parseRoots() = %d roots, skipped %q, %v, want 3 roots and certificate 2 skipped",
-			len(certs), skipped, err)
+	if err != nil {
+		t.Fatalf("parseRoots(): %v", err)
+	}
+	if len(certs) != 3 {
+		t.Errorf("parseRoots() returned %d roots, want 3", len(certs))
+	}
+	if len(skipped) != 1 || !strings.HasPrefix(skipped[0], "certificate 2 (SHA-256 ") {
+		t.Errorf("parseRoots() skipped %q, want only certificate 2", skipped)
 	}
 	_, _, err = parseRoots(odd)
 	wantError(t, err, "invalid version")

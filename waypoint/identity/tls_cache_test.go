@@ -100,10 +100,18 @@ func TestTLSContextUsesEnvoyDefaults(t *testing.T) {
 	for most, cfg := range map[uint16]*tls.Config{
 		tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnOptions{}),
 	} {
-		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled ||
-			!cfg.DynamicRecordSizingDisabled {
-			t.Errorf("config = %+v, want TLS 1.2 to %s without session tickets or dynamic record sizes",
-				cfg, tls.VersionName(most))
+		if cfg.MinVersion != tls.VersionTLS12 {
+			t.Errorf("config for up to %s: MinVersion = %s, want TLS 1.2",
+				tls.VersionName(most), tls.VersionName(cfg.MinVersion))
+		}
+		if cfg.MaxVersion != most {
+			t.Errorf("config for up to %s: MaxVersion = %#x, want %#x", tls.VersionName(most), cfg.MaxVersion, most)
+		}
+		if !cfg.SessionTicketsDisabled {
+			t.Errorf("config for up to %s: SessionTicketsDisabled = false, want true", tls.VersionName(most))
+		}
+		if !cfg.DynamicRecordSizingDisabled {
+			t.Errorf("config for up to %s: DynamicRecordSizingDisabled = false, want true", tls.VersionName(most))
 		}
 	}
 	for _, name := range []string{WorkloadSecret, TrustBundleSecretName} {

@@ -126,9 +126,16 @@ func TestResetClearsSnapshots(t *testing.T) {
 	saved := &s.snapshots[0]
 	s.Reset()
 	_, ok := saved.filterState.Get("key")
-	if ok || saved.head.Path != "" || saved.dynamicMetadata.Get("jwt", "sub") != nil {
-		t.Errorf("snapshot after Reset = %+v, want it empty", saved)
-	} else if len(s.snapshots) != 0 {
+	if ok {
+		t.Error("the filter state still has its key after Reset")
+	}
+	if saved.head.Path != "" {
+		t.Errorf("path after Reset = %q, want none", saved.head.Path)
+	}
+	if got := saved.dynamicMetadata.Get("jwt", "sub"); got != nil {
+		t.Errorf("metadata jwt.sub after Reset = %v, want nil", got)
+	}
+	if len(s.snapshots) != 0 {
 		t.Errorf("got %d snapshots after Reset, want none", len(s.snapshots))
 	}
 }

@@ -35,8 +35,14 @@ func TestWeightedClustersAtExtremeWeights(t *testing.T) {
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
-	if f.TotalWeight != 1<<32-1 || f.PickCluster(1<<32-3).Name != "a" || f.PickCluster(1<<32-2).Name != "b" {
-		t.Errorf("action with the largest weights = %+v, want a total of MaxUint32 and both clusters reachable", f)
+	if f.TotalWeight != 1<<32-1 {
+		t.Errorf("TotalWeight = %d, want MaxUint32", f.TotalWeight)
+	}
+	if got := f.PickCluster(1<<32 - 3).Name; got != "a" {
+		t.Errorf(`PickCluster(MaxUint32-2) = %q, want "a"`, got)
+	}
+	if got := f.PickCluster(1<<32 - 2).Name; got != "b" {
+		t.Errorf(`PickCluster(MaxUint32-1) = %q, want "b"`, got)
 	}
 	f = compileOneRoute(t,
 		`route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).

@@ -86,8 +86,14 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := cfg.VirtualHosts[0].routeIndex
-		if f == nil || len(f.unindexedRoutes) > 0 || len(f.indexes) != 1 {
-			t.Fatalf("%s: index = %+v, want every route indexed by one attribute", match, f)
+		if f == nil {
+			t.Fatalf("%s: the virtual host has no route index", match)
+		}
+		if len(f.unindexedRoutes) > 0 {
+			t.Fatalf("%s: unindexed routes = %d, want 0", match, len(f.unindexedRoutes))
+		}
+		if got := len(f.indexes); got != 1 {
+			t.Fatalf("%s: indexed attributes = %d, want 1", match, got)
 		}
 		if got := fmt.Sprint(f.indexes[0].appendRoutesThatMayMatch(h, trimQuery(h.Path), nil)); got != "[[12]]" {
 			t.Errorf("%s: candidate routes = %s, want [[12]]", match, got)
@@ -108,8 +114,14 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := cfg.VirtualHosts[0].routeIndex
-	if f == nil || len(f.indexes) != maxIndexedAttributes || len(f.unindexedRoutes) != maxIndexedAttributes {
-		t.Fatalf("index = %+v, want %v indexed attributes and as many unindexed routes", f, maxIndexedAttributes)
+	if f == nil {
+		t.Fatal("the virtual host has no route index")
+	}
+	if got := len(f.indexes); got != maxIndexedAttributes {
+		t.Fatalf("indexed attributes = %d, want %d", got, maxIndexedAttributes)
+	}
+	if got := len(f.unindexedRoutes); got != maxIndexedAttributes {
+		t.Fatalf("unindexed routes = %d, want %d", got, maxIndexedAttributes)
 	}
 	for i := range 2 * maxIndexedAttributes {
 		h := newRequest("h", "/")

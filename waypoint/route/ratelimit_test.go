@@ -259,9 +259,15 @@ func TestRateLimitStageAndHeaderMode(t *testing.T) {
 				option+
 				`}]}`).Forward.RateLimits[0]
 		got := l.AppendDescriptor(nil, filtertest.New("GET", "/"))
-		if l.Stage != 10 || len(got) != 1 || got[0].HeaderMode != want {
-			t.Errorf("%s: stage %d with descriptors %+v, want stage 10 and one with header mode %v",
-				option, l.Stage, got, want)
+		if l.Stage != 10 {
+			t.Errorf("%s: Stage = %d, want 10", option, l.Stage)
+		}
+		if len(got) != 1 {
+			t.Errorf("%s: descriptors = %+v, want one", option, got)
+			continue
+		}
+		if got[0].HeaderMode != want {
+			t.Errorf("%s: HeaderMode = %v, want %v", option, got[0].HeaderMode, want)
 		}
 	}
 }
@@ -293,9 +299,11 @@ func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 		t.Errorf("Stage = %d, want 1", s)
 	}
 	_, notes, err = compileYAML(t, strings.Replace(text, "stage: 1", "hits_addend: {number: 5}", 1))
-	if err != nil || len(notes) != 1 ||
-		!strings.HasPrefix(notes[0], "virtual_hosts[0].routes[0].route.rate_limits[0].hits_addend") {
-		t.Errorf("hits_addend on a route: error = %v, warnings = %q, want one that names the field", err, notes)
+	if err != nil {
+		t.Fatalf("hits_addend on a route: %v", err)
+	}
+	if len(notes) != 1 || !strings.HasPrefix(notes[0], "virtual_hosts[0].routes[0].route.rate_limits[0].hits_addend") {
+		t.Errorf("hits_addend on a route: warnings = %q, want one that names the field", notes)
 	}
 }
 
@@ -326,8 +334,11 @@ func TestCompileHeadersForLocalReply(t *testing.T) {
 		{"header":{"key":"x-b","value":"1"},"append":false},{"header":{"key":"content-length","value":"9"}}]}`)
 	ops, notes, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(),
 		Options{Format: format.Options{}})
-	if err != nil || len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
-		t.Fatalf("CompileHeaders() = %v, notes %q, want one warning about response_headers_to_add[2]", err, notes)
+	if err != nil {
+		t.Fatalf("CompileHeaders(): %v", err)
+	}
+	if len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
+		t.Fatalf("warnings = %q, want one about response_headers_to_add[2]", notes)
 	}
 	got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}
 	if !reflect.DeepEqual(got, want) {

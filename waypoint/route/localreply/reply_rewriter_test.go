@@ -52,12 +52,23 @@ func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 			h, rec := &message.Head{Status: c.status}, &telemetry.Record{}
 			body := r.Rewrite(h, "no", rec)
 			contentType, _ := h.Get("content-type")
-			if h.Status != c.want || body != c.body || contentType != c.contentType {
-				t.Errorf("status, body, content type = %d %q %q, want %v %q %q",
-					h.Status, body, contentType, c.want, c.body, c.contentType)
+			if h.Status != c.want {
+				t.Errorf("status = %d, want %d", h.Status, c.want)
 			}
-			if rec.LocalReplyBody != "" || rec.ResponseCode != 0 || rec.ResponseHeaders != nil {
-				t.Errorf("record = %+v, want it unmodified", rec)
+			if body != c.body {
+				t.Errorf("body = %q, want %q", body, c.body)
+			}
+			if contentType != c.contentType {
+				t.Errorf("content-type = %q, want %q", contentType, c.contentType)
+			}
+			if rec.LocalReplyBody != "" {
+				t.Errorf("record's LocalReplyBody = %q, want none", rec.LocalReplyBody)
+			}
+			if rec.ResponseCode != 0 {
+				t.Errorf("record's ResponseCode = %d, want 0", rec.ResponseCode)
+			}
+			if rec.ResponseHeaders != nil {
+				t.Errorf("record's ResponseHeaders = %v, want nil", rec.ResponseHeaders)
 			}
 		})
 	}

@@ -62,8 +62,14 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 		a := Key{Cause: "no_endpoints", Subject: "a"}
 		recordEvent(l, a, "first")
 		synctest.Wait()
-		if len(r.lines) != 1 || !strings.Contains(r.lines[0], "msg=first") || strings.Contains(r.lines[0], "times=") {
-			t.Fatalf("log = %q, want only the first event, without a count", r.lines)
+		if len(r.lines) != 1 {
+			t.Fatalf("log = %q, want one line", r.lines)
+		}
+		if !strings.Contains(r.lines[0], "msg=first") {
+			t.Fatalf(`log line = %q, want it to contain "msg=first"`, r.lines[0])
+		}
+		if strings.Contains(r.lines[0], "times=") {
+			t.Fatalf("log line = %q, want no count", r.lines[0])
 		}
 		for i := range 1000 {
 			recordEvent(l, a, fmt.Sprint("then", i))
@@ -74,8 +80,14 @@ func TestFirstEventLoggedThenAggregated(t *testing.T) {
 			t.Fatalf(`log = %q, want a second line with "msg=then0 times=1000"`, r.lines)
 		}
 		all := l.Summaries()
-		if len(all) != 1 || all[0].Count != 1001 || all[0].LatestSampleEvent != testEvent("then0") {
-			t.Errorf("Summaries() = %+v, want one with 1001 events and the sample then0", all)
+		if len(all) != 1 {
+			t.Fatalf("Summaries() = %+v, want one", all)
+		}
+		if all[0].Count != 1001 {
+			t.Errorf("Count = %d, want 1001", all[0].Count)
+		}
+		if want := testEvent("then0"); all[0].LatestSampleEvent != want {
+			t.Errorf("LatestSampleEvent = %v, want %v", all[0].LatestSampleEvent, want)
 		}
 	})
 }

@@ -42,8 +42,11 @@ func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 			mu.Lock()
 			defer mu.Unlock()
 			logged := log.String()
-			if polls != wantPolls || !strings.Contains(logged, want) || (want == "" && logged != "") {
-				t.Errorf("%d looks, want %d; the log has %q, want %q", polls, wantPolls, logged, want)
+			if polls != wantPolls {
+				t.Errorf("polls = %d, want %d", polls, wantPolls)
+			}
+			if !strings.Contains(logged, want) || (want == "" && logged != "") {
+				t.Errorf("log = %q, want %q", logged, want)
 			}
 			polls = 0
 			log.Reset()

@@ -43,9 +43,14 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 		now = append(now, Problem{Kind: IstiodUnreachable, Reason: "away", TrafficImpact: ServesLastGoodConfig})
 		wantLogged(1, "istiod is unreachable")
 		all := l.ListActiveProblems()
-		if len(all) != 3 || !all[0].Since.Equal(began) || !all[2].Since.Equal(began.Add(time.Minute)) {
-			t.Errorf("ListActiveProblems() = %+v, want three, the first since the start and the last since a minute later",
-				all)
+		if len(all) != 3 {
+			t.Fatalf("ListActiveProblems() = %+v, want three", all)
+		}
+		if !all[0].Since.Equal(began) {
+			t.Errorf("first problem's Since = %v, want %v", all[0].Since, began)
+		}
+		if want := began.Add(time.Minute); !all[2].Since.Equal(want) {
+			t.Errorf("last problem's Since = %v, want %v", all[2].Since, want)
 		}
 		now = now[1:2]
 		wantLogged(1, "resolved: istiod is unreachable")
