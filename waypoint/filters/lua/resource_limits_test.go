@@ -58,7 +58,7 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 		big + `for i = 1, 1e9 do h:streamInfo():dynamicMetadata():set("a", i, big) end`:                503,
 		`local t = {} for i = 1, 40 do t = {t, t} end h:streamInfo():dynamicMetadata():set("a", 1, t)`: 503,
 		// In Envoy these succeed, and the rest of the script runs.
-		`io.open("/etc/token")`:     500,
+		`io.open("filter.go")`:      500,
 		`os.execute("true")`:        500,
 		`require("ffi")`:            500,
 		`h:stats():gauge("errors")`: 500,

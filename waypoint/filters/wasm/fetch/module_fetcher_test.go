@@ -13,6 +13,8 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -109,9 +111,13 @@ func TestFetchOverHTTP(t *testing.T) {
 			t.Errorf("fetchModule(%s): module = %q, want %q", path, got, emptyModule)
 		}
 	}
-	_, err := fetchModule(ModuleSource{URL: "file:///etc/passwd"})
+	local := filepath.Join(t.TempDir(), "plugin.wasm")
+	if err := os.WriteFile(local, emptyModule, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := fetchModule(ModuleSource{URL: "file://" + local})
 	if err == nil || !strings.Contains(err.Error(), "scheme") {
-		t.Error(err)
+		t.Errorf("fetchModule() of a file: error = %v, want an unsupported scheme", err)
 	}
 }
 
