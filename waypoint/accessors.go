@@ -81,8 +81,8 @@ func (s *Server) ListenAddrs() []net.Addr { return s.tunnelServer.Addresses() }
 // the number that are currently open.
 func (s *Server) ConnectionCounts() (accepted uint64, open int64) {
 	for _, a := range s.tunnelServer.Acceptors() {
-		accepted = accepted + a.Stats.Accepted.Load()
-		open = open + a.Stats.Active.Load()
+		accepted += a.Stats.Accepted.Load()
+		open += a.Stats.Active.Load()
 	}
 	return accepted, open
 }

@@ -107,7 +107,7 @@ func measureReconnectDelays(t *testing.T, target string, attempts []reconnectTes
 		}
 		// Run counts the time in this callback as part of the attempt.
 		time.Sleep(attempts[ended].attemptDuration)
-		ended = ended + 1
+		ended++
 		lastEnd = time.Now()
 	}
 	c, err := New(Config{

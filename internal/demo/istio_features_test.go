@@ -141,7 +141,7 @@ spec:
 		changes, previous := -1, ""
 		for range 20 {
 			if _, body := sendRequest(t, d, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
-				changes = changes + 1
+				changes++
 				previous = body
 			}
 		}

@@ -73,7 +73,7 @@ func ParseFormat(text string) (*TextLogFormat, error) {
 	var forms []string
 	at, literal := 0, ""
 	for _, m := range commandOperatorPattern().FindAllStringSubmatchIndex(text, -1) {
-		literal = literal + text[at:m[0]]
+		literal += text[at:m[0]]
 		at = m[1]
 		if m[2] < 0 {
 			literal += "%"

@@ -132,7 +132,7 @@ func unescape(text, keep string) string {
 		if c == '%' && i+2 < len(text) {
 			if b, err := hex.DecodeString(text[i+1 : i+3]); err == nil && strings.IndexByte(keep, b[0]) < 0 {
 				c = b[0]
-				i = i + 2
+				i += 2
 			}
 		}
 		out = append(out, c)

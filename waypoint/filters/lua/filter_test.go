@@ -241,7 +241,7 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 		function envoy_on_response(h)
 			local n, last = 0, nil
 			for chunk in h:bodyChunks() do
-				n = n + chunk:length()
+				n += chunk:length()
 				chunk:setBytes(chunk:getBytes(0, chunk:length()):upper())
 				last = chunk
 			end
@@ -349,7 +349,7 @@ func TestGlobalsSurviveRecompile(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		filters = append(filters, f)
-		counts = counts + x.TakeReply().Body
+		counts += x.TakeReply().Body
 	}
 	shared := filters[0].(*httpFilter).defaultScript == filters[1].(*httpFilter).defaultScript
 	if !shared || counts != "121" {

@@ -379,7 +379,7 @@ func (r *messageReader) buffered() (n int, complete bool) {
 		if len(data) == 0 {
 			return n, false
 		}
-		n = n + len(data)
+		n += len(data)
 		u = rest
 	}
 }

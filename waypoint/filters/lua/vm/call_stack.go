@@ -238,7 +238,7 @@ func (t *Thread) returnFromCall(first, n int) {
 		case afterReturnFinishPcall:
 			t.stack[at-1] = Bool(true)
 			first = at - 1
-			n = n + 1
+			n++
 			continue
 		case afterReturnSkipJumpIfTrue, afterReturnSkipJumpIfFalse:
 			if t.stack[at].Truthy() == (to.actionAfterReturn == afterReturnSkipJumpIfTrue) {

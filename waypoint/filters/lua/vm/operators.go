@@ -309,7 +309,7 @@ func (t *Thread) concat(first, last int) (done bool) {
 		if handler.IsNil() {
 			if !isStringOrNumber(x) {
 				y = x
-				last = last - 1
+				last--
 			}
 			t.raiseConcatError(y, last-first)
 		}

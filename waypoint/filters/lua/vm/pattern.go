@@ -93,7 +93,7 @@ func (p *patternMatcher) matchItems(s, i int) int {
 			}
 			i = next + 1
 		case matches:
-			s = s + 1
+			s++
 			i = next
 		default:
 			return noMatch
