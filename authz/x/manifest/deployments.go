@@ -143,7 +143,11 @@ func (p *deploymentPlanner) includedBy(d *foundDir) *inclusions {
 	}
 	for _, e := range slices.Concat(k.resources(), k.root.memberValue("transformers").elements(),
 		k.root.memberValue("generators").elements()) {
-		if _, sub := p.find(filepath.Join(k.dir, e.scalarText)); sub != nil && sub != d {
+		name := filepath.Join(k.dir, e.scalarText)
+		_, sub := p.find(name)
+		if sub == nil {
+			p.listed[p.absPath(name)] = true // It may be in a submodule.
+		} else if sub != d {
 			all.dirs[sub] = true
 			p.listed[p.absPath(sub.name)] = true
 			maps.Copy(all.files, p.includedBy(sub).files)

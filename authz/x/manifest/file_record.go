@@ -222,10 +222,10 @@ func (p *deploymentPlanner) reportSubmodules(f *foundFile) {
 		if entries, _ := os.ReadDir(name); len(entries) > 0 || p.isExcluded(name) { //nolint:errcheck // It may be missing.
 			continue
 		}
-		// Only Git knows the submodule's commit. If an application deploys it, the
-		// absolute path makes it differ between any two checkouts.
+		// Only Git knows the submodule's commit. If it is deployed, the absolute
+		// path makes it differ between any two checkouts.
 		text, impact := m[1], ImpactNone
-		if _, d := p.find(name); p.claims[d] != nil {
+		if p.deploysPartOf(name) {
 			text = []byte(p.absPath(name))
 			impact = ImpactUnknown
 		}
@@ -235,6 +235,19 @@ func (p *deploymentPlanner) reportSubmodules(f *foundFile) {
 			r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: impact}, text)
 		})
 	}
+}
+
+// deploysPartOf reports whether a kustomization or an application would read
+// manifests from the named directory.
+func (p *deploymentPlanner) deploysPartOf(dir string) bool {
+	abs := p.absPath(dir)
+	for path := range p.listed {
+		if path == abs || isInside(path, abs) {
+			return true
+		}
+	}
+	owner := p.owner(&foundPath{parent: p.dirByPath[filepath.Dir(abs)]})
+	return p.claims[p.dirByPath[abs]] != nil || (owner != nil && owner.kustomization == nil && p.claims[owner].recursive)
 }
 
 // maxScriptBytes limits the files that are searched for policies although they

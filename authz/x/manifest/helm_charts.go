@@ -224,7 +224,10 @@ func (r *manifestReader) finishHelmInputs() {
 func (r *manifestReader) mayConfigureRemoteChart(d parsedDocument) bool {
 	dir, name := filepath.Split(d.location.File)
 	if chart := readFileWithinLimit(filepath.Join(dir, "Chart.yaml")); chart != nil {
-		return bytes.Contains(chart, []byte("dependencies:")) && strings.Contains(name, "values")
+		// Helm also installs the charts in this directory without a dependency.
+		_, err := os.Stat(filepath.Join(dir, "charts"))
+		hasSubcharts := err == nil || bytes.Contains(chart, []byte("dependencies:"))
+		return hasSubcharts && strings.Contains(name, "values")
 	}
 	return strings.Contains(strings.ToLower(filepath.Base(dir)+"/"+name), "values") ||
 		d.memberValue("releases") != nil || bytes.Contains(r.helm.settings, []byte(name+`"`))

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -29,7 +30,7 @@ func checkoutProblem(file string, text []byte) string {
 	dir := filepath.Dir(file)
 	switch {
 	case bytes.HasPrefix(text, []byte(lfsPointerPrefix)):
-		return "is a Git LFS pointer; run `git -C " + shellPath(dir) + " lfs pull`"
+		return "is a Git LFS pointer; run `git lfs install` and `git -C " + shellPath(dir) + " lfs pull`"
 	case isLinkText(dir, text):
 		return "is a symbolic link that was checked out as text; run `git -C " + shellPath(dir) +
 			" -c core.symlinks=true checkout " + shellPath("./"+filepath.Base(file)) + "`"
@@ -37,17 +38,18 @@ func checkoutProblem(file string, text []byte) string {
 	return ""
 }
 
-// isLinkText reports whether text, the content of a file in dir, is the path of a
-// manifest or a directory. With core.symlinks=false, which is the default on
+// isLinkText reports whether text, the content of a file in dir, looks like a
+// relative path. With core.symlinks=false, which is the default on
 // Windows, Git writes a link's target to a regular file, without a line end.
 func isLinkText(dir string, text []byte) bool {
 	if len(text) == 0 || len(text) > maxLinkBytes || bytes.ContainsAny(text, "\r\n\x00#:{") {
 		return false
 	}
-	if hasExtension(string(text), ".yaml", ".yml", ".json") {
+	target := string(text)
+	if strings.HasPrefix(target, "../") || hasExtension(target, ".yaml", ".yml", ".json", ".tgz") {
 		return true
 	}
-	info, err := os.Stat(filepath.Join(dir, string(text)))
+	info, err := os.Stat(filepath.Join(dir, target))
 	return err == nil && info.IsDir()
 }
 
@@ -58,19 +60,36 @@ func (r *manifestReader) skipIfNotCheckedOut(file string, text []byte) bool {
 	if problem == "" {
 		return false
 	}
-	if r.maySkipInvalidFile() {
-		r.addSkipped(Skipped{File: file, Impact: ImpactUnknown, Reason: problem + ", or " + r.excludeStep(file)}, text)
-	} else {
+	if !r.maySkipInvalidFile() {
 		r.addFileError(file, problem)
+		return true
 	}
+	skipped := Skipped{File: file, Impact: ImpactUnknown, Reason: problem + ", or " + r.excludeStep(file)}
+	if hasExtension(file, ".json") && r.placement.deployment == "" {
+		skipped.Impact = ImpactNone // Large JSON that nothing refers to is data.
+	}
+	r.addSkipped(skipped, r.indirectContent(file, text))
 	return true
+}
+
+// indirectContent returns what is known about the content for which a file with
+// the given text stands, so that its digest changes with the target of a link.
+func (r *manifestReader) indirectContent(file string, text []byte) []byte {
+	// A template that cannot be read may use any value of its chart.
+	r.templateDependencies(file, []byte(".Values"), true)
+	if bytes.HasPrefix(text, []byte(lfsPointerPrefix)) {
+		return text
+	}
+	target := filepath.Join(filepath.Dir(file), string(text))
+	chart, _ := readPackagedChart(target)
+	return slices.Concat(text, chart, essentialText(target, readFileWithinLimit(target)))
 }
 
 // reportIfIndirect reports f, which nothing deploys directly, if it stands for
 // manifests or templates that were not read. It returns false for any other file.
 func (p *deploymentPlanner) reportIfIndirect(f *foundFile) bool {
-	isArchive := hasExtension(f.name, ".tgz") || strings.HasSuffix(f.name, ".tar.gz")
-	if isArchive && p.reportIfPackagedChart(f) {
+	isPackage := hasExtension(f.name, ".tgz") // as "helm package" names it
+	if (isPackage || strings.HasSuffix(f.name, ".tar.gz")) && p.reportIfPackagedChart(f) {
 		return true
 	}
 	if f.size > maxLinkBytes {
@@ -78,12 +97,19 @@ func (p *deploymentPlanner) reportIfIndirect(f *foundFile) bool {
 	}
 	text := readFileWithinLimit(f.name)
 	problem := checkoutProblem(f.name, text)
-	isData := bytes.HasPrefix(text, []byte(lfsPointerPrefix)) && !isArchive && !isTemplateFile(f.name)
-	if problem == "" || isData {
+	isInput := isPackage || isTemplateFile(f.name)
+	// A pointer with another name is data, but a link to a directory can have any.
+	if problem == "" || (!isInput && bytes.HasPrefix(text, []byte(lfsPointerPrefix))) {
 		return false
 	}
 	p.enqueue(func(r *manifestReader) {
-		r.addOpaque(SourceLocation{File: f.name}, problem+", or "+r.excludeStep(f.name), text)
+		skipped := Skipped{File: f.name, Reason: problem + ", or " + r.excludeStep(f.name), LeftOut: true}
+		content := r.indirectContent(f.name, text)
+		if isInput && !f.hidden {
+			r.addSkipped(skipped, content)
+		} else {
+			r.set.OpaqueInputs = append(r.set.OpaqueInputs, r.withDigest(skipped, content))
+		}
 	})
 	return true
 }
@@ -96,10 +122,14 @@ func (p *deploymentPlanner) reportIfPackagedChart(f *foundFile) bool {
 		return false
 	}
 	chart := cmp.Or(enclosingChart(f.name), f.name)
+	isDeployed := !f.hidden
+	if parent, _ := p.find(filepath.Join(chart, "Chart.yaml")); parent != nil && p.isDisabled(&parent.foundPath) {
+		isDeployed = false
+	}
 	p.enqueue(func(r *manifestReader) {
 		reason := "is a packaged Helm chart; " + r.renderStep("helm template "+shellPath(chart), chart)
-		if hasPolicies && !f.hidden {
-			r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: ImpactUnknown}, digest)
+		if hasPolicies && isDeployed {
+			r.addSkipped(Skipped{File: f.name, Reason: reason, Impact: ImpactPolicy}, digest)
 		} else {
 			r.addOpaque(SourceLocation{File: f.name}, reason, digest)
 		}

@@ -279,7 +279,8 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.addNonManifest(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
 	problem, _, _ = strings.Cut(problem, "; ")
-	step := r.substituteStep(at.File, o.rootNode.toJSON())
+	text := o.rootNode.toJSON()
+	step := r.substituteStep(at.File, text)
 	if strings.Contains(problem, "{{") {
 		_, step, _ = strings.Cut(r.templateReason(at.File), "; ")
 	}
@@ -289,7 +290,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 		Impact:          ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
 		Reason:          fmt.Sprintf("has %s, in which %s; %s", o, problem, step),
-	}, o.rootNode.toJSON())
+	}, append(r.templateDependencies(at.File, text, false), text...))
 }
 
 // rememberFluxVariableValues remembers values that Flux may substitute for

@@ -110,7 +110,12 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 		{"submodule is added", commit(mesh, oneFile(".gitmodules", "[submodule \"p\"]\n\tpath = p\n")), diff, exitError,
 			"git -C b submodule update --init"},
 		{"unused submodule", commit(mergeFiles(mesh, oneFile(".gitmodules", "path = theme")), nil), diff, exitOK,
-			"a change to a submodule cannot be seen"},
+			"cannot compare a submodule"},
+		{"submodule below an application", commit(mergeFiles(argo, oneFile(".gitmodules", "path = apps/shop/more")), nil),
+			diff, exitError, "cannot compare a submodule"},
+		{"submodule in a kustomization", commit(mergeFiles(root, map[string]string{
+			".gitmodules": "path = more", "kustomization.yaml": "resources: [k8s/m.yaml, more/p.yaml]",
+		}), nil), diff, exitError, "cannot compare a submodule"},
 		{"trust domain that a policy names", commit(
 			mergeFiles(mesh, map[string]string{
 				"mesh.yaml": "trustDomain: old.org",
@@ -134,6 +139,14 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 			"env/prod.yaml changed"},
 		{"template has another image", commit(chart, oneFile("chart/values.yaml", "app: {account: a, version: v2}")), diff,
 			exitOK, "no changes"},
+		{"quoted value in a policy template", commit(mergeFiles(chart, map[string]string{
+			"chart/values.yaml": "path: /x",
+			"chart/templates/p.yaml": policyYAML("t",
+				cartSelector+`, action: DENY, rules: [{to: [{operation: {paths: ["{{ .Values.path }}"]}}]}]`),
+		}), oneFile("chart/values.yaml", "path: /y")), diff, exitError, "values.yaml changed"},
+		{"application of a chart is removed", commit(mergeFiles(chart, map[string]string{
+			"app.yaml": argoApplication("path: chart"), "chart/templates/p.yaml": policyAsHelmTemplate,
+		}), oneFile("app.yaml", "")), diff, exitError, "chart/templates/p.yaml"},
 		{"unchanged ytt template", commit(mergeFiles(mesh, oneFile("ytt.yaml", "#@ load(\"@ytt:data\", \"data\")\n"+
 			policyYAML("ytt", cartSelector+denyAllSpec))), nil), diff, exitOK, "no changes"},
 		{"script", commit(mesh, oneFile("up.sh", "kubectl label ns shop istio-injection-\n")), diff, exitError, "up.sh"},

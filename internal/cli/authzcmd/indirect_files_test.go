@@ -61,12 +61,25 @@ func TestFilesWhoseContentIsElsewhere(t *testing.T) {
 		{"pointer is unchanged", edit("deny.yaml", lfsPointer(1), lfsPointer(1)), diff, exitOK, "no changes"},
 		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff, exitError, "git -C b lfs pull"},
 		{"pointer to data", edit("model.bin", lfsPointer(1), lfsPointer(2)), diff, exitOK, "no changes"},
+		{"pointer to JSON data", with("train.json", lfsPointer(1)), check, exitOK, "ALLOW"},
 		{"link as text", with("deny.yaml", "../shared/deny.yaml"), check, exitError, "DEPENDS"},
 		{"link as text changes", edit("deny.yaml", "../1.yaml", "../2.yaml"), diff, exitError,
 			"git -C b -c core.symlinks=true checkout ./deny.yaml"},
 		{"link to a base as text", listed, check, exitError, "DEPENDS"},
 		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitError, "b/current changed"},
 		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff, exitOK, "no changes"},
+		{"target of a link as text changes", commit(
+			mergeFiles(with("k8s/deny.yaml", "../deny.txt"), oneFile("deny.txt", policyYAML("d", "action: AUDIT"))),
+			oneFile("deny.txt", policyYAML("d", "action: DENY"))), diff, exitError, "k8s/deny.yaml changed"},
+		{"pointer is no longer listed", commit(
+			mergeFiles(with("deny.yaml", lfsPointer(1)), oneFile("kustomization.yaml", "resources: [m.yaml, deny.yaml]")),
+			oneFile("kustomization.yaml", "resources: [m.yaml]")), diff, exitError, "git -C a lfs pull"},
+		{"values for a pointer to a template", commit(mergeFiles(mesh, map[string]string{
+			"c/Chart.yaml": "name: c", "c/values.yaml": "path: /x", "c/templates/p.yaml": lfsPointer(1),
+		}), oneFile("c/values.yaml", "path: /y")), diff, exitError, "values.yaml changed"},
+		{"values of a packaged subchart", commit(mergeFiles(mesh, map[string]string{
+			"app/Chart.yaml": "name: app", "app/values.yaml": "c: {path: /x}", "app/charts/c.tgz": chart("a", 1),
+		}), oneFile("app/values.yaml", "c: {path: /y}")), diff, exitError, "helm template b/app"},
 		{"chart changes", edit("c.tgz", chart("a", 1), chart("b", 1)), diff, exitError, "helm template b/c.tgz"},
 		{"chart is packaged again", edit("c.tgz", chart("a", 1), chart("a", 2)), diff, exitOK, "no changes"},
 		{"chart with a policy", with("c.tgz", chart(policyAsHelmTemplate, 1)), check, exitError, "DEPENDS"},
