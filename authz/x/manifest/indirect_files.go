@@ -39,11 +39,14 @@ func checkoutProblem(file string, text []byte) string {
 }
 
 // isLinkText reports whether text, the content of a file in dir, looks like a
-// relative path. With core.symlinks=false, which is the default on
-// Windows, Git writes a link's target to a regular file, without a line end.
+// relative path. With core.symlinks=false, which is the default on Windows, Git
+// writes a link's target to a regular file, without a line end.
 func isLinkText(dir string, text []byte) bool {
-	if len(text) == 0 || len(text) > maxLinkBytes || bytes.ContainsAny(text, "\r\n\x00#:{") {
+	if len(text) == 0 || len(text) > maxLinkBytes || bytes.ContainsAny(text, "\r\n\x00") {
 		return false
+	}
+	if bytes.ContainsAny(text, "#:{") || bytes.HasPrefix(text, []byte("- ")) {
+		return false // one line of YAML or JSON
 	}
 	target := string(text)
 	if strings.HasPrefix(target, "../") || hasExtension(target, ".yaml", ".yml", ".json", ".tgz") {

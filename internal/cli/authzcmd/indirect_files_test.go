@@ -67,6 +67,7 @@ func TestFilesWhoseContentIsElsewhere(t *testing.T) {
 			"git -C b -c core.symlinks=true checkout ./deny.yaml"},
 		{"link to a base as text", listed, check, exitError, "DEPENDS"},
 		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitError, "b/current changed"},
+		{"list without a line end", with("files.yaml", "- a.yaml"), check, exitOK, "ALLOW"},
 		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff, exitOK, "no changes"},
 		{"target of a link as text changes", commit(
 			mergeFiles(with("k8s/deny.yaml", "../deny.txt"), oneFile("deny.txt", policyYAML("d", "action: AUDIT"))),
