@@ -241,7 +241,7 @@ func TestScriptModifiesBodyChunks(t *testing.T) {
 		function envoy_on_response(h)
 			local n, last = 0, nil
 			for chunk in h:bodyChunks() do
-				n += chunk:length()
+				n = n + chunk:length()
 				chunk:setBytes(chunk:getBytes(0, chunk:length()):upper())
 				last = chunk
 			end
