@@ -246,8 +246,11 @@ func (p *deploymentPlanner) deploysPartOf(dir string) bool {
 			return true
 		}
 	}
+	if p.claims[p.dirByPath[abs]] != nil {
+		return true
+	}
 	owner := p.owner(&foundPath{parent: p.dirByPath[filepath.Dir(abs)]})
-	return p.claims[p.dirByPath[abs]] != nil || (owner != nil && owner.kustomization == nil && p.claims[owner].recursive)
+	return owner != nil && owner.kustomization == nil && p.claims[owner].recursive
 }
 
 // maxScriptBytes limits the files that are searched for policies although they
