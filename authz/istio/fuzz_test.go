@@ -1,8 +1,10 @@
 package istio
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -49,7 +51,12 @@ func FuzzCompile(f *testing.F) {
 		target.TCP = choice&4 != 0
 		target.Unvalidated = choice&8 != 0
 		if rules, err := Compile([]Policy{p}, target); err == nil {
-			if _, err := rules.Chain(); err != nil && !target.Unvalidated {
+			_, err := rules.Chain()
+			// An older istiod copies a value such as "*(" into a regular expression
+			// without escaping it, so Envoy rejects the result too.
+			escapes := target.Version.escapesIdentitiesInRegex() && target.Version.escapesServiceAccounts()
+			isUnescaped := !escapes && strings.Contains(fmt.Sprint(err), "error parsing regexp")
+			if err != nil && !target.Unvalidated && !isUnescaped {
 				t.Errorf("Chain() failed for a valid policy: %v", err)
 			}
 			rules.HTTPFilters()
