@@ -138,9 +138,12 @@ func sameAddresses(a, b *compiled.Endpoint) bool {
 }
 
 // waitForFirstDNSLookup waits until a new DNS cluster has resolved its names
-// once, and reports whether it had to wait. This keeps requests from failing
-// just because the latest push added their cluster. The wait is limited by the
-// connect timeout, but that of a DestinationRule may be too short for a lookup.
+// once. This keeps requests from failing just because the latest push added
+// their cluster. The wait is limited by the connect timeout, but that of a
+// DestinationRule may be too short for a lookup.
+//
+// It reports whether c is a DNS cluster. If so, the caller must pick again even
+// without a wait, because the lookup may have ended since its last pick.
 func (c *Cluster) waitForFirstDNSLookup() bool {
 	c.mu.Lock()
 	r := c.dnsRefresher
@@ -150,7 +153,7 @@ func (c *Cluster) waitForFirstDNSLookup() bool {
 	}
 	select {
 	case <-r.initialResolutionDone:
-		return false
+		return true
 	default:
 	}
 	select {

@@ -54,3 +54,17 @@ func TestGoogleGRPCClusterExpiresWhenUnused(t *testing.T) {
 		}
 	})
 }
+
+// TestFirstPickSeesConcurrentLookup repeats the first request to a DNS cluster,
+// whose lookup can end at any point during the pick.
+func TestFirstPickSeesConcurrentLookup(t *testing.T) {
+	r := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
+	for i := range 5000 {
+		m := NewManager(Options{Resolver: r})
+		_, err := m.GoogleGRPCCluster("opa:9191", GoogleGRPCTarget{"opa", 9191}).PickHost(&PickContext{})
+		m.Close()
+		if err != nil {
+			t.Fatalf("attempt %d: PickHost() = %v, want a host", i, err)
+		}
+	}
+}
