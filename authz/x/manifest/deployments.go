@@ -46,8 +46,10 @@ type deploymentPlan struct {
 	used map[*foundFile]bool
 	// disabled holds the absolute paths that the input visibly turns off.
 	disabled map[string]bool
-	routes   map[*foundFile]InputFile
-	actions  []plannedAction
+	// plain holds the directories whose kustomization an application ignores.
+	plain   map[*foundDir]bool
+	routes  map[*foundFile]InputFile
+	actions []plannedAction
 }
 
 type placedDir struct {
@@ -222,6 +224,7 @@ func (p *deploymentPlanner) plan() {
 		followed:   map[*foundFile]bool{},
 		used:       map[*foundFile]bool{},
 		disabled:   map[string]bool{},
+		plain:      map[*foundDir]bool{},
 		routes:     map[*foundFile]InputFile{},
 	}
 	for _, name := range p.options.Undeployed {
@@ -322,7 +325,7 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 	if !slices.Contains(p.deployments, d) {
 		p.deployments = append(p.deployments, d)
 	}
-	if k := d.kustomization; k != nil {
+	if k := d.kustomization; k != nil && (a == nil || !a.plain) {
 		f, _ := p.find(k.file)
 		p.noteRoute(f, a, "")
 		p.visit(d, at, nil)
@@ -330,6 +333,13 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 	}
 	var walk func(sub *foundDir)
 	walk = func(sub *foundDir) {
+		if sub.kustomization != nil {
+			p.plain[sub] = true
+			// Without the route, diff would take the directory to be applied by hand
+			// once the application no longer reaches it.
+			f, _ := p.find(sub.kustomization.file)
+			p.noteRoute(f, a, "")
+		}
 		for _, f := range sub.files {
 			if !isManifest(f.name) || isHidden(f.name) {
 				continue
@@ -345,7 +355,7 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 			if !a.recursive || next.parent != sub || isHidden(next.name) {
 				continue
 			}
-			if next.kustomization != nil {
+			if next.kustomization != nil && !a.plain {
 				f, _ := p.find(next.kustomization.file)
 				p.noteRoute(f, a, "")
 				p.visit(next, at, nil)

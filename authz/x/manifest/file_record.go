@@ -112,7 +112,7 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 		}
 		// Flux and Argo CD apply hidden files too.
 		owner := p.owner(path)
-		mayBeApplied := owner != nil && owner.kustomization == nil && !p.isDisabled(path)
+		mayBeApplied := owner != nil && (owner.kustomization == nil || p.plain[owner]) && !p.isDisabled(path)
 		return "is hidden; to evaluate it, pass --include " + p.resultReceiver.pattern(path.name), !mayBeApplied
 	}
 	// A kustomization can use a chart without listing its files.
@@ -124,6 +124,8 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 	owner := p.owner(path)
 	isSibling := false
 	switch {
+	case p.plain[owner]:
+		// The kustomization has no say.
 	case owner != nil && owner.kustomization != nil && p.includedBy(owner).files[f]:
 		path = &owner.foundPath
 	case owner != nil && owner == f.parent:
@@ -206,6 +208,10 @@ func (p *deploymentPlanner) reportLeftOutKustomization(f *foundFile) {
 		}
 	}
 	reason, _ := p.leftOutReason(f)
+	if p.plain[f.parent] {
+		reason = "is not built by Argo CD, because the Application sets directory options; remove them, or " +
+			p.resultReceiver.excludeStep(f.name)
+	}
 	p.enqueue(func(r *manifestReader) {
 		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}
 		r.set.OpaqueInputs = append(r.set.OpaqueInputs, r.withDigest(skipped, text))
@@ -250,7 +256,7 @@ func (p *deploymentPlanner) deploysPartOf(dir string) bool {
 		return true
 	}
 	owner := p.owner(&foundPath{parent: p.dirByPath[filepath.Dir(abs)]})
-	return owner != nil && owner.kustomization == nil && p.claims[owner].recursive
+	return p.plain[owner] || (owner != nil && owner.kustomization == nil && p.claims[owner].recursive)
 }
 
 // maxScriptBytes limits the files that are searched for policies although they

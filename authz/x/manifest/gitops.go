@@ -55,6 +55,8 @@ type application struct {
 	// origin identifies the repository, the revision and the cluster.
 	origin    string
 	recursive bool
+	// plain is true if files are applied as they are, even beside a kustomization.
+	plain bool
 	// include and exclude match paths relative to target. They may be nil.
 	include, exclude *regexp.Regexp
 	// skipMarker, if not nil, is text that excludes the file that contains it.
@@ -264,6 +266,8 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		recursive:  jsonOf(directory.memberValue("recurse")) == "true",
 		skipMarker: []byte(argoSkipMarker),
 	}
+	// Argo CD looks for a kustomization only if no directory option is set.
+	a.plain = a.recursive || directory.stringField("include") != "" || directory.stringField("exclude") != ""
 	a.source = unevaluatedSource{file: file, namespace: cmp.Or(a.override, a.fallback)}
 	path := source.stringField("path")
 	local := p.resolveRepositoryPath(dir, path)
@@ -325,14 +329,32 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 
 // compileGlob compiles a pattern of Argo CD, in which * also matches a slash. It
 // returns nil for the empty pattern, and false for syntax other than *, ? and
-// {a,b}.
+// {a,b}. A comma outside braces is an ordinary character.
 func compileGlob(pattern string) (*regexp.Regexp, bool) {
 	if pattern == "" || strings.ContainsAny(pattern, `[]\`) {
 		return nil, pattern == ""
 	}
-	expr := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(?:", `\}`, ")", ",",
-		"|").Replace(regexp.QuoteMeta(pattern))
-	re, err := regexp.Compile("^(?:" + expr + ")$")
+	var expr strings.Builder
+	depth := 0
+	for _, c := range pattern {
+		switch {
+		case c == '*':
+			expr.WriteString(".*")
+		case c == '?':
+			expr.WriteString(".")
+		case c == '{':
+			depth++
+			expr.WriteString("(?:")
+		case c == ',' && depth > 0:
+			expr.WriteString("|")
+		case c == '}' && depth > 0:
+			depth--
+			expr.WriteString(")")
+		default:
+			expr.WriteString(regexp.QuoteMeta(string(c)))
+		}
+	}
+	re, err := regexp.Compile("^" + expr.String() + "$")
 	return re, err == nil
 }
 

@@ -1,0 +1,41 @@
+package authzcmd
+
+import "testing"
+
+// TestArgoCDDirectoryOptions verifies which files an Application deploys. The
+// expected decisions are those for the manifests that Argo CD 3.4 generates.
+func TestArgoCDDirectoryOptions(t *testing.T) {
+	deny := policyYAML("deny", cartSelector+denyAdminSpec)
+	repository := func(directory string, files map[string]string) map[string]string {
+		return mergeFiles(files, map[string]string{
+			"app.yaml":   argoApplication("path: k8s, directory: {" + directory + "}"),
+			"k8s/m.yaml": sidecarMesh(),
+		})
+	}
+	unlisted := map[string]string{"k8s/p.yaml": deny, "k8s/kustomization.yaml": "resources: [m.yaml]"}
+	listed := map[string]string{"k8s/p.yaml": deny, "k8s/kustomization.yaml": "resources: [m.yaml, p.yaml]"}
+	nested := map[string]string{"k8s/d/p.yaml": deny, "k8s/d/kustomization.yaml": "namespace: other\nresources: [p.yaml]"}
+	subdirectory := map[string]string{"k8s/d/p.yaml": deny, "k8s/d/kustomization.yaml": "resources: [p.yaml]"}
+	hidden := map[string]string{"k8s/.p.yaml": deny, "k8s/kustomization.yaml": "resources: [m.yaml]"}
+	loose := oneFile("k8s/p.yaml", deny)
+	const check = "check ." + checkAdmin
+	runCommandCases(t, []commandCase{
+		{"no option builds the kustomization", repository("recurse: false", unlisted), check, exitOK, "ALLOW"},
+		{"recurse applies an unlisted file", repository("recurse: true", unlisted), check, exitDenied, "DENY"},
+		{"include applies an unlisted file", repository("include: '*.yaml'", unlisted), check, exitDenied, "DENY"},
+		{"exclude applies an unlisted file", repository("exclude: x.yaml", unlisted), check, exitDenied, "DENY"},
+		{"exclude removes a listed file", repository("exclude: p.yaml", listed), check, exitOK, "ALLOW"},
+		{"nested kustomization is not built", repository("recurse: true", nested), check, exitDenied, "DENY"},
+		{"hidden file may be applied", repository("recurse: true", hidden), check, exitError, "DEPENDS"},
+		{"comma in braces", repository("exclude: '{x,{p,q}.yaml}'", loose), check, exitOK, "ALLOW"},
+		{"comma outside braces", repository("exclude: 'x.yaml,p.yaml'", loose), check, exitDenied, "DENY"},
+		{"adding an option changes the files",
+			commit(repository("", unlisted), repository("recurse: true", unlisted)), "diff a b", exitDenied, "ALLOWED -> DENIED"},
+		{"recursion stops above a kustomization", commit(repository("recurse: true", subdirectory), repository("", subdirectory)),
+			"diff a b", exitDenied, "DENIED -> ALLOWED"},
+		{"Application is deleted", commit(repository("recurse: true", listed), oneFile("app.yaml", "")),
+			"diff a b", exitDenied, "DENIED -> ALLOWED"},
+		{"ignored kustomization changes",
+			commit(repository("recurse: true", unlisted), listed), "diff a b", exitError, "is not built by Argo CD"},
+	})
+}
