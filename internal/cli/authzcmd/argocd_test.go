@@ -39,3 +39,21 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 			commit(repository("recurse: true", unlisted), listed), "diff a b", exitError, "is not built by Argo CD"},
 	})
 }
+
+// TestArgoCDCommandStatesItsEffects verifies the advice that goes with a printed
+// argocd command. With --local, the command edits the user's files, and without
+// it, the command does not read them.
+func TestArgoCDCommandStatesItsEffects(t *testing.T) {
+	const source = "{path: k8s, kustomize: {patches: [{target: {kind: AuthorizationPolicy}, patch: '[]'}]}}"
+	edit := func(spec string) map[string]string {
+		return commit(map[string]string{
+			"app.yaml":               argoApplication("path: k8s"),
+			"k8s/m.yaml":             sidecarMesh() + policyYAML("deny", cartSelector+denyAdminSpec),
+			"k8s/kustomization.yaml": "resources: [m.yaml]",
+		}, oneFile("app.yaml", objectYAML("argoproj.io/v1alpha1", "Application", "argocd/shop", "", spec)))
+	}
+	runCommandCases(t, []commandCase{
+		{"one source", edit("source: " + source), "diff a b", exitError, "undo that edit"},
+		{"two sources", edit("sources: [{ref: values}, " + source + "]"), "diff a b", exitError, "not these files"},
+	})
+}

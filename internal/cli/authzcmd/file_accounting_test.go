@@ -103,7 +103,7 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 			exitError, "all.json"},
 		{"Flux variables come from the cluster", editFlux("ks.yaml",
 			fluxKustomization("path: ./apps/shop/policy, future: 1, postBuild: {substituteFrom: [{name: v}]}")), diff,
-			exitError, "--kustomization-file b/cluster/ks.yaml`"},
+			exitError, "--kustomization-file b/cluster/ks.yaml` (which needs the Kustomization"},
 		{"Flux object is patched", editFlux("kustomization.yaml", "resources: [ks.yaml, other.yaml]\npatches: [{target: "+
 			"{kind: Kustomization}, patch: '- {op: add, path: /spec/future, value: 1}'}]"), diff,
 			exitError, "kubectl kustomize b/cluster | flux build"},
