@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -216,6 +217,36 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
 			f.t.Error("openStream() on a closed pool succeeded, want an error")
 		}
+		f.checkHBONEConnCounts(1, 0, 0)
+	})
+}
+
+// TestPoolDrainsWhileConnecting verifies that a connection whose dial completes
+// during a drain serves its stream, and then closes.
+func TestPoolDrainsWhileConnecting(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
+		pool := f.manager.hboneConnPool
+		isDrained := func() bool {
+			pool.mu.Lock()
+			defer pool.mu.Unlock()
+			return len(pool.groups) == 0
+		}
+		dial := func(ctx context.Context) (message.TransportConn, error) {
+			// Waiting for drain to return would hide unlocked reads from the race
+			// detector.
+			go pool.drain()
+			for !isDrained() {
+				runtime.Gosched()
+			}
+			return f.manager.dialHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
+		}
+		s, _, err := pool.openStream(context.Background(), "k", dial, poolConfig{})
+		if err != nil {
+			f.t.Fatalf("openStream() failed: %v", err)
+		}
+		f.checkHBONEConnCounts(1, 1, 0)
+		s.Reset(message.Cancel)
+		time.Sleep(time.Minute)
 		f.checkHBONEConnCounts(1, 0, 0)
 	})
 }
