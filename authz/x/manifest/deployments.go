@@ -209,6 +209,9 @@ func (p *deploymentPlanner) standsAlone(d *foundDir) bool {
 	switch {
 	case owner == nil:
 		return true
+	case p.claims[owner] != nil && p.claims[owner].plain:
+		// A root application often selects only other applications, beside overlays.
+		return !slices.ContainsFunc(d.files, p.claims[owner].applies)
 	case owner.kustomization == nil:
 		return !p.claims[owner].recursive
 	default:
@@ -333,7 +336,7 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 	}
 	var walk func(sub *foundDir)
 	walk = func(sub *foundDir) {
-		if sub.kustomization != nil {
+		if sub.kustomization != nil && (sub == d || slices.ContainsFunc(sub.files, a.applies)) {
 			p.plain[sub] = true
 			// Without the route, diff would take the directory to be applied by hand
 			// once the application no longer reaches it.

@@ -125,7 +125,7 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 	isSibling := false
 	switch {
 	case p.plain[owner]:
-		// The kustomization has no say.
+		// The application ignores the kustomization, so its list shows nothing.
 	case owner != nil && owner.kustomization != nil && p.includedBy(owner).files[f]:
 		path = &owner.foundPath
 	case owner != nil && owner == f.parent:
@@ -154,6 +154,7 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 	}
 	text := readFileWithinLimit(f.name)
 	reason, certain := p.leftOutReason(f)
+	isApplied := f.hidden && p.isSelected(f)
 	p.enqueue(func(r *manifestReader) {
 		at := SourceLocation{File: f.name}
 		if !f.hidden {
@@ -171,6 +172,10 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 		}
 		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}
 		essence = append(r.templateDependencies(f.name, essence, true), essence...)
+		if isApplied {
+			// A change to the application can deploy the same text.
+			essence = append(essence, "\napplied"...)
+		}
 		hasPolicies := embeddedPolicyPattern().Match(text) && textDefinesIstioPolicies(text)
 		switch {
 		case hasPolicies && !certain:
@@ -187,6 +192,16 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 		}
 		r.addSkipped(skipped, essence)
 	})
+}
+
+// isSelected reports whether the application nearest above f would apply it.
+func (p *deploymentPlanner) isSelected(f *foundFile) bool {
+	for d := f.parent; d != nil; d = d.parent {
+		if a := p.claims[d]; a != nil {
+			return (a.plain || d.kustomization == nil) && a.applies(f)
+		}
+	}
+	return false
 }
 
 // meshSettingsPattern matches the MeshConfig fields that affect every decision.
@@ -209,8 +224,8 @@ func (p *deploymentPlanner) reportLeftOutKustomization(f *foundFile) {
 	}
 	reason, _ := p.leftOutReason(f)
 	if p.plain[f.parent] {
-		reason = "is not built by Argo CD, because the Application sets directory options; remove them, or " +
-			p.resultReceiver.excludeStep(f.name)
+		reason = "is not built by Argo CD, because the Application in " + p.routes[f].Referrer +
+			" sets recurse, include or exclude; " + p.resultReceiver.reviewStep(f.name)
 	}
 	p.enqueue(func(r *manifestReader) {
 		skipped := Skipped{File: f.name, Reason: reason, LeftOut: true}

@@ -78,6 +78,11 @@ func (a *application) selects(name string) bool {
 	return (a.include == nil || a.include.MatchString(rel)) && (a.exclude == nil || !a.exclude.MatchString(rel))
 }
 
+// applies reports whether a applies f, which is below its target, as a plain file.
+func (a *application) applies(f *foundFile) bool {
+	return (a.recursive || f.parent == a.target) && a.selects(f.name)
+}
+
 // applicationsIn returns the applications that the file f defines.
 func (p *deploymentPlanner) applicationsIn(f *foundFile) []application {
 	all, done := p.applications[f]
@@ -266,7 +271,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		recursive:  jsonOf(directory.memberValue("recurse")) == "true",
 		skipMarker: []byte(argoSkipMarker),
 	}
-	// Argo CD looks for a kustomization only if no directory option is set.
+	// Argo CD looks for a kustomization or a chart only if no directory option is set.
 	a.plain = a.recursive || directory.stringField("include") != "" || directory.stringField("exclude") != ""
 	a.source = unevaluatedSource{file: file, namespace: cmp.Or(a.override, a.fallback)}
 	path := source.stringField("path")
@@ -300,7 +305,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 	}
 	a.source.step = p.applicationStep(command, a.target)
 	understood := argoSourceFields
-	if readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {
+	if !a.plain && readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {
 		// The chart's templates are reported by themselves.
 		a.recursive = true
 		understood = append(slices.Clip(understood), "helm")

@@ -2,8 +2,8 @@ package authzcmd
 
 import "testing"
 
-// TestArgoCDDirectoryOptions verifies which files an Application deploys. The
-// expected decisions are those for the manifests that Argo CD 3.4 generates.
+// TestArgoCDDirectoryOptions verifies that an Application selects the same files
+// as in Argo CD 3.4.
 func TestArgoCDDirectoryOptions(t *testing.T) {
 	deny := policyYAML("deny", cartSelector+denyAdminSpec)
 	repository := func(directory string, files map[string]string) map[string]string {
@@ -17,6 +17,8 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 	nested := map[string]string{"k8s/d/p.yaml": deny, "k8s/d/kustomization.yaml": "namespace: other\nresources: [p.yaml]"}
 	subdirectory := map[string]string{"k8s/d/p.yaml": deny, "k8s/d/kustomization.yaml": "resources: [p.yaml]"}
 	hidden := map[string]string{"k8s/.p.yaml": deny, "k8s/kustomization.yaml": "resources: [m.yaml]"}
+	hiddenDirectory := oneFile("k8s/.d/p.yaml", deny)
+	chart := map[string]string{"k8s/Chart.yaml": "name: c", "k8s/templates/p.yaml": deny}
 	loose := oneFile("k8s/p.yaml", deny)
 	const check = "check ." + checkAdmin
 	runCommandCases(t, []commandCase{
@@ -34,6 +36,14 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 		{"recursion stops above a kustomization", commit(repository("recurse: true", subdirectory), repository("", subdirectory)),
 			"diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"Application is deleted", commit(repository("recurse: true", listed), oneFile("app.yaml", "")),
+			"diff a b", exitDenied, "DENIED -> ALLOWED"},
+		{"overlay that the Application does not select", repository("recurse: true, include: m.yaml", subdirectory),
+			check, exitDenied, "DENY"},
+		{"overlay is excluded", commit(repository("recurse: true", subdirectory),
+			repository("recurse: true, exclude: 'd/*'", subdirectory)), "diff a b", exitDenied, "DENIED -> ALLOWED"},
+		{"recursion reaches a hidden policy", commit(repository("", hiddenDirectory),
+			repository("recurse: true", hiddenDirectory)), "diff a b", exitError, ".d/p.yaml"},
+		{"chart is no longer rendered", commit(repository("", chart), repository("exclude: x.yaml", chart)),
 			"diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"ignored kustomization changes",
 			commit(repository("recurse: true", unlisted), listed), "diff a b", exitError, "is not built by Argo CD"},
