@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"io"
 	"os"
 	"strings"
 	"testing"
@@ -208,5 +209,24 @@ func TestSizeLimitAppliesBeforeKustomizeRuns(t *testing.T) {
 	c.SilenceUsage = true
 	if err := c.Execute(); err == nil || !strings.Contains(err.Error(), "exceeds 256 MB") {
 		t.Errorf("lint: error = %v, want the size limit", err)
+	}
+}
+
+func TestCheckNamesUncheckedVariants(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "full/kustomization.yaml", "resources: [m.yaml]")
+	writeFile(t, "full/m.yaml", sidecarMesh()+denyPathYAML("deny", "/other"))
+	writeFile(t, "policies/kustomization.yaml", "resources: [p.yaml]")
+	writeFile(t, "policies/p.yaml", denyPathYAML("deny", "/admin"))
+	var notes strings.Builder
+	c := Command()
+	c.SetArgs(strings.Fields("check ." + checkAdmin))
+	c.SetOut(io.Discard)
+	c.SetErr(&notes)
+	if err := c.Execute(); err != nil {
+		t.Fatalf("check failed: %v", err)
+	}
+	if want := "the variant policies was not checked"; !strings.Contains(notes.String(), want) {
+		t.Errorf("notes lack %q:\n%s", want, &notes)
 	}
 }
