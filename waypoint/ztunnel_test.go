@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -50,12 +51,17 @@ func (m *fakeMeshEnvironment) dialHBONE(sa, addr string) *hboneClient {
 
 // openTunnel sends a CONNECT request for authority and returns the tunnel.
 func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), testutil.WaitLimit)
+	defer cancel()
 	s, err := c.conn.Open()
+	// An earlier tunnel's upload may still fill the client's own output buffer.
+	for errors.Is(err, h2.ErrOutputBlocked) && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+		s, err = c.conn.Open()
+	}
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), testutil.WaitLimit)
-	defer cancel()
 	conn, err := hbone.Connect(ctx, s, authority, nil, false)
 	if err != nil {
 		return nil, err
