@@ -47,7 +47,9 @@ type deploymentPlan struct {
 	// disabled holds the absolute paths that the input visibly turns off.
 	disabled map[string]bool
 	// plain holds the directories whose kustomization an application ignores.
-	plain   map[*foundDir]bool
+	plain map[*foundDir]bool
+	// readers holds the applications that read a directory without building it.
+	readers map[*foundDir][]*application
 	routes  map[*foundFile]InputFile
 	actions []plannedAction
 }
@@ -228,6 +230,7 @@ func (p *deploymentPlanner) plan() {
 		used:       map[*foundFile]bool{},
 		disabled:   map[string]bool{},
 		plain:      map[*foundDir]bool{},
+		readers:    map[*foundDir][]*application{},
 		routes:     map[*foundFile]InputFile{},
 	}
 	for _, name := range p.options.Undeployed {
@@ -334,6 +337,7 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 		p.visit(d, at, nil)
 		return
 	}
+	p.readers[d] = append(p.readers[d], a)
 	var walk func(sub *foundDir)
 	walk = func(sub *foundDir) {
 		if sub.kustomization != nil && (sub == d || slices.ContainsFunc(sub.files, a.applies)) {

@@ -125,7 +125,7 @@ func (p *deploymentPlanner) leftOutReason(f *foundFile) (reason string, certain 
 	isSibling := false
 	switch {
 	case p.plain[owner]:
-		// The application ignores the kustomization, so its list shows nothing.
+		// What an ignored kustomization lists does not show what is deployed.
 	case owner != nil && owner.kustomization != nil && p.includedBy(owner).files[f]:
 		path = &owner.foundPath
 	case owner != nil && owner == f.parent:
@@ -194,11 +194,11 @@ func (p *deploymentPlanner) reportLeftOut(f *foundFile) {
 	})
 }
 
-// isSelected reports whether the application nearest above f would apply it.
+// isSelected reports whether any application above f would apply it.
 func (p *deploymentPlanner) isSelected(f *foundFile) bool {
 	for d := f.parent; d != nil; d = d.parent {
-		if a := p.claims[d]; a != nil {
-			return (a.plain || d.kustomization == nil) && a.applies(f)
+		if slices.ContainsFunc(p.readers[d], func(a *application) bool { return a.applies(f) }) {
+			return true
 		}
 	}
 	return false

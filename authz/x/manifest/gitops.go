@@ -78,9 +78,10 @@ func (a *application) selects(name string) bool {
 	return (a.include == nil || a.include.MatchString(rel)) && (a.exclude == nil || !a.exclude.MatchString(rel))
 }
 
-// applies reports whether a applies f, which is below its target, as a plain file.
+// applies reports whether a takes f, which is below its target, for a manifest.
 func (a *application) applies(f *foundFile) bool {
-	return (a.recursive || f.parent == a.target) && a.selects(f.name)
+	isInput := isManifest(f.name) || isKustomizationFile(f.name)
+	return isInput && (a.recursive || f.parent == a.target) && a.selects(f.name)
 }
 
 // applicationsIn returns the applications that the file f defines.

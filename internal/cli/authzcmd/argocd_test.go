@@ -3,7 +3,8 @@ package authzcmd
 import "testing"
 
 // TestArgoCDDirectoryOptions verifies that an Application selects the same files
-// as in Argo CD 3.4.
+// as in Argo CD 3.4. A kustomization that it does not reach counts as applied in
+// another way.
 func TestArgoCDDirectoryOptions(t *testing.T) {
 	deny := policyYAML("deny", cartSelector+denyAdminSpec)
 	repository := func(directory string, files map[string]string) map[string]string {
@@ -18,6 +19,8 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 	subdirectory := map[string]string{"k8s/d/p.yaml": deny, "k8s/d/kustomization.yaml": "resources: [p.yaml]"}
 	hidden := map[string]string{"k8s/.p.yaml": deny, "k8s/kustomization.yaml": "resources: [m.yaml]"}
 	hiddenDirectory := oneFile("k8s/.d/p.yaml", deny)
+	second := mergeFiles(hiddenDirectory, oneFile("second.yaml", argoApplication("path: k8s")))
+	inner := map[string]string{"k8s/s/.d/p.yaml": deny, "inner.yaml": argoApplication("path: k8s/s")}
 	chart := map[string]string{"k8s/Chart.yaml": "name: c", "k8s/templates/p.yaml": deny}
 	loose := oneFile("k8s/p.yaml", deny)
 	const check = "check ." + checkAdmin
@@ -39,6 +42,12 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 			"diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"overlay that the Application does not select", repository("recurse: true, include: m.yaml", subdirectory),
 			check, exitDenied, "DENY"},
+		{"README does not select an overlay", repository("recurse: true, exclude: 'd/*.yaml'",
+			mergeFiles(subdirectory, oneFile("k8s/d/README.md", "An overlay.\n"))), check, exitDenied, "DENY"},
+		{"second Application reaches a hidden policy", commit(repository("", second), oneFile("second.yaml",
+			argoApplication("path: k8s, directory: {recurse: true}"))), "diff a b", exitError, ".d/p.yaml"},
+		{"outer Application reaches a hidden policy", commit(repository("", inner), repository("recurse: true", inner)),
+			"diff a b", exitError, ".d/p.yaml"},
 		{"overlay is excluded", commit(repository("recurse: true", subdirectory),
 			repository("recurse: true, exclude: 'd/*'", subdirectory)), "diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"recursion reaches a hidden policy", commit(repository("", hiddenDirectory),
