@@ -129,7 +129,11 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		proxypath.DependsOnProxyPath: policydiff.DependsOnProxyPath,
 	}
 	changed, unchanged := 0, 0
-	for seed := range uint64(40) {
+	meshes := 40
+	if testing.Short() {
+		meshes = 4
+	}
+	for seed := range uint64(meshes) {
 		r := rand.New(rand.NewPCG(seed, 44))
 		text := randomMesh(r)
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})

@@ -15,6 +15,9 @@ import (
 // and the log must be read in linear time. In particular, the generator must
 // not try to merge its stored paths into wildcards again for every extra entry.
 func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("reaching the limit takes several seconds")
+	}
 	const pages = 230_000
 	var log strings.Builder
 	for i := range pages {

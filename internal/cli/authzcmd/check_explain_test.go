@@ -21,9 +21,11 @@ import (
 // of the proxies on the path: a request is never allowed if one of them denies
 // it.
 func TestCheckAndExplainAgree(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	decisions := map[string]int{}
-	for seed := range uint64(600) {
+	meshes := sampleSize(120, 600)
+	for seed := range uint64(meshes) {
 		file := filepath.Join(dir, "mesh.yaml")
 		text, q := meshgen.RandomMesh(seed)
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
@@ -49,8 +51,8 @@ func TestCheckAndExplainAgree(t *testing.T) {
 		decisions[check.Decision]++
 	}
 	for _, decision := range []string{"ALLOW", "DENY", "DEPENDS"} {
-		if decisions[decision] < 10 {
-			t.Errorf("decisions in 600 meshes = %v, want at least 10 of each", decisions)
+		if want := meshes / 60; decisions[decision] < want {
+			t.Errorf("decisions in %d meshes = %v, want at least %d of each", meshes, decisions, want)
 		}
 	}
 }

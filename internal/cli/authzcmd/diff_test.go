@@ -11,6 +11,14 @@ import (
 	"testing"
 )
 
+// sampleSize returns short if the tests run with -short, and full otherwise.
+func sampleSize(short, full int) int {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
+
 // runForStdout runs "waypoint authz" with args and returns its standard output
 // and exit code. It logs any error.
 func runForStdout(t *testing.T, args ...string) (string, int) {

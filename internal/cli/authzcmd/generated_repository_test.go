@@ -161,7 +161,7 @@ func (r *generatedRepository) edit(random *rand.Rand) bool {
 func TestGeneratedRepositories(t *testing.T) {
 	count, err := strconv.Atoi(os.Getenv("GOWAYPOINT_REPOSITORIES"))
 	if err != nil {
-		count = 3 * len(repositoryLayouts)
+		count = sampleSize(1, 3) * len(repositoryLayouts)
 	}
 	for seed := range count {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {

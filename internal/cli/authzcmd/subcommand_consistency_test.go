@@ -24,9 +24,11 @@ import (
 // check". It covers "authz test", "authz replay", "authz diff", the library,
 // and a Go program that enforces the policies itself.
 func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	counts := map[string]int{}
-	for seed := range uint64(1200) {
+	meshes := sampleSize(120, 1200)
+	for seed := range uint64(meshes) {
 		text, q := meshgen.RandomMesh(seed)
 		cc := subcommandConsistencyCase{
 			t:                t,
@@ -69,8 +71,8 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"ALLOW", "DENY", "DEPENDS", "replay", "diff", "program"} {
-		if counts[kind] < 15 {
-			t.Errorf("decision counts = %v, want at least 15 of each", counts)
+		if want := meshes / 80; counts[kind] < want {
+			t.Errorf("decision counts = %v, want at least %d of each", counts, want)
 		}
 	}
 }

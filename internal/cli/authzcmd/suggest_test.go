@@ -45,7 +45,8 @@ func (g trafficGenerator) randomRequestPattern() loggedRequest {
 // the frequent request patterns in a log and no others, and that check, lint
 // and replay agree about those policies.
 func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
-	for seed := range uint64(12) {
+	t.Parallel()
+	for seed := range uint64(sampleSize(2, 12)) {
 		g := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
 		patterns := make([]loggedRequest, 1+g.IntN(8))
 		for i := range patterns {
