@@ -102,6 +102,24 @@ func (m editedMesh) await(path, want string) {
 	})
 }
 
+// denyAdmin adds a policy that denies /hello/admin, and checks that it applies.
+// It sends the request only once the policy is active, because the proxy resets
+// an earlier request whose response has begun.
+func (m editedMesh) denyAdmin() {
+	m.t.Helper()
+	m.editMainListener(withDenyPolicyForPath(m.t, "/hello/admin"))
+	testutil.WaitFor(m.t, "the new policy", func() bool {
+		found := false
+		m.server.CompiledConfig().EachFilter(func(f any) {
+			found = found || f.(interface{ Name() string }).Name() == "deny"
+		})
+		return found
+	})
+	if got := m.get("/hello/admin"); !strings.HasPrefix(got, "403") {
+		m.t.Errorf("with the new policy, got %q, want status 403", got)
+	}
+}
+
 // awaitStale waits until the proxy reports stale configuration with each of the
 // words in its reason. Without words, it waits until no such report is left.
 func (m *fakeMeshEnvironment) awaitStale(words ...string) {
@@ -210,8 +228,7 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 				if source == "ECDS" {
 					m.waitForNACK(t, "a new pod would "+tc.newPod)
 				}
-				m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
-				testutil.WaitFor(t, "the new policy", func() bool { return strings.HasPrefix(m.get("/hello/admin"), "403") })
+				m.denyAdmin()
 				m.waitForNACK(t, "a new pod would "+tc.newPod)
 				if got := m.get("/hello"); got != tc.wantFirst {
 					t.Errorf("after the invalid edit, got %q, want %q", got, tc.wantFirst)
@@ -271,8 +288,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 
 	// istiod drops a mistyped field, such as inline_strng.
 	m.setRouteScript(&luav3.LuaPerRoute{Override: &luav3.LuaPerRoute_SourceCode{SourceCode: &corev3.DataSource{}}})
-	m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
-	testutil.WaitFor(t, "the new policy", func() bool { return strings.HasPrefix(m.get("/hello/admin"), "403") })
+	m.denyAdmin()
 	m.await("/hello", "200 one")
 
 	// With another match, it is another route.
@@ -322,11 +338,11 @@ func TestInvalidEditThatAlsoAddsFilter(t *testing.T) {
 				m.awaitStale("a new pod would")
 			}
 			// The result must survive the next update.
-			m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
 			if tc.want == "500" {
+				m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
 				m.waitForNACK(t, "FAIL_OPEN does not apply")
 			} else {
-				testutil.WaitFor(t, "the new policy", func() bool { return strings.HasPrefix(m.get("/hello/admin"), "403") })
+				m.denyAdmin()
 			}
 			m.await("/hello", tc.want)
 		})
