@@ -290,6 +290,11 @@ func (e *exchange) timeoutReply(er *endReason) filter.Reply {
 	if er.hasFlag(reasonIsStreamTimeout) && er != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
+	// The client is too slow, so it would not finish its body in time for the
+	// connection to be reused.
+	if c, ok := e.downstream.(http1Stream); ok && er == endReasonRequestTimeout {
+		c.CloseAfterResponse()
+	}
 	return r
 }
 
