@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,34 +43,22 @@ func (d *runningDemo) activateMesh(ctx context.Context, mesh *manifests.Mesh) er
 	return d.awaitConfig(ctx)
 }
 
-// configActivationTimeout is the longest time to wait for the waypoint to
-// activate resources that it has received. Compiling the demo's configuration
-// takes only milliseconds.
-const configActivationTimeout = 300 * time.Millisecond
-
 // awaitConfig waits until the waypoint has received all of the control plane's
-// resources, and then until it has compiled them.
+// resources, and has activated them.
 func (d *runningDemo) awaitConfig(ctx context.Context) error {
 	for {
 		missing, err := d.unackedXDSResource()
 		if err != nil {
 			return err
 		}
-		if missing == "" {
+		if missing == "" && d.waypointServer.ConfigSettled() {
 			break
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the waypoint did not apply the configuration: %s", missing)
+			return fmt.Errorf("the waypoint did not apply the configuration: %s", cmp.Or(missing, "it is not active"))
 		case <-time.After(2 * time.Millisecond):
 		}
-	}
-	// The currently compiled configuration may not include the last resource
-	// yet. The next version, if there is one, does.
-	version := d.waypointServer.CompiledConfig().Version
-	for end := time.Now().Add(configActivationTimeout); time.Now().Before(end) &&
-		d.waypointServer.CompiledConfig().Version == version; {
-		time.Sleep(2 * time.Millisecond)
 	}
 	d.pluginWarnings = nil // repeat them for each version of the manifests
 	d.warnAboutPlugins()

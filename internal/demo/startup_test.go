@@ -23,10 +23,10 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 5 {
+	for range testutil.Scaled(5) {
 		responded := make(chan error, 1)
 		go func() {
-			for end := time.Now().Add(20 * time.Second); ; {
+			for end := time.Now().Add(testutil.WaitLimit); ; {
 				resp, err := http.Get("http://" + o.ListenAddr + "/hello")
 				if err == nil {
 					_ = resp.Body.Close()

@@ -247,6 +247,14 @@ func (u *Updater) compilePendingXDSChanges() *compiled.Config {
 	return config
 }
 
+// Settled reports whether the active Config reflects every update that Apply has
+// accepted.
+func (u *Updater) Settled() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.pendingChanges.Len() == 0 && u.latestConfig == u.ActiveConfig.Load()
+}
+
 // nextWarmingDeadlineChan returns a channel that fires at the next deadline of
 // a warming cluster or filter chain, which is one that is waiting for an xDS
 // resource. It returns nil if nothing is warming.
