@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // checkWithRandomLargePolicySets runs check with the given number of
@@ -14,7 +16,7 @@ import (
 
 func checkWithRandomLargePolicySets(t *testing.T, rounds uint64, check func(g largePolicySetGenerator) string) {
 	t.Helper()
-	for seed := range propertyTestIterations(rounds) {
+	for seed := range testutil.Scaled(rounds) {
 		w := largePolicySetGenerator{
 			policyGenerator{
 				Rand:                   rand.New(rand.NewPCG(seed, 4)),

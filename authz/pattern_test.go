@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestPattern(t *testing.T) {
@@ -277,7 +279,7 @@ func mustRegex(t testing.TB, expr string) Pattern {
 func TestGlobMatchingAgreesWithRegexpPackage(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}
-	globs, matched, all := uint64(0), uint64(0), propertyTestIterations(iterationsPerPropertyTest)
+	globs, matched, all := uint64(0), uint64(0), testutil.Scaled(iterationsPerPropertyTest)
 	for seed := range all {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		join := func(from []string, n int) string {

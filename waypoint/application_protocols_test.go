@@ -67,6 +67,7 @@ func grpcInteropApp(t *testing.T) func(net.Conn) {
 // gRPC's own client and server. They cover unary calls, all kinds of streaming,
 // metadata, status codes and cancellation.
 func TestGRPCInterop(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, grpcInteropApp(t))
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
@@ -98,6 +99,7 @@ func TestGRPCInterop(t *testing.T) {
 // with grpc-status 7 (PERMISSION_DENIED), and that an unreachable backend
 // causes grpc-status 14 (UNAVAILABLE).
 func TestGRPCLocalReplies(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t) // the sample policy denies POST
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -121,6 +123,7 @@ func TestGRPCLocalReplies(t *testing.T) {
 // and then relays data in both directions until the client closes the
 // connection.
 func TestWebSocketUpgrade(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	left := make(chan struct{})
 	echo := func(c net.Conn) {
@@ -181,6 +184,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 // a WebSocket first, as RFC 6455, section 7.1.1 recommends, still receives the
 // client's remaining data and a clean close.
 func TestServerHalfClosesWebSocket(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	last := make(chan string, 1)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
@@ -211,6 +215,7 @@ func TestServerHalfClosesWebSocket(t *testing.T) {
 }
 
 func TestUnknownUpgradeIsRejected(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -228,6 +233,7 @@ func TestUnknownUpgradeIsRejected(t *testing.T) {
 // TestDirectResponseWithoutBody verifies that a direct response with status 204
 // has no body, even if the route configures one.
 func TestDirectResponseWithoutBody(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range v.GetRoutes() {
@@ -266,6 +272,7 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 // TestPipelinedResponsesArriveInOrder verifies that pipelined HTTP/1.1 requests
 // get their responses in order.
 func TestPipelinedResponsesArriveInOrder(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -294,6 +301,7 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 // TestUpstreamConnectionsAreReused verifies that upstream connections are
 // reused, and that tunnels to the same pod share one HBONE connection.
 func TestUpstreamConnectionsAreReused(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	p := m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")
@@ -330,6 +338,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 // forwarded before the body arrives. The body may be delayed for a long time,
 // as with server-sent events or a watch.
 func TestResponseHeadersDoNotWaitForBody(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	release := make(chan struct{})
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -22,6 +22,7 @@ import (
 // endpoint's proxy sends. The test uses HTTP/1.1 and HTTP/2, on both new and
 // reused connections.
 func TestDestinationLabelsFromBaggage(t *testing.T) {
+	t.Parallel()
 	for _, propagate := range []bool{true, false} {
 		m := newSampleMesh(t)
 		m.podBaggageHeader = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=told,service.name=told,service.version=v9"

@@ -143,6 +143,7 @@ func (m *fakeMeshEnvironment) startHelloPods() {
 // only GET. GET requests reach both backend pods, one over HBONE and one over
 // plain TCP. All other methods are denied with the same response as in Envoy.
 func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -179,6 +180,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 }
 
 func TestHeaderAndPathSanitizing(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -214,6 +216,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 // a matching destination fails in one of Envoy's two ways: with status 503, or
 // with a reset after status 200.
 func TestConnectToUnknownDestinationFails(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
@@ -256,6 +259,7 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 // receives the greeting of a server-first protocol, and that half-closes are
 // propagated in order.
 func TestServerFirstProtocolIsProxied(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -314,6 +318,7 @@ func serveServerFirstProtocol(c net.Conn) {
 // upstream connection. For a policy with only HTTP rules, istiod gives the TCP
 // chain an empty ALLOW policy, which denies all clients.
 func TestDeniedTCPNeverReachesBackend(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	p := m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -331,6 +336,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 // TestProtocolSniffingSelectsHTTPOrTCP verifies that a port without a declared
 // protocol serves HTTP clients as HTTP and all other clients as TCP.
 func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -381,6 +387,7 @@ func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 // TestPolicyChangeAppliesToNextRequest verifies that a changed policy applies
 // to the next request on a keep-alive connection.
 func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -397,14 +404,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	if s := post(); s != 403 {
 		t.Fatalf("POST status before the policy change = %d, want 403", s)
 	}
-	before := m.server.CompiledConfig().Version
-	m.editMainListener(removeRBACFilters)
-	testutil.Eventually(t, "the new program", func() error {
-		if m.server.CompiledConfig().Version == before {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	m.pushConfigAndWait(t, func() { m.editMainListener(removeRBACFilters) })
 	if s := post(); s != 200 {
 		t.Errorf("POST status after the policy change = %d, want 200", s)
 	}
@@ -478,6 +478,7 @@ func (bytePatternReader) Read(p []byte) (int, error) { return copy(p, repeatingB
 // TestPolicyChangeEndsTCPSession verifies that an open TCP session is reset
 // when a new policy denies it. Envoy would keep the session open.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")

@@ -7,8 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"runtime"
-	"runtime/metrics"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -21,6 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	bufferv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
@@ -160,128 +159,144 @@ func bodyBufferingCases(t *testing.T) []bodyBufferingCase {
 	}
 }
 
-// liveHeapAndStackBytes returns the number of bytes in use by live heap objects
-// and goroutine stacks. The garbage collector counts all allocations during a
-// cycle as live, so those are subtracted.
-func liveHeapAndStackBytes() int64 {
-	read := func(name string) int64 {
-		sample := []metrics.Sample{{Name: name}}
-		metrics.Read(sample)
-		return int64(sample[0].Value.Uint64())
-	}
-	runtime.GC() // Pools are emptied by the second cycle.
-	allocated := read("/gc/heap/allocs:bytes")
-	runtime.GC()
-	allocated = read("/gc/heap/allocs:bytes") - allocated
-	return read("/gc/heap/live:bytes") - allocated + read("/memory/classes/heap/stacks:bytes")
-}
+const (
+	stalledBodyBytes = 1_000_000
+	// bufferBudget is the limit that the proxy would use in a 64 MiB pod. Filters
+	// may hold half of it.
+	bufferBudget = 16 << 20
+)
 
 // TestFiltersStayWithinTheMemoryBudget verifies that filters that buffer bodies
-// respect the proxy's memory limit. Clients or backends send 64 MB of bodies in
-// total and stall just before the end. The proxy has the 16 MiB buffer limit
-// that it would use in a 64 MiB pod. It must fail the requests that exceed the
-// limit, and free all memory when the clients disconnect.
+// account for them. The proxy must fail the requests that exceed the budget, and
+// release everything when the clients disconnect.
+// TestFilterHeapStaysWithinTheMemoryBudget compares the accounts with the heap.
 func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
-	const clients, size, budget = 64, 1_000_000, 16 << 20
-	// For the transcoder, the upload starts like a JSON array and the download
-	// starts like a gRPC message.
-	upload := append([]byte(`[{"a":"`), make([]byte, size)...)[:size]
-	download := append(binary.BigEndian.AppendUint32([]byte{0}, size), make([]byte, size)...)[:size]
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
 	for _, holder := range bodyBufferingCases(t) {
 		t.Run(holder.name, func(t *testing.T) {
-			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-			m.maxTotalRecvWindowBytes = budget
-			m.disableFailureLog = true
-			var sent, failed atomic.Int32
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if _, _ = io.Copy(io.Discard, r.Body); holder.buffersResponse {
-					w.Header().Set("Content-Type", "application/grpc")
-					_, _ = w.Write(download)
-					_ = http.NewResponseController(w).Flush()
-					sent.Add(1)
-					<-r.Context().Done()
+			m := holder.startMesh(t)
+			holder.stallBodies(t, m, 24, func() {
+				// Queued data is left out, because flow control bounds it.
+				if kept := m.server.BufferBudget().HeldBytes(); kept > bufferBudget/2 {
+					t.Errorf("filters hold %d bytes, want at most %d", kept, bufferBudget/2)
 				}
-			})))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
-				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
-					host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
-				}
-			}))
-			holder.configureMesh(m)
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			client, before := m.newHBONEClient("sleep"), liveHeapAndStackBytes()
-
-			var running sync.WaitGroup
-			var conns []net.Conn
-			for range clients {
-				conn, err := client.openTunnel(httpServiceAddr)
-				testutil.NoError(t, err)
-				conns = append(conns, conn)
-			}
-			for _, conn := range conns {
-				running.Go(func() {
-					const head = "POST /hello.Shop/Put HTTP/1.1\r\nhost: helloworld\r\ncontent-type: " +
-						"application/json\r\n"
-					if holder.buffersResponse {
-						fmt.Fprint(conn, head+"content-length: 0\r\n\r\n")
-						return
-					}
-					fmt.Fprintf(conn, head+"content-length: %d\r\n\r\n", size+1)
-					_, _ = conn.Write(upload)
-					sent.Add(1)
-				})
-				running.Go(func() {
-					resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-					if err != nil {
-						return
-					}
-					defer func() { _ = resp.Body.Close() }()
-					// A response that has begun can only be reset.
-					_, err = io.Copy(io.Discard, resp.Body)
-					if resp.StatusCode == http.StatusServiceUnavailable ||
-						(resp.StatusCode == http.StatusOK && err != nil) {
-						failed.Add(1)
-					} else {
-						t.Errorf("got status %d, want 503 or no response", resp.StatusCode)
-					}
-				})
-			}
-			var peak int64
-			testutil.Eventually(t, "the peers to stall", func() error {
-				done := sent.Load() == clients && m.server.BufferBudget().QueuedBytes() == 0
-				peak = max(peak, liveHeapAndStackBytes()-before)
-				if !done || (!holder.wantSuccessAtMemoryLimit && failed.Load() < clients/2) {
-					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
-				}
-				return nil
-			})
-			// The heap also has the buffers of the test's clients and servers.
-			t.Logf("peak %d MiB; %d requests failed", peak>>20, failed.Load())
-			if peak > 2*budget {
-				t.Errorf("the peak is %d MiB, want at most %d", peak>>20, 2*budget>>20)
-			}
-
-			for _, conn := range conns {
-				_ = conn.Close()
-			}
-			client.conn.Close(nil)
-			running.Wait()
-			testutil.Eventually(t, "the release of memory and goroutines", func() error {
-				// Lua states are kept for the next request.
-				const luaStates = 2 << 20
-				held, heap := m.server.BufferBudget().HeldBytes(), liveHeapAndStackBytes()-before
-				if (held > 0 && !strings.HasPrefix(holder.name, "Lua")) || held > luaStates || heap > budget/2 {
-					return fmt.Errorf("%d bytes are reserved, and the heap has grown by %d", held, heap)
-				}
-				active, queued := m.server.ActiveRequests(), m.server.BufferBudget().QueuedBytes()
-				if active+queued > 0 {
-					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
-				}
-				return checkNoGoroutineStackContains(
-					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)",
-					"extension.(*call)")
 			})
 		})
 	}
+}
+
+// A stallingMesh is a mesh whose peers stall just before the end of each body.
+type stallingMesh struct {
+	*fakeMeshEnvironment
+	sent atomic.Int32 // bodies that have reached that point
+}
+
+// startMesh starts a waypoint with the filter, and its backend.
+func (c bodyBufferingCase) startMesh(t *testing.T) *stallingMesh {
+	// For the transcoder, the download starts like a gRPC message.
+	download := make([]byte, stalledBodyBytes)
+	binary.BigEndian.PutUint32(download[1:], stalledBodyBytes)
+	m := &stallingMesh{fakeMeshEnvironment: newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)}
+	m.maxTotalRecvWindowBytes = bufferBudget
+	m.disableFailureLog = true
+	// The pod shares the proxy's heap. With growing windows, it would queue
+	// megabytes whenever its application is not scheduled.
+	m.podOptions = h2.Options{InitialWindow: 16 << 10, MaxWindow: 16 << 10}
+	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, _ = io.Copy(io.Discard, r.Body); c.buffersResponse {
+			w.Header().Set("Content-Type", "application/grpc")
+			_, _ = w.Write(download)
+			_ = http.NewResponseController(w).Flush()
+			m.sent.Add(1)
+			<-r.Context().Done()
+		}
+	})))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+		for _, host := range h.GetRouteConfig().GetVirtualHosts() {
+			host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
+		}
+	}))
+	c.configureMesh(m.fakeMeshEnvironment)
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	return m
+}
+
+// stalledUpload starts like a JSON array, for the transcoder.
+var stalledUpload = append([]byte(`[{"a":"`), make([]byte, stalledBodyBytes)...)[:stalledBodyBytes]
+
+// stallBodies sends count bodies, and calls observe repeatedly until all bodies have
+// stalled or failed. It then disconnects the clients, and waits until the proxy
+// has released its reservations and goroutines.
+func (c bodyBufferingCase) stallBodies(t *testing.T, m *stallingMesh, count int32, observe func()) {
+	client := m.newHBONEClient("sleep")
+	var failed atomic.Int32
+	var running sync.WaitGroup
+	var conns []net.Conn
+	for range count {
+		conn, err := client.openTunnel(httpServiceAddr)
+		testutil.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	for _, conn := range conns {
+		running.Go(func() {
+			const head = "POST /hello.Shop/Put HTTP/1.1\r\nhost: helloworld\r\ncontent-type: application/json\r\n"
+			if c.buffersResponse {
+				fmt.Fprint(conn, head+"content-length: 0\r\n\r\n")
+				return
+			}
+			fmt.Fprintf(conn, head+"content-length: %d\r\n\r\n", stalledBodyBytes+1)
+			_, _ = conn.Write(stalledUpload)
+			m.sent.Add(1)
+		})
+		running.Go(func() {
+			resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+			if err != nil {
+				return
+			}
+			defer func() { _ = resp.Body.Close() }()
+			// A response that has begun can only be reset.
+			_, err = io.Copy(io.Discard, resp.Body)
+			if resp.StatusCode == http.StatusServiceUnavailable ||
+				(resp.StatusCode == http.StatusOK && err != nil) {
+				failed.Add(1)
+			} else {
+				t.Errorf("got status %d, want 503 or no response", resp.StatusCode)
+			}
+		})
+	}
+	testutil.Eventually(t, "the peers to stall", func() error {
+		done := m.sent.Load() == count && m.server.BufferBudget().QueuedBytes() == 0
+		observe()
+		if !done || (!c.wantSuccessAtMemoryLimit && failed.Load() < count/2) {
+			return fmt.Errorf("%d bodies were sent and %d failed", m.sent.Load(), failed.Load())
+		}
+		return nil
+	})
+
+	for _, conn := range conns {
+		_ = conn.Close()
+	}
+	client.conn.Close(nil)
+	running.Wait()
+	testutil.Eventually(t, "the release of memory and goroutines", func() error {
+		// Lua states are kept for the next request.
+		const luaStates = 2 << 20
+		held := m.server.BufferBudget().HeldBytes()
+		if (held > 0 && !strings.HasPrefix(c.name, "Lua")) || held > luaStates {
+			return fmt.Errorf("%d bytes are reserved", held)
+		}
+		if kept := m.server.RetryBytes(); kept > 0 {
+			return fmt.Errorf("%d bytes are kept for retries", kept)
+		}
+		active, queued := m.server.ActiveRequests(), m.server.BufferBudget().QueuedBytes()
+		if active+queued > 0 {
+			return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
+		}
+		return checkNoGoroutineStackContains(
+			"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)", "extension.(*call)")
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
@@ -15,30 +16,25 @@ import (
 // certificate that is not renewed, and becomes unready before clients start to
 // reject the certificate. A new certificate makes the proxy ready again.
 func TestExpiringCertificateFailsReadiness(t *testing.T) {
-	t.Parallel() // mostly waits
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	replace := func(life time.Duration) time.Time {
+	replace := func(age, remaining time.Duration) {
 		t.Helper()
-		cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", life)
-		testutil.NoError(t, m.server.CertificateStore().SetWorkloadCert(cert, key))
-		return time.Now().Add(life)
+		template := testpki.WorkloadTemplate("spiffe://cluster.local/ns/default/sa/waypoint")
+		template.NotBefore = time.Now().Add(-age)
+		template.NotAfter = time.Now().Add(remaining)
+		cert := m.ca.Issue(template)
+		testutil.NoError(t, m.server.CertificateStore().SetWorkloadCert(cert.PEM(), cert.KeyPEM()))
 	}
-	end := replace(10 * time.Second) // also backdated by a minute
+	// Readiness ends 75 seconds before the certificate expires.
+	replace(time.Hour, 3*time.Minute)
 	testutil.NoError(t, m.server.Ready())
-	var ready time.Time // last time the server was seen ready
-	testutil.Eventually(t, "not ready", func() error {
-		if now := time.Now(); m.server.Ready() == nil {
-			ready = now
-			return errConditionNotMet
-		}
-		return nil
-	})
-	// Readiness ends a tenth of the lifetime before the certificate expires.
-	if ready.After(end.Add(-time.Second / 2)) {
-		t.Errorf("the pod was ready until %s before the certificate expired, want at least 500ms", end.Sub(ready))
+	replace(time.Hour, time.Minute)
+	if m.server.Ready() == nil {
+		t.Error("Ready() a minute before the certificate expires = nil, want an error")
 	}
 	m.server.Problems().LogChanges()
 	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {
@@ -49,6 +45,6 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	if m.findMetricLine("waypoint_certificate_end_timestamp_seconds") == "" {
 		t.Error("waypoint_certificate_end_timestamp_seconds is missing from the metrics")
 	}
-	replace(time.Hour)
+	replace(time.Minute, time.Hour)
 	testutil.Eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })
 }

@@ -138,7 +138,7 @@ func (m *fakeMeshEnvironment) sendAndDisconnect(t *testing.T, targetAddr, payloa
 	testutil.NoError(t, err)
 	tunnel, err := hbone.Connect(context.Background(), s, targetAddr, nil, false)
 	testutil.NoError(t, err)
-	late := time.AfterFunc(20*time.Second, func() { tunnel.Reset(message.InternalError) })
+	late := time.AfterFunc(testutil.WaitLimit, func() { tunnel.Reset(message.InternalError) })
 	defer late.Stop()
 	_, err = io.WriteString(tunnel, payload)
 	testutil.NoError(t, err)

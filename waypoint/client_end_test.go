@@ -52,6 +52,7 @@ func awaitEvent(t *testing.T, event string, c <-chan struct{}) {
 // TestEndOfClientStreamCancelsRequest verifies that the backend sees the
 // disconnect of an HTTP/1.1 client, and that the request is counted as in Envoy.
 func TestEndOfClientStreamCancelsRequest(t *testing.T) {
+	t.Parallel()
 	const head = " /hello HTTP/1.1\r\nHost: helloworld\r\n"
 	for _, c := range []struct {
 		name, request string
@@ -160,6 +161,7 @@ func TestEndOfClientStreamCancelsHTTP2Requests(t *testing.T) {
 // TestRequestBeforeCloseIsForwarded verifies that a client need not wait for the
 // response, whether its body arrives with the headers or after them.
 func TestRequestBeforeCloseIsForwarded(t *testing.T) {
+	t.Parallel()
 	const head = "POST /hello HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 2\r\n\r\n"
 	for name, late := range map[string]bool{"one write": false, "late body": true} {
 		t.Run(name, func(t *testing.T) {
@@ -243,7 +245,6 @@ func TestWebSocketKeepsHalfClose(t *testing.T) {
 // TestCloseAfterResponseIsNotADisconnect verifies that clients that close as
 // soon as they have their response are counted as successful.
 func TestCloseAfterResponseIsNotADisconnect(t *testing.T) {
-	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

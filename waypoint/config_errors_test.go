@@ -22,6 +22,7 @@ import (
 // error once, and not again on each push. One error only drops a column of an
 // access log, and the other makes a port fail closed.
 func TestConfigErrorsAreLoggedOnce(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "log")
 	m := newSampleMesh(t, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}

@@ -20,6 +20,7 @@ import (
 // previous configuration while it waits for a Wasm module, and that a policy
 // for another port takes effect meanwhile.
 func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
+	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	requested, release := make(chan struct{}, 10), make(chan struct{})
@@ -58,6 +59,7 @@ func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 // delay the push. Requests for the cluster wait for its endpoints, and do not
 // use the endpoints of a deleted cluster with the same name.
 func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.startHBONEPod(podV2IP, httpConnHandler(helloHandler("v2")))
@@ -98,6 +100,7 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 // wait for the new config instead of running the old one. istiod never reports
 // that an extension config was deleted.
 func TestDeletedExtensionIsForgotten(t *testing.T) {
+	t.Parallel()
 	withScript := editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{{
 			Name: "ext",

@@ -60,7 +60,7 @@ func (z *fakeZtunnel) openTunnel() (net.Conn, error) {
 
 func (z *fakeZtunnel) newTunneledHTTPClient() *http.Client {
 	return &http.Client{
-		Timeout: 10 * time.Second,
+		Timeout: testutil.WaitLimit,
 		Transport: &http.Transport{
 			DialContext:       func(context.Context, string, string) (net.Conn, error) { return z.openTunnel() },
 			DisableKeepAlives: true,
@@ -97,7 +97,9 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				z.waypointReplicas = append(z.waypointReplicas, m)
 			}
-			long, err := z.newTunneledHTTPClient().Get("http://helloworld:5000/hello/long")
+			patient := z.newTunneledHTTPClient()
+			patient.Timeout = 0 // the request lasts as long as the load
+			long, err := patient.Get("http://helloworld:5000/hello/long")
 			testutil.NoError(t, err)
 
 			requests, rotations := int64(1000), 20
@@ -155,6 +157,7 @@ func (z *fakeZtunnel) connectionCount() int {
 // TestConnectionLifetimeFromXDS verifies that lifetime limits from xDS replace
 // those in Config, both on the HBONE port and for connections inside a tunnel.
 func TestConnectionLifetimeFromXDS(t *testing.T) {
+	t.Parallel()
 	options := func(edit func(*corev3.HttpProtocolOptions)) func(*listenerv3.Listener) {
 		return func(l *listenerv3.Listener) {
 			for _, c := range l.GetFilterChains() {

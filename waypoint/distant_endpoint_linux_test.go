@@ -1,5 +1,5 @@
 // The race detector makes the simulated link too slow.
-//go:build !race
+//go:build alone && !race
 
 package waypoint_test
 
@@ -25,19 +25,12 @@ import (
 // rerunInNetworkNamespace runs the calling test in a new network namespace. It
 // returns true in the parent process.
 func rerunInNetworkNamespace(t *testing.T) bool {
-	if os.Getenv("IN_TEST_NETNS") != "" {
-		return false
-	}
 	if _, err := exec.LookPath("ip"); (err != nil || os.Geteuid() != 0) && os.Getenv("CI") != "true" {
 		t.Skip("a TUN device requires root and the ip command")
 	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
-	cmd.Env = append(os.Environ(), "IN_TEST_NETNS=1")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Errorf("running in a network namespace: %v\n%s", err, out)
-	}
-	return true
+	return testutil.Isolate(t, func(cmd *exec.Cmd) {
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET}
+	})
 }
 
 // startDelayedLink makes 192.0.2.2 an alias of this host with a round-trip time
@@ -85,7 +78,6 @@ func startDelayedLink(t *testing.T) {
 // downloads nor a burst of healthy ones may leave other connections with socket
 // buffers that are too small for that distance.
 func TestDownloadsFromDistantEndpointStayFast(t *testing.T) {
-	t.Parallel()
 	if rerunInNetworkNamespace(t) {
 		return
 	}

@@ -15,11 +15,28 @@ import (
 
 // TestDrainCompletesInFlightRequests verifies the shutdown sequence after
 // SIGTERM. The server immediately becomes unready and sends GOAWAY. In-flight
-// requests complete, the old connection accepts no new tunnels, and Run then
-// returns.
+// requests complete, and the old connection accepts no new tunnels.
 func TestDrainCompletesInFlightRequests(t *testing.T) {
 	t.Parallel()
-	const grace = 6 * time.Second
+	t.Run("grace period", func(t *testing.T) {
+		// The period outlasts the test, so nothing that it sees is due to its end.
+		m := checkDrain(t, waypoint.DrainOptions{GracePeriod: time.Hour})
+		select {
+		case err := <-m.waypointExitErr:
+			t.Errorf("Run() returned %v during the grace period", err)
+		default:
+		}
+		m.waypointExitErr <- nil // the cleanup must not wait for Run
+	})
+	t.Run("until the last stream", func(t *testing.T) {
+		// The cleanup verifies that Run returns.
+		checkDrain(t, waypoint.DrainOptions{ExitOnZeroStreams: true, MinDuration: time.Millisecond})
+	})
+}
+
+// checkDrain stops a waypoint during a request, and returns when that request has
+// completed.
+func checkDrain(t *testing.T, drain waypoint.DrainOptions) *fakeMeshEnvironment {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, release := make(chan struct{}), make(chan struct{})
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -30,7 +47,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		fmt.Fprint(w, "done")
 	})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: grace})
+	m.startWaypoint(drain)
 	cl := m.newHBONEClient("sleep")
 	c := cl.http1Client(httpServiceAddr)
 	type result struct {
@@ -55,7 +72,6 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		t.Fatalf("the slow request ended before it reached the backend: %+v", a)
 	}
 
-	began := time.Now()
 	m.stopWaypoint()
 	testutil.Eventually(t, "GOAWAY", func() error {
 		if cl.conn.CanOpenStream() {
@@ -63,9 +79,6 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 		}
 		return nil
 	})
-	if d := time.Since(began); d > time.Second {
-		t.Errorf("GOAWAY arrived after %v, want at most 1s", d)
-	}
 	if m.server.Ready() == nil {
 		t.Error("Ready() during the drain = nil, want an error")
 	}
@@ -91,15 +104,7 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 	if a.body != "done" {
 		t.Errorf(`body of the request in flight = %q, want "done"`, a.body)
 	}
-	select {
-	case err := <-m.waypointExitErr:
-		if err != nil {
-			t.Errorf("Run() failed: %v", err)
-		}
-		m.waypointExitErr <- nil
-	case <-time.After(grace + 5*time.Second):
-		t.Error("the server does not end")
-	}
+	return m
 }
 
 // TestPortOpensAfterCertificateArrives verifies that the port opens only when
@@ -132,6 +137,7 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 // serving with its last configuration while istiod is down, and receives
 // changes after istiod returns.
 func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

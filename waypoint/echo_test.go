@@ -154,7 +154,7 @@ func (s *echoSession) closeIfOpen() {
 // HTTP request whose response has not started, echo reads the line from the
 // response, which completes the request.
 func (s *echoSession) echo() error {
-	defer time.AfterFunc(10*time.Second, s.close).Stop()
+	defer time.AfterFunc(testutil.WaitLimit, s.close).Stop()
 	if _, err := io.WriteString(s.w, "ping\n"); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (s *echoSession) echo() error {
 // waitForReset waits for the waypoint to reset s. It returns an error if s
 // receives more data or is still open after 10 seconds.
 func (s *echoSession) waitForReset() error {
-	late := time.AfterFunc(10*time.Second, s.close)
+	late := time.AfterFunc(testutil.WaitLimit, s.close)
 	_, err := s.r.ReadByte()
 	switch {
 	case !late.Stop():

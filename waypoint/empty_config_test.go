@@ -20,7 +20,7 @@ import (
 // again, the proxy applies them. If the resources are still missing after the
 // proxy reconnects to istiod, the proxy applies the removal.
 func TestEmptyConfigurationIsDeferred(t *testing.T) {
-	t.Parallel() // mostly waits
+	t.Parallel()
 	for what, typeURL := range map[string]string{
 		"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster,
 	} {

@@ -57,6 +57,7 @@ func waitForStatus(t *testing.T, request func() int, want int) {
 }
 
 func TestExtensionConfigPanicKeepsPreviousVersion(t *testing.T) {
+	t.Parallel()
 	m, request := startWithExtension(t, extend.Filter("paths", func(c struct{ Deny string }) extend.Hooks {
 		regexp.MustCompile(c.Deny)
 		return extend.Hooks{}
@@ -75,6 +76,7 @@ type panickingReader struct{}
 func (panickingReader) Read([]byte) (int, error) { panic("broken reader") }
 
 func TestExtensionPanicsOnOtherGoroutines(t *testing.T) {
+	t.Parallel()
 	for name, handle := range map[string]func(http.Handler, http.ResponseWriter, *http.Request){
 		"request body": func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			r.Body = io.NopCloser(panickingReader{})
@@ -113,6 +115,7 @@ func newMiddlewareExtension(
 // reconfiguration is in progress, the previous version serves requests and
 // other Services are updated.
 func TestExtensionReconfiguredOnlyWhenItsConfigChanges(t *testing.T) {
+	t.Parallel()
 	var calls atomic.Int32
 	release := make(chan struct{})
 	m, request := startWithExtension(t, extend.Filter("status", func(c struct{ Status int }) extend.Hooks {
@@ -140,6 +143,7 @@ func TestExtensionReconfiguredOnlyWhenItsConfigChanges(t *testing.T) {
 }
 
 func TestExtensionMetrics(t *testing.T) {
+	t.Parallel()
 	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "tenant_requests_total", Help: "Requests."})
 	broken := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "broken", Help: "Panics."},
 		func() float64 { return 1 })
@@ -208,6 +212,7 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 // the same filter name. While one port is downloading a new module, it must
 // keep running its own previous plugin, and never the other port's plugin.
 func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
+	t.Parallel()
 	url, requested, _ := startWasmModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
@@ -283,6 +288,7 @@ func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 // can read the xds properties and dispatch an HTTP call with an empty
 // authority.
 func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -313,6 +319,7 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 // allow_on_headers_stop_iteration, a request that the plugin denies because of
 // its body never reaches the upstream.
 func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	var arrived atomic.Int32
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -106,6 +106,10 @@ func respondWithBodySize(w http.ResponseWriter, r *http.Request) {
 }
 
 func TestExternalProcessor(t *testing.T) {
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
 	const (
 		headersOK = `{"request_headers": {}}`
 		replace   = `{"request_headers": {"response": {"status": "CONTINUE_AND_REPLACE"%s}}}`

@@ -22,6 +22,7 @@ import (
 // that succeeds or that a policy denies has no failure reason. Disabling the
 // failure log does not affect the other outputs.
 func TestFailureReasonIsReported(t *testing.T) {
+	t.Parallel()
 	for _, quiet := range []bool{false, true} {
 		t.Run(fmt.Sprint("quiet=", quiet), func(t *testing.T) {
 			t.Parallel()
@@ -41,9 +42,9 @@ func TestFailureReasonIsReported(t *testing.T) {
 			for _, method := range []string{http.MethodGet, http.MethodPost} {
 				_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 			}
-			version := m.server.CompiledConfig().Version
+			version := m.waitForConfigAfter(t, 0)
 			m.setEndpoints(httpClusterName)
-			m.waitForNewConfig(t, version)
+			m.waitForConfigAfter(t, version)
 			if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello?token=x", ""); s != 503 {
 				t.Fatalf("GET status = %v, want 503", s)
 			}

@@ -74,20 +74,11 @@ func (m *fakeMeshEnvironment) waitForNACK(t *testing.T, words ...string) {
 	})
 }
 
-func (m *fakeMeshEnvironment) waitForNewConfig(t *testing.T, before uint64) {
-	t.Helper()
-	testutil.Eventually(t, "another program", func() error {
-		if m.server.CompiledConfig().Version == before {
-			return errConditionNotMet
-		}
-		return nil
-	})
-}
-
 // TestInvalidResourceAffectsOnlyItsService verifies that an error in one
 // resource is reported with the resource's name and field, and that the other
 // services keep working.
 func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
+	t.Parallel()
 	healthy := func(t *testing.T, m *fakeMeshEnvironment) {
 		t.Helper()
 		conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
@@ -169,6 +160,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 // TestMalformedRequestsNeverReachBackend verifies that malformed requests get
 // an error response and never reach the backend.
 func TestMalformedRequestsNeverReachBackend(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	var reached atomic.Int64
 	m.startHBONEPod(podV1IP,
@@ -243,6 +235,7 @@ func (m *fakeMeshEnvironment) startChunkedUpload(t *testing.T) net.Conn {
 // of a request body gets status 400, even though the request has already been
 // forwarded.
 func TestMalformedRequestBodyGets400(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
 	_, err := io.WriteString(conn, "zz\r\n")
@@ -259,6 +252,7 @@ func TestMalformedRequestBodyGets400(t *testing.T) {
 // closes its connection in the middle of a request is treated as disconnected.
 // It gets no response, and the endpoint is not blamed.
 func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
 	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
@@ -271,6 +265,7 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 // fails before it responds. The proxy retries the request if nothing was sent,
 // and otherwise sends a local reply.
 func TestBackendFailureIsRetriedOrReported(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -318,6 +313,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 // TestTruncatedResponseIsVisibleToClient verifies that a response that the
 // upstream cuts short does not look complete to the client.
 func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
@@ -340,6 +336,7 @@ func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 // TestRouteTimeout verifies that a route's timeout is enforced and that a
 // client cannot override it with a header.
 func TestRouteTimeout(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, func(l *listenerv3.Listener) {
 		removeRBACFilters(l)
 		editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -356,7 +353,7 @@ func TestRouteTimeout(t *testing.T) {
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", nil)
 	testutil.NoError(t, err)
-	req.Header.Set("X-Envoy-Upstream-Rq-Timeout-Ms", "20000")
+	req.Header.Set("X-Envoy-Upstream-Rq-Timeout-Ms", "3600000")
 	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Do(req)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
@@ -369,6 +366,7 @@ func TestRouteTimeout(t *testing.T) {
 // TestClientResetCancelsUpstream verifies that the upstream request is canceled
 // when the client resets its tunnel.
 func TestClientResetCancelsUpstream(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	began, ended := make(chan struct{}), make(chan struct{})
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

@@ -161,6 +161,7 @@ func TestOneClientCannotUseAllHeldMemory(t *testing.T) {
 // The default streaming encoder of the common Go library declares an 8 MiB
 // window, which RFC 9659 requires decoders to support.
 func TestOneZstdRequestFitsInIdleProxy(t *testing.T) {
+	t.Parallel()
 	m := startSlowBackendMesh(t, 128, func(m *fakeMeshEnvironment) {
 		m.prependHTTPFilter("zstd", filtertest.ParseJSON(t, &decompressorv3.Decompressor{}, `{"decompressor_library": {"name": "z",
 			"typed_config": {"@type": "type.googleapis.com/envoy.extensions.compression.zstd.decompressor.v3.Zstd"}}}`))

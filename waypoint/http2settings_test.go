@@ -18,6 +18,7 @@ import (
 // TestHTTP2OptionsAreAdvertised verifies that the first frames sent to a client
 // carry the HTTP/2 options of the connection manager.
 func TestHTTP2OptionsAreAdvertised(t *testing.T) {
+	t.Parallel()
 	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{

@@ -99,6 +99,7 @@ func readRawHeaders(r *bufio.Reader) (string, error) {
 // TestPreserveCaseKeepsHeaderSpelling verifies that preserve_case keeps the
 // spelling of header names such as "X-FOO" and "X-bar" in both directions.
 func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
+	t.Parallel()
 	a := testutil.Any(&casev3.PreserveCaseFormatterConfig{})
 	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{
 		HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
@@ -133,6 +134,7 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 // TestResponseHeaderLimits verifies that response headers have separate limits,
 // and that a changed limit applies to the next request.
 func TestResponseHeaderLimits(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
 		strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
@@ -161,6 +163,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 // TestSlowRequestGets408 verifies that a client that does not finish its
 // request headers or body in time gets status 408 with "connection: close".
 func TestSlowRequestGets408(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.RequestHeadersTimeout = durationpb.New(200 * time.Millisecond)
 		h.RequestTimeout = durationpb.New(200 * time.Millisecond)
@@ -197,9 +200,8 @@ func TestSlowRequestGets408(t *testing.T) {
 // TestIdleConnectionsAreClosed verifies that both downstream and upstream
 // connections are closed after their idle_timeout.
 func TestIdleConnectionsAreClosed(t *testing.T) {
-	t.Parallel() // mostly waits
-	// Closing the upstream connection takes up to 2 seconds, and longer on a
-	// busy machine.
+	t.Parallel()
+	// The requests must arrive within this time.
 	const idle = 6 * time.Second
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
@@ -240,21 +242,15 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		_, err := r.ReadByte()
 		ended <- err
 	}()
-	select {
-	case <-closed:
-	case err := <-ended:
-		t.Errorf("the client's connection ended with %v, want the upstream one to close first", err)
-	case <-time.After(20 * time.Second):
-		t.Error("the idle upstream connection is still open after 20s, want it closed")
-	}
+	awaitEvent(t, "the upstream connection is closed", closed)
 	select {
 	case err := <-ended:
 		if err != io.EOF || time.Since(begin) < idle {
 			t.Errorf("the idle connection ended after %v with %v, want EOF after at least %v",
 				time.Since(begin), err, idle)
 		}
-	case <-time.After(20 * time.Second):
-		t.Error("the idle client connection is still open after 20s, want it closed")
+	case <-time.After(testutil.WaitLimit):
+		t.Error("the idle client connection is still open, want it closed")
 	}
 }
 
@@ -262,6 +258,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 // arrives, and that a mirror that does not read the body does not block the
 // original request.
 func TestMirrorStreamsRequestBody(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
 		editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			for _, v := range h.GetRouteConfig().GetVirtualHosts() {

@@ -22,6 +22,10 @@ import (
 // TestIdleTunnelsHoldNoGoroutine verifies that idle tunnels release their
 // goroutines and still serve the next request.
 func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -64,6 +68,10 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 // The connection's limits, its request count and partially received headers
 // must survive.
 func TestIdleTunnelsKeepConnectionState(t *testing.T) {
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -133,6 +141,10 @@ func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 // released its goroutine is still closed when its client disconnects, either
 // gracefully or abruptly.
 func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})

@@ -109,7 +109,7 @@ func waitForReadError(t *testing.T, r io.Reader) {
 		if err == nil {
 			t.Error("read succeeded, want a reset")
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Error("the stream is still open, want a reset")
 	}
 }
@@ -161,6 +161,7 @@ func TestConfigPushDoesNotReplaceUpstreamResponse(t *testing.T) {
 // an ext_authz check applies to the request, and that the service is not called
 // again.
 func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		edit func(*listenerv3.Listener)
 		want int
@@ -238,6 +239,7 @@ func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 // when the per-route configuration of an access control filter, such as
 // ext_authz, changes. A change to an unrelated route does not drain them.
 func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
+	t.Parallel()
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 			r := firstVirtualHostRoutes(h)[len(firstVirtualHostRoutes(h))-1]
@@ -271,6 +273,7 @@ func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 // the wrapped policy for a stream that is already open, so it drains the stream
 // as it does after an ext_authz change.
 func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
+	t.Parallel()
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
 		testutil.NoError(t, protojson.Unmarshal([]byte(`{
@@ -306,6 +309,7 @@ func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 // drained, as in Envoy, when an xDS push adds an access control filter for
 // CONNECT requests. The filter cannot run for a tunnel that is already open.
 func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
+	t.Parallel()
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
@@ -333,6 +337,7 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 }
 
 func TestTLSChangeDrainsRejectedClient(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.drainTime = 100 * time.Millisecond
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))

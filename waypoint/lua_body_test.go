@@ -17,6 +17,7 @@ import (
 // request whose body a Lua script has read. The push must not run the script a
 // second time, which would fail the request.
 func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, pushed := make(chan bool), make(chan bool)
 	m.drainTime = time.Nanosecond

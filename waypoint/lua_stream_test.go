@@ -18,6 +18,7 @@ import (
 // between two body chunks resumes after pushes, including one that replaces the
 // script. The next request runs the new script.
 func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived := make(chan bool)
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -26,6 +26,7 @@ import (
 // an upgrade is allowed, which runs before the filters. For example,
 // "/ws/../hello" does not match the prefix "/ws".
 func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.UpgradeConfigs = nil
 		vh := h.GetRouteConfig().GetVirtualHosts()[0]
@@ -66,6 +67,7 @@ func (c *hboneClient) dialHTTP2InsideTunnel(t *testing.T, authority string) *h2.
 // cannot be written to the endpoint gets an error. The proxy must not wait for
 // a response, because the endpoint never received the request.
 func TestUnforwardableRequestGetsError(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.setEndpoints("inbound-vip|6000|http|helloworld.default.svc.cluster.local", podV1IP+":6000")
@@ -117,6 +119,7 @@ func expectErrorStatusOrReset(t *testing.T, s *h2.Stream) {
 // empty line is still detected as HTTP. HTTP servers skip the empty line, so
 // HTTP policies and routes must apply to the request.
 func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
@@ -174,7 +177,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 		}
 		ended <- result{resp, err}
 	}()
-	deadline := time.After(30 * time.Second)
+	deadline := time.After(testutil.WaitLimit)
 	for {
 		select {
 		case a := <-ended:
@@ -186,7 +189,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 		case <-time.After(timeout / 10):
 			fmt.Fprint(conn, "a") // keep the headers trickling in
 		case <-deadline:
-			t.Fatal("the request is still open after 30s, want a 408")
+			t.Fatal("the request is still open, want a 408")
 		}
 	}
 }

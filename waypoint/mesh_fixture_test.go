@@ -56,6 +56,7 @@ type fakeMeshEnvironment struct {
 
 	extensions              []extend.Extension // see Config.Extensions
 	podBaggageHeader        string             // baggage header in pods' CONNECT responses
+	podOptions              h2.Options         // for the pods' HBONE connections
 	connLifetime            compiled.ConnectionLifetime
 	drainTime               time.Duration // see Config.DrainTime
 	maxTotalRecvWindowBytes int64         // see Config.ReceiveWindowBudgetBytes
@@ -145,8 +146,8 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 			if err != nil {
 				m.t.Errorf("the server failed: %v", err)
 			}
-		case <-time.After(20 * time.Second):
-			m.t.Error("the server did not exit within 20s of being stopped")
+		case <-time.After(testutil.WaitLimit):
+			m.t.Error("the server did not exit after being stopped")
 		}
 	})
 	testutil.Eventually(m.t, "ready", func() error { return s.Ready() })
@@ -176,7 +177,7 @@ func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbon
 	p := &hbonePod{}
 	a := &hbone.Acceptor{
 		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
-		H2Options: func() h2.Options { return h2.Options{} },
+		H2Options: func() h2.Options { return m.podOptions },
 		OnOpen:    func(*hbone.Conn) { p.connectionCount.Add(1) },
 		Logger:    slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
@@ -322,13 +323,16 @@ type fakeADS struct {
 	mu                   sync.Mutex
 	resources            map[string]map[string]*anypb.Any // type → name → resource
 	resourcesChanged     chan struct{}                    // closed when resources changes
+	sentUpTo             chan struct{}                    // the value of resourcesChanged for the last responses
+	unanswered           map[string]bool                  // nonces without an ACK or NACK
 	ackCounts            map[string]int
 	nacks                []string
 	withheldResourceName string // resource that is not sent to subscribers
 }
 
 func newFakeADS(t *testing.T) *fakeADS {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	// The port must still be free when restart is called.
+	l, err := net.Listen("tcp", testutil.UnusedAddress(t))
 	testutil.NoError(t, err)
 	a := &fakeADS{
 		t:                t,
@@ -467,6 +471,13 @@ func (a *fakeADS) ackCount(typeURL string) int {
 	return a.ackCounts[typeURL]
 }
 
+// synced reports whether the proxy has received and answered every change.
+func (a *fakeADS) synced() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.sentUpTo == a.resourcesChanged && len(a.unanswered) == 0
+}
+
 func (a *fakeADS) DeltaAggregatedResources(
 	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
 ) error {
@@ -489,9 +500,12 @@ func (a *fakeADS) DeltaAggregatedResources(
 		}
 	}()
 	nonce := 0
+	unanswered := map[string]bool{}
 	for {
 		a.mu.Lock()
 		changed := a.resourcesChanged
+		a.sentUpTo = changed
+		a.unanswered = unanswered
 		order := []string{
 			xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeRoute,
 			xdsclient.TypeSecret, xdsclient.TypeExtensionConfig, xdsclient.TypeWorkload,
@@ -530,6 +544,7 @@ func (a *fakeADS) DeltaAggregatedResources(
 				w.first = false
 				nonce++
 				resp.Nonce = fmt.Sprint(nonce)
+				unanswered[resp.Nonce] = true
 				out = append(out, resp)
 			}
 		}
@@ -568,6 +583,8 @@ func (a *fakeADS) DeltaAggregatedResources(
 				delete(w.sent, n)
 			}
 			a.mu.Lock()
+			a.sentUpTo = nil // the request may subscribe to more
+			delete(unanswered, r.GetResponseNonce())
 			if e := r.GetErrorDetail(); e != nil {
 				a.nacks = append(a.nacks, e.GetMessage())
 			} else if r.GetResponseNonce() != "" {

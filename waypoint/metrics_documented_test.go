@@ -22,6 +22,7 @@ import (
 // TestMetricsReferenceIsComplete verifies that docs/reference/metrics.md lists
 // exactly the waypoint_* metrics, each with its type and labels.
 func TestMetricsReferenceIsComplete(t *testing.T) {
+	t.Parallel()
 	page, err := os.ReadFile("../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)

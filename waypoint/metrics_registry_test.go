@@ -16,6 +16,7 @@ import (
 // TestMetricLabelsUseNodeAttributes verifies that a Telemetry resource can
 // label metrics with attributes of the xDS node.
 func TestMetricLabelsUseNodeAttributes(t *testing.T) {
+	t.Parallel()
 	r := waypoint.NewRegistry(&corev3.Node{Id: "waypoint~1"}, metrics.MeshOptions{}, nil)
 	chain, unsupportedFields := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY,
 		Metrics: []*stats.MetricConfig{

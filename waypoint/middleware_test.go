@@ -101,6 +101,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 // TestCustomRateLimitFilterOverridesBuiltIn verifies that a custom filter named
 // "ratelimit" takes precedence over the built-in one.
 func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
@@ -119,6 +120,7 @@ func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 // from reading the request body, as logging middleware often does. The upstream
 // must not take the bytes so far for a complete body.
 func TestMiddlewareCannotHideBrokenUpload(t *testing.T) {
+	t.Parallel()
 	for name, replaceBody := range map[string]func(*http.Request){
 		"buffered": func(r *http.Request) {
 			body, _ := io.ReadAll(r.Body)

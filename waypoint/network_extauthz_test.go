@@ -46,6 +46,7 @@ func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.C
 // filter chain and to the chain that terminates CONNECT. The ext_authz service
 // is called only once, however many pushes follow.
 func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
+	t.Parallel()
 	for name, listener := range map[string]string{
 		"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate",
 	} {
@@ -68,7 +69,7 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 				var tunnels atomic.Int64
 				c := m.newHBONEClient("sleep")
-				h := &http.Client{Timeout: 10 * time.Second,
+				h := &http.Client{Timeout: testutil.WaitLimit,
 					Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 						tunnels.Add(1)
 						return c.openTunnel(httpServiceAddr)

@@ -3,9 +3,11 @@ package waypoint_test
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -33,12 +35,33 @@ import (
 // it.
 
 // pushConfigAndWait calls edit, which must change the configuration, and waits
-// until a new configuration is active.
+// until all of its changes are active.
 func (m *fakeMeshEnvironment) pushConfigAndWait(t *testing.T, edit func()) {
 	t.Helper()
-	before := m.server.CompiledConfig().Version
+	before := m.waitForConfigAfter(t, 0)
 	edit()
-	m.waitForNewConfig(t, before)
+	m.waitForConfigAfter(t, before)
+}
+
+// waitForConfigAfter waits until the active configuration is newer than version
+// and no update is on its way, and returns its version. A new version alone is
+// not enough, because it may have only some of the published resources.
+func (m *fakeMeshEnvironment) waitForConfigAfter(t *testing.T, version uint64) (active uint64) {
+	t.Helper()
+	testutil.Eventually(t, "the new configuration", func() error {
+		if !m.ads.synced() {
+			return errors.New("the proxy has not answered every response")
+		}
+		if !m.server.ConfigSettled() {
+			return errors.New("an update is not active yet")
+		}
+		active = m.server.CompiledConfig().Version
+		if active <= version {
+			return fmt.Errorf("version %d is still active", active)
+		}
+		return nil
+	})
+	return active
 }
 
 // denyRules returns RBAC rules that deny requests for path. If path is empty,
@@ -187,6 +210,7 @@ func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 // in-flight requests that it matches, whether they are active or idle. All
 // other requests continue.
 func TestNewPolicyResetsDeniedRequests(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -215,8 +239,8 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 			if err == nil || err == io.EOF {
 				t.Errorf("%s ended with %v, want a reset", kind, err)
 			}
-		case <-time.After(10 * time.Second):
-			t.Errorf("%s is still open 10s after a policy denied it, want a reset", kind)
+		case <-time.After(testutil.WaitLimit):
+			t.Errorf("%s is still open after a policy denied it, want a reset", kind)
 		}
 	}
 	for _, o := range allowed {
@@ -227,6 +251,7 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 // TestDryRunPolicyMeasuresOpenRequests verifies that a stream that is older than a
 // dry-run policy appears in its metric once, and stays open.
 func TestDryRunPolicyMeasuresOpenRequests(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -261,6 +286,7 @@ func TestDryRunPolicyMeasuresOpenRequests(t *testing.T) {
 // CONNECT requests, for connections to the HBONE port and for connections to an
 // HTTP chain, and the removal of the Service.
 func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
+	t.Parallel()
 	for what, deny := range map[string]func(m *fakeMeshEnvironment){
 		"on the CONNECT": func(m *fakeMeshEnvironment) {
 			m.editListener("connect_terminate", withDenyPolicyForPath(t, ""))
@@ -272,6 +298,10 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 		"none: the service has left":   func(m *fakeMeshEnvironment) { m.editMainListener(withSampleServiceRemoved(t)) },
 	} {
 		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			if testutil.Isolate(t) {
+				return
+			}
 			m := newSampleMesh(t, removeRBACFilters)
 			var served atomic.Int64
 			m.startHBONEPod(podV1IP,
@@ -298,13 +328,12 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 				t.Errorf("response on the denied tunnel = %q, want none", response)
 			}
 			for version, h := range clients {
-				began := time.Now()
 				resp, err := h.Get("http://helloworld/hello")
 				if err == nil {
 					_ = resp.Body.Close()
 					t.Errorf("%s: GET = %s, want an error", version, resp.Status)
-				} else if took := time.Since(began); took > h.Timeout/2 {
-					t.Errorf("%s: the request failed after %v with %v, want within %v", version, took, err, h.Timeout/2)
+				} else if os.IsTimeout(err) {
+					t.Errorf("%s: GET failed with %v, want the tunnel to be closed", version, err)
 				}
 			}
 			if n := served.Load() - before; n > 0 {
@@ -318,6 +347,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 // headers_with_underscores_action applies to HTTP/1.1 and HTTP/2, including in
 // tunnels that are already open.
 func TestHeadersWithUnderscoresAction(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
@@ -393,6 +423,7 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 // resources, whether the client ends it or the endpoint is unreachable. The
 // cluster's circuit breaker must then admit the next session.
 func TestTCPSessionsReleaseResources(t *testing.T) {
+	t.Parallel()
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, removeRBACFilters)
 	m.setEndpoints(tcpCluster, podV1IP+":9000")

@@ -15,6 +15,7 @@ import (
 // workload that is unknown to workload discovery is identified by baggage or
 // endpoint metadata.
 func TestPeerForEndpoint(t *testing.T) {
+	t.Parallel()
 	table := wds.NewTable("")
 	p := &peerResolver{workloadTable: table}
 	table.Update([]*wds.Workload{

@@ -103,6 +103,7 @@ func (m *pluginMesh) statusOf(path string) int {
 
 // The module and its configuration are unchanged, so open streams must continue.
 func TestUnchangedPluginKeepsStreams(t *testing.T) {
+	t.Parallel()
 	for name, next := range map[string][2]string{
 		"new resourceVersion": {"2", "first"},
 		"rotated pull secret": {"1", "second"},
@@ -122,6 +123,7 @@ func TestUnchangedPluginKeepsStreams(t *testing.T) {
 
 // With IfNotPresent, Istio's agent uses its cached module after a secret changes.
 func TestRotatedPullSecretKeepsRunningPlugin(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.unavailable.Store(true)
 	if status := m.statusOf("/hello"); status != 200 {
@@ -136,6 +138,7 @@ func TestRotatedPullSecretKeepsRunningPlugin(t *testing.T) {
 // Istio's agent delays only the ECDS response while it downloads the next version
 // of a plugin. Envoy applies listener updates meanwhile.
 func TestDenyAppliesWhileNextModuleLoads(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.pushPlugin("/slow", "2", "first")
 	<-m.slowRequested
@@ -149,6 +152,7 @@ func TestDenyAppliesWhileNextModuleLoads(t *testing.T) {
 // TestPluginUpdateKeepsStreams replaces a plugin's module and configuration. A
 // policy must still close the streams that the first version admitted.
 func TestPluginUpdateKeepsStreams(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, http.HandlerFunc(serveEndlessEcho))
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 	m.pushWasmPluginConfig(m.url+"/v2", "two")
@@ -169,6 +173,7 @@ func TestPluginUpdateKeepsStreams(t *testing.T) {
 // TestNewPluginIsNotBypassed adds a plugin together with a route that relies on
 // it. A deleted plugin with the same name is not its previous version.
 func TestNewPluginIsNotBypassed(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.pushConfigAndWait(t, func() {
 		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -198,6 +203,7 @@ func TestNewPluginIsNotBypassed(t *testing.T) {
 // A mistyped tag or an unavailable registry must not stop the running version.
 // The download fails only after the update has been acknowledged.
 func TestFailedDownloadKeepsRunningPlugin(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.unavailable.Store(true)
 	m.pushPlugin("/v2", "2", "first")
@@ -213,6 +219,7 @@ func TestFailedDownloadKeepsRunningPlugin(t *testing.T) {
 
 // A rollout moves the route to a new cluster and then deletes the old one.
 func TestRouteChangeAppliesWhileNextModuleLoads(t *testing.T) {
+	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.startNonHBONEPod("10.244.0.50:5000", helloHandler("v2"))
 	m.pushPlugin("/slow", "2", "first")
@@ -235,6 +242,7 @@ func TestRouteChangeAppliesWhileNextModuleLoads(t *testing.T) {
 
 // A rate limit change, valid or not, is documented not to affect open streams.
 func TestRateLimitEditKeepsStreams(t *testing.T) {
+	t.Parallel()
 	for _, rate := range []string{"200/s", "200rps"} {
 		t.Run(rate, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, addWasmPluginFilter)

@@ -85,7 +85,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 // it has no workload certificate, and logs the resolution when the certificate
 // arrives.
 func TestMissingCertificateIsReported(t *testing.T) {
-	t.Parallel() // mostly waits
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
@@ -104,6 +104,7 @@ func TestMissingCertificateIsReported(t *testing.T) {
 }
 
 func TestOutageEndsWhenNoFilterCallsTheService(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello", "")

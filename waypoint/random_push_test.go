@@ -59,7 +59,7 @@ const (
 // 0, set GOWAYPOINT_PAIRS_FROM=1000. To repeat a failed seed, use -run
 // TestUpdatedProxyBehavesLikeNewProxy/seed=7.
 func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
-	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
+	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), strconv.Itoa(testutil.Scaled(200))))
 	testutil.NoError(t, err)
 	from, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS_FROM"), "0"))
 	testutil.NoError(t, err)
@@ -70,6 +70,7 @@ func TestUpdatedProxyBehavesLikeNewProxy(t *testing.T) {
 				t:                      t,
 				rng:                    rand.New(rand.NewPCG(uint64(seed), 24)),
 				scenarioCoverageCounts: total,
+				pushes:                 min(pushesPerSeed, max(1, n/servicesPerSeed)),
 				isDrainTimeoutShort:    seed%2 == 1,
 			}
 			ps.run()
@@ -96,6 +97,7 @@ type configPushSimulation struct {
 	scenarioCoverageCounts map[string]int
 	services               []*serviceUnderTest
 	isDrainTimeoutShort    bool
+	pushes                 int
 	filterCalls            *filterCallsPerRequest
 	// connectTerminateFeatures is the current configuration of the
 	// connect_terminate listener, which all tunnels pass through.
@@ -138,7 +140,7 @@ func (ps *configPushSimulation) run() {
 			s.openSession(kind, long[kind], i)
 		}
 	}
-	for push := range pushesPerSeed {
+	for push := range ps.pushes {
 		for _, s := range ps.services {
 			s.prevConfigFeatures = s.configFeatures
 			s.configFeatures = ps.randomlyChangeSettings(s.configFeatures)
@@ -209,9 +211,7 @@ func (ps *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid b
 			m.ads.setResource(name, l)
 			return
 		}
-		version := m.server.CompiledConfig().Version
-		m.ads.setResource(name, l)
-		m.waitForNewConfig(ps.t, version)
+		m.pushConfigAndWait(ps.t, func() { m.ads.setResource(name, l) })
 	}
 	if m.server == nil || ps.connectTerminateFeatures.String() != ps.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")

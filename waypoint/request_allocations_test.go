@@ -1,4 +1,4 @@
-//go:build !race
+//go:build alone && !race
 
 // The race detector makes sync.Pool drop items at random, so these tests count
 // allocations only without it.
@@ -94,6 +94,9 @@ func sendSimpleRequests(t *testing.T, c net.Conn, n int) {
 // allocations without the proxy and subtracts them. They read the same number
 // of TLS records as the proxy.
 func TestAllocationsPerRequest(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	m := newSampleMesh(t, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, serveSimpleResponses)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
@@ -142,4 +145,13 @@ func allocsPerRequest(t *testing.T, c *hboneClient, authority string, tunnels in
 		_ = conn.Close()
 	}
 	return float64(after.Mallocs-before.Mallocs) / requests
+}
+
+// newDirectPodClient returns a client that connects directly to the HBONE port
+// of pod, bypassing the waypoint.
+func (m *fakeMeshEnvironment) newDirectPodClient(pod string) *hboneClient {
+	m.t.Helper()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.dialHBONE("sleep", m.loopbackAddrByPodAddr[pod+":15008"])
 }

@@ -184,7 +184,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			var s map[string]any
 			select {
 			case s = <-spans:
-			case <-time.After(15 * time.Second):
+			case <-time.After(testutil.WaitLimit):
 				t.Fatal("timed out waiting for a span")
 			}
 			tags, _ := s["tags"].(map[string]any)
@@ -240,6 +240,7 @@ const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGI
 // TestTCPMetrics verifies that TCP sessions and their bytes in each direction
 // are counted.
 func TestTCPMetrics(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, func(c net.Conn) {
 		_, _ = io.Copy(c, c)

@@ -115,6 +115,7 @@ func dialAndReadServerGreeting(t *testing.T, c *hboneClient, targetAddr string) 
 // needs the SNI, a server-first protocol is not delayed by waiting for a
 // ClientHello.
 func TestSNIPolicyInsideTunnel(t *testing.T) {
+	t.Parallel()
 	log := filepath.Join(t.TempDir(), "log")
 	logged := editTCPProxy(func(p *tcpv3.TcpProxy) {
 		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, log, "%REQUESTED_SERVER_NAME%\n")}
@@ -177,6 +178,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 // continue_on_listener_filters_timeout is set. A ClientHello that arrives later
 // is still checked against the policy.
 func TestListenerFiltersTimeout(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, withListenerFiltersTimeout(200*time.Millisecond, false))
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(protocolSniffingTCPCluster, podV1IP+":7000")
@@ -185,19 +187,15 @@ func TestListenerFiltersTimeout(t *testing.T) {
 	if _, _, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr); line != "" {
 		t.Errorf("greeting after the timeout = %q, want none", line)
 	}
-	m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
-		listenerEditDenyingSNI("late.example"))
+	m.pushConfigAndWait(t, func() {
+		m.editMainListener(withListenerFiltersTimeout(200*time.Millisecond, true), addTLSInspector,
+			listenerEditDenyingSNI("late.example"))
+	})
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
-		var conn net.Conn
-		var r *bufio.Reader
-		testutil.Eventually(t, "a greeting", func() error {
-			var line string
-			conn, r, line = dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr)
-			if line != "220 who are you?\n" {
-				return fmt.Errorf("%q", line)
-			}
-			return nil
-		})
+		conn, r, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr)
+		if line != "220 who are you?\n" {
+			t.Fatalf("greeting after the timeout = %q, want 220", line)
+		}
 		payload := "me\n"
 		if name != "" {
 			payload = clientHelloFor(name)

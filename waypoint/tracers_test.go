@@ -12,6 +12,7 @@ import (
 )
 
 func TestTracerCache(t *testing.T) {
+	t.Parallel()
 	type settings = hcmv3.HttpConnectionManager_Tracing
 	cache := &tracerCache{provider: tracing.NewProvider(tracing.Options{})}
 	compile := func(c *settings, id tracing.RequestIDConfig) *tracing.Tracer {

@@ -52,6 +52,7 @@ func (m *fakeMeshEnvironment) findMetricLine(prefix string) string {
 // Both errors are reported to istiod on each push, logged once, and exported as
 // a metric until they are fixed.
 func TestUnappliedConfigIsReported(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
@@ -67,12 +68,12 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	}
 	get("/hello", 200)
 
-	before := m.server.CompiledConfig().Version
+	before := m.waitForConfigAfter(t, 0)
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})},
 			h.HttpFilters...)
 	}))
-	m.waitForNewConfig(t, before)
+	m.waitForConfigAfter(t, before)
 	m.waitForNACK(t, "main_internal", httpFilterChainName, "my.processor", "it fails closed")
 	get("/hello", 500)
 	line := m.findMetricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` +
@@ -92,7 +93,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		Identifier: &rbacv3.Principal_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
 			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}},
 	}
-	before = m.server.CompiledConfig().Version
+	before = m.waitForConfigAfter(t, 0)
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters[0] = httpFilter(t, "new.deny",
 			&httprbacv3.RBAC{Rules: &rbacv3.RBAC{
@@ -104,7 +105,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
-	m.waitForNewConfig(t, before)
+	m.waitForConfigAfter(t, before)
 	m.waitForNACK(t, httpFilterChainName, "regex", "last valid")
 	get("/hello", 200)
 	get("/hello/secret", 403)
@@ -143,7 +144,7 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 // previous version until its extension config (ECDS) arrives. If the config
 // never arrives, the chain fails closed.
 func TestChainWaitsForExtensionConfig(t *testing.T) {
-	t.Parallel() // mostly waits
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")

@@ -184,7 +184,7 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 	m.pushConfigAndWait(t, func() { m.enableUpstreamTLS(httpClusterName, nil) })
 	afterPush.Store(true)
 	h := c.http1Client(httpServiceAddr)
-	for range 200 {
+	for range testutil.Scaled(200) {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 			t.Errorf("GET status over TLS = %d, want 200", s)
 		}
@@ -203,6 +203,7 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 // TestEnablingTLSEndsPlaintextSessions verifies that a plaintext TCP session is
 // reset when TLS is enabled for its cluster.
 func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
+	t.Parallel()
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
@@ -248,7 +249,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 	})
 	afterPush.Store(true)
 	h := c.http1Client(httpServiceAddr)
-	for range 50 {
+	for range testutil.Scaled(50) {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 503 {
 			t.Errorf("GET status = %d, want 503", s)
 		}
@@ -263,6 +264,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 // removes stays in use while the configuration refers to it. istiod may have
 // removed it only because an access review failed temporarily.
 func TestRemovedSecretStaysInUse(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startTLSPod("spiffe://cluster.local/ns/default/sa/helloworld", true,
 		http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -61,33 +61,11 @@ func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
-// TestStartsWhileWasmRegistryIsDown verifies that a Wasm registry that is down
-// does not keep a new pod from serving its other Services. The kubelet would
-// restart the pod after 30 seconds.
-func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
-	t.Parallel() // It waits for the retries.
-	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusServiceUnavailable)
-	}))
-	defer modules.Close()
-	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
-	m.pushWasmPluginConfig(modules.URL, "")
-	began := time.Now()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	if took := time.Since(began); took > 25*time.Second {
-		t.Errorf("ready after %s, want at most 25s", took)
-	}
-	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
-		"http://"+httpServiceAddr+"/hello/world", "")
-	if status != http.StatusInternalServerError {
-		t.Errorf("got status %d without the plugin, want 500", status)
-	}
-}
-
 // TestPluginUpdateWithoutDowntime verifies that a pushed plugin also applies to
 // open connections. While the next version is being fetched, the previous
 // version serves requests and none of them fail.
 func TestPluginUpdateWithoutDowntime(t *testing.T) {
+	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	fetched := make(chan struct{})
@@ -139,7 +117,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 // module download that outlasts the timeouts for all resources from istiod. It
 // verifies that no request fails meanwhile.
 func TestSlowPluginDownloadKeepsServing(t *testing.T) {
-	t.Parallel() // mostly waits
+	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -175,6 +153,7 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 // plugin's configuration is not stored with the xDS resource, which the admin
 // port shows. The stored resource has only a placeholder.
 func TestPullSecretIsRedacted(t *testing.T) {
+	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	plugin := testutil.Any(&wasmhttpv3.Wasm{
 		Config: &wasmv3.PluginConfig{

@@ -28,15 +28,6 @@ func (m *fakeMeshEnvironment) newHBONEClient(sa string) *hboneClient {
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
-// newDirectPodClient returns a client that connects directly to the HBONE port
-// of pod, bypassing the waypoint.
-func (m *fakeMeshEnvironment) newDirectPodClient(pod string) *hboneClient {
-	m.t.Helper()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.dialHBONE("sleep", m.loopbackAddrByPodAddr[pod+":15008"])
-}
-
 func (m *fakeMeshEnvironment) dialHBONE(sa, addr string) *hboneClient {
 	m.t.Helper()
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
@@ -83,7 +74,7 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{
 		Transport:     tr,
-		Timeout:       10 * time.Second,
+		Timeout:       testutil.WaitLimit,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
@@ -98,7 +89,7 @@ func (c *hboneClient) http2Client(authority string) *http.Client {
 		Protocols:   p,
 	}
 	c.mesh.t.Cleanup(tr.CloseIdleConnections)
-	return &http.Client{Transport: tr, Timeout: 10 * time.Second}
+	return &http.Client{Transport: tr, Timeout: testutil.WaitLimit}
 }
 
 // doRequest sends a request with c and returns the status and body of the

@@ -24,7 +24,7 @@ func TestConsoleExamples(t *testing.T) {
 	if err != nil || len(pages) == 0 {
 		t.Fatalf("found no pages, want at least one (Glob error: %v)", err)
 	}
-	// Skip the Go guide, which authz/internal/outside runs, and the guide that
+	// Skip the Go guide, which e2e/api/authzguide runs, and the guide that
 	// needs a cluster, which e2e/lab runs.
 	pages = slices.DeleteFunc(pages, func(page string) bool {
 		return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md")

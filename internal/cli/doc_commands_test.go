@@ -34,7 +34,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"waypoint authz check --cluster ", "e2e/lab/policy_tools_test.go"},
 	{"waypoint authz lint --cluster ", "the same"},
 	{"waypoint authz diff --cluster ", "the same"},
-	{"go mod ", "authz/internal/outside and e2e/api/extensions"},
+	{"go mod ", "e2e/api/authzguide and e2e/api/extensions"},
 	{"go run ", "the same"},
 	{"go test -v ./table ", "the same"},
 	{"curl localhost:8080/", "the same"},

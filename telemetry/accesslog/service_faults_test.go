@@ -38,7 +38,7 @@ func TestStalledServiceDoesNotBlock(t *testing.T) {
 		t.Errorf("dropped none of %d entries, want some", n)
 	}
 	close(c.unblockReads)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), testutil.WaitLimit)
 	defer cancel()
 	s.Close(ctx)
 	if got := s.Counts(); got.Sent+got.Dropped+got.Failed != n {

@@ -1,4 +1,4 @@
-//go:build !race
+//go:build alone && !race
 
 package metrics
 
@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -22,6 +23,9 @@ import (
 // that the garbage collector has not released. The test is excluded under the
 // race detector, whose own memory would be counted.
 func TestMemoryOfTenThousandSeries(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	const combinations, limit = 10_000, 60_000_000
 	// The peers belong to workload discovery, so allocate them before
 	// measuring.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
@@ -30,6 +31,9 @@ func liveHeap() int64 {
 // TestRecentFloodStaysWithinFixedMemory denies requests that differ in every
 // field and exceed every length limit.
 func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	const limit = 1 << 20
 	long := strings.Repeat("x", 2000)
 	before := liveHeap()

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // formatErrors returns the validation errors as sorted lines.
@@ -55,7 +57,7 @@ func validateUncached(name string, m proto.Message) []*ValidationError {
 func TestCachedValidationMatchesUncached(t *testing.T) {
 	base := loadSampleResources(t)
 	old := NewResourceValidator()
-	checked, bad, all := 0, 0, randomTestIterations(1500)
+	checked, bad, all := 0, 0, testutil.Scaled(1500)
 	for seed := range uint64(all) {
 		res := Resources{
 			Listeners: maps.Clone(base.Listeners),

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
@@ -26,7 +27,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 	unhinted.noFallback = true
 	hinted.Compile(res)
 	unhinted.Compile(res)
-	for step := range randomTestIterations(300) {
+	for step := range testutil.Scaled(300) {
 		typeURL := []string{TypeListener, TypeCluster, TypeEndpoint}[r.IntN(3)]
 		set, full := res.ByType(typeURL, false), base.ByType(typeURL, false)
 		names := slices.Sorted(maps.Keys(full))

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
@@ -47,7 +48,7 @@ func corruptResources(res Resources, seed uint64) {
 // FuzzCompile verifies that Compile does not panic on any input, and that every
 // chain that serves traffic has all the RBAC filters in its serialized form.
 func FuzzCompile(f *testing.F) {
-	for seed := range uint64(randomTestIterations(300)) {
+	for seed := range testutil.Scaled[uint64](300) {
 		f.Add(seed, []byte{})
 	}
 	base := loadSampleResources(f)

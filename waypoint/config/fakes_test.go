@@ -153,13 +153,3 @@ func addYAMLResources(res *Resources, text string) error {
 	}
 	return nil
 }
-
-// randomTestIterations returns the number of random cases to run: n, or a tenth
-// of n with -short. Short mode is used with the race detector, which makes each
-// case ten times slower and finds no races in single-goroutine tests.
-func randomTestIterations(n int) int {
-	if testing.Short() {
-		return n / 10
-	}
-	return n
-}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -25,7 +26,7 @@ import (
 // unchanged fields sharing memory between pushes. The test also verifies that a
 // push never modifies an earlier Config, which may still be in use.
 func TestRandomPushesMatchFreshCompile(t *testing.T) {
-	for seed := range uint64(randomTestIterations(60)) {
+	for seed := range testutil.Scaled[uint64](60) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		all := generateMeshResources(t, 9)
 		in := Resources{}

@@ -1,3 +1,5 @@
+//go:build source
+
 package config
 
 import (

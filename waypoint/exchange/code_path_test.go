@@ -1,3 +1,5 @@
+//go:build source
+
 package exchange
 
 import (
@@ -9,22 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 )
-
-// TestPlainGet runs a typical GET request, with istiod's default retry policy
-// and an access log.
-func TestPlainGet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := newTestEnv(t)
-		e.endpointScript = []string{"200 hello"}
-		e.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+
-			`","num_retries":2}}`, "")
-		if got := e.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
-			t.Errorf("GET / = %q, want 200", got)
-		}
-	})
-}
 
 // TestSimpleGETRunsCodeInFewSourceFiles fails if a plain GET request executes
 // code in more than ten source files of this package. The limit keeps the main

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -164,7 +165,7 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 		return compiled
 	}
 	names := []string{"x-a", "x-b", "accept", ":method", ":authority"}
-	for range 300 {
+	for range testutil.Scaled(300) {
 		var routes []*Route
 		for i := range minRoutesForIndexing + random.IntN(20) {
 			re, err := compileRegexMatcher(pick("/a.*", "/(a|b)", "/ab", ".*b"))

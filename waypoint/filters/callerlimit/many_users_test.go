@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
@@ -18,7 +19,7 @@ import (
 func TestFirstRequestOfVerifiedUserIsAllowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := mustCompile(t, newRegistry(), `limits: [{rate: 10/d, per: "claim:sub"}, {rate: 9/d, per: "header:x-user"}]`)
-		for user := range 70_000 {
+		for user := range testutil.Scaled(70_000) {
 			time.Sleep(100 * time.Millisecond)
 			x := newRequest(fmt.Sprintf("as=istio-system/ingress jwt=login/user%d user=%[1]d", user))
 			if f.Request(x) != filter.Continue {
@@ -71,6 +72,9 @@ func sendNewUsers(f filter.HTTPFilter, n int) (int, filter.Reply) {
 // TestFullTableIsReportedAsOverload fills a limit's table, and verifies its size,
 // the effect on other requests and the recovery.
 func TestFullTableIsReportedAsOverload(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
@@ -38,6 +39,9 @@ func requestFromConn(conn uint64, headers ...string) func() *filter.Exchange {
 // maxConnLimiterBytes. Eviction must not reset the limiter of the current
 // request's connection.
 func TestPerConnectionMemoryIsBounded(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	w := newFixture(t)
 	f := w.buildFilter(perConnectionConfig(1000))
 	before := heapAlloc()

@@ -65,7 +65,7 @@ func TestConcurrentBase64OfLargeBodies(t *testing.T) {
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		f.defaultScript.timeLimit *= 60
 	}
-	body := bytes.Repeat([]byte("abc"), 200_000)
+	body := bytes.Repeat([]byte("abc"), testutil.Scaled(200_000))
 	want := base64.StdEncoding.EncodeToString(body)
 	var requests sync.WaitGroup
 	for range 2 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -147,6 +148,9 @@ func TestCloseStreamDuringResponse(t *testing.T) {
 }
 
 func TestSetTickPeriodReplacesTimer(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	f, _ := startPlugin(t, "")
 	before := runtime.NumGoroutine()
 	in := lockSoleInstance(t, f)
@@ -289,7 +293,7 @@ func TestPausedResponseResumesOnTrailers(t *testing.T) {
 		if got != "hello" {
 			t.Errorf(`body = %q, want "hello"`, got)
 		}
-	case <-time.After(20 * time.Second):
-		t.Error("the response is still paused after 20s, want it resumed")
+	case <-time.After(testutil.WaitLimit):
+		t.Error("the response is still paused, want it resumed")
 	}
 }

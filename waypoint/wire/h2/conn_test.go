@@ -53,7 +53,7 @@ func waitDone(t testing.TB, c *Conn) error {
 	t.Helper()
 	select {
 	case <-c.Done():
-	case <-time.After(10 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 		t.Fatal("the connection does not end")
 	}
 	return c.Err()
@@ -362,8 +362,8 @@ func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 			} else if err != nil {
 				t.Error(err)
 			}
-		case <-time.After(5 * time.Second):
-			t.Fatal("WriteHead() is still blocked 5s after the connection ended, want an error")
+		case <-time.After(testutil.WaitLimit):
+			t.Fatal("WriteHead() is still blocked after the connection ended, want an error")
 		}
 	}
 	if failed == 0 {
@@ -457,8 +457,8 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 		if got != e {
 			t.Errorf("OnReset() reported %v, want %v", got, e)
 		}
-	case <-time.After(5 * time.Second):
-		t.Error("the reset callback did not run within 5s")
+	case <-time.After(testutil.WaitLimit):
+		t.Error("the reset callback did not run")
 	}
 	s.Reset(message.Cancel) // idempotent
 	if n := client.Stats().ResetsSent; n != 0 {
@@ -469,6 +469,9 @@ func TestOnResetReportsEarlierReset(t *testing.T) {
 // TestIdleTunnelMemoryUse verifies that each of thousands of idle tunnels uses
 // little memory. The limit covers both ends, because both run in this process.
 func TestIdleTunnelMemoryUse(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	const conns, streams = 40, 99
 	addr := startServer(t, func(s *Stream) {
 		var h message.Head

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -377,11 +378,11 @@ func (st *scriptTransport) readNext(b []byte) int {
 	return n
 }
 
-// waitForExpected waits up to five seconds for the observed state to match the
-// expected state, and reports whether it did.
+// waitForExpected waits for the observed state to match the expected state,
+// and reports whether it did.
 func (st *scriptTransport) waitForExpected() bool {
 	want := st.wantStateAfterReadingBytes(st.inputByteOffset)
-	late := time.AfterFunc(5*time.Second, func() {
+	late := time.AfterFunc(testutil.WaitLimit, func() {
 		st.updateObservedState(func(*observedConnState) { st.failure = "late" })
 	})
 	defer late.Stop()

@@ -151,7 +151,7 @@ func (c *manualFlowControlClient) nextDataFrame(description string) *http2.DataF
 		if ok {
 			return d
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(testutil.WaitLimit):
 	}
 	c.t.Fatalf("did not receive %s", description)
 	return nil

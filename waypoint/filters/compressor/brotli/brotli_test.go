@@ -9,6 +9,7 @@ import (
 
 	"github.com/andybalholm/brotli"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
 
@@ -55,6 +56,9 @@ func writeAndFlush(t *testing.T, w compressor.Writer, text string) {
 // reserved before a Writer is created, covers the memory that the Writer
 // retains.
 func TestMemoryEstimateCoversWriter(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	text := strings.Repeat("some text or other, ", 100_000)
 	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {
 		s, err := compileBrotliConfig(ParseJSON(t, &brotliv3.Brotli{}, config))

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // fixedBudget is a Budget of limit bytes.
@@ -249,6 +251,9 @@ func heapInUse() int {
 // the Go heap. It also verifies that the memory is released when the objects
 // are.
 func TestReservedMemoryCoversActualHeapUse(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
 	for _, object := range []string{
 		`i`, `{}`, `{i, i, i}`, `{a = i, [i] = i}`, `tostring(i)`, `("x"):rep(100)`, `("x"):rep(2000):sub(1, 20)`,
 		`("x"):rep(300) .. i`, `function() return i end`, `coroutine.create(print)`, `loadstring("return 1 + x")`,

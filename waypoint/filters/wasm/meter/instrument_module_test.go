@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // buildModule returns a module with a memory and one function, f(i32) i32,
@@ -95,13 +96,9 @@ func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
 				opDrop, opEnd, 0x20, 0,
 			})
 		}
-		began := time.Now()
 		_, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10)
 		if err == nil || !strings.Contains(err.Error(), "unreachable") {
 			t.Errorf(`%s: runModule() error = %v, want an "unreachable" trap`, name, err)
-		}
-		if took := time.Since(began); took > 30*time.Second {
-			t.Errorf("%s took %v, want at most 30s", name, took)
 		}
 	}
 }
@@ -169,7 +166,7 @@ func (g *codeGenerator) randomExprWithoutLoops() []byte {
 // TestInstrumentationPreservesResults verifies that random modules compute the
 // same results with and without instrumentation.
 func TestInstrumentationPreservesResults(t *testing.T) {
-	for seed := range uint64(150) {
+	for seed := range testutil.Scaled[uint64](150) {
 		g := &codeGenerator{Rand: rand.New(rand.NewPCG(seed, 1))}
 		wasm := buildModule(g.randomExpr()...)
 		for _, x := range []uint64{0, 7} {

@@ -1,7 +1,7 @@
-// Package outside tests the example programs in
+// Package authzguide tests the example programs in
 // docs/guides/enforce-policies-in-go.md. It builds and runs them in a separate
 // module, as a reader of the guide would.
-package outside
+package authzguide
 
 import (
 	"context"
