@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -38,7 +39,7 @@ func TestConformanceMatrix(t *testing.T) {
 	})
 	m := Start(t, Options{Manifests: matrix})
 
-	const address = "127.19.200.1"
+	address := portalloc.ClaimLoopbackNetwork(t) + ".1"
 	r := &testmesh.XDSResources{}
 	for url, list := range map[string]any{
 		xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners,

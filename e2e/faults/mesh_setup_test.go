@@ -13,7 +13,6 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -91,7 +90,7 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	t.Helper()
 	ca, err := testmesh.NewCA()
 	testutil.NoError(t, err)
-	network := newLoopbackNetwork()
+	network := portalloc.ClaimLoopbackNetwork(t)
 	tm := &faultTestMesh{t: t, ca: ca, waypointAddr: network + ".200:15008", podRelays: map[string]*faultRelay{}}
 	tm.resources = &testmesh.XDSResources{}
 	testutil.NoError(t,
@@ -146,16 +145,6 @@ func startFaultTestMesh(t *testing.T, o meshOptions) *faultTestMesh {
 	tm.clientPool = tm.newClient("client", tm.waypointAddr)
 	t.Cleanup(tm.clientPool.Close)
 	return tm
-}
-
-// numLoopbackSubnetsAssigned counts the loopback subnets that this process has
-// assigned to test meshes, so that each faultTestMesh gets a different one. The
-// address range also depends on the process ID, and is above the range that the
-// benchmarks use.
-var numLoopbackSubnetsAssigned atomic.Int32
-
-func newLoopbackNetwork() string {
-	return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, numLoopbackSubnetsAssigned.Add(1))
 }
 
 func (tm *faultTestMesh) startRelay(addr string, to func() (net.Conn, error)) *faultRelay {

@@ -32,7 +32,7 @@ var http2ToHTTP1Cases = caseFile{"testdata/translation.txt", encodeHTTP2Case, ro
 // TestHTTP2ToHTTP1Translation verifies that an HTTP/2 request that HTTP/1.1
 // cannot express, or would interpret differently, is either rejected or
 // forwarded to the pod in an unambiguous form.
-func TestHTTP2ToHTTP1Translation(t *testing.T) { http2ToHTTP1Cases.runAgainstWaypoint(t, "127.11.48") }
+func TestHTTP2ToHTTP1Translation(t *testing.T) { http2ToHTTP1Cases.runAgainstWaypoint(t) }
 
 func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	t.Helper()

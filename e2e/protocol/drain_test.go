@@ -28,8 +28,8 @@ func TestDrainLosesNoRequests(t *testing.T) {
 		body, _ := io.ReadAll(r.Body) // the response echoes the bytes read
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
-	old, next := startProxyAndPod(t, waypointUnderTest(t), "127.11.61", app),
-		startProxyAndPod(t, waypointUnderTest(t), "127.11.62", app)
+	old, next := startProxyAndPod(t, waypointUnderTest(t), app),
+		startProxyAndPod(t, waypointUnderTest(t), app)
 	before, after := old.newZtunnelPool(), next.newZtunnelPool()
 	var withdrawn atomic.Bool
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {

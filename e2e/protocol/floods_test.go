@@ -210,7 +210,7 @@ func http2Dialers(e *proxyTestEnv) map[string]func() (net.Conn, error) {
 func TestFloods(t *testing.T) {
 	var number atomic.Int64 // ID of the current flood
 	onRequest := make([]atomic.Int64, 2*len(floodAttacks)+1)
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.25", backendWithRequestCallback(func(r *http.Request) {
+	e := startProxyAndPod(t, waypointUnderTest(t), backendWithRequestCallback(func(r *http.Request) {
 		floodID, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
 		if err != nil {
 			floodID = number.Load()
@@ -416,82 +416,6 @@ func startWellBehavedClient(t *testing.T, e *proxyTestEnv) (stop func(*testing.T
 	}
 }
 
-// TestHugeHeaderLists verifies that a header list that is small on the wire and
-// huge when decoded is rejected with 431, without using much memory or closing
-// the connection.
-func TestHugeHeaderLists(t *testing.T) {
-	var onRequest atomic.Int64
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.26", requestCountingBackend(&onRequest))
-	stopBystander := startWellBehavedClient(t, e)
-	const wanted = ":method\x00GET\x00:scheme\x00http\x00:authority\x00helloworld:8080\x00:path\x00/"
-	indexed := func(name string) []byte {
-		return append(encodeHeaders(strings.Split(wanted, "\x00")...), hpackBomb(name)...)
-	}
-	cases := map[string][]byte{
-		"cookie crumbs by reference (CVE-2026-47774)": indexed("cookie"),
-		"one field by reference":                      indexed("x"),
-		"small cookie crumbs": encodeHeaders(append(strings.Split(wanted, "\x00"),
-			repeatHeader("cookie", "a", 2000)...)...),
-		"small fields": encodeHeaders(append(strings.Split(wanted, "\x00"),
-			repeatHeader("x", "a", 2000)...)...),
-	}
-	before := proxyPeakMemoryBytes(t, e)
-	for target, dial := range http2Dialers(e) {
-		for name, block := range cases {
-			t.Run(target+"/"+name, func(t *testing.T) {
-				c, err := dial()
-				testutil.NoError(t, err)
-				defer func() { _ = c.Close() }() // best-effort cleanup
-				_ = c.SetDeadline(time.Now().Add(defaultTimeout))
-				f := http2.NewFramer(c, c)
-				_, err = io.WriteString(c, http2.ClientPreface)
-				testutil.NoError(t, errors.Join(err, f.WriteSettings()))
-				const times = 20
-				for i := range uint32(times) {
-					first := block[:min(len(block), 16<<10)]
-					testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{
-						StreamID:      2*i + 1,
-						EndStream:     true,
-						BlockFragment: first,
-						EndHeaders:    len(first) == len(block),
-					}))
-					if rest := block[len(first):]; len(rest) > 0 {
-						testutil.NoError(t, f.WriteContinuation(2*i+1, true, rest))
-					}
-				}
-				received := 0
-				decoder := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
-					if h.Name == ":status" {
-						if received++; h.Value != "431" {
-							t.Errorf("status = %s, want 431", h.Value)
-						}
-					}
-				})
-				for received < times {
-					frame, err := f.ReadFrame()
-					if err != nil {
-						t.Fatalf("ReadFrame() failed after %d responses to %d requests: %v", received, times, err)
-					}
-					if h, ok := frame.(*http2.HeadersFrame); ok {
-						_, err := decoder.Write(h.HeaderBlockFragment())
-						testutil.NoError(t, err)
-					}
-				}
-				testutil.NoError(t, f.WritePing(false, [8]byte{1}))
-				readUntilPingAck(t, f, func(http2.Frame) {})
-			})
-		}
-	}
-	stopBystander(t)
-	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests reached the pod, want 0", got)
-	}
-	// A single decoded list would take 36 MB.
-	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 32<<20 {
-		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
-	}
-}
-
 // hpackBomb returns a header block that contains a 3 KB header once as a
 // literal and then 12,000 times as a one-byte index reference.
 func hpackBomb(name string) []byte {
@@ -510,23 +434,12 @@ func repeatHeader(name, value string, n int) (pairs []string) {
 	return pairs
 }
 
-// proxyPeakMemoryBytes returns the proxy's peak resident memory in bytes.
-func proxyPeakMemoryBytes(t *testing.T, e *proxyTestEnv) int64 {
-	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", e.proxy.PID()))
-	testutil.NoError(t, err)
-	_, rest, _ := strings.Cut(string(text), "VmHWM:")
-	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-	testutil.NoError(t, err)
-	return kib << 10
-}
-
 // TestEndlessHeadersAreRejected verifies that the proxy limits the size of
 // HTTP/1.1 request lines, headers, chunk extensions and trailers, and sends a
 // 4xx response when a limit is exceeded.
 func TestEndlessHeadersAreRejected(t *testing.T) {
 	var onRequest atomic.Int64
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.27", requestCountingBackend(&onRequest))
+	e := startProxyAndPod(t, waypointUnderTest(t), requestCountingBackend(&onRequest))
 	stopBystander := startWellBehavedClient(t, e)
 	addr := e.startTunnelForwarder().String()
 	for name, head := range map[string]struct{ first, then string }{
@@ -578,41 +491,12 @@ func TestEndlessHeadersAreRejected(t *testing.T) {
 	stopBystander(t)
 }
 
-// TestIncompleteRequestsUseBoundedMemory sends 100 incomplete requests whose
-// headers are close to the size limit. It verifies that the proxy's memory
-// grows only in proportion to those headers, and that a client on another
-// connection is still served.
-func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
-	var onRequest atomic.Int64
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.28", requestCountingBackend(&onRequest))
-	stopBystander := startWellBehavedClient(t, e)
-	before := proxyPeakMemoryBytes(t, e)
-	h := e.dialHBONE()
-	const size = 50 << 10
-	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", size/1026)
-	for range 100 {
-		tunnel, err := e.openTunnel(h)
-		testutil.NoError(t, err)
-		_, err = io.WriteString(tunnel, head)
-		testutil.NoError(t, err)
-	}
-	time.Sleep(200 * time.Millisecond) // observe the proxy while it holds the requests
-	stopBystander(t)
-	if got := onRequest.Load(); got > 0 {
-		t.Errorf("%d requests reached the pod, want 0", got)
-	}
-	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 3*100*size {
-		t.Errorf("peak memory grew by %d KiB for 100 header blocks of %d KiB, want at most three times their size",
-			grown>>10, size>>10)
-	}
-}
-
 // TestSilentConnectionsTimeOut verifies that the proxy closes a connection on
 // which the client sends nothing, both before the TLS handshake and before the
 // first SETTINGS frame.
 func TestSilentConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.29", serveHello)
+	e := startProxyAndPod(t, waypointUnderTest(t), serveHello)
 	for name, dial := range map[string]func() (net.Conn, error){
 		"before TLS":      func() (net.Conn, error) { return net.Dial("tcp", e.config.HBONEAddress()) },
 		"before SETTINGS": func() (net.Conn, error) { return e.dialTLS() },

@@ -1,3 +1,5 @@
+//go:build alone
+
 package protocol
 
 import (
@@ -72,7 +74,7 @@ type restartingPod struct {
 	fail    chan struct{}
 }
 
-func startRestartingPod(t *testing.T, network, memory string) (*proxyTestEnv, *restartingPod) {
+func startRestartingPod(t *testing.T, memory string) (*proxyTestEnv, *restartingPod) {
 	p := &restartingPod{fail: make(chan struct{})}
 	app := serve(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body) // the client reports a failure
@@ -94,7 +96,7 @@ func startRestartingPod(t *testing.T, network, memory string) (*proxyTestEnv, *r
 			}
 		})
 	}
-	return startEnvWithConfigEdit(t, waypointUnderTest(t), network, app, retryOn5xx, memory), p
+	return startEnvWithConfigEdit(t, waypointUnderTest(t), app, retryOn5xx, memory), p
 }
 
 // upload starts count uploads of 500 KB from a new client, and returns when the
@@ -122,7 +124,7 @@ func waitForCount(t *testing.T, what string, n *atomic.Int64, want int64) {
 }
 
 func TestConcurrentUploadsAreRetried(t *testing.T) {
-	e, pod := startRestartingPod(t, "127.11.110", defaultPodMemory)
+	e, pod := startRestartingPod(t, defaultPodMemory)
 	uploads := pod.upload(e, "uploader", 200)
 	close(pod.fail)
 	testutil.NoError(t, uploads.Wait())
@@ -130,7 +132,7 @@ func TestConcurrentUploadsAreRetried(t *testing.T) {
 
 // The first client uploads more than the proxy's whole memory.
 func TestUploadsLeaveOtherClientsTheirRetries(t *testing.T) {
-	e, pod := startRestartingPod(t, "127.11.111", "GOMEMLIMIT=128MiB")
+	e, pod := startRestartingPod(t, "GOMEMLIMIT=128MiB")
 	heavy := pod.upload(e, "heavy", 300)
 	light := pod.upload(e, "light", 8)
 	close(pod.fail)
@@ -188,7 +190,7 @@ func allowSlowConnects(r *testmesh.XDSResources) {
 // waypoint restarts. A light client sends concurrent requests meanwhile, which
 // must succeed even if the long polls do not fit.
 func TestBurstOfLongPolls(t *testing.T) {
-	for i, tc := range []struct {
+	for _, tc := range []struct {
 		name, memory string
 		polls        int
 		fit          bool
@@ -201,7 +203,7 @@ func TestBurstOfLongPolls(t *testing.T) {
 			var settled atomic.Int64 // long polls that have arrived or failed
 			release := make(chan struct{})
 			pod := newStartFuncForLongPollPod(t, &settled, release)
-			e := startEnvWithPortProtocol(t, waypointUnderTest(t), fmt.Sprint("127.11.", 112+i), testmesh.HTTP2, pod,
+			e := startEnvWithPortProtocol(t, waypointUnderTest(t), testmesh.HTTP2, pod,
 				allowSlowConnects, tc.memory)
 			clients := make([]*http.Client, tc.polls/88) // below the limit of 100 streams
 			for k := range clients {

@@ -51,7 +51,7 @@ var (
 // Nine h2spec tests need a response body or a request that stays open, so this
 // test adds a route to the backend service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.21", serveHello, func(r *testmesh.XDSResources) {
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), serveHello, func(r *testmesh.XDSResources) {
 		removeRBACFilters(r)
 		added := 0
 		r.ForEachJSONObject(func(o map[string]any) {
@@ -86,7 +86,7 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 // TestH2specInsideATunnel runs every h2spec case on HTTP/2 inside a tunnel,
 // with an HTTP/1.1 server as the upstream.
 func TestH2specInsideATunnel(t *testing.T) {
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.22", serveHello)
+	e := startProxyAndPod(t, waypointUnderTest(t), serveHello)
 	addr := e.startTunnelForwarder()
 	runHTTP2ConformanceCases(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())},
 		tunnelH2specExceptions)

@@ -36,7 +36,7 @@ const heavyTimeout = 90 * time.Second
 // trailer at the same time, as a slow backend behind a single sign-on does.
 func TestManyLargeHeadersPass(t *testing.T) {
 	const conns, perConn = 10, 100
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.90", serve(respondWhenAllArrived(conns*perConn)),
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), serve(respondWhenAllArrived(conns*perConn)),
 		removeRBACFilters, chartMemory)
 	h := e.dialHBONE()
 	g, ctx := errgroup.WithContext(t.Context())
@@ -57,7 +57,7 @@ func TestManyLargeHeadersPass(t *testing.T) {
 // TestManyConcurrentRequestsPass holds 3,000 long polls at the same time.
 func TestManyConcurrentRequestsPass(t *testing.T) {
 	const conns, perConn = 30, 100
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.91", serve(respondWhenAllArrived(conns*perConn)),
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), serve(respondWhenAllArrived(conns*perConn)),
 		removeRBACFilters, chartMemory)
 	h := e.dialHBONE()
 	g, ctx := errgroup.WithContext(t.Context())
@@ -73,7 +73,7 @@ func TestManyConcurrentRequestsPass(t *testing.T) {
 // TestConnectionBurstPasses opens 2,000 HBONE connections before it uses any of
 // them, as a large mesh does when its waypoint restarts.
 func TestConnectionBurstPasses(t *testing.T) {
-	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.92", newStartFuncForLightweightPod(t),
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), newStartFuncForLightweightPod(t),
 		removeRBACFilters, chartMemory)
 	conns := make([]*hbonepeer.Conn, 2000)
 	var g errgroup.Group
@@ -111,7 +111,7 @@ func TestConnectionBurstPasses(t *testing.T) {
 func TestExpiringDeadlinesPass(t *testing.T) {
 	const rounds, calls = 25, 80
 	arrived := make(chan struct{}, calls)
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.93",
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t),
 		serve(func(_ http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/slow" {
 				arrived <- struct{}{}
@@ -152,7 +152,7 @@ func TestExpiringDeadlinesPass(t *testing.T) {
 // TestPingsWithTrafficPass sends a PING with every request, as gRPC does to
 // measure the bandwidth.
 func TestPingsWithTrafficPass(t *testing.T) {
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.94", serveHello, removeRBACFilters, chartMemory)
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), serveHello, removeRBACFilters, chartMemory)
 	c := e.newHTTP2Client(e.dialHBONE())
 	var g errgroup.Group
 	g.SetLimit(50)
@@ -167,7 +167,7 @@ func TestPingsWithTrafficPass(t *testing.T) {
 // TestProgressResponsesPass has a backend send 102 Processing many times before
 // it responds.
 func TestProgressResponsesPass(t *testing.T) {
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.95",
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t),
 		serve(func(w http.ResponseWriter, _ *http.Request) {
 			for range 1000 {
 				w.WriteHeader(http.StatusProcessing)
@@ -311,3 +311,7 @@ func checkOK(resp *http.Response) error {
 	}
 	return err
 }
+
+// largeHeaderValue is a header value that nearly fills a HEADERS frame of the
+// maximum size.
+var largeHeaderValue = strings.Repeat("a", 14_500)

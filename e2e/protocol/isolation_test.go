@@ -22,7 +22,7 @@ import (
 // client's response, while clients cancel at random and the pod responds before
 // reading the request or aborts its response.
 func TestResponsesAreNeverMixedUp(t *testing.T) {
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.57", func(c net.Conn) {
+	e := startProxyAndPod(t, waypointUnderTest(t), func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
 		// Runs until the process exits.

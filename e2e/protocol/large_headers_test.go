@@ -1,3 +1,5 @@
+//go:build alone
+
 package protocol
 
 import (
@@ -18,24 +20,21 @@ import (
 // with little memory stays within its limit and still serves another client's
 // small requests. Afterward, large headers must pass again.
 func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
-	for name, tc := range map[string]struct {
-		network string
-		attack  func(*testing.T, *proxyTestEnv)
-	}{
-		"HTTP/1.1, half of them": {"127.11.52", sendPartialHTTP1Headers},
-		"HTTP/2, unanswered":     {"127.11.53", sendLargeHeaderRequests},
-		"trailers, unanswered":   {"127.11.54", sendLargeTrailerRequests},
-		"HTTP/2, half of them":   {"127.11.55", sendPartialHTTP2Headers},
+	for name, attack := range map[string]func(*testing.T, *proxyTestEnv){
+		"HTTP/1.1, half of them": sendPartialHTTP1Headers,
+		"HTTP/2, unanswered":     sendLargeHeaderRequests,
+		"trailers, unanswered":   sendLargeTrailerRequests,
+		"HTTP/2, half of them":   sendPartialHTTP2Headers,
 	} {
 		t.Run(name, func(t *testing.T) {
 			var reached atomic.Int64
-			e := startEnvWithConfigEdit(t, waypointUnderTest(t), tc.network, requestCountingBackend(&reached),
+			e := startEnvWithConfigEdit(t, waypointUnderTest(t), requestCountingBackend(&reached),
 				removeRBACFilters,
 				"GOMEMLIMIT="+smallMemoryLimit)
 			memory := watchMemory(t, e)
 			stopBystander := startWellBehavedClient(t, e)
 			e.during("overload", func(t *testing.T, n *proxyTestEnv) {
-				tc.attack(t, n)
+				attack(t, n)
 				time.Sleep(500 * time.Millisecond) // observe the proxy while it holds the requests
 				stopBystander(t)
 			})
@@ -101,10 +100,6 @@ func sendLargeTrailerRequests(t *testing.T, e *proxyTestEnv) {
 		}))
 	})
 }
-
-// largeHeaderValue is a header value that nearly fills a HEADERS frame of the
-// maximum size.
-var largeHeaderValue = strings.Repeat("a", 14_500)
 
 func writeStreamsInManyTunnels(t *testing.T, e *proxyTestEnv, request func(f *http2.Framer, id uint32) error) {
 	h := e.dialHBONE()

@@ -1,3 +1,5 @@
+//go:build alone
+
 package protocol
 
 import (
@@ -24,8 +26,7 @@ const (
 // TestMemoryFootprint verifies that a connection, an idle tunnel and an
 // in-flight request use no more memory than documented.
 func TestMemoryFootprint(t *testing.T) {
-	t.Parallel()
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.58", newTransferBackend(t), removeRBACFilters)
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), newTransferBackend(t), removeRBACFilters)
 	inUse := func() int64 {
 		t.Helper()
 		b, err := e.proxy.(proxyproc.MemoryReporter).BytesInUse()

@@ -1,14 +1,12 @@
+//go:build alone
+
 package protocol
 
 import (
-	"bufio"
 	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/http"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,7 +15,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -35,13 +32,8 @@ const (
 
 	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
 	largeTransfersOfEachKind          = 8       // for download, upload and echo
-	largeBodySize                     = 150_000_000
-	slowTransfersPerType              = 4 // for each kind of slow reader and writer
+	slowTransfersPerType              = 4       // for each kind of slow reader and writer
 	partialRequestCount               = 1000
-
-	// endlessBodySize is the declared length of a slow transfer. The body must
-	// outlast the test, however slow the machine is.
-	endlessBodySize = 100 * largeBodySize
 )
 
 // TestMixedLoadStaysWithinMemoryLimit runs a proxy with 64 MiB that
@@ -51,8 +43,7 @@ const (
 // meanwhile, and that every idle tunnel and incomplete request still works
 // afterward.
 func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
-	t.Parallel()
-	e := startEnvWithConfigEdit(t, waypointUnderTest(t), "127.11.40", newTransferBackend(t), removeRBACFilters,
+	e := startEnvWithConfigEdit(t, waypointUnderTest(t), newTransferBackend(t), removeRBACFilters,
 		"GOMEMLIMIT="+smallMemoryLimit)
 	memory := watchMemory(t, e)
 	idle := e.openIdleTunnels(t)
@@ -103,36 +94,6 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	}
 	if peak := memory(); peak > maxAnonymousMemoryBytes {
 		t.Errorf("peak memory = %.1f MB, want at most %.1f MB", float64(peak)/1e6, float64(maxAnonymousMemoryBytes)/1e6)
-	}
-}
-
-// watchMemory samples the proxy's anonymous memory until the returned function
-// is called. That function returns the highest sample in bytes.
-func watchMemory(t *testing.T, e *proxyTestEnv) (peak func() int64) {
-	t.Helper()
-	end, done := make(chan struct{}), make(chan int64, 1)
-	go func() {
-		anonymous := int64(0)
-		defer func() { done <- anonymous }()
-		for {
-			m, err := proxyproc.MemoryOf(e.proxy.PID())
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			anonymous = max(anonymous, m.AnonymousBytes)
-			select {
-			case <-end:
-				t.Logf("at most %.1f MB of anonymous memory, %.1f MB resident with the binary", float64(anonymous)/1e6,
-					float64(m.PeakResidentBytes)/1e6)
-				return
-			case <-time.After(50 * time.Millisecond):
-			}
-		}
-	}()
-	return func() int64 {
-		close(end)
-		return <-done
 	}
 }
 
@@ -209,11 +170,6 @@ type slowTransfers struct {
 	bytesTransferred []*atomic.Int64
 	firstErr         chan error
 }
-
-const (
-	slowTransferChunkSize = 16 << 10
-	slowTransferPause     = 50 * time.Millisecond
-)
 
 // startSlowTransfers starts transfers in which one side is slow: a client that
 // reads or writes slowly, or a pod that reads or writes slowly.
@@ -341,215 +297,3 @@ func (e *proxyTestEnv) startWellBehavedClients(t *testing.T) (stop func() (reque
 		return requests.Load(), time.Duration(worst.Load())
 	}
 }
-
-// roundTripSmallRequest sends a request for /small on c and checks the
-// response.
-func roundTripSmallRequest(c message.TransportConn) error {
-	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
-		return err
-	}
-	return readSmallResponse(c)
-}
-
-// readSmallResponse reads and checks the response to a request for /small. It
-// resets the tunnel if the response takes longer than a minute.
-func readSmallResponse(c message.TransportConn) error {
-	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(message.Cancel) })
-	defer late.Stop()
-	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 512), nil)
-	if err != nil {
-		return err
-	}
-	body, err := io.ReadAll(resp.Body)
-	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "small") {
-		err = fmt.Errorf("answer %d %q", resp.StatusCode, body)
-	}
-	return errors.Join(err, resp.Body.Close())
-}
-
-// bodyPattern is the byte sequence that is repeated to form bodies. Its length
-// is not a multiple of any buffer size.
-var bodyPattern = func() []byte {
-	b := make([]byte, 65_521)
-	for i := range b {
-		b[i] = byte(i*7 + i>>8)
-	}
-	return b
-}()
-
-// beginLargeTransfer writes the request headers for path: a GET for a download,
-// or otherwise a POST with a Content-Length of largeBodySize, or of
-// endlessBodySize for a slow upload.
-func beginLargeTransfer(c io.Writer, path string) error {
-	method, length := "POST", fmt.Sprintf("Content-Length: %d\r\n", largeBodySize)
-	switch path {
-	case "/download", "/endless-download", "/slow-download":
-		method = "GET"
-		length = ""
-	case "/swallow", "/slow-upload":
-		length = fmt.Sprintf("Content-Length: %d\r\n", endlessBodySize)
-	}
-	_, err := fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: helloworld\r\n%s\r\n", method, path, length)
-	return err
-}
-
-// transferLargeBody downloads, uploads or echoes a whole large body, depending
-// on path, and verifies the result.
-func transferLargeBody(c message.TransportConn, path string) error {
-	if err := beginLargeTransfer(c, path); err != nil {
-		return err
-	}
-	sent := make(chan error, 1)
-	go func() {
-		if path == "/download" {
-			sent <- nil
-			return
-		}
-		sent <- writeLargePatternBody(c)
-	}()
-	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 64<<10), nil)
-	if err != nil {
-		return err
-	}
-	if path == "/upload" {
-		body, readErr := io.ReadAll(resp.Body)
-		if string(body) != strconv.Itoa(largeBodySize) {
-			err = fmt.Errorf("the pod got %q bytes", body)
-		}
-		err = errors.Join(err, readErr)
-	} else {
-		err = verifyLargePatternBody(resp.Body)
-	}
-	return errors.Join(err, <-sent, resp.Body.Close())
-}
-
-func writeLargePatternBody(w io.Writer) error {
-	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
-		if _, err := w.Write(bodyPattern[:min(left, len(bodyPattern))]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func verifyLargePatternBody(r io.Reader) error {
-	buf := make([]byte, len(bodyPattern))
-	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
-		p := buf[:min(left, len(buf))]
-		if _, err := io.ReadFull(r, p); err != nil {
-			return fmt.Errorf("%d bytes before the end: %w", left, err)
-		}
-		if !bytes.Equal(p, bodyPattern[:len(p)]) {
-			return fmt.Errorf("other bytes than were sent, %d before the end", left)
-		}
-	}
-	return nil
-}
-
-// typicalResponseBytes is the size in bytes of a typical response body.
-const typicalResponseBytes = 50_000
-
-// newTransferBackend returns a pod application that serves small responses and
-// large or slow transfers.
-func newTransferBackend(t *testing.T) func(net.Conn) {
-	mux := http.NewServeMux()
-	mux.HandleFunc("/small", func(w http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // the client detects a failure
-		_, _ = io.WriteString(w, "small")
-	})
-	mux.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(typicalResponseBytes))
-		_, _ = w.Write(bodyPattern[:typicalResponseBytes]) // the client detects a failure
-	})
-	mux.HandleFunc("/download", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
-		_ = writeLargePatternBody(w)
-	})
-	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
-		if err := verifyLargePatternBody(r.Body); err != nil {
-			_, _ = io.WriteString(w, err.Error())
-			return
-		}
-		_, _ = io.WriteString(w, strconv.Itoa(largeBodySize))
-	})
-	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).EnableFullDuplex() // the client detects a failure
-		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
-		_, _ = io.Copy(w, r.Body)
-	})
-	mux.HandleFunc("/swallow", func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
-	mux.HandleFunc("/endless-download", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(endlessBodySize))
-		for {
-			if _, err := w.Write(bodyPattern); err != nil {
-				return
-			}
-		}
-	})
-	mux.HandleFunc("/slow-download", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(endlessBodySize))
-		for {
-			if _, err := w.Write(bodyPattern[:slowTransferChunkSize]); err != nil {
-				return
-			}
-			time.Sleep(slowTransferPause)
-		}
-	})
-	mux.HandleFunc("/slow-upload", func(_ http.ResponseWriter, r *http.Request) {
-		buf := make([]byte, slowTransferChunkSize)
-		for {
-			if _, err := r.Body.Read(buf); err != nil {
-				return
-			}
-			time.Sleep(slowTransferPause)
-		}
-	})
-	return backendFromHandler(t, mux)
-}
-
-// backendFromHandler returns a pod application that serves h on each connection
-// passed to it.
-func backendFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
-	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}
-	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_ = server.Serve(l) // returns after Close
-	}()
-	t.Cleanup(func() {
-		_ = server.Close()
-		<-done
-	})
-	return l.deliver
-}
-
-// A chanListener is a [net.Listener] that accepts the connections passed to its
-// deliver method.
-type chanListener struct {
-	conns  chan net.Conn
-	closed chan struct{}
-}
-
-func (l *chanListener) deliver(c net.Conn) {
-	select {
-	case l.conns <- c:
-	case <-l.closed:
-		_ = c.Close() // the test has ended
-	}
-}
-
-func (l *chanListener) Accept() (net.Conn, error) {
-	select {
-	case c := <-l.conns:
-		return c, nil
-	case <-l.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (l *chanListener) Close() error {
-	close(l.closed)
-	return nil
-}
-func (l *chanListener) Addr() net.Addr { return &net.TCPAddr{} }

@@ -1,15 +1,14 @@
+//go:build alone
+
 package protocol
 
 import (
-	"bufio"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"sync"
 	"testing"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -34,7 +32,7 @@ const overloadMaxMemoryBytes = 64 << 20 * 9 / 10
 // with another address and identity is still served. Afterward, the first
 // client must be served again.
 func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
-	for i, tc := range []struct {
+	for _, tc := range []struct {
 		name     string
 		port     testmesh.PortProtocol
 		overload func(e *proxyTestEnv) error
@@ -62,7 +60,7 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			n := startEnvWithPortProtocol(t, waypointUnderTest(t), fmt.Sprint("127.11.", 70+i), tc.port,
+			n := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.port,
 				newStartFuncForLightweightPod(t),
 				removeRBACFilters, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
@@ -215,16 +213,6 @@ func (e *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
 	return c, nil
 }
 
-func (e *proxyTestEnv) openLowMemoryTunnel(c *h2.Conn) (message.TransportConn, error) {
-	s, err := c.Open()
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(e.t.Context(), defaultTimeout)
-	defer cancel()
-	return hbone.Connect(ctx, s, e.config.Authority(), nil, false)
-}
-
 // slowDownloader returns a function that requests a large body at path and
 // reads 1 KiB of it per second.
 func slowDownloader(path string) func(message.TransportConn) {
@@ -253,74 +241,6 @@ func sendRequestThatHangs(c message.TransportConn) {
 	// The proxy may reject the request.
 	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789")
 	_ = c.(interface{ WaitReadable() error }).WaitReadable()
-}
-
-// newStartFuncForLightweightPod returns a function that starts a pod. To save
-// memory, the pod serves requests directly on its tunnels, without an HTTP
-// server or a socket per tunnel.
-func newStartFuncForLightweightPod(t *testing.T) func(string, *tls.Config) {
-	return func(addr string, config *tls.Config) {
-		l, err := net.Listen("tcp", addr)
-		testutil.NoError(t, err)
-		a := &hbone.Acceptor{
-			TLSConfig: func() (*tls.Config, error) { return config, nil },
-			// Like ztunnel, allow any number of resets.
-			H2Options: func() h2.Options { return h2.Options{AbuseLimits: h2.Limits{MaxStreamResetBurst: 1 << 30}} },
-			Handler: func(s *h2.Stream, _ *hbone.Conn) {
-				var h message.Head
-				if _, err := s.ReadHead(&h); err != nil {
-					return // the proxy disconnected
-				}
-				if s.WriteHead(&message.Head{Status: http.StatusOK}, false) == nil && s.Flush() == nil {
-					serveHTTP1OnTunnel(t, s.AsTunnelConn())
-				}
-			},
-			Logger: slog.New(slog.DiscardHandler), // the client side reports any resets
-		}
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan struct{})
-		go func() {
-			defer close(done)
-			_ = a.Serve(ctx, l) // returns after cancel
-		}()
-		t.Cleanup(func() {
-			cancel()
-			<-done
-			a.Close()
-		})
-	}
-}
-
-// serveHTTP1OnTunnel serves the HTTP/1.1 requests that arrive on tunnel.
-func serveHTTP1OnTunnel(t *testing.T, tunnel message.TransportConn) {
-	defer tunnel.Reset(message.Cancel) // no effect after a graceful close
-	r := bufio.NewReaderSize(tunnel, 512)
-	for {
-		req, err := http.ReadRequest(r)
-		if err != nil {
-			_ = tunnel.Close() // the proxy closed the tunnel
-			return
-		}
-		switch req.URL.Path {
-		case "/download":
-			_, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", largeBodySize)
-			if err == nil {
-				_ = writeLargePatternBody(tunnel) // fails when the test ends
-			}
-			return
-		case "/deaf":
-			gone := make(chan struct{})
-			tunnel.OnReset(func(*message.ResetError) { close(gone) })
-			select {
-			case <-gone:
-			case <-t.Context().Done():
-			}
-			return
-		}
-		if _, err := io.WriteString(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nsmall"); err != nil {
-			return
-		}
-	}
 }
 
 // openStalledHandshakes opens count connections that send a TLS ClientHello and

@@ -38,16 +38,16 @@ const closeConnectionDirective = "\n>."
 // client complete and unchanged or visibly fails. Extra bytes that the pod
 // sends after a response must never reach the next client.
 func TestUpstreamResponseFraming(t *testing.T) {
-	responseFramingCases.runResponseCases(t, waypointUnderTest(t), "127.11.50",
+	responseFramingCases.runResponseCases(t, waypointUnderTest(t),
 		func(c *rawHTTPCase) *[]string { return &c.wantWaypointResults })
 }
 
 func (f *caseFile) runResponseCases(
-	t *testing.T, k proxyproc.ProxyKind, network string, expectedLines func(*rawHTTPCase) *[]string,
+	t *testing.T, k proxyproc.ProxyKind, expectedLines func(*rawHTTPCase) *[]string,
 ) {
 	t.Helper()
 	intro, cases := f.readCases(t)
-	e := startProxyAndPod(t, k, network, func(c net.Conn) { serveResponseCases(c, cases) })
+	e := startProxyAndPod(t, k, func(c net.Conn) { serveResponseCases(c, cases) })
 	h := e.dialHBONE()
 	for i, c := range cases {
 		var got []string

@@ -38,20 +38,19 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 		size = 100_000_000
 	}
 	for name, tc := range map[string]struct {
-		network        string
 		port           testmesh.PortProtocol
 		app            func(net.Conn)
 		upgradeRequest string
 	}{
-		"TCP": {"127.11.59", testmesh.TCP, serveTCPEcho, ""},
+		"TCP": {testmesh.TCP, serveTCPEcho, ""},
 		"WebSocket": {
-			"127.11.60", testmesh.HTTP, serveWebSocketUpgradeEcho,
+			testmesh.HTTP, serveWebSocketUpgradeEcho,
 			"GET /ws HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var connections atomic.Int64
-			e := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.network, tc.port,
+			e := startEnvWithPortProtocol(t, waypointUnderTest(t), tc.port,
 				func(addr string, config *tls.Config) {
 					startStrictHBONEPod(t, addr, config, &connections, tc.app)
 				}, removeRBACFilters)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -30,23 +31,22 @@ type proxyTestEnv struct {
 }
 
 // startProxyAndPod starts a backend pod and a proxy of the kind k. The callback
-// app handles each connection to the pod. The argument network is an IPv4
-// prefix such as "127.11.21"; the pod's address ends in .2 and the proxy's in
-// .3.
+// app handles each connection to the pod. Both get addresses in a loopback
+// network of their own; the pod's ends in .2 and the proxy's in .3.
 //
 // The proxy has no RBAC filters, because these tests cover protocol handling
 // that happens before authorization.
-func startProxyAndPod(t *testing.T, k proxyproc.ProxyKind, network string, app func(net.Conn)) *proxyTestEnv {
+func startProxyAndPod(t *testing.T, k proxyproc.ProxyKind, app func(net.Conn)) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithConfigEdit(t, k, network, app, removeRBACFilters)
+	return startEnvWithConfigEdit(t, k, app, removeRBACFilters)
 }
 
 func startEnvWithConfigEdit(
-	t *testing.T, k proxyproc.ProxyKind, network string, app func(net.Conn),
+	t *testing.T, k proxyproc.ProxyKind, app func(net.Conn),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithCustomPod(t, k, network, func(addr string, config *tls.Config) {
+	return startEnvWithCustomPod(t, k, func(addr string, config *tls.Config) {
 		startStrictHBONEPod(t, addr, config, new(atomic.Int64), app)
 	}, edit, env...)
 }
@@ -55,23 +55,24 @@ func startEnvWithConfigEdit(
 // pod must start listening on the given address with the given TLS
 // configuration.
 func startEnvWithCustomPod(
-	t *testing.T, k proxyproc.ProxyKind, network string, pod func(string, *tls.Config),
+	t *testing.T, k proxyproc.ProxyKind, pod func(string, *tls.Config),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
-	return startEnvWithPortProtocol(t, k, network, testmesh.HTTP, pod, edit, env...)
+	return startEnvWithPortProtocol(t, k, testmesh.HTTP, pod, edit, env...)
 }
 
 // startEnvWithPortProtocol starts a proxy and a custom backend pod, like
 // startEnvWithCustomPod. The argument port is the declared protocol of the
 // service port.
 func startEnvWithPortProtocol(
-	t *testing.T, k proxyproc.ProxyKind, network string, port testmesh.PortProtocol, pod func(string, *tls.Config),
+	t *testing.T, k proxyproc.ProxyKind, port testmesh.PortProtocol, pod func(string, *tls.Config),
 	edit func(*testmesh.XDSResources), env ...string,
 ) *proxyTestEnv {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
+	network := portalloc.ClaimLoopbackNetwork(t)
 	ca, err := testmesh.NewCA()
 	testutil.NoError(t, err)
 	issue := func(account string) *testmesh.Identity {

@@ -16,23 +16,23 @@ import (
 // TestSmugglingComparedWithEnvoy verifies that the "envoy:" lines of the case
 // file match a real Envoy, and that gowaypoint never forwards more requests
 // than Envoy does.
-func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t, "127.11.24") }
+func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t) }
 
 func TestHTTP2ToHTTP1ComparedWithEnvoy(t *testing.T) {
-	http2ToHTTP1Cases.runAgainstEnvoy(t, "127.11.49")
+	http2ToHTTP1Cases.runAgainstEnvoy(t)
 }
 
 func TestResponseFramingComparedWithEnvoy(t *testing.T) {
-	responseFramingCases.runResponseCases(t, newEnvoyThatStripsURLFragments(), "127.11.51",
+	responseFramingCases.runResponseCases(t, newEnvoyThatStripsURLFragments(),
 		func(c *rawHTTPCase) *[]string { return &c.wantEnvoyResults })
 }
 
-func (f *caseFile) runAgainstEnvoy(t *testing.T, network string) {
+func (f *caseFile) runAgainstEnvoy(t *testing.T) {
 	t.Helper()
 	f.parallelUnlessUpdatingGoldens(t)
 	intro, cases := f.readCases(t)
 	r := &recordingBackend{}
-	e := startProxyAndPod(t, newEnvoyThatStripsURLFragments(), network, r.serve)
+	e := startProxyAndPod(t, newEnvoyThatStripsURLFragments(), r.serve)
 	for i, got := range sendCases(t, e, r, cases, f.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		switch {

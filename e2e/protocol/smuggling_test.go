@@ -115,14 +115,14 @@ func (f *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) 
 
 // TestRequestSmugglingIsPrevented verifies that each request smuggling attempt
 // is either rejected or forwarded to the pod in an unambiguous form.
-func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
+func TestRequestSmugglingIsPrevented(t *testing.T) { smugglingCases.runAgainstWaypoint(t) }
 
-func (f *caseFile) runAgainstWaypoint(t *testing.T, network string) {
+func (f *caseFile) runAgainstWaypoint(t *testing.T) {
 	t.Helper()
 	f.parallelUnlessUpdatingGoldens(t)
 	intro, cases := f.readCases(t)
 	r := &recordingBackend{}
-	e := startProxyAndPod(t, waypointUnderTest(t), network, r.serve)
+	e := startProxyAndPod(t, waypointUnderTest(t), r.serve)
 	for i, got := range sendCases(t, e, r, cases, f.sendBytesAndSummarizeResponses) {
 		c := cases[i]
 		if golden.Updating() {

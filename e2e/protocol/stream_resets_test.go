@@ -26,7 +26,7 @@ const maxEarlyResetsZtunnelTolerates = 20
 // such resets. The test verifies that the proxy stays below that limit.
 func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnelCount, maxPendingResets atomic.Int64
-	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.56", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), func(addr string, config *tls.Config) {
 		l, err := tls.Listen("tcp", addr, config)
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })

@@ -31,7 +31,7 @@ const largeTransferCount = 10
 func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var bytesMoved atomic.Int64
 	app := newTransferBackend(t)
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.41", func(c net.Conn) {
+	e := startProxyAndPod(t, waypointUnderTest(t), func(c net.Conn) {
 		app(&writeCountingConn{Conn: c, bytesWritten: &bytesMoved})
 	})
 	target := load.Target{
@@ -86,7 +86,7 @@ func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 // ztunnel.
 func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.47", newTransferBackend(t))
+	e := startProxyAndPod(t, waypointUnderTest(t), newTransferBackend(t))
 	machine := machineload.Start(t)
 	target := load.Target{
 		Addr:              e.config.HBONEAddress(),
@@ -157,7 +157,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		<-t.Context().Done()
 	})
 	var connections atomic.Int64
-	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.42", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), func(addr string, config *tls.Config) {
 		startStrictHBONEPod(t, addr, config, &connections, backendFromHandler(t, mux))
 	}, removeRBACFilters)
 	uploads := e.dialHBONE()

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/net/http2"
-
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -29,17 +27,17 @@ const earlyDataObservationPeriod = 200 * time.Millisecond
 func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: helloworld\r\n\r\n"
 	for name, tc := range map[string]struct {
-		network, response, wantData string
+		response, wantData string
 	}{
 		"agreed": {
-			"127.11.43", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
+			"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n",
 			smuggled,
 		},
-		"refused": {"127.11.44", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno", ""},
+		"refused": {"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got := make(chan string, 4)
-			e := startProxyAndPod(t, waypointUnderTest(t), tc.network, func(c net.Conn) {
+			e := startProxyAndPod(t, waypointUnderTest(t), func(c net.Conn) {
 				defer func() { _ = c.Close() }() // best-effort cleanup
 				r := bufio.NewReader(c)
 				req, err := http.ReadRequest(r)
@@ -90,7 +88,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
 	app := newTransferBackend(t)
-	e := startEnvWithCustomPod(t, waypointUnderTest(t), "127.11.45", func(addr string, config *tls.Config) {
+	e := startEnvWithCustomPod(t, waypointUnderTest(t), func(addr string, config *tls.Config) {
 		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
 			time.Sleep(earlyDataObservationPeriod)
 			if s.UnreadBytes() > 0 {
@@ -108,51 +106,5 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	if early.Load() > 0 || tunnels.Load() == 0 {
 		t.Errorf("%d of %d tunnels received data before the pod's response, want none of at least one",
 			early.Load(), tunnels.Load())
-	}
-}
-
-// TestHugeTrailers verifies that the header size limits also apply to trailers.
-// A stream that exceeds them is reset, and the connection stays open.
-func TestHugeTrailers(t *testing.T) {
-	var reached atomic.Int64
-	e := startProxyAndPod(t, waypointUnderTest(t), "127.11.46", requestCountingBackend(&reached))
-	stopBystander := startWellBehavedClient(t, e)
-	before := proxyPeakMemoryBytes(t, e)
-	for target, dial := range http2Dialers(e) {
-		t.Run(target, func(t *testing.T) {
-			c, err := dial()
-			testutil.NoError(t, err)
-			defer func() { _ = c.Close() }() // best-effort cleanup
-			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
-			f := http2.NewFramer(c, c)
-			_, err = io.WriteString(c, http2.ClientPreface)
-			testutil.NoError(t, errors.Join(err, f.WriteSettings()))
-			const times = 20
-			block := hpackBomb("x")
-			for i := range uint32(times) {
-				testutil.NoError(t, errors.Join(writeRequestHeaders(f, 2*i+1, "/wait"),
-					f.WriteHeaders(http2.HeadersFrameParam{
-						StreamID:      2*i + 1,
-						EndStream:     true,
-						EndHeaders:    true,
-						BlockFragment: block,
-					})))
-			}
-			testutil.NoError(t, f.WritePing(false, [8]byte{1}))
-			resets := 0
-			readUntilPingAck(t, f, func(frame http2.Frame) {
-				if _, reset := frame.(*http2.RSTStreamFrame); reset {
-					resets++
-				}
-			})
-			if resets != times {
-				t.Errorf("%d of %d streams were reset, want all", resets, times)
-			}
-		})
-	}
-	stopBystander(t)
-	// A single decoded list would take 36 MB.
-	if grown := proxyPeakMemoryBytes(t, e) - before; grown > 32<<20 {
-		t.Errorf("peak memory grew by %d MiB, want at most 32", grown>>20)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -127,9 +128,10 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 		testutil.NoError(t, err)
 		return id
 	}
-	config.ListenIP = netip.MustParseAddr("127.9.0.3")
+	network := portalloc.ClaimLoopbackNetwork(t)
+	config.ListenIP = netip.MustParseAddr(network + ".3")
 	config.VIP = netip.MustParseAddr("10.96.0.1")
-	config.PodIP = netip.MustParseAddr("127.9.0.2")
+	config.PodIP = netip.MustParseAddr(network + ".2")
 	p := &testProxy{
 		t:                    t,
 		config:               config,
@@ -137,7 +139,7 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 		deniedClientIdentity: issue("stranger"),
 		waypointIdentity:     issue("waypoint"),
 	}
-	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080",
+	p.backend, err = backend.Start(network+".2:15008", network+".2:8080",
 		issue("helloworld").TLSConfig(p.waypointIdentity.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
@@ -145,7 +147,7 @@ func startProxy(t *testing.T, k proxyproc.ProxyKind, config testmesh.Config) *te
 		Config:     config,
 		Identity:   p.waypointIdentity,
 		RootPEM:    ca.RootPEM,
-		ClientAddr: netip.MustParseAddr("127.9.0.1"),
+		ClientAddr: netip.MustParseAddr(network + ".1"),
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
@@ -165,7 +167,7 @@ func (p *testProxy) loadTargetFor(id *testmesh.Identity) load.Target {
 		TLS:              id.TLSConfig(p.waypointIdentity.SPIFFE),
 		ConnectAuthority: p.config.Authority(),
 		Host:             "helloworld:8080",
-		LocalAddr:        &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
+		LocalAddr:        &net.TCPAddr{IP: p.config.PodIP.Prev().AsSlice()},
 	}
 }
 
