@@ -26,21 +26,17 @@ GCFLAGS := -gcflags=all=-dwarf=false $(foreach path,$(UNOPTIMIZED),'-gcflags=$(p
 # empty cache one sixth faster.
 export GOFLAGS := $(strip $(shell go env GOFLAGS) -tags=$(TAG) -trimpath -vet=off $(GCFLAGS) '-ldflags=-s -w' '-toolexec=env GOGC=400')
 SHELL := /bin/bash
-# A newline, for recipes that are generated with foreach.
-define newline
-
-
-endef
 BIN := bin
 CACHE := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/gowaypoint
 GOLANGCI_VERSION := v2.15.0
+ACTIONLINT_VERSION := v1.7.12
 GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: help env install-deps build demo test test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster soak \
+.PHONY: help env install-deps build demo test test-alone test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster soak \
 	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz \
-	lint lint-go lint-js lint-links lint-shell vulncheck outdated image release clean
+	lint lint-go lint-js lint-links lint-shell lint-source lint-workflows vulncheck outdated image release clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -59,21 +55,28 @@ demo: ## Run a waypoint and a small mesh on this machine (requires only Go)
 	@go build -ldflags '$(LDFLAGS)' -o $(BIN)/waypoint ./cmd/waypoint
 	@$(BIN)/waypoint demo $(DEMOFLAGS)
 
-test: ## Run the unit tests (requires only Go)
-	@# Many tests wait more than they compute, so more of them run than there are CPUs.
-	go test -p 4 -parallel 8 ./...
-	@echo
-	@echo "Not run: make race   the same tests with the race detector"
-	@echo "         make e2e    tests with a real istiod and a real Envoy"
-	@echo "         make lab    tests on a local control plane with pods (requires root)"
-	@echo "         make bench  speed and memory compared with Envoy"
+# With -short, the tests use fewer seeds and smaller inputs. CI clears SHORT.
+SHORT ?= -short
 
-test-long: ## Run the checks that are too slow for CI (requires root; takes hours)
-	$(MAKE) e2e ON_ENVOY=.
-	$(MAKE) meshes soak multicluster istio-tests release
-	$(MAKE) istio-releases
-	GOWAYPOINT_LAB_NEWEST=1 GOWAYPOINT_LAB_ALL_STATES=1 $(MAKE) lab
-	$(MAKE) bench-full
+test: ## Run the unit tests (requires only Go); options: TESTFLAGS=-count=1, SHORT= for all seeds
+	@# Many tests wait more than they compute, so more of them run than there are CPUs.
+	@# By default, they would spend a fifth of their time collecting garbage.
+	GOGC=400 go test -p 4 -parallel 16 $(SHORT) $(TESTFLAGS) ./...
+	@echo
+	@echo "Not run: make race        the same tests with the race detector"
+	@echo "         make test-alone  tests that measure real memory or time"
+	@echo "         make e2e         tests with a real istiod and a real Envoy"
+	@echo "         make lab         tests on a local control plane with pods (requires root)"
+	@echo "         make bench       speed and memory compared with Envoy"
+
+test-alone: build ## Run the tests that measure real memory or time, one at a time (requires root and an idle machine)
+	code=0; \
+	.ci/tagged alone $(TESTFLAGS) || code=$$?; \
+	(cd e2e && $(WITH_BINARY) ../.ci/tagged alone -timeout 30m $(TESTFLAGS)) || code=$$?; \
+	exit $$code
+
+test-long: ## Run or resume the checks that are too slow for CI (requires root; takes hours); option: PARTS=soak
+	.ci/long $(PARTS)
 
 race: ## Run the concurrent packages with the race detector; PACKAGES=./waypoint selects fewer
 	@# -short selects smaller inputs, which find the same races. By default, the
@@ -92,16 +95,23 @@ comma := ,
 E2E_TAGS := -tags $(TAG)$(if $(PIP),$(comma)envoy)$(if $(MAVEN),$(comma)zipkin)$(if $(PROMETHEUS),$(comma)prometheus)
 WITH_BINARY := WAYPOINT_BINARY=$(CURDIR)/$(BIN)/waypoint
 
-e2e: build ## Test with a real istiod, Envoy, Prometheus, Zipkin and browser
+# The directories of e2e to leave out, such as "policy samples".
+WITHOUT ?=
+E2E_PACKAGES = $$(go list $(E2E_TAGS) ./... $(foreach dir,$(WITHOUT),| grep -vE '/e2e/$(dir)(/|$$)'))
+BROWSER := $(if $(filter browser,$(WITHOUT)),,$(CHROMIUM))
+
+e2e: build ## Test with a real istiod, Envoy, Prometheus, Zipkin and browser; option: WITHOUT='policy samples'
 	@if [ -n "$(MISSING)" ]; then \
 		echo "SKIPPED: the tests that need $(MISSING). To install, run make install-deps as root."; \
 		[ "$$CI" != true ] || exit 1; \
 	fi
-	$(if $(CHROMIUM),cd e2e/browser && $(WITH_BINARY) go test -count=1 ./...)
 	@# Go's test cache does not notice a new waypoint binary, so -count=1 disables
 	@# it. The slowest package can exceed Go's default timeout of 10 minutes.
-	cd e2e && $(WITH_BINARY) go test -count=1 -p 4 -parallel 8 -timeout 30m $(E2E_TAGS) ./...
-	cd e2e/bench/authz && go test $(E2E_TAGS) ./...
+	code=0; \
+	$(if $(BROWSER),(cd e2e/browser && $(WITH_BINARY) go test -count=1 ./...) || code=$$?;) \
+	(cd e2e && $(WITH_BINARY) go test -count=1 -p 4 -parallel 8 -timeout 30m $(E2E_TAGS) $(E2E_PACKAGES)) || code=$$?; \
+	$(if $(filter policy,$(WITHOUT)),,(cd e2e/bench/authz && go test $(E2E_TAGS) ./...) || code=$$?;) \
+	exit $$code
 
 screenshot: build ## Regenerate docs/images/admin-ui.png from the demo (requires Chromium)
 	cd e2e/browser && $(WITH_BINARY) go test -count=1 -run TestScreenshot . \
@@ -186,17 +196,19 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 
 # The Go modules, and the build tags that enable all of their tests.
 MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
-TAGS_. := --build-tags $(TAG),luajit
-TAGS_e2e := --build-tags $(TAG),lab,multicluster,envoy,releases,zipkin,prometheus
+TAGS_. := --build-tags $(TAG),luajit,alone,source
+TAGS_e2e := --build-tags $(TAG),alone,lab,multicluster,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 
-lint: lint-shell lint-js lint-links lint-go ## Run lint-go, lint-links, lint-shell and lint-js
+lint: lint-shell lint-workflows lint-js lint-links lint-source lint-go ## Run all of the linters below
 
 lint-go: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ## Lint all Go modules; MODULES=. selects one
 	test -z "$$($$(go env GOROOT)/bin/gofmt -l $$(git ls-files '*.go'))"
 	@# With an empty cache, the linter would spend much of its time collecting garbage.
-	$(foreach module,$(MODULES),cd $(CURDIR)/$(module) && GOGC=400 GOMEMLIMIT=6GiB $< run --config $(CURDIR)/.golangci.yaml $(TAGS_$(module)) ./...$(newline))
+	code=0; \
+	$(foreach module,$(MODULES),(cd $(module) && GOGC=400 GOMEMLIMIT=6GiB $< run --config $(CURDIR)/.golangci.yaml $(TAGS_$(module)) ./...) || code=$$?;) \
+	exit $$code
 
 # The linter is built from source because the module proxy is the only host that
 # every build machine can reach. It is rebuilt for each toolchain because it
@@ -206,6 +218,12 @@ $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint:
 
 lint-links: ## Check the doc links in the Go comments of all modules
 	go run ./internal/doclinks
+
+lint-source: ## Run the tests that analyze the Go source, such as the check of fields.txt
+	.ci/tagged source
+
+lint-workflows: ## Check the GitHub Actions workflows with actionlint
+	go run github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
 
 lint-shell: ## Run ShellCheck on all shell scripts (requires shellcheck)
 	shellcheck $$({ git ls-files '*.sh'; git grep -lE '^#!.*\b(ba)?sh\b' -- ':!*.go' ':!*.md'; } | sort -u)
