@@ -1,6 +1,7 @@
 package compiled
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"time"
 
@@ -8,7 +9,7 @@ import (
 )
 
 // HTTP2Settings holds the values of http2_protocol_options. A zero field
-// selects the default of package h2.
+// selects the default.
 type HTTP2Settings struct {
 	MaxConcurrentStreams    uint32
 	InitialStreamWindow     uint32
@@ -27,13 +28,18 @@ func (s *HTTP2Settings) ApplyTo(o *h2.Options) {
 	o.KeepaliveTimeout = s.KeepaliveTimeout
 }
 
+// defaultMaxConcurrentStreams is Envoy's default for max_concurrent_streams,
+// which istiod leaves unset inside a tunnel. A gRPC channel is one connection,
+// and queues its calls beyond the limit.
+const defaultMaxConcurrentStreams = 1024
+
 // HTTP2Options returns the HTTP/2 options for downstream connections: a copy of
 // o with the HTTP connection manager's settings applied. If the connection
 // manager does not limit a connection's age or request count, the limits in
 // fallback are used.
 func (h *HTTPManager) HTTP2Options(o h2.Options, fallback ConnectionLifetime) h2.Options {
 	h.HTTP2.ApplyTo(&o)
-	o.MaxConcurrentStreams = h.HTTP2.MaxConcurrentStreams
+	o.MaxConcurrentStreams = cmp.Or(h.HTTP2.MaxConcurrentStreams, defaultMaxConcurrentStreams)
 	o.MaxHeaderListSize = uint32(h.MaxRequestHeaderBytes) // at most 8 MiB
 	o.AbuseLimits.MaxHeaderFields = h.MaxRequestHeaders
 	o.IdleTimeout = h.IdleTimeout

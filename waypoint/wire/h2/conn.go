@@ -25,6 +25,7 @@ type Conn struct {
 
 	controlFrameLimiter, resetLimiter tokenBucket // used only by the reader goroutine
 	completedStreams                  atomic.Int64
+	peakStreams                       atomic.Int32 // highest openStreamCount; written with mu held
 	rttStats                          rttEstimator
 
 	mu      sync.Mutex
@@ -221,8 +222,15 @@ func (c *Conn) Open() (*Stream, error) {
 	if err := c.checkCanOpen(); err != nil {
 		return nil, err
 	}
-	c.openStreamCount++
+	c.countOpenStreamLocked()
 	return newStream(c, 0), nil
+}
+
+func (c *Conn) countOpenStreamLocked() {
+	c.openStreamCount++
+	if n := int32(c.openStreamCount); n > c.peakStreams.Load() {
+		c.peakStreams.Store(n)
+	}
 }
 
 // CanOpenStream reports whether [Conn.Open] would return a stream.
@@ -291,11 +299,12 @@ func (c *Conn) lookupStream(id uint32) *Stream {
 // has ended, because a client at its stream limit opens the next stream
 // immediately. The caller may hold c.writer.mu.
 func (c *Conn) removeStream(s *Stream, cause closeCause) {
+	s.Disown()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.streams[s.id] == s {
 		delete(c.streams, s.id)
-		c.closedStreams.add(s.id, cause)
+		c.closedStreams.add(s.id, cause, c.streamBurst())
 	}
 	c.openStreamCount--
 	if c.openStreamCount == 0 {
@@ -376,7 +385,7 @@ func (c *Conn) runHandler(s *Stream, resume func()) {
 }
 
 func (c *Conn) sendWindowUpdate(id, n uint32) {
-	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.controlQueueLimit(), func(b []byte) []byte {
 		return appendWindowUpdate(b, id, n)
 	}) {
 		c.terminate(errControlFlood)

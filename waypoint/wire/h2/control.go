@@ -49,7 +49,7 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 			return err
 		}
 	}
-	if !c.writer.queueControlFrameLocked(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrameLocked(c.controlQueueLimit(), func(b []byte) []byte {
 		return appendFrameHeader(b, 0, frameSettings, flagAck, 0)
 	}) {
 		return errControlFlood
@@ -125,7 +125,7 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 	if err := c.limitControlFrames(1, "PING"); err != nil {
 		return err
 	}
-	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.controlQueueLimit(), func(b []byte) []byte {
 		return appendPing(b, true, data)
 	}) {
 		return errControlFlood

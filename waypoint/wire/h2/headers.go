@@ -279,7 +279,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 		return
 	}
 	c.streams[s.id] = s
-	c.openStreamCount++
+	c.countOpenStreamLocked()
 	c.runningHandlerCount++
 	c.mu.Unlock()
 	if s.isConnect {

@@ -20,7 +20,7 @@ import (
 // to requests that the client has already reset do not close the connection,
 // which other requests share.
 func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
-	const canceled = 2 * streamIDRingCapacity // all within one round trip
+	const canceled = 2 * minStreamIDRingCapacity // all within one round trip
 	serverDone := make(chan error, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
 		serverDone <- func() error {

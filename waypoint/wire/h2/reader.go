@@ -460,10 +460,10 @@ func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason strin
 // returns a connection error if the peer has caused too many resets.
 func (c *Conn) resetUnknownStream(id uint32, code message.ResetCode) error {
 	c.mu.Lock()
-	c.closedStreams.add(id, causeLocalReset)
+	c.closedStreams.add(id, causeLocalReset, c.streamBurst())
 	c.mu.Unlock()
 	c.resetsSent.Add(1)
-	if !c.writer.queueControlFrame(c.opts.AbuseLimits.MaxQueuedControlFrames, func(b []byte) []byte {
+	if !c.writer.queueControlFrame(c.controlQueueLimit(), func(b []byte) []byte {
 		return appendRSTStream(b, id, code)
 	}) {
 		return errControlFlood

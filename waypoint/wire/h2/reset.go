@@ -21,6 +21,14 @@ func (s *Stream) markHalfClosed(direction uint32) (both bool) {
 	return true
 }
 
+// Disown calls [Options.OnStreamEnd] for s, unless that has happened already.
+// The stream is otherwise unaffected.
+func (s *Stream) Disown() {
+	if f := s.conn.opts.OnStreamEnd; f != nil && s.closedStateBits.Or(disowned)&disowned == 0 {
+		f()
+	}
+}
+
 // earlyRSTStreamDelay is how long a client delays RST_STREAM for a request that
 // has no response yet, so that the server has time to see the request first.
 // Many servers penalize resets of streams that they have not yet seen, because
@@ -49,6 +57,7 @@ func (s *Stream) resetAfterDelay(code message.ResetCode) {
 		// because it will not be read.
 		s.resetNow(code)
 	case old&closedReset == 0:
+		s.Disown()
 		s.recv.mu.Lock()
 		s.recv.onReset = nil // suppress callbacks during the delay
 		s.recv.mu.Unlock()
@@ -166,7 +175,7 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 		b := fw.ensureBuffer()
 		b.b = appendRSTStream(b.b, s.id, e.Code)
 		fw.queuedControlFrames++
-		flooded = fw.queuedControlFrames > s.conn.opts.AbuseLimits.MaxQueuedControlFrames
+		flooded = fw.queuedControlFrames > s.conn.controlQueueLimit()
 		fw.wakeWriter()
 	}
 	if w.err == nil {
@@ -232,36 +241,38 @@ type closedStreamHistory struct {
 }
 
 // A streamIDRing is a ring buffer of the IDs of recently closed streams. It has
-// space for twice as many streams as a connection can have open, which is the
+// space for twice as many streams as the connection has had open, which is the
 // number that may still have frames in transit.
 type streamIDRing struct {
 	ids            []uint32
 	nextWriteIndex int
 }
 
-const streamIDRingCapacity = 256
+// The capacity of a streamIDRing stays within these bounds. The maximum covers
+// the default stream limit, and bounds the search for each late frame.
+const minStreamIDRingCapacity, maxStreamIDRingCapacity = 256, 2048
 
-// add appends the stream ID to the ring buffer, overwriting the oldest entry if
-// the buffer is full. The ID may carry a flag in its lowest bit. Real IDs of
-// client streams are always odd, and [closedStreamHistory] clears that bit to
-// mark a stream that the peer reset.
-func (r *streamIDRing) add(id uint32) {
-	if len(r.ids) < streamIDRingCapacity {
+// add appends the stream ID to the ring buffer, overwriting an old entry if the
+// buffer has the given capacity. The ID may carry a flag in its lowest bit. Real
+// IDs of client streams are always odd, and [closedStreamHistory] clears that
+// bit to mark a stream that the peer reset.
+func (r *streamIDRing) add(id uint32, capacity int) {
+	if len(r.ids) < min(max(capacity, minStreamIDRingCapacity), maxStreamIDRingCapacity) {
 		r.ids = append(r.ids, id)
 		return
 	}
 	r.ids[r.nextWriteIndex] = id
-	r.nextWriteIndex = (r.nextWriteIndex + 1) % streamIDRingCapacity
+	r.nextWriteIndex = (r.nextWriteIndex + 1) % len(r.ids)
 }
 
-func (c *closedStreamHistory) add(id uint32, cause closeCause) {
+func (c *closedStreamHistory) add(id uint32, cause closeCause, capacity int) {
 	switch cause {
 	case causeLocalReset:
-		c.locallyResetStreamIDs.add(id)
+		c.locallyResetStreamIDs.add(id, capacity)
 	case causePeerReset:
-		c.otherIDs.add(id &^ 1)
+		c.otherIDs.add(id&^1, capacity)
 	default:
-		c.otherIDs.add(id)
+		c.otherIDs.add(id, capacity)
 	}
 }
 

@@ -44,7 +44,7 @@ func (t tunnel) AllowHalfClose(allow bool) {
 
 // isAbandoned reports whether the peer has half-closed s although it may not.
 func (s *Stream) isAbandoned() bool {
-	return s.closedStateBits.Load() == closedRecv|noHalfClose
+	return s.closedStateBits.Load()&^disowned == closedRecv|noHalfClose
 }
 
 // reportAbandoned calls the OnReset callback, and then fails a write that is

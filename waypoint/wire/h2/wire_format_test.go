@@ -84,7 +84,7 @@ func TestLast256LocallyResetStreamsAreRemembered(t *testing.T) {
 	for _, cause := range []closeCause{causeLocalReset, causeCompleted, causePeerReset} {
 		first := uint32(cause)*10000 + 1
 		for i := range uint32(600) {
-			c.add(first+2*i, cause)
+			c.add(first+2*i, cause, 0)
 		}
 		for i := range uint32(600) {
 			want := cause
