@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h1"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -86,7 +87,8 @@ func ToNetConn(c message.TransportConn) net.Conn {
 
 type tunnelConn struct {
 	message.TransportConn
-	writeExpired atomic.Bool
+	writeExpired      atomic.Bool
+	readsMustNotBlock bool // Read returns instead of blocking
 
 	mu            sync.Mutex
 	deadlineTimer *time.Timer
@@ -94,6 +96,24 @@ type tunnelConn struct {
 
 func (c *tunnelConn) LocalAddr() net.Addr  { return tunnelAddr{} }
 func (c *tunnelConn) RemoteAddr() net.Addr { return tunnelAddr{} }
+
+func (c *tunnelConn) Read(p []byte) (int, error) {
+	if c.readsMustNotBlock && !c.TransportConn.(h1.ConnWithReadinessCheck).CanReadWithoutBlocking() {
+		return 0, h2.ErrWouldBlock
+	}
+	return c.TransportConn.Read(p)
+}
+
+// TunnelOf returns the tunnel below c if c is a TLS connection inside a tunnel,
+// and c itself otherwise.
+func TunnelOf(c any) any {
+	if t, ok := c.(*TLSConn); ok {
+		if tunnel, ok := t.NetConn().(*tunnelConn); ok {
+			return tunnel.TransportConn
+		}
+	}
+	return c
+}
 
 // SetDeadline arranges for the tunnel to be reset at t. A tunnel that has
 // missed a deadline is never used again.

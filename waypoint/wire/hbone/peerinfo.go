@@ -47,14 +47,7 @@ func peerIdentity(transport any) string {
 // connection inside a tunnel. It returns nil if c is not tunneled or the peer
 // sent no metadata.
 func PeerInfoOf(c any) *PeerInfo {
-	if t, ok := c.(*TLSConn); ok {
-		tunnel, ok := t.NetConn().(*tunnelConn)
-		if !ok {
-			return nil
-		}
-		return PeerInfoOf(tunnel.TransportConn)
-	}
-	if t, ok := c.(interface{ StreamUserData() any }); ok {
+	if t, ok := TunnelOf(c).(interface{ StreamUserData() any }); ok {
 		info, _ := t.StreamUserData().(*PeerInfo)
 		return info
 	}

@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
-	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -23,6 +23,9 @@ import (
 type TLSConn struct {
 	*tls.Conn
 	tlsRecordBatcher *tlsRecordBatcher // nil if the transport is not TCP
+	// readsMustNotBlock points to the flag that makes the transport's Read
+	// return h2.ErrWouldBlock. It is nil unless that is TCP or a tunnel.
+	readsMustNotBlock *bool
 }
 
 // TLSServer is like [tls.Server], but returns a connection that batches large
@@ -36,9 +39,15 @@ func TLSClient(conn net.Conn, cfg *tls.Config) *TLSConn { return newTLSConn(tls.
 func newTLSConn(side func(net.Conn, *tls.Config) *tls.Conn, conn net.Conn, cfg *tls.Config) *TLSConn {
 	if s := asSocket(conn); s != nil {
 		r := &tlsRecordBatcher{socket: s}
-		return &TLSConn{Conn: side(r, cfg), tlsRecordBatcher: r}
+		return &TLSConn{Conn: side(r, cfg), tlsRecordBatcher: r, readsMustNotBlock: &r.readsMustNotBlock}
 	}
-	return &TLSConn{Conn: side(conn, cfg)}
+	c := &TLSConn{Conn: side(conn, cfg)}
+	if t, ok := conn.(*tunnelConn); ok {
+		if _, ok := t.TransportConn.(h1.ConnWithReadinessCheck); ok {
+			c.readsMustNotBlock = &t.readsMustNotBlock
+		}
+	}
+	return c
 }
 
 // maxRecordSize is the largest amount of plaintext that crypto/tls puts into
@@ -69,9 +78,9 @@ func (c *TLSConn) RoundTripTime() time.Duration {
 // ReadNonBlocking implements [h2.LargeBodyTransport]. Only the reading
 // goroutine may call it.
 func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
-	c.tlsRecordBatcher.readsMustNotBlock = true
+	*c.readsMustNotBlock = true
 	n, err := c.Conn.Read(p)
-	c.tlsRecordBatcher.readsMustNotBlock = false
+	*c.readsMustNotBlock = false
 	if n > 0 && err == h2.ErrWouldBlock { //nolint:errorlint // crypto/tls does not wrap this error
 		err = nil // part of an alert follows the data
 	}
@@ -129,36 +138,16 @@ func (c *TLSConn) OnReset(func(*message.ResetError)) {}
 // CanReadWithoutBlocking reports whether Read would return immediately. It may
 // consume a byte of data. Session tickets do not count, because a TLS 1.3
 // server sends them on a connection that has not been used yet.
-//
-// For TLS inside a tunnel, it always returns true. The real check needs a read
-// with an expired deadline, and that would reset the tunnel.
 func (c *TLSConn) CanReadWithoutBlocking() bool {
-	s, ok := c.NetConn().(tcpLikeConn)
-	if !ok {
-		return true
-	}
-	if !h1.IsSocketReadable(s) {
-		return c.hasBufferedData()
-	}
-	if c.tlsRecordBatcher == nil {
+	if c.readsMustNotBlock == nil {
 		return true
 	}
 	var b [1]byte
-	_, err := c.ReadNonBlocking(b[:])
-	return !errors.Is(err, h2.ErrWouldBlock) || h1.IsSocketReadable(s)
-}
-
-// hasBufferedData reports whether crypto/tls holds data that it has read from
-// the socket but not yet returned. crypto/tls has no API for this, so the
-// method attempts a read with an expired deadline. That read may consume a
-// byte, which is harmless because a connection with such data is not reused.
-func (c *TLSConn) hasBufferedData() bool {
-	if c.SetReadDeadline(time.Unix(1, 0)) != nil {
+	if _, err := c.ReadNonBlocking(b[:]); !errors.Is(err, h2.ErrWouldBlock) {
 		return true
 	}
-	var b [1]byte
-	_, err := c.Read(b[:])
-	return !errors.Is(err, os.ErrDeadlineExceeded) || c.SetReadDeadline(time.Time{}) != nil
+	// Only Linux can read from a socket without blocking.
+	return runtime.GOOS != "linux" && c.tlsRecordBatcher != nil && h1.IsSocketReadable(c.tlsRecordBatcher)
 }
 
 // NetConn returns the underlying connection.
