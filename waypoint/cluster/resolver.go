@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -41,8 +42,9 @@ type ttlReportingDNSResolver struct {
 func (r *ttlReportingDNSResolver) Lookup(
 	ctx context.Context, network, host string,
 ) ([]netip.Addr, time.Duration, error) {
-	addrs, ttl, err := r.lookup(ctx, network, host, r.strictErrors)
-	if !isNameNotFound(err) {
+	recorder := &ttlRecorder{}
+	addrs, ttl, err := r.lookup(ctx, network, host, r.strictErrors, recorder)
+	if !isNameNotFound(err) || recorder.unanswered.Load() == 0 {
 		return addrs, ttl, err
 	}
 	// Package net may report "not found" even though a query for one address
@@ -51,7 +53,7 @@ func (r *ttlReportingDNSResolver) Lookup(
 		if network != "ip" && network != family {
 			continue
 		}
-		if addrs, ttl, err = r.lookup(ctx, family, host, true); !isNameNotFound(err) {
+		if addrs, ttl, err = r.lookup(ctx, family, host, true, &ttlRecorder{}); !isNameNotFound(err) {
 			break
 		}
 	}
@@ -59,9 +61,8 @@ func (r *ttlReportingDNSResolver) Lookup(
 }
 
 func (r *ttlReportingDNSResolver) lookup(
-	ctx context.Context, network, host string, strict bool,
+	ctx context.Context, network, host string, strict bool, recorder *ttlRecorder,
 ) ([]netip.Addr, time.Duration, error) {
-	recorder := &ttlRecorder{}
 	one := net.Resolver{
 		PreferGo:     true,
 		StrictErrors: strict,
@@ -70,6 +71,7 @@ func (r *ttlReportingDNSResolver) lookup(
 			if dial == nil {
 				dial = (&net.Dialer{}).DialContext
 			}
+			recorder.unanswered.Add(1) // package net dials for each query
 			c, err := dial(ctx, network, address)
 			if err != nil {
 				return nil, err
@@ -87,6 +89,8 @@ func (r *ttlReportingDNSResolver) lookup(
 // A ttlRecorder records the shortest TTL among the responses to one lookup. The
 // IPv4 and IPv6 responses may arrive concurrently.
 type ttlRecorder struct {
+	unanswered atomic.Int32 // queries without a definite response
+
 	mu                 sync.Mutex
 	hasTTL             bool
 	shortestTTLSeconds uint32
@@ -103,7 +107,13 @@ func (t *ttlRecorder) shortestTTL() time.Duration {
 func (t *ttlRecorder) recordResponseTTL(b []byte) {
 	var p dnsmessage.Parser
 	h, err := p.Start(b)
-	if err != nil || !h.Response || h.RCode != dnsmessage.RCodeSuccess || p.SkipAllQuestions() != nil {
+	if err != nil || !h.Response {
+		return
+	}
+	if h.RCode == dnsmessage.RCodeNameError || (h.RCode == dnsmessage.RCodeSuccess && (h.Authoritative || h.RecursionAvailable)) {
+		t.unanswered.Add(-1)
+	}
+	if h.RCode != dnsmessage.RCodeSuccess || p.SkipAllQuestions() != nil {
 		return
 	}
 	shortest, addresses := ^uint32(0), false

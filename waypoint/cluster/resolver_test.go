@@ -300,12 +300,10 @@ func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	})
 }
 
-// TestDNSRetriesEachIPFamilyBeforeReportingNotFound verifies that the resolver
-// repeats each requested query (A, AAAA or both) before it reports that a name
-// does not exist. The repetition is needed because Go's package net may have
-// ignored a failed query.
-func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
-	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
+// TestUnknownNameIsQueriedOnce verifies that the resolver does not repeat a
+// query (A, AAAA or both) that has a definite response.
+func TestUnknownNameIsQueriedOnce(t *testing.T) {
+	for network, want := range map[string][2]int32{"ip": {1, 1}, "ip4": {1, 0}, "ip6": {0, 1}} {
 		r := startDNSServer(t, false)
 		dial, queries := r.Dial, new([2]atomic.Int32)
 		r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -313,29 +311,32 @@ func TestDNSRetriesEachIPFamilyBeforeReportingNotFound(t *testing.T) {
 			if err != nil {
 				return nil, err
 			}
-			return queryCountingConn{c.(*net.UDPConn), queries}, nil
+			return &queryCountingConn{UDPConn: c.(*net.UDPConn), queryCountByIPFamily: queries}, nil
 		}
 		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
-		for i, family := range []string{"IPv4", "IPv6"} { // retransmissions may add queries
+		for i, family := range []string{"IPv4", "IPv6"} {
 			if !isNameNotFound(err) {
 				t.Errorf("%s: Lookup() error = %v, want name not found", network, err)
 			}
-			if n := queries[i].Load(); n < want[i] || (want[i] == 0 && n > 0) {
+			if n := queries[i].Load(); n != want[i] {
 				t.Errorf("%s: %s queries = %d, want %d", network, family, n, want[i])
 			}
 		}
 	}
 }
 
-// A queryCountingConn counts the IPv4 and IPv6 queries written to it.
+// A queryCountingConn counts the IPv4 and IPv6 queries written to it, without
+// retransmissions.
 type queryCountingConn struct {
 	*net.UDPConn
 	queryCountByIPFamily *[2]atomic.Int32
+	counted              bool
 }
 
-func (c queryCountingConn) Write(b []byte) (int, error) {
+func (c *queryCountingConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
-	if m.Unpack(b) == nil {
+	if !c.counted && m.Unpack(b) == nil {
+		c.counted = true
 		c.queryCountByIPFamily[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
 	}
 	return c.UDPConn.Write(b)
