@@ -248,7 +248,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Gauge("upstream_requests_waiting", s.sumOverClusters(func(c *cluster.Stats) int64 {
 			return c.PendingActive.Load()
 		}),
-			"Requests waiting for an upstream connection because their cluster reached max_connections."),
+			"Requests waiting for an upstream connection, which count against max_pending_requests."),
 		promfunc.Gauge("upstream_connections_active", s.sumOverClusters(func(c *cluster.Stats) int64 {
 			return c.ConnectionsActive.Load()
 		}),

@@ -33,6 +33,7 @@ func TestClustersEndpoint(t *testing.T) {
 	for _, c := range e.clusters.All() { // make the counters nonzero
 		for _, h := range c.Hosts() {
 			h.BeginRequest()
+			h.Stats.RequestsTotal.Add(1)
 			h.Stats.ConnectTotal.Add(2)
 			h.Stats.ConnectActive.Add(1)
 			h.Stats.RequestsSuccess.Add(3)

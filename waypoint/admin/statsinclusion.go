@@ -145,7 +145,7 @@ func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, tem
 		l := c.Config().CircuitBreakers
 		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
 		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
-		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
+		breaker("rq_open", "remaining_rq", st.StreamsActive.Load(), l.MaxRequests)
 		// A retry budget's limit varies with the requests in flight.
 		if l.RetryBudget == nil {
 			breaker("rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries)

@@ -20,6 +20,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 		c.Store(uint64(i + 1))
 	}
 	st.RequestsActive.Store(3)
+	st.StreamsActive.Store(3)
 	src := e.adminDataSources()
 	src.StatsInclusion = bootstrap.StatsInclusionPatterns{
 		Prefixes: []string{

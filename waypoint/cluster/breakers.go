@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -15,6 +16,9 @@ import (
 // counted in [Stats].
 var ErrOverflow = errors.New("circuit breaker overflow")
 
+// ErrMaxRequests is the [ErrOverflow] of the max_requests circuit breaker.
+var ErrMaxRequests = fmt.Errorf("%w: max_requests reached", ErrOverflow)
+
 // noCircuitBreakerLimit is the value that istiod sends for a circuit breaker
 // without a limit.
 const noCircuitBreakerLimit = math.MaxUint32
@@ -22,33 +26,110 @@ const noCircuitBreakerLimit = math.MaxUint32
 // incrementWithinLimit increments the counter active unless the result would
 // exceed limit, and reports whether it did.
 func incrementWithinLimit(active *atomic.Int64, limit uint32) bool {
-	if active.Add(1) > int64(limit) && limit != noCircuitBreakerLimit {
-		active.Add(-1)
-		return false
+	if limit == noCircuitBreakerLimit {
+		active.Add(1)
+		return true
 	}
-	return true
+	// Adding first and undoing it could reject another request in between.
+	for n := active.Load(); n < int64(limit); n = active.Load() {
+		if active.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+	return false
 }
 
-// TryBeginRequest counts a request to the host as in flight, subject to the
-// cluster's max_requests circuit breaker. It returns false if that limit is
-// reached. If it returns true, the caller must call [Host.EndRequest].
-func (h *Host) TryBeginRequest() bool {
-	c := h.cluster
-	limit := c.Config().CircuitBreakers.MaxRequests
-	if limit != noCircuitBreakerLimit {
-		// As in Envoy, a queued request counts only against max_pending_requests.
-		limit = uint32(min(int64(limit)+c.Stats.PendingActive.Load(), noCircuitBreakerLimit))
-	}
-	if !incrementWithinLimit(&c.Stats.RequestsActive, limit) {
-		c.Stats.RequestOverflows.Add(1)
-		return false
-	}
-	h.inFlightCount.Add(1)
-	c.Stats.RequestsTotal.Add(1)
-	h.Stats.RequestsTotal.Add(1)
-	c.startLivenessCheck()
-	return true
+// An admission counts one request against its cluster's circuit breakers until
+// it has a stream. As in Envoy, the request counts against max_pending_requests
+// while it has no connection, and against max_requests from then on.
+//
+// A nil admission counts nothing. Only end may be called concurrently.
+type admission struct {
+	host  *Host
+	state atomic.Int32
 }
+
+// The states of an admission.
+const (
+	admissionNew      int32 = iota
+	admissionPending        // counted in Stats.PendingActive
+	admissionActive         // counted in Stats.StreamsActive
+	admissionAttached       // the stream has taken over the count
+	admissionEnded
+)
+
+// errAbandoned means that the request no longer waits for a stream.
+var errAbandoned = errors.New("request was abandoned")
+
+// moveTo counts the request as pending or active, and frees its previous count.
+func (a *admission) moveTo(next int32) error {
+	prev := a.state.Load()
+	c := a.host.cluster
+	limits := &c.Config().CircuitBreakers
+	counter, limit, overflow := &c.Stats.StreamsActive, limits.MaxRequests, ErrMaxRequests
+	if next == admissionPending {
+		counter = &c.Stats.PendingActive
+		limit = limits.MaxPending
+		overflow = ErrOverflow
+	}
+	switch {
+	case prev == next:
+		return nil
+	case prev == admissionEnded:
+		return errAbandoned
+	case !incrementWithinLimit(counter, limit):
+		return overflow
+	case !a.state.CompareAndSwap(prev, next):
+		counter.Add(-1)
+		return errAbandoned
+	}
+	a.uncount(prev)
+	if prev == admissionNew {
+		a.host.countRequest()
+	}
+	return nil
+}
+
+func (a *admission) uncount(state int32) {
+	switch stats := &a.host.cluster.Stats; state {
+	case admissionPending:
+		stats.PendingActive.Add(-1)
+	case admissionActive:
+		stats.StreamsActive.Add(-1)
+	}
+}
+
+// awaitConn counts a request whose connection is being dialed. In Envoy, a
+// tunnel is connected at once, and buffers the request until it is open. Such a
+// request is therefore not pending, unless a TLS handshake follows.
+func (a *admission) awaitConn() error {
+	if a == nil {
+		return nil
+	}
+	if hops := a.host.Endpoint().Hops; isTunneled(hops) && hops[len(hops)-1].TLS == nil {
+		return a.moveTo(admissionActive)
+	}
+	return a.moveTo(admissionPending)
+}
+
+// attach counts a request that is about to get a stream. If it succeeds, the
+// stream's end must call [Host.endStream].
+func (a *admission) attach() error {
+	if a == nil {
+		return nil
+	}
+	err := a.moveTo(admissionActive)
+	if err == nil && !a.state.CompareAndSwap(admissionActive, admissionAttached) {
+		return errAbandoned
+	}
+	return err
+}
+
+// end frees the count of a request that did not get a stream.
+func (a *admission) end() { a.uncount(a.state.Swap(admissionEnded)) }
+
+// endStream frees the count that [admission.attach] took.
+func (h *Host) endStream() { h.cluster.Stats.StreamsActive.Add(-1) }
 
 // TryBeginTCPSession counts a proxied TCP connection to the host as active. It
 // returns false if the cluster has reached max_connections. If it returns true,
@@ -63,6 +144,7 @@ func (h *Host) TryBeginTCPSession() bool {
 	h.Stats.ConnectTotal.Add(1)
 	h.Stats.ConnectActive.Add(1)
 	h.BeginRequest()
+	h.countRequest()
 	return true
 }
 
@@ -75,7 +157,7 @@ func (h *Host) EndTCPSession() {
 
 // TryBeginRetry counts a retry. It returns false if max_retries are in flight
 // or the retry budget is exhausted. If it returns true, the caller must call
-// [Cluster.EndRetry] when the attempt is over.
+// [Cluster.EndRetry] when the attempt has failed or has response headers.
 //
 // A retry budget allows a percentage of the active and pending requests, but at
 // least min_retry_concurrency.
@@ -83,7 +165,7 @@ func (c *Cluster) TryBeginRetry() bool {
 	limits := &c.Config().CircuitBreakers
 	limit := limits.MaxRetries
 	if b := limits.RetryBudget; b != nil {
-		active := max(c.Stats.RequestsActive.Load()+c.Stats.PendingActive.Load(), 0)
+		active := max(c.Stats.StreamsActive.Load()+c.Stats.PendingActive.Load(), 0)
 		limit = max(uint32(min(float64(active)*b.Percent/100, noCircuitBreakerLimit)), b.MinConcurrency)
 	}
 	if !incrementWithinLimit(&c.Stats.RetriesActive, limit) {
@@ -101,17 +183,16 @@ func (c *Cluster) EndRetry() { c.Stats.RetriesActive.Add(-1) }
 var errMaxConnectionsReached = errors.New("max_connections reached")
 
 // reserveConnection counts a connection to h that is about to be dialed. It
-// returns false if the cluster has reached max_connections. As in Envoy, a host
-// with no connections may always have one, because connections to other hosts
-// cannot serve its requests.
-func (h *Host) reserveConnection() bool {
-	c := h.cluster
-	if !incrementWithinLimit(&c.Stats.ConnectionsActive, c.Config().CircuitBreakers.MaxConnections) {
-		if !h.Stats.ConnectActive.CompareAndSwap(0, 1) {
-			return false
-		}
-		c.Stats.ConnectionsActive.Add(1)
-		return true
+// returns false if the cluster has reached max_connections. As in Envoy, the
+// first connection of a pool is always allowed, because connections to other
+// hosts or with another protocol cannot serve its requests.
+func (h *Host) reserveConnection(first bool) bool {
+	limit := h.cluster.Config().CircuitBreakers.MaxConnections
+	if first {
+		limit = noCircuitBreakerLimit
+	}
+	if !incrementWithinLimit(&h.cluster.Stats.ConnectionsActive, limit) {
+		return false
 	}
 	h.Stats.ConnectActive.Add(1)
 	return true
@@ -125,8 +206,10 @@ type pendingRequestQueue struct {
 }
 
 type pendingRequest struct {
-	host   *Host
-	wakeup chan struct{}
+	host    *Host
+	poolKey *PoolKey
+	wakeup  chan struct{}
+	failed  chan error // receives the error of another request's dial
 }
 
 // pendingRequestPollInterval is how often a request that is waiting for an
@@ -135,18 +218,19 @@ type pendingRequest struct {
 // stream may end shortly after its request has released it.
 const pendingRequestPollInterval = 100 * time.Millisecond
 
-// waitForConnection queues a request for the host h because the cluster has
-// reached max_connections. Whenever a connection may have become free, it calls
-// the given function to try to acquire a stream. It returns the first result
-// other than errMaxConnectionsReached. If max_pending_requests are already
-// waiting, it returns [ErrOverflow].
-func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Lease, error)) (Lease, error) {
-	if !incrementWithinLimit(&c.Stats.PendingActive, c.Config().CircuitBreakers.MaxPending) {
-		c.Stats.RequestOverflows.Add(1)
-		return Lease{}, ErrOverflow
+// waitForConnection queues the request a because the cluster has reached
+// max_connections. Whenever a connection may have become free, it calls try to
+// acquire a stream. It returns the first result other than
+// errMaxConnectionsReached, or the error of a dial with the same host and pool
+// key. If max_pending_requests are already waiting, it returns [ErrOverflow].
+func (c *Cluster) waitForConnection(
+	ctx context.Context, a *admission, k *PoolKey, try func() (Lease, error),
+) (Lease, error) {
+	if err := a.moveTo(admissionPending); err != nil {
+		return Lease{}, err
 	}
-	defer c.Stats.PendingActive.Add(-1)
-	w := &pendingRequest{host: h, wakeup: make(chan struct{}, 1)}
+	h := a.host
+	w := &pendingRequest{host: h, poolKey: k, wakeup: make(chan struct{}, 1), failed: make(chan error, 1)}
 	q := &c.pendingRequests
 	q.mu.Lock()
 	q.waiters = append(q.waiters, w)
@@ -157,20 +241,27 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 			q.waiters = slices.Delete(q.waiters, i, i+1)
 		}
 		q.mu.Unlock()
-		select {
-		case <-w.wakeup: // pass an unused wakeup to another waiter
-			q.wakeOldestForHost(h)
-		default:
-		}
+		// This request may have used up a wakeup, or dialed a connection with
+		// room for others.
+		q.wakeOldestForHost(h)
 	}()
 	poll := time.Tick(pendingRequestPollInterval)
 	for {
+		if len(w.failed) > 0 {
+			return Lease{}, <-w.failed
+		}
 		// Try before waiting, because capacity may have been freed before the
-		// request was queued. Later changes signal w.ready.
+		// request was queued. Later changes signal w.wakeup.
 		if l, err := try(); !errors.Is(err, errMaxConnectionsReached) {
 			return l, err
 		}
+		// The request may have waited for a connection that had no room for it.
+		if err := a.moveTo(admissionPending); err != nil {
+			return Lease{}, err
+		}
 		select {
+		case err := <-w.failed:
+			return Lease{}, err
 		case <-w.wakeup:
 		case <-poll:
 			if h.shouldSkipDial() {
@@ -178,6 +269,19 @@ func (c *Cluster) waitForConnection(ctx context.Context, h *Host, try func() (Le
 			}
 		case <-ctx.Done():
 			return Lease{}, poolWaitError(ctx)
+		}
+	}
+}
+
+// failAll gives the error of a dial to the requests that wait for a connection
+// to h with the key k, as Envoy does. Otherwise they would dial in turn, and the
+// tenth request to a silent endpoint would wait for ten connect timeouts.
+func (q *pendingRequestQueue) failAll(h *Host, k *PoolKey, err error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, w := range q.waiters {
+		if w.host == h && equalPoolKeys(w.poolKey, k) && len(w.failed) == 0 {
+			w.failed <- err
 		}
 	}
 }

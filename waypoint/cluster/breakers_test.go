@@ -16,33 +16,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-func TestMaxRequests(t *testing.T) {
-	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints:       makeEndpoints(2),
-		CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2},
-	})
-	a, b := c.Hosts()[0], c.Hosts()[1]
-	if !a.TryBeginRequest() {
-		t.Error("limit of two: TryBeginRequest() = false, want true")
-	}
-	if !b.TryBeginRequest() {
-		t.Error("limit of two: second TryBeginRequest() = false, want true")
-	}
-	if a.TryBeginRequest() {
-		t.Error("limit of two: third TryBeginRequest() = true, want false")
-	}
-	if c.Stats.RequestOverflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 {
-		t.Errorf("got %d overflows and %d active requests, want 1 and 2",
-			c.Stats.RequestOverflows.Load(), c.Stats.RequestsActive.Load())
-	} else if a.InFlightCount() != 1 {
-		t.Errorf("InFlightCount() = %d, want 1", a.InFlightCount())
-	}
-	b.EndRequest()
-	if !a.TryBeginRequest() {
-		t.Error("TryBeginRequest() after a request ended = false, want true")
-	}
-}
-
 func TestMaxConnectionsLimitsSessions(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints:       makeEndpoints(1),
@@ -118,9 +91,7 @@ func TestRetryBudget(t *testing.T) {
 	if n := retries(); n != 3 {
 		t.Errorf("nothing in flight: %d retries, want min_retry_concurrency 3", n)
 	}
-	for range 50 {
-		c.Hosts()[0].BeginRequest()
-	}
+	c.Stats.StreamsActive.Add(50)
 	if n := retries(); n != 10 {
 		t.Errorf("50 requests in flight: %d retries, want 20 percent", n)
 	}
@@ -273,7 +244,7 @@ func TestConnectionLimitAllowsOnePerHost(t *testing.T) {
 	b, _ := startHTTP1Backend(t)
 	_, c := newSingleCluster(t,
 		&compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
-			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: noCircuitBreakerLimit}})
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1}})
 	for _, h := range c.Hosts() {
 		if err := sendGet(h); err != nil {
 			t.Errorf("GET to %s failed: %v", h.EndpointKey, err)

@@ -447,11 +447,11 @@ func TestHostAndClusterCounters(t *testing.T) {
 		other := f.cluster.Hosts()[1]
 		l := f.acquireUpstreamStream(other, nil)
 		want(other, "another host's first",
-			"host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
+			"host: requests 0 of 1, connections 1 of 1; cluster: requests 1 of 2, connections 2 of 2")
 		l.Stream.Reset(message.Cancel)
 		l.Release()
 		h.EndTCPSession()
-		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")
+		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 2, connections 0 of 2")
 	})
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		CircuitBreakers: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}},
@@ -459,7 +459,7 @@ func TestHostAndClusterCounters(t *testing.T) {
 	if c.TryBeginRetry() {
 		t.Error("TryBeginRetry() without active requests = true, want false")
 	}
-	c.Stats.RequestsActive.Add(60)
+	c.Stats.StreamsActive.Add(60)
 	c.Stats.PendingActive.Add(40)
 	for c.TryBeginRetry() {
 	}

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -87,6 +88,7 @@ func runWithFakeKubernetesNode(t *testing.T, cfg compiled.Cluster, do func(f *fa
 		if cfg.Name = "c"; cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
 			cfg.CircuitBreakers = unlimitedCircuitBreakers
 		}
+		cfg.CircuitBreakers.MaxRequests = cmp.Or(cfg.CircuitBreakers.MaxRequests, noCircuitBreakerLimit)
 		f.manager.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		f.cluster = f.manager.Get("c")
 		var first *Host

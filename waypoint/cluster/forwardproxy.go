@@ -57,18 +57,11 @@ func (h *Host) tunnelTimeout() time.Duration { return max(h.ConnectTimeout(), mi
 func (h *Host) openHTTP2Tunnel(
 	ctx context.Context, k *PoolKey, t *compiled.ConnectRequest,
 ) (message.TransportConn, error) {
-	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.TransportConn, error) {
 		return h.connect(ctx, dialParams{connPoolKey: k, alpnProtocol: "h2"})
 	}
 	for {
-		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, poolConfig{
-			http2:         cfg.HTTP2,
-			headerOptions: cfg.Headers,
-			idleTimeout:   cfg.IdleTimeout,
-			maxRequests:   cfg.MaxRequests,
-			maxAge:        cfg.MaxConnectionDuration,
-		})
+		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, h.http2PoolConfig(), nil)
 		if err != nil {
 			return nil, err
 		}

@@ -72,7 +72,7 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		tunnel := func(longest time.Duration) message.TransportConn {
 			t.Helper()
 			start := time.Now()
-			h.BeginRequest()
+			beginRequest(h)
 			conn, err := h.Connect(t.Context(), nil)
 			if took := time.Since(start); err != nil || took > longest {
 				t.Fatalf("the request ended after %v with %v, want success within %v", took, err, longest)
@@ -122,7 +122,7 @@ func TestDeadDrainingConnectionIsClosed(t *testing.T) {
 				})
 				h := m.Get("c").Hosts()[0]
 				open := func() (message.TransportConn, chan time.Time) {
-					h.BeginRequest()
+					beginRequest(h)
 					conn, err := h.Connect(t.Context(), nil)
 					if err != nil {
 						t.Fatal(err)

@@ -158,20 +158,20 @@ func (f *fakeKubernetesNode) newSlowDialFunc(
 // TestCallersShareAPendingDial verifies that concurrent callers wait for an
 // HTTP/2 dial in progress instead of dialing again. Dials run concurrently only
 // if the callers need more streams than one connection allows. If a dial fails,
-// only the caller that started it gets the error.
+// all of its callers get the error.
 func TestCallersShareAPendingDial(t *testing.T) {
 	for _, c := range []struct {
 		callers, failures int
 		maxRequests       uint32
 		concurrent, total int
-	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
+	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 1}, {3, 0, 1, 3, 3}, {5, 0, 2, 3, 3}} {
 		runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 			dial, count := f.newSlowDialFunc(c.failures)
 			results := make(chan error, c.callers)
 			for range c.callers {
 				go func() {
 					_, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial,
-						poolConfig{maxRequests: c.maxRequests})
+						poolConfig{maxRequests: c.maxRequests}, nil)
 					results <- err
 				}()
 			}
@@ -188,18 +188,20 @@ func TestCallersShareAPendingDial(t *testing.T) {
 			if got := count(); got != c.total {
 				f.t.Errorf("%+v: total dials = %d, want %d", c, got, c.total)
 			}
-			if failed != c.failures {
-				f.t.Errorf("%+v: failures = %d, want %d", c, failed, c.failures)
+			if want := c.failures * c.callers; failed != want {
+				f.t.Errorf("%+v: failures = %d, want %d", c, failed, want)
 			}
 		})
 	}
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.newSlowDialFunc(1)
-		go func() { _, _, _ = f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}) }()
+		go func() {
+			_, _, _ = f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}, nil)
+		}()
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
 		defer cancel()
-		_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{})
+		_, _, err := f.manager.hboneConnPool.openStream(ctx, "k", dial, poolConfig{}, nil)
 		if ce, ok := errors.AsType[*ConnectError](err); !ok || !ce.TimedOut {
 			f.t.Errorf("error for a caller with a short deadline = %v, want a ConnectError with TimedOut", err)
 		}
@@ -214,7 +216,7 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 		dial, _ := f.newSlowDialFunc(0)
 		time.AfterFunc(time.Second/2, f.manager.hboneConnPool.close)
-		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}); err == nil {
+		if _, _, err := f.manager.hboneConnPool.openStream(context.Background(), "k", dial, poolConfig{}, nil); err == nil {
 			f.t.Error("openStream() on a closed pool succeeded, want an error")
 		}
 		f.checkHBONEConnCounts(1, 0, 0)
@@ -229,7 +231,7 @@ func TestPoolDrainsWhileConnecting(t *testing.T) {
 		isDrained := func() bool {
 			pool.mu.Lock()
 			defer pool.mu.Unlock()
-			return len(pool.groups) == 0
+			return pool.groups["k"].pendingDials[0].drained
 		}
 		dial := func(ctx context.Context) (message.TransportConn, error) {
 			// Waiting for drain to return would hide unlocked reads from the race
@@ -240,7 +242,7 @@ func TestPoolDrainsWhileConnecting(t *testing.T) {
 			}
 			return f.manager.dialHops(ctx, podEndpoint(1).Hops[:1], dialParams{})
 		}
-		s, _, err := pool.openStream(context.Background(), "k", dial, poolConfig{})
+		s, _, err := pool.openStream(context.Background(), "k", dial, poolConfig{}, nil)
 		if err != nil {
 			f.t.Fatalf("openStream() failed: %v", err)
 		}

@@ -29,7 +29,7 @@ func TestPoolDropsImmediatelyClosedConnections(t *testing.T) {
 	for range 2000 {
 		s, _, err := p.openStream(context.Background(), "k",
 			func(context.Context) (message.TransportConn, error) { return closedConn{}, nil },
-			poolConfig{})
+			poolConfig{}, nil)
 		if err == nil {
 			s.Reset(message.Cancel)
 		}

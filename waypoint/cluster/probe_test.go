@@ -106,6 +106,12 @@ func (f *livenessFixture) advanceUntilLivenessState(l HostLiveness) (d time.Dura
 	return d
 }
 
+// beginRequest counts a request as if it had been sent to h.
+func beginRequest(h *Host) {
+	h.BeginRequest()
+	h.countRequest()
+}
+
 func completeRequest(h *Host) {
 	h.Stats.RequestsSuccess.Add(1)
 	h.ReportResponse(200)
@@ -221,7 +227,7 @@ func TestSlowConnectDoesNotMarkHostUnreachable(t *testing.T) {
 		if _, err := f.hostUnderTest.Connect(context.Background(), nil); err != nil {
 			t.Errorf("second Connect() failed: %v", err)
 		}
-		f.healthyHost.BeginRequest()
+		beginRequest(f.healthyHost)
 		time.Sleep(time.Minute)
 		if int(f.slowDialTicks.Load()) != 3*livenessTicksPerSecond {
 			t.Errorf("threshold a minute later = %d ticks, want %v",
@@ -271,7 +277,8 @@ func TestHostRecoversAtConnectionLimit(t *testing.T) {
 		withLivenessFixture(t, compiled.Cluster{
 			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1},
 		}, func(f *livenessFixture) {
-			f.hostUnderTest.TryBeginTCPSession()
+			beginRequest(f.hostUnderTest)
+			f.hostUnderTest.reserveHTTP1Conn()
 			f.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = f.hostUnderTest.Connect(context.Background(), nil)
 			f.advanceUntilLivenessState(Unreachable)
@@ -314,15 +321,15 @@ func TestProbesDoNotUseConnectionLimit(t *testing.T) {
 // on the hung host. On the healthy host, they complete 100 requests and leave 2
 // pending.
 func (f *livenessFixture) simulateRequestsWithoutResponse(requests, responded, waiting int) {
-	f.healthyHost.BeginRequest() // so that the check observes both hosts
+	beginRequest(f.healthyHost) // so that the check observes both hosts
 	time.Sleep(2 * time.Second)
 	synctest.Wait()
 	completeRequest(f.healthyHost)
 	for range requests {
-		f.hostUnderTest.BeginRequest()
+		beginRequest(f.hostUnderTest)
 	}
 	for i := range responded + waiting {
-		f.healthyHost.BeginRequest()
+		beginRequest(f.healthyHost)
 		if i < responded {
 			completeRequest(f.healthyHost)
 		}
@@ -420,14 +427,14 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 			for range 20 {
 				completeRequest(f.hostUnderTest)
 			}
-			f.healthyHost.BeginRequest() // keep the liveness check running
+			beginRequest(f.healthyHost) // keep the liveness check running
 			f.advanceUntilLivenessState(Responsive)
 			completeRequest(f.healthyHost)
 			for i := range 500 {
 				if i < 20 {
-					f.hostUnderTest.BeginRequest()
+					beginRequest(f.hostUnderTest)
 				}
-				f.healthyHost.BeginRequest()
+				beginRequest(f.healthyHost)
 				completeRequest(f.healthyHost)
 			}
 		}
@@ -442,7 +449,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 // nothing. The PINGs must stop when the endpoint responds.
 func TestPingBackoffDuringIdleSession(t *testing.T) {
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		h.BeginRequest()
+		beginRequest(h)
 		f.openTunnel(h)
 		pingTimes := func(lasts time.Duration) (at []string) {
 			for end := time.Now().Add(lasts); time.Now().Before(end); {
@@ -463,7 +470,7 @@ func TestPingBackoffDuringIdleSession(t *testing.T) {
 		if got := pingTimes(2 * time.Minute); got != nil {
 			f.t.Errorf("ping times with no request pending = %s, want none", got)
 		}
-		h.BeginRequest()
+		beginRequest(h)
 		if got := fmt.Sprint(pingTimes(10 * time.Second)); got != "[5m0.5s 5m7s]" {
 			f.t.Errorf("ping times for the next request = %s, want [5m0.5s 5m7s]", got)
 		}

@@ -136,6 +136,7 @@ func TestClassifyStreamError(t *testing.T) {
 	} {
 		fo := &forwarder{}
 		fo.lease.Stream = resetRecordingStream{version: message.HTTP2}
+		fo.lease.Host = &cluster.Host{}
 		fo.lease.IsNewConn = c.fresh
 		fo.deadlines.expired = c.expired
 		if c.clientAborted {

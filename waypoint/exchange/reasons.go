@@ -323,8 +323,8 @@ type failure struct {
 // In two cases the request is sent again once without counting as a retry,
 // which Envoy does not do:
 //   - The backend closed a keep-alive connection while the request was in
-//     transit (RFC 9112, 9.3.1), the method is idempotent, and no byte of a
-//     response arrived. Envoy responds with 503.
+//     transit (RFC 9112, 9.3.1), the method is idempotent, no byte of a
+//     response arrived, and retries are not off. Envoy responds with 503.
 //   - The connection stopped accepting requests before the headers were sent.
 //     This applies to all methods. It cannot happen in Envoy, which picks a
 //     connection and writes to it in one step.
@@ -332,13 +332,14 @@ func (e *exchange) waitForRetry(f *failure) bool {
 	s := &e.fwd.retry
 	// A retriable response was admitted when it arrived.
 	if f.endReason != endReasonRetriableResponse {
+		e.releaseRetrySlot()
 		if e.fwd.deadlines.clientAborted() || e.phase != phaseAwaitingResponse {
 			return false
 		}
 		if !e.fwd.body.holdForRetry() {
 			return false
 		}
-		lostOnStaleConn := f.staleConn && isIdempotent(e.fwd.req.Method) && !s.notRetriable
+		lostOnStaleConn := f.staleConn && isIdempotent(e.fwd.req.Method) && s.enabled()
 		if (f.requestNotSent || lostOnStaleConn) && !s.noTransparentRetry {
 			s.noTransparentRetry = true
 			e.fwd.proxy.Stats.Retries.Add(1)
@@ -361,7 +362,7 @@ func (e *exchange) waitForRetry(f *failure) bool {
 
 // acquireRetrySlot reports whether the retry policy's limit and the cluster's
 // circuit breaker allow another retry. If so, it takes a circuit breaker slot,
-// which proxyWithRetries releases when that attempt ends.
+// which releaseRetrySlot frees.
 func (e *exchange) acquireRetrySlot() bool {
 	s := &e.fwd.retry
 	if e.fwd.attemptIndex >= s.maxRetries {
@@ -376,6 +377,15 @@ func (e *exchange) acquireRetrySlot() bool {
 	}
 	s.holdsSlot = true
 	return true
+}
+
+// releaseRetrySlot frees the circuit breaker slot of a retry, if it holds one.
+// As in Envoy, that happens when the retry fails or has response headers.
+func (e *exchange) releaseRetrySlot() {
+	if e.fwd.retry.holdsSlot {
+		e.fwd.retry.holdsSlot = false
+		e.fwd.cluster.EndRetry()
+	}
 }
 
 // shouldRetryResponse reports whether the request should be retried after the

@@ -37,30 +37,30 @@ func TestRetryOnMatchesResets(t *testing.T) {
 	}
 }
 
-// TestResendOnceWithoutRetryPolicy verifies that without a retry policy, a
-// request is sent again only if it was never sent, or if it is idempotent and
-// hit a stale connection. It is sent again only once.
-func TestResendOnceWithoutRetryPolicy(t *testing.T) {
+// TestResendOutsideRetryPolicy verifies that a request that no retry condition
+// matches is sent again only if it was never sent, or if it is idempotent, hit a
+// stale connection and may be retried. It is sent again only once.
+func TestResendOutsideRetryPolicy(t *testing.T) {
+	notSent := failure{endReason: endReasonRefusedStream, requestNotSent: true}
+	stale := failure{endReason: endReasonConnTerminated, staleConn: true}
 	for _, c := range []struct {
 		name, method string
 		f            failure
+		maxRetries   uint32
 		want         bool
 	}{
-		{"not sent", "POST", failure{endReason: endReasonRefusedStream, requestNotSent: true}, true},
-		{"refused", "GET", failure{endReason: endReasonRefusedStream}, false},
-		{
-			"a kept connection ended", "GET",
-			failure{endReason: endReasonConnTerminated, staleConn: true}, true,
-		},
-		{
-			"a kept connection ended", "POST",
-			failure{endReason: endReasonConnTerminated, staleConn: true}, false,
-		},
+		{"not sent, retries off", "POST", notSent, 0, true},
+		{"refused", "GET", failure{endReason: endReasonRefusedStream}, 2, false},
+		{"stale connection", "GET", stale, 2, true},
+		{"stale connection", "POST", stale, 2, false},
+		{"stale connection, retries off", "GET", stale, 0, false},
 	} {
 		e := &exchange{}
 		e.fwd.proxy = &Proxy{}
 		e.fwd.body.none = true
 		e.fwd.req.Method = c.method
+		e.fwd.retry.retryOn = route.RetryConnectFailure
+		e.fwd.retry.maxRetries = c.maxRetries
 		if got := e.waitForRetry(&c.f); got != c.want {
 			t.Errorf("%s %s: waitForRetry() = %v, want %v", c.method, c.name, got, c.want)
 		}

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"slices"
+	"sync/atomic"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
@@ -22,6 +23,10 @@ type ConnOptions struct {
 	// be valid for one of these hosts, in addition to the context's own checks.
 	// It implements auto_san_validation of the HTTP protocol options.
 	ExpectedServerNames []string
+	// SessionKey, if not empty, lets the connection resume the TLS session of an
+	// earlier one with the same key and SNI. The server's certificate is still
+	// verified again.
+	SessionKey string
 }
 
 // A ClientContext is a compiled UpstreamTlsContext. It creates the TLS
@@ -31,6 +36,51 @@ type ClientContext struct {
 	sni                 string
 	autoHostSNI         bool
 	verifySANMatchesSNI bool
+	resumesSessions     bool
+	sessions            atomic.Pointer[sessionCache]
+}
+
+// A sessionCache holds the TLS sessions that were established with one version
+// of a context's secrets. A session carries its client certificate, so it must
+// not outlive a rotation.
+type sessionCache struct {
+	tls.ClientSessionCache
+	secrets []*secretVersion
+}
+
+// maxSessions is the number of TLS sessions per context. Each takes about a
+// kilobyte, and a context may serve many endpoints and server names.
+const maxSessions = 1024
+
+func (c *ClientContext) currentSessions() *sessionCache {
+	var secrets []*secretVersion
+	for _, h := range c.certificateSecrets {
+		secrets = append(secrets, h.current.Load())
+	}
+	if p := c.peerVerifierSource; p != nil && p.secretEntry != nil {
+		secrets = append(secrets, p.secretEntry.current.Load())
+	}
+	cache := c.sessions.Load()
+	if cache == nil || !slices.Equal(cache.secrets, secrets) {
+		cache = &sessionCache{tls.NewLRUClientSessionCache(maxSessions), secrets}
+		c.sessions.Store(cache)
+	}
+	return cache
+}
+
+// endpointSessions is the part of a cache for one [ConnOptions.SessionKey].
+// Replicas of a server rarely accept each other's sessions.
+type endpointSessions struct {
+	cache *sessionCache
+	key   string
+}
+
+func (s endpointSessions) Get(name string) (*tls.ClientSessionState, bool) {
+	return s.cache.Get(s.key + "|" + name)
+}
+
+func (s endpointSessions) Put(name string, state *tls.ClientSessionState) {
+	s.cache.Put(s.key+"|"+name, state)
 }
 
 // ClientTLS compiles an UpstreamTlsContext. If ctx is rejected, the error names
@@ -46,6 +96,7 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 		sni:                 ctx.GetSni(),
 		autoHostSNI:         ctx.GetAutoHostSni(),
 		verifySANMatchesSNI: ctx.GetAutoSniSanValidation(),
+		resumesSessions:     ctx.GetMaxSessionKeys() == nil || ctx.GetMaxSessionKeys().GetValue() > 0,
 	}
 	if c.peerVerifierSource == nil && c.verifySANMatchesSNI {
 		return nil, fieldErrorf("auto_sni_san_validation",
@@ -67,6 +118,10 @@ func (c *ClientContext) Config(o ConnOptions) *tls.Config {
 	}
 	if o.SNI != "" {
 		cfg.ServerName = o.SNI
+	}
+	if o.SessionKey != "" && c.resumesSessions {
+		cfg.SessionTicketsDisabled = false
+		cfg.ClientSessionCache = endpointSessions{c.currentSessions(), o.SessionKey}
 	}
 	sni, extra := cfg.ServerName, slices.Clone(o.ExpectedServerNames)
 	// crypto/tls can verify a chain only together with a host name, which mesh
