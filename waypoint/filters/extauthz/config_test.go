@@ -27,7 +27,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	)
 	for config, want := range map[string]string{
 		``: "grpc_service or http_service is required",
-		`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                                                         "transport_api_version: must be V3",
+		`"transport_api_version":"V2","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                            "transport_api_version: must be V3",
 		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}`: "google_grpc.target_uri",
 		grpcService +
 			`,"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
@@ -79,8 +79,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		}
 	}
 	for config, want := range map[string]string{
-		`{"stat_prefix":"tcp","transport_api_version":"V3"}`:                       "grpc_service",
-		`{"stat_prefix":"tcp","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}}`: "V3",
+		`{"stat_prefix":"tcp","transport_api_version":"V3"}`:                                                    "grpc_service",
+		`{"stat_prefix":"tcp","transport_api_version":"V2","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}}`: "V3",
 	} {
 		_, err := NewNetworkFilterCompiler(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {

@@ -113,7 +113,7 @@ type httpFilter struct {
 }
 
 func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) (*httpFilter, error) {
-	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
+	if v := c.GetTransportApiVersion(); v == corev3.ApiVersion_V2 && c.GetGrpcService() != nil { //nolint:staticcheck // rejected
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{

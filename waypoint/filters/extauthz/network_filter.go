@@ -39,7 +39,7 @@ type networkFilter struct {
 }
 
 func newNetworkFilter(name filter.Named, c *networkv3.ExtAuthz, o *deps.Deps) (_ filter.NetworkFilter, err error) {
-	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
+	if v := c.GetTransportApiVersion(); v == corev3.ApiVersion_V2 { //nolint:staticcheck // rejected
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &networkFilter{statPrefix: "ext_authz." + c.GetStatPrefix() + "."}

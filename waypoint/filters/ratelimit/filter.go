@@ -98,7 +98,7 @@ func compileFilter(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filte
 	if f.statPrefix != "" {
 		f.statPrefix += "."
 	}
-	if v := c.GetRateLimitService().GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
+	if v := c.GetRateLimitService().GetTransportApiVersion(); v == corev3.ApiVersion_V2 { //nolint:staticcheck // rejected
 		return nil, fmt.Errorf("rate_limit_service.transport_api_version: must be V3, not %v", v)
 	}
 	var err error

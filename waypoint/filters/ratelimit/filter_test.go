@@ -467,7 +467,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 	f := newFixture(t)
 	for config, want := range map[string]string{
 		`"rate_limit_service":{"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"x"}}}`: "rate_limit_service.grpc_service.google_grpc",
-		`"rate_limit_service":{"grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                                                         "transport_api_version",
+		`"rate_limit_service":{"transport_api_version":"V2","grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                            "transport_api_version",
 		`"domain":"x"`: "RateLimitService",
 	} {
 		if !strings.Contains(config, "domain") {
