@@ -40,6 +40,8 @@ type Options struct {
 	// EnvoyRuntime holds Envoy runtime values, such as the flush interval for
 	// spans. gowaypoint has no equivalent and ignores them.
 	EnvoyRuntime map[string]any
+	// WaypointEnv holds extra environment variables for gowaypoint.
+	WaypointEnv []string
 }
 
 // A ProxyUnderTest is one of the two compared proxies, Envoy or gowaypoint,
@@ -129,6 +131,7 @@ func Start(t testing.TB, o Options) *Lab {
 			Identity:   waypoint,
 			RootPEM:    ca.RootPEM,
 			ClientAddr: ut.loopbackAddr(1),
+			Env:        o.WaypointEnv,
 		}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {
