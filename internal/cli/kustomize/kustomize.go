@@ -10,29 +10,37 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
+	"sigs.k8s.io/kustomize/api/konfig"
 	"sigs.k8s.io/kustomize/api/krusty"
+	"sigs.k8s.io/kustomize/api/resource"
 	"sigs.k8s.io/kustomize/api/types"
 	"sigs.k8s.io/kustomize/kyaml/filesys"
-	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
+
+// buildMu serializes builds. Kustomize keeps its OpenAPI schema in global
+// variables, and a build redirects os.Stderr.
+var buildMu sync.Mutex
 
 // Build returns the YAML that "kubectl kustomize" would print for dir. If the
 // kustomization needs the network, another program or an option, the error is a
 // [manifest.BuildError].
 //
-// Build redirects [os.Stderr] while it runs, so no other goroutine may use that
-// variable.
+// Build is safe for concurrent use, but runs one build at a time. It redirects
+// [os.Stderr] while it runs, so no other goroutine may use that variable.
 func Build(dir string) (output []byte, err error) {
-	c := checker{seen: map[string]bool{}}
-	if err := c.check(dir); err != nil {
+	// Kustomize would clone a relative path such as github.com/org/repo.
+	root, err := filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
-	if c.needs.Err != nil {
-		return nil, &c.needs
-	}
+	b := &build{FileSystem: filesys.MakeFsOnDisk(), dir: dir, checked: map[filesys.ConfirmedDir]bool{}}
+	buildMu.Lock()
+	defer buildMu.Unlock()
+	defer blockNetwork(b)()
 	defer discardWarnings()()
 	// Kustomize panics on some mistakes, such as an empty list item.
 	defer func() {
@@ -40,16 +48,28 @@ func Build(dir string) (output []byte, err error) {
 			err = fmt.Errorf("kustomize crashed on %s: %v", dir, cause)
 		}
 	}()
-	options := krusty.MakeDefaultOptions()
+	b.check(dir)
+	options := krusty.MakeDefaultOptions()            // no plugins and no Helm
 	options.Reorder = krusty.ReorderOptionUnspecified // as in kubectl; otherwise sortOptions logs a warning
-	objects, err := krusty.MakeKustomizer(options).Run(filesys.MakeFsOnDisk(), dir)
-	switch {
-	case err == nil:
-		return objects.AsYaml()
-	case strings.Contains(err.Error(), "external plugins disabled"):
-		return nil, &manifest.BuildError{Flags: []string{"--enable-alpha-plugins"}, Err: err}
+	objects, err := krusty.MakeKustomizer(options).Run(b, root)
+	for text, flag := range map[string]string{
+		"external plugins disabled":  "--enable-alpha-plugins",
+		"must specify --enable-helm": helmFlag,
+		"is not in or below":         outsideFlag,
+	} {
+		if err != nil && strings.Contains(err.Error(), text) {
+			b.need(flag, "%w", err)
+		}
 	}
-	return nil, err
+	switch {
+	case b.err != nil:
+		return nil, b.err
+	case b.needs.Err != nil:
+		return nil, &b.needs
+	case err != nil:
+		return nil, err
+	}
+	return objects.AsYaml()
 }
 
 // discardWarnings discards the warnings about deprecated fields until restore is
@@ -70,113 +90,100 @@ func discardWarnings() (restore func()) {
 	}
 }
 
-// A checker finds what a kustomization needs besides the local files below it.
-// Kustomize would try to fetch any reference that is not a local file.
-type checker struct {
-	seen  map[string]bool
-	needs manifest.BuildError
+const (
+	helmFlag    = "--enable-helm"
+	outsideFlag = "--load-restrictor=LoadRestrictionsNone"
+)
+
+// A build is the file system of one call to Build. Kustomize runs git for a
+// directory that looks like a repository, and has no option for that. Only a
+// kustomization file can name a directory, so a build withholds those that do.
+// For downloads, see network.go.
+type build struct {
+	filesys.FileSystem
+	dir     string
+	checked map[filesys.ConfirmedDir]bool
+	needs   manifest.BuildError
+	err     error // why kubectl would fail too
+}
+
+// CleanedAbs implements [filesys.FileSystem]. Kustomize calls it before it reads
+// any file.
+func (b *build) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
+	if slices.Contains(konfig.RecognizedKustomizationFileNames(), filepath.Base(path)) {
+		b.check(filepath.Dir(path))
+	}
+	if err := cmp.Or(b.err, b.needs.Err); err != nil {
+		return "", "", err
+	}
+	return b.FileSystem.CleanedAbs(path)
 }
 
 // need records a reason why only kubectl can build the kustomization, and the
 // flag that it requires, if any.
-func (c *checker) need(flag, format string, args ...any) {
-	c.needs.Err = cmp.Or(c.needs.Err, fmt.Errorf(format, args...))
-	if flag != "" && !slices.Contains(c.needs.Flags, flag) {
-		c.needs.Flags = append(c.needs.Flags, flag)
+func (b *build) need(flag, format string, args ...any) {
+	b.needs.Err = cmp.Or(b.needs.Err, fmt.Errorf(format, args...))
+	b.addFlag(flag)
+}
+
+func (b *build) addFlag(flag string) {
+	if flag != "" && !slices.Contains(b.needs.Flags, flag) {
+		b.needs.Flags = append(b.needs.Flags, flag)
 	}
 }
 
-// check examines the kustomization in dir and those that it includes. It returns
-// an error if kubectl would fail too.
-func (c *checker) check(dir string) error {
-	if dir = filepath.Clean(dir); c.seen[dir] {
-		return nil
+// check examines the kustomization files in dir. It also examines those that
+// they include, to find all the flags that kubectl needs.
+func (b *build) check(dir string) {
+	real, _, err := b.FileSystem.CleanedAbs(dir)
+	if err != nil || b.checked[real] {
+		return
 	}
-	c.seen[dir] = true
-	k, err := readKustomization(dir)
-	if err != nil {
-		return err
-	}
-	if len(k.HelmCharts)+len(k.HelmChartInflationGenerator) > 0 {
-		c.need("--enable-helm", "%s uses a Helm chart", dir)
-	}
-	checkFile := func(name string) {
-		if name != "" && !strings.Contains(name, "\n") && !filepath.IsLocal(name[strings.IndexByte(name, '=')+1:]) {
-			c.need("--load-restrictor=LoadRestrictionsNone", "%s refers to the file %s outside it", dir, name)
+	b.checked[real] = true
+	for _, name := range konfig.RecognizedKustomizationFileNames() {
+		data, err := b.ReadFile(real.Join(name))
+		if err != nil {
+			continue // kustomize cannot read it either
 		}
-	}
-	for _, name := range referencedFiles(k) {
-		if remoteURLPattern.MatchString(name) {
-			c.need("", "%s refers to %s, which is not available locally", dir, name)
-		} else {
-			checkFile(name)
+		k := &types.Kustomization{}
+		if err := k.Unmarshal(data); err != nil {
+			b.err = cmp.Or(b.err, fmt.Errorf("%s: %w", filepath.Join(dir, name), err))
+			return
 		}
-	}
-	for _, name := range slices.Concat(k.Resources,
-		k.Bases, //nolint:staticcheck // deprecated but still in use
-		k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds) {
-		path := filepath.Join(dir, name)
-		info, err := os.Stat(path)
-		switch {
-		case err != nil && (strings.Contains(name, "\n") || repositoryPattern.MatchString(name)):
-			c.need("", "%s refers to %s, which is not available locally", dir, name)
-		case err != nil:
-			return fmt.Errorf("%s refers to %s, which does not exist", dir, name)
-		case !info.IsDir():
-			checkFile(name)
-		default:
-			if err := c.check(path); err != nil {
-				return err
+		k.FixKustomization()
+		if len(k.HelmCharts) > 0 {
+			b.need(helmFlag, "%s uses a Helm chart", dir)
+		}
+		for _, entry := range slices.Concat(k.Resources, k.Components, k.Generators, k.Transformers, k.Validators) {
+			b.checkEntry(dir, real, entry)
+		}
+		for _, path := range outsidePathPattern.FindAllSubmatch(data, -1) {
+			if file := real.Join(string(path[1])); b.Exists(file) && !b.IsDir(file) {
+				b.addFlag(outsideFlag)
 			}
 		}
 	}
-	return nil
 }
 
-// repositoryPattern matches a resource that names a host.
-var repositoryPattern = regexp.MustCompile(`://|^[\w-]+@|^git::|^\w[\w-]*(\.[\w-]+)+[:/]`)
-
-// remoteURLPattern matches a file reference that kustomize would fetch over the
-// network. In a generator, the URL may follow a key, as in key=URL.
-var remoteURLPattern = regexp.MustCompile(`(?i)^([^=]*=)?https?://`)
-
-// referencedFiles returns the files that k reads in addition to its resources,
-// such as patches and generator inputs.
-func referencedFiles(k *types.Kustomization) (names []string) {
-	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) { //nolint:staticcheck // deprecated but still in use
-		names = append(names, p.Path)
+// checkEntry examines an entry that can name a directory. real is dir without
+// symbolic links.
+func (b *build) checkEntry(dir string, real filesys.ConfirmedDir, entry string) {
+	path := real.Join(entry)
+	isInline := strings.ContainsAny(entry, "\n{")
+	switch {
+	// Origin has the parser that decides whether kustomize clones an entry.
+	case !isInline && !b.Exists(path) && hostPattern.MatchString(entry), new(resource.Origin).Append(entry).Repo != "":
+		b.need("", "%s refers to %s, which is not available locally", dir, entry)
+	case b.IsDir(path):
+		b.check(path)
+	case !isInline && !filepath.IsAbs(entry) && !b.Exists(path):
+		b.err = cmp.Or(b.err, fmt.Errorf("%s refers to %s, which does not exist", dir, entry))
 	}
-	for _, p := range k.PatchesStrategicMerge { //nolint:staticcheck // deprecated but still in use
-		names = append(names, string(p)) // a file name or an inline patch
-	}
-	for _, r := range k.Replacements {
-		names = append(names, r.Path)
-	}
-	generators := make([]types.KvPairSources, 0, len(k.ConfigMapGenerator)+len(k.SecretGenerator))
-	for i := range k.ConfigMapGenerator {
-		generators = append(generators, k.ConfigMapGenerator[i].KvPairSources)
-	}
-	for i := range k.SecretGenerator {
-		generators = append(generators, k.SecretGenerator[i].KvPairSources)
-	}
-	for i := range generators {
-		names = append(append(append(names, generators[i].FileSources...), generators[i].EnvSources...),
-			generators[i].EnvSource)
-	}
-	return append(names, k.OpenAPI["path"])
 }
 
-func readKustomization(dir string) (*types.Kustomization, error) {
-	for _, name := range []string{"kustomization.yaml", "kustomization.yml", "Kustomization"} {
-		b, err := os.ReadFile(filepath.Join(dir, name))
-		if os.IsNotExist(err) {
-			continue
-		}
-		k := &types.Kustomization{}
-		if err == nil {
-			err = yaml.Unmarshal(b, k)
-		}
-		return k, err
-	}
-	return nil, fmt.Errorf("%s has no kustomization file", dir)
-}
+// These patterns only improve the advice in errors. hostPattern matches an entry
+// that names a host, and outsidePathPattern a path that leaves the directory.
+var (
+	hostPattern        = regexp.MustCompile(`://|^[\w-]+@|^git::|^\w[\w-]*(\.[\w-]+)+[:/]`)
+	outsidePathPattern = regexp.MustCompile(`(?m)^[^#\n]*?(\.\./[^\s"',\]}]+)`)
+)
