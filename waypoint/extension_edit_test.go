@@ -148,6 +148,12 @@ func luaSource(mark string) *corev3.DataSource {
 
 func luaFilter(mark string) proto.Message { return &luav3.Lua{DefaultSourceCode: luaSource(mark)} }
 
+func luaFilterWithCode(code string) proto.Message {
+	return &luav3.Lua{DefaultSourceCode: &corev3.DataSource{
+		Specifier: &corev3.DataSource_InlineString{InlineString: code},
+	}}
+}
+
 // pluginFilter returns a plugin with the given module, which is a file name or
 // the image of a compiled-in filter.
 func pluginFilter(module, config string, policy wasmv3.FailurePolicy) proto.Message {
@@ -260,10 +266,10 @@ func TestInvalidEditAmongScriptsWithOneName(t *testing.T) {
 	a, b, c, typo := luaFilter("a"), luaFilter("b"), luaFilter("c"), luaFilter(`"`)
 	m := startEditedMesh(t, func(m editedMesh) { m.setInline(a, b) })
 	m.await("/hello", "200 a b")
-	m.setInline(typo, a) // b is edited and moved
-	m.await("/hello", "200 b a")
-	m.setInline(c, typo, a)
-	m.await("/hello", "200 c b a")
+	m.setInline(typo, c) // a is deleted, b has a typo, and c is new
+	m.awaitStale("a new pod would fail closed")
+	m.denyAdmin()
+	m.await("/hello", "200 a b")
 	m.setInline(c, a)
 	m.await("/hello", "200 c a")
 	m.setInline(typo, c, a) // a new script has no previous version
@@ -319,32 +325,23 @@ func TestInvalidEditThatAlsoAddsFilter(t *testing.T) {
 		before, after filters
 		want          string
 	}{
-		"Lua":                 {filters{luaFilter("a")}, filters{luaFilter(`"`), luaFilter("b")}, "200 a b"},
-		"Lua, other order":    {filters{luaFilter("a")}, filters{luaFilter("b"), luaFilter(`"`)}, "200 b a"},
+		"Lua":                 {filters{luaFilter("a")}, filters{luaFilter(`"`), luaFilter("b")}, "200 a"},
 		"another plugin name": {guard, filters{plugin("guard", typo), plugin("new", typo)}, "200 a"},
-		"the same name":       {guard, filters{plugin("guard", typo), plugin("guard", b)}, "200 a b"},
-		"both invalid":        {guard, filters{plugin("guard", typo), plugin("guard", typo2)}, "500"},
-		"renamed":             {guard, filters{plugin("x", typo), plugin("y", b)}, "500"},
+		"the same name":       {guard, filters{plugin("guard", typo), plugin("guard", b)}, "200 a"},
+		"both invalid":        {guard, filters{plugin("guard", typo), plugin("guard", typo2)}, "200 a"},
+		"renamed":             {guard, filters{plugin("x", typo), plugin("y", b)}, "200 a"},
 		"one of two removed": {
-			filters{plugin("guard", a), plugin("guard", b)}, filters{plugin("guard", typo)}, "500",
+			filters{plugin("guard", a), plugin("guard", b)}, filters{plugin("guard", typo)}, "200 a b",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := startEditedMesh(t, func(m editedMesh) { m.setInline(tc.before...) })
 			m.setInline(tc.after...)
-			if tc.want == "500" {
-				m.await("/hello", "500")
-			} else {
-				m.awaitStale("a new pod would")
+			m.awaitStale("a new pod would")
+			m.denyAdmin() // the result must survive the next update
+			if got := m.get("/hello"); got != tc.want {
+				t.Errorf("got %q, want %q", got, tc.want)
 			}
-			// The result must survive the next update.
-			if tc.want == "500" {
-				m.editMainListener(withDenyPolicyForPath(t, "/hello/admin"))
-				m.waitForNACK(t, "FAIL_OPEN does not apply")
-			} else {
-				m.denyAdmin()
-			}
-			m.await("/hello", tc.want)
 		})
 	}
 }

@@ -21,8 +21,8 @@ import (
 type compileCache struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
-	// loadedExtensions holds, by ECDS name, the newest version of each HTTP
-	// filter that has finished loading.
+	// loadedExtensions holds, by ECDS name, the newest version of each
+	// extension that can run. It serves a chain that has none of its own.
 	loadedExtensions map[string]*filterVersion
 	// internalListeners of the last compilation.
 	prevListeners map[string]resolvedInternalListener
