@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"runtime/debug"
 	"slices"
@@ -225,8 +226,8 @@ func (b *requestBody) pump() {
 		// A panic in a body filter must not crash the process or make the body
 		// look complete.
 		if p := recover(); p != nil {
-			e.fwd.proxy.Logger.Error("filter panicked while processing a request body", "panic", p, "stack",
-				string(debug.Stack()))
+			e.fwd.proxy.Logger.Error("filter panicked while processing a request body",
+				"panic", e.x.Seen.Redact(fmt.Sprint(p), e.ReceivedHeaders()), "stack", string(debug.Stack()))
 			e.downstream.Reset(message.InternalError)
 			b.relay.fail(message.InternalError)
 		}

@@ -79,6 +79,7 @@ func (e *exchange) diagnoseFailure() {
 		Err:                 t.err,
 		Request:             &e.fwd.req,
 		Received:            e.ReceivedHeaders(),
+		Seen:                e.x.Seen,
 		Routes:              e.hcm.Routes,
 		Route:               e.fwd.route,
 		Cluster:             e.fwd.cluster,

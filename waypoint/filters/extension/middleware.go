@@ -89,6 +89,7 @@ type call struct {
 
 // Request implements [filter.HTTPFilter].
 func (m *middleware) Request(x *filter.Exchange) filter.Action {
+	x.Remember(x.Request)
 	c := &call{
 		middleware:      m,
 		exchange:        x,
@@ -277,6 +278,7 @@ func (m *middleware) Response(x *filter.Exchange) {
 		return
 	}
 	c.responseHandled = true
+	x.Remember(x.Response)
 	if c.deliverResponse() {
 		// Headers that the middleware set before it called next are added to
 		// the upstream's, as with httputil.ReverseProxy.
@@ -332,6 +334,6 @@ func (c *call) runMiddlewareToCompletion() {
 	c.resume()
 	c.ctx.cancel()
 	if c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler() {
-		c.middleware.logPanic(c.recoveredPanic, c.exchange.Request)
+		c.middleware.logPanic(c.recoveredPanic, c.exchange)
 	}
 }

@@ -82,6 +82,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 		}
 	}
 	if t := a.body.Trailer(); t != nil {
+		c.exchange.Seen.AddTrailers(t)
 		for name, value := range t.Lines {
 			w.Header().Add(http.TrailerPrefix+c.middleware.nameCache.canonical(name), value)
 		}

@@ -310,6 +310,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	se := f.startSession(s, x)
+	x.Remember(x.Request)
 	action := se.sendAndApply(dirRequest, x.Request)
 	if action == filter.Continue && !se.isStopped() {
 		f.Outages.RecordCall("the external processor", se.clusterName(), false, nil)
@@ -336,6 +337,7 @@ func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
 // processor and applies the processor's changes.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if se, ok := x.PrivateData(f).(*session); ok && !se.isStopped() {
+		x.Remember(x.Response)
 		se.sendAndApply(dirResponse, x.Response)
 	}
 }

@@ -49,6 +49,7 @@ func (in *invocation) detachFromRequest() {
 		Request:   &message.Head{},
 		Record:    new(*x.Record),
 		State:     x.State.Clone(),
+		Seen:      x.Seen,
 	}
 	clone.Request.CopyFrom(x.Request)
 	x.Metadata.Namespaces(func(name string, s *structpb.Struct) bool {

@@ -150,5 +150,6 @@ func (in *invocation) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
 	if trailers == nil || trailers.Len() == 0 {
 		return t.Return(vm.Value{})
 	}
+	in.exchange.Seen.AddTrailers(trailers)
 	return in.pushObject(t, headersClass, &headerView{call: in, trailers: trailers})
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"log/slog"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/tetratelabs/wazero"
@@ -224,7 +225,9 @@ func logMessage(in *moduleInstance, a []uint64) abiStatus {
 	if level >= uint64(len(logLevels)) {
 		return statusBadArgument
 	}
-	if in.plugin.log.Enabled(in, logLevels[level]) {
+	if level == uint64(len(logLevels)-1) { // critical
+		_, _ = outputWriter{in, logLevels[level]}.Write(append(slices.Clip(text), '\n'))
+	} else if in.plugin.log.Enabled(in, logLevels[level]) {
 		in.plugin.log.Log(in, logLevels[level], "wasm log: "+string(text))
 	}
 	return statusOK

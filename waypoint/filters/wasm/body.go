@@ -215,6 +215,7 @@ func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
 	}()
 	hasTrailers := last && b.trailers.Len() > 0
 	if last {
+		s.exchange.Seen.AddTrailers(b.trailers)
 		d.trailers = b.trailers // the plugin may add trailers
 	}
 	paused, err := s.invokeHTTP(b.httpDirection,

@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -131,6 +132,9 @@ type moduleInstance struct {
 	// stopTicker is closed when the plugin changes its tick period. It is nil
 	// if the plugin has no timer.
 	stopTicker chan struct{}
+	// output holds what the running callback has printed; see output.go.
+	output      []heldOutput
+	outputBytes int
 }
 
 type moduleInstanceContextKey struct{}
@@ -173,7 +177,7 @@ func (in *moduleInstance) instantiateModule() error {
 	in.isStartingUp = true
 	in.copyQuota = maxStartupCopyBytes
 	mod, err := in.plugin.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linearMemory),
-		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig().WithRandSource(pluginRandomReader{in}))
+		in.plugin.module.compiledModule, in.plugin.newWazeroModuleConfig(in).WithRandSource(pluginRandomReader{in}))
 	if err != nil {
 		return in.describeError(err)
 	}
@@ -340,9 +344,15 @@ func (in *moduleInstance) invoke(s *streamContext, e pluginCallback, args ...uin
 	in.currentStream = s
 	copy(in.callbackArgsBuf[:], args)
 	err := f.CallWithStack(in, in.callbackArgsBuf[:])
-	in.currentStream = nil
+	in.currentStream = cmp.Or(in.currentStream, s) // the plugin can switch to the root context
+	if len(in.output) > 0 {
+		in.flushOutput(err != nil)
+	}
 	if err != nil {
 		err = in.describeError(err)
+	}
+	in.currentStream = nil
+	if err != nil {
 		in.exceededResourceLimit.Store(isLimitError(err))
 		in.terminate()
 		return 0, err
@@ -360,6 +370,7 @@ func (in *moduleInstance) describeError(err error) error {
 		return memErr
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
+	text = in.redact(text)
 	if in.cpuBudgetGlobal == nil {
 		return errors.New(text)
 	}

@@ -98,26 +98,13 @@ func configBytes(a *anypb.Any) ([]byte, error) {
 	return a.GetValue(), nil
 }
 
-func (p *configuredPlugin) newWazeroModuleConfig() wazero.ModuleConfig {
+func (p *configuredPlugin) newWazeroModuleConfig(in *moduleInstance) wazero.ModuleConfig {
 	c := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithSysWalltime().WithSysNanotime().
-		WithStdout(&logWriter{p.log, slog.LevelInfo}).WithStderr(&logWriter{p.log, slog.LevelError})
+		WithStdout(outputWriter{in, slog.LevelInfo}).WithStderr(outputWriter{in, slog.LevelError})
 	for key, value := range p.environment {
 		c = c.WithEnv(key, value)
 	}
 	return c
-}
-
-// A logWriter writes a plugin's standard output or standard error to the log.
-type logWriter struct {
-	log   *slog.Logger
-	level slog.Level
-}
-
-func (l *logWriter) Write(b []byte) (int, error) {
-	if text := strings.TrimRight(string(b), "\n"); text != "" {
-		l.log.Log(nil, l.level, "wasm log: "+text) //nolint:staticcheck // our handlers do not use the context
-	}
-	return len(b), nil
 }
 
 // acquireInstance returns a locked instance, preferably an idle one. If all

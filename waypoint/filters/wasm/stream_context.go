@@ -159,6 +159,7 @@ func (s *streamContext) invokeHTTP(
 // message, it waits until the plugin resumes or ends it.
 func (s *streamContext) processHeaders(direction int, h *message.Head) error {
 	d := &s.stateByDirection[direction]
+	s.exchange.Remember(h)
 	d.head = h
 	d.resumedByPlugin = false
 	paused, err := s.invokeHTTP(direction, httpCallbacks[direction].head, countHeaders(h),
