@@ -222,9 +222,6 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 	}
 	for source, set := range sources {
 		for name, tc := range edits {
-			if source == "ECDS" && name == "Lua without a source" {
-				continue // the whole resource is rejected, so the compiler never sees it
-			}
 			t.Run(source+"/"+name, func(t *testing.T) {
 				m := startEditedMesh(t, func(m editedMesh) { set(m, tc.first) })
 				m.await("/hello", tc.wantFirst)
@@ -248,6 +245,27 @@ func TestInvalidEditKeepsRunningExtension(t *testing.T) {
 				m.awaitStale()
 			})
 		}
+	}
+}
+
+// One edit can change both a listener and an ECDS resource.
+func TestInvalidDiscoveredEditKeepsOtherScripts(t *testing.T) {
+	setOther := func(m editedMesh, mark string) {
+		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f.GetName() == "other" })
+			h.HttpFilters = slices.Insert(h.HttpFilters, 0, httpFilter(t, "other", luaFilter(mark)))
+		}))
+	}
+	m := startEditedMesh(t, func(m editedMesh) {
+		m.setDiscovered(luaFilter("a"))
+		setOther(m, "b")
+	})
+	m.setDiscovered(&luav3.Lua{DefaultSourceCode: &corev3.DataSource{}})
+	m.awaitStale("a new pod would fail closed")
+	setOther(m, "c")
+	m.denyAdmin()
+	if got := m.get("/hello"); got != "200 a b" {
+		t.Errorf("got %q, want both previous scripts", got)
 	}
 }
 

@@ -134,7 +134,12 @@ func (va *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Reso
 		r = Resource{Serialized: bytes.Join(r.Fields, nil)}
 	}
 	ec := &errorCollector{needsWalk: va.needsWalk}
-	ec.onExtension = func(a *anypb.Any) bool { return va.checkExtension(ec, a) }
+	ec.onExtension = func(a *anypb.Any) bool {
+		// The compiler validates the edit of an extension. Rejecting it here would
+		// keep its old version next to the new versions of other extensions.
+		isEdit := typeURL == TypeExtension && old.Serialized != nil
+		return (isEdit && isExtensionType(messageNameFromURL(a.GetTypeUrl()))) || va.checkExtension(ec, a)
+	}
 	var err error
 	switch typeURL {
 	case TypeListener:
