@@ -3,6 +3,7 @@
 // remove a statement, or remove the early return after a failed check.
 //
 //	make mutants SEED=7 ARGS='-n 100 -in datapath' | tee survivors
+//	make mutants ARGS='-alone -in waypoint/config -files lastgood_'
 //	make mutants ARGS='-again $PWD/survivors'
 //
 // Each seed selects a different sample of mutations. The source files are not
@@ -54,6 +55,7 @@ type commandFlags struct {
 	mutationSampleSize, parallelJobs        int
 	packageGroupNames, survivingMutantsFile string
 	shortTestsOnly                          bool
+	files                                   regexp.Regexp
 }
 
 func main() {
@@ -64,6 +66,7 @@ func main() {
 	flag.IntVar(&o.parallelJobs, "j", runtime.NumCPU(), "number of mutants to test in parallel")
 	flag.StringVar(&o.packageGroupNames, "in", "authorization,datapath,commands",
 		"comma-separated package directories or groups of packages to mutate")
+	flag.TextVar(&o.files, "files", regexp.MustCompile(""), "mutate only the files whose path matches this `regexp`")
 	flag.BoolVar(&o.shortTestsOnly, "alone", false,
 		"run only the short tests of the mutated package, which is faster but catches less")
 	flag.StringVar(&o.survivingMutantsFile, "again", "",
@@ -119,7 +122,9 @@ func (m *goModule) sampleMutations(dirs []string, o commandFlags) (sample []muta
 			return nil, err
 		}
 		for _, f := range s.files {
-			mutations = append(mutations, listMutations(f)...)
+			if o.files.MatchString(f.name) {
+				mutations = append(mutations, listMutations(f)...)
+			}
 		}
 	}
 	rng := rand.New(rand.NewPCG(o.seed, 1)) // the sample must be reproducible
