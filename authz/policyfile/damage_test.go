@@ -149,6 +149,7 @@ func TestReloadTellsDamageFromEdits(t *testing.T) {
 		{name: "comment", file: "deny.yaml", text: "# none\n", wantErr: "is empty"},
 		{name: "invalid YAML", file: "deny.yaml", text: "a: [\n", wantErr: "deny.yaml: yaml:"},
 		{name: "zeros", file: "deny.yaml", text: "\x00\x00\x00\x00", wantErr: "deny.yaml"},
+		{name: "cut UTF-16", file: "deny.yaml", text: "\xff\xfea\x00p", wantErr: "deny.yaml"},
 		{name: "error page", file: "deny.yaml", text: "404 Not Found\n", wantErr: "not a Kubernetes object"},
 		{name: "cut in a value", file: "deny.yaml", text: deny[:strings.Index(deny, "min")], wantErr: "cut short"},
 		{name: "renamed and empty", file: "new.yaml", deleteDeny: true, wantErr: "new.yaml: the file is empty"},
@@ -188,6 +189,16 @@ func TestPolicyAddedByReloadIsProtected(t *testing.T) {
 		if w.Err() == nil || allowsAdmin(w.Watcher) {
 			t.Errorf("Err() = %v and /admin allowed = %v, want an error and a denial", w.Err(), allowsAdmin(w.Watcher))
 		}
+	})
+}
+
+func TestUnrelatedFileCanBeRenamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := watchFiles(t, denyYAML("deny"))
+		w.write("a.json", `{"port": 80}`)
+		delete(w.files, "a.json")
+		w.write("b.json", `{"port": 80}`)
+		testutil.NoError(t, w.Err())
 	})
 }
 

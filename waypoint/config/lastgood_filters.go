@@ -72,7 +72,8 @@ func (l *filterList) addsNoNameTo(old *filterList) bool {
 }
 
 // withVersions returns a copy of l in which each ECDS filter that does not run
-// is replaced by its entry in loaded. It returns nil if there is no such entry.
+// is replaced by its entry in loaded. It returns nil if there is no such entry,
+// or if another plugin is still loading.
 func (l *filterList) withVersions(loaded map[string]*filterVersion) *filterList {
 	out := &filterList{slices.Clone(l.versions)}
 	for i, v := range l.versions {
@@ -81,8 +82,7 @@ func (l *filterList) withVersions(loaded map[string]*filterVersion) *filterList 
 			out.versions[i].disabled = v.disabled
 		}
 	}
-	if slices.Equal(out.versions, l.versions) || out.has((*filterVersion).failsClosed) ||
-		out.has((*filterVersion).isLoading) {
+	if slices.Equal(out.versions, l.versions) || out.has((*filterVersion).isLoading) {
 		return nil
 	}
 	return out

@@ -262,6 +262,18 @@ func TestBuildReportsMistakes(t *testing.T) {
 	}
 }
 
+func TestBuildPrintsNoWarnings(t *testing.T) {
+	stderr := os.Stderr
+	defer func() { os.Stderr = stderr }()
+	os.Stderr = testutil.Must(os.Create(filepath.Join(t.TempDir(), "stderr")))
+	defer func() { _ = os.Stderr.Close() }()
+	_, err := Build(writeTempFiles(t, map[string]string{"kustomization.yaml": "commonLabels: {a: b}"}))
+	testutil.NoError(t, err)
+	if text := testutil.Must(os.ReadFile(os.Stderr.Name())); len(text) > 0 {
+		t.Errorf("Build() printed %q, want nothing", text)
+	}
+}
+
 func TestBuildRunsInlineGenerator(t *testing.T) {
 	out, err := Build(writeTempFiles(t, map[string]string{
 		"kustomization.yaml": fmt.Sprintf("generators: [%q]", pluginHeader+"kind: ConfigMapGenerator\nliterals: [a=http://b]"),

@@ -48,7 +48,6 @@ func Build(dir string) (output []byte, err error) {
 			err = fmt.Errorf("kustomize crashed on %s: %v", dir, cause)
 		}
 	}()
-	b.check(dir)
 	options := krusty.MakeDefaultOptions()            // no plugins and no Helm
 	options.Reorder = krusty.ReorderOptionUnspecified // as in kubectl; otherwise sortOptions logs a warning
 	objects, err := krusty.MakeKustomizer(options).Run(b, root)
