@@ -58,9 +58,10 @@ func luaFailures(all map[string]extensionFailure) {
 }
 
 func wasmFailures(all map[string]extensionFailure) {
+	policies := []wasmv3.FailurePolicy{wasmv3.FailurePolicy_FAIL_CLOSED, wasmv3.FailurePolicy_FAIL_OPEN}
 	// See quote.wat for the letters.
 	for _, config := range []string{"q1t", "q2e", "qct", "qco", "s2t", "sct", "b1t", "bct", "l2t"} {
-		for _, policy := range []wasmv3.FailurePolicy{wasmv3.FailurePolicy_FAIL_CLOSED, wasmv3.FailurePolicy_FAIL_OPEN} {
+		for _, policy := range policies {
 			all["Wasm "+config+", "+policy.String()] = extensionFailure{
 				filters: []proto.Message{pluginFilter("wat/quote.wasm", config, policy)},
 				want:    "wasm log: panic: (redacted)",
@@ -212,7 +213,8 @@ func TestExtensionsOwnLogLinesAreUnchanged(t *testing.T) {
 		"Wasm, logging": pluginFilter("wat/quote.wasm", "qc-", wasmv3.FailurePolicy_FAIL_CLOSED),
 	} {
 		t.Run(name, func(t *testing.T) {
-			logOfRequest(t, extensionFailure{filters: []proto.Message{filter}, want: secretMarker}, rand.New(rand.NewPCG(1, 1)))
+			f := extensionFailure{filters: []proto.Message{filter}, want: secretMarker}
+			logOfRequest(t, f, rand.New(rand.NewPCG(1, 1)))
 		})
 	}
 }

@@ -162,7 +162,8 @@ func TestBuildStaysLocal(t *testing.T) {
 			}
 			files[dir+"policy.yaml"] = policyYAML
 			err := w.build(t, writeTempFiles(t, files), files)
-			if _, ok := errors.AsType[*manifest.BuildError](err); !ok && i >= fields && strings.HasPrefix(address, "http") {
+			isDownload := i >= fields && strings.HasSuffix(address, ".yaml")
+			if _, ok := errors.AsType[*manifest.BuildError](err); !ok && isDownload {
 				t.Errorf("Build() of %q: error = %v, want a BuildError", files, err)
 			}
 		}
