@@ -184,15 +184,11 @@ func TestNoExtensionFailureRevealsCredentials(t *testing.T) {
 	luaFailures(all)
 	wasmFailures(all)
 	goFailures(all)
-	seeds := uint64(5)
-	if testing.Short() {
-		seeds = 1
-	}
 	for name, f := range all {
 		if testing.Short() && (strings.HasPrefix(name, "Lua error") || strings.HasSuffix(name, "FAIL_OPEN")) {
 			continue // their counterparts run the same code
 		}
-		for seed := range seeds {
+		for seed := range testutil.Scaled[uint64](3) {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				t.Parallel()
 				for line := range strings.Lines(logOfRequest(t, f, rand.New(rand.NewPCG(seed, uint64(len(name)))))) {

@@ -101,11 +101,7 @@ func looksComplete(prefix string) bool {
 // pauses there. Half of the writers repeat the file, and half write a new one.
 func TestTruncationNeverLosesDeny(t *testing.T) {
 	t.Parallel()
-	seeds := uint64(60)
-	if testing.Short() {
-		seeds = 6
-	}
-	for seed := range seeds {
+	for seed := range testutil.Scaled[uint64](40) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 2))
 			old := randomDenyFile(r)

@@ -143,12 +143,8 @@ func TestBuildStaysLocal(t *testing.T) {
 	addresses := []string{
 		"http://%s/a.yaml", "HTTP://%s/a.yaml", "https://%s/org/repo//dir?ref=v1", "ssh://git@%s/org/repo", "git@%s/org/repo",
 	}
-	rounds := 10
-	if testing.Short() {
-		rounds = 1
-	}
 	r := rand.New(rand.NewPCG(1, 4))
-	for round := range rounds {
+	for round := range testutil.Scaled(10) {
 		for i, input := range inputs {
 			address := fmt.Sprintf(addresses[r.IntN(min(2+3*round, len(addresses)))], w.address)
 			files := map[string]string{}
