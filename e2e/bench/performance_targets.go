@@ -65,6 +65,7 @@ func PerformanceTargets() []PerformanceTarget {
 		envoyTarget("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
 		envoyTarget("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
 		envoyTarget("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
+		envoyTarget("CPU per request with TLS origination inside a tunnel", ScenarioTLSOrigination, printedCPU, 0.5),
 		envoyTarget("CPU per request with a repeated RS256 token", ScenarioJWT, printedCPU, 1.0/5),
 		{
 			Description:   "Extra CPU per request with 10,000 policies instead of 1",

@@ -68,6 +68,7 @@ type Server struct {
 
 	requestCount, tunnelCount, connCount atomic.Int64
 	firstUnexpectedRequestErr            atomic.Pointer[error]
+	applicationTLS                       atomic.Pointer[tls.Config] // nil for plaintext
 	requiredHeader                       atomic.Pointer[[]byte]
 	service                              atomic.Pointer[string]
 }
@@ -148,6 +149,10 @@ func (s *Server) serveConnect(st *h2.Stream) {
 		return
 	}
 	s.tunnelCount.Add(1)
+	if config := s.applicationTLS.Load(); config != nil {
+		s.serveTLS(st, config)
+		return
+	}
 	s.serveTunnel(st)
 }
 

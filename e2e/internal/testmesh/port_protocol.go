@@ -94,3 +94,22 @@ func (r *XDSResources) ConvertToEastWestGateway() {
 		}
 	})
 }
+
+// OriginateTLS makes the waypoint use TLS to the service's pod inside the tunnel,
+// like a DestinationRule with the mode SIMPLE. It trusts the mesh's CA.
+func (r *XDSResources) OriginateTLS() {
+	for _, c := range r.Clusters {
+		if c["type"] != "EDS" {
+			continue
+		}
+		tunnel := c["transport_socket"].(jsonObject)["typed_config"].(jsonObject)
+		tunnel["transport_socket"] = jsonObject{"name": "tls", "typed_config": jsonObject{
+			"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+			"sni":   "helloworld",
+			"common_tls_context": jsonObject{
+				"tls_params":                           jsonObject{"tls_maximum_protocol_version": "TLSv1_3"},
+				"validation_context_sds_secret_config": jsonObject{"name": "ROOTCA"},
+			},
+		}}
+	}
+}
