@@ -35,7 +35,7 @@ type http2FloodTestCase struct {
 	// seen when it closes the connection, according to its GOAWAY. maxRequests
 	// is the number of those streams that may have reached the pod.
 	//
-	// Streams beyond the limit of 100 concurrent streams immediately get
+	// Streams beyond the limit on concurrent streams immediately get
 	// REFUSED_STREAM. A well-behaved client may open such streams, so they
 	// count toward the limit on control frames (1,000) rather than the limit on
 	// resets (500).

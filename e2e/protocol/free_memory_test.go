@@ -205,7 +205,7 @@ func TestBurstOfLongPolls(t *testing.T) {
 			pod := newStartFuncForLongPollPod(t, &settled, release)
 			e := startEnvWithPortProtocol(t, waypointUnderTest(t), testmesh.HTTP2, pod,
 				allowSlowConnects, tc.memory)
-			clients := make([]*http.Client, tc.polls/88) // below the limit of 100 streams
+			clients := make([]*http.Client, tc.polls/88) // below the stream limit
 			for k := range clients {
 				clients[k] = e.newClient(fmt.Sprint("heavy", k%4), true)
 				testutil.NoError(t, postOK(t.Context(), clients[k], "/", nil))
