@@ -240,6 +240,10 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			var log bytes.Buffer
 			c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
+			var decisions []grpcauthz.Decision
+			c.o.OnDecision = func(_ context.Context, _ string, d grpcauthz.Decision) {
+				decisions = append(decisions, d)
+			}
 			served := false
 			_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{rules: [{}]}`))(c.ctx, nil,
 				&grpc.UnaryServerInfo{FullMethod: cartAddMethod}, func(context.Context, any) (any, error) {
@@ -248,6 +252,10 @@ func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 				})
 			if served != (c.wantReason == "") || served != (err == nil) {
 				t.Fatalf("served = %t with error %v, want served = %v", served, err, c.wantReason == "")
+			}
+			if len(decisions) != 1 || decisions[0].Allowed != served ||
+				!strings.Contains(decisions[0].Reason, c.wantReason) {
+				t.Errorf("decisions = %+v, want one with the reason %q", decisions, c.wantReason)
 			}
 			if err != nil && (status.Code(err) != codes.PermissionDenied ||
 				status.Convert(err).Message() != "RBAC: access denied" ||
