@@ -135,6 +135,8 @@ func TestTruncationNeverLosesDeny(t *testing.T) {
 
 func TestReloadTellsDamageFromEdits(t *testing.T) {
 	deny := denyYAML("deny")
+	typedList := "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicyList\n" +
+		"items: [{metadata: {name: deny, namespace: shop}, spec: {action: DENY, rules: [{}]}}]\n"
 	for _, c := range []struct {
 		name, file, text string
 		deleteDeny       bool
@@ -148,6 +150,8 @@ func TestReloadTellsDamageFromEdits(t *testing.T) {
 		{name: "cut UTF-16", file: "deny.yaml", text: "\xff\xfea\x00p", wantErr: "deny.yaml"},
 		{name: "error page", file: "deny.yaml", text: "404 Not Found\n", wantErr: "not a Kubernetes object"},
 		{name: "cut in a value", file: "deny.yaml", text: deny[:strings.Index(deny, "min")], wantErr: "cut short"},
+		{name: "cut before the action", file: "deny.yaml", text: strings.TrimSuffix(deny, "  action: DENY\n"), wantErr: "cut short"},
+		{name: "cut before the spec", file: "deny.yaml", text: deny[:strings.Index(deny, "spec")], wantErr: "cut short"},
 		{name: "renamed and empty", file: "new.yaml", deleteDeny: true, wantErr: "new.yaml: the file is empty"},
 		{name: "new partial policy", file: "new.yaml", text: deny[:30], wantErr: "cut short"},
 		{name: "new invalid YAML", file: "new.yaml", text: "a: [\n", wantErr: "new.yaml: yaml:"},
@@ -155,7 +159,8 @@ func TestReloadTellsDamageFromEdits(t *testing.T) {
 		{name: "deleted", file: "allow.yaml", text: allowAllYAML, deleteDeny: true, wantAllowed: true},
 		{name: "only a Service left", file: "deny.yaml", text: serviceYAML, wantAllowed: true},
 		{name: "empty list", file: "deny.yaml", text: "apiVersion: v1\nkind: List\nitems: []\n", wantAllowed: true},
-		{name: "last line removed", file: "deny.yaml", text: strings.TrimSuffix(deny, "  action: DENY\n"), wantAllowed: true},
+		{name: "action changed", file: "deny.yaml", text: strings.Replace(deny, "DENY", "ALLOW", 1), wantAllowed: true},
+		{name: "typed list", file: "deny.yaml", text: typedList},
 		{name: "last newline removed", file: "deny.yaml", text: strings.TrimSpace(deny)},
 		{name: "new unrelated file", file: "settings.json", text: `{"port": 80}`},
 		{name: "new empty file", file: "new.yaml"},
@@ -188,6 +193,35 @@ func TestPolicyAddedByReloadIsProtected(t *testing.T) {
 	})
 }
 
+func TestEndOfFileCanBeRemoved(t *testing.T) {
+	const rule = "  - to: [{operation: {paths: [/admin]}}]\n"
+	head, _, _ := strings.Cut(denyYAML("first"), "  rules:")
+	kept := head + "  action: DENY\n  rules:\n  - to: [{operation: {paths: [/other]}}]\n"
+	for _, removed := range []string{rule, "---\n" + denyYAML("second")} {
+		synctest.Test(t, func(t *testing.T) {
+			w := watchFiles(t, kept+removed)
+			w.write("deny.yaml", kept)
+			if w.Err() != nil || !allowsAdmin(w.Watcher) {
+				t.Errorf("without %q, Err() = %v and /admin allowed = %v, want the edit applied", removed, w.Err(), allowsAdmin(w.Watcher))
+			}
+		})
+	}
+}
+
+// Other objects decide which policies apply.
+func TestDamagedMeshConfigKeepsDeny(t *testing.T) {
+	const mesh = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata: {mesh: 'rootNamespace: root'}\n"
+	synctest.Test(t, func(t *testing.T) {
+		w := watchFiles(t, strings.Replace(denyYAML("deny"), "shop", "root", 1))
+		w.write("mesh.yaml", mesh)
+		for n := range strings.Index(mesh, "\ndata") {
+			if w.write("mesh.yaml", mesh[:n]); allowsAdmin(w.Watcher) {
+				t.Fatalf("/admin is allowed after the file was cut to %q", mesh[:n])
+			}
+		}
+	})
+}
+
 func TestUnrelatedFileCanBeRenamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFiles(t, denyYAML("deny"))
@@ -200,7 +234,12 @@ func TestUnrelatedFileCanBeRenamed(t *testing.T) {
 
 // A server that restarts has no previous version of a file.
 func TestLoadRejectsOnlyPartialPolicies(t *testing.T) {
-	for text, wantErr := range map[string]bool{denyYAML("deny")[:30]: true, "port: 80\n": false, "a: {{ .b }} c\n": false} {
+	for text, wantErr := range map[string]bool{
+		denyYAML("deny")[:30]: true,
+		"port: 80\n":          false,
+		"a: {{ .b }} c\n":     false,
+		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nspec: {}\n": false,
+	} {
 		files := fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "b.yaml": {Data: []byte(text)}}
 		if _, err := (policyfile.Options{FS: files}).Load("."); (err != nil) != wantErr {
 			t.Errorf("Load() with %q: error = %v, want an error: %v", text, err, wantErr)
