@@ -321,3 +321,16 @@ func TestBuildIgnoresReplacedTransport(t *testing.T) {
 		t.Error("Build() did not restore http.DefaultTransport")
 	}
 }
+
+// A package with Go filters can replace http.DefaultTransport before this one is
+// initialized.
+func TestGuardAcceptsAnyTransport(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	for _, rt := range []http.RoundTripper{&http.Transport{}, struct{ http.RoundTripper }{}} {
+		client := http.Client{Transport: guard(rt)}
+		resp, err := client.Get(server.URL)
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
+	}
+}

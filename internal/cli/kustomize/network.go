@@ -16,20 +16,30 @@ import (
 // as before.
 
 var (
-	guardedTransport = http.DefaultTransport.(*http.Transport)
+	// The hook is installed before any goroutine can use the transport.
+	guardedTransport = guard(http.DefaultTransport)
 	running          atomic.Pointer[build] // nil between builds
 )
 
-// The hook is installed before any goroutine can use the transport.
-func init() {
-	proxy := guardedTransport.Proxy
-	guardedTransport.Proxy = func(r *http.Request) (*url.URL, error) {
+// guard makes rt reject kustomize's requests. If a program has already replaced
+// the default transport with another type, guard returns a new transport.
+func guard(rt http.RoundTripper) *http.Transport {
+	t, ok := rt.(*http.Transport)
+	if !ok {
+		t = new(http.Transport)
+	}
+	proxy := t.Proxy
+	if proxy == nil {
+		proxy = http.ProxyURL(nil)
+	}
+	t.Proxy = func(r *http.Request) (*url.URL, error) {
 		if b := running.Load(); b != nil && calledByKustomize() {
 			b.need("", "%s refers to %s, which is not available locally", b.dir, r.URL.Redacted())
 			return nil, errors.New("the network is not available")
 		}
 		return proxy(r)
 	}
+	return t
 }
 
 func calledByKustomize() bool {
