@@ -20,7 +20,7 @@ func newFilterList(versions []*filterVersion) *filterList {
 	l := &filterList{slices.Clone(versions)}
 	for i, v := range versions {
 		if !v.isExtension {
-			l.versions[i] = &filterVersion{name: v.name} // policies can be large
+			l.versions[i] = &filterVersion{name: v.name, isGuard: v.isGuard} // policies can be large
 		}
 	}
 	return l
@@ -105,12 +105,18 @@ func splitExtensions(versions []*filterVersion) (extensions, others []*filterVer
 // placeIn returns next with its extensions replaced by those of l. They keep
 // their order, and their side of every filter that both lists have. Their side
 // of a new filter, such as a Service's first policy, follows from where next has
-// extensions. placeIn returns an error if that leaves any doubt.
+// extensions. placeIn returns an error if that leaves any doubt, or if next
+// lacks a guard, whose check may have moved to an extension that does not run.
 func (l *filterList) placeIn(next []*filterVersion) ([]*filterVersion, error) {
 	old, oldOthers, oldPositions := splitExtensions(l.versions)
 	edited, others, positions := splitExtensions(next)
 	if slices.ContainsFunc(others, func(v *filterVersion) bool { return l.hasExtension(v.name) }) {
 		return nil, errors.New("another filter has the name of an extension")
+	}
+	for _, old := range oldOthers {
+		if old.isGuard && !slices.ContainsFunc(others, func(v *filterVersion) bool { return v.name == old.name }) {
+			return nil, fmt.Errorf("filter %q was removed, and an extension may have replaced it", old.name)
+		}
 	}
 	sameName := func(a, b *filterVersion) bool { return a.name == b.name }
 	sameNames := slices.EqualFunc(old, edited, sameName)
