@@ -309,8 +309,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if s == nil || s.processingMode.isProcessingDisabled() {
 		return filter.Continue
 	}
-	se := f.startSession(s, x)
 	x.Remember(x.Request)
+	se := f.startSession(s, x)
 	action := se.sendAndApply(dirRequest, x.Request)
 	if action == filter.Continue && !se.isStopped() {
 		f.Outages.RecordCall("the external processor", se.clusterName(), false, nil)

@@ -20,6 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
@@ -309,5 +310,22 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	}
 	if f.Request(x) != filter.Continue {
 		t.Errorf("the request does not go on: %+v", x.TakeReply())
+	}
+}
+
+// The processor's error can quote a trailer that it was sent.
+func TestTrailersAreRedacted(t *testing.T) {
+	p := &fakeProcessor{responseScript: []string{continueResponse, `{"request_body":{}}`, "not JSON"}}
+	f := p.startFilter(t, `,"processing_mode":{"request_body_mode":"BUFFERED","request_trailer_mode":"SEND"}`)
+	x := New("POST", "/")
+	callbacks := GetFakeCallbacks(x)
+	callbacks.Body = []byte("hello")
+	callbacks.Trailers = &header.Fields{}
+	callbacks.Trailers.Append("x-signature", "secret-value")
+	f.Request(x)
+	f.(filter.RequestEndObserver).Finish(x)
+	callbacks.EndRequest()
+	if got, want := x.Redact("bad secret-value"), "bad (redacted)"; got != want {
+		t.Errorf("Redact() = %q, want %q", got, want)
 	}
 }

@@ -149,6 +149,7 @@ func (se *session) bodyRequest(s httpDirection, b []byte, end bool) *procRequest
 }
 
 func (se *session) trailersRequest(s httpDirection, t *header.Fields) *procRequest {
+	se.seen.AddTrailers(t)
 	q := se.newRequest(s)
 	part := &servicev3.HttpTrailers{Trailers: se.parentFilter.headerMap(callout.HeaderView{Fields: t})}
 	if s == dirRequest {

@@ -41,6 +41,7 @@ type (
 type session struct {
 	parentFilter *httpFilter
 	*routeOverridableSettings
+	seen *filter.Redactor // exchange.Seen, for other goroutines
 	// exchange and mode may be used only on the request's goroutine.
 	exchange *filter.Exchange
 	// mode is the configured mode, unless the processor has overridden it.
@@ -119,6 +120,7 @@ func newProcessorSession(f *httpFilter, s *routeOverridableSettings, x *filter.E
 	se := &session{
 		parentFilter:             f,
 		routeOverridableSettings: s,
+		seen:                     x.Seen,
 		exchange:                 x,
 		mode:                     s.processingMode,
 		protocolConfig: &servicev3.ProtocolConfiguration{
