@@ -22,8 +22,8 @@ var headersCoalescedByEnvoy = []string{
 // OneLine reports whether Envoy coalesces the named header. A coalesced header
 // that is sent twice, with the values "a" and "b", becomes the single value
 // "a,b". A policy allows a request with such a header only if "a,b" also
-// matches the policy. See "Differences from Envoy" in the package
-// documentation.
+// matches the policy. See "Differences from Envoy" in the documentation
+// of [Clause].
 func OneLine(name string) bool {
 	return slices.Contains(headersCoalescedByEnvoy, strings.ToLower(name))
 }

@@ -50,9 +50,11 @@ func (mt *meshTest) testPolicyToolsOnCluster(ctx context.Context, t *testing.T) 
 	mesh := toolsYAML + strings.NewReplacer("namespace: default", "namespace: tools",
 		"serviceAccountName: cart", "serviceAccountName: default").Replace(
 		deploymentYAML("cart", "cart", "v1", HelloV1Image)+deploymentYAML("client", "client", "v1", HelloV1Image, "pause"))
-	mt.applyManifests(ctx, t, mesh)
+	unlabeled := strings.Replace(mesh, "istio.io/use-waypoint: waypoint", "", 1)
+	mt.applyManifests(ctx, t, unlabeled)
 	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace tools --wait=false") })
 	r := &waypointCLIRunner{meshTest: mt}
+	r.run(ctx, t, "kubectl label namespace tools istio.io/use-waypoint=waypoint", "0")
 	r.run(ctx, t, `for d in waypoint cart client; do kubectl wait -n tools --for=create deployment/$d &&
 		kubectl rollout status -n tools deployment/$d; done`, "0")
 	client := mt.toolsClient(ctx, t)
@@ -72,8 +74,8 @@ func (mt *meshTest) testPolicyToolsOnCluster(ctx context.Context, t *testing.T) 
 		{policy("action: DENY, rules: [{to: [{operation: {methods: [POST]}}]}]"), "ALLOWED -> DENIED", http.StatusForbidden},
 		// kubectl removes the action, because it had set it.
 		{policy(onlyGet), "ALLOWED -> DENIED", http.StatusForbidden},
-		// The cluster has added defaults to these objects, and kubectl keeps the label.
-		{strings.Replace(mesh, "istio.io/use-waypoint: waypoint", "", 1), "", http.StatusForbidden},
+		// The cluster has added defaults to these objects, and the label was set by hand.
+		{unlabeled, "", http.StatusForbidden},
 		{strings.Replace(mesh, "use-waypoint: waypoint", "use-waypoint: none", 1), "DENIED -> ALLOWED", http.StatusOK},
 	} {
 		if err := os.WriteFile(file, []byte(change.manifest), 0o600); err != nil {

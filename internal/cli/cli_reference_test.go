@@ -75,6 +75,7 @@ func TestCLIReference(t *testing.T) {
 			}
 			return ""
 		})
+		help = emptyFlagGroupPattern.ReplaceAllString(help, "")
 		help = strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(help), "Flags:"))
 		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s\n```\n", name, help)
 		if len(omitted) > 0 {
@@ -88,3 +89,6 @@ func TestCLIReference(t *testing.T) {
 		sections.String()
 	golden.Check(t, file, want)
 }
+
+// emptyFlagGroupPattern matches the heading of a group that has only shared flags.
+var emptyFlagGroupPattern = regexp.MustCompile(`(?m)^Flags for .*:\n\n`)

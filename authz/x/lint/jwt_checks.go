@@ -102,7 +102,8 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 	for _, t := range e.Traps {
 		switch t.ID {
 		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
-			if !l.hasEvidence(t.ID, ra.Namespace) || l.manifests.HasUnnamespaced("Workload", "") ||
+			if l.enrollmentHint(t.ID, manifest.TargetRefs(&as)) == proxypath.EnrollingScript ||
+				!l.hasEvidence(t.ID, ra.Namespace) || l.manifests.HasUnnamespaced("Workload", "") ||
 				(len(labels) > 0 &&
 					(l.manifests.IsGateway(ra.Namespace, labels) ||
 						l.manifests.SelectsGateway(ra.Namespace, labels))) {

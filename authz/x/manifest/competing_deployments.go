@@ -26,6 +26,8 @@ func (r *manifestReader) recordDeployed(n *documentNode, kind string) {
 	switch {
 	case r.placement.deployment == "":
 		return
+	case kind == "AuthorizationPolicy": // ParseCache drops its spec, and checkDuplicate compares it.
+		relevant = nil
 	case isWorkload && kind != "Pod":
 		pod := n.memberValue("spec").memberValue("template")
 		relevant = []*documentNode{pod.memberValue("metadata"),

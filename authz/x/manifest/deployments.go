@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"maps"
@@ -19,6 +20,7 @@ type placement struct {
 	// override replaces the namespace of every object, and fallback is for the
 	// objects that have none.
 	override, fallback string
+	kustomized         bool // kustomize reads the file
 }
 
 // A deploymentPlanner decides how each file that the walker found is read.
@@ -47,11 +49,9 @@ type deploymentPlan struct {
 	// disabled holds the absolute paths that the input visibly turns off.
 	disabled map[string]bool
 	// plain holds the directories whose kustomization an application ignores.
-	plain map[*foundDir]bool
-	// readers holds the applications that read a directory without building it.
-	readers map[*foundDir][]*application
+	plain   map[*foundDir]bool
 	routes  map[*foundFile]InputFile
-	actions []plannedAction
+	planned []*readStep // the output of builds, and reports
 }
 
 type placedDir struct {
@@ -59,15 +59,10 @@ type placedDir struct {
 	placement
 }
 
-// A plannedAction reads the output of a build or reports skipped input.
-type plannedAction struct {
-	placement
-	run func()
-}
-
 type buildResult struct {
-	output []byte
-	err    error
+	output  []byte
+	err     error
+	sources *kustomizeSources
 }
 
 // inclusions holds what a kustomization uses, directly or through others.
@@ -93,19 +88,15 @@ func (w *inputFileWalker) readDeployments() {
 		claims = len(p.claims)
 		p.plan()
 	}
-	skipped := p.otherVariants()
-	for _, a := range p.actions {
-		if !skipped[a.deployment] {
-			a.run()
-		}
-	}
+	p.steps = append(p.steps, p.planned...)
 	for _, f := range p.files {
 		for _, at := range p.placements[f] {
-			if !skipped[at.deployment] {
-				p.readFile(f, at)
-			}
+			p.readFile(f, at)
 		}
 	}
+	skipped := p.otherVariants()
+	p.steps = slices.DeleteFunc(p.steps, func(step *readStep) bool { return skipped[step.deployment] })
+	p.findMeshFiles()
 	p.accountForFiles()
 }
 
@@ -149,9 +140,7 @@ func (p *deploymentPlanner) includedBy(d *foundDir) *inclusions {
 		k.root.memberValue("generators").elements()) {
 		name := filepath.Join(k.dir, e.scalarText)
 		_, sub := p.find(name)
-		if sub == nil {
-			p.listed[p.absPath(name)] = true // It may be in a submodule.
-		} else if sub != d {
+		if sub != nil && sub != d {
 			all.dirs[sub] = true
 			p.listed[p.absPath(sub.name)] = true
 			maps.Copy(all.files, p.includedBy(sub).files)
@@ -171,7 +160,7 @@ func (p *deploymentPlanner) hasFile(d *foundDir, match func([]byte) bool) bool {
 	} else if slices.ContainsFunc(d.dirs, isInSubdir) {
 		return true
 	}
-	return slices.ContainsFunc(files, func(f *foundFile) bool { return match(readFileWithinLimit(f.name)) })
+	return slices.ContainsFunc(files, func(f *foundFile) bool { return match(f.text()) })
 }
 
 // isOverlay reports whether the kustomization in d uses anything outside d.
@@ -230,7 +219,6 @@ func (p *deploymentPlanner) plan() {
 		used:       map[*foundFile]bool{},
 		disabled:   map[string]bool{},
 		plain:      map[*foundDir]bool{},
-		readers:    map[*foundDir][]*application{},
 		routes:     map[*foundFile]InputFile{},
 	}
 	for _, name := range p.options.Undeployed {
@@ -321,9 +309,9 @@ func (p *deploymentPlanner) isDisabled(path *foundPath) bool {
 	return p.disabled[p.absPath(path.name)] || (path.parent != nil && p.isDisabled(&path.parent.foundPath))
 }
 
-// add plans a report about the deployment at.
-func (p *deploymentPlanner) add(at placement, report func(*manifestReader)) {
-	p.actions = append(p.actions, plannedAction{at, func() { p.enqueue(report) }})
+// add plans a report about file, which is part of the deployment at.
+func (p *deploymentPlanner) add(file string, at placement, report func(*manifestReader)) {
+	p.planned = append(p.planned, &readStep{path: sourceFile(file), placement: at, report: report})
 }
 
 // deploy applies the directory d, for the application a or else by hand.
@@ -337,7 +325,6 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 		p.visit(d, at, nil)
 		return
 	}
-	p.readers[d] = append(p.readers[d], a)
 	var walk func(sub *foundDir)
 	walk = func(sub *foundDir) {
 		if sub.kustomization != nil && (sub == d || slices.ContainsFunc(sub.files, a.applies)) {
@@ -348,10 +335,10 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 			p.noteRoute(f, a, "")
 		}
 		for _, f := range sub.files {
-			if !isManifest(f.name) || isHidden(f.name) {
+			if !isManifest(f.name) || isDeployerSetting(f.name) {
 				continue
 			}
-			if a.selects(f.name) {
+			if a.selects(f) {
 				p.noteRoute(f, a, "")
 				p.place(f, at)
 			} else {
@@ -359,7 +346,7 @@ func (p *deploymentPlanner) deploy(d *foundDir, at placement, a *application) {
 			}
 		}
 		for _, next := range sub.dirs {
-			if !a.recursive || next.parent != sub || isHidden(next.name) {
+			if !a.recursive || next.parent != sub {
 				continue
 			}
 			if next.kustomization != nil && !a.plain {
@@ -433,6 +420,7 @@ func (p *deploymentPlanner) visit(d *foundDir, at placement, failure error) {
 		failure = cmp.Or(failure, err)
 	}
 	p.reportUnbuilt(d, at, failure)
+	at.kustomized = true
 	// As in kustomize, the outermost namespace wins.
 	at.override = cmp.Or(at.override, k.root.stringField("namespace"))
 	for _, e := range k.resources() {
@@ -495,6 +483,12 @@ func (p *deploymentPlanner) build(d *foundDir) ([]byte, error) {
 	} else if p.options.BuildKustomization != nil {
 		result.output, result.err = p.options.BuildKustomization(d.name)
 	}
+	if result.err == nil && p.chargeSize(d.name, int64(len(result.output))) {
+		result.output = p.relevantOutput(d, result.output)
+		result.sources = p.loadKustomizeSources(d)
+	} else {
+		result.output = nil
+	}
 	p.builds[d] = result
 	return result.output, result.err
 }
@@ -506,39 +500,20 @@ func (p *deploymentPlanner) readBuild(d *foundDir, at placement, output []byte) 
 			p.use(sub)
 		}
 	}
-	source := SourceFile{Name: d.name + kustomizeSuffix, Data: p.withoutExcluded(d, output)}
-	p.actions = append(p.actions, plannedAction{at, func() {
-		if !p.chargeSize(d.name, int64(len(output))) {
-			return
-		}
-		p.enqueue(func(r *manifestReader) {
-			r.kustomizeSources = loadKustomizeSources(d.name)
-			r.placement = at
-		})
-		p.enqueueSource(func() (SourceFile, error) { return source, nil }, true)
-		p.enqueue(func(r *manifestReader) {
-			r.kustomizeSources = nil
-			r.placement = placement{}
-		})
-	}})
+	source := SourceFile{Name: d.name + kustomizeSuffix, Data: output}
+	read := func() (SourceFile, error) { return source, nil }
+	step := &readStep{path: d.name, placement: at, read: read, fromDirectory: true, sources: p.builds[d].sources}
+	p.planned = append(p.planned, step)
 	p.apply(p.parseApplications(source, d.name))
 }
 
-// withoutExcluded removes the objects of excluded files from the output of the
-// kustomization in d. It finds them by kind and name, and keeps those that were
-// renamed or that share their name with an object of another file.
-func (p *deploymentPlanner) withoutExcluded(d *foundDir, output []byte) []byte {
-	if len(p.options.Exclude)+len(p.options.skippedPaths) == 0 {
-		return output
-	}
+// relevantOutput removes CRDs, which are large, and the objects of excluded files from
+// the output of the kustomization in d. It finds those by kind and name, and keeps the
+// ones that were renamed or that share their name with an object of another file.
+func (p *deploymentPlanner) relevantOutput(d *foundDir, output []byte) (kept []byte) {
 	excluded := map[string]int{}
-	seen := map[string]bool{}
 	var walk func(path string, isExcluded bool)
-	walk = func(path string, isExcluded bool) {
-		if seen[path] {
-			return
-		}
-		seen[path] = true
+	walk = func(path string, isExcluded bool) { // The build has shown that there is no cycle.
 		isExcluded = isExcluded || p.isExcluded(path)
 		if k := readKustomization(path); k != nil {
 			for _, e := range k.resources() {
@@ -550,35 +525,31 @@ func (p *deploymentPlanner) withoutExcluded(d *foundDir, output []byte) []byte {
 			}
 		}
 	}
-	walk(d.name, false)
-	if len(excluded) == 0 {
-		return output
+	if len(p.options.Exclude) > 0 {
+		walk(d.name, false)
 	}
 	documents, _ := SplitDocuments(output)
 	names := make([]string, len(documents))
 	built := map[string]int{}
-	for i, text := range documents {
-		for _, o := range parseSource(SourceFile{Data: text}).documents {
+	for i := 0; i < len(documents) && len(excluded) > 0; i++ {
+		for _, o := range parseSource(SourceFile{Data: documents[i]}).documents {
 			names[i] = o.kindAndName()
 			built[names[i]]++
 		}
 	}
-	var kept []byte
 	for i, text := range documents {
-		if built[names[i]] > excluded[names[i]] {
-			kept = append(append(kept, "---\n"...), text...)
+		isExcluded := len(excluded) > 0 && built[names[i]] <= excluded[names[i]]
+		if !isExcluded && !bytes.Contains(text, []byte("\nkind: CustomResourceDefinition\n")) {
+			kept = append(append(kept, "---\n"...), bytes.TrimPrefix(text, []byte("\n"))...)
 		}
 	}
 	return kept
 }
 
 // otherVariants returns the deployments that are not part of the variant that
-// is being loaded.
+// the user chose.
 func (p *deploymentPlanner) otherVariants() map[string]bool {
 	skipped := map[string]bool{}
-	for _, name := range p.options.skippedDeployments {
-		skipped[name] = true
-	}
 	variant := p.options.variant
 	for _, chosen := range p.deployments {
 		if variant == nil || !variant.matches(chosen.name) {
@@ -601,7 +572,7 @@ func (p *deploymentPlanner) otherVariants() map[string]bool {
 // or Gateway. Applications may have other files in common, such as a policy.
 func (p *deploymentPlanner) shareBase(a, b *foundDir) bool {
 	for f := range p.includedBy(a).files {
-		if p.includedBy(b).files[f] && selectablePattern().Match(readFileWithinLimit(f.name)) {
+		if p.includedBy(b).files[f] && selectablePattern().Match(f.text()) {
 			return true
 		}
 	}

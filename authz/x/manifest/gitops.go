@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -53,8 +52,9 @@ type application struct {
 	target *foundDir // nil if the directory is not in the input
 	placement
 	// origin identifies the repository, the revision and the cluster.
-	origin    string
-	recursive bool
+	origin     string
+	sourceName string // of a Flux source
+	recursive  bool
 	// plain is true if files are applied as they are, even beside a kustomization.
 	plain bool
 	// include and exclude match paths relative to target. They may be nil.
@@ -68,11 +68,11 @@ type application struct {
 	unevaluated []unevaluatedField
 }
 
-// selects reports whether a applies the file name, which is below its target.
-func (a *application) selects(name string) bool {
-	rel, _ := filepath.Rel(a.target.name, name) //nolint:errcheck // name is below the target
+// selects reports whether a applies f, which is below its target.
+func (a *application) selects(f *foundFile) bool {
+	rel, _ := filepath.Rel(a.target.name, f.name) //nolint:errcheck // f is below the target
 	rel = filepath.ToSlash(rel)
-	if a.skipMarker != nil && bytes.Contains(readFileWithinLimit(name), a.skipMarker) {
+	if a.skipMarker != nil && bytes.Contains(f.text(), a.skipMarker) {
 		return false
 	}
 	return (a.include == nil || a.include.MatchString(rel)) && (a.exclude == nil || !a.exclude.MatchString(rel))
@@ -81,15 +81,15 @@ func (a *application) selects(name string) bool {
 // applies reports whether a takes f, which is below its target, for a manifest.
 func (a *application) applies(f *foundFile) bool {
 	isInput := isManifest(f.name) || isKustomizationFile(f.name)
-	return isInput && (a.recursive || f.parent == a.target) && a.selects(f.name)
+	return isInput && (a.recursive || f.parent == a.target) && a.selects(f)
 }
 
 // applicationsIn returns the applications that the file f defines.
 func (p *deploymentPlanner) applicationsIn(f *foundFile) []application {
 	all, done := p.applications[f]
 	// The output of a command does not say which repository it describes.
-	if !done && f.stdin == nil {
-		all = p.parseApplications(SourceFile{Name: f.name, Data: readFileWithinLimit(f.name)}, filepath.Dir(f.name))
+	if !done && f.name != stdinName {
+		all = p.parseApplications(SourceFile{Name: f.name, Data: f.text()}, filepath.Dir(f.name))
 		p.applications[f] = all
 	}
 	return all
@@ -133,8 +133,8 @@ func (p *deploymentPlanner) parseApplications(s SourceFile, dir string) (all []a
 func (p *deploymentPlanner) apply(all []application) {
 	for i := range all {
 		a := &all[i]
-		p.add(a.placement, func(r *manifestReader) {
-			r.rememberFluxVariableValues(a.substitutions)
+		p.add(a.file, a.placement, func(r *manifestReader) {
+			r.rememberFluxVariableValues(a.deployment, a.substitutions)
 			r.reportFields(a.source, a.unevaluated)
 		})
 		if a.target != nil {
@@ -170,8 +170,9 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	path, ref := spec.stringField("path"), spec.memberValue("sourceRef")
 	a := application{
 		file:          file,
-		placement:     placement{override: spec.stringField("targetNamespace")},
+		placement:     placement{override: spec.stringField("targetNamespace"), kustomized: true},
 		origin:        jsonOf(ref, spec.memberValue("kubeConfig"), spec.memberValue("suspend")),
+		sourceName:    ref.stringField("name"),
 		recursive:     true,
 		include:       fluxFilePattern(),
 		substitutions: spec.memberValue("postBuild").memberValue("substitute"),
@@ -182,20 +183,23 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 			return nil
 		}
 		a.deployment = a.target.name
-		a.source.step = p.applicationStep(fluxCommand(n, file, local), a.target)
+		a.source.step = p.applicationStep("Flux", a.target)
 		a.unevaluated = p.judgeFields(spec, fluxFields, a.target)
 		return []application{a}
 	}
 	isOwnRepository := ref.stringField("kind") == "GitRepository" && ref.stringField("name") == "flux-system"
-	a.source.step = "add its manifests to the input and " + p.resultReceiver.excludeStep(sourceFile(file))
+	a.source.step = "add its manifests to the input and " + p.excludeStep(sourceFile(file))
 	if isOwnRepository && filepath.Clean("./"+path) == "." { // It applies all of the input.
 		a.unevaluated = p.judgeFields(spec, fluxFields, nil)
+		for i := range a.unevaluated {
+			a.unevaluated[i].configures = p.inputDirs
+		}
 		return []application{a}
 	}
 	missing := unevaluatedField{
 		line:    n.line,
 		problem: "has a Flux Kustomization whose path " + cmp.Or(path, "./") + " is not in this repository",
-		text:    essentialJSON(spec),
+		text:    spec.toJSON(),
 		warn:    true,
 	}
 	// If the first element of the path exists, the repository is part of the
@@ -212,53 +216,20 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	return []application{a}
 }
 
-// fluxCommand returns the command that renders the directory dir as the Flux
-// Kustomization n in file does. Without --kustomization-file, flux would use the
-// cluster's version of n.
-func fluxCommand(n *documentNode, file, dir string) string {
-	metadata := n.memberValue("metadata")
-	command := "flux build kustomization " + query.ShellQuote(metadata.stringField("name")) + " --path " + shellPath(dir)
-	if source := sourceFile(file); source == file {
-		command += " --kustomization-file " + shellPath(file)
-	} else {
-		command = "kubectl kustomize " + shellPath(source) + " | " + command + " --kustomization-file /dev/stdin"
-	}
-	// A dry run needs no cluster, but leaves the variables that come from one empty.
-	if len(n.valueAtPath("spec.postBuild.substituteFrom").elements()) == 0 {
-		command += " --dry-run"
-	}
-	if namespace := metadata.stringField("namespace"); namespace != "" && namespace != "flux-system" {
-		command += " -n " + query.ShellQuote(namespace)
-	}
-	return command
-}
-
-// argoCommand returns the command that prints the manifests of the Argo CD
-// Application n.
-func argoCommand(n *documentNode) string {
-	metadata := n.memberValue("metadata")
-	name := metadata.stringField("name")
-	if namespace := metadata.stringField("namespace"); namespace != "" && namespace != "argocd" {
-		name = namespace + "/" + name
-	}
-	return "argocd app manifests " + query.ShellQuote(name)
-}
-
-// applicationStep says how to evaluate the output of command in place of the
-// directory target.
-func (p *deploymentPlanner) applicationStep(command string, target *foundDir) string {
+// applicationStep says how to evaluate what tool makes of the directory target.
+func (p *deploymentPlanner) applicationStep(tool string, target *foundDir) string {
+	output := "the manifests that " + tool + " renders from " + target.name
 	// Excluding an overlay would leave its base in the input.
 	if target.passed || p.isOverlay(target) {
-		return "pass " + describeOutput(command) + " instead"
+		return "pass " + output + " instead"
 	}
-	return p.resultReceiver.renderStep(command, target.name)
+	return p.replaceStep(output, target.name)
 }
 
 // parseArgo returns the application for one source of the Argo CD Application n,
 // or nothing if its directory is excluded.
 func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode) []application {
 	spec := n.memberValue("spec")
-	command := argoCommand(n)
 	destination, directory := spec.memberValue("destination"), source.memberValue("directory")
 	options := source.memberValue("kustomize")
 	a := application{
@@ -275,47 +246,44 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 	// Argo CD looks for a kustomization or a chart only if no directory option is set.
 	a.plain = a.recursive || directory.stringField("include") != "" || directory.stringField("exclude") != ""
 	a.source = unevaluatedSource{file: file, namespace: cmp.Or(a.override, a.fallback)}
+	if labels := spec.valueAtPath("syncPolicy.managedNamespaceMetadata"); labels != nil {
+		a.unevaluated = []unevaluatedField{{line: labels.line, problem: "has labels for its Namespace, which were not applied", text: labels.toJSON()}}
+	}
 	path := source.stringField("path")
 	local := p.resolveRepositoryPath(dir, path)
 	if local == "" {
 		if source == nil || (source.stringField("ref") != "" && path == "" && source.stringField("chart") == "") {
 			return nil
 		}
-		missing := unevaluatedField{line: source.line}
-		missing.text = slices.Concat(essentialJSON(source), essentialJSON(destination))
+		missing := unevaluatedField{line: source.line, text: source.toJSON()}
 		missing.impact = valuesImpact(missing.text)
 		missing.problem = "has an Argo CD Application whose path " + path + " is not in this repository"
 		if chart := source.stringField("chart"); chart != "" {
 			missing.problem = "installs the Helm chart " + chart + ", which was not rendered"
 			missing.isChart = true
 		}
-		a.source.step = p.resultReceiver.renderStep(command, sourceFile(file))
-		a.unevaluated = []unevaluatedField{missing}
+		a.source.step = p.renderStep("", sourceFile(file))
+		a.unevaluated = append(a.unevaluated, missing)
 		return []application{a}
 	}
 	if _, a.target = p.find(local); a.target == nil {
 		return nil
 	}
 	a.deployment = a.target.name
-	// Without --local, the output is that of the server's revision, whatever the
-	// files say. The flag renders only the first source.
-	if len(spec.memberValue("sources").elements()) <= 1 {
-		abs := p.absPath(local)
-		root := strings.TrimSuffix(abs, filepath.Clean(string(filepath.Separator)+path))
-		command += " --local " + shellPath(abs) + " --local-repo-root " + shellPath(cmp.Or(root, "/"))
-	}
-	a.source.step = p.applicationStep(command, a.target)
+	a.source.step = p.applicationStep("Argo CD", a.target)
 	understood := argoSourceFields
 	if !a.plain && readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {
 		// The chart's templates are reported by themselves.
 		a.recursive = true
 		understood = append(slices.Clip(understood), "helm")
-		if text := essentialJSON(source.memberValue("helm")); text != nil {
+		a.source.step = p.helmStep(a.target.name)
+		if values := source.memberValue("helm"); values != nil {
 			a.unevaluated = append(a.unevaluated, unevaluatedField{
-				line:    source.memberValue("helm").line,
-				problem: "has values for a Helm chart that was not rendered",
-				impact:  valuesImpact(text),
-				text:    text,
+				line:       values.line,
+				problem:    "has values for a Helm chart that was not rendered",
+				impact:     valuesImpact(values.toJSON()),
+				text:       values.toJSON(),
+				configures: []string{local},
 			})
 		}
 	}
@@ -327,9 +295,12 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		understoodInDirectory = []string{"recurse"}
 	}
 	// These fields can remove or add a policy, whatever else the directory has.
-	a.unevaluated = slices.Concat(a.unevaluated, p.judgeFields(spec, argoFields, nil),
-		p.judgeFields(source, understood, nil),
-		p.judgeFields(directory, understoodInDirectory, nil), p.judgeFields(options, argoKustomizeFields, a.target))
+	unknown := slices.Concat(p.judgeFields(spec, argoFields, nil), p.judgeFields(source, understood, nil),
+		p.judgeFields(directory, understoodInDirectory, nil))
+	for i := range unknown {
+		unknown[i].configures = []string{local}
+	}
+	a.unevaluated = slices.Concat(a.unevaluated, unknown, p.judgeFields(options, argoKustomizeFields, a.target))
 	return []application{a}
 }
 
@@ -397,7 +368,7 @@ func (p *deploymentPlanner) resolveRepositoryPath(dir, path string) string {
 			found = filepath.Join(dir, path)
 		}
 		_, err := os.Stat(filepath.Join(dir, ".git"))
-		belowInput := slices.ContainsFunc(p.resultReceiver.inputPaths, func(root string) bool {
+		belowInput := slices.ContainsFunc(p.inputDirs, func(root string) bool {
 			return isInside(abs, p.absPath(root))
 		})
 		if err == nil || filepath.Dir(abs) == abs || (found != "" && !belowInput) {

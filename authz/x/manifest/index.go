@@ -23,7 +23,6 @@ type manifestLookupTables struct {
 	servicesBySelector map[labelKey][]int
 	gatewayIndexByName map[string]int
 	authentications    map[string][]int // by namespace
-	// targetsGateways is true if any policy targets a Gateway.
 	targetsGateways    bool
 	targeted           []istio.Object        // from targetRefs, in policy order
 	getCachedWaypoints func() []istio.Object // memoizes Set.findWaypoints
@@ -80,8 +79,7 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 				}
 			}
 			if len(refs) == 0 {
-				x.selectorPolicies[p.Namespace] = append(
-					x.selectorPolicies[p.Namespace], i)
+				x.selectorPolicies[p.Namespace] = append(x.selectorPolicies[p.Namespace], i)
 				indexesByLabel := AttachmentScope{Object: workloadObject(p.Namespace, "")}
 				for k, v := range p.Spec.GetSelector().GetMatchLabels() {
 					indexesByLabel.RequiredPodLabel = max(indexesByLabel.RequiredPodLabel, k+"="+v)
@@ -91,8 +89,8 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 		}
 		x.authentications = map[string][]int{}
 		for i := range s.Authentications {
-			x.authentications[s.Authentications[i].Namespace] = append(
-				x.authentications[s.Authentications[i].Namespace], i)
+			namespace := s.Authentications[i].Namespace
+			x.authentications[namespace] = append(x.authentications[namespace], i)
 		}
 		x.gatewayIndexByName = map[string]int{}
 		for i := len(s.Mesh.Gateways) - 1; i >= 0; i-- {
@@ -119,22 +117,17 @@ func (s *Set) lazyLookupTables() *manifestLookupTables {
 	return x
 }
 
-// findService returns the Service or ServiceEntry o, or nil if it is not in the
-// input.
-func (s *Set) findService(o istio.Object) *istio.Service {
+// Service returns the Service or ServiceEntry o, or nil if it is not in the input.
+func (s *Set) Service(o istio.Object) *istio.Service {
 	if i, ok := s.lazyLookupTables().serviceIndex[o]; ok {
 		return &s.Mesh.Services[i]
 	}
 	return nil
 }
 
-// Service returns the Service or ServiceEntry o, or nil if it is not in the
-// input.
-func (s *Set) Service(o istio.Object) *istio.Service { return s.findService(o) }
-
 // Defines reports whether the input has the Service, ServiceEntry or Gateway o.
 func (s *Set) Defines(o istio.Object) bool {
-	return s.findService(o) != nil || (o.Kind == "Gateway" && s.GatewayByName(o.Namespace, o.Name) != nil)
+	return s.Service(o) != nil || (o.Kind == "Gateway" && s.GatewayByName(o.Namespace, o.Name) != nil)
 }
 
 // Policy returns the named AuthorizationPolicy, or nil if it is not in the

@@ -36,7 +36,7 @@ func (f *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 		f.lastParsedDocument = &documentNode{}
 		if !p.isJSON {
 			f.lastParsedDocument = parser.parseYAML(p.data)
-		} else if values, err := parser.parseJSON(p.data); err == nil {
+		} else if values, err := parseJSON(p.data); err == nil {
 			f.lastParsedDocument = values[p.jsonIndex]
 		}
 	}

@@ -27,7 +27,7 @@ func portIn(n *documentNode, field string) uint16 {
 	if n = n.memberValue(field); n == nil {
 		return 0
 	}
-	port, _ := strconv.ParseUint(n.scalarText, 10, 16) // the API server rejects an invalid value
+	port, _ := strconv.ParseUint(n.scalarText, 10, 16) // 0 for a named port
 	return uint16(port)
 }
 

@@ -24,7 +24,7 @@ func (s *Set) Targets() []istio.Object {
 			Name:      s.Mesh.Gateways[i].Name,
 		})
 	}
-	return append(out, s.targetedObjects()...)
+	return append(out, s.lazyLookupTables().targeted...)
 }
 
 // HasKind reports whether the input has an object of the given kind in

@@ -2,9 +2,7 @@ package manifest
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
-	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -26,7 +24,7 @@ type OverlayManifests struct {
 }
 
 // maxLoadedOverlays limits how many overlays or environments of a repository
-// LoadPerOverlay loads. Each of them requires reading the manifests again.
+// LoadPerOverlay loads. Each of them requires decoding the objects again.
 const maxLoadedOverlays = 30
 
 // LoadPerOverlay is like [Load], but returns a separate set of manifests for
@@ -42,10 +40,10 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 	if dir != "" {
 		o.variant = &chosenVariant{name: filepath.Clean(dir)}
 	}
-	whole := o
-	whole.deployedFiles = map[string]bool{}
-	set, err := Load(paths, whole)
+	input := planInput(paths, o)
+	set, err := input.read(input.steps)
 	l := multiEnvironmentLoader{
+		input:           input,
 		overlappingDirs: map[[2]string]bool{},
 		deployments:     map[string]bool{},
 		loaded:          map[string]bool{},
@@ -57,37 +55,29 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 		return nil, err
 	}
 	if o.Cache == nil {
-		o.Cache = NewParseCache()
+		input.options.Cache = NewParseCache()
 	}
 	var out []OverlayManifests
-	for {
-		variantDir := dir // if dir is set, the loop runs once
-		for _, f := range l.conflictingDirs {
-			if dir == "" && !l.loaded[f] {
-				variantDir = f
-				break
-			}
+	if dir != "" {
+		if i := slices.IndexFunc(l.conflictingDirs, o.variant.matches); i >= 0 {
+			dir = l.conflictingDirs[i]
+		} else if dir = o.variant.deployment; dir != "" {
+			l.conflictingDirs = append(l.conflictingDirs, dir)
+		} else {
+			return nil, &UnknownOverlayError{o.variant.name, slices.Sorted(slices.Values(l.conflictingDirs))}
 		}
-		if variantDir == "" {
-			reportFilesInNoVariant(out, whole.deployedFiles)
-			return out, nil
+		set, _, err := l.loadEnvironmentManifests(dir)
+		if err != nil {
+			return nil, err
 		}
-		if dir != "" && len(out) > 0 {
-			return out, nil
+		return []OverlayManifests{{OverlayPath: dir, Set: set}}, nil
+	}
+	for i := 0; i < len(l.conflictingDirs); i++ { // Loading can find more of them.
+		variantDir := l.conflictingDirs[i]
+		if l.loaded[variantDir] {
+			continue
 		}
-		variantDir = filepath.Clean(variantDir)
-		if dir != "" {
-			if i := slices.IndexFunc(l.conflictingDirs, o.variant.matches); i >= 0 {
-				variantDir = l.conflictingDirs[i]
-			} else if o.variant.deployment != "" {
-				variantDir = o.variant.deployment
-				l.conflictingDirs = append(l.conflictingDirs, variantDir)
-			}
-		}
-		if !slices.Contains(l.conflictingDirs, variantDir) {
-			return nil, &UnknownOverlayError{variantDir, slices.Sorted(slices.Values(l.conflictingDirs))}
-		}
-		set, taken, err := l.loadEnvironmentManifests(paths, o, variantDir)
+		set, taken, err := l.loadEnvironmentManifests(variantDir)
 		if err != nil {
 			return nil, err
 		}
@@ -98,24 +88,21 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 			return nil, errors.New("the input has more than 30 overlays or environments that define the same resources; run the command on each directory separately")
 		}
 	}
+	l.reportFilesInNoVariant(out)
+	return out, nil
 }
 
-// reportFilesInNoVariant adds the deployed files that every variant leaves out to
-// the opaque input. A variant excludes the files of its rivals, so its own record
-// cannot show that one is lost.
-func reportFilesInNoVariant(all []OverlayManifests, deployed map[string]bool) {
-	for _, name := range slices.Sorted(maps.Keys(deployed)) {
-		if slices.ContainsFunc(all, func(v OverlayManifests) bool { return v.Files[name].Deployed }) {
-			continue
-		}
-		lost := Skipped{
-			File:   name,
-			Reason: "is not part of any variant; run the command on its directory separately",
-			Digest: sha256.Sum256(essentialText(name, readFileWithinLimit(name))),
-		}
-		for _, v := range all {
-			v.OpaqueInputs = append(v.OpaqueInputs, lost)
-			v.Files[name] = InputFile{Status: Reported}
+// reportFilesInNoVariant adds the files that every variant leaves out to the
+// opaque input.
+func (l *multiEnvironmentLoader) reportFilesInNoVariant(all []OverlayManifests) {
+	for _, step := range l.input.steps {
+		if !step.done && isManifest(step.path) {
+			text := readFileWithinLimit(step.path)
+			lost := Skipped{File: step.path, Reason: "is not part of any variant; run the command on its directory separately"}
+			lost = lost.with(placement{}, text, l.input.meshFiles.evidenceInFile(step.path, text))
+			for _, v := range all {
+				v.OpaqueInputs = append(v.OpaqueInputs, lost)
+			}
 		}
 	}
 }
@@ -149,6 +136,7 @@ func (e *UnknownOverlayError) Error() string {
 // which pairs of directories conflict, so that the two are never loaded
 // together.
 type multiEnvironmentLoader struct {
+	input           *inputFileWalker
 	conflictingDirs []string // in input order
 	overlappingDirs map[[2]string]bool
 	deployments     map[string]bool // the conflictingDirs that are deployments
@@ -225,13 +213,11 @@ func cutPathsAfterFirstDifference(a, b string) (string, string) {
 }
 
 // loadEnvironmentManifests reads the manifests for one environment, such as the
-// directory prod/ given in variantDir. It reads everything under paths, but
+// directory prod/ given in variantDir. It reads all of the input, but
 // skips directories that define the same objects differently, such as staging/.
 // The second result lists variantDir and the other directories with known
 // conflicts that were included.
-func (l *multiEnvironmentLoader) loadEnvironmentManifests(
-	paths []string, o Options, variantDir string,
-) (*Set, []string, error) {
+func (l *multiEnvironmentLoader) loadEnvironmentManifests(variantDir string) (*Set, []string, error) {
 	for {
 		taken, left := []string{variantDir}, map[string]bool{}
 		// Prefer the same environment of other applications, and then those
@@ -257,17 +243,18 @@ func (l *multiEnvironmentLoader) loadEnvironmentManifests(
 				taken = append(taken, f)
 			}
 		}
-		with := o
-		for _, f := range slices.Sorted(maps.Keys(left)) {
-			if l.deployments[f] {
-				with.skippedDeployments = append(with.skippedDeployments, f)
-			} else {
-				with.skippedPaths = append(with.skippedPaths, f)
-			}
-		}
+		steps := slices.DeleteFunc(slices.Clone(l.input.steps), func(step *readStep) bool {
+			return left[step.deployment] || slices.ContainsFunc(l.withParents(step.path), func(path string) bool {
+				// The caller says that its paths are applied together.
+				return left[path] && !l.deployments[path] && !slices.Contains(l.input.paths, path)
+			})
+		})
 		known := len(l.overlappingDirs)
-		set, err := Load(paths, with)
+		set, err := l.input.read(steps)
 		if err == nil {
+			for _, step := range steps {
+				step.done = true
+			}
 			return set, taken, nil
 		}
 		// Without a new conflict, the variants cannot be separated.

@@ -31,7 +31,7 @@ func (c *ParseCache) parse(s SourceFile) parsedFile {
 	c.mu.Unlock()
 	if ok {
 		out := parsedFile{documents: make([]parsedDocument, len(known.documents))}
-		out.utf8Content, _ = toUTF8(s.Data) //nolint:errcheck // Files with errors are not cached.
+		out.utf8Content, _ = DecodeText(s.Data) //nolint:errcheck // Files with errors are not cached.
 		for i, d := range known.documents {
 			d.location.File = s.Name
 			out.documents[i] = d

@@ -43,10 +43,8 @@ func protoErrorMessage(err error) string {
 // checkMessage reports everything in n that protojson would reject. Unlike
 // protojson, it finds all errors and reports them with their field paths.
 func (d *objectDecoder) checkMessage(path string, n *documentNode, m protoreflect.MessageDescriptor, lenient bool) {
-	if isWellKnownType(m) || n.kind == kindNull {
-		return
-	}
-	if !d.expectKind(path, n, kindObject) {
+	// Well-known types, such as Duration and Struct, have special JSON forms.
+	if m.FullName().Parent() == "google.protobuf" || n.kind == kindNull || !d.expectKind(path, n, kindObject) {
 		return
 	}
 	for _, member := range n.objectMembers {
@@ -70,10 +68,8 @@ func (d *objectDecoder) checkMessage(path string, n *documentNode, m protoreflec
 }
 
 func (d *objectDecoder) checkField(path string, n *documentNode, f protoreflect.FieldDescriptor, lenient bool) {
-	if n.kind == kindNull {
-		return
-	}
 	switch {
+	case n.kind == kindNull:
 	case f.IsMap():
 		if d.expectKind(path, n, kindObject) {
 			for _, m := range n.objectMembers {
@@ -118,12 +114,6 @@ func (d *objectDecoder) checkValue(path string, n *documentNode, f protoreflect.
 		}
 		d.addErrorAt(path, "invalid value %q: must be one of %s", n.scalarText, strings.Join(known, ", "))
 	}
-}
-
-// isWellKnownType reports whether m is a well-known type with a special JSON
-// form, such as Duration or Struct.
-func isWellKnownType(m protoreflect.MessageDescriptor) bool {
-	return m.FullName().Parent() == "google.protobuf"
 }
 
 // normalizeDuration rewrites a Go duration such as "500ms" or "1m30s" as

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -43,8 +42,13 @@ type Skipped struct {
 	Impact Impact `json:"-"`
 	// LeftOut is true for a file that nothing in the input deploys.
 	LeftOut bool `json:"-"`
-	// Digest changes whenever the skipped text, or a value that would be
-	// substituted into it, changes. It does not depend on the file's path.
+	// Broken is true for input that has an error, so that no tool can deploy it.
+	Broken bool `json:"-"`
+	// Cause, if not empty, is equal for entries that the same problem keeps from being
+	// evaluated, although their steps differ.
+	Cause string `json:"-"`
+	// Digest changes whenever the skipped text changes or, if it concerns the mesh, a
+	// value that would be substituted into it. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
 
 	// skippedPolicies has one entry per skipped policy. If it is empty, the
@@ -53,9 +57,31 @@ type Skipped struct {
 	// mayDefine lists the Services, Gateways and Namespaces that the skipped
 	// input may define.
 	mayDefine []istio.Object
-	// unresolved lists the names of the ${...} placeholders in the skipped
-	// input.
-	unresolved []string
+	evidence  evidence
+	// context holds the namespaces and the values of variables that apply to evidence.
+	context    string
+	unresolved []variable
+}
+
+// ConcernsMesh reports whether the input mentions a policy kind or an Istio label, or
+// configures or deploys local files that do.
+func (sk *Skipped) ConcernsMesh() bool { return sk.evidence != nil }
+
+// MeshDigest is like Digest for the part of the input that concerns the mesh. It does
+// not cover images and versions. Call it only if [Skipped.ConcernsMesh] is true.
+func (sk *Skipped) MeshDigest() [sha256.Size]byte {
+	return sha256.Sum256(append([]byte(sk.context), sk.evidence()...))
+}
+
+// A variable is a ${...} placeholder in the files of a deployment. The deployment
+// is empty for one that a ConfigMap may set anywhere.
+type variable struct{ deployment, name string }
+
+// Step returns the part of sk.Reason that says what to do. Entries with the same
+// step have the same cause, as the templates of one chart do.
+func (sk *Skipped) Step() string {
+	_, step, _ := strings.Cut(sk.Reason, "; ")
+	return cmp.Or(step, sk.Location().String())
 }
 
 // A templatedPolicySummary holds the namespace, action and target Services of a
@@ -101,7 +127,7 @@ func (s *Set) MayAffectTarget(skipped *Skipped, target istio.Object, waypoint ..
 				return o.Name == target.Namespace && !s.resources.hasNamespace(o.Name)
 			}
 			return o.Kind == target.Kind && o.Name == target.Name &&
-				s.findService(target) == nil && s.GatewayByName(target.Namespace, target.Name) == nil
+				s.Service(target) == nil && s.GatewayByName(target.Namespace, target.Name) == nil
 		})
 	}
 	namespaces := []string{"", target.Namespace, s.RootNamespace()}
@@ -157,10 +183,7 @@ func untemplated(text string) string {
 	return text
 }
 
-// summarizeTemplatedPolicy estimates which requests the policy n could affect,
-// when n cannot be loaded because it contains template variables such as
-// ${NAMESPACE}. It returns the policy's namespace, action and target Services,
-// as far as they are written without variables.
+// summarizeTemplatedPolicy returns what the policy n says without placeholders.
 func summarizeTemplatedPolicy(n *documentNode) templatedPolicySummary {
 	scope := templatedPolicySummary{
 		namespace: untemplated(n.memberValue("metadata").stringField("namespace")),
@@ -193,7 +216,7 @@ var (
 	variableNamePattern = lazyregexp.New(`\$\{(\w+)`)
 	// securityKindPattern matches the kinds of security.istio.io in unparsed
 	// text.
-	securityKindPattern = lazyregexp.New(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
+	securityKindPattern = lazyregexp.New(`\bkind *\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
 	// enforcingProxySettingsPattern matches the settings that select which
 	// proxies enforce policies.
 	enforcingProxySettingsPattern = lazyregexp.New(
@@ -206,53 +229,61 @@ var (
 // which also mention the kinds.
 func textDefinesIstioPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
-	return securityKindPattern().Match(text) && !contains("kind: CustomResourceDefinition") &&
+	return (contains("AuthorizationPolicy") || contains("Authentication")) &&
+		securityKindPattern().Match(text) && !contains("kind: CustomResourceDefinition") &&
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
-// addSkipped adds skipped, a manifest that could not be evaluated, to
-// Set.SkippedInputs. It computes skipped.Digest from text, the manifest's
-// content.
-func (r *manifestReader) addSkipped(skipped Skipped, text []byte) {
-	r.set.SkippedInputs = append(r.set.SkippedInputs, r.withDigest(skipped, text))
+// addSkipped adds an entry, whose content is text, to Set.SkippedInputs.
+func (r *manifestReader) addSkipped(skipped Skipped, text []byte, e evidence) {
+	r.set.SkippedInputs = append(r.set.SkippedInputs, skipped.with(r.placement, text, e))
 }
 
-func (r *manifestReader) withDigest(skipped Skipped, text []byte) Skipped {
-	skipped.Digest = sha256.Sum256(append([]byte(r.placement.override+"\n"), text...))
-	for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
-		skipped.unresolved = append(skipped.unresolved, string(m[1]))
+// addOpaque is like addSkipped for Set.OpaqueInputs.
+func (r *manifestReader) addOpaque(skipped Skipped, text []byte, e evidence) {
+	if r.options.SkipUnreadable {
+		r.set.OpaqueInputs = append(r.set.OpaqueInputs, skipped.with(r.placement, text, e))
 	}
-	return skipped
+}
+
+func (sk *Skipped) with(at placement, text []byte, e evidence) Skipped {
+	sk.context += " " + at.override + " " + at.fallback
+	sk.Digest = sha256.Sum256(text)
+	sk.evidence = e
+	if e != nil && !isScript(sk.File) { // A script's variables are not those of Flux.
+		for _, m := range variableNamePattern().FindAllSubmatch(text, -1) {
+			sk.unresolved = append(sk.unresolved, variable{"", string(m[1])}, variable{at.deployment, string(m[1])})
+		}
+	}
+	return *sk
 }
 
 // skipFile omits a file that cannot be parsed, and records it as skipped input
 // if it looks relevant.
 func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	r.addNonManifest(SourceLocation{File: file}, "file", reason)
-	skipped := Skipped{File: file, Reason: reason}
+	skipped := Skipped{File: file, Reason: reason, Broken: reason == skipReasonInvalidYAML}
+	evidence := r.meshFiles.evidenceInFile(file, text)
 	switch {
 	case textDefinesIstioPolicies(text):
+		evidence = exactly(text) // A selector may have a label such as "tag".
 		skipped.Impact = ImpactPolicy
-		skipped.skippedPolicies = r.summarizeTemplate(text)
+		skipped.skippedPolicies = summarizeTemplate(text, r.placement.override)
 		if skipped.skippedPolicies == nil && !bytes.Contains(text, []byte("overlay/")) &&
 			!bytes.Contains(text, []byte("PeerAuth")) {
 			// It adds policies, but modifies none.
 			skipped.skippedPolicies = []templatedPolicySummary{{action: "ALLOW"}}
 		}
-	case enforcingProxySettingsPattern().Match(text):
+	case evidence != nil && enforcingProxySettingsPattern().Match(text):
 		skipped.Impact = ImpactEnforcingProxies
 		skipped.mayDefine = guessObjects(text)
-	case reason == skipReasonInvalidYAML && guessObjects(text) != nil:
+	case skipped.Broken && guessObjects(text) != nil:
 		skipped.mayDefine = guessObjects(text)
 	default:
-		if essence := essentialText(file, text); essence != nil {
-			r.addOpaque(SourceLocation{File: file}, reason,
-				append(r.templateDependencies(file, essence, true), essence...))
-		}
+		r.addOpaque(skipped, text, evidence)
 		return
 	}
-	essence := essentialText(file, text)
-	r.addSkipped(skipped, append(r.templateDependencies(file, essence, skipped.Impact != ImpactPolicy), essence...))
+	r.addSkipped(skipped, text, evidence)
 }
 
 // guessObjects returns the kinds and names of the Services, ServiceEntries,
@@ -290,65 +321,31 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 		Impact:          ImpactPolicy,
 		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
 		Reason:          fmt.Sprintf("has %s, in which %s; %s", o, problem, step),
-	}, append(r.templateDependencies(at.File, text, false), text...))
+	}, text, exactly(text))
 }
 
-// rememberFluxVariableValues remembers values that Flux may substitute for
-// placeholders.
-func (r *manifestReader) rememberFluxVariableValues(values *documentNode) {
+// rememberFluxVariableValues remembers values that Flux may substitute for the
+// placeholders in a deployment, or in all of them if deployment is "".
+func (r *manifestReader) rememberFluxVariableValues(deployment string, values *documentNode) {
 	for name, value := range stringMap(values) {
-		r.variables[name] = append(r.variables[name], value)
+		r.variables[variable{deployment, name}] = append(r.variables[variable{deployment, name}], value)
 	}
 }
 
-// finishSkipped post-processes Set.SkippedInputs, the list of manifests that
-// could not be loaded. It sorts the list by possible impact on authorization
-// decisions, highest first.
-//
-// It also mixes the values of each manifest's ${...} variables into the
-// manifest's Digest, a hash that is used to detect changes. Changing a variable
-// then counts as changing the manifest.
+// finishSkipped sorts Set.SkippedInputs by impact, highest first. It also mixes the
+// values of variables into the digests, so that changing a variable counts as
+// changing the input that uses it.
 func (r *manifestReader) finishSkipped() {
 	slices.SortStableFunc(r.set.SkippedInputs, func(a, b Skipped) int {
 		return cmp.Compare(b.Impact, a.Impact)
 	})
 	for _, list := range [][]Skipped{r.set.SkippedInputs, r.set.OpaqueInputs} {
 		for i := range list {
-			skipped := &list[i]
-			if skipped.unresolved != nil && !r.maySubstituteVariablesIn(skipped.File) {
-				continue
+			k := &list[i]
+			for _, v := range k.unresolved {
+				k.context += "\n" + strings.Join(r.variables[v], "\x00")
 			}
-			for _, name := range skipped.unresolved {
-				skipped.Digest = sha256.Sum256(append(skipped.Digest[:], strings.Join(r.variables[name], "\x00")...))
-			}
+			k.Digest = sha256.Sum256(append(k.Digest[:], k.context...))
 		}
 	}
-}
-
-// maySubstituteVariablesIn reports whether Flux could replace the ${...}
-// variables in file. Those of a script, or of a chart's own files, are for other
-// programs, so a ConfigMap with a key of the same name is unrelated.
-func (r *manifestReader) maySubstituteVariablesIn(file string) bool {
-	if _, isFile := r.set.Files[file]; !isFile || isKustomizationFile(file) {
-		return true
-	}
-	chart := enclosingChart(file)
-	isPartOfChart := chart != "" && (chart == chartOf(file) || file == filepath.Join(chart, "values.yaml"))
-	return isManifest(file) && !isPartOfChart
-}
-
-func (r *manifestReader) placeholderReason(file string) string {
-	return "has unresolved placeholders; " + r.substituteStep(file, nil)
-}
-
-// substituteStep says how to resolve the placeholders of file. text is the part
-// of it that has them, if known.
-func (r *manifestReader) substituteStep(file string, text []byte) string {
-	if text == nil {
-		text = readFileWithinLimit(file)
-	}
-	if file != sourceFile(file) || !variableNamePattern().Match(text) {
-		return r.renderStep("", sourceFile(file))
-	}
-	return r.renderStep("envsubst < "+shellPath(file), file)
 }

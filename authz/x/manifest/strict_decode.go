@@ -45,10 +45,7 @@ func (d *objectDecoder) decode(path string, n *documentNode, dest any) {
 }
 
 func (d *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Value) {
-	if n.kind == kindNull { // null is treated as absent
-		return
-	}
-	if v.Type() == reflect.TypeFor[ignoredInputField]() {
+	if n.kind == kindNull || v.Type() == reflect.TypeFor[ignoredInputField]() { // null is treated as absent
 		return
 	}
 	if own, ok := v.Addr().Interface().(documentNodeUnmarshaler); ok {

@@ -81,12 +81,7 @@ func (r *UndecodedResource) String() string {
 }
 
 // Group returns the API group, which is empty for core kinds such as Service.
-func (r *UndecodedResource) Group() string {
-	if group, _, ok := strings.Cut(r.APIVersion, "/"); ok {
-		return group
-	}
-	return ""
-}
+func (r *UndecodedResource) Group() string { return groupOf(r.APIVersion) }
 
 // Errorf returns an error for the field at path, such as "spec.rules[0]", with
 // the file and line.

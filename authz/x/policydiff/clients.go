@@ -1,9 +1,13 @@
 package policydiff
 
 import (
+	"net/netip"
 	"slices"
+	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
@@ -75,4 +79,72 @@ func (ev *evaluator) formerOutcomes(q query.Query, own [2]AuthzOutcome, changes 
 		}
 	}
 	return all
+}
+
+// A Workload is a client that runs in a cluster.
+type Workload struct {
+	Name     string // namespace/name
+	Identity string // without the spiffe:// prefix
+	Address  netip.Addr
+
+	path string // see proxypath.ClientKey
+}
+
+// Workloads returns the running workloads that may call others, for [Options.Workloads].
+// Those in the mesh come first.
+func Workloads(before, after *manifest.Set) (all []Workload) {
+	var outside []Workload
+	for i := range before.Mesh.Workloads {
+		w := &before.Mesh.Workloads[i]
+		one := Workload{Name: w.Namespace + "/" + w.Name, Identity: before.Principal(w.Namespace, w.ServiceAccount)}
+		one.path = proxypath.ClientKey(before, one.Identity, istio.ModeUnknown) +
+			proxypath.ClientKey(after, one.Identity, istio.ModeUnknown)
+		if addresses := before.PodAddresses[one.Name]; addresses != nil {
+			one.Address = addresses[0]
+		}
+		switch {
+		case manifest.BelongsToWaypoint(w.Labels):
+		case w.Mode != istio.NotInMesh:
+			all = append(all, one)
+		case w.Namespace != before.RootNamespace() && !strings.HasPrefix(w.Namespace, "kube-"):
+			outside = append(outside, one)
+		}
+	}
+	return append(all, outside...)
+}
+
+// findRealClients sets c.Workloads. It replaces the invented client of the example with
+// one of them, or at a gateway, with a client from outside the mesh.
+func (c *DecisionChange) findRealClients(was, is *evaluator, requests *requestSet, o *Options) {
+	changes := func(q *query.Query) bool {
+		return was.authorizeRequest(q) == c.Before && is.authorizeRequest(q) == c.After
+	}
+	q := c.ExampleRequest
+	q.ClientIdentity = ""
+	proxies := is.listProxiesOnAllPaths()
+	if len(proxies) > 0 && proxies[0].Enforcer == istio.ByGateway && changes(&q) {
+		c.ExampleRequest = q
+		return
+	}
+	// The workloads next to the destination are its most likely clients.
+	rank := func(w Workload) bool { return !strings.HasPrefix(w.Name, is.plans[0].Destination.Namespace+"/") }
+	near := slices.DeleteFunc(slices.Clone(o.Workloads), rank)
+	results := map[string]bool{}
+	far := slices.DeleteFunc(slices.Clone(o.Workloads), func(w Workload) bool { return !rank(w) })
+	for _, w := range append(near, far...) {
+		q.ClientIdentity = istioname.Scheme + w.Identity
+		if c.ExampleRequest.SourceIP.IsValid() {
+			q.SourceIP = w.Address
+		}
+		key := requests.identityKey(w.Identity) + w.path + q.SourceIP.String()
+		if _, known := results[key]; !known {
+			results[key] = changes(&q)
+		}
+		if results[key] && !slices.Contains(c.Workloads, w.Name) {
+			if c.Workloads == nil {
+				c.ExampleRequest = q
+			}
+			c.Workloads = append(c.Workloads, w.Name)
+		}
+	}
 }

@@ -61,7 +61,8 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 			}
 			for k := range set.Mesh.Services {
 				s := &set.Mesh.Services[k]
-				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) {
+				hint, _ := FindEnrollmentHint(set, s.Object)
+				if s.WaypointUnknown || set.MayBeLabeled(s.Namespace) || (s.Waypoint == nil && hint != NoHint) {
 					continue
 				}
 				plan, err := FindPossiblePaths(set, Options{

@@ -151,7 +151,9 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 
 // workloadsOf returns the workloads that have the namespace and account of pod.
 func workloadsOf(set *manifest.Set, pod *istio.Workload) []*istio.Workload {
-	isOther := func(w *istio.Workload) bool { return w.ServiceAccount != pod.ServiceAccount }
+	isOther := func(w *istio.Workload) bool {
+		return w.ServiceAccount != pod.ServiceAccount || manifest.BelongsToWaypoint(w.Labels)
+	}
 	all := slices.DeleteFunc(set.Workloads(pod.Namespace), isOther)
 	if len(all) > 0 || set.Counterpart == nil || set.DataplaneMode(pod.Namespace) != istio.ModeUnknown {
 		return all
@@ -232,8 +234,9 @@ func ClientIdentities(sets ...*manifest.Set) []string {
 			}
 		}
 		for i := range set.Mesh.Workloads {
-			w := &set.Mesh.Workloads[i]
-			out = append(out, set.Principal(w.Namespace, w.ServiceAccount))
+			if w := &set.Mesh.Workloads[i]; !manifest.BelongsToWaypoint(w.Labels) {
+				out = append(out, set.Principal(w.Namespace, w.ServiceAccount))
+			}
 		}
 		// The classic gateway is installed with Istio and is rarely in the input.
 		if set.HasRewriteOnUndefinedGateway() {

@@ -78,7 +78,8 @@ func (f *pathFinder) addPathsToPodAddresses(cases []candidatePods) {
 func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	at := w.Waypoint
 	// The input overrides the option, which may be meant for Services.
-	if namespace, name, ok := strings.Cut(f.Waypoint, "/"); ok && at == nil && f.mayUseAnyWaypoint(w) {
+	if namespace, name, ok := strings.Cut(f.Waypoint, "/"); ok && at == nil &&
+		(f.mayUseAnyWaypoint(w) || len(f.hintedPodWaypoints(w)) > 0) {
 		at = &istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
 	}
 	if at == nil || f.Waypoint == manifest.NoWaypoint || f.client.bypassReason != "" ||
@@ -89,7 +90,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	switch {
 	case g == nil && f.manifests.LacksGateway(*at):
 		return nil
-	case g == nil && f.Waypoint == at.Namespace+"/"+at.Name:
+	case (g == nil || HasUnknownClass(g)) && f.Waypoint == at.Namespace+"/"+at.Name:
 		// The user chose this waypoint, so the assumption needs no note.
 	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "":
 		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint and its Gateway is not in the input", at.Namespace, at.Name)

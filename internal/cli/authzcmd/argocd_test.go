@@ -31,7 +31,7 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 		{"exclude applies an unlisted file", repository("exclude: x.yaml", unlisted), check, exitDenied, "DENY"},
 		{"exclude removes a listed file", repository("exclude: p.yaml", listed), check, exitOK, "ALLOW"},
 		{"nested kustomization is not built", repository("recurse: true", nested), check, exitDenied, "DENY"},
-		{"hidden file may be applied", repository("recurse: true", hidden), check, exitError, "DEPENDS"},
+		{"hidden file is applied", repository("recurse: true", hidden), check, exitDenied, "DENY"},
 		{"comma in braces", repository("exclude: '{x,{p,q}.yaml}'", loose), check, exitOK, "ALLOW"},
 		{"comma outside braces", repository("exclude: 'x.yaml,p.yaml'", loose), check, exitDenied, "DENY"},
 		{"adding an option changes the files",
@@ -45,34 +45,16 @@ func TestArgoCDDirectoryOptions(t *testing.T) {
 		{"README does not select an overlay", repository("recurse: true, exclude: 'd/*.yaml'",
 			mergeFiles(subdirectory, oneFile("k8s/d/README.md", "An overlay.\n"))), check, exitDenied, "DENY"},
 		{"second Application reaches a hidden policy", commit(repository("", second), oneFile("second.yaml",
-			argoApplication("path: k8s, directory: {recurse: true}"))), "diff a b", exitError, ".d/p.yaml"},
+			argoApplication("path: k8s, directory: {recurse: true}"))), "diff a b", exitDenied, "shop/deny was added"},
 		{"outer Application reaches a hidden policy", commit(repository("", inner), repository("recurse: true", inner)),
-			"diff a b", exitError, ".d/p.yaml"},
+			"diff a b", exitDenied, "shop/deny was added"},
 		{"overlay is excluded", commit(repository("recurse: true", subdirectory),
 			repository("recurse: true, exclude: 'd/*'", subdirectory)), "diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"recursion reaches a hidden policy", commit(repository("", hiddenDirectory),
-			repository("recurse: true", hiddenDirectory)), "diff a b", exitError, ".d/p.yaml"},
+			repository("recurse: true", hiddenDirectory)), "diff a b", exitDenied, "shop/deny was added"},
 		{"chart is no longer rendered", commit(repository("", chart), repository("exclude: x.yaml", chart)),
 			"diff a b", exitDenied, "DENIED -> ALLOWED"},
 		{"ignored kustomization changes",
 			commit(repository("recurse: true", unlisted), listed), "diff a b", exitError, "is not built by Argo CD"},
-	})
-}
-
-// TestArgoCDCommandStatesItsEffects verifies the advice that goes with a printed
-// argocd command. With --local, the command edits the user's files, and without
-// it, the command does not read them.
-func TestArgoCDCommandStatesItsEffects(t *testing.T) {
-	const source = "{path: k8s, kustomize: {patches: [{target: {kind: AuthorizationPolicy}, patch: '[]'}]}}"
-	edit := func(spec string) map[string]string {
-		return commit(map[string]string{
-			"app.yaml":               argoApplication("path: k8s"),
-			"k8s/m.yaml":             sidecarMesh() + policyYAML("deny", cartSelector+denyAdminSpec),
-			"k8s/kustomization.yaml": "resources: [m.yaml]",
-		}, oneFile("app.yaml", objectYAML("argoproj.io/v1alpha1", "Application", "argocd/shop", "", spec)))
-	}
-	runCommandCases(t, []commandCase{
-		{"one source", edit("source: " + source), "diff a b", exitError, "undo that edit"},
-		{"two sources", edit("sources: [{ref: values}, " + source + "]"), "diff a b", exitError, "not these files"},
 	})
 }

@@ -48,7 +48,7 @@ func TestConfigMapDoesNotSetVariablesOfOtherPrograms(t *testing.T) {
 		"up.sh":             "kubectl label ns ${NAME} istio-injection=enabled\n",
 	})
 	settings := oneFile("c.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\ndata: {NAME: x}\n")
-	release := mergeFiles(repository, oneFile("release.yaml", helmRelease("1.0.0", "account: '${NAME}'")))
+	release := mergeFiles(repository, oneFile("release.yaml", helmRelease("1.0.0", "labels: {istio.io/use-waypoint: '${NAME}'}")))
 	runCommandCases(t, []commandCase{
 		{"chart and script", commit(repository, settings), "diff a b", exitOK, "no changes"},
 		{"HelmRelease", commit(release, settings), "diff a b", exitError, "release.yaml changed"},
@@ -56,13 +56,14 @@ func TestConfigMapDoesNotSetVariablesOfOtherPrograms(t *testing.T) {
 }
 
 func TestValuesFileNamesItsOwnChart(t *testing.T) {
-	charts := mergeFiles(mergeFiles(chartFiles("one", deploymentTemplate), chartFiles("two", deploymentTemplate)),
+	const labeled = deploymentTemplate + "    metadata:\n      labels:\n        istio.io/dataplane-mode: ambient\n"
+	charts := mergeFiles(mergeFiles(chartFiles("one", labeled), chartFiles("two", deploymentTemplate)),
 		oneFile("m.yaml", sidecarMesh()))
-	const values = "app: {account: b}"
+	const values, diff = "app: {account: b}", "diff a b"
 	runCommandCases(t, []commandCase{
-		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), "diff a b", exitError,
-			"helm template b/one -f b/one/env/dev.yaml"},
-		{"for any chart", commit(charts, oneFile("env/dev.yaml", values)), "diff a b", exitError, "!helm template"},
+		{"below a chart", commit(charts, oneFile("one/env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
+		{"elsewhere", commit(charts, oneFile("env/dev.yaml", values)), diff, exitError, "helm template $r b/one"},
+		{"below another chart", commit(charts, oneFile("two/values.yaml", "color: red")), diff, exitOK, "b/two/values.yaml"},
 	})
 }
 
@@ -87,8 +88,10 @@ func TestNextStepForSeveralCharts(t *testing.T) {
 	if err := c.Execute(); err == nil {
 		t.Error("check succeeded, want an indefinite result")
 	}
-	if want := "pass --exclude templates\n"; strings.Count(out.String(), want) != 1 {
-		t.Errorf("check printed the following, want %q once:\n%s", want, &out)
+	for _, want := range []string{"helm template $r one", "helm template $r two"} {
+		if strings.Count(out.String(), want) != 1 {
+			t.Errorf("check printed the following, want %q once:\n%s", want, &out)
+		}
 	}
 }
 
@@ -113,8 +116,7 @@ func TestMissingServiceNamesItsChart(t *testing.T) {
 		files      map[string]string
 		wantSuffix string
 	}{
-		{"one chart", one, "pass --exclude one"},
-		{"two charts", mergeFiles(one, chartFiles("two", service)), "pass --exclude CHART"},
+		{"one chart", one, "pass only that directory"},
 		{"no Service in the chart", mergeFiles(other, chartFiles("one", deploymentTemplate)), "unrelated?"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -133,7 +135,7 @@ func TestMissingServiceNamesItsChart(t *testing.T) {
 	}
 }
 
-func TestCheckShowsStepThatWarningsLeaveOut(t *testing.T) {
+func TestCheckShowsOnlyStepsThatItNeeds(t *testing.T) {
 	const elsewhere = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n" +
 		"metadata:\n  name: {{ .Values.name }}\n  namespace: web\nspec: {}\n"
 	one := mergeFiles(filesFromManifests(sidecarMesh()), chartFiles("one", policyAsHelmTemplate))
@@ -142,6 +144,5 @@ func TestCheckShowsStepThatWarningsLeaveOut(t *testing.T) {
 	runCommandCases(t, []commandCase{
 		{"needed", two, check, exitError, "one/templates/t.yaml is a Helm template"},
 		{"not needed", two, check, exitError, "!two/templates/t.yaml is a Helm template"},
-		{"already listed", one, check, exitError, "!one/templates/t.yaml is a Helm template"},
 	})
 }

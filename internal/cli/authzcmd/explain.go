@@ -32,7 +32,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 		Example: `  waypoint authz explain -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
   waypoint authz explain -f policies/ --path /orders -o json | jq '.stages[].policies[] | select(.matched)'`,
 		Args: cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: ch.input.withWarningsLast(func(cmd *cobra.Command, args []string) error {
 			ch.input.addFileArgs(args)
 			r, all, err := ch.evaluate(cmd)
 			if err != nil {
@@ -43,7 +43,7 @@ denied, 2 on an error or if the input is not enough to decide.`,
 			}
 			return r.printAndExit(cmd, ch.outputFormat,
 				func(w io.Writer, r *checkResult) { writeExplanation(w, r, all) })
-		},
+		}),
 	}
 	ch.register(c)
 	return c
@@ -60,7 +60,8 @@ func addExplanation(out *checkResult, all []proxyChainResult) error {
 				return err
 			}
 		}
-		if (len(r.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 || len(out.PossibleDecisions) == len(all)) {
+		if (len(r.proxyDecisions) > 1 || len(all) > 1) && (len(all) == 1 ||
+			(len(out.PossibleDecisions) == len(all) && out.PossibleDecisions[i].AppliesWhen == r.appliesWhenText)) {
 			proxies := r.toJSONProxyResults()
 			if len(all) > 1 {
 				out.PossibleDecisions[i].ResultAtEachProxy = proxies

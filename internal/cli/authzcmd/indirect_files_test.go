@@ -1,42 +1,14 @@
 package authzcmd
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
-	"time"
 )
 
 func lfsPointer(id int) string {
 	return fmt.Sprintf("version https://git-lfs.github.com/spec/v1\noid sha256:%064d\nsize 300\n", id)
-}
-
-// tarball returns a compressed archive in which each named file holds text.
-func tarball(t *testing.T, text string, modified int64, names ...string) string {
-	t.Helper()
-	var b bytes.Buffer
-	compressed := gzip.NewWriter(&b)
-	archive := tar.NewWriter(compressed)
-	for _, name := range names {
-		header := &tar.Header{Name: name, Size: int64(len(text)), ModTime: time.Unix(modified, 0)}
-		if err := archive.WriteHeader(header); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := archive.Write([]byte(text)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := archive.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := compressed.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b.String()
 }
 
 func TestFilesWhoseContentIsElsewhere(t *testing.T) {
@@ -51,42 +23,24 @@ func TestFilesWhoseContentIsElsewhere(t *testing.T) {
 		"shared/README":      "A directory that base links to.",
 	})
 	const diff, check = "diff a b", "check ." + checkAdmin
-	chart := func(text string, modified int64) string {
-		return tarball(t, text, modified, "c/Chart.yaml", "c/templates/p.yaml")
-	}
 	runCommandCases(t, []commandCase{
 		{"pointer may hold a policy", with("deny.yaml", lfsPointer(1)), check, exitError, "DEPENDS"},
 		{"pointer is excluded", with("deny.yaml", lfsPointer(1)), check + " --exclude deny.yaml", exitOK, "ALLOW"},
-		{"pointer changes", edit("deny.yaml", lfsPointer(1), lfsPointer(2)), diff, exitError, "git -C b lfs pull"},
+		{"pointer changes", edit("deny.yaml", lfsPointer(1), lfsPointer(2)), diff, exitError, "Git LFS pointer"},
 		{"pointer is unchanged", edit("deny.yaml", lfsPointer(1), lfsPointer(1)), diff, exitOK, "no changes"},
-		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff, exitError, "git -C b lfs pull"},
+		{"pointer to a chart", edit("c.tgz", lfsPointer(1), lfsPointer(2)), diff, exitOK, "b/c.tgz"},
 		{"pointer to data", edit("model.bin", lfsPointer(1), lfsPointer(2)), diff, exitOK, "no changes"},
 		{"pointer to JSON data", with("train.json", lfsPointer(1)), check, exitOK, "ALLOW"},
 		{"link as text", with("deny.yaml", "../shared/deny.yaml"), check, exitError, "DEPENDS"},
 		{"link as text changes", edit("deny.yaml", "../1.yaml", "../2.yaml"), diff, exitError,
-			"git -C b -c core.symlinks=true checkout ./deny.yaml"},
+			"check out its content"},
 		{"link to a base as text", listed, check, exitError, "DEPENDS"},
-		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitError, "b/current changed"},
+		{"link to a directory as text", edit("current", "../a", "../b"), diff, exitOK, "b/current"},
 		{"list without a line end", with("files.yaml", "- a.yaml"), check, exitOK, "ALLOW"},
 		{"file without a line end", edit("VERSION", "1.0", "1.1"), diff, exitOK, "no changes"},
-		{"target of a link as text changes", commit(
-			mergeFiles(with("k8s/deny.yaml", "../deny.txt"), oneFile("deny.txt", policyYAML("d", "action: AUDIT"))),
-			oneFile("deny.txt", policyYAML("d", "action: DENY"))), diff, exitError, "k8s/deny.yaml changed"},
 		{"pointer is no longer listed", commit(
 			mergeFiles(with("deny.yaml", lfsPointer(1)), oneFile("kustomization.yaml", "resources: [m.yaml, deny.yaml]")),
-			oneFile("kustomization.yaml", "resources: [m.yaml]")), diff, exitError, "git -C a lfs pull"},
-		{"values for a pointer to a template", commit(mergeFiles(mesh, map[string]string{
-			"c/Chart.yaml": "name: c", "c/values.yaml": "path: /x", "c/templates/p.yaml": lfsPointer(1),
-		}), oneFile("c/values.yaml", "path: /y")), diff, exitError, "values.yaml changed"},
-		{"values of a packaged subchart", commit(mergeFiles(mesh, map[string]string{
-			"app/Chart.yaml": "name: app", "app/values.yaml": "c: {path: /x}", "app/charts/c.tgz": chart("a", 1),
-		}), oneFile("app/values.yaml", "c: {path: /y}")), diff, exitError, "helm template b/app"},
-		{"chart changes", edit("c.tgz", chart("a", 1), chart("b", 1)), diff, exitError, "helm template b/c.tgz"},
-		{"chart is packaged again", edit("c.tgz", chart("a", 1), chart("a", 2)), diff, exitOK, "no changes"},
-		{"chart with a policy", with("c.tgz", chart(policyAsHelmTemplate, 1)), check, exitError, "DEPENDS"},
-		{"chart without policies", with("c.tgz", chart(deploymentTemplate, 1)), check, exitOK, "ALLOW"},
-		{"other archive", edit("app.tar.gz", tarball(t, "a", 1, "app"), tarball(t, "b", 1, "app")), diff, exitOK,
-			"no changes"},
+			oneFile("kustomization.yaml", "resources: [m.yaml]")), diff, exitError, "a/deny.yaml changed"},
 	})
 }
 
@@ -98,7 +52,6 @@ func TestDiffWithHiddenLinks(t *testing.T) {
 	}{
 		{".p.yaml", "../1/p.yaml", "../2/p.yaml", "pass --include ./.p.yaml", exitError},
 		{".p.yaml", "../1/p.yaml", "../1/p.yaml", "no changes", exitOK},
-		{".policies", "../1", "../2", "pass --include ./.policies", exitError},
 		{".#m.yaml", "editor.1", "editor.2", "no changes", exitOK},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

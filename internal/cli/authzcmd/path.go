@@ -48,19 +48,10 @@ func (r *proxyChainResult) finalDecision() *proxyDecision {
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
 func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
-	pods, err := ch.proxy.podDataplaneMode()
-	if err != nil {
+	if _, err := ch.proxy.podDataplaneMode(); err != nil {
 		return nil, nil, err
 	}
-	options := proxypath.Options{
-		TargetOptions:  ch.proxy.TargetOptions,
-		Port:           ch.request.Port,
-		ClientIdentity: ch.request.ClientIdentity,
-		ClientWorkload: ch.clientWorkload,
-		DefaultPodMode: pods,
-		Anonymous:      !ch.fromGateway,
-	}
-	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
+	options := ch.pathOptions()
 	evaluation, all, err := ch.evaluateWith(c, options)
 	if err != nil {
 		return nil, nil, err
@@ -73,6 +64,30 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 		out.Notes = append(out.Notes, evaluation.NextStep(ch.manifests, options, ch.retry(c)))
 	}
 	return out, all, ch.applyUnknownPort(c, out, evaluation, options)
+}
+
+// pathOptions returns the options for finding the proxies on the request's path.
+func (ch *checker) pathOptions() proxypath.Options {
+	pods, _ := ch.proxy.podDataplaneMode() //nolint:errcheck // evaluateProxyPaths reports the error.
+	options := proxypath.Options{
+		TargetOptions:  ch.proxy.TargetOptions,
+		Port:           ch.request.Port,
+		ClientIdentity: ch.request.ClientIdentity,
+		ClientWorkload: ch.clientWorkload,
+		DefaultPodMode: pods,
+		Anonymous:      !ch.fromGateway,
+	}
+	options.TCP = options.TCP || ch.request.Query.IsTCPConnection
+	return options
+}
+
+// requestToEvaluate returns the request as the client sends it.
+func (ch *checker) requestToEvaluate() *query.Query {
+	request := ch.request.Query
+	if ch.request.token != "" {
+		request.Claims = map[string]any{} // marks the token until a proxy removes it
+	}
+	return &request
 }
 
 // retry returns a function that evaluates the request with other options.
@@ -109,7 +124,7 @@ func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
 func (ch *checker) evaluateWith(
 	c *cobra.Command, options proxypath.Options,
 ) (*proxypath.AuthzResultsByPath, []proxyChainResult, error) {
-	judge := proxypath.Evaluator{Manifests: ch.manifests}
+	judge := proxypath.Evaluator{Manifests: ch.manifests, WaypointAddress: ch.waypointAddress}
 	plan, err := judge.PossibleProxyPaths(options)
 	if err != nil {
 		return nil, nil, err
@@ -129,11 +144,7 @@ func (ch *checker) evaluateWith(
 	judge.Authenticate = func(p *proxypath.Proxy, queryAtProxy *query.Query) (string, error) {
 		return proxies[p].authenticateRequest(queryAtProxy)
 	}
-	request := ch.request.Query
-	if ch.request.token != "" {
-		request.Claims = map[string]any{} // marks the token until a proxy removes it
-	}
-	evaluation, err := judge.Evaluate(options, &request)
+	evaluation, err := judge.Evaluate(options, ch.requestToEvaluate())
 	if err != nil {
 		return nil, nil, err
 	}
@@ -397,15 +408,7 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 			out.Warnings = appendUnique(out.Warnings, a.Warnings)
 		}
 		if len(all) > 1 {
-			d := r.finalDecision()
-			out.PossibleDecisions = append(out.PossibleDecisions, conditionalDecision{
-				AppliesWhen:      r.appliesWhenText,
-				Decision:         d.Decision,
-				Reason:           d.Reason,
-				DecidingPolicy:   d.DecidingPolicy,
-				NearestAllow:     d.ClosestAllowRule,
-				ProxyThatDecided: d.DecidingProxy,
-			})
+			out.PossibleDecisions = append(out.PossibleDecisions, r.finalDecision().asCase(r.appliesWhenText))
 		}
 	}
 	if len(all) > 1 && !pathsDisagree && !path.somePods {

@@ -111,68 +111,35 @@ func (s skippedFiles) err() error {
 	return nil
 }
 
-// warnSkippedFiles explains on standard error why each file was skipped.
+// warnSkippedFiles explains on standard error why the files were skipped. Without
+// -v, it prints one warning for each cause, and only the first few.
 func (in *inputFlags) warnSkippedFiles(cmd *cobra.Command, skipped []manifest.Skipped) {
-	var charts, more int
-	if !in.verbose {
-		skipped, charts, more = abbreviateSkipped(skipped)
-	}
-	if charts > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d Helm charts were not rendered (use -v to list them); add the output of `helm template CHART` (with your release's name and values) to the input for the charts that configure the destination, its namespace or the whole mesh, and pass --exclude templates\n", charts)
-	}
-	for i := range skipped {
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", describeSkipped(&skipped[i]))
-	}
-	if more > 0 {
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n", more)
+	for _, warning := range describeAllSkipped(skipped, in.verbose) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 	}
 }
 
-// abbreviateSkipped returns the entries of all that get their own warning without
-// -v, and the numbers of Helm charts and of other entries that do not.
-func abbreviateSkipped(all []manifest.Skipped) (listed []manifest.Skipped, charts, more int) {
-	names := map[string]bool{}
-	for i := range all {
-		if chart := all[i].Chart(); chart != "" {
-			names[chart] = true
-		}
-	}
-	// Rendering one of many charts would only lead to the warning for the next.
-	if len(names) > 1 {
-		charts = len(names)
-		all = slices.DeleteFunc(slices.Clone(all), func(k manifest.Skipped) bool { return k.Chart() != "" })
-	}
-	n := min(len(all), maxListedItems)
-	return all[:n], charts, len(all) - n
-}
-
-func describeSkipped(k *manifest.Skipped) string {
-	return lint.EscapeControlChars(k.Location().String() + " " + k.Reason)
-}
-
-// unlistedSteps returns a warning for each step that the result needs, and that
-// the abbreviated warnings about all leave out. It returns nil if there are too
-// many to read.
-func (s skippedFiles) unlistedSteps(all []manifest.Skipped) (warnings []string) {
-	step := func(k *manifest.Skipped) string {
-		_, step, _ := strings.Cut(k.Reason, "; ")
-		return step
-	}
+// onePerStep returns the first entry of all for each [manifest.Skipped.Step].
+func onePerStep(all []manifest.Skipped) []manifest.Skipped {
 	seen := map[string]bool{}
-	listed, _, _ := abbreviateSkipped(all)
-	for i := range listed {
-		seen[step(&listed[i])] = true
+	return slices.DeleteFunc(slices.Clone(all), func(k manifest.Skipped) bool {
+		isRepeat := seen[k.Step()]
+		seen[k.Step()] = true
+		return isRepeat
+	})
+}
+
+func describeAllSkipped(all []manifest.Skipped, verbose bool) (out []string) {
+	if !verbose {
+		all = onePerStep(all)
 	}
-	for i := range s {
-		if k := &s[i].Skipped; s[i].MayAffectResult && !seen[step(k)] {
-			seen[step(k)] = true
-			warnings = append(warnings, describeSkipped(k))
+	for i := range all {
+		if i == maxListedItems && !verbose {
+			return append(out, fmt.Sprintf("%d more parts of the input could not be evaluated (use -v to list them)", len(all)-i))
 		}
+		out = append(out, lint.EscapeControlChars(all[i].Location().String()+" "+all[i].Reason))
 	}
-	if len(warnings) > maxListedItems {
-		return nil
-	}
-	return warnings
+	return out
 }
 
 // applySkipped changes the decision in r to DEPENDS if a manifest file that
@@ -195,7 +162,7 @@ func (r *checkResult) applySkipped(set *manifest.Set, target *manifest.Target) {
 	}
 	if r.SkippedFiles.anyRelevant() {
 		r.markUncertain("the skipped input changes nothing", "the decision depends on input that could not be read")
-		r.Warnings = append(r.Warnings, r.SkippedFiles.unlistedSteps(set.SkippedInputs)...)
+		r.Warnings = append(r.Warnings, describeAllSkipped(r.SkippedFiles.relevant(), false)...)
 	}
 }
 
@@ -217,14 +184,7 @@ func (r *checkResult) markUncertain(condition, reason string) {
 	if r.Decision == undeterminedDecisionLabel {
 		return
 	}
-	r.PossibleDecisions = []conditionalDecision{{
-		AppliesWhen:      condition,
-		Decision:         r.Decision,
-		Reason:           r.Reason,
-		DecidingPolicy:   r.DecidingPolicy,
-		NearestAllow:     r.ClosestAllowRule,
-		ProxyThatDecided: r.DecidingProxy,
-	}}
+	r.PossibleDecisions = []conditionalDecision{r.asCase(condition)}
 	r.Decision = undeterminedDecisionLabel
 	r.Reason = reason
 	r.HTTPStatus = 0
@@ -233,4 +193,17 @@ func (r *checkResult) markUncertain(condition, reason string) {
 	r.ClosestAllowRule = nil
 	r.CustomPolicy = nil
 	r.DecidingProxy = nil
+}
+
+// asCase returns the decision in r as one that applies under condition.
+func (r *checkResult) asCase(condition string) conditionalDecision {
+	return conditionalDecision{
+		AppliesWhen:      condition,
+		Decision:         r.Decision,
+		Reason:           r.Reason,
+		DecidingPolicy:   r.DecidingPolicy,
+		NearestAllow:     r.ClosestAllowRule,
+		CustomPolicy:     r.CustomPolicy,
+		ProxyThatDecided: r.DecidingProxy,
+	}
 }

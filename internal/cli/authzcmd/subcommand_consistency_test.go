@@ -46,6 +46,9 @@ func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
 			// target is unclear.
 			continue
 		}
+		if dependsOnAddress(check) {
+			continue // The others take the request as it is stated.
+		}
 		cc.wantDecision = check.Decision
 		if cc.generatedRequest.TargetResource == "" {
 			cc.generatedRequest.TargetResource = check.Target.ResourceName
@@ -274,7 +277,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 	before := cc.writeInputFile("before.yaml", cc.meshYAML[:cut])
 	previous, _ := runCommandAndDecodeCheckResult(cc.t,
 		append([]string{"authz", "check", "-o", "json"}, checkArgsForQuery(before, cc.generatedRequest)...))
-	if previous.Decision == "" {
+	if previous.Decision == "" || dependsOnAddress(previous) {
 		return false // without the policy, the target is unknown
 	}
 	out, code := runForStdout(cc.t, "diff", "-o", "json", "--limit", "500", "--for", cc.generatedRequest.TargetResource,
@@ -300,7 +303,7 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 					"authz", "check", "-o", "json", "-f", file, "--for", cc.generatedRequest.TargetResource,
 				}, c.Flags...))
 				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED",
-					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
+					"DEPENDS": "DEPENDS"}[r.Decision]; decision != want && !dependsOnAddress(r) {
 					cc.failWithDecisionMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
 				}
 			}
@@ -313,4 +316,9 @@ func (cc *subcommandConsistencyCase) compareWithAuthzDiffCommand() bool {
 		cc.failWithDecisionMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
 	}
 	return true
+}
+
+// dependsOnAddress reports whether an address that the command line lacks decides r.
+func dependsOnAddress(r *checkResult) bool {
+	return strings.HasPrefix(r.Reason, "the decision depends on the ") && strings.HasSuffix(r.Reason, "'s address")
 }

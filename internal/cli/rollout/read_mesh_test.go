@@ -64,7 +64,7 @@ func TestReadMesh(t *testing.T) {
 			t.Parallel()
 			path := filepath.Join(t.TempDir(), "kubectl")
 			testutil.NoError(t, os.WriteFile(path, []byte(strings.Replace(meshScript, "RULES", rules, 1)), 0o600))
-			m, err := ReadMesh(t.Context(), kubectl.Command{"sh", path}, []string{"shop"})
+			m, err := ReadMesh(t.Context(), kubectl.Command{"sh", path}, []string{"shop"}, false)
 			if err != nil {
 				outputs.Add(name, regexp.MustCompile(`^sh .* get `).ReplaceAllString(err.Error(), "error: ")+"\n")
 				return

@@ -1,0 +1,96 @@
+package manifest
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// inputDirs holds the directories that were passed to [Load]. Its methods say what
+// to do about the parts of them that were not evaluated.
+type inputDirs []string
+
+// inputDirOf returns the input directory that contains name, or "" if there is none.
+func (in inputDirs) inputDirOf(name string) string {
+	for _, dir := range in {
+		if rel, err := filepath.Rel(dir, name); err == nil && filepath.IsLocal(rel) && rel != "." {
+			return dir
+		}
+	}
+	return ""
+}
+
+// relativeToInput returns name relative to the input directory that contains it,
+// or unchanged if there is none.
+func (in inputDirs) relativeToInput(name string) string {
+	if rel, err := filepath.Rel(in.inputDirOf(name), name); err == nil {
+		return rel
+	}
+	return filepath.Clean(name)
+}
+
+// pattern returns the value of --exclude or --include that matches only path. It
+// is relative to the input, so that it works for both sides of a comparison.
+func (in inputDirs) pattern(path string) string {
+	rel := in.relativeToInput(path)
+	if filepath.IsLocal(rel) && filepath.Base(rel) == rel {
+		rel = "./" + rel
+	}
+	return query.ShellQuote(rel)
+}
+
+func (in inputDirs) excludeStep(path string) string { return "pass --exclude " + in.pattern(path) }
+
+// reviewStep is the step for input that no command turns into manifests.
+func (in inputDirs) reviewStep(path string) string {
+	return "review it yourself and " + in.excludeStep(path)
+}
+
+// renderStep says how to evaluate the output of command in place of path. The
+// command is empty if it is unknown.
+func (in inputDirs) renderStep(command, path string) string {
+	if command == "" {
+		return in.replaceStep("its rendered manifests", path)
+	}
+	return in.replaceStep("the output of `"+command+"`", path)
+}
+
+// replaceStep says how to evaluate output in place of path.
+func (in inputDirs) replaceStep(output, path string) string {
+	if slices.Contains(in, path) || in.inputDirOf(path) == "" {
+		return "pass " + output + " instead"
+	}
+	return "add " + output + " to the input and " + in.excludeStep(path)
+}
+
+// substituteStep says how to resolve the placeholders in text, a part of file.
+func (in inputDirs) substituteStep(file string, text []byte) string {
+	if file != sourceFile(file) || !variableNamePattern().Match(text) {
+		return in.renderStep("", sourceFile(file))
+	}
+	return in.replaceStep("the output of `envsubst < "+shellPath(file)+"` (with the variables set)", file)
+}
+
+// helmStep says how to evaluate the releases of a chart. "helm template" leaves out
+// the release's namespace. The namespace field of a kustomization would add it, but
+// would also move the objects that name another one.
+func (in inputDirs) helmStep(chart string) string {
+	out := shellPath(filepath.Join(cmp.Or(in.inputDirOf(chart), chart), "rendered"))
+	command := `r=RELEASE ns=NAMESPACE; d=` + out + `/$r; mkdir -p "$d"; ` +
+		`helm template $r ` + shellPath(chart) + ` -n $ns > "$d/all.yaml"; ` +
+		`echo "{apiVersion: builtin, kind: NamespaceTransformer, metadata: {name: ns, namespace: $ns}, unsetOnly: true}" > "$d/ns.yaml"; ` +
+		`echo '{resources: [all.yaml], transformers: [ns.yaml]}' > "$d/kustomization.yaml"`
+	return "render each release, with its values, by `" + command + "`, then copy your plain manifests into " + out +
+		" and pass only that directory"
+}
+
+// shellPath returns path as an argument of a command.
+func shellPath(path string) string {
+	if strings.HasPrefix(path, "-") {
+		path = "./" + path
+	}
+	return query.ShellQuote(path)
+}

@@ -1,0 +1,189 @@
+package authzcmd
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// "waypoint authz diff" lists the changed files that it did not evaluate. Such a change
+// makes the comparison incomplete only if it concerns the mesh; see
+// [manifest.Skipped.ConcernsMesh].
+
+// unevaluatedInput describes the input that a comparison could not evaluate.
+type unevaluatedInput struct {
+	// skipped lists the skipped files that changed, or that could hide the effect of a
+	// change.
+	skipped skippedFiles
+	// gaps has a message for each cause of a change that concerns the mesh.
+	gaps []string
+	// notes has a message for each cause of the rest of skipped.
+	notes []string
+	// unrelated names the other changed files.
+	unrelated []string
+}
+
+// findUnevaluated compares the input that was not evaluated. found holds the result
+// for the rest.
+func (di *differ) findUnevaluated(found []*serviceChanges) (out unevaluatedInput) {
+	var gaps, notes []manifest.Skipped
+	edited := editedTargets(found)
+	entries, unrelated := di.compareUnevaluated()
+	listed := map[string]bool{}
+	for _, i := range []int{1, 0} {
+		set := di.sets[i]
+		hasHelmStep := slices.ContainsFunc(gaps, isHelmChart)
+		for _, k := range entries[i] {
+			name := di.relativeName(i, k.File)
+			mayAffect := func(o istio.Object) bool { return set.MayAffectTarget(&k.Skipped, o) }
+			switch {
+			case k.Changed && (i == 1 || (!k.Broken && !listed[name])): // Repairing an error is no gap.
+				k.MayAffectResult = k.MayAffectResult || k.Impact == manifest.ImpactEnforcingProxies ||
+					(k.Impact == manifest.ImpactNone && !hasDecisionChanges(found))
+			case i == 1 && !k.isOpaque && k.ConcernsMesh() && !listed[name] && slices.ContainsFunc(edited, mayAffect):
+				k.MayAffectResult = !hasDecisionChanges(found)
+			default:
+				continue
+			}
+			listed[name] = true
+			if !k.isOpaque {
+				out.skipped = append(out.skipped, k.skippedFile)
+			}
+			switch {
+			case !k.Changed:
+				notes = append(notes, withPrefix(k.Skipped, unchangedText))
+			case !k.isOpaque && !k.MayAffectResult: // It is for another target than that of --for.
+				notes = append(notes, withPrefix(k.Skipped, changedText))
+			case !hasHelmStep || !isHelmChart(k.Skipped): // The new input's step stands for both.
+				gaps = append(gaps, withPrefix(k.Skipped, changedText))
+			}
+		}
+	}
+	gaps = onePerStep(gaps)
+	for j, k := range onePerStep(slices.Concat(gaps, notes)) {
+		message := lint.EscapeControlChars(k.File + k.Reason)
+		if isHelmChart(k) {
+			message += ", for both versions"
+		}
+		if j < len(gaps) {
+			out.gaps = append(out.gaps, message)
+		} else {
+			out.notes = append(out.notes, message)
+		}
+	}
+	for _, name := range manifest.Redirected(di.version(1, di.sets[1]), di.version(0, di.sets[0])) {
+		const reason = "deploys another repository or revision, or to another cluster; compare checkouts of what each version deploys"
+		out.gaps = append(out.gaps, lint.EscapeControlChars(name+changedText+reason))
+	}
+	maps.DeleteFunc(unrelated, func(name, _ string) bool { return listed[name] })
+	out.unrelated = slices.Sorted(maps.Values(unrelated))
+	return out
+}
+
+const (
+	changedText   = " changed, but was not compared: it "
+	unchangedText = " is unchanged and was not evaluated, but may affect the result: it "
+)
+
+// withPrefix returns k with text at the start of its reason.
+func withPrefix(k manifest.Skipped, text string) manifest.Skipped {
+	k.Reason = text + k.Reason
+	return k
+}
+
+func isHelmChart(k manifest.Skipped) bool { return strings.Contains(k.Step(), "helm template") }
+
+// editedTargets returns the targets to which an edited policy applies.
+func editedTargets(found []*serviceChanges) (edited []istio.Object) {
+	for _, d := range found {
+		for _, name := range d.Targets {
+			if parts := strings.SplitN(name, "/", 3); len(d.PolicyEdits) > 0 && len(parts) == 3 {
+				edited = append(edited, istio.Object{Kind: parts[0], Namespace: parts[1], Name: parts[2]})
+			}
+		}
+	}
+	return edited
+}
+
+// An unevaluatedEntry is a part of an input that was not evaluated.
+type unevaluatedEntry struct {
+	skippedFile
+	isOpaque bool // see [manifest.Set.OpaqueInputs]
+}
+
+// compareUnevaluated returns the parts of each input that were not evaluated. It marks
+// one as changed if it differs in what concerns the mesh. changed has the names of all
+// files that differ in any way, by their relative names.
+func (di *differ) compareUnevaluated() (entries [2][]*unevaluatedEntry, changed map[string]string) {
+	changed = map[string]string{}
+	for i, set := range di.sets {
+		for _, k := range listSkippedManifestFiles(set, parseTargetFlag(di.TargetName, di.namespace)...) {
+			entries[i] = append(entries[i], &unevaluatedEntry{k, false})
+		}
+		for _, k := range set.OpaqueInputs {
+			entries[i] = append(entries[i], &unevaluatedEntry{skippedFile{Skipped: k}, true})
+		}
+		// Only the deployed copy of such a file counts, so that it is seen as a change.
+		entries[i] = slices.DeleteFunc(entries[i], func(k *unevaluatedEntry) bool {
+			return di.isDeployedElsewhere(i, &k.Skipped)
+		})
+		for name, f := range set.Files {
+			there, _ := di.version(1-i, di.sets[1-i]).Counterpart(di.version(i, set), name)
+			if !f.Deployed && !there.Deployed && f.Digest != there.Digest {
+				changed[di.relativeName(i, name)] = name
+			}
+		}
+	}
+	differing := withoutPairs(entries, func(k *unevaluatedEntry) [sha256.Size]byte { return k.Digest })
+	for i := range differing {
+		for _, k := range differing[i] {
+			changed[di.relativeName(i, k.File)] = k.File
+		}
+		differing[i] = slices.DeleteFunc(differing[i], func(k *unevaluatedEntry) bool { return !k.ConcernsMesh() })
+	}
+	for _, side := range withoutPairs(differing, (*unevaluatedEntry).MeshDigest) {
+		for _, k := range side {
+			k.Changed = true
+		}
+	}
+	return entries, changed
+}
+
+// withoutPairs returns the entries of each side for which the other has none with the same key.
+func withoutPairs[K comparable](
+	sides [2][]*unevaluatedEntry, key func(*unevaluatedEntry) K,
+) (rest [2][]*unevaluatedEntry) {
+	for i := range sides {
+		count := map[K]int{}
+		for _, k := range sides[1-i] {
+			count[key(k)]++
+		}
+		for _, k := range sides[i] {
+			own := key(k)
+			count[own]--
+			if count[own] < 0 {
+				rest[i] = append(rest[i], k)
+			}
+		}
+	}
+	return rest
+}
+
+// describeUnrelated returns a message that names the changed files that show no sign
+// of the mesh, or nothing if there are none.
+func (di *differ) describeUnrelated() []string {
+	names := di.unevaluated.unrelated
+	if len(names) == 0 {
+		return nil
+	}
+	if limit := 4 * maxListedItems; len(names) > limit && !di.verbose {
+		names = append(names[:limit:limit], fmt.Sprintf("and %d more (use -v to list them)", len(names)-limit))
+	}
+	return []string{lint.EscapeControlChars("changed but not evaluated, and assumed not to affect the mesh: " + strings.Join(names, ", "))}
+}

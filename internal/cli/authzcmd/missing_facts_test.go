@@ -1,0 +1,120 @@
+package authzcmd
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestMissingHostOrAddress(t *testing.T) {
+	with := func(rule string) map[string]string {
+		return filesFromManifests(sidecarMesh(), policyYAML("p", cartSelector+", action: DENY, rules: [{"+rule+"}]"))
+	}
+	host := with("to: [{operation: {hosts: [cart], paths: [/admin]}}]")
+	const fromBlock = "from: [{source: {ipBlocks: [10.1.0.0/16]}}]"
+	address := with(fromBlock)
+	cluster := func(ip string) string {
+		return fakeKubectl(t, address["m.yaml"],
+			strings.TrimSuffix(livePod("web", "front", "{name: istio-proxy}"), "}")+", status: {podIP: "+ip+"}}")
+	}
+	const check, fromPod = "check ." + checkAdmin, "check --for Service/shop/cart --source deploy/web"
+	runCommandCases(t, []commandCase{
+		{"host decides", host, check + " -o json", exitError, "pass --host HOST"},
+		{"host is given", host, check + " --host cart", exitDenied, "shop/p"},
+		{"host does not decide", host, check + " --path /other", exitOK, "ALLOW"},
+		{"every host matches", with("to: [{operation: {hosts: ['*']}}]"), check, exitDenied, "shop/p"},
+		{"address decides", address, check + " -o json", exitError, "pass --source-ip ADDRESS"},
+		{"address is given", address, check + " --source-ip 10.2.0.1", exitOK, "ALLOW"},
+		{"pod in the block", nil, fromPod + cluster("10.1.0.7"), exitDenied, "shop/p"},
+		{"pod outside the block", nil, fromPod + cluster("10.2.0.7"), exitOK, "ALLOW"},
+	})
+}
+
+func TestWaypointThatMayBeEnrolledElsewhere(t *testing.T) {
+	base := serviceYAML("cart", "") + cartDeploymentYAML("") + policyYAML("p", cartTargetRef+denyAllSpec)
+	ambient := shopNamespaceYAML(ambientLabel) + base
+	waypoint := gatewayYAML("waypoint", "istio-waypoint", "")
+	script := func(text string) map[string]string { return map[string]string{"m.yaml": ambient, "up.sh": text} }
+	const check = "check ." + checkAdmin
+	runCommandCases(t, []commandCase{
+		{"no sign", filesFromManifests(ambient), check, exitOK, "ALLOW"},
+		{"unused waypoint", filesFromManifests(ambient, waypoint), check, exitError, "DEPENDS"},
+		{"settled by a flag", filesFromManifests(ambient, waypoint), check + " --waypoint shop/waypoint", exitDenied, "shop/p"},
+		{"settled by the cluster", nil, "check" + checkAdmin + fakeKubectl(t, ambient, waypoint), exitOK, "ALLOW"},
+		{"istioctl", script("istioctl waypoint apply -n shop --enroll-namespace\n"), check, exitError, "DEPENDS"},
+		{"kubectl", script("kubectl label ns shop istio.io/use-waypoint=waypoint\n"), check, exitError, "DEPENDS"},
+		{"comment", script("# kubectl label ns shop istio.io/use-waypoint=waypoint\n"), check, exitOK, "ALLOW"},
+		{"unknown class", filesFromManifests(shopNamespaceYAML(useWaypointLabels), base, gatewayYAML("waypoint", "other", "")),
+			check, exitError, "DEPENDS"},
+	})
+}
+
+func TestClusterDiffPredictsRemovedFields(t *testing.T) {
+	const asDeny = cartSelector + ", action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]"
+	managed := func(object, manager, operation, fields string) string {
+		return strings.Replace(object, "metadata: {", "metadata: {managedFields: [{manager: "+manager+", operation: "+
+			operation+", fieldsV1: {"+fields+"}}], ", 1)
+	}
+	pods := serviceYAML("cart", "") + "---\n" + livePod("cart", "default", "{name: app}") + "\n---\n" +
+		livePod("web", "front", "{name: app}") + "\n"
+	withPolicy := func(manager, operation string) string {
+		return fakeKubectl(t, sidecarMesh(), managed(policyYAML("p", asDeny), manager, operation, "'f:spec': {}"))
+	}
+	withLabel := func(manager, operation string) string {
+		return fakeKubectl(t, pods, policyYAML("p", cartSelector+denyAllSpec), managed(shopNamespaceYAML(ambientLabel),
+			manager, operation, "'f:metadata': {'f:labels': {'f:istio.io/dataplane-mode': {}}}"))
+	}
+	noAction := filesFromManifests(policyYAML("p", strings.Replace(asDeny, "action: DENY, ", "", 1)))
+	noLabel := filesFromManifests(shopNamespaceYAML(""))
+	const diff, opened = "diff m.yaml", "DENIED -> ALLOWED"
+	enrolled := fakeKubectl(t, shopNamespaceYAML(ambientLabel), pods)
+	runCommandCases(t, []commandCase{
+		{"action under Helm", noAction, diff + withPolicy("helm", "Update"), exitDenied, opened},
+		{"action under server-side apply", noAction, diff + withPolicy("kubectl", "Apply"), exitDenied, opened},
+		{"same policy", filesFromManifests(policyYAML("p", asDeny)), diff + withPolicy("helm", "Update"), exitOK, "no changes"},
+		{"label under Helm", noLabel, diff + withLabel("helm", "Update"), exitDenied, opened},
+		{"label from kubectl label", noLabel, diff + withLabel("kubectl-label", "Update"), exitOK, "no changes"},
+		{"workloads that lose access", filesFromManifests(policyYAML("p", cartSelector+denyAllSpec)), diff + enrolled,
+			exitDenied, "shop/web"},
+	})
+}
+
+func TestLintClusterInOneNamespace(t *testing.T) {
+	cluster := fakeKubectl(t, sidecarMesh(), policyYAML("fine", cartSelector+onlyFront),
+		policyYAML("web/lost", cartTargetRef+onlyFront))
+	runCommandCases(t, []commandCase{
+		{"all", nil, "lint" + cluster, exitDenied, "web/lost"},
+		{"one", nil, "lint -n shop" + cluster, exitOK, "!web/lost"},
+	})
+}
+
+func TestWaypointPodHasNoSidecar(t *testing.T) {
+	pod := strings.Replace(livePod("waypoint", "waypoint", "{name: istio-proxy}"), "labels: {",
+		"labels: {gateway.istio.io/managed: istio.io-mesh-controller, gateway.networking.k8s.io/gateway-name: waypoint, ", 1)
+	cluster := fakeKubectl(t, waypointMesh(), pod)
+	runCommandCases(t, []commandCase{
+		{"diff", filesFromManifests(policyYAML("p", "action: DENY, rules: [{}]")), "diff m.yaml" + cluster, exitDenied,
+			"!shop/waypoint"},
+	})
+}
+
+func TestGatewayClientHasNoInventedIdentity(t *testing.T) {
+	const target = "targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: edge}]"
+	open := func(blocks string) string {
+		return sidecarMesh() + gatewayYAML("edge", "istio", "") +
+			policyYAML("p", target+", rules: [{from: [{source: {remoteIpBlocks: ["+blocks+"]}}]}]")
+	}
+	files := map[string]string{"a.yaml": open("10.0.0.0/8"), "b.yaml": open("10.0.0.0/8, 203.0.113.7")}
+	runCommandCases(t, []commandCase{
+		{"diff", files, "diff a.yaml b.yaml", exitDenied, "a client without an identity for 203.0.113.7"},
+	})
+}
+
+func TestPreflightHasNoClaims(t *testing.T) {
+	files := filesFromManifests(sidecarMesh(), requestAuthnYAML(cartSelector),
+		policyYAML("p", cartSelector+", rules: [{from: [{source: {requestPrincipals: ['*']}}]}]"))
+	const check = "check ." + checkAdmin + ` --method OPTIONS --jwt {"iss":"a","sub":"b"}`
+	runCommandCases(t, []commandCase{
+		{"other OPTIONS request", files, check, exitOK, "ALLOW"},
+		{"preflight", files, check + " --header origin:x --header access-control-request-method:GET", exitDenied, "DENY"},
+	})
+}

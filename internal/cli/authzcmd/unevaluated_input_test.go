@@ -1,0 +1,105 @@
+package authzcmd
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func TestDiffFailsOnlyWithEvidenceOfTheMesh(t *testing.T) {
+	deny := policyYAML("deny", cartSelector+denyAdminSpec)
+	mesh := map[string]string{"m.yaml": sidecarMesh(), "p.yaml": deny}
+	edit := func(name, before, after string) map[string]string {
+		return commit(mergeFiles(mesh, oneFile(name, before)), oneFile(name, after))
+	}
+	repair := func(broken string, others map[string]string) map[string]string {
+		return commit(mergeFiles(mergeFiles(mesh, others), oneFile("p.yaml", broken)), oneFile("p.yaml", deny))
+	}
+	misspelled := strings.Replace(deny, "paths", "path", 1)
+	application := func(labels string) string {
+		return objectYAML("argoproj.io/v1alpha1", "Application", "argocd/board", "",
+			"source: {chart: board}, syncPolicy: {managedNamespaceMetadata: {labels: {"+labels+"}}}")
+	}
+	const diff, closed = "diff a b", "ALLOWED -> DENIED"
+	const workflow = "jobs:\n  e2e:\n    steps:\n    - run: kubectl label ns shop istio-injection="
+	runCommandCases(t, []commandCase{
+		{"version of a remote chart", edit("r.yaml", helmRelease("1.0.0", ""), helmRelease("2.0.0", "")), diff, exitOK,
+			"assumed not to affect the mesh: b/r.yaml"},
+		{"values with an Istio label", edit("r.yaml", helmRelease("1.0.0", ""),
+			helmRelease("1.0.0", "labels: {istio.io/use-waypoint: none}")), diff, exitError, "r.yaml changed"},
+		{"other values of such a release", edit("r.yaml", helmRelease("1.0.0", "labels: {"+ambientLabel+"}"),
+			helmRelease("1.0.0", "labels: {"+ambientLabel+"}, env: {A: b}")), diff, exitOK, "b/r.yaml"},
+		{"values with a policy", edit("r.yaml", helmRelease("1.0.0", "authorizationPolicy: {enabled: true}"),
+			helmRelease("1.0.0", "authorizationPolicy: {enabled: false}")), diff, exitError, "r.yaml changed"},
+		{"workflow", edit(".github/workflows/ci.yaml", workflow+"enabled\n", workflow+"disabled\n"), diff, exitOK, "ci.yaml"},
+		{"Namespace labels of an Application", edit("app.yaml", application("a: b"), application(ambientLabel)), diff,
+			exitError, "app.yaml changed"},
+		{"other labels of an Application", edit("app.yaml", application("a: b"), application("a: c")), diff, exitOK, "app.yaml"},
+		{"repair of a field", repair(misspelled, nil), diff, exitDenied, closed},
+		{"repair of the syntax", repair(deny+"[", nil), diff, exitDenied, closed},
+		{"repair in a kustomization", repair(misspelled, oneFile("kustomization.yaml", "resources: [m.yaml, p.yaml]")), diff,
+			exitDenied, closed},
+		{"a policy breaks", commit(mesh, oneFile("p.yaml", misspelled)), diff, exitError, "!no changes"},
+	})
+}
+
+// TestHelmRecipe runs the script of the CI guide, and the step that the commands print.
+// A shell script stands in for Helm. Like Helm, it prints no namespace of its own.
+func TestHelmRecipe(t *testing.T) {
+	guide, err := os.ReadFile("../../../docs/guides/review-policies-in-ci.md")
+	testutil.NoError(t, err)
+	_, recipe, _ := strings.Cut(string(guide), "```sh\n# render.sh")
+	recipe, _, _ = strings.Cut("#"+recipe, "```")
+	t.Chdir(t.TempDir())
+	shell := func(dir, script string) {
+		t.Helper()
+		const helm = `helm() { sed "s/{{ .Values.path }}/$(cat "$3/path")/" "$3"/templates/*; }` + "\n"
+		c := exec.CommandContext(t.Context(), "sh", "-c", helm+script, "sh", "../"+dir+"-out")
+		c.Dir = dir
+		if out, err := c.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+	}
+	template := strings.ReplaceAll(serviceYAML("cart", "")+cartDeploymentYAML("")+denyPathYAML("deny", "/{{ .Values.path }}"),
+		"namespace: shop, ", "")
+	// It would deny every request if it were moved to the release's namespace.
+	template += policyYAML("web/nothing", "")
+	for side, path := range map[string]string{"a": "admin", "b": "other"} {
+		for name, text := range chartFiles("charts/cart", template) {
+			writeFile(t, side+"/"+name, text)
+		}
+		writeFile(t, side+"/charts/cart/path", path)
+		writeFile(t, side+"/manifests/ns.yaml", shopNamespaceYAML(sidecarInjectionLabel))
+		shell(side, recipe)
+	}
+	if out, code := runForStdout(t, "diff", "a-out", "b-out"); code != exitDenied || !strings.Contains(out, "DENIED -> ALLOWED") {
+		t.Errorf("diff: exit code %d, want %d and a newly allowed request:\n%s", code, exitDenied, out)
+	}
+
+	out, _ := runForStdout(t, strings.Fields("check b -o json"+checkAdmin)...)
+	var result struct{ Warnings []string }
+	testutil.NoError(t, json.Unmarshal([]byte(out), &result))
+	steps := regexp.MustCompile("`r=RELEASE ns=NAMESPACE(.*)`").FindStringSubmatch(strings.Join(result.Warnings, "\n"))
+	if steps == nil {
+		t.Fatalf("check printed no step:\n%s", out)
+	}
+	shell(".", "r=cart ns=shop"+steps[1]+"; cp b/manifests/* b/rendered")
+	if out, code := runForStdout(t, strings.Fields("check b/rendered"+checkAdmin)...); code != exitOK {
+		t.Errorf("check after the step: exit code %d, want %d:\n%s", code, exitOK, out)
+	}
+}
+
+func TestKustomizeQuotesAnnotations(t *testing.T) {
+	files := filesFromManifests(sidecarMesh(),
+		strings.Replace(denyPathYAML("d", "/admin"), "metadata: {", "metadata: {annotations: {wave: 1}, ", 1))
+	runCommandCases(t, []commandCase{
+		{"plain", files, "check ." + checkAdmin, exitError, "!DENY"},
+		{"kustomized", mergeFiles(files, oneFile("kustomization.yaml", "resources: [m.yaml]")), "check ." + checkAdmin,
+			exitDenied, "shop/d"},
+	})
+}
