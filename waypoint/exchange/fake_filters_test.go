@@ -32,6 +32,7 @@ var testFiltersByName = map[string]filter.HTTPFilter{
 	// This filter reads both bodies on a separate goroutine, and emits each
 	// chunk when the next arrives.
 	"delay-body": bodyDelayingFilter{},
+	"slow-body":  slowBodyFilter{}, // takes 400 ms for each chunk of a request body
 }
 
 // testFilterConstructorsByName holds the constructors of the test filters that
@@ -214,6 +215,20 @@ func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
 func (f upperCaseFilter) Response(x *filter.Exchange) { x.AddBodyFilter(f) }
 func (upperCaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return bytes.ToUpper(p), nil
+}
+
+type slowBodyFilter struct{ testFilterBase }
+
+func (f slowBodyFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+
+func (slowBodyFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if len(p) > 0 {
+		time.Sleep(400 * time.Millisecond)
+	}
+	return p, nil
 }
 
 type bodyReadingFilter struct {
