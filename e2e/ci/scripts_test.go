@@ -75,12 +75,18 @@ func (r *repository) calls() []string {
 func TestChangedFilesSelectSteps(t *testing.T) {
 	const (
 		all          = "test lint luajit e2e alone race lab release fuzz gateway-api"
-		proxySuites  = "bench browser faults parity protocol telemetry"
+		proxySuites  = "bench faults parity protocol browser telemetry"
 		policySuites = "policy samples"
 	)
 	for _, c := range []struct{ file, steps, without string }{
 		{"docs/README.md", "test lint e2e race lab", proxySuites + " " + policySuites},
-		{"authz/x/lint/a.go", "test lint e2e race lab fuzz", proxySuites},
+		{"README.md", "test lint e2e race lab release", "bench faults parity protocol telemetry policy samples"},
+		{"docs/guides/alerts.md", "test lint e2e race lab", "bench faults parity protocol browser policy samples"},
+		{"docs/guides/least-privilege.md", "test lint e2e race lab", proxySuites + " samples"},
+		{"internal/cli/authzcmd/a.go", "test lint e2e race lab fuzz", proxySuites},
+		{"authz/x/manifest/a.go", "test lint e2e race lab fuzz", "bench faults parity protocol telemetry"},
+		{"authz/istio/a.go", "test lint e2e alone race lab fuzz", ""},
+		{"e2e/lab/ztun/a.go", "test lint e2e alone race lab gateway-api", policySuites},
 		{"waypoint/cluster/a.go", "test lint e2e alone race lab fuzz gateway-api", policySuites},
 		{"waypoint/filters/lua/a.go", "test lint luajit e2e alone race lab fuzz gateway-api", policySuites},
 		{"waypoint/filters/rbac/a.go", "test lint e2e alone race lab fuzz gateway-api", ""},
@@ -105,6 +111,14 @@ func TestChangedFilesSelectSteps(t *testing.T) {
 				t.Errorf("the calls of make are %q, want install-deps and %q", calls, want)
 			}
 		})
+	}
+}
+
+func TestGitErrorSelectsEveryStep(t *testing.T) {
+	r := newRepository(t)
+	want := r.mustRun("ALL=1 .ci/run --list")
+	if got := r.mustRun("GIT_DIR=missing .ci/run --list 2>/dev/null"); got != want {
+		t.Errorf("the steps are %q, want %q", got, want)
 	}
 }
 
