@@ -105,9 +105,9 @@ func (s *SecretStore) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, 
 	return c, nil
 }
 
-// Config returns the TLS configuration for a connection with the options o. The
-// result may be reused for connections with equal options, because each
-// handshake looks up the current certificate and trust bundle. Call
+// Config returns the TLS configuration for a connection with the options o. Each
+// handshake looks up the current certificate and trust bundle, so the result may
+// be reused unless o has a SessionKey, whose sessions end with a rotation. Call
 // [ClientContext.CheckSecrets] before dialing to find out why a secret is
 // missing.
 func (c *ClientContext) Config(o ConnOptions) *tls.Config {
