@@ -51,9 +51,6 @@ func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 		if err != nil {
 			continue // The pod has no address yet.
 		}
-		if ni.podsByIP == nil {
-			ni.podsByIP = map[netip.Addr]*parsedWorkload{}
-		}
 		if other, ok := ni.podsByIP[ip]; !ok {
 			ni.podsByIP[ip] = &w
 		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
@@ -63,9 +60,6 @@ func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 }
 
 func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []string) {
-	if ni.entriesByHost == nil {
-		ni.entriesByHost = map[string][]istio.Object{}
-	}
 	for _, host := range hosts {
 		if host = strings.ToLower(host); !slices.Contains(ni.entriesByHost[host], serviceEntry) {
 			ni.entriesByHost[host] = append(ni.entriesByHost[host], serviceEntry)
@@ -76,11 +70,7 @@ func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []str
 // Principal returns the identity of a service account in the format used in
 // policies.
 func (s *Set) Principal(namespace, serviceAccount string) string {
-	return istioname.Principal{
-		TrustDomain:    s.TrustDomains()[0],
-		Namespace:      namespace,
-		ServiceAccount: serviceAccount,
-	}.String()
+	return istioname.Principal{TrustDomain: s.TrustDomains()[0], Namespace: namespace, ServiceAccount: serviceAccount}.String()
 }
 
 // WaypointPrincipal returns the identity of a waypoint in the format used in

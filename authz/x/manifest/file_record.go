@@ -52,7 +52,7 @@ func (p *deploymentPlanner) accountForFiles() {
 			p.ignoreExtension(f)
 		default:
 			text := f.text()
-			entry.Digest = sha256.Sum256(text)
+			entry.Digest = sha256.Sum256(strconv.AppendInt(slices.Clip(text), f.size, 10)) // A binary file has no text.
 			enrollments = append(enrollments, enrollmentCommands(text)...)
 			if isKustomizationFile(f.name) || (isManifest(f.name) && !isDeployerSetting(f.name)) {
 				p.reportLeftOut(f, text)
@@ -189,7 +189,7 @@ func hasExtension(name string, extensions ...string) bool {
 // tool that generates manifests.
 func isTemplateFile(name string) bool {
 	return !isKustomizationFile(name) && (isProgram(name) || hasExtension(name, ".j2", ".jinja", ".jinja2", ".tpl",
-		".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb", ".yaml", ".yml", ".json"))
+		".tftpl", ".tmpl", ".gotmpl", ".template", ".envsubst", ".erb", ".yaml", ".yml", ".json", ".tgz"))
 }
 
 // isProgram reports whether the named file is in a configuration language.

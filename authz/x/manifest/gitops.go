@@ -183,7 +183,7 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 			return nil
 		}
 		a.deployment = a.target.name
-		a.source.step = p.applicationStep("Flux", a.target)
+		p.setStep(&a, "Flux", n)
 		a.unevaluated = p.judgeFields(spec, fluxFields, a.target)
 		return []application{a}
 	}
@@ -216,14 +216,16 @@ func (p *deploymentPlanner) parseFlux(file, dir string, n *documentNode) []appli
 	return []application{a}
 }
 
-// applicationStep says how to evaluate what tool makes of the directory target.
-func (p *deploymentPlanner) applicationStep(tool string, target *foundDir) string {
-	output := "the manifests that " + tool + " renders from " + target.name
+// setStep says how to evaluate what tool makes of a, which the object n defines.
+func (p *deploymentPlanner) setStep(a *application, tool string, n *documentNode) {
+	r := Rendering{Path: a.deployment, Deployer: n.toJSON(), File: a.file}
+	r.Step = p.replaceStep("%s", cmp.Or(r.Path, sourceFile(a.file)))
 	// Excluding an overlay would leave its base in the input.
-	if target.passed || p.isOverlay(target) {
-		return "pass " + output + " instead"
+	if a.target != nil && (a.target.passed || p.isOverlay(a.target)) {
+		r.Step = "pass %s instead"
 	}
-	return p.replaceStep(output, target.name)
+	a.source.rendering = r
+	a.source.step = strings.Replace(r.Step, "%s", "the manifests that "+tool+" renders from "+cmp.Or(r.Path, "it"), 1)
 }
 
 // parseArgo returns the application for one source of the Argo CD Application n,
@@ -262,7 +264,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 			missing.problem = "installs the Helm chart " + chart + ", which was not rendered"
 			missing.isChart = true
 		}
-		a.source.step = p.renderStep("", sourceFile(file))
+		p.setStep(&a, "Argo CD", n)
 		a.unevaluated = append(a.unevaluated, missing)
 		return []application{a}
 	}
@@ -270,7 +272,7 @@ func (p *deploymentPlanner) parseArgo(file, dir string, n, source *documentNode)
 		return nil
 	}
 	a.deployment = a.target.name
-	a.source.step = p.applicationStep("Argo CD", a.target)
+	p.setStep(&a, "Argo CD", n)
 	understood := argoSourceFields
 	if !a.plain && readFileWithinLimit(filepath.Join(local, "Chart.yaml")) != nil {
 		// The chart's templates are reported by themselves.
@@ -311,29 +313,17 @@ func compileGlob(pattern string) (*regexp.Regexp, bool) {
 	if pattern == "" || strings.ContainsAny(pattern, `[]\`) {
 		return nil, pattern == ""
 	}
-	var expr strings.Builder
-	depth := 0
-	for _, c := range pattern {
-		switch {
-		case c == '*':
-			expr.WriteString(".*")
-		case c == '?':
-			expr.WriteString(".")
-		case c == '{':
-			depth++
-			expr.WriteString("(?:")
-		case c == ',' && depth > 0:
-			expr.WriteString("|")
-		case c == '}' && depth > 0:
-			depth--
-			expr.WriteString(")")
-		default:
-			expr.WriteString(regexp.QuoteMeta(string(c)))
-		}
+	expr := strings.NewReplacer(`\*`, ".*", `\?`, ".").Replace(regexp.QuoteMeta(pattern))
+	for innermostBraces().MatchString(expr) {
+		expr = innermostBraces().ReplaceAllStringFunc(expr, func(list string) string {
+			return "(?:" + strings.ReplaceAll(list[2:len(list)-2], ",", "|") + ")"
+		})
 	}
-	re, err := regexp.Compile("^" + expr.String() + "$")
+	re, err := regexp.Compile("^" + strings.ReplaceAll(expr, `\{`, "(") + "$") // An unclosed brace is an error.
 	return re, err == nil
 }
+
+var innermostBraces = lazyregexp.New(`\\\{[^{}]*\\\}`)
 
 // jsonOf concatenates the values that are neither nil nor false.
 func jsonOf(values ...*documentNode) string {

@@ -1,8 +1,11 @@
 package manifest
 
 import (
+	"archive/tar"
 	"bytes"
 	"cmp"
+	"compress/gzip"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -88,25 +91,48 @@ func enclosingChart(file string) string {
 
 // templateReason says why the template file is skipped, and how to render it.
 func (r *manifestReader) templateReason(file string) string {
-	if chart := enclosingChart(file); chart != "" {
+	chart := enclosingChart(file)
+	if isPackagedChart(file) {
+		return "is a packaged Helm chart; " + r.helmStep(cmp.Or(chart, file))
+	}
+	if chart != "" {
 		return "is a Helm template; " + r.helmStep(chart)
 	}
 	return "is a template; " + r.renderStep("", file)
 }
 
-// readFileWithinLimit returns the content of a regular file as UTF-8. It
-// returns nil if the file cannot be read or is larger than MaxInputBytes.
+func isPackagedChart(file string) bool { return hasExtension(file, ".tgz") }
+
+// unpackChart returns the templates and values in a packaged chart as one stream. Helm
+// cannot install a damaged archive, so an error only ends the stream.
+func unpackChart(r io.Reader) []byte {
+	var text bytes.Buffer
+	archive := tar.NewReader(io.LimitReader(r, MaxInputBytes))
+	for h, err := archive.Next(); err == nil && h.Size <= int64(MaxInputBytes-text.Len()); h, err = archive.Next() {
+		if strings.Contains(h.Name, "/templates/") || strings.HasSuffix(h.Name, "/values.yaml") {
+			text.WriteString("\n---\n")
+			text.ReadFrom(archive) //nolint:errcheck // Next returns the error too.
+		}
+	}
+	return text.Bytes()
+}
+
+// readFileWithinLimit returns the content of a regular file as UTF-8, or that of a
+// packaged chart. It returns nil if the file cannot be read or exceeds MaxInputBytes.
 func readFileWithinLimit(path string) []byte {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > MaxInputBytes {
 		return nil
 	}
 	data, err := os.ReadFile(path)
-	if err == nil {
-		data, err = DecodeText(data)
+	if isPackagedChart(path) {
+		if archive, err := gzip.NewReader(bytes.NewReader(data)); err == nil {
+			return unpackChart(archive)
+		}
 	}
 	if err != nil {
 		return nil
 	}
+	data, _ = DecodeText(data) //nolint:errcheck // The result is nil.
 	return data
 }
 

@@ -289,24 +289,11 @@ func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope {
 		out = append(out, AttachmentScope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, AttachmentScope{
-			Object: istio.Object{
-				Group:     gatewayGroup,
-				Kind:      "Gateway",
-				Namespace: t.Gateway.Namespace,
-				Name:      t.Gateway.Name,
-			},
-		})
+		out = append(out, AttachmentScope{Object: gatewayObject(t.Gateway.Namespace, t.Gateway.Name)})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
-		out = append(out, AttachmentScope{
-			Object: istio.Object{
-				Group:     gatewayGroup,
-				Kind:      "GatewayClass",
-				Namespace: t.RootNamespace,
-				Name:      istio.WaypointClass,
-			},
-		})
+		class := istio.Object{Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass}
+		out = append(out, AttachmentScope{Object: class})
 	}
 	if w := t.Workload; w != nil {
 		labels := []string{""}

@@ -17,14 +17,13 @@ func (s *Set) Targets() []istio.Object {
 		out = append(out, s.Mesh.Services[i].Object)
 	}
 	for i := range s.Mesh.Gateways {
-		out = append(out, istio.Object{
-			Group:     gatewayGroup,
-			Kind:      "Gateway",
-			Namespace: s.Mesh.Gateways[i].Namespace,
-			Name:      s.Mesh.Gateways[i].Name,
-		})
+		out = append(out, gatewayObject(s.Mesh.Gateways[i].Namespace, s.Mesh.Gateways[i].Name))
 	}
 	return append(out, s.lazyLookupTables().targeted...)
+}
+
+func gatewayObject(namespace, name string) istio.Object {
+	return istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
 }
 
 // HasKind reports whether the input has an object of the given kind in

@@ -9,6 +9,15 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
+// A Rendering describes what another tool would have to render.
+type Rendering struct {
+	Path      string // a chart, a directory or a file; empty if it is not local
+	Namespace string // of a Helm release, if it is known
+	Deployer  []byte // the Flux or Argo CD object as JSON, if there is one
+	File      string // that holds Deployer
+	Step      string // says how to use the output, for which its first %s stands
+}
+
 // inputDirs holds the directories that were passed to [Load]. Its methods say what
 // to do about the parts of them that were not evaluated.
 type inputDirs []string
@@ -71,26 +80,28 @@ func (in inputDirs) substituteStep(file string, text []byte) string {
 	if file != sourceFile(file) || !variableNamePattern().Match(text) {
 		return in.renderStep("", sourceFile(file))
 	}
-	return in.replaceStep("the output of `envsubst < "+shellPath(file)+"` (with the variables set)", file)
+	return in.replaceStep("the output of `envsubst < "+query.ShellPath(file)+"` (with the variables set)", file)
 }
 
 // helmStep says how to evaluate the releases of a chart. "helm template" leaves out
 // the release's namespace. The namespace field of a kustomization would add it, but
 // would also move the objects that name another one.
 func (in inputDirs) helmStep(chart string) string {
-	out := shellPath(filepath.Join(cmp.Or(in.inputDirOf(chart), chart), "rendered"))
+	out := query.ShellPath(filepath.Join(cmp.Or(in.inputDirOf(chart), chart), "rendered"))
 	command := `r=RELEASE ns=NAMESPACE; d=` + out + `/$r; mkdir -p "$d"; ` +
-		`helm template $r ` + shellPath(chart) + ` -n $ns > "$d/all.yaml"; ` +
+		`helm template $r ` + query.ShellPath(chart) + ` -n $ns > "$d/all.yaml"; ` +
 		`echo "{apiVersion: builtin, kind: NamespaceTransformer, metadata: {name: ns, namespace: $ns}, unsetOnly: true}" > "$d/ns.yaml"; ` +
 		`echo '{resources: [all.yaml], transformers: [ns.yaml]}' > "$d/kustomization.yaml"`
 	return "render each release, with its values, by `" + command + "`, then copy your plain manifests into " + out +
 		" and pass only that directory"
 }
 
-// shellPath returns path as an argument of a command.
-func shellPath(path string) string {
-	if strings.HasPrefix(path, "-") {
-		path = "./" + path
+// checkoutStep says why file has text in place of its content, and how to get that.
+func checkoutStep(file, text string) string {
+	git := "`git -C " + query.ShellPath(filepath.Dir(file))
+	if strings.HasPrefix(text, "version ") {
+		return "is a Git LFS pointer; run `git lfs install` and " + git + " lfs pull`"
 	}
-	return query.ShellQuote(path)
+	return "is a symbolic link that was checked out as text; run " + git +
+		" -c core.symlinks=true checkout " + query.ShellPath("./"+filepath.Base(file)) + "`"
 }

@@ -47,6 +47,8 @@ type Skipped struct {
 	// Cause, if not empty, is equal for entries that the same problem keeps from being
 	// evaluated, although their steps differ.
 	Cause string `json:"-"`
+	// Rendering is set for a template, and for a field of a Flux or Argo CD object.
+	Rendering Rendering `json:"-"`
 	// Digest changes whenever the skipped text changes or, if it concerns the mesh, a
 	// value that would be substituted into it. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -68,7 +70,7 @@ type Skipped struct {
 func (sk *Skipped) ConcernsMesh() bool { return sk.evidence != nil }
 
 // MeshDigest is like Digest for the part of the input that concerns the mesh. It does
-// not cover images and versions. Call it only if [Skipped.ConcernsMesh] is true.
+// not cover container settings and versions. Call it only if [Skipped.ConcernsMesh] is true.
 func (sk *Skipped) MeshDigest() [sha256.Size]byte {
 	return sha256.Sum256(append([]byte(sk.context), sk.evidence()...))
 }
@@ -236,6 +238,14 @@ func textDefinesIstioPolicies(text []byte) bool {
 
 // addSkipped adds an entry, whose content is text, to Set.SkippedInputs.
 func (r *manifestReader) addSkipped(skipped Skipped, text []byte, e evidence) {
+	if strings.Contains(skipped.Reason, "helm template") && skipped.Rendering.Step == "" {
+		path := cmp.Or(chartOf(skipped.File), skipped.File)
+		if isPackagedChart(path) {
+			path = cmp.Or(enclosingChart(path), path)
+		}
+		namespace := untemplated(cmp.Or(r.placement.override, r.placement.fallback))
+		skipped.Rendering = Rendering{Path: path, Namespace: namespace, Step: r.replaceStep("%s", path)}
+	}
 	r.set.SkippedInputs = append(r.set.SkippedInputs, skipped.with(r.placement, text, e))
 }
 

@@ -151,15 +151,14 @@ func (s structFieldCache) fieldsOf(t reflect.Type) []structField {
 // reportUnknownField records an error for an unknown field, with a suggestion
 // if one of the known names is similar.
 func (d *objectDecoder) reportUnknownField(path, name string, known []string) {
-	if near := SuggestName(name, known); near != "" {
+	switch near := SuggestName(name, known); {
+	case near != "":
 		d.addErrorAt(path, "unknown field; did you mean %s?", near)
-		return
-	}
-	if len(known) <= 12 {
+	case len(known) <= 12:
 		d.addErrorAt(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
-		return
+	default:
+		d.addErrorAt(path, "unknown field")
 	}
-	d.addErrorAt(path, "unknown field")
 }
 
 func (d *objectDecoder) expectKind(path string, n *documentNode, k nodeKind) bool {

@@ -4,12 +4,15 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
 // "waypoint authz diff" lists the changed files that it did not evaluate. Such a change
@@ -81,9 +84,31 @@ func (di *differ) findUnevaluated(found []*serviceChanges) (out unevaluatedInput
 		const reason = "deploys another repository or revision, or to another cluster; compare checkouts of what each version deploys"
 		out.gaps = append(out.gaps, lint.EscapeControlChars(name+changedText+reason))
 	}
+	out.notes = append(out.notes, describeSubmodules(di.sets[1])...)
 	maps.DeleteFunc(unrelated, func(name, _ string) bool { return listed[name] })
 	out.unrelated = slices.Sorted(maps.Values(unrelated))
 	return out
+}
+
+var submodulePathPattern = lazyregexp.New(`(?m)^\s*path\s*=\s*"?(.*?)"?\s*$`)
+
+// describeSubmodules names the submodules that are not checked out. Only Git knows
+// whether their commits changed.
+func describeSubmodules(set *manifest.Set) (notes []string) {
+	for name := range set.Files {
+		if filepath.Base(name) != ".gitmodules" {
+			continue
+		}
+		text, _ := os.ReadFile(name) //nolint:errcheck // Git could not read it either.
+		for _, m := range submodulePathPattern().FindAllSubmatch(text, -1) {
+			dir := filepath.Join(filepath.Dir(name), string(m[1]))
+			if entries, _ := os.ReadDir(dir); len(entries) == 0 { //nolint:errcheck // It may be missing.
+				notes = append(notes, lint.EscapeControlChars(dir+" may have changed, but was not compared: it is a submodule that is not checked out"))
+			}
+		}
+	}
+	slices.Sort(notes)
+	return notes
 }
 
 const (

@@ -126,11 +126,11 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 		{"release has another version", editFlux("other.yaml", helmRelease("2.0.0", "image: {tag: v1}")), diff, exitOK,
 			"b/cluster/other.yaml"},
 		{"release has another image", editFlux("other.yaml", helmRelease("1.0.0", "image: {tag: v2}")), diff, exitOK,
-			"no changes"},
+			"no decision changes"},
 		{"template has another account", commit(chart, oneFile("env/prod.yaml", "app: {account: b}")), diff, exitOK,
 			"b/env/prod.yaml"},
 		{"template has another image", commit(chart, oneFile("chart/values.yaml", "app: {account: a, version: v2}")), diff,
-			exitOK, "no changes"},
+			exitOK, "no decision changes"},
 		{"quoted value in a policy template", commit(mergeFiles(chart, map[string]string{
 			"chart/values.yaml": "path: /x",
 			"chart/templates/p.yaml": policyYAML("t",
@@ -144,7 +144,7 @@ func TestDiffAccountsForEveryFile(t *testing.T) {
 		{"script", commit(mesh, oneFile("up.sh", "kubectl label ns shop istio-injection-\n")), diff, exitError, "up.sh"},
 		{"documentation", commit(mesh, oneFile("docs/policy.md", deny)), diff, exitOK, "no changes"},
 		{"ConfigMap", commit(root, oneFile("c.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: c}\n")), diff,
-			exitOK, "no changes"},
+			exitOK, "no decision changes"},
 		{"invalid policy removed", commit(mergeFiles(mesh, oneFile("bad.yaml", policyYAML("bad",
 			"rules: [{to: [{operation: {ports: [http]}}]}]"))), oneFile("bad.yaml", "")), diff, exitOK, "shop/bad"},
 	})

@@ -103,3 +103,26 @@ func TestKustomizeQuotesAnnotations(t *testing.T) {
 			exitDenied, "shop/d"},
 	})
 }
+
+func TestContainerSettingsOfChartWithPolicies(t *testing.T) {
+	chart := chartFiles("c", policyAsHelmTemplate+"{{ if .Values.allowImages }}{{ .Values.args }}{{ end }}\n")
+	chart["m.yaml"] = sidecarMesh()
+	edit := func(name, before, after string) map[string]string {
+		return commit(mergeFiles(chart, oneFile(name, before)), oneFile(name, after))
+	}
+	const diff, values, template = "diff a b", "c/values.yaml", "c/templates/d.yaml"
+	const env = "        env:\n        - name: A\n          value: b\n"
+	parameter := func(name, value string) string {
+		return argoApplication("path: c, helm: {parameters: [{name: " + name + ", value: " + value + "}]}")
+	}
+	runCommandCases(t, []commandCase{
+		{"values", edit(values, "a: b", "{resources: {limits: {cpu: 2}}, app: {env: {A: b}}, a: b}"), diff, exitOK, values},
+		{"template", edit(template, deploymentTemplate, deploymentTemplate+env), diff, exitOK, template},
+		{"parameter", edit("app.yaml", parameter("image.tag", "a"), parameter("image.tag", "b")), diff, exitOK, "app.yaml"},
+		{"other parameter", edit("app.yaml", parameter("env", "a"), parameter("env", "b")), diff, exitError, "app.yaml"},
+		{"name of an environment", edit(values, "env: dev", "env: prod"), diff, exitError, values},
+		{"list of resources", edit(values, "resources: [/a]", "resources: [/b]"), diff, exitError, values},
+		{"switch that a policy uses", edit(values, "allowImages: true", "allowImages: false"), diff, exitError, values},
+		{"list that a policy uses", edit(values, "args: [a]", "args: [b]"), diff, exitError, values},
+	})
+}
