@@ -175,7 +175,6 @@ func Load(o Options) (*Bootstrap, error) {
 	}
 	rep := new(settingReportList(flagReports))
 	env := newEnvReader(o.Env, rep)
-	env.reportUnsupportedEnvVars()
 	b := &Bootstrap{Flags: flags, RootDir: cmp.Or(o.RootDir, ".")}
 
 	if err := b.readPodInfo(env); err != nil {
@@ -187,10 +186,31 @@ func Load(o Options) (*Bootstrap, error) {
 	if err := b.buildProxyConfig(env); err != nil {
 		return nil, err
 	}
-	reportUnsupportedProxyConfig(b.ProxyConfig, rep)
 	if b.PodIPs, err = instanceIPs(env.vars["INSTANCE_IP"], o.InterfaceAddrs); err != nil {
 		return nil, err
 	}
+	if err := b.readSettings(env); err != nil {
+		return nil, err
+	}
+	var collectorReports []SettingReport
+	b.Collectors, collectorReports = ReadCollectors(b.ProxyConfig, env.vars)
+	*rep = append(*rep, collectorReports...)
+	if b.Node, err = b.newNode(env, o.Version); err != nil {
+		return nil, err
+	}
+	b.UnsupportedSettings = *rep
+	slices.SortStableFunc(b.UnsupportedSettings, func(a, b SettingReport) int {
+		return strings.Compare(a.Setting, b.Setting)
+	})
+	return b, nil
+}
+
+// readSettings reads and checks what b.ProxyConfig and env determine without any
+// access to the pod.
+func (b *Bootstrap) readSettings(env envReader) error {
+	rep := env.settingReports
+	env.reportUnsupportedEnvVars()
+	reportUnsupportedProxyConfig(b.ProxyConfig, rep)
 	b.Ports = Ports{
 		Admin:      int(b.ProxyConfig.GetProxyAdminPort()),
 		Status:     int(b.ProxyConfig.GetStatusPort()),
@@ -211,21 +231,8 @@ func Load(o Options) (*Bootstrap, error) {
 		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false",
 			"URL fragments are always stripped, so that policies and the backend see the same path")
 	}
-	if err := b.buildCAAndXDSConfig(env); err != nil {
-		return nil, err
-	}
 	b.Stats = b.readStatsConfig(rep)
-	var collectorReports []SettingReport
-	b.Collectors, collectorReports = ReadCollectors(b.ProxyConfig, env.vars)
-	*rep = append(*rep, collectorReports...)
-	if b.Node, err = b.newNode(env, o.Version); err != nil {
-		return nil, err
-	}
-	b.UnsupportedSettings = *rep
-	slices.SortStableFunc(b.UnsupportedSettings, func(a, b SettingReport) int {
-		return strings.Compare(a.Setting, b.Setting)
-	})
-	return b, nil
+	return b.buildCAAndXDSConfig(env)
 }
 
 func (b *Bootstrap) readPodInfo(env envReader) error {

@@ -161,6 +161,9 @@ func (w *WaypointReport) check(ctx context.Context, o ClusterOptions, g *envoyfi
 	if err != nil {
 		return err
 	}
+	for _, v := range pod.Proxy().Env {
+		dump.env = append(dump.env, v.Name+"="+v.Value)
+	}
 	w.RunsGowaypoint = dump.Node.GetUserAgentName() == "gowaypoint"
 	version := dump.versionChange()
 	version.kubectl = k

@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,6 +47,8 @@ type ConfigDump struct {
 	// unknownFieldErrors has the decoding errors for fields and types that are
 	// newer than this binary.
 	unknownFieldErrors []string
+	// env holds the variables of the proxy's container, if it is known.
+	env []string
 }
 
 // A partID identifies an xDS resource, or one filter chain of a listener.
@@ -134,12 +137,16 @@ func ReadConfigDump(r io.Reader) (*ConfigDump, error) {
 			return nil, err
 		}
 	}
-	if d.Node.GetId() == "" {
-		d.Node.Id = defaultNodeID
-	}
 	if len(d.Resources.Listeners) == 0 {
 		return nil, errors.New("contains no listeners from istiod; " + expectedInput)
 	}
+	// istiod takes an east-west gateway for a waypoint too.
+	kind, _, _ := strings.Cut(d.Node.GetId(), "~")
+	_, hasWaypointListener := d.Resources.Listeners["main_internal"]
+	if kind != "waypoint" && (kind != "" || !hasWaypointListener) {
+		return nil, errors.New("is not from a waypoint or an ambient east-west gateway, the only proxies that gowaypoint replaces")
+	}
+	d.Node.Id = cmp.Or(d.Node.Id, defaultNodeID)
 	return d, nil
 }
 

@@ -196,3 +196,51 @@ func TestCheckCluster(t *testing.T) {
 		t.Errorf("checking a Gateway that is not a waypoint: got error %v, want one that lists the waypoints", err)
 	}
 }
+
+func TestKnownFailuresBlock(t *testing.T) {
+	script := func(body string) string {
+		return httpDumpJSON(pinnedVersion, `lua.v3.Lua "default_source_code": {"inline_string": "function envoy_on_request(h) `+body+` end"}`)
+	}
+	metadata := func(member string) string { return httpDumpJSON(`"PROXY_CONFIG": {"proxyMetadata": {` + member + `}}`) }
+	for _, c := range []struct{ name, dump, want string }{
+		{"file access", script("io.open('a')"), "blocks"},
+		{"missing module", script("require('ffi')"), "blocks"},
+		{"failure after many warnings", script(strings.Repeat(`h:setHttp1ReasonPhrase('a')\n`, 30) + "os.execute('a')"), "blocks"},
+		{"preloaded module", script("package.preload.m = function() end require('m')"), "differs"},
+		{"test for LuaJIT", script("if jit then end"), "differs"},
+		{"method without effect", script("h:setUpstreamOverrideHost('a')"), "differs"},
+		{"other CA", metadata(`"CA_PROVIDER": "GoogleCA"`), "blocks"},
+		{"invalid compliance policy", metadata(`"COMPLIANCE_POLICY": "fips"`), "blocks"},
+		{"mTLS metrics port", metadata(`"ENVOY_SECURE_MERGED_METRICS_PORT": "15092"`), "differs"},
+		{"roots from MeshConfig", metadata(`"PROXY_CONFIG_XDS_AGENT": "true"`), "differs"},
+		{"usual metadata", metadata(`"ISTIO_META_ENABLE_HBONE": "true", "ISTIO_META_DNS_CAPTURE": "true"`), "unchanged"},
+	} {
+		r, err := Check(testutil.Must(ReadConfigDump(strings.NewReader(c.dump))), nil)
+		testutil.NoError(t, err)
+		got := "unchanged"
+		if r.Obstacle(false) != nil {
+			got = "blocks"
+		} else if r.Obstacle(true) != nil {
+			got = "differs"
+		}
+		if got != c.want {
+			t.Errorf("%s: got %s, want %s:\n%s", c.name, got, c.want, r.Text())
+		}
+	}
+}
+
+func TestDumpOfOtherProxyIsRejected(t *testing.T) {
+	withID := func(id string) string {
+		return strings.Replace(httpDumpJSON(""), `"node": {`, `"node": {"id": "`+id+`~10.0.0.9~a.b~b.svc.cluster.local", `, 1)
+	}
+	for dump, rejected := range map[string]bool{
+		withID("waypoint"): false,
+		withID("router"):   true,
+		withID("sidecar"):  true,
+		strings.Replace(httpDumpJSON(""), "main_internal", "virtualInbound", 1): true,
+	} {
+		if _, err := ReadConfigDump(strings.NewReader(dump)); (err != nil) != rejected {
+			t.Errorf("got error %v, want one = %v, for %.260s", err, rejected, dump)
+		}
+	}
+}

@@ -87,7 +87,9 @@ func (w *WaypointReport) Details() string {
 	if w.Result == nil {
 		return ""
 	}
-	return w.findingsSection() + formatNotChecked("", w.NotChecked)
+	// A switch watches the traffic.
+	notChecked := slices.DeleteFunc(slices.Clone(w.NotChecked), func(text string) bool { return text == dependsOnTraffic })
+	return w.findingsSection() + formatNotChecked("", notChecked)
 }
 
 func (w *WaypointReport) findingsSection() string {
