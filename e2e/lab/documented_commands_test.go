@@ -28,7 +28,7 @@ var skippedDocCommands = map[string]string{
 	"kind load":                      "the lab has no kind",
 	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/telemetry/metrics runs Prometheus",
 	"istioctl dashboard":             "it opens a browser, and does not end",
-	"helm install":                   "Helm is not here; the step about the chart has its engine",
+	"helm install":                   "nobody has that registry; the step about the chart has Helm's engine",
 	"helm upgrade":                   "see helm install",
 	"kubectl -n shop rollout status": "it follows helm install",
 	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
@@ -45,9 +45,10 @@ var skippedDocCommands = map[string]string{
 	"waypoint status istio-eastwestgateway ":          "package multicluster runs it",
 	"kubectl annotate gateway istio-eastwestgateway ": "package multicluster runs it",
 
-	"waypoint switch ": "testSwitchCommand runs it with a real Envoy and an image that is here",
-	"waypoint canary ": "see waypoint apply",
-	"waypoint delete ": "see waypoint apply",
+	"waypoint switch ":                   "testSwitchCommand runs it with a real Envoy and an image that is here",
+	"kubectl create clusterrolebinding ": "testSwitchCommand runs it",
+	"waypoint canary ":                   "see waypoint apply",
+	"waypoint delete ":                   "see waypoint apply",
 	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
 		"no pod here",
 }

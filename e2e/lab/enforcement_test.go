@@ -68,6 +68,7 @@ spec:
 // commands may fail, but no request may be allowed.
 func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
 	mt.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(ordersNamespaceYAML, "IMAGE", HelloV1Image))
+	mt.disown(ctx, t, "orders", "no-post")
 	if _, err := mt.WaitForReadyPods(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
 		t.Fatal(err)
 	}

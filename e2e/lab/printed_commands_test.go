@@ -90,6 +90,7 @@ type printedCommandsTest struct{ waypointCLIRunner }
 func (mt *meshTest) testPrintedCommands(ctx context.Context, t *testing.T) {
 	mt.applyManifests(ctx, t, strings.NewReplacer("IMAGE", HelloV1Image, "orders", "hints", "swap", "hints").Replace(
 		ordersNamespaceYAML+fmt.Sprintf(switchGatewayYAML, "")))
+	mt.disown(ctx, t, "hints", "no-post")
 	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace hints --wait=false") })
 	p := &printedCommandsTest{waypointCLIRunner{meshTest: mt}}
 	if !t.Run("hints of status", func(t *testing.T) { p.testHints(ctx, t) }) {

@@ -17,6 +17,10 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, "lab:", err)
 		os.Exit(1)
 	}
+	if _, err := findHelm(); err != nil {
+		fmt.Fprintln(os.Stderr, "lab: installing Helm:", err)
+		os.Exit(1)
+	}
 	os.Exit(Main(m, EnvoyPrograms()...))
 }
 
@@ -88,6 +92,7 @@ func TestWaypoint(t *testing.T) {
 		{"the access logs tell of no error", mt.testAccessLogsHaveNoErrors},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
 		{"waypoint switch verifies or restores", mt.testSwitchCommand},
+		{"Helm and kubectl apply keep their objects", mt.testOwnership},
 		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", mt.testOperatorCommands},

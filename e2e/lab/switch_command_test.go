@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -89,7 +90,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.addFilter(ctx, t, unsupportedFilter, "cdn_loop")
 		s.run(ctx, t, toOurs, "2", "fails closed", "was not changed")
 		if isLongRun() {
-			s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "Stopped at waypoint swap/waypoint")
+			s.run(ctx, t, "waypoint switch -A --dry-run --image "+WaypointImage, "2", "# swap/waypoint: cannot switch", "No waypoint was changed")
 		}
 		s.expect(ctx, t, "Envoy", "")
 	})
@@ -99,7 +100,14 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	})
 	t.Run("interrupt", func(t *testing.T) { s.interrupt(ctx, t, "INT") })
 	t.Run("success", func(t *testing.T) {
-		s.run(ctx, t, toOurs, "0", "is managed by Flux", "\nverified: waypoint swap/waypoint runs gowaypoint in 1 of 1 pods, and served")
+		as := s.bindDocumentedRole(ctx, t)
+		out := s.run(ctx, t, toOurs+as, "0", "is managed by Flux", "must reconnect", "\nok   swap.swap.svc.cluster.local: 0.0% of ",
+			"\nverified: waypoint swap/waypoint runs gowaypoint in 1 of 1 pods\n")
+		out += s.run(ctx, t, "waypoint status -n swap"+as, "0")
+		out += s.run(ctx, t, "waypoint status -A"+as+" || [ $? = 1 ]", "0", "\nWaypoint swap/waypoint ")
+		if strings.Contains(out, "permission") || strings.Contains(out, "warning: kubectl") {
+			t.Errorf("the documented role lacks a permission:\n%s", out)
+		}
 		s.expect(ctx, t, "gowaypoint", WaypointImage)
 	})
 	t.Run("upgrade", func(t *testing.T) {
@@ -112,7 +120,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.expect(ctx, t, "gowaypoint", SlowWaypointImage)
 	})
 	t.Run("revert", func(t *testing.T) {
-		s.run(ctx, t, command+"--verify 1s --revert", "0", "\nverified: waypoint swap/waypoint runs Envoy in 1 of 1 pods, and served")
+		s.run(ctx, t, command+"--verify 1s --revert", "0", "\nverified: waypoint swap/waypoint runs Envoy in 1 of 1 pods\n")
 		s.expect(ctx, t, "Envoy", "")
 	})
 	runLong(t, "dry run", func(t *testing.T) {
@@ -131,7 +139,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	t.Run("failing traffic", func(t *testing.T) {
 		s.addFilter(ctx, t, ffiFilter, "no ffi")
 		startLoad(t, s.meshClient, s.vip, 100)
-		s.run(ctx, t, toOurs, "255", "requests to swap.swap.svc.cluster.local succeeded before the change", restored)
+		s.run(ctx, t, toOurs, "255", "swap.swap.svc.cluster.local: 0.0% of ", "fewer reached its endpoints", restored, "with --verify 0")
 		s.expect(ctx, t, "Envoy", "")
 	})
 	runLong(t, "commands of status, a refusal and a dry run", func(t *testing.T) {
@@ -156,6 +164,18 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 		s.run(ctx, t, printedCommand(t, out), "0")
 		s.expect(ctx, t, "gowaypoint", WaypointImage)
 	})
+}
+
+// bindDocumentedRole gives a user the role in the migration guide, and returns
+// the flag that runs a command as that user.
+func (s *switchTest) bindDocumentedRole(ctx context.Context, t *testing.T) string {
+	page, err := os.ReadFile("../../docs/guides/migrate.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.applyManifestsWithCleanup(ctx, t, docManifestPattern.FindStringSubmatch(string(page))[1])
+	s.run(ctx, t, hintedCommand(t, string(page), "create clusterrolebinding"), "0")
+	return " --kubectl kubectl,--as,system:serviceaccount:ci:deployer"
 }
 
 // runLong runs a subtest that takes too long for CI.

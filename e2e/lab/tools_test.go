@@ -323,6 +323,7 @@ spec:
 // then all of the traffic, and finally rolls back.
 func (mt *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testing.T) {
 	mt.applyManifestsWithCleanup(ctx, t, teamAccountAndPolicyYAML)
+	mt.disown(ctx, t, testNamespace, "no-delete")
 	run := func(line string) string {
 		t.Helper()
 		out, err := mt.RunShellCommand(ctx,

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 )
 
@@ -18,6 +20,7 @@ func statusCommand() *cobra.Command {
 	f := &rolloutFlags{}
 	var output string
 	var wait time.Duration
+	var all bool
 	c := &cobra.Command{
 		Use:   "status [GATEWAY]",
 		Short: "Check that a waypoint works",
@@ -25,7 +28,8 @@ func statusCommand() *cobra.Command {
 to the namespace's only waypoint, to the shared waypoint that the namespace uses,
 or to "waypoint". The checks cover every namespace that uses the waypoint:
 
-  gateway        istiod has programmed the Gateway
+  gateway        istiod has programmed the Gateway, and spec.infrastructure
+                 shadows none of its annotations
   replicas, pod  all pods are ready, and none fails to pull its image or to start
   image          the pods run the requested image
   binding        Services or pods use the waypoint, and every label names a
@@ -39,24 +43,26 @@ or to "waypoint". The checks cover every namespace that uses the waypoint:
   extension      no plugin is skipped or failing open
   failures       no requests are failing because of the waypoint
   traffic        the replicas have handled requests (only a warning)
-  route          routes lead to Services and subsets that exist
+  route          the parents, Services and subsets of routes exist
   policy         every policy has a target and is in each replica's
                  configuration, the pods admit the waypoint, a canary or a moved
                  Service has the policies of its other waypoint, required tokens
                  are verified, the waypoint hides no client that the pods deny,
                  no rule with HTTP attributes closes a TCP port, and no
-                 EnvoyFilter is skipped because of its proxyVersion
+                 EnvoyFilter is skipped because of its match
 
 Each line starts with "ok", "warn" or "NO". A warning or failure has a hint. A
 check that could not run is a warning that says "not checked", and the summary
 counts it. The JSON output has the keys "namespace", "gateway", "ok", "notChecked"
 and "checks". Each check has a "name", a "result" (ok, warning or failed), a
 "message", and possibly a "hint" and "notChecked". "failingServices" lists any
-Services with recent failures and no successful request during the check.
+Services with recent failures and no successful request during the check. With -A,
+the list "waypoints" has these keys for each waypoint.
 
 Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 		Example: `  waypoint status cart-waypoint -n shop
   waypoint status -n shop --wait 2m
+  waypoint status -A
   waypoint status -n shop -o json | jq '.checks[] | select(.result != "ok")'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -66,10 +72,24 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 			if wait < 0 {
 				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
 			}
-			report, err := awaitHealthyStatus(c.Context(), wait, c.ErrOrStderr(),
-				func() (*rollout.StatusReport, error) {
-					return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
-				})
+			if all && (len(args) > 0 || c.Flags().Changed("namespace")) {
+				return usageError{errors.New("--all-namespaces cannot be combined with -n or GATEWAY")}
+			}
+			deadline := time.Now().Add(wait)
+			check := func(namespace, gateway string) (*rollout.StatusReport, error) {
+				return awaitHealthyStatus(c.Context(), time.Until(deadline), c.ErrOrStderr(),
+					func() (*rollout.StatusReport, error) {
+						return rollout.Status(c.Context(), f.cluster.kubectlCommand(), namespace, gateway)
+					})
+			}
+			if all {
+				targets, err := preflight.ListWaypoints(c.Context(), f.cluster.kubectlCommand())
+				if err != nil {
+					return err
+				}
+				return printAllStatuses(c, output, targets, check)
+			}
+			report, err := check(f.namespace, strings.Join(args, ""))
 			if err != nil {
 				return err
 			}
@@ -86,8 +106,47 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	}
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
 	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in progress")
+	c.Flags().BoolVarP(&all, "all-namespaces", "A", false, "check every waypoint, and print only its warnings and failures")
 	complete.FlagValues(c, "output", "text", "json")
 	return f.register(c)
+}
+
+// printAllStatuses calls check for each target, prints what did not pass, and
+// ends with a line for each. A waypoint that cannot be read counts as failed.
+func printAllStatuses(c *cobra.Command, output string, targets []preflight.WaypointReport,
+	check func(namespace, gateway string) (*rollout.StatusReport, error),
+) (err error) {
+	var reports []*rollout.StatusReport
+	var details, summaries strings.Builder
+	for _, t := range targets {
+		r, err := check(t.Namespace, t.Gateway)
+		if c.Context().Err() != nil {
+			return c.Context().Err()
+		} else if err != nil {
+			r = &rollout.StatusReport{Namespace: t.Namespace, Gateway: t.Gateway}
+			r.Checks = []rollout.StatusCheck{{Name: "gateway", Result: rollout.Failed, Message: err.Error(), Hint: "Run the command again."}}
+		}
+		reports = append(reports, r)
+		lines := ""
+		for _, c := range r.Checks {
+			if c.Result != rollout.Passed {
+				lines += formatCheck(c)
+			}
+		}
+		if lines != "" {
+			fmt.Fprintf(&details, "== %s/%s\n%s\n", r.Namespace, r.Gateway, lines)
+		}
+		summaries.WriteString(formatSummary(r))
+	}
+	if output == "json" {
+		err = printJSON(c, map[string]any{"waypoints": reports})
+	} else {
+		_, err = io.WriteString(c.OutOrStdout(), details.String()+summaries.String())
+	}
+	if err == nil && slices.ContainsFunc(reports, func(r *rollout.StatusReport) bool { return !r.OK }) {
+		return silentExitError(1)
+	}
+	return err
 }
 
 // awaitHealthyStatus calls fetchReport once a second until the waypoint is
@@ -121,15 +180,24 @@ func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Write
 	}
 }
 
-func formatStatus(r *rollout.StatusReport) string {
+func formatCheck(c rollout.StatusCheck) string {
 	marks := map[rollout.CheckResult]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
+	text := fmt.Sprintf("%-4s %s\n", marks[c.Result], sanitizeForTerminal(c.Message))
+	if c.Hint != "" {
+		text += fmt.Sprintf("     hint: %s\n", sanitizeForTerminal(c.Hint))
+	}
+	return text
+}
+
+func formatStatus(r *rollout.StatusReport) string {
 	var b strings.Builder
 	for _, c := range r.Checks {
-		fmt.Fprintf(&b, "%-4s %s\n", marks[c.Result], sanitizeForTerminal(c.Message))
-		if c.Hint != "" {
-			fmt.Fprintf(&b, "     hint: %s\n", sanitizeForTerminal(c.Hint))
-		}
+		b.WriteString(formatCheck(c))
 	}
+	return b.String() + "\n" + formatSummary(r)
+}
+
+func formatSummary(r *rollout.StatusReport) string {
 	failing := slices.DeleteFunc(slices.Clone(r.FailingServices), func(host string) bool {
 		return slices.Contains(r.IdleServices, host)
 	})
@@ -149,6 +217,5 @@ func formatStatus(r *rollout.StatusReport) string {
 	if r.NotChecked > 0 {
 		summary += fmt.Sprintf("; %d not checked", r.NotChecked)
 	}
-	fmt.Fprintf(&b, "\nWaypoint %s/%s %s.\n", r.Namespace, r.Gateway, summary)
-	return b.String()
+	return fmt.Sprintf("Waypoint %s/%s %s.\n", r.Namespace, r.Gateway, summary)
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
@@ -28,25 +27,6 @@ func TestStatusSummary(t *testing.T) {
 		r.Gateway = "waypoint"
 		if got, want := formatStatus(&r), "\nWaypoint shop/waypoint "+want+".\n"; got != want {
 			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
-func TestSwitchOfAllNamespacesSaysWhereItStopped(t *testing.T) {
-	failure := errors.New("nothing was changed")
-	const stopped = "nothing was changed\nStopped at waypoint web/edge, number 2 of 3"
-	for applied, want := range map[bool]string{
-		false: stopped,
-		true:  stopped + ". The waypoints before it keep their new image",
-	} {
-		first := &switchResult{Namespace: "shop", Gateway: "waypoint"}
-		first.Applied = applied
-		err := stoppedError(failure, []*switchResult{first, {Namespace: "web", Gateway: "edge"}}, 3)
-		if err.Error() != want {
-			t.Errorf("got %q, want %q", err, want)
-		}
-		if !errors.Is(err, failure) {
-			t.Errorf("%q does not wrap its cause, which decides the exit code", err)
 		}
 	}
 }

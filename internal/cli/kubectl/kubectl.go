@@ -9,8 +9,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,22 +39,80 @@ func (c Command) CommandLine(args ...string) string {
 
 func (c Command) withArgs(args []string) []string { return append(c[:len(c):len(c)], args...) }
 
-// Run runs kubectl with args and the given standard input, and returns its
-// standard output. The error includes kubectl's error message.
-func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte, error) {
+// command returns the process for args, with its standard error going to stderr.
+func (c Command) command(ctx context.Context, stderr io.Writer, args []string) *exec.Cmd {
 	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stderr = stderr
+	// The defaults of a kuberc file could make a command ask, or do something else.
+	cmd.Env = append(os.Environ(), "KUBERC=off")
+	// A credential plugin with "interactiveMode: Always" needs the terminal for each call.
+	if info, err := os.Stdin.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+		cmd.Stdin = os.Stdin
+	}
 	// A credential plugin may keep the output open after kubectl exits. A shorter
 	// delay also fails successful calls, if the machine is too busy to read them.
 	cmd.WaitDelay = 10 * time.Second
+	return cmd
+}
+
+// Run runs kubectl with args, and returns its standard output. The argument "-"
+// stands for a file that holds input. The error includes kubectl's error message.
+func (c Command) Run(ctx context.Context, input string, args ...string) ([]byte, error) {
+	var stderr bytes.Buffer
+	cmd := c.command(ctx, &stderr, args)
+	if input != "" {
+		cmd.Stdin = strings.NewReader(input)
+	}
 	out, err := cmd.Output()
-	if err != nil {
+	if i := slices.Index(args, "-"); err != nil && i >= 0 && needsTerminalPattern.Match(stderr.Bytes()) {
+		return c.runWithFile(ctx, input, args, i)
+	} else if err != nil {
 		return nil, c.commandError(args, err, &stderr)
 	}
 	return out, nil
+}
+
+// needsTerminalPattern matches the error of a credential plugin that cannot run
+// because standard input is in use. kubectl has then sent no request.
+var needsTerminalPattern = regexp.MustCompile(`exec plugin cannot support interactive mode`)
+
+// runWithFile is like [Command.Run], but puts a file with input in place of args[i].
+func (c Command) runWithFile(ctx context.Context, input string, args []string, i int) ([]byte, error) {
+	f, err := os.CreateTemp("", "waypoint-*.yaml")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.Remove(f.Name()) }()
+	_, err = f.WriteString(input)
+	if err := cmp.Or(err, f.Close()); err != nil {
+		return nil, err
+	}
+	return c.Run(ctx, "", slices.Replace(slices.Clone(args), i, i+1, f.Name())...)
+}
+
+// LogIn runs the context's credential plugin, if there is one, and copies its
+// prompts to stderr. Other calls hide those, and concurrent ones would each start
+// a login. LogIn leaves any failure but the plugin's to those calls.
+func (c Command) LogIn(ctx context.Context, stderr io.Writer) error {
+	plugin, _ := c.Run(ctx, "", "config", "view", "--minify", "-o", "jsonpath={.users[0].user.exec.command}")
+	if len(plugin) == 0 {
+		return nil
+	}
+	var messages bytes.Buffer
+	err := c.command(ctx, io.MultiWriter(stderr, &messages), []string{"get", "--raw", "/version"}).Run()
+	if err != nil && strings.Contains(messages.String(), "getting credentials") {
+		return fmt.Errorf("cannot log in to the cluster: the credential plugin %s failed", plugin)
+	}
+	return ctx.Err()
+}
+
+// ContextNamespace returns the namespace of the kubeconfig context, which may be
+// empty. It returns an error if there is no context. It does not contact the
+// cluster.
+func (c Command) ContextNamespace(ctx context.Context) (string, error) {
+	out, err := c.Run(ctx, "", "config", "view", "--minify", "-o", "jsonpath={.contexts[0].context.namespace}")
+	return strings.TrimSpace(string(out)), err
 }
 
 // Get runs "kubectl get -o json" with args and decodes the output into list,

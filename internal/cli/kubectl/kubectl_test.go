@@ -152,3 +152,37 @@ func TestForwardReportsFailure(t *testing.T) {
 		t.Errorf("error = %v, want kubectl's message", err)
 	}
 }
+
+func TestKubercIsOff(t *testing.T) {
+	installFakeKubectl(t, `echo "$KUBERC"`)
+	t.Setenv("KUBERC", "/home/me/kuberc")
+	if out, err := DefaultCommand.Run(t.Context(), "", "delete"); string(out) != "off\n" {
+		t.Errorf("KUBERC = %q (error %v), want off", out, err)
+	}
+}
+
+func TestLogIn(t *testing.T) {
+	for _, c := range []struct {
+		name, plugin, request, shown string
+		fails                        bool
+	}{
+		{name: "no plugin", request: "echo unexpected >&2"},
+		{name: "prompt", plugin: "login", request: "echo enter ABCD >&2", shown: "enter ABCD\n"},
+		{name: "cluster is down", plugin: "login", request: "echo refused >&2; exit 1", shown: "refused\n"},
+		{name: "login fails", plugin: "login", request: "echo getting credentials >&2; exit 1", shown: "getting credentials\n", fails: true},
+	} {
+		installFakeKubectl(t, `if [ "$1" = config ]; then printf %s "`+c.plugin+`"; else `+c.request+`; fi`)
+		var stderr strings.Builder
+		err := DefaultCommand.LogIn(t.Context(), &stderr)
+		if (err != nil) != c.fails || stderr.String() != c.shown {
+			t.Errorf("%s: LogIn printed %q and returned %v, want %q and an error = %v", c.name, stderr.String(), err, c.shown, c.fails)
+		}
+	}
+}
+
+func TestRunLeavesStandardInputToCredentialPlugin(t *testing.T) {
+	installFakeKubectl(t, `[ "$3" != - ] || { echo "exec plugin cannot support interactive mode" >&2; exit 1; }; cat "$3"`)
+	if out, err := DefaultCommand.Run(t.Context(), "manifest", "apply", "-f", "-"); string(out) != "manifest" {
+		t.Errorf("Run = %q, %v; want the manifest", out, err)
+	}
+}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"runtime"
 	"strings"
 	"time"
@@ -27,10 +26,8 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 
 	ctx, kill := context.WithCancel(ctx)
 	defer kill()
-	all := c.withArgs(args)
-	cmd := exec.CommandContext(ctx, all[0], all[1:]...) // the user chooses this command
 	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
+	cmd := c.command(ctx, &stderr, args)
 	cmd.WaitDelay = time.Second
 	exitWithParent(cmd)
 	out, err := cmd.StdoutPipe()

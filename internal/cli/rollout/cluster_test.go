@@ -50,18 +50,21 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 	items := func(objects ...string) string { return `{"items":[` + strings.Join(objects, ",") + `]}` }
 	outputs := map[string]string{
 		"namespace shop": `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}`,
-		strings.Join(namespaceKinds, ",") + " -n shop": items(append([]string{shopResourcesJSON}, c.objects...)...),
-		"pods -n shop":                             items(waypointPodJSON),
-		"-n istio-system":                          `{"items":[],"data":{"mesh":""}}`,
-		waypointNamespaceLabel + "=shop":           items(),
-		canaryNamespaceLabel + "=shop":             items(),
-		"envoyfilters.networking.istio.io -n shop": items(),
+		strings.Join(namespaceKinds, ",") + " --show-managed-fields -n shop": items(append([]string{shopResourcesJSON}, c.objects...)...),
+		"pods --show-managed-fields -n shop":                                 items(waypointPodJSON),
+		"pods -n shop":                                                       items(waypointPodJSON),
+		"-n istio-system":                                                    `{"items":[],"data":{"mesh":""}}`,
+		waypointNamespaceLabel + "=shop":                                     items(),
+		canaryNamespaceLabel + "=shop":                                       items(),
+		"envoyfilters.networking.istio.io -n shop":                           items(),
 		workloadCall: items(waypointPodJSON, `{"kind":"Deployment","metadata":{"name":"waypoint"},"spec":{"replicas":1,"template":`+waypointPodJSON+
 			`},"status":{"replicas":1,"updatedReplicas":1,"availableReplicas":1}}`),
-		ztunnelCall:   items(`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`),
-		"server_info": `{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`,
-		"certs":       `{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`,
-		listenerCall:  `{}`,
+		ztunnelCall:            items(`{"metadata":{"labels":{"app.kubernetes.io/name":"ztunnel"}},"spec":{"nodeName":"n1"},"status":{"conditions":[{"type":"Ready","status":"True"}]}}`),
+		"server_info":          `{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`,
+		"certs":                `{"certificates":[{"cert_chain":[{"expiration_time":"2999-01-01T00:00:00Z"}]}]}`,
+		listenerCall:           `{}`,
+		"clusters?format=json": `{"cluster_statuses":[{"name":"inbound-vip|80|http|` + cartHost + `"}]}`,
+		"stats/prometheus?filter=istio_requests_total":                                "",
 		"stats/prometheus?filter=istio_%28requests%7Ctcp_connections_opened%29_total": `istio_requests_total{a="b"} 3`,
 	}
 	for call, output := range maps.Clone(outputs) {
@@ -98,6 +101,19 @@ func TestStatusOfCluster(t *testing.T) {
 	service := func(spec string) string { return objectJSON("v1", "Service", "more", spec) }
 	loaded := `{"ns[shop]-policy[a]-rule[0]":{}}`
 	dry := strings.Replace(gatewayPolicy("a", onlyGET, "waypoint"), `"shop"`, `"shop","annotations":{"istio.io/dry-run":"true"}`, 1)
+	route := func(parent string) string {
+		return objectJSON(gatewayAPI, "HTTPRoute", "r", `"parentRefs":[{"group":"","kind":"Service","name":"`+parent+`"}]`)
+	}
+	insert := func(name string) string {
+		return `{"applyTo":"HTTP_FILTER","patch":{"operation":"INSERT_FIRST","value":{"name":"` + name + `"}}}`
+	}
+	envoyFilter := func(patches string) fakeCluster {
+		const target = `"targetRefs":[{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"waypoint"}]`
+		return fakeCluster{
+			objects: list{objectJSON("networking.istio.io/v1alpha3", "EnvoyFilter", "f", target+`,"configPatches":[`+patches+`]`)},
+			edits:   list{`{}`, `{"name":"present"}`, `go1.27"`, `go1.27","node":{"metadata":{"ISTIO_VERSION":"1.32.0"}}`},
+		}
+	}
 	outputs := golden.NewCases(t, "healthy")
 	for _, c := range []struct {
 		name, gateway string
@@ -119,6 +135,20 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "unreadable Deployment", fakeCluster: fakeCluster{forbidden: list{workloadCall}}, want: "replicas=warning", text: "runs gowaypoint"},
 		{name: "unreadable replica", fakeCluster: fakeCluster{forbidden: list{"server_info"}}, want: "proxy=warning"},
 		{name: "unreadable namespace", fakeCluster: fakeCluster{forbidden: list{"namespace shop"}}, want: "binding=warning policy=warning"},
+		{
+			name:        "shadowed annotation",
+			want:        "gateway=warning",
+			text:        "proxy.istio.io/config has no effect",
+			fakeCluster: fakeCluster{edits: list{requestsOurs, requestsOurs + `,"proxy.istio.io/config":"{}"`, `"istio-waypoint"`, `"istio-waypoint","infrastructure":{"annotations":{"a":"b"}}`}},
+		},
+		{name: "only the image beside other annotations", fakeCluster: fakeCluster{edits: list{`"istio-waypoint"`, `"istio-waypoint","infrastructure":{"annotations":{"a":"b"}}`}}},
+		{name: "image with a digest from a webhook", fakeCluster: fakeCluster{edits: list{`"image":"a/ours"`, `"image":"mirror/a/ours@sha256:0"`}}},
+		{name: "misspelled parent", fakeCluster: fakeCluster{objects: list{route("crat")}}, want: "route=warning", text: "parent Service shop/crat"},
+		{name: "existing parent", fakeCluster: fakeCluster{objects: list{route("cart")}}},
+		{name: "EnvoyFilter for another version", fakeCluster: envoyFilter(`{"match":{"proxy":{"proxyVersion":"^1.20"}}}`), want: "policy=warning", text: "no patch of"},
+		{name: "EnvoyFilter for gateways", fakeCluster: envoyFilter(`{"match":{"context":"GATEWAY"}}`), want: "policy=warning", text: "context GATEWAY"},
+		{name: "EnvoyFilter that matches no listener", fakeCluster: envoyFilter(insert("absent")), want: "policy=warning", text: "has no filter absent"},
+		{name: "EnvoyFilter with one applied patch", fakeCluster: envoyFilter(insert("absent") + "," + insert("present"))},
 		{name: "unreadable ztunnel", fakeCluster: fakeCluster{forbidden: list{ztunnelCall}}, want: "ztunnel=warning"},
 		{name: "ztunnel on another node", fakeCluster: fakeCluster{edits: list{`"nodeName":"n1"}`, `"nodeName":"n2"}`}}, want: "ztunnel=failed", text: "ztunnel: n1"},
 		{name: "only istio-cni", fakeCluster: fakeCluster{edits: list{`"ztunnel"`, `"istio-cni"`}}, want: "ztunnel=failed"},
@@ -267,11 +297,11 @@ func TestRunVerifiesMove(t *testing.T) {
 
 func TestSwitchVerifiesImageThatIsInPlace(t *testing.T) {
 	t.Parallel()
-	k, _ := (&fakeCluster{top: traffic("#0", "0", "endpoint_error")}).kubectl(t)
+	k, _ := (&fakeCluster{top: traffic("#00", "0", "endpoint_error")}).kubectl(t)
 	sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
 	testutil.NoError(t, err)
 	verdict, err := sn.PlanSwitch("waypoint", "a/ours", false).Run(t.Context(), k, SwitchOptions{Watch: 1, Log: io.Discard})
-	if want := "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods, and served 10 "; !strings.HasPrefix(verdict, want) {
+	if want := "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods"; fmt.Sprint(verdict) != want {
 		t.Errorf("got %q and error %v, want %q", verdict, err, want)
 	}
 	sn.PodWaitTimeout = 1
@@ -289,10 +319,10 @@ func TestRevertWatchesCountersOfEnvoy(t *testing.T) {
 	sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
 	testutil.NoError(t, err)
 	verdict, err := sn.PlanRevert("waypoint", true).Run(t.Context(), k, SwitchOptions{Watch: 1, Log: io.Discard})
-	// The fake has /top, but not Envoy's /clusters.
-	const want = "partly verified: waypoint shop/waypoint runs Envoy in 1 of 1 pods, but its traffic could not be " +
+	// The fake has /top, but not Envoy's /stats.
+	const want = "not verified: waypoint shop/waypoint runs Envoy in 1 of 1 pods; the traffic could not be " +
 		"watched: missing permission to get this"
-	if verdict != want {
+	if fmt.Sprint(verdict) != want {
 		t.Errorf("got %q and error %v, want %q", verdict, err, want)
 	}
 	_, err = sn.PlanSwitch("waypoint", "a/ours", true).Run(t.Context(), k, SwitchOptions{Log: io.Discard})

@@ -69,6 +69,11 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 			},
 			patch:  &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
 			target: g,
+		}, KubectlStep{
+			// kubectl also exits with 0 if it has canceled the deletion.
+			Args: []string{
+				"wait", "-n", sn.namespaceName(), "--for=delete", "gateway.gateway.networking.k8s.io/" + waypoint, "--timeout=10s",
+			},
 		})
 	}
 	for _, p := range sn.extensionResources {

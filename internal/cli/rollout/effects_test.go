@@ -109,7 +109,7 @@ func TestDeleteWaitsForPods(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = "while kubectl get pods -n shop -l 'istio.io/use-waypoint=cart-waypoint,"
-	if got := steps[len(steps)-2].ShellCommand(kubectl.DefaultCommand); !strings.HasPrefix(got, want) {
+	if got := steps[len(steps)-3].ShellCommand(kubectl.DefaultCommand); !strings.HasPrefix(got, want) {
 		t.Errorf("the step before the deletion is %s, want %s...", got, want)
 	}
 }

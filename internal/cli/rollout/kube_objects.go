@@ -39,6 +39,7 @@ type kubeObject struct {
 		Annotations       map[string]string `json:"annotations"`
 		Owners            []ownerReference  `json:"ownerReferences"`
 		DeletionTimestamp string            `json:"deletionTimestamp"`
+		ManagedFields     []jsonObject      `json:"managedFields"`
 	} `json:"metadata"`
 	Spec struct {
 		Selector           any    `json:"selector"`           // of a Service

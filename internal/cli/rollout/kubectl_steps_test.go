@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -33,6 +34,8 @@ func outline(steps []KubectlStep) string {
 			line = check.waypoint.name + " runs " + *check.requiredImage
 		case check != nil:
 			line = "all pods of " + check.waypoint.name
+		case slices.Contains(s.Args, "--for=delete"):
+			line = "deleted"
 		case s.RepeatUntil != nil && s.RepeatUntil.MustNotContain:
 			line = "while " + s.RepeatUntil.Substring
 		case s.RepeatUntil != nil:
@@ -98,20 +101,20 @@ func TestOrderOfSteps(t *testing.T) {
 			"leftover namespace of a canary", list{svc, `"istio.io/use-waypoint-canary-namespace":"infra"`}, 10,
 			ready + "weight=0; canary=second namespace-; sleep; weight=10; " + accepted,
 		},
-		{"delete an unused waypoint", nil, deletion, "delete"},
-		{"delete a canary", list{svc, half}, deletion, goBack + "weight=0; sleep; canary-; weight-; while second.; delete"},
+		{"delete an unused waypoint", nil, deletion, "delete; deleted"},
+		{"delete a canary", list{svc, half}, deletion, goBack + "weight=0; sleep; canary-; weight-; while second.; delete; deleted"},
 		{
 			"delete the first waypoint", list{noWaypoint, "", svc, moved}, deletion,
-			"waypoint-; moved-; while second.; delete",
+			"waypoint-; moved-; while second.; delete; deleted",
 		},
 		{
 			"delete the namespace's waypoint", list{noWaypoint, `"istio.io/use-waypoint":"second",`}, deletion,
-			"waypoint-; while second.; delete",
+			"waypoint-; while second.; delete; deleted",
 		},
 		{
 			"delete while another canary runs", list{svc, `"istio.io/use-waypoint":"second","istio.io/use-waypoint-canary":"third"},` +
 				`"annotations":{"gowaypoint.io/waypoint-before":"waypoint"`}, deletion,
-			goBack + "waypoint is programmed; waypoint=waypoint; waypoint-before-; while second.; delete",
+			goBack + "waypoint is programmed; waypoint=waypoint; waypoint-before-; while second.; delete; deleted",
 		},
 	} {
 		sn := twoWaypoints(t, nil, c.edits...)

@@ -17,7 +17,9 @@ func TestReadRelatedNamespaces(t *testing.T) {
 	namespace := func(name, labels string) string {
 		return `{"kind":"Namespace","metadata":{"name":"` + name + `","labels":{` + labels + `}}}`
 	}
-	contents := func(name string) string { return strings.Join(namespaceKinds, ",") + " -n " + name }
+	contents := func(name string) string {
+		return strings.Join(namespaceKinds, ",") + " --show-managed-fields -n " + name
+	}
 	meshWide := strings.Join(meshWideKinds, ",") + " -n istio-system"
 	const uses = `"istio.io/use-waypoint":"w","istio.io/use-waypoint-namespace":`
 	type outputs = map[string]string
@@ -46,7 +48,7 @@ func TestReadRelatedNamespaces(t *testing.T) {
 			"hidden waypoint in the root namespace", outputs{"namespace shop": namespace("shop", uses+`"istio-system"`), meshWide: ""},
 			"users [], others [istio-system], 0 mesh-wide, unknown mesh",
 		},
-		{"only pods", outputs{contents("shop"): "", "json pods -n shop": items()}, "users [], others [], 1 mesh-wide, unknown routes"},
+		{"only pods", outputs{contents("shop"): "", "json pods --show-managed-fields -n shop": items()}, "users [], others [], 1 mesh-wide, unknown routes"},
 		{"no pods", outputs{contents("shop"): ""}, "missing permission"},
 		{"broken namespace", outputs{"namespace shop": "?"}, "did not print the expected JSON"},
 	} {

@@ -28,7 +28,14 @@ var waypointCauses = []failures.Cause{
 }
 
 // An interval is the traffic of one replica between two of its snapshots.
-type interval struct{ first, last admin.TopResponse }
+type interval struct {
+	first, last admin.TopResponse
+
+	// Only a switch sets these. The intervals of a round are concurrent.
+	tallies tallies
+	length  time.Duration
+	round   int
+}
 
 // A sample is the traffic of any number of replicas.
 type sample []interval
@@ -63,23 +70,31 @@ func sampleReplica(
 
 // sampleWaypoint watches all ready replicas of w for the duration d. If it
 // cannot read some of them, it returns the traffic of the others and an error.
-func sampleWaypoint(
-	ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration, read counterReader,
-) (sample, error) {
+func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d time.Duration) (sample, error) {
 	workload, err := readWaypointWorkload(ctx, k, w)
 	if err != nil {
 		return nil, err
 	}
-	pods := slices.DeleteFunc(workload.pods, func(p replicas.Pod) bool { return !p.Ready() })
+	return samplePods(ctx, k, w.namespace, workload.pods, func(get func(string) ([]byte, error)) (sample, error) {
+		return sampleReplica(ctx, get, d, readTop)
+	})
+}
+
+// samplePods calls watch for each of the pods that is ready.
+func samplePods(
+	ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod,
+	watch func(get func(string) ([]byte, error)) (sample, error),
+) (sample, error) {
+	pods = slices.DeleteFunc(slices.Clone(pods), func(p replicas.Pod) bool { return !p.Ready() })
 	if len(pods) == 0 {
 		return nil, errors.New("no pod is ready")
 	}
 	samples := make([]sample, len(pods))
 	errs := make([]error, len(pods))
 	forEach(len(pods), func(i int) {
-		errs[i] = replicas.ReadAdmin(ctx, k, w.namespace, pods[i].Name(), adminTimeout,
+		errs[i] = replicas.ReadAdmin(ctx, k, namespace, pods[i].Name(), adminTimeout,
 			func(get func(string) ([]byte, error)) (err error) {
-				samples[i], err = sampleReplica(ctx, get, d, read)
+				samples[i], err = watch(get)
 				return err
 			})
 	})
@@ -197,8 +212,14 @@ func (s sample) errorsOf(host string) uint64 {
 // hasSuccess reports whether a request succeeded during s that a client sent to
 // host, or that a route did.
 func (s sample) hasSuccess(host string) bool {
-	routed, _ := s.outcomes(host)
-	return routed > 0 || s.allowed(func(called string) bool { return called == host }) > s.errorsOf(host)
+	return s.increase(func(top *admin.TopResponse) (n uint64) {
+		for _, r := range top.RouteCounts {
+			if r.Service == host || r.Backend == host {
+				n += r.Requests - min(r.Errors+r.Denied, r.Requests)
+			}
+		}
+		return n
+	}) > 0
 }
 
 // isIdle reports whether no request completed during s that a client sent to

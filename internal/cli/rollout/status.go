@@ -126,6 +126,7 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 		r.checkPolicies(sn, proxies)
 	}
 	if g != nil {
+		r.checkShadowedAnnotations(g)
 		sn.readEnvoyFilters = func() (envoyfilter.Set, error) {
 			return envoyfilter.Read(ctx, k, &sn.istio, here.namespace)
 		}

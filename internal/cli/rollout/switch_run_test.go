@@ -81,10 +81,11 @@ func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
 		took      time.Duration
 		want      string
 	}{
-		{name: "no old pod", after: healthy, took: 3 * time.Second, want: "served 100 requests and connections in 3s [] <nil>"},
-		{name: "drain", drain: 5 * time.Second, after: healthy, took: 9 * time.Second, want: "in 3s [] <nil>"},
-		{name: "endless drain", drain: time.Hour, after: healthy, took: DefaultTimeout, want: "[old pods are still draining"},
-		{name: "denials count after the drain", drain: 5 * time.Second, after: denied, took: 9 * time.Second, want: "but only 0 after it"},
+		{name: "no old pod", after: healthy, took: 3 * time.Second, want: "0.0% of 100 after] [] <nil>"},
+		{name: "drain", drain: 5 * time.Second, after: healthy, took: 9 * time.Second, want: "0.0% of 100 after] [] <nil>"},
+		{name: "endless drain", drain: time.Hour, after: healthy, took: DefaultTimeout + 3*time.Second, want: "[old pods are still draining"},
+		{name: "denials count during the drain", drain: time.Hour, after: denied, took: 6 * time.Second, want: "100.0% of 100 after"},
+		{name: "silent outage", drain: 5 * time.Second, took: 12 * time.Second, want: "100 requests or connections in 3s before, but 0"},
 		{
 			name:  "faults count at once",
 			drain: time.Hour,
@@ -92,9 +93,9 @@ func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
 			took:  3 * time.Second,
 			want:  "requests fail with refused_config",
 		},
-		{name: "incomplete counters", after: denied, podStatus: readyStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
+		{name: "incomplete counters", after: healthy, podStatus: readyStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
 		{name: "pod starts", podStatus: creatingStatus, took: 3 * time.Second, want: "could not be watched: down] <nil>"},
-		{name: "pod has crashed", podStatus: restarted, took: 3 * time.Second, want: "pod p has stopped being ready"},
+		{name: "pod has crashed", podStatus: restarted, want: "pod p has stopped being ready"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r, start := newSwitchRun(t), time.Now()
@@ -147,4 +148,46 @@ func TestSwitchChangesNothingWithoutOldState(t *testing.T) {
 			t.Errorf("got error %v, want %s", err, failing)
 		}
 	}
+}
+
+func TestSwitchNoticesCrashedPod(t *testing.T) {
+	for status, want := range map[string]string{
+		`{"containerStatuses":[{"restartCount":3,"state":{"waiting":{"reason":"CrashLoopBackOff"}}}]}`: "has stopped being ready",
+		`{"conditions":[{"type":"Ready","status":"True"}],"containerStatuses":[{"restartCount":1}]}`:   "has crashed and restarted",
+	} {
+		// Samples show only the other pod, which is healthy.
+		for _, crashed := range []bool{true, false} {
+			r := newSwitchRun(t)
+			r.workload = func(context.Context) (*waypointWorkload, error) {
+				w := newTestWorkload(t, "a/ours", "a/ours", readyStatus)
+				if crashed {
+					w.pods = append(w.pods, newTestWorkload(t, "a/ours", "a/ours", status).pods...)
+				}
+				return w, nil
+			}
+			r.sample = func(context.Context, bool) (sample, error) {
+				crashed = true
+				return newSample([]routeTraffic{{service: "cart", ok: 100}}), nil
+			}
+			if _, _, err := r.watchTraffic(t.Context()); !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("watchTraffic() error = %v, want %q", err, want)
+			}
+		}
+	}
+}
+
+func TestSwitchKeepsImageAfterOneBurst(t *testing.T) {
+	r := newSwitchRun(t)
+	r.workload = func(context.Context) (*waypointWorkload, error) {
+		return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
+	}
+	failed := uint64(50)
+	r.sample = func(context.Context, bool) (sample, error) {
+		s := newSample([]routeTraffic{{service: "cart", ok: 100 - failed, failed: failed, cause: failures.EndpointDown}})
+		failed = 0
+		return s, nil
+	}
+	_, doubts, err := r.watchTraffic(t.Context())
+	testutil.NoError(t, err)
+	expectLine(t, "doubts", doubts, "in one sample only, "+cartHost)
 }

@@ -14,10 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/envoyfilter"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
-	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
 // annotatedWaypoint returns the result of twoWaypoints, in which the Gateway
@@ -154,9 +152,10 @@ func expectLine(t *testing.T, what string, lines []string, want string) {
 // A switchScenario describes how a cluster reacts to a switch from the image
 // a/envoy to a/ours.
 type switchScenario struct {
-	name       string
-	podStatus  string // of the new pod; the default is readyStatus
-	stillEnvoy bool
+	name        string
+	podStatus   string // of the new pod; the default is readyStatus
+	stillEnvoy  bool
+	rewrittenTo string // the image that a webhook gives the Deployment
 	// oldCheck and newCheck are failed checks of the configuration.
 	oldCheck, newCheck string
 	after              []routeTraffic
@@ -193,10 +192,18 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 		return err
 	}
 	r.workload = func(ctx context.Context) (*waypointWorkload, error) {
-		if image == "a/ours" && c.podStatus != "" {
-			return newTestWorkload(t, image, "a/envoy", readyStatus, image, c.podStatus), ctx.Err()
+		if image == "a/envoy" {
+			return newTestWorkload(t, image, image, readyStatus), ctx.Err()
 		}
-		return newTestWorkload(t, image, image, readyStatus), ctx.Err()
+		deployed := cmp.Or(c.rewrittenTo, image)
+		w := newTestWorkload(t, deployed, deployed, readyStatus)
+		if c.podStatus != "" {
+			w = newTestWorkload(t, image, "a/envoy", readyStatus, image, c.podStatus)
+		}
+		w.pods[len(w.pods)-1].Metadata.Name = "new"
+		w.deployment.Metadata.Generation = 1
+		w.deployment.Status.ObservedGeneration = 1
+		return w, ctx.Err()
 	}
 	r.status = func(context.Context, bool) (*StatusReport, error) {
 		p := &proxyStatus{pod: "pod-" + image, ready: true, version: "1", isEnvoy: image == "a/envoy" || c.stillEnvoy}
@@ -222,27 +229,29 @@ func (c *switchScenario) run(t *testing.T) (result, image string) {
 	if err != nil {
 		return "error: " + err.Error(), image
 	}
-	return verdict, image
+	return verdict.String(), image
 }
 
 func TestSwitchRun(t *testing.T) {
 	down := errors.New("down")
-	failing := []routeTraffic{{service: "cart", failed: 100, cause: failures.TLSName}}
+	failing := []routeTraffic{{service: "cart", failed: 100, cause: failures.RefusedConfig}}
 	outputs := golden.NewCases(t, "")
 	for _, c := range []switchScenario{
-		{name: "success", want: "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods, and served 100 "},
-		{name: "no watch", noWatch: true, after: failing, want: "partly verified"},
-		{name: "no counters", sampleErr: down, want: "partly verified"},
+		{name: "success", want: "verified: waypoint shop/waypoint runs gowaypoint in 1 of 1 pods"},
+		{name: "rewritten image", rewrittenTo: "mirror/other@sha256:0", want: "verified"},
+		{name: "first pod of a rollout that never ends", podStatus: readyStatus, after: failing, want: "error: requests fail", restored: true},
+		{name: "no watch", noWatch: true, after: failing, want: "not verified"},
+		{name: "no counters", sampleErr: down, want: "not verified"},
 		{name: "bad image", podStatus: imagePullBackOffStatus, want: "error: waypoint shop/waypoint is not ready", restored: true},
 		{name: "image of Envoy", stillEnvoy: true, force: true, want: "error: pod pod-a/ours does not run gowaypoint", restored: true},
 		{name: "new failed check", newCheck: "rejected", want: "error: pod-a/ours: rejected", restored: true},
-		{name: "the same with force", newCheck: "rejected", force: true, want: "partly verified"},
-		{name: "old failed check", oldCheck: "rejected", newCheck: "rejected", want: "partly verified"},
-		{name: "failing requests", after: failing, force: true, want: "error: requests fail with tls_name", restored: true},
-		{name: "denied requests", after: []routeTraffic{{service: "cart", denied: 100}}, want: "error: 100 requests", restored: true},
+		{name: "the same with force", newCheck: "rejected", force: true, want: "not verified"},
+		{name: "old failed check", oldCheck: "rejected", newCheck: "rejected", want: "not verified"},
+		{name: "failing requests", after: failing, force: true, want: "error: requests fail with refused_config", restored: true},
+		{name: "denied requests", after: []routeTraffic{{service: "cart", denied: 100}}, want: "error: " + cartHost + ": 0.0% of 200 unsuccessful before, 100.0% of 100 after", restored: true},
 		{name: "interrupt before the change", interruptAfter: time.Second, want: "error: interrupted; nothing was changed"},
 		{name: "interrupt during the rollout", podStatus: creatingStatus, interruptAfter: time.Minute, want: "error: interrupted", restored: true},
-		{name: "interrupt during the watch", interruptAfter: 4 * time.Second, want: "error: interrupted", restored: true},
+		{name: "interrupt during the watch", interruptAfter: 7 * time.Second, want: "error: interrupted", restored: true},
 		{name: "no permission", editErrs: []error{&kubectl.ForbiddenError{}}, want: "error: missing permission"},
 		{name: "edit with an unknown outcome", editErrs: []error{down}, want: "error: down", restored: true},
 		{name: "restore that succeeds late", after: failing, editErrs: []error{nil, down, down}, want: "error: ", restored: true},
@@ -253,7 +262,7 @@ func TestSwitchRun(t *testing.T) {
 			if !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s: got %q, want prefix %q", c.name, got, c.want)
 			}
-			if strings.HasSuffix(got, "The previous image was restored: a/envoy") != c.restored {
+			if strings.Contains(got, "The previous image was restored: a/envoy") != c.restored {
 				t.Errorf("%s: got %q, want restored = %v", c.name, got, c.restored)
 			}
 			if (image == "a/envoy") != strings.HasPrefix(got, "error") {
@@ -264,126 +273,8 @@ func TestSwitchRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := switchScenario{after: failing, editErrs: []error{nil, down, down, down}}
 		const want = "run: kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop --overwrite sidecar.istio.io/proxyImage-"
-		if got, _ := c.run(t); !strings.HasSuffix(got, want) {
-			t.Errorf("restore that fails: got %q, want suffix %q", got, want)
+		if got, _ := c.run(t); !strings.Contains(got, want+"\n") {
+			t.Errorf("restore that fails: got %q, want the line %q", got, want)
 		}
 	})
-}
-
-func TestTrafficRegression(t *testing.T) {
-	const unreachable, onEnvoy = failures.EndpointUnreachable, failures.Unknown
-	type routes = []routeTraffic
-	healthy := routes{{service: "cart", ok: 100}}
-	for _, c := range []struct {
-		name          string
-		before, after routes
-		draining      bool
-		want          string
-	}{
-		{name: "healthy", before: healthy, after: healthy, want: "verified"},
-		{name: "less traffic", before: healthy, after: routes{{service: "cart", ok: 5}}, want: "verified"},
-		{name: "no traffic", before: healthy, want: "no request or connection succeeded"},
-		{
-			name:   "a Service falls idle",
-			before: routes{{service: "cart", ok: 9}, {service: "web", ok: 1}},
-			after:  healthy,
-			want:   "none succeeded to web",
-		},
-		{name: "denials that Envoy does not count", before: healthy, after: routes{{service: "cart", ok: 51, denied: 500}}, want: "verified"},
-		{name: "denials instead of successes", before: healthy, after: routes{{service: "cart", ok: 50, denied: 10}}, want: "100 requests to cart"},
-		{name: "too few denials", before: healthy, after: routes{{service: "cart", ok: 50, denied: 9}}, want: "verified"},
-		{name: "too few successes", before: routes{{service: "cart", ok: 10}}, after: routes{{service: "cart", ok: 1, denied: 50}}, want: "verified"},
-		{
-			name:     "old pods still have the traffic",
-			before:   healthy,
-			after:    routes{{service: "cart", ok: 1, denied: 50}},
-			draining: true,
-			want:     "verified",
-		},
-		{
-			name:   "light traffic stops working",
-			before: routes{{service: "cart", ok: 3}},
-			after:  routes{{service: "cart", failed: 3, cause: failures.TokenRefused}},
-			want:   "3 requests to cart.shop.svc.cluster.local succeeded before the change, but only 0 after it, while 3 failed or were denied (token_refused",
-		},
-		{name: "a route's Service denies", before: healthy, after: routes{{service: "api", denied: 100}}, want: "100 requests to all Services"},
-		{
-			name:   "application errors as before",
-			before: routes{{service: "cart", ok: 50, failed: 50, cause: onEnvoy}},
-			after:  routes{{service: "cart", ok: 20, failed: 55, cause: failures.EndpointError}},
-			want:   "55 failed, with no sign",
-		},
-		{
-			name:     "new connection failures",
-			before:   healthy,
-			after:    routes{{service: "cart", ok: 80, failed: 20, cause: unreachable}},
-			draining: true,
-			want:     "requests fail with endpoint_unreachable",
-		},
-		{
-			name:   "connection failures as on Envoy",
-			before: routes{{service: "cart", ok: 80, failed: 20, cause: onEnvoy}},
-			after:  routes{{service: "cart", ok: 70, failed: 30, cause: unreachable}},
-			want:   "30 failed, with no sign",
-		},
-		{
-			name:   "more connection failures",
-			before: routes{{service: "cart", ok: 95, failed: 5, cause: unreachable}},
-			after:  routes{{service: "cart", ok: 60, failed: 40, cause: unreachable}},
-			want:   "requests fail with",
-		},
-		{
-			name:   "a host that never worked",
-			before: routes{{service: "partner"}},
-			after:  routes{{service: "partner", failed: 10, cause: failures.NameNotFound}},
-			want:   "no request or connection succeeded in 1s (name_not_found",
-		},
-		{
-			name:   "the same with little traffic",
-			before: routes{{service: "partner"}},
-			after:  routes{{service: "partner", failed: 9, cause: failures.NameNotFound}},
-			want:   "requests fail with",
-		},
-		{name: "the same without a baseline", after: routes{{service: "partner", failed: 10, cause: failures.NameNotFound}}, want: "requests fail with"},
-		{
-			name:   "rejected configuration",
-			before: routes{{service: "partner"}},
-			after:  routes{{service: "partner", failed: 10, cause: failures.RefusedConfig}},
-			want:   "requests fail with",
-		},
-	} {
-		change := trafficChange{newSample(c.before), newSample(c.after)}
-		got := "verified"
-		if err := change.regression(!c.draining); err != nil {
-			got = err.Error()
-		} else if _, doubts := change.summarize(time.Second); len(doubts) > 0 {
-			got = doubts[0]
-		}
-		if !strings.HasPrefix(got, c.want) {
-			t.Errorf("%s: got %q, want prefix %q", c.name, got, c.want)
-		}
-	}
-	change := trafficChange{after: append(newSample(healthy), newSample(nil)...)}
-	_, doubts := change.summarize(time.Second)
-	expectLine(t, "an idle replica", doubts, "none succeeded in 1 of the pods")
-}
-
-func TestReadEnvoyCounters(t *testing.T) {
-	const host = `{"stats":[{"name":"cx_connect_fail","value":"1"},{"name":"cx_total","value":"5"},` +
-		`{"name":"rq_error","value":"2"},{"name":"rq_success","value":"7"},{"name":"rq_timeout"}]}`
-	var top admin.TopResponse
-	testutil.NoError(t, readEnvoyCounters(func(string) ([]byte, error) {
-		return []byte(`{"cluster_statuses":[{"name":"inbound-vip|80|http/v1|cart","host_statuses":[` + host + `,` + host + `]},
-{"name":"inbound-vip|90|tcp|db","host_statuses":[` + host + `]},{"name":"connect_originate","host_statuses":[` + host + `]},
-{"name":"outbound|80||authz","host_statuses":[` + host + `]}]}`), nil
-	}, &top))
-	s := sample{{last: top}}
-	for host, want := range map[string][2]uint64{"cart": {14, 4}, "db": {4, 1}, allServices: {18, 5}} {
-		if ok, bad := s.outcomes(host); [2]uint64{ok, bad} != want {
-			t.Errorf("outcomes(%q) = %d, %d, want %v", host, ok, bad, want)
-		}
-	}
-	if got := s.share(&top.FailureCounts[1]); got != 0.2 {
-		t.Errorf("the failing share of db is %v, want 0.2", got)
-	}
 }

@@ -25,12 +25,43 @@ type routeTraffic struct {
 	ok, denied, failed, earlier uint64
 	cause                       failures.Cause
 	age                         time.Duration
+	reason                      string
+	open                        int
+}
+
+// tally returns r as a proxy with Istio's metrics counts it.
+func (r *routeTraffic) tally() *tally {
+	t := &tally{
+		clients:   count{float64(r.ok + r.denied + r.failed), float64(r.denied + r.failed)},
+		complete:  true,
+		endpoints: count{total: float64(r.ok)},
+		denied:    float64(r.denied),
+	}
+	if r.cause >= failures.PortClosed && r.cause <= failures.EndpointError {
+		t.endpoints.add(float64(r.failed), float64(r.failed))
+	}
+	return t
+}
+
+// withoutIstioMetrics returns s as an Envoy without Istio's metrics counts it.
+func withoutIstioMetrics(s sample) sample {
+	for i := range s {
+		ts := tallies{unknownHost: {}}
+		for host, t := range s[i].tallies {
+			ts[host] = &tally{endpoints: t.endpoints, open: t.open}
+			ts[unknownHost].denied += t.denied
+		}
+		s[i] = interval{tallies: ts, length: s[i].length}
+	}
+	return s
 }
 
 func newSample(routes []routeTraffic) sample {
-	var in interval
+	in := interval{tallies: tallies{}, length: DefaultVerifyTime}
 	for _, r := range routes {
 		host := r.service + ".shop.svc.cluster.local"
+		in.tallies.of(host).add(r.tally(), 1)
+		in.tallies.of(host).open += float64(r.open)
 		in.last.RouteCounts = append(in.last.RouteCounts, metrics.RouteCounts{
 			RouteKey: metrics.RouteKey{Service: host},
 			Requests: r.ok + r.denied + r.failed,
@@ -41,7 +72,7 @@ func newSample(routes []routeTraffic) sample {
 			if n > 0 {
 				// As in the proxy, different Services and routes share an ID.
 				top.FailureCounts = append(top.FailureCounts, diagnosis.FailureCount{
-					LogEntry:       diagnosis.LogEntry{Service: host, Cause: r.cause},
+					LogEntry:       diagnosis.LogEntry{Service: host, Cause: r.cause, Reason: r.reason},
 					FailureGroupID: "1",
 					Count:          n,
 					LastFailureAt:  top.TakenAt.Add(-r.age),

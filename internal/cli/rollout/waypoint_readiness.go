@@ -6,15 +6,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"path"
+	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 )
 
-// DefaultTimeout is how long a command waits for a waypoint's pods. It allows
-// for pulling the image on a new node.
+// DefaultTimeout is how long a command waits for a rollout to make progress. It
+// allows for pulling the image on a new node.
 const DefaultTimeout = 2 * time.Minute
 
 // failureGracePeriod is how long a pod may keep failing before the wait is
@@ -29,8 +32,9 @@ type deployment struct {
 		Generation int    `json:"generation"`
 	} `json:"metadata"`
 	Spec struct {
-		Replicas int          `json:"replicas"`
-		Template replicas.Pod `json:"template"`
+		Replicas        int          `json:"replicas"`
+		MinReadySeconds int          `json:"minReadySeconds"`
+		Template        replicas.Pod `json:"template"`
 	} `json:"spec"`
 	Status struct {
 		ObservedGeneration int               `json:"observedGeneration"`
@@ -49,14 +53,23 @@ func (d *deployment) isRolledOut() bool {
 		s.Replicas == s.Updated && s.Available >= s.Updated
 }
 
-// usesImage reports whether the pod template has the given image. An empty
+// usesImage reports whether the pod template has the given image, or that image
+// as a webhook may rewrite it: in another registry, or with a digest. An empty
 // image means Istio's default, which applies when the template has no image
 // annotation.
 func (d *deployment) usesImage(image string) bool {
+	actual, annotated := d.Spec.Template.Image(), d.Spec.Template.Metadata.Annotations[proxyImageAnnotation]
 	if image == "" {
-		return d.Spec.Template.Metadata.Annotations[proxyImageAnnotation] == ""
+		return annotated == ""
 	}
-	return d.Spec.Template.Image() == image
+	name, _, _ := strings.Cut(path.Base(actual), "@")
+	return actual == image || (name == path.Base(image) && cmp.Or(annotated, image) == image)
+}
+
+// supersedes reports whether d is a later generation than old with other pods.
+// An autoscaler's generations have the same ones.
+func (d *deployment) supersedes(old *deployment) bool {
+	return d.Metadata.Generation > old.Metadata.Generation && !reflect.DeepEqual(d.Spec.Template, old.Spec.Template)
 }
 
 // podCreationError returns why pods cannot be created, such as an exceeded
@@ -120,8 +133,8 @@ type waypointReadinessCheck struct {
 	waypoint waypointRef
 	// requiredImage is the image that all pods must run; nil accepts any.
 	requiredImage *string
-	// replacedImage, if set, is an image that the Deployment must no longer have.
-	replacedImage string
+	// replaced, if set, is a state of the Deployment that must be superseded.
+	replaced *deployment
 	// anyPod is true for a waypoint that traffic returns to. One ready pod is
 	// then enough, so that an unfinished rollout of that waypoint does not
 	// block a rollback.
@@ -187,7 +200,7 @@ type waypointReadinessStatus struct {
 func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadinessStatus {
 	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.anyPod || (d == nil && r.requiredImage == nil)):
+	case ready > 0 && (r.anyPod || (d == nil && r.requiredImage == nil && r.replaced == nil)):
 		return waypointReadinessStatus{conditionMet: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{
@@ -197,7 +210,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 	case d == nil:
 		// Only the pods can show why the waypoint is not ready.
 	case r.requiredImage != nil && !d.usesImage(*r.requiredImage),
-		r.replacedImage != "" && d.usesImage(r.replacedImage):
+		r.replaced != nil && !d.supersedes(r.replaced):
 		return waypointReadinessStatus{
 			message: "its Deployment still has image " + d.Spec.Template.Image(),
 			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
@@ -233,12 +246,15 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 
 // pollUntilMet calls readWorkload repeatedly until the waypoint's pods meet the
 // readiness condition. It writes each change of their state to log. It returns
-// an error if the timeout expires or a pod keeps failing.
+// an error if a pod keeps failing, or the rollout makes no progress for the
+// timeout.
 func (r *waypointReadinessCheck) pollUntilMet(
 	ctx context.Context, readWorkload func(context.Context) (*waypointWorkload, error), log io.Writer,
 ) error {
 	start := time.Now()
 	healthyAt := time.Now()
+	deadline := start.Add(r.timeout)
+	stages := map[[3]int]bool{}
 	last := ""
 	for {
 		w, err := readWorkload(ctx)
@@ -261,9 +277,16 @@ func (r *waypointReadinessCheck) pollUntilMet(
 		if !state.failing {
 			healthyAt = time.Now()
 		}
+		if d := w.deployment; d != nil {
+			// Only a new stage is progress, so a flapping pod cannot prolong the wait.
+			if stage := [3]int{d.Status.Replicas, d.Status.Updated, d.Status.Available}; !stages[stage] {
+				stages[stage] = true
+				deadline = time.Now().Add(r.timeout + time.Duration(d.Spec.MinReadySeconds)*time.Second)
+			}
+		}
 		// A cluster autoscaler may need minutes to provide a node.
 		stuck := time.Since(healthyAt) >= failureGracePeriod && !slices.ContainsFunc(w.pods, isUnschedulable)
-		if stuck || time.Since(start) >= r.timeout {
+		if stuck || !time.Now().Before(deadline) {
 			return fmt.Errorf("waypoint %s is not ready after %v: %s\n%s", r.waypoint,
 				time.Since(start).Round(time.Second), state.message,
 				cmp.Or(state.hint, "Check the Deployment's events."))

@@ -190,3 +190,49 @@ func TestWaypointIsConfiguredWheneverItReceivesTraffic(t *testing.T) {
 		}
 	}
 }
+
+func TestRolloutIsFollowedByProgress(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		step, minReady time.Duration
+		flapping       bool
+		want           string
+	}{
+		{name: "slow", step: 45 * time.Second, want: "<nil>"},
+		{name: "long minReadySeconds", step: 3 * time.Minute, minReady: 3 * time.Minute, want: "<nil>"},
+		{name: "stalled", step: 3 * time.Minute, want: "not ready after 2m0s"},
+		{name: "flapping", step: 45 * time.Second, flapping: true, want: "not ready after 2m45s"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			w := newTestWorkload(t, "a/new", "a/new", readyStatus)
+			d := w.deployment
+			d.Spec.Replicas = 4
+			d.Spec.MinReadySeconds = int(c.minReady.Seconds())
+			d.Status.Replicas = 4
+			d.Status.Available = 4
+			r := waypointReadinessCheck{timeout: DefaultTimeout}
+			err := r.pollUntilMet(t.Context(), func(context.Context) (*waypointWorkload, error) {
+				d.Status.Updated = int(time.Since(start) / c.step)
+				if c.flapping {
+					d.Status.Updated %= 2
+				}
+				return w, nil
+			}, io.Discard)
+			if !strings.Contains(fmt.Sprint(err), c.want) {
+				t.Errorf("%s: got error %v, want %q", c.name, err, c.want)
+			}
+		})
+	}
+}
+
+func TestScalingDoesNotSupersedeDeployment(t *testing.T) {
+	old := newTestWorkload(t, "a/old").deployment
+	for image, want := range map[string]bool{"a/old": false, "a/new": true} {
+		d := newTestWorkload(t, image).deployment
+		d.Metadata.Generation++
+		if got := d.supersedes(old); got != want {
+			t.Errorf("the next generation with image %s supersedes the old one = %v, want %v", image, got, want)
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package rollout
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
+	owner := func(manager, operation, field string) string {
+		return `"managedFields":[{"manager":"` + manager + `","operation":"` + operation + `","fieldsV1":{"f:` + field + `":{}}}]`
+	}
+	const unsafe = "whose next sync would stop it from applying at waypoint shop/second"
+	for metadata, want := range map[string]string{
+		owner("helm", "Update", "spec"):                      unsafe,
+		owner("argocd-controller", "Update", "spec"):         unsafe,
+		owner("deployer", "Apply", "spec"):                   unsafe,
+		owner("kubectl", "Apply", "spec"):                    unsafe,
+		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:  unsafe,
+		owner("kubectl-client-side-apply", "Update", "spec"): "",
+		owner("pilot-discovery", "Apply", "status"):          "",
+		`"labels":{"app.kubernetes.io/instance":"a"}`:        "",
+	} {
+		for _, targets := range [][]string{{"waypoint"}, {"waypoint", "second"}} {
+			policy := strings.Replace(gatewayPolicy("a", onlyGET, targets...), `"shop"`, `"shop",`+metadata, 1)
+			sn := twoWaypoints(t, []string{policy})
+			steps, _, err := PlanCanaryTrafficShift(sn,
+				DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+			testutil.NoError(t, err)
+			if len(targets) == 2 { // the change has been committed
+				want = ""
+			}
+			expectLine(t, metadata, sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, want)
+		}
+	}
+}
+
+func TestSyncThatWouldBypassWaypointIsUnsafe(t *testing.T) {
+	sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, "second")}, `"svc":""`,
+		`"istio.io/use-waypoint":"none","app.kubernetes.io/managed-by":"Helm"`)
+	steps, _, err := PlanCanaryTrafficShift(sn,
+		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+	testutil.NoError(t, err)
+	expectLine(t, "unsafe", sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, "use-waypoint=none again")
+}
+
+func TestSwitchKeepsOwners(t *testing.T) {
+	const fields = `"fieldsV1":{"f:metadata":{"f:annotations":{"f:sidecar.istio.io/proxyImage":{}}}}`
+	const live = `{"metadata":{"managedFields":[{` + fields + `,"manager":"helm"},{` + fields + `,"manager":"kubectl-annotate"}]}}`
+	const want = `{"metadata":{"managedFields":[{` + fields + `,"manager":"helm"},` +
+		`{"fieldsV1":{"f:metadata":{"f:annotations":{}}},"manager":"kubectl-annotate"}]}}` + "\n"
+	for patchStatus, warning := range map[string]bool{"0": false, "1": true} {
+		calls := filepath.Join(t.TempDir(), "calls")
+		k := kubectl.Command{"sh", "-c", `echo "$*" >>"$0"; case $1 in get) echo '` + live + `' ;; patch) exit ` + patchStatus + ` ;; esac`, calls}
+		var log strings.Builder
+		steps := annotatedWaypoint(t, "", "a/envoy").PlanSwitch("waypoint", "a/ours", true).Steps
+		testutil.NoError(t, runKeepingOwners(t.Context(), k, steps, &log))
+		if got := string(testutil.Must(os.ReadFile(calls))); !strings.HasSuffix(got, want) {
+			t.Errorf("kubectl calls:\n%swant the last to end with %s", got, want)
+		}
+		if got := strings.Contains(log.String(), "kubectl now owns"); got != warning {
+			t.Errorf("with exit code %s of the patch: log = %q, want a warning = %v", patchStatus, log.String(), warning)
+		}
+	}
+}
