@@ -56,6 +56,10 @@ func (c Command) command(ctx context.Context, stderr io.Writer, args []string) *
 	return cmd
 }
 
+// signalDelay is how long after kubectl this process may handle a signal that
+// both received. It only delays the error if kubectl alone was killed.
+const signalDelay = 2 * time.Second
+
 // Run runs kubectl with args, and returns its standard output. The argument "-"
 // stands for a file that holds input. The error includes kubectl's error message.
 func (c Command) Run(ctx context.Context, input string, args ...string) ([]byte, error) {
@@ -65,6 +69,14 @@ func (c Command) Run(ctx context.Context, input string, args ...string) ([]byte,
 		cmd.Stdin = strings.NewReader(input)
 	}
 	out, err := cmd.Output()
+	if cmd.ProcessState != nil && !cmd.ProcessState.Exited() {
+		// Ctrl-C reaches kubectl too, and can end it before it cancels ctx. The
+		// caller must see an interruption, not a failed command.
+		select {
+		case <-ctx.Done():
+		case <-time.After(signalDelay):
+		}
+	}
 	if i := slices.Index(args, "-"); err != nil && i >= 0 && needsTerminalPattern.Match(stderr.Bytes()) {
 		return c.runWithFile(ctx, input, args, i)
 	} else if err != nil {

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -39,6 +40,15 @@ func TestInvocationsDoNotShareArguments(t *testing.T) {
 	c.withArgs([]string{"delete"})
 	if first[1] != "get" {
 		t.Errorf("arguments of the first invocation = %q, want them unchanged", first)
+	}
+}
+
+func TestRunWaitsForSignalThatEndedKubectl(t *testing.T) {
+	installFakeKubectl(t, `kill -TERM $$`)
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if _, err := DefaultCommand.Run(ctx, "", "get"); err == nil || ctx.Err() == nil {
+		t.Errorf("Run returned %v with the context's error %v, want both to be set", err, ctx.Err())
 	}
 }
 
