@@ -87,9 +87,10 @@ func TestChangedFilesSelectSteps(t *testing.T) {
 		{"authz/x/manifest/a.go", "test lint e2e race lab fuzz", "bench faults parity protocol telemetry"},
 		{"authz/istio/a.go", "test lint e2e alone race lab fuzz", ""},
 		{"e2e/lab/ztun/a.go", "test lint e2e alone race lab gateway-api", policySuites},
-		{"waypoint/cluster/a.go", "test lint e2e alone race lab fuzz gateway-api", policySuites},
-		{"waypoint/filters/lua/a.go", "test lint luajit e2e alone race lab fuzz gateway-api", policySuites},
-		{"waypoint/filters/rbac/a.go", "test lint e2e alone race lab fuzz gateway-api", ""},
+		{"waypoint/cluster/a.go", "test lint e2e alone race lab fuzz", policySuites},
+		{"waypoint/filters/lua/a.go", "test lint luajit e2e alone race lab fuzz", policySuites},
+		{"waypoint/filters/rbac/a.go", "test lint e2e alone race lab fuzz", ""},
+		{"waypoint/route/a.go", "test lint e2e alone race lab fuzz gateway-api", policySuites},
 		{"authz/eval.go", "test lint e2e alone race lab fuzz", ""},
 		{"charts/waypoint/alerts.yaml", "test lint e2e alone race lab release", ""},
 		{"a/new/directory.go", "test lint e2e alone race lab fuzz", ""},
@@ -149,7 +150,7 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 
 func TestLongChecksResume(t *testing.T) {
 	r := newRepository(t)
-	const parts = 9
+	const parts = 10
 	for _, c := range []struct {
 		name, command string
 		code, calls   int
