@@ -70,7 +70,8 @@ func (ni *nameIndex) addServiceEntryHosts(serviceEntry istio.Object, hosts []str
 // Principal returns the identity of a service account in the format used in
 // policies.
 func (s *Set) Principal(namespace, serviceAccount string) string {
-	return istioname.Principal{TrustDomain: s.TrustDomains()[0], Namespace: namespace, ServiceAccount: serviceAccount}.String()
+	domain := s.TrustDomains()[0]
+	return istioname.Principal{TrustDomain: domain, Namespace: namespace, ServiceAccount: serviceAccount}.String()
 }
 
 // WaypointPrincipal returns the identity of a waypoint in the format used in

@@ -52,7 +52,7 @@ func (p *deploymentPlanner) accountForFiles() {
 			p.ignoreExtension(f)
 		default:
 			text := f.text()
-			entry.Digest = sha256.Sum256(strconv.AppendInt(slices.Clip(text), f.size, 10)) // A binary file has no text.
+			entry.Digest = sha256.Sum256(strconv.AppendInt(slices.Clip(text), f.size, 10)) // for binary files
 			enrollments = append(enrollments, enrollmentCommands(text)...)
 			if isKustomizationFile(f.name) || (isManifest(f.name) && !isDeployerSetting(f.name)) {
 				p.reportLeftOut(f, text)

@@ -1,4 +1,8 @@
-package mesh
+// Package containerconfig removes the settings that no policy can see from manifests,
+// templates and Helm values.
+//
+// The API of this package may change in any release.
+package containerconfig
 
 import (
 	"encoding/json"
@@ -21,11 +25,11 @@ var (
 		`\b(version|appVersion|targetRevision)\\?"? *[:=] *\\?["']?[v<>=~^ ]*\d+\.[\w.*+-]+["']?`)
 )
 
-// WithoutContainerSettings returns document without comments, versions and the settings
+// Strip returns document without comments, versions and the settings
 // that no policy can see, such as images and resource limits. A setting stays if matters
 // is true for its key and text. The document need not parse, and the result is only
 // for comparing and searching.
-func WithoutContainerSettings(document []byte, matters func(key, text string) bool) string {
+func Strip(document []byte, matters func(key, text string) bool) string {
 	var value any
 	if json.Unmarshal(document, &value) == nil {
 		document, _ = yaml.Marshal(value) // sorts the keys; decoded JSON always encodes
@@ -61,7 +65,8 @@ func dropSettings(lines []string, matters func(key, text string) bool) (kept []s
 		isSetting := settingPattern().MatchString(key) || (key == "env" && (value == "" || value[0] == '[' || value[0] == '{')) ||
 			(key == "resources" && (strings.HasPrefix(value, "{") || (value == "" && len(block) > 0 && !isItem(block[0]))))
 		path := strings.FieldsFunc(field, func(c rune) bool { return strings.ContainsRune(`./["'`, c) })
-		isParameter := key == "value" && !slices.ContainsFunc(path, func(key string) bool { return matters(key, text) }) &&
+		isParameter := key == "value" &&
+			!slices.ContainsFunc(path, func(key string) bool { return matters(key, text) }) &&
 			(slices.ContainsFunc(path, settingPattern().MatchString) || strings.Contains(field, "resources."))
 		field = ""
 		if key == "name" || key == "path" {
