@@ -148,7 +148,7 @@ func logOfRequest(t *testing.T, f extensionFailure, r *rand.Rand) string {
 		w.Header().Set("X-Sum", sum)
 	})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.editClusterHTTP1Options(httpClusterName, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+	m.editClusterHTTP1Options(func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 		// Only HTTP/2 carries trailers.
 		o.UpstreamProtocolOptions = &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
 			UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{},

@@ -100,7 +100,8 @@ func TestRapidResetIsLogged(t *testing.T) {
 	// POST http://a/, in HPACK.
 	request := []byte{0x83, 0x86, 0x84, 0x01, 0x01, 'a'}
 	for id := uint32(1); id < 20_000; id += 2 {
-		testutil.NoError(t, framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: request, EndHeaders: true}))
+		frame := http2.HeadersFrameParam{StreamID: id, BlockFragment: request, EndHeaders: true}
+		testutil.NoError(t, framer.WriteHeaders(frame))
 		testutil.NoError(t, framer.WriteRSTStream(id, http2.ErrCodeCancel))
 	}
 	_, _ = io.WriteString(tunnel, frames.String()) // the proxy may close the tunnel first

@@ -27,11 +27,12 @@ import (
 )
 
 // editClusterHTTP1Options applies edit to the HTTP/1.1 protocol options of the
-// named cluster.
+// HTTP cluster.
 func (m *fakeMeshEnvironment) editClusterHTTP1Options(
-	name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions),
+	edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions),
 ) {
 	m.t.Helper()
+	const name = httpClusterName
 	const key = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	m.ads.mu.Lock()
 	var c clusterv3.Cluster
@@ -108,7 +109,7 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpProtocolOptions = &corev3.Http1ProtocolOptions{HeaderKeyFormat: keep}
 	}))
-	m.editClusterHTTP1Options(httpClusterName,
+	m.editClusterHTTP1Options(
 		func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
 	heads := m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
@@ -147,7 +148,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 		fields uint32
 		want   int
 	}{{50, 502}, {200, 200}} {
-		m.editClusterHTTP1Options(httpClusterName,
+		m.editClusterHTTP1Options(
 			func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 				o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
 			})
@@ -207,7 +208,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
 		h.DrainTimeout = durationpb.New(time.Millisecond)
 	}))
-	m.editClusterHTTP1Options(httpClusterName, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+	m.editClusterHTTP1Options(func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 		o.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(time.Second)
 	})
 	closed := make(chan struct{})

@@ -119,7 +119,8 @@ func TestDirectDialCountsAsPending(t *testing.T) {
 		for i := range errs {
 			wg.Go(func() {
 				var l Lease
-				if l, errs[i] = f.hostUnderTest.AcquireStream(context.Background(), message.HTTP11, nil); errs[i] == nil {
+				l, errs[i] = f.hostUnderTest.AcquireStream(context.Background(), message.HTTP11, nil)
+				if errs[i] == nil {
 					l.releaseUnused()
 				}
 			})
@@ -156,7 +157,10 @@ func TestOverflowDoesNotEjectEndpoint(t *testing.T) {
 // TestIdleConnectionDoesNotBlockOtherProtocol verifies that max_connections
 // allows one connection for each protocol.
 func TestIdleConnectionDoesNotBlockOtherProtocol(t *testing.T) {
-	cfg := compiled.Cluster{Protocol: compiled.UseDownstream, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}
+	cfg := compiled.Cluster{
+		Protocol:        compiled.UseDownstream,
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1},
+	}
 	for _, order := range [][]message.Version{{message.HTTP11, message.HTTP2}, {message.HTTP2, message.HTTP11}} {
 		runWithFakeKubernetesNode(t, cfg, func(f *fakeKubernetesNode, h *Host) {
 			for _, v := range order {

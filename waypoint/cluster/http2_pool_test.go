@@ -164,7 +164,13 @@ func TestCallersShareAPendingDial(t *testing.T) {
 		callers, failures int
 		maxRequests       uint32
 		concurrent, total int
-	}{{maxStreamsPerConn, 0, 0, 1, 1}, {maxStreamsPerConn + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 1}, {3, 0, 1, 3, 3}, {5, 0, 2, 3, 3}} {
+	}{
+		{maxStreamsPerConn, 0, 0, 1, 1},
+		{maxStreamsPerConn + 1, 0, 0, 2, 2},
+		{3, 1, 0, 1, 1},
+		{3, 0, 1, 3, 3},
+		{5, 0, 2, 3, 3},
+	} {
 		runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, _ *Host) {
 			dial, count := f.newSlowDialFunc(c.failures)
 			results := make(chan error, c.callers)

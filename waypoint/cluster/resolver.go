@@ -110,7 +110,8 @@ func (t *ttlRecorder) recordResponseTTL(b []byte) {
 	if err != nil || !h.Response {
 		return
 	}
-	if h.RCode == dnsmessage.RCodeNameError || (h.RCode == dnsmessage.RCodeSuccess && (h.Authoritative || h.RecursionAvailable)) {
+	if h.RCode == dnsmessage.RCodeNameError ||
+		(h.RCode == dnsmessage.RCodeSuccess && (h.Authoritative || h.RecursionAvailable)) {
 		t.unanswered.Add(-1)
 	}
 	if h.RCode != dnsmessage.RCodeSuccess || p.SkipAllQuestions() != nil {

@@ -171,7 +171,9 @@ func grpcBurst(n int) load {
 	return func(s *service) error {
 		channel, err := grpc.NewClient("passthrough:///app",
 			grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return s.client.OpenTunnel(s.authority) }))
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+				return s.client.OpenTunnel(s.authority)
+			}))
 		if err != nil {
 			return err
 		}

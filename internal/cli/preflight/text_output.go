@@ -88,7 +88,9 @@ func (w *WaypointReport) Details() string {
 		return ""
 	}
 	// A switch watches the traffic.
-	notChecked := slices.DeleteFunc(slices.Clone(w.NotChecked), func(text string) bool { return text == dependsOnTraffic })
+	notChecked := slices.DeleteFunc(slices.Clone(w.NotChecked), func(text string) bool {
+		return text == dependsOnTraffic
+	})
 	return w.findingsSection() + formatNotChecked("", notChecked)
 }
 

@@ -97,7 +97,9 @@ func TestServerMayResetAllStreams(t *testing.T) {
 			if cause := server.closeCauseOf(s.id); cause != causeLocalReset {
 				t.Fatalf("closeCauseOf(%d) = %v, want a local reset", s.id, cause)
 			}
-			client.writer.queueControlFrame(maxWindow, func(b []byte) []byte { return appendRSTStream(b, s.id, message.Cancel) })
+			client.writer.queueControlFrame(maxWindow, func(b []byte) []byte {
+				return appendRSTStream(b, s.id, message.Cancel)
+			})
 		}
 		synctest.Wait()
 		if err := errors.Join(server.Err(), client.Err()); err != nil {
