@@ -218,6 +218,8 @@ func (c bodyBufferingCase) startMesh(t *testing.T) *stallingMesh {
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 			host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
+			// Bodies that are kept for retries have a budget and a case of their own.
+			host.Routes[0].GetRoute().RetryPolicy = nil
 		}
 	}))
 	c.configureMesh(m.fakeMeshEnvironment)
