@@ -2,10 +2,12 @@ package policyfile_test
 
 import (
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/fstest"
 	"testing/synctest"
@@ -29,14 +31,38 @@ func denyYAML(name string) string {
 		"\n  namespace: shop\nspec:\n  rules:\n  - to:\n    - operation:\n        paths:\n        - /admin\n  action: DENY\n"
 }
 
-// A watchedFiles is a Watcher of files in memory. It needs a synctest bubble.
-type watchedFiles struct {
-	*policyfile.Watcher
+// A lockedFS is a file system in memory that a test can edit while it is watched.
+type lockedFS struct {
+	mu    sync.Mutex
 	files fstest.MapFS
 }
 
+func (l *lockedFS) Open(name string) (fs.File, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.files.Open(name)
+}
+
+func (l *lockedFS) set(name, text string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.files[name] = &fstest.MapFile{Data: []byte(text)}
+}
+
+func (l *lockedFS) remove(name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.files, name)
+}
+
+// A watchedFiles is a Watcher of files in memory. It needs a synctest bubble.
+type watchedFiles struct {
+	*policyfile.Watcher
+	files *lockedFS
+}
+
 func watchFiles(t *testing.T, deny string) watchedFiles {
-	files := fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "deny.yaml": {Data: []byte(deny)}}
+	files := &lockedFS{files: fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "deny.yaml": {Data: []byte(deny)}}}
 	w, err := policyfile.Options{FS: files, For: "Service/shop/cart", Log: discardLogger}.Watch(".")
 	testutil.NoError(t, err)
 	t.Cleanup(w.Close)
@@ -46,7 +72,7 @@ func watchFiles(t *testing.T, deny string) watchedFiles {
 
 // write replaces a file, and then pauses for longer than a reload takes.
 func (w watchedFiles) write(name, text string) {
-	w.files[name] = &fstest.MapFile{Data: []byte(text)}
+	w.files.set(name, text)
 	awaitReload()
 }
 
@@ -168,7 +194,7 @@ func TestReloadTellsDamageFromEdits(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := watchFiles(t, deny)
 			if c.deleteDeny {
-				delete(w.files, "deny.yaml")
+				w.files.remove("deny.yaml")
 			}
 			w.write(c.file, c.text)
 			if err := w.Err(); (err == nil) != (c.wantErr == "") || !strings.Contains(fmt.Sprint(err), c.wantErr) {
@@ -226,7 +252,7 @@ func TestUnrelatedFileCanBeRenamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watchFiles(t, denyYAML("deny"))
 		w.write("a.json", `{"port": 80}`)
-		delete(w.files, "a.json")
+		w.files.remove("a.json")
 		w.write("b.json", `{"port": 80}`)
 		testutil.NoError(t, w.Err())
 	})
@@ -240,7 +266,7 @@ func TestLoadRejectsOnlyPartialPolicies(t *testing.T) {
 		"a: {{ .b }} c\n":     false,
 		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nspec: {}\n": false,
 	} {
-		files := fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "b.yaml": {Data: []byte(text)}}
+		files := &lockedFS{files: fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "b.yaml": {Data: []byte(text)}}}
 		if _, err := (policyfile.Options{FS: files}).Load("."); (err != nil) != wantErr {
 			t.Errorf("Load() with %q: error = %v, want an error: %v", text, err, wantErr)
 		}
