@@ -234,7 +234,7 @@ UI_SCRIPTS := waypoint/admin/page/*.js
 JS_TOOLS := $(CACHE)/js-$(shell git hash-object .ci/js/package-lock.json)
 
 lint-js: $(JS_TOOLS)/installed ## Type-check and lint the admin UI (requires npm)
-	$(JS_TOOLS)/node_modules/.bin/tsc --noEmit --allowJs --checkJs --strict --target es2023 --module es2022 --lib es2023,dom $(UI_SCRIPTS)
+	$(JS_TOOLS)/node_modules/.bin/tsc --noEmit --allowJs --checkJs --strict --target es2024 --module es2022 --lib es2024,dom $(UI_SCRIPTS)
 	$(JS_TOOLS)/node_modules/.bin/biome lint --error-on-warnings $(UI_SCRIPTS)
 
 $(JS_TOOLS)/installed:
