@@ -122,7 +122,7 @@ func (s *reasonSet) add(reasons ...Reason) {
 // abbreviates long lists to limit entries.
 func (s *reasonSet) mergedReasons(joiner string, limit int) []Reason {
 	for i, wanted := range s.expected {
-		s.reasons[i].Wanted = joinAbbreviated(wanted, joiner, limit)
+		s.reasons[i].Wanted = joinMostSimilar(wanted, s.reasons[i].Got, joiner, limit)
 	}
 	return s.reasons
 }

@@ -1,10 +1,6 @@
 package authz
 
-import (
-	"fmt"
-	"iter"
-	"strings"
-)
+import "iter"
 
 // Why is a short explanation of a decision, intended for a log line. It
 // contains only the most relevant policy and its reasons. Like an
@@ -35,7 +31,8 @@ const maxListedAlternatives = 3
 // request. It examines at most maxClauses policy clauses, and evaluates each of
 // them a few times. It stops before a policy that would exceed the limit. The
 // Looked field of the result is the number of policies examined. Long lists of
-// expected values are abbreviated to three entries.
+// expected values are abbreviated to the three that are most similar to the
+// request's value.
 func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
@@ -121,14 +118,4 @@ func (p *compiledPolicy) countLeafClauses(limit int) (n int, ok bool) {
 	}
 	ok = walk(p.permissions) && walk(p.principals)
 	return n, ok
-}
-
-// joinAbbreviated joins the strings in the slice all, separated by joiner. If
-// limit is positive and there are more than limit+1 strings, it joins only the
-// first limit strings and appends the number of omitted ones.
-func joinAbbreviated(all []string, joiner string, limit int) string {
-	if limit > 0 && len(all) > limit+1 {
-		return strings.Join(all[:limit], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-limit)
-	}
-	return strings.Join(all, joiner)
 }

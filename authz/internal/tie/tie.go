@@ -6,12 +6,20 @@ package tie
 // Rules lists the rules that are tied with the closest rule. A struct that
 // embeds it under an unexported alias gains no exported fields or methods.
 type Rules struct {
-	listed  any
-	omitted int
+	listed    any
+	omitted   int
+	unrelated bool
 }
 
+// Unrelated returns the Rules for a request that no rule is about, so that even
+// the closest one is not worth naming.
+func Unrelated() Rules { return Rules{unrelated: true} }
+
+// IsUnrelated reports whether the Rules that v embeds come from [Unrelated].
+func IsUnrelated(v interface{ rules() Rules }) bool { return v.rules().unrelated }
+
 // New returns the Rules that consist of listed, and of omitted further rules.
-func New[T any](listed []T, omitted int) Rules { return Rules{listed, omitted} }
+func New[T any](listed []T, omitted int) Rules { return Rules{listed: listed, omitted: omitted} }
 
 func (r Rules) rules() Rules { return r }
 

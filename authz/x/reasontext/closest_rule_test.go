@@ -128,6 +128,11 @@ func TestClosestRule(t *testing.T) {
 			`method is "POST", expected "GET" (the rule's other from and to entries did not match either)`, "",
 		},
 		{
+			"a CORS preflight", health, newRule(&source{RequestPrincipals: []string{"*"}}, to("GET POST", "")),
+			"web/front OPTIONS /loans/1", `method is "OPTIONS", expected "GET" or "POST"; the request has no token`,
+			`path is "/loans/1", expected "/healthz"`,
+		},
+		{
 			"a tie", health, newRule(library, nil), "web/front GET /loans/1", wrongNamespace,
 			`path is "/loans/1", expected "/healthz"`,
 		},
@@ -141,6 +146,78 @@ func TestClosestRule(t *testing.T) {
 			}
 			if got := reasontext.Explain(compileRules(t, rules).Why(r, 1000)); got != want {
 				t.Errorf("%s:\ngot  %s\nwant %s", c.name, got, want)
+			}
+		}
+	}
+}
+
+func explainRequest(t *testing.T, request string, rules ...*rule) string {
+	t.Helper()
+	fields := strings.Fields(request)
+	r := toRequest(t, &query.Query{ClientIdentity: identity(fields[0]), Method: fields[1], Path: fields[2]})
+	return reasontext.Explain(compileRules(t, rules).Why(r, 1000))
+}
+
+func TestUnrelatedRulesAreNotCalledClosest(t *testing.T) {
+	health := newRule(nil, to("", "/healthz"))
+	monitoring := newRule(&source{Namespaces: []string{"monitoring"}}, to("GET", "/metrics"))
+	for name, c := range map[string]struct {
+		rules []*rule
+		want  string
+	}{
+		"another client and path": {[]*rule{monitoring}, reasontext.NoRelatedRule},
+		"a public path":           {[]*rule{health}, reasontext.NoRelatedRule},
+		"both":                    {[]*rule{health, monitoring}, reasontext.NoRelatedRule},
+		"a similar path":          {[]*rule{health, monitoring, newRule(nil, to("", "/loan/*"))}, `expected "/loan/*"`},
+		"an excluded path":        {[]*rule{newRule(nil, &operation{NotPaths: []string{"*1"}})}, `expected not "*1"`},
+		"the client's rule":       {[]*rule{monitoring, newRule(fromAccount("web/front"), to("", "/x"))}, `expected "/x"`},
+		"a rule for every path":   {[]*rule{health, newRule(fromAccount("web/frnt"), to("PUT", ""))}, "web/sa/frnt"},
+	} {
+		if got := explainRequest(t, "web/front GET /loans/1", c.rules...); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %s\nwant it to contain %s", name, got, c.want)
+		}
+	}
+}
+
+// TestLongListsShowNearMiss puts a misspelled value at each position of a list.
+func TestLongListsShowNearMiss(t *testing.T) {
+	const long = "platform-production-europe-west/"
+	others := []string{"audit", "mail", "ops", "tax", "web-frontend", "warehouse", "w"}
+	for _, c := range []struct {
+		request, typo string
+		format        func(string) string
+		rule          func([]string) *rule
+	}{
+		{
+			"web/portal GET /", "protal", func(s string) string { return identity("web/" + s) },
+			func(list []string) *rule { return newRule(&source{Principals: list}, nil) },
+		},
+		{
+			long + "portal GET /", "portl", func(s string) string { return identity(long + s) },
+			func(list []string) *rule { return newRule(&source{Principals: list}, nil) },
+		},
+		{
+			"web/portal GET /", "wbe", strings.Clone,
+			func(list []string) *rule { return newRule(&source{Namespaces: list}, nil) },
+		},
+		{
+			"web/portal GET /", "Portal", func(s string) string { return "web/" + s },
+			func(list []string) *rule { return newRule(&source{ServiceAccounts: list}, nil) },
+		},
+		{
+			"web/portal GET /api/orders/17", "order", func(s string) string { return "/api/" + s + "/*" },
+			func(list []string) *rule { return newRule(nil, &operation{Paths: list}) },
+		},
+	} {
+		for _, n := range []int{3, len(others)} {
+			for at := range n + 1 {
+				var list []string
+				for _, s := range slices.Insert(slices.Clone(others[:n]), at, c.typo) {
+					list = append(list, c.format(s))
+				}
+				if got := explainRequest(t, c.request, c.rule(list)); !strings.Contains(got, c.format(c.typo)) {
+					t.Errorf("the reason for %s with %q lacks the near miss: %s", c.request, list, got)
+				}
 			}
 		}
 	}
@@ -297,7 +374,8 @@ func checkExplanationRate(t *testing.T, overlap bool, wantPercent float64) {
 				}
 				parts := strings.Split(text, "; also close is ")
 				at := slices.IndexFunc(parts, func(part string) bool {
-					return strings.Contains(part, fmt.Sprintf("rules[%d]: %s", i, m.text))
+					return strings.Contains(part, fmt.Sprintf("rules[%d]: %s", i, m.text)) ||
+						(m.text == "path is" && strings.Contains(part, reasontext.NoRelatedRule))
 				})
 				total++
 				if at >= 0 {

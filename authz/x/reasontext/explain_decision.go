@@ -50,6 +50,8 @@ func (e explainer) explain(w authz.Why) string {
 			p.Source.Namespace, p.Source.Name)
 	case neverMatches(p.Reasons):
 		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
+	case IsUnrelated(p):
+		return fmt.Sprintf("no %s policy matched (%s): %s", action, formatRuleCount(w.Policies), NoRelatedRule)
 	case w.Policies == 1:
 		return fmt.Sprintf("no %s policy matched: closest rule is %s", action, e.describeClosest(p))
 	case w.Looked < w.Policies:
@@ -80,6 +82,14 @@ func (e explainer) describeClosest(p *authz.PolicyExplanation) string {
 func Ties(closest *authz.PolicyExplanation) (tied []authz.PolicyExplanation, omitted int) {
 	return tie.Of[authz.PolicyExplanation](closest)
 }
+
+// NoRelatedRule replaces a closest rule for which [IsUnrelated] is true. The
+// intended policy often has a misspelled target, and never reaches the proxy.
+const NoRelatedRule = `no rule is about this client or path; if one should be, check the policies with "waypoint authz lint"`
+
+// IsUnrelated reports whether closest and all other rules are for other paths,
+// and none of them names the client.
+func IsUnrelated(closest *authz.PolicyExplanation) bool { return tie.IsUnrelated(closest) }
 
 // NoToken replaces the conditions on claims in the explanation for a request
 // without a verified JWT.
