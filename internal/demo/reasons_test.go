@@ -36,6 +36,7 @@ func TestDemoPrintsUsefulReasons(t *testing.T) {
 		},
 		{"missing-token", "GET", "", "closest is library/loans rules[1]: the request has no token\n", "allowed  "},
 		{"service-accounts", "GET", "library/desk", "allowed: ", "curl -H 'x-demo-as: library/desk'"},
+		{"complete-mesh", "GET", "", "denied: ", "curl -H 'x-demo-as: web/default'"},
 		{"tcp-deny", "GET", "", "denied: DENY policy library/no-writes rules[0] matches", "found no request to loans"},
 	} {
 		t.Run(c.manifest, func(t *testing.T) {

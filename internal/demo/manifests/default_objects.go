@@ -76,7 +76,7 @@ type manifestIndex struct {
 
 // AddDefaultManifests combines userFiles with the demo's default manifests, so
 // that the user can try a single policy or route. If userFiles already defines
-// a waypoint and a Service, it is returned unchanged.
+// a waypoint and a Service, only the clients that its policies name are added.
 //
 // A user's object replaces the default object with the same kind and name. If
 // the user supplies any policy, all default policies are removed.
@@ -101,7 +101,8 @@ func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []Fi
 		mi.collectReferences(r)
 	}
 	if mi.hasWaypoint && mi.definedObjects["Service"] {
-		return userFiles, nil
+		clients := File{Name: "generated manifests", Data: mi.generateClients(), onlyClients: true}
+		return append(slices.Clone(userFiles), clients), mi.generated
 	}
 	hasPolicy := mi.definedObjects["AuthorizationPolicy"]
 	guessed := mi.guessWaypoint(resources)
@@ -402,6 +403,13 @@ func (mi *manifestIndex) generateMissingManifests() []byte {
 			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
 		}
 	}
+	return append([]byte(out.String()), mi.generateClients()...)
+}
+
+// generateClients returns the manifests of the service accounts that policies
+// name but that are not defined.
+func (mi *manifestIndex) generateClients() []byte {
+	var out strings.Builder
 	for _, a := range mi.accounts {
 		if key := "ServiceAccount " + a.String(); a.IsValid() && !mi.definedObjects[key] {
 			mi.definedObjects[key] = true

@@ -32,6 +32,8 @@ type File struct {
 	// who supplies no Gateway is assumed to have created the waypoint with
 	// istioctl, in any namespace.
 	BuiltIn bool
+
+	onlyClients bool // the file has the generated clients of a complete mesh
 }
 
 // resources returns the objects in f. After an error, it returns the valid ones.
@@ -135,6 +137,7 @@ type meshReader struct {
 	builtIn           bool
 
 	builtInNamespaces    map[string]bool
+	generatedClients     map[ServiceAccount]bool
 	servesServices       map[Waypoint]bool  // whether each is a waypoint for Services
 	waypointNamespaces   map[string]bool    // namespaces with a waypoint for Services
 	allowedRoutes        mesh.AllowedRoutes // of the waypoint
@@ -164,6 +167,7 @@ func newReader(w Waypoint) *meshReader {
 		mesh:                 Mesh{Waypoint: w},
 		labelsByNamespace:    map[string]map[string]string{},
 		builtInNamespaces:    map[string]bool{},
+		generatedClients:     map[ServiceAccount]bool{},
 		servesServices:       map[Waypoint]bool{},
 		waypointNamespaces:   map[string]bool{},
 		policyTargetServices: map[string]bool{},
@@ -250,6 +254,7 @@ func (r *meshReader) parsersByResourceKind() map[string]func(*manifestDocument) 
 		},
 		"ServiceAccount.": func(d *manifestDocument) error {
 			r.mesh.ServiceAccounts = append(r.mesh.ServiceAccounts, ServiceAccount{d.Namespace, d.Name})
+			r.generatedClients[ServiceAccount{d.Namespace, d.Name}] = d.file.onlyClients
 			return nil
 		},
 		"Service.":                                r.readService,

@@ -117,6 +117,8 @@ func (p *Port) TargetPort(pod *Pod) uint16 {
 
 // A Pod is a pod of the demo, which acts as a backend or as a client.
 type Pod struct {
+	// Generated is true for a client that only a policy names.
+	Generated         bool
 	Namespace, Name   string
 	IP                netip.Addr
 	Labels            map[string]string

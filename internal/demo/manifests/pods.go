@@ -120,7 +120,9 @@ func (r *meshReader) addClientPods() {
 	}
 	for _, a := range r.mesh.ServiceAccounts {
 		if !has[a] {
-			r.mesh.Pods = append(r.mesh.Pods, newClientPod(a, podCIDR, taken))
+			p := newClientPod(a, podCIDR, taken)
+			p.Generated = r.generatedClients[a]
+			r.mesh.Pods = append(r.mesh.Pods, p)
 		}
 	}
 }
