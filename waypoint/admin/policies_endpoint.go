@@ -2,6 +2,7 @@ package admin
 
 import (
 	"cmp"
+	"maps"
 	"net/http"
 	"slices"
 	"strconv"
@@ -16,6 +17,15 @@ type policiesResponse struct {
 	Rules []policyRule `json:"rules"`
 	// Omitted is the number of rules beyond maxListedRules.
 	Omitted int `json:"omitted,omitempty"`
+	// Targets has the Services that each policy applies to.
+	Targets map[string]policyTargets `json:"targets,omitempty"`
+}
+
+// policyTargets lists the hosts of up to maxListedTargets Services, and counts
+// the others.
+type policyTargets struct {
+	Hosts []string `json:"hosts"`
+	More  int      `json:"more,omitempty"`
 }
 
 // A ruleID identifies a rule of an AuthorizationPolicy.
@@ -71,10 +81,11 @@ func (d dashboard) servePolicies(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	merged := policiesResponse{Rules: []policyRule{}}
+	merged := policiesResponse{Rules: []policyRule{}, Targets: map[string]policyTargets{}}
 	index := map[ruleID]int{}
 	for _, replica := range all {
 		merged.Omitted = max(merged.Omitted, replica.Omitted)
+		maps.Copy(merged.Targets, replica.Targets)
 		for _, rule := range replica.Rules {
 			if i, known := index[rule.ruleID]; !known {
 				index[rule.ruleID] = len(merged.Rules)

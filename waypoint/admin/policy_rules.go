@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,6 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/redact"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
@@ -26,6 +28,10 @@ import (
 // maxListedRules limits the time and memory that /policies takes. It is more
 // than a person reads on one page.
 const maxListedRules = 1000
+
+// maxListedTargets exceeds the 16 targetRefs that a policy can have. A policy
+// for the whole waypoint can apply to thousands of Services.
+const maxListedTargets = 20
 
 // A policyRuleCache holds the rules in the accepted listeners. The compiled
 // configuration does not keep their text, and the admin UI polls for it.
@@ -49,6 +55,7 @@ func (c *policyRuleCache) get(client *xdsclient.Client) (policiesResponse, error
 		return c.response, nil
 	}
 	found := rbacRules{}
+	hosts := map[string][]string{} // by policy
 	for _, e := range listeners {
 		if e.Accepted == nil {
 			continue
@@ -58,12 +65,22 @@ func (c *policyRuleCache) get(client *xdsclient.Client) (policiesResponse, error
 			return policiesResponse{}, fmt.Errorf("cannot decode listener %s: %w", e.Name, err)
 		}
 		for _, chain := range append(l.GetFilterChains(), l.GetDefaultFilterChain()) {
-			found.addChain(chain)
+			host := istioname.ClusterHost(chain.GetName())
+			for _, policy := range found.addChain(chain) {
+				hosts[policy] = append(hosts[policy], cmp.Or(host, "pod IPs"))
+			}
 		}
 	}
 	ids := slices.SortedFunc(maps.Keys(found), ruleID.compare)
 	c.version = version
 	c.response = policiesResponse{Rules: []policyRule{}, Omitted: max(len(ids)-maxListedRules, 0)}
+	c.response.Targets = map[string]policyTargets{}
+	for policy, list := range hosts {
+		slices.Sort(list)
+		list = slices.Compact(list)
+		n := min(len(list), maxListedTargets)
+		c.response.Targets[policy] = policyTargets{Hosts: slices.Clone(list[:n]), More: len(list) - n}
+	}
 	for _, id := range ids[:min(len(ids), maxListedRules)] {
 		r := found[id]
 		c.response.Rules = append(c.response.Rules, policyRule{ruleID: id, Conditions: r.describe(), TCPOnly: r.tcp})
@@ -81,37 +98,49 @@ type rbacRule struct {
 
 type rbacRules map[ruleID]rbacRule
 
-func (all rbacRules) addChain(chain *listenerv3.FilterChain) {
+// An rbacConfig configures an HTTP or a network RBAC filter.
+type rbacConfig interface {
+	GetRules() *rbacv3.RBAC
+	GetShadowRules() *rbacv3.RBAC
+}
+
+// addChain adds the rules of chain, and returns the names of their policies.
+func (all rbacRules) addChain(chain *listenerv3.FilterChain) []string {
+	policies := map[string]bool{}
 	for _, f := range chain.GetFilters() {
 		var network netrbacv3.RBAC
-		if f.GetTypedConfig().MessageIs(&network) && f.GetTypedConfig().UnmarshalTo(&network) == nil {
-			all.add(network.GetRules(), false, true)
-			all.add(network.GetShadowRules(), true, true)
-		}
 		var manager hcmv3.HttpConnectionManager
-		if !f.GetTypedConfig().MessageIs(&manager) || f.GetTypedConfig().UnmarshalTo(&manager) != nil {
-			continue
-		}
-		for _, f := range manager.GetHttpFilters() {
-			var config httprbacv3.RBAC
-			if f.GetTypedConfig().MessageIs(&config) && f.GetTypedConfig().UnmarshalTo(&config) == nil {
-				all.add(config.GetRules(), false, false)
-				all.add(config.GetShadowRules(), true, false)
+		if f.GetTypedConfig().UnmarshalTo(&network) == nil {
+			all.add(&network, true, policies)
+		} else if f.GetTypedConfig().UnmarshalTo(&manager) == nil {
+			for _, f := range manager.GetHttpFilters() {
+				var config httprbacv3.RBAC
+				if f.GetTypedConfig().UnmarshalTo(&config) == nil {
+					all.add(&config, false, policies)
+				}
 			}
 		}
 	}
+	return slices.Collect(maps.Keys(policies))
 }
 
-// add adds the rules of set that come from an AuthorizationPolicy. The HTTP form
-// of a rule replaces its TCP form, which may lack conditions.
-func (all rbacRules) add(set *rbacv3.RBAC, shadow, tcp bool) {
-	for name, policy := range set.GetPolicies() {
-		source, ok := authz.ParseSource(name)
-		// istiod uses shadow rules for CUSTOM policies too.
-		labels := metrics.DecisionLabels{DryRun: shadow && !strings.HasPrefix(name, "istio-ext-authz")}
-		id := ruleID{source.Namespace + "/" + source.Name, labels.Enforcement(), source.Rule}
-		if previous, known := all[id]; ok && (!known || (previous.tcp && !tcp)) {
-			all[id] = rbacRule{source, set.GetAction(), policy, tcp}
+// add adds the rules of config that come from an AuthorizationPolicy, and marks
+// their policies. The HTTP form of a rule replaces its TCP form, which may lack
+// conditions.
+func (all rbacRules) add(config rbacConfig, tcp bool, policies map[string]bool) {
+	for _, set := range []*rbacv3.RBAC{config.GetRules(), config.GetShadowRules()} {
+		for name, policy := range set.GetPolicies() {
+			source, ok := authz.ParseSource(name)
+			if !ok {
+				continue
+			}
+			// istiod uses shadow rules for CUSTOM policies too.
+			labels := metrics.DecisionLabels{DryRun: set != config.GetRules() && !strings.HasPrefix(name, "istio-ext-authz")}
+			id := ruleID{source.Namespace + "/" + source.Name, labels.Enforcement(), source.Rule}
+			policies[id.Policy] = true
+			if previous, known := all[id]; !known || (previous.tcp && !tcp) {
+				all[id] = rbacRule{source, set.GetAction(), policy, tcp}
+			}
 		}
 	}
 }

@@ -1,15 +1,15 @@
 // @ts-check
 // The lists of requests: the recent ones from /recent, and the live ones from /tap.
 import {button, byId, setAttributes, setText, syncChildren} from './dom.js';
-import {plural} from './format.js';
-import {groupRequests, isDenial, reasonKey, repeatKey} from './request-groups.js';
+import {plural, shortIdentity} from './format.js';
+import {groupRequests, isDenial, repeatKey, variedFirst} from './request-groups.js';
 import {createRequestRow, requestKey} from './request-row.js';
 import * as view from './view.js';
 
 /** @typedef {import('./request-row.js').Request} Request @typedef {import('./request-groups.js').Group} Group */
 
-/** The rows in a list, until the reader asks for more, and the rows in the overview. */
-const pageRows = 30, overviewRows = 3;
+/** The rows in a list, until the reader asks for more, and the rows in the other views. */
+const pageRows = 30, overviewRows = 3, denialRows = 5;
 
 /** The parameters of /tap and /recent, which are also the form's fields and the view's settings. @type {view.Setting[]} */
 const filterNames = ['service', 'path', 'client', 'status', 'cause'];
@@ -33,7 +33,7 @@ const isInUse = list => list.matches(':hover, :focus-within') && list.childEleme
   !getSelection()?.isCollapsed && list.contains(getSelection()?.anchorNode || null);
 
 /** @param {Group} group */
-const groupKey = ({request, count, clients}) => requestKey(request) + JSON.stringify([count, clients]);
+const groupKey = ({request, count}) => requestKey(request) + count;
 
 /** @param {string} id @param {Group[]} rows @param {Group} [withCommand] the row whose command is open */
 function renderList(id, rows, withCommand) {
@@ -50,7 +50,7 @@ function renderPage() {
 export function renderRecent(requests) {
   if (view.tab() === 'requests') {
     if (isLive() || paused || isInUse(byId('requests'))) return;
-    groups = groupRequests(requests, repeatKey);
+    groups = groupRequests(requests);
     renderPage();
     setText(byId('tap'), requests.length ? `${plural(requests.length, 'request')}, newest first. Repeats share a row. Queries and header values are not kept.`
       : `No denied or failed requests${filterQuery() ? ' match the filter' : ' since the waypoint started'}. Select Live to see successful ones.`);
@@ -59,12 +59,11 @@ export function renderRecent(requests) {
   // An application's own 404 is less urgent than anything that the waypoint did.
   /** @param {Group} group */
   const isMinor = ({request: r}) => Number(!r.reason && !r.failed_open);
-  // A count next to one path would suggest that all of the requests had that path.
-  const kinds = groupRequests(requests, reasonKey).map(g => ({...g, count: 1}));
-  const latest = kinds.toSorted((a, b) => isMinor(a) - isMinor(b)).slice(0, overviewRows);
-  const denied = kinds.filter(g => isDenial(g.request)).slice(0, pageRows);
+  const rows = groupRequests(requests);
+  const latest = variedFirst(rows).sort((a, b) => isMinor(a) - isMinor(b)).slice(0, overviewRows);
+  const denied = variedFirst(rows.filter(({request: r}) => isDenial(r) && view.matches('policy-search', r.service, shortIdentity(r.client || ''), r.path, r.policy, r.reason)));
   if (!isInUse(byId('latest'))) renderList('latest', latest, latest.find(g => g.request.explain));
-  if (!isInUse(byId('denials'))) renderList('denials', denied);
+  if (!isInUse(byId('denials'))) renderList('denials', denied.slice(0, denialRows));
   byId('latest-section').hidden = !latest.length;
   byId('denials-section').hidden = !denied.length;
 }
@@ -78,7 +77,7 @@ function addLiveRow(r) {
     previous.dataset.count = String(count);
     return;
   }
-  const row = createRequestRow({request: r, count, clients: [r.client || '']});
+  const row = createRequestRow({request: r, count});
   Object.assign(row.dataset, {repeat: key, count});
   previous?.remove();
   list.prepend(row);
@@ -147,6 +146,7 @@ export function show(filter) {
 export function init() {
   byId('sources').append(button('Recent denials and failures', () => view.set({live: ''})), button('Live', () => view.set({live: '1'})));
   byId('latest-all').append(button('Show all', () => show({}), 'link'));
+  byId('denials-all').append(button('Show all', () => show({status: 'denied'}), 'link'));
   byId('more-requests').append(button('Show more', () => {
     maxRows += pageRows;
     renderPage();

@@ -4,12 +4,15 @@
 import {button, setAttributes} from './dom.js';
 
 /**
- * @typedef {'tab'|'live'|'earlier'|'search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
+ * @typedef {'tab'|'live'|'earlier'|'search'|'policy-search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
  * @typedef {Partial<Record<Setting, string>>} Settings
  */
 
 /** @param {Setting} name */
 export const get = name => new URLSearchParams(location.hash.slice(1)).get(name) || '';
+
+/** Reports whether texts contain each word of a search. @param {Setting} name @param {...(string|undefined)} texts */
+export const matches = (name, ...texts) => get(name).toLowerCase().split(' ').every(word => !word || texts.some(text => text?.toLowerCase().includes(word)));
 
 /** Returns the name of the selected tab. */
 export const tab = () => ['requests', 'policies', 'configuration'].includes(get('tab')) ? get('tab') : 'overview';
