@@ -54,3 +54,20 @@ func ExclusionReason(test string) string {
 	}
 	return ""
 }
+
+// testsWithoutWaypointTraffic lists the tests that run, but whose source shows
+// no request through a waypoint. They say nothing about the proxy.
+var testsWithoutWaypointTraffic = []string{
+	// These only deploy waypoints, or check that none is deployed.
+	"TestOtherRevisionIgnored", "TestWaypoint", "TestWaypointChanges", "TestWaypointStatus",
+	// Gateways, which are always Envoy, handle the traffic of these.
+	"TestEastWestGatewaySidecarAutoPassthrough", "TestEastWestGatewayTLSRoute", "TestIngress", "TestIngressTLS",
+	"TestNorthSouth", "TestServiceEntryInlinedWorkloadEntry", "TestServiceEntrySelectsWorkloadEntry",
+	// ztunnel and sidecars handle the traffic of these.
+	"TestAPIServer", "TestBogusUseWaypoint", "TestEastWestClientFirst", "TestEastWestServerFirst",
+	"TestOutboundPolicyAllowAny", "TestServiceEntryDNSWithAutoAssign", "TestServiceEntrySelectsUncapturedPod",
+	"TestServiceRestart", "TestSidecarXFCCClientIdentity",
+}
+
+// HasWaypointTraffic reports whether test sends traffic through a waypoint.
+func HasWaypointTraffic(test string) bool { return !slices.Contains(testsWithoutWaypointTraffic, test) }

@@ -18,7 +18,7 @@ func TestExcludedTestsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	listed := slices.Concat(twoClusterTests, sidecarTests)
+	listed := slices.Concat(twoClusterTests, sidecarTests, testsWithoutWaypointTraffic)
 	for _, l := range excludedTests {
 		listed = append(listed, l.Tests...)
 	}

@@ -84,24 +84,34 @@ func replaceTable(page, table string) (string, error) {
 
 const outcomeNotRun = "not run" // a new test, or an interrupted run
 
-// renderTable returns Markdown tables with one row for each test that was run
-// and one row for each reason why other tests were not run.
+// renderTable returns Markdown tables with one row for each test that was run,
+// by whether a waypoint handles its traffic, and one row for each reason why
+// other tests were not run.
 func renderTable(tests []string, ours, envoy map[string]string) string {
-	var b strings.Builder
-	b.WriteString("\n| Test | gowaypoint | Envoy |\n|---|---|---|\n")
+	var rows, unrelated strings.Builder
+	passed := 0
 	reasons := map[string][]string{}
 	for _, test := range tests {
 		reason := integration.ExclusionReason(test)
+		row := fmt.Sprintf("| %s | %s | %s |\n", test, cmp.Or(ours[test], outcomeNotRun), cmp.Or(envoy[test], outcomeNotRun))
 		switch {
 		case reason != "":
 			reasons[reason] = append(reasons[reason], test)
 		case ours[test] == integration.OutcomeSkip && envoy[test] == integration.OutcomeSkip:
 			reasons[integration.SkippedByIstioReason] = append(reasons[integration.SkippedByIstioReason], test)
+		case !integration.HasWaypointTraffic(test):
+			unrelated.WriteString(row)
 		default:
-			fmt.Fprintf(&b, "| %s | %s | %s |\n", test, cmp.Or(ours[test], outcomeNotRun),
-				cmp.Or(envoy[test], outcomeNotRun))
+			rows.WriteString(row)
+			if ours[test] == integration.OutcomePass {
+				passed++
+			}
 		}
 	}
+	var b strings.Builder
+	fmt.Fprintf(&b, "\ngowaypoint passes %d tests that send traffic through a waypoint.\n", passed)
+	b.WriteString("\n| Test with traffic through a waypoint | gowaypoint | Envoy |\n|---|---|---|\n" + rows.String())
+	b.WriteString("\n| Test without such traffic | With gowaypoint | With Envoy |\n|---|---|---|\n" + unrelated.String())
 	b.WriteString("\n| Why the test is not run | Tests |\n|---|---|\n")
 	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
 		fmt.Fprintf(&b, "| %s | %s |\n", reason, strings.Join(reasons[reason], ", "))

@@ -8,9 +8,10 @@ import (
 )
 
 func TestRenderTable(t *testing.T) {
-	tests := []string{"TestGatewayConformance", "TestL7JWT", "TestK8sNetPol", "TestNew", "TestTCPRoute"}
+	tests := []string{"TestAPIServer", "TestGatewayConformance", "TestL7JWT", "TestK8sNetPol", "TestNew", "TestTCPRoute"}
 	ours := map[string]string{
-		"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip,
+		"TestAPIServer": integration.OutcomePass,
+		"TestL7JWT":     integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip,
 		"TestTCPRoute": integration.OutcomeFail,
 	}
 	envoy := map[string]string{
@@ -23,7 +24,7 @@ func TestRenderTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"before\n", "\nafter\n",
+		"before\n", "\nafter\n", "gowaypoint passes 1 tests", "With Envoy |\n|---|---|---|\n| TestAPIServer | passes |",
 		"\n| TestL7JWT | passes | passes |\n| TestNew | not run | not run |\n| TestTCPRoute | fails | fails |\n",
 		" | TestGatewayConformance |\n", " | TestK8sNetPol |\n",
 	} {
