@@ -20,11 +20,7 @@ type Report struct {
 	Machine bench.Machine
 	Command string
 	// EngineBenchmarkOutput is the output of go test -bench for this module.
-	// LibraryBenchmarkOutput is the output for packages authz and authz/rbac.
-	EngineBenchmarkOutput, LibraryBenchmarkOutput []byte
-	// EngineBenchstat and LibraryBenchstat are the benchstat summaries of
-	// EngineBenchmarkOutput and LibraryBenchmarkOutput.
-	EngineBenchstat, LibraryBenchstat string
+	EngineBenchmarkOutput []byte
 	// EnvoyCPUCostsByPolicyCount holds the result of each round by policy
 	// count, including BaselineWithoutRBACFilter.
 	EnvoyCPUCostsByPolicyCount map[int][]CPUCost
@@ -236,9 +232,6 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.FormattedLimit,
 			formatValue(x.MeasuredValue, x.Unit), met)
 	}
-	fmt.Fprintf(&b,
-		"\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n",
-		r.EngineBenchstat, r.LibraryBenchstat)
 	_, err = io.WriteString(w, b.String())
 	return err
 }

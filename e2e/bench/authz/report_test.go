@@ -47,8 +47,6 @@ func TestReport(t *testing.T) {
 	r := &Report{
 		SubcommandRuns:        fakeSubcommandRuns(2 * time.Second),
 		EngineBenchmarkOutput: fakeBenchmarkOutput("900"),
-		EngineBenchstat:       "own\n",
-		LibraryBenchstat:      "library\n",
 		Command:               "make bench-authz",
 		EnvoyCPUCostsByPolicyCount: map[int][]CPUCost{
 			BaselineWithoutRBACFilter: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
@@ -79,7 +77,6 @@ func TestReport(t *testing.T) {
 		"| Memory retained by 10,000 policies | < 200 MB | 100 MB | met |\n",
 		"| check | 500.00 ms | 3.00 s | 6 | 300 MB |\n",
 		"| `waypoint authz diff` with 20,000 policies | < 8s | 4.00 s | met |\n",
-		"own\n```", "library\n```",
 	} {
 		if !strings.Contains(text.String(), line) {
 			t.Errorf("the report does not contain %q:\n%s", line, text.String())

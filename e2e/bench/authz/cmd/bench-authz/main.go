@@ -40,7 +40,7 @@ func main() {
 	var o commandFlags
 	flag.BoolVar(&o.failIfPerformanceTargetMissed, "check", false, "exit with status 1 if a target is missed")
 	flag.StringVar(&o.outFile, "out", "", "output file (default: BENCHMARKS-authz.md in the repository root)")
-	flag.IntVar(&o.benchmarkCount, "count", 6, "number of runs of each benchmark; benchstat needs at least 6")
+	flag.IntVar(&o.benchmarkCount, "count", 6, "number of runs of each benchmark")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "duration of each run")
 	flag.IntVar(&o.envoyRounds, "rounds", 3, "number of measurements of each Envoy listener")
 	flag.DurationVar(&o.envoyMeasureDuration, "window", 2*time.Second, "duration of each Envoy measurement")
@@ -65,11 +65,6 @@ func runWithTimeout(o *commandFlags) error {
 	return run(ctx, o)
 }
 
-// libraryBenchmarkPattern selects the benchmarks of packages authz and
-// authz/rbac that the report shows, which measure the cost of a decision and of
-// a configuration push. The other benchmarks are for development of the index.
-const libraryBenchmarkPattern = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
-
 func run(ctx context.Context, o *commandFlags) error {
 	r := &authzbench.Report{
 		Machine:                    bench.DescribeCurrentMachine(),
@@ -93,17 +88,6 @@ func run(ctx context.Context, o *commandFlags) error {
 	}
 	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.benchmarkCount), "-benchtime", o.benchtime.String()}
 	if r.EngineBenchmarkOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
-		return err
-	}
-	r.LibraryBenchmarkOutput, err = goCommand(ctx, library,
-		append(args, "-bench", libraryBenchmarkPattern, "./authz", "./authz/rbac")...)
-	if err != nil {
-		return err
-	}
-	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineBenchmarkOutput); err != nil {
-		return err
-	}
-	if r.LibraryBenchstat, err = benchstat(ctx, own, r.LibraryBenchmarkOutput); err != nil {
 		return err
 	}
 	if o.outFile == "" {
@@ -216,20 +200,4 @@ func goCommand(ctx context.Context, dir string, args ...string) ([]byte, error) 
 			errors.Join(err, context.Cause(ctx)), out.Bytes())
 	}
 	return out.Bytes(), nil
-}
-
-func benchstat(ctx context.Context, dir string, results []byte) (string, error) {
-	file, err := os.CreateTemp("", "bench-authz-")
-	if err != nil {
-		return "", err
-	}
-	defer func() { _ = os.Remove(file.Name()) }()
-	_, err = file.Write(results)
-	if err := errors.Join(err, file.Close()); err != nil {
-		return "", err
-	}
-	out, err := goCommand(ctx, dir, "tool", "benchstat", file.Name())
-	// benchstat uses the name of the temporary file as a column heading. Blank
-	// it out, because it is meaningless.
-	return strings.ReplaceAll(string(out), file.Name(), strings.Repeat(" ", len(file.Name()))), err
 }
