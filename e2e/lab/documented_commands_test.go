@@ -32,6 +32,7 @@ var skippedDocCommands = map[string]string{
 	"helm upgrade":                   "see helm install",
 	"kubectl -n shop rollout status": "it follows helm install",
 	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
+	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop ambient.istio.io/xfcc":                         "testXFCCExample runs it",
 	"waypoint tap ":                         "it runs until interrupted; testOperatorCommands tests it",
 	"waypoint dashboard ":                   "it runs until interrupted; testOperatorCommands tests it",
 	"kubectl port-forward":                  "it does not end",

@@ -39,6 +39,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"go test -v ./table ", "the same"},
 	{"curl localhost:8080/", "the same"},
 	{"curl -X POST localhost:8080/", "the same"},
+	{"go install github.com/gowaypoint/gowaypoint/cmd/waypoint@latest", "release/install_test.go"},
 	{"make image", "release/image_test.go"},
 	{"skopeo copy ", "release/registry_test.go"},
 	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},

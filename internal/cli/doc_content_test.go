@@ -1,9 +1,16 @@
 package cli
 
 import (
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDocsContainSearchTerms verifies that a reader who searches for a common
@@ -74,5 +81,38 @@ func TestReadmeMatchesBenchmarks(t *testing.T) {
 		if !strings.Contains(headlines, "\n"+row) {
 			t.Errorf("README.md has a row that the first table of BENCHMARKS.md lacks:\n%s", row)
 		}
+	}
+}
+
+func TestReadmeCountsIstioTestsLikeReport(t *testing.T) {
+	report := readPage(t, repoRoot+"e2e/gatewayapi/reports/istio.md")
+	want := regexp.MustCompile(`passes \d+ `).FindString(report) + "of [Istio's"
+	if !strings.Contains(readPage(t, repoRoot+"README.md"), want) {
+		t.Errorf("README.md does not say %q, as the report of Istio's tests does", want)
+	}
+}
+
+// TestSecurityPolicyListsUnsafe verifies that SECURITY.md names every package of
+// the product that imports unsafe.
+func TestSecurityPolicyListsUnsafe(t *testing.T) {
+	_, section, _ := strings.Cut(readPage(t, repoRoot+"SECURITY.md"), "\n## Uses of unsafe\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	root := os.DirFS(repoRoot)
+	for _, dir := range []string{"authz", "cmd", "extend", "internal", "telemetry", "waypoint", "xdsclient"} {
+		testutil.NoError(t, fs.WalkDir(root, dir, func(name string, _ fs.DirEntry, err error) error {
+			if err != nil || path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
+				return err
+			}
+			file, err := parser.ParseFile(token.NewFileSet(), repoRoot+name, nil, parser.ImportsOnly)
+			if err != nil {
+				return err
+			}
+			for _, spec := range file.Imports {
+				if spec.Path.Value == `"unsafe"` && !strings.Contains(section, "`"+path.Dir(name)+"`") {
+					t.Errorf("%s imports unsafe, but SECURITY.md does not list its package", name)
+				}
+			}
+			return nil
+		}))
 	}
 }
