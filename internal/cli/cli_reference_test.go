@@ -22,6 +22,9 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 - Without ` + "`-n`" + `, a command that reads a cluster uses the namespace of the kubeconfig context, and prints it. If
   the namespace ` + "`default`" + ` has the waypoint or the service account's pods, it uses that one and warns.
   Commands that read only files never use the kubeconfig.
+- Name a waypoint (` + "`GATEWAY`) as `NAME`, `deploy/NAME` or `NAMESPACE/NAME`" + `.
+- ` + "`waypoint --help` omits `proxy`, `request` and `wait`" + `, which run inside the waypoint's pod.
+- Older flags still work: ` + "`--json` for `-o json`, `--client` for `--source`, and `switch --yes`" + `.
 - Write a client as ` + "`NAMESPACE/ACCOUNT`, and standard input as `-f -`" + `.
 
 ## Exit codes

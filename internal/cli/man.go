@@ -22,6 +22,9 @@ func releaseCommands() []*cobra.Command {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
 				return err
 			}
+			for _, c := range cmd.Root().Commands() {
+				c.Hidden = c == cmd // the commands for the pod have pages too
+			}
 			cmd.Root().DisableAutoGenTag = true // omit the build date
 			return doc.GenManTree(cmd.Root(),
 				&doc.GenManHeader{Section: "1", Source: "gowaypoint " + version, Manual: "gowaypoint"}, args[0])

@@ -11,7 +11,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
 )
@@ -66,9 +65,6 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
   waypoint status -n shop -o json | jq '.checks[] | select(.result != "ok")'`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if output != "text" && output != "json" {
-				return usageError{fmt.Errorf("invalid --output %q: must be text or json", output)}
-			}
 			if wait < 0 {
 				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
 			}
@@ -104,10 +100,9 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 			return err
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
+	registerOutput(c, &output, "text or json")
 	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in progress")
 	c.Flags().BoolVarP(&all, "all-namespaces", "A", false, "check every waypoint, and print only its warnings and failures")
-	complete.FlagValues(c, "output", "text", "json")
 	return f.register(c)
 }
 

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
 // explainUsageErrors makes root and its subcommands, including cobra's own,
@@ -37,13 +40,11 @@ func explainUsageErrors(root *cobra.Command) {
 	}
 }
 
-// allCommands returns c and its visible descendants, in the order of the help.
+// allCommands returns c and its descendants, including the hidden ones.
 func allCommands(c *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{c}
 	for _, sub := range c.Commands() {
-		if !sub.Hidden {
-			all = append(all, allCommands(sub)...)
-		}
+		all = append(all, allCommands(sub)...)
 	}
 	return all
 }
@@ -125,8 +126,8 @@ func flagError(c *cobra.Command, err error) error {
 	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedShortnames() == "" {
 		var names []string
 		c.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-		// Policies and test files say "from" and "to".
-		meant := map[string]string{"from": "source", "to": "for"}[unknown.GetSpecifiedName()]
+		// Policies, test files and other commands have these names for the same thing.
+		meant := map[string]string{"from": "source", "to": "for", "service": "for", "for": "service"}[unknown.GetSpecifiedName()]
 		if slices.Contains(names, meant) {
 			return fmt.Errorf("%w; did you mean --%s?", err, meant)
 		}
@@ -171,14 +172,14 @@ func suggestCommands(parent *cobra.Command, typed string) []string {
 			far = append(far, c.CommandPath())
 		}
 	}
+	if names, ok := commandsByIntent[typed]; ok && !parent.HasParent() {
+		near = nil
+		for _, name := range names {
+			near = append(near, parent.Name()+" "+name)
+		}
+	}
 	if len(exact)+len(near) > 0 {
 		return append(exact, near...)
-	}
-	if names, ok := commandsByIntent[typed]; ok && !parent.HasParent() {
-		far = nil
-		for _, name := range names {
-			far = append(far, parent.Name()+" "+name)
-		}
 	}
 	return far
 }
@@ -209,8 +210,8 @@ func sharesAnEnd(a, b string) bool {
 // commandsByIntent maps the commands of similar tools, such as "istioctl
 // waypoint list", to the commands that serve the same purpose here.
 var commandsByIntent = map[string][]string{
-	"list": {"preflight", "status"}, "ls": {"preflight", "status"}, "get": {"preflight", "status"},
-	"describe": {"status"}, "analyze": {"preflight", "authz lint"},
+	"list": {"status -A"}, "ls": {"status -A"}, "get": {"status -A"},
+	"describe": {"status"}, "check": {"status"}, "analyze": {"preflight", "authz lint"}, "stat": {"top", "status"},
 	"install": {"switch"}, "migrate": {"preflight", "switch"}, "rollback": {"switch"},
 	"create": {"apply"}, "generate": {"apply"}, "remove": {"delete"}, "rm": {"delete"},
 	"logs": {"tap"}, "log": {"tap"}, "ui": {"dashboard"},
@@ -224,7 +225,7 @@ func errorMessage(c *cobra.Command, err error) string {
 		text = strings.Replace(text, path.Error(), path.Path+": "+path.Err.Error(), 1)
 	}
 	if missingURLPattern.MatchString(text) {
-		text += "\nURLs are not supported. Download the file, or pipe it to -f -."
+		text += "\n" + adviceForURL(c)
 	}
 	var similar []string
 	if m := unknownCommandPattern.FindStringSubmatch(text); m != nil {
@@ -242,3 +243,15 @@ func errorMessage(c *cobra.Command, err error) string {
 }
 
 var missingURLPattern = regexp.MustCompile(`\bhttps?:\S*: no such file`)
+
+// adviceForURL says what to do about a URL that c took for a file name.
+func adviceForURL(c *cobra.Command) string {
+	for _, arg := range c.Flags().Args() {
+		u, err := url.Parse(arg)
+		if err == nil && u.Host != "" && c.Flag("host") != nil && !strings.HasSuffix(u.Path, ".yaml") {
+			return fmt.Sprintf("The arguments are files. To describe a request, use --host %s --path %s",
+				query.ShellQuote(u.Host), query.ShellQuote(u.RequestURI()))
+		}
+	}
+	return "URLs are not supported. Download the file, or pipe it to -f -."
+}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
@@ -42,8 +41,7 @@ func versionCommand() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text or json")
-	complete.FlagValues(c, "output", "text", "json")
+	registerOutput(c, &output, "text or json")
 	c.Flags().BoolVarP(&short, "short", "s", false, "print only the version number")
 	return c
 }

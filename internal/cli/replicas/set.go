@@ -110,11 +110,12 @@ func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway 
 	waypoints = slices.Compact(waypoints)
 	gateway = cmp.Or(gateway, ChooseDefaultWaypointName(waypoints))
 	if len(byGateway[gateway]) == 0 {
-		hint := "check the namespace (-n)"
+		hint := "this namespace has no waypoint with pods; to list all waypoints, run: waypoint status -A"
 		if len(waypoints) > 0 {
 			hint = "waypoints with pods: " + strings.Join(waypoints, ", ")
 		}
-		return "", nil, fmt.Errorf("found no pods of waypoint %s in namespace %s; %s", gateway, namespace, hint)
+		return "", nil, fmt.Errorf("found no pods of waypoint %s in namespace %s. The argument is a waypoint's Gateway, not an application; %s",
+			gateway, namespace, hint)
 	}
 	return gateway, byGateway[gateway], nil
 }
