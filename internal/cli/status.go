@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/preflight"
 	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+	"github.com/gowaypoint/gowaypoint/internal/cli/top"
 )
 
 func statusCommand() *cobra.Command {
@@ -164,7 +165,7 @@ func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Write
 			}
 		}
 		if reason != last {
-			fmt.Fprintln(log, "waiting:", sanitizeForTerminal(reason))
+			fmt.Fprintln(log, "waiting:", top.Printable(reason))
 		}
 		last = reason
 		select {
@@ -177,9 +178,9 @@ func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Write
 
 func formatCheck(c rollout.StatusCheck) string {
 	marks := map[rollout.CheckResult]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
-	text := fmt.Sprintf("%-4s %s\n", marks[c.Result], sanitizeForTerminal(c.Message))
+	text := fmt.Sprintf("%-4s %s\n", marks[c.Result], top.Printable(c.Message))
 	if c.Hint != "" {
-		text += fmt.Sprintf("     hint: %s\n", sanitizeForTerminal(c.Hint))
+		text += fmt.Sprintf("     hint: %s\n", top.Printable(c.Hint))
 	}
 	return text
 }
@@ -201,10 +202,10 @@ func formatSummary(r *rollout.StatusReport) string {
 	case !r.OK:
 		summary = "has failed checks"
 	case len(failing) > 0:
-		summary = "has no failed check, but requests to " + sanitizeForTerminal(strings.Join(failing, ", ")) +
+		summary = "has no failed check, but requests to " + top.Printable(strings.Join(failing, ", ")) +
 			" have failed, and none succeeded during the check"
 	case len(r.IdleServices) > 0:
-		summary = "has no failed check. Requests to " + sanitizeForTerminal(strings.Join(r.IdleServices, ", ")) +
+		summary = "has no failed check. Requests to " + top.Printable(strings.Join(r.IdleServices, ", ")) +
 			" failed in the last minute, and there was no new request to show whether they still do"
 	case r.NotChecked > 0:
 		summary = "passed the checks that could run"

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -131,29 +132,25 @@ func flagError(c *cobra.Command, err error) error {
 		if slices.Contains(names, meant) {
 			return fmt.Errorf("%w; did you mean --%s?", err, meant)
 		}
-		if similar := similarNames(unknown.GetSpecifiedName(), names); len(similar) > 0 {
+		similar := slices.DeleteFunc(names, func(name string) bool { return !isTypoOf(unknown.GetSpecifiedName(), name) })
+		if len(similar) > 0 {
 			return fmt.Errorf("%w; did you mean --%s?", err, strings.Join(similar, " or --"))
 		}
 	}
 	return err
 }
 
-// similarNames returns the names that start with typed or that differ from it
-// by at most two edits. It borrows cobra's matching of command names.
-func similarNames(typed string, names []string) []string {
-	parent := &cobra.Command{SuggestionsMinimumDistance: min(2, len(typed)/2)}
-	for _, name := range names {
-		parent.AddCommand(&cobra.Command{Use: name, Run: func(*cobra.Command, []string) {}})
+// isTypoOf reports whether typed could be a mistake for name, or the start of
+// it. Two edits turn a short word into an unrelated one, so one is the limit
+// there.
+func isTypoOf(typed, name string) bool {
+	const shortWord = 5
+	limit := 2
+	if len(typed) <= shortWord {
+		limit = min(1, len(typed)/2)
 	}
-	similar := parent.SuggestionsFor(typed)
-	// cobra counts two swapped letters as two edits, which is too many for a short name.
-	for i := 1; i < len(typed); i++ {
-		swapped := strings.ToLower(typed[:i-1] + typed[i:i+1] + typed[i-1:i] + typed[i+1:])
-		if slices.Contains(names, swapped) && !slices.Contains(similar, swapped) {
-			similar = append(similar, swapped)
-		}
-	}
-	return similar
+	typed, name = strings.ToLower(typed), strings.ToLower(name)
+	return manifest.EditDistance(typed, name) <= limit || (typed != "" && strings.HasPrefix(name, typed))
 }
 
 // suggestCommands returns the commands that the user may have meant by typing
@@ -182,29 +179,6 @@ func suggestCommands(parent *cobra.Command, typed string) []string {
 		return append(exact, near...)
 	}
 	return far
-}
-
-// isTypoOf reports whether typed could be a mistake for the command name. Two
-// edits turn a short word into an unrelated one, so one is the limit there.
-func isTypoOf(typed, name string) bool {
-	const shortWord = 5
-	if len(typed) > shortWord || len(typed) != len(name) {
-		return len(similarNames(typed, []string{name})) > 0 && (len(typed) > shortWord || sharesAnEnd(typed, name))
-	}
-	var differing []int
-	for i := range len(name) {
-		if !strings.EqualFold(typed[i:i+1], name[i:i+1]) {
-			differing = append(differing, i)
-		}
-	}
-	return len(differing) < 2 ||
-		(len(differing) == 2 && typed[differing[0]] == name[differing[1]] && typed[differing[1]] == name[differing[0]])
-}
-
-// sharesAnEnd reports whether a and b start with the same letter, or one ends
-// with the other.
-func sharesAnEnd(a, b string) bool {
-	return a != "" && (strings.EqualFold(a[:1], b[:1]) || strings.HasSuffix(a, b) || strings.HasSuffix(b, a))
 }
 
 // commandsByIntent maps the commands of similar tools, such as "istioctl

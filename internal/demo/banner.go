@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
@@ -115,15 +114,13 @@ func podsWithClientsFirst(m *manifests.Mesh) []*manifests.Pod {
 			serves[p] = true
 		}
 	}
-	all := slices.Clone(m.Pods)
-	slices.SortStableFunc(all, func(a, b *manifests.Pod) int {
-		switch {
-		case serves[a] == serves[b]:
-			return 0
-		case serves[b]:
-			return -1
+	var clients, servers []*manifests.Pod
+	for _, p := range m.Pods {
+		if serves[p] {
+			servers = append(servers, p)
+		} else {
+			clients = append(clients, p)
 		}
-		return 1
-	})
-	return all
+	}
+	return append(clients, servers...)
 }

@@ -95,14 +95,13 @@ func readManifestPaths(paths []string, stdin []byte) (all []manifests.File, err 
 			all = append(all, manifests.File{Name: "standard input", Data: data})
 			continue
 		}
-		if _, err := os.Stat(root); errors.Is(err, fs.ErrNotExist) {
+		info, err := os.Stat(root)
+		if errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("%s: no such file or directory; pass a local path, or - for standard input", root)
-		}
-		files, err := manifests.ReadPath(root)
-		if err != nil {
+		} else if err != nil {
 			return nil, err
 		}
-		info, err := os.Stat(root)
+		files, err := manifests.ReadPath(root)
 		if err != nil {
 			return nil, err
 		}

@@ -3,11 +3,11 @@ package demo
 // A scenarioStep is one step of the scripted walkthrough that "waypoint demo
 // --once" runs. The step applies a set of manifests and then sends its
 // requests. The set consists of the demo's default manifests, without
-// manifestFileToRemove and with extraManifestFiles added.
+// manifestFileToRemove and with extraManifestFile added.
 type scenarioStep struct {
 	title                string
 	manifestFileToRemove string
-	extraManifestFiles   []string
+	extraManifestFile    string
 	requests             []scriptedRequest
 }
 
@@ -28,47 +28,44 @@ type scriptedRequest struct {
 	wantDetails string
 }
 
-const (
-	deniedBody          = "RBAC: access denied"
-	noAllowMatchDetails = "rbac_access_denied_matched_policy[none]"
-	viaUpstreamDetails  = "via_upstream"
-)
-
-func requestExpectingBackendVersion(version string) scriptedRequest {
-	return scriptedRequest{
-		method:      "GET",
-		path:        "/hello",
-		wantStatus:  200,
-		wantBody:    "Hello version: " + version,
-		balanced:    true,
-		wantDetails: viaUpstreamDetails,
-	}
-}
-
-func requestExpectingDenial(method string) scriptedRequest {
-	return scriptedRequest{
-		method:      method,
-		path:        "/hello",
-		wantStatus:  403,
-		wantBody:    deniedBody,
-		wantDetails: noAllowMatchDetails,
-	}
+// requestExpecting returns a request that the backend responds to with body.
+func requestExpecting(method, path, body string) scriptedRequest {
+	return scriptedRequest{method: method, path: path, wantStatus: 200, wantBody: body, wantDetails: "via_upstream"}
 }
 
 func requestExpectingAllow(method string) scriptedRequest {
-	return scriptedRequest{
-		method:      method,
-		path:        "/hello",
-		wantStatus:  200,
-		wantBody:    "Hello version: v",
-		wantDetails: viaUpstreamDetails,
-	}
+	return requestExpecting(method, "/hello", "Hello version: v")
 }
 
-func withClientServiceAccount(account string, p scriptedRequest) scriptedRequest {
-	p.account = account
-	return p
+func requestExpectingBackendVersion(version string) scriptedRequest {
+	r := requestExpecting("GET", "/hello", "Hello version: "+version)
+	r.balanced = true
+	return r
 }
+
+func requestExpectingDenial(method string) scriptedRequest {
+	return requestDeniedBy("none", method, "/hello")
+}
+
+// requestDeniedBy returns a request that the rule with the given Envoy name denies.
+func requestDeniedBy(rule, method, path string) scriptedRequest {
+	r := requestExpecting(method, path, "RBAC: access denied")
+	r.wantStatus = 403
+	r.wantDetails = "rbac_access_denied_matched_policy[" + rule + "]"
+	return r
+}
+
+func (r scriptedRequest) fromAdmin() scriptedRequest {
+	r.account = "admin"
+	return r
+}
+
+func (r scriptedRequest) withVersionHeader(version string) scriptedRequest {
+	r.header = map[string]string{"x-version": version}
+	return r
+}
+
+const denyInternalRule = "ns[default]-policy[deny-internal]-rule[0]"
 
 var scriptedDemoSteps = []scenarioStep{
 	{
@@ -84,103 +81,44 @@ var scriptedDemoSteps = []scenarioStep{
 		manifestFileToRemove: "policy.yaml",
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"), requestExpectingBackendVersion("v2"), requestExpectingAllow("POST"),
-			requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"),
-			requestExpectingAllow("HEAD"),
+			requestExpectingAllow("PUT"), requestExpectingAllow("DELETE"), requestExpectingAllow("HEAD"),
 		},
 	},
 	{
-		title:              "also allow POST from admin (admin-may-post.yaml)",
-		extraManifestFiles: []string{"admin-may-post.yaml"},
+		title:             "also allow POST from admin (admin-may-post.yaml)",
+		extraManifestFile: "admin-may-post.yaml",
 		requests: []scriptedRequest{
-			requestExpectingBackendVersion("v1"), requestExpectingDenial("POST"),
-			withClientServiceAccount("admin", requestExpectingAllow("POST")),
-			withClientServiceAccount("admin", requestExpectingDenial("DELETE")), withClientServiceAccount("admin", requestExpectingAllow("GET")),
+			requestExpectingBackendVersion("v1"), requestExpectingDenial("POST"), requestExpectingAllow("POST").fromAdmin(),
+			requestExpectingDenial("DELETE").fromAdmin(), requestExpectingAllow("GET").fromAdmin(),
 		},
 	},
 	{
-		title:              "deny /internal except for admin (deny-internal.yaml)",
-		extraManifestFiles: []string{"deny-internal.yaml"},
+		title:             "deny /internal except for admin (deny-internal.yaml)",
+		extraManifestFile: "deny-internal.yaml",
 		requests: []scriptedRequest{
 			requestExpectingBackendVersion("v1"),
-			{
-				method:      "GET",
-				path:        "/internal/x",
-				wantStatus:  403,
-				wantBody:    deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]",
-			},
-			{
-				method:      "GET",
-				path:        "/a/../internal/x",
-				wantStatus:  403,
-				wantBody:    deniedBody,
-				wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]",
-			},
-			{
-				method:      "GET",
-				path:        "/internal/x",
-				account:     "admin",
-				wantStatus:  200,
-				wantBody:    "GET /internal/x",
-				wantDetails: viaUpstreamDetails,
-			},
+			requestDeniedBy(denyInternalRule, "GET", "/internal/x"),
+			requestDeniedBy(denyInternalRule, "GET", "/a/../internal/x"),
+			requestExpecting("GET", "/internal/x", "GET /internal/x").fromAdmin(),
 		},
 	},
 	{
-		title:              "route by header and path (route-by-header.yaml)",
-		extraManifestFiles: []string{"route-by-header.yaml"},
+		title:             "route by header and path (route-by-header.yaml)",
+		extraManifestFile: "route-by-header.yaml",
 		requests: []scriptedRequest{
-			{
-				method:      "GET",
-				path:        "/hello",
-				wantStatus:  200,
-				wantBody:    "Hello version: v1",
-				wantDetails: viaUpstreamDetails,
-			},
-			{
-				method:      "GET",
-				path:        "/hello",
-				header:      map[string]string{"x-version": "v2"},
-				wantStatus:  200,
-				wantBody:    "Hello version: v2",
-				wantDetails: viaUpstreamDetails,
-			},
-			{
-				method:      "GET",
-				path:        "/hello",
-				header:      map[string]string{"x-version": "v3"},
-				wantStatus:  200,
-				wantBody:    "Hello version: v1",
-				wantDetails: viaUpstreamDetails,
-			},
-			{
-				method:      "GET",
-				path:        "/api/users",
-				wantStatus:  200,
-				wantBody:    "GET /users",
-				wantDetails: viaUpstreamDetails,
-			},
-			{
-				method:      "GET",
-				path:        "/old/page",
-				wantStatus:  301,
-				wantBody:    "/hello",
-				wantDetails: "direct_response",
-			},
-			{
-				method:      "POST",
-				path:        "/old/page",
-				wantStatus:  403,
-				wantBody:    deniedBody,
-				wantDetails: noAllowMatchDetails,
-			},
+			requestExpecting("GET", "/hello", "Hello version: v1"),
+			requestExpecting("GET", "/hello", "Hello version: v2").withVersionHeader("v2"),
+			requestExpecting("GET", "/hello", "Hello version: v1").withVersionHeader("v3"),
+			requestExpecting("GET", "/api/users", "GET /users"),
+			{method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello", wantDetails: "direct_response"},
+			requestDeniedBy("none", "POST", "/old/page"),
 		},
 	},
-	{title: "deny clients outside the pod IP range (deny-strangers.yaml)",
-		extraManifestFiles: []string{"deny-strangers.yaml"},
-		requests: []scriptedRequest{
-			requestExpectingAllow("GET"), requestExpectingDenial("POST"),
-		}},
+	{
+		title:             "deny clients outside the pod IP range (deny-strangers.yaml)",
+		extraManifestFile: "deny-strangers.yaml",
+		requests:          []scriptedRequest{requestExpectingAllow("GET"), requestExpectingDenial("POST")},
+	},
 	{
 		title: "back to the first policy (policy.yaml)",
 		requests: []scriptedRequest{

@@ -366,15 +366,14 @@ func (d *runningDemo) startWaypoint(ctx context.Context, w manifests.Waypoint) e
 // startAdmin opens the admin ports on loopback, using the well-known ports
 // where they are free.
 func (d *runningDemo) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap.Bootstrap, quit func()) error {
-	addr := func(port int) string { return d.pickPort(fmt.Sprintf("127.0.0.1:%d", port)) }
 	sources := d.opts.NewAdminDataSources(d.waypointServer, b.UnsupportedSettings, &d.logLevel, quit)
 	sources.Command = d.opts.Command
 	d.admin = admin.New(sources,
 		admin.Options{
-			AdminAddr:      addr(b.Ports.Admin),
-			StatusAddr:     addr(b.Ports.Status),
-			HealthAddr:     addr(b.Ports.Health),
-			PrometheusAddr: addr(b.Ports.Prometheus),
+			AdminAddr:      d.pickAddress(b.Ports.Admin),
+			StatusAddr:     d.pickAddress(b.Ports.Status),
+			HealthAddr:     d.pickAddress(b.Ports.Health),
+			PrometheusAddr: d.pickAddress(b.Ports.Prometheus),
 			Logger:         d.log,
 		})
 	if err := d.admin.Listen(); err != nil {
@@ -403,20 +402,16 @@ func (d *runningDemo) listen(userAddr, defaultAddr string) (net.Listener, error)
 	return net.Listen("tcp", "127.0.0.1:0")
 }
 
-// pickPort returns address if its port is free and Options.UseFreePorts is not
-// set. Otherwise it returns the same host with port 0.
-func (d *runningDemo) pickPort(address string) string {
-	host, _, err := net.SplitHostPort(address)
-	if err != nil {
-		return address // listening on it will report the error
-	}
+// pickAddress returns the loopback address with the given port if that is free
+// and Options.UseFreePorts is not set. Otherwise it returns one with port 0.
+func (d *runningDemo) pickAddress(port int) string {
 	if !d.opts.UseFreePorts {
-		if l, err := net.Listen("tcp", address); err == nil {
+		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
 			_ = l.Close()
-			return address
+			return l.Addr().String()
 		}
 	}
-	return net.JoinHostPort(host, "0")
+	return "127.0.0.1:0"
 }
 
 // readyTimeout is the time limit for the waypoint to become ready or to apply a

@@ -70,11 +70,3 @@ func requirePOST(next http.Handler) http.Handler {
 		next.ServeHTTP(w, r)
 	})
 }
-
-// rejectCrossOrigin returns a handler that rejects state-changing requests that
-// a browser sends for another site, such as a form that posts to a forwarded
-// port. It passes all other requests to the handler next. Clients other than
-// browsers send neither Sec-Fetch-Site nor Origin, and are allowed.
-func rejectCrossOrigin(next http.Handler) http.Handler {
-	return http.NewCrossOriginProtection().Handler(next)
-}

@@ -102,7 +102,7 @@ func (s *Server) adminHandler() http.Handler {
 		}
 		byPath[p.path] = h
 	}
-	return requireLocalClient(rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return requireLocalClient(http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := normalizeSlashes(r.URL.Path)
 		h := byPath[path]
 		if h == nil && strings.HasPrefix(path+"/", pprofPrefix) {

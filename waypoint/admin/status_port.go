@@ -21,7 +21,8 @@ func (s *Server) statusHandler() http.Handler {
 		// run.
 		"/debug/ndsz": requireLocalClient(staticHandler(http.StatusNotFound, contentTypeJSON, "{}")),
 	}
-	return rejectCrossOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	// A form on another site must not post to a forwarded port.
+	return http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := normalizeSlashes(r.URL.Path)
 		h := mux[path]
 		switch {

@@ -55,7 +55,7 @@ func (s *Server) helpText() string {
 // serveIndex serves the admin UI, which "istioctl dashboard proxy" opens.
 func (s *Server) serveIndex(w http.ResponseWriter, r *http.Request) {
 	writeIndex(w, r, indexPage{
-		name:      podName(s.dataSources.Node().GetId()),
+		name:      PodName(s.dataSources.Node().GetId()),
 		state:     s.envoyServerState().String(),
 		command:   s.dataSources.Command,
 		endpoints: s.adminEndpoints(),
@@ -97,9 +97,9 @@ func assetHandler(name string) http.Handler {
 	})
 }
 
-// podName returns the NAME.NAMESPACE part of a node ID of the form
+// PodName returns the NAME.NAMESPACE part of a node ID of the form
 // type~address~NAME.NAMESPACE~domain. It returns any other id unchanged.
-func podName(id string) string {
+func PodName(id string) string {
 	if parts := strings.Split(id, "~"); len(parts) == 4 {
 		return parts[2]
 	}

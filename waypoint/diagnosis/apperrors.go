@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strconv"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -30,13 +31,8 @@ type backendResponseLogEvent struct{ entry *LogEntry }
 // LogLine implements [eventlog.LoggableEvent].
 func (e backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	_, _, attrs := e.entry.LogLine()
-	out := attrs[:0]
-	for _, a := range attrs {
-		if a.Key != "cause" {
-			out = append(out, a)
-		}
-	}
-	return slog.LevelInfo, "application responded with an error", out
+	attrs = slices.DeleteFunc(attrs, func(a slog.Attr) bool { return a.Key == "cause" })
+	return slog.LevelInfo, "application responded with an error", attrs
 }
 
 // LogApplicationResponse logs that the HTTP status of the request in failure
@@ -64,16 +60,9 @@ func (l *Log) LogApplicationResponse(failure *Failure) {
 // [Log.LogApplicationResponse] has attributed to applications, grouped by
 // status and route, with the most recent group first.
 func (l *Log) BackendResponseCountsByStatus() []FailureCount {
-	all := []FailureCount{}
-	for _, seen := range l.eventLog.Summaries() {
-		if e, ok := seen.LatestSampleEvent.(backendResponseLogEvent); ok {
-			all = append(all, FailureCount{
-				LogEntry:       *e.entry,
-				FailureGroupID: strconv.Itoa(e.entry.Status),
-				Count:          seen.Count,
-				LastFailureAt:  seen.LastEventAt,
-			})
-		}
+	all := groupsOf(l, func(e backendResponseLogEvent) *LogEntry { return e.entry })
+	for i := range all {
+		all[i].FailureGroupID = strconv.Itoa(all[i].Status)
 	}
 	return all
 }

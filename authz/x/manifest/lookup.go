@@ -76,7 +76,7 @@ func SuggestName(name string, knownNames []string) string {
 			k == name+"s" || name == k+"s" {
 			return k
 		}
-		if d := editDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || (d == distance && best == "") {
+		if d := EditDistance(strings.ToLower(name), strings.ToLower(k)); d < distance || (d == distance && best == "") {
 			best = k
 			distance = d
 		}
@@ -88,13 +88,13 @@ func SuggestName(name string, knownNames []string) string {
 // to name. It panics if knownNames is empty.
 func ClosestName(name string, knownNames []string) string {
 	return slices.MinFunc(knownNames, func(a, b string) int {
-		return cmp.Compare(editDistance(name, a), editDistance(name, b))
+		return cmp.Compare(EditDistance(name, a), EditDistance(name, b))
 	})
 }
 
-// editDistance returns the number of insertions, deletions, substitutions and
+// EditDistance returns the number of insertions, deletions, substitutions and
 // transpositions of adjacent bytes needed to turn a into b.
-func editDistance(a, b string) int {
+func EditDistance(a, b string) int {
 	rows := make([][]int, len(a)+1)
 	for i := range rows {
 		rows[i] = make([]int, len(b)+1)

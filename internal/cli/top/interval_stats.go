@@ -96,24 +96,10 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 	s.Denials = to.Denials
 	s.Problems = to.Problems
 	s.NotReadyReason = to.NotReadyReason
-	before := map[metrics.RouteKey]*metrics.RouteCounts{}
-	if from.CountingSince.Equal(to.CountingSince) {
-		for i := range from.RouteCounts {
-			before[from.RouteCounts[i].RouteKey] = &from.RouteCounts[i]
-		}
-	}
-	for i := range to.RouteCounts {
-		now, earlier := &to.RouteCounts[i], before[to.RouteCounts[i].RouteKey]
-		if earlier == nil {
-			earlier = &metrics.RouteCounts{}
-		}
-		r := RouteStats{
-			RouteKey:       now.RouteKey,
-			Requests:       now.Requests - earlier.Requests,
-			Errors:         now.Errors - earlier.Errors,
-			DeniedRequests: now.Denied - earlier.Denied,
-			Retries:        now.Retries - earlier.Retries,
-		}
+	total := to.Plus(&admin.TopResponse{})
+	window := total.Minus(from)
+	for _, c := range window.RouteCounts {
+		r := RouteStats{RouteKey: c.RouteKey, Requests: c.Requests, Errors: c.Errors, DeniedRequests: c.Denied, Retries: c.Retries}
 		if r.Requests == 0 {
 			continue
 		}
@@ -123,37 +109,23 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 			r.ErrorRatio = float64(r.Errors) / float64(passed)
 			r.AttemptErrorRatio = float64(r.Errors+r.Retries) / float64(passed+r.Retries)
 		}
-		durations := subtractHistograms(now.Durations, earlier.Durations)
-		r.P50LatencyMillis = latencyQuantileMillis(durations, 0.5)
-		r.P99LatencyMillis = latencyQuantileMillis(durations, 0.99)
+		r.P50LatencyMillis = latencyQuantileMillis(c.Durations, 0.5)
+		r.P99LatencyMillis = latencyQuantileMillis(c.Durations, 0.99)
 		s.Routes = append(s.Routes, r)
 	}
 	slices.SortStableFunc(s.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
-	s.computePolicyStats(from, to)
-	s.Failures = s.failureStats(from.FailureCounts, to.FailureCounts)
-	s.Retried = s.failureStats(from.Retried, to.Retried)
-	s.FailedOpen = s.failureStats(from.FailedOpen, to.FailedOpen)
-	s.ApplicationResponses = s.failureStats(from.AppClientErrors, to.AppClientErrors)
+	s.computePolicyStats(total.Decisions, window.Decisions)
+	s.Failures = s.failureStats(total.FailureCounts, window.FailureCounts)
+	s.Retried = s.failureStats(total.Retried, window.Retried)
+	s.FailedOpen = s.failureStats(total.FailedOpen, window.FailedOpen)
+	s.ApplicationResponses = s.failureStats(total.AppClientErrors, window.AppClientErrors)
 	return s
 }
 
-func (s *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []FailureStats {
-	type kind struct{ cause, cluster, service, route, id string }
-	of := func(f *diagnosis.FailureCount) kind {
-		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.FailureGroupID}
-	}
-	before := map[kind]uint64{}
-	for i := range from {
-		before[of(&from[i])] += from[i].Count
-	}
+func (s *IntervalStats) failureStats(total, window []diagnosis.FailureCount) []FailureStats {
 	all := []FailureStats{}
-	for i := range to {
-		f := FailureStats{FailureCount: to[i], FailuresInWindow: to[i].Count}
-		if earlier := before[of(&f.FailureCount)]; earlier <= f.FailuresInWindow {
-			f.FailuresInWindow -= earlier
-		}
-		f.FailuresPerSecond = s.perSecond(f.FailuresInWindow)
-		all = append(all, f)
+	for i, f := range window {
+		all = append(all, FailureStats{total[i], f.Count, s.perSecond(f.Count)})
 	}
 	slices.SortStableFunc(all, func(a, b FailureStats) int {
 		return cmp.Compare(b.FailuresInWindow, a.FailuresInWindow)
@@ -161,22 +133,9 @@ func (s *IntervalStats) failureStats(from, to []diagnosis.FailureCount) []Failur
 	return all
 }
 
-func (s *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
-	before := map[admin.DecisionCount]uint64{}
-	for _, p := range from.Decisions {
-		n := p.Decisions
-		p.Decisions = 0
-		before[p] = n
-	}
-	for _, p := range to.Decisions {
-		k := p
-		k.Decisions = 0
-		x := PolicyStats{DecisionCount: p, DecisionsInWindow: p.Decisions}
-		if earlier := before[k]; earlier <= p.Decisions {
-			x.DecisionsInWindow -= earlier
-		}
-		x.DecisionsPerSecond = s.perSecond(x.DecisionsInWindow)
-		s.Policies = append(s.Policies, x)
+func (s *IntervalStats) computePolicyStats(total, window []admin.DecisionCount) {
+	for i, p := range window {
+		s.Policies = append(s.Policies, PolicyStats{total[i], p.Decisions, s.perSecond(p.Decisions)})
 	}
 	denied := func(p *PolicyStats) int {
 		if p.Result == "denied" {
@@ -192,20 +151,6 @@ func (s *IntervalStats) computePolicyStats(from, to *admin.TopResponse) {
 
 func (s *IntervalStats) perSecond(n uint64) float64 {
 	return float64(n) / max(s.DurationSeconds, 0.001)
-}
-
-// subtractHistograms returns the first latency histogram minus the second. Both
-// must be sorted by bucket bound.
-func subtractHistograms(now, earlier []metrics.DurationCount) []metrics.DurationCount {
-	out := slices.Clone(now)
-	for _, t := range earlier {
-		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int {
-			return cmp.Compare(d.Micros, us)
-		}); ok {
-			out[i].Count -= t.Count
-		}
-	}
-	return out
 }
 
 // latencyQuantileMillis returns a latency quantile of the histogram counts, in

@@ -21,7 +21,7 @@ func (s *IntervalStats) Screen(columns, height, maxRows int) []string {
 	s.writeSummary(&summary)
 	var lines []string
 	for line := range strings.Lines(summary.String()) {
-		lines = append(lines, wrap(printable(strings.TrimSuffix(line, "\n")), columns, 2)...)
+		lines = append(lines, wrap(Printable(strings.TrimSuffix(line, "\n")), columns, 2)...)
 	}
 
 	// Few routes may fit, so those with errors come first.
@@ -115,7 +115,7 @@ func newPane(t table, columns, maxRows int) *pane {
 	p.header = prefixes[0] + t.header[last]
 	p.prefixes = prefixes[1:]
 	for _, cells := range t.rows {
-		p.texts = append(p.texts, printable(cells[last]))
+		p.texts = append(p.texts, Printable(cells[last]))
 	}
 	p.textColumns = max(columns-len(prefixes[0]), 1)
 	return p

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 )
 
@@ -36,7 +37,7 @@ func (s *IntervalStats) writeSummary(b *strings.Builder) {
 	if requests > denied {
 		errorRate = formatPercent(float64(errors) / float64(requests-denied))
 	}
-	fmt.Fprintf(b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(s.NodeID),
+	fmt.Fprintf(b, "%s  %s  requests %s/s  errors %s  denied %s/s", admin.PodName(s.NodeID),
 		s.EndTime.Format(time.TimeOnly), formatRate(s.perSecond(requests)), errorRate, formatRate(s.perSecond(denied)))
 	if s.Replicas != nil {
 		fmt.Fprintf(b, "  %s", s.Replicas)
@@ -68,13 +69,13 @@ func (t *table) write(b *strings.Builder, maxRows int) {
 	b.WriteByte('\n')
 	out := tabwriter.NewWriter(b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	for _, cells := range append([][]string{t.header}, t.rows...) {
-		fmt.Fprintf(out, "%s\t  %s\n", strings.Join(cells[:last], "\t"), printable(cells[last]))
+		fmt.Fprintf(out, "%s\t  %s\n", strings.Join(cells[:last], "\t"), Printable(cells[last]))
 	}
 	_ = out.Flush() // writing to a buffer cannot fail
 }
 
-// printable keeps text from a client or a script from controlling the terminal.
-func printable(text string) string {
+// Printable keeps text from a client or a script from controlling the terminal.
+func Printable(text string) string {
 	return strings.Map(func(c rune) rune {
 		if unicode.IsPrint(c) {
 			return c
@@ -197,16 +198,6 @@ func formatPolicy(p *PolicyStats) string {
 		s += " (dry run)"
 	}
 	return s
-}
-
-// podFromNodeID returns the name.namespace part of a node ID such as
-// waypoint~10.0.0.1~name.namespace~domain. It returns any other string
-// unchanged.
-func podFromNodeID(node string) string {
-	if parts := strings.Split(node, "~"); len(parts) == 4 {
-		return parts[2]
-	}
-	return node
 }
 
 func formatRate(v float64) string {

@@ -51,28 +51,23 @@ func (b *xdsBuilder) buildCommonClusters() []*clusterv3.Cluster {
 	}
 
 	main := b.baseCluster("main_internal", internal)
-	setInternalEndpoint(main, "main_internal")
+	setStaticEndpoint(main, internalAddress("main_internal", ""))
 	main.TransportSocket = b.internalSocket(nil)
 
 	encap := b.baseCluster("encap", internal)
-	setInternalEndpoint(encap, "connect_originate")
+	setStaticEndpoint(encap, internalAddress("connect_originate", ""))
 	encap.TransportSocket = b.internalSocket(nil)
 
 	originate := b.originalDstCluster("connect_originate", tunnel)
-	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDstFilterName,
-		Path: []*metadatav3.MetadataKey_PathSegment{
-			{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
-		}}
+	originate.GetOriginalDstLbConfig().MetadataKey = metadataKey(originalDstFilterName, "waypoint")
 	// A SPIFFE prefix that ends in /sa/.
 	ns := manifests.ServiceAccount{Namespace: b.mesh.Waypoint.Namespace}.Principal()
 	originate.TransportSocket = b.upstreamTLS(ns)
 
 	inner := b.baseCluster("inner_connect_originate", once)
-	setInternalEndpoint(inner, "outer_connect_originate")
-	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls",
-		ConfigType: &corev3.TransportSocket_TypedConfig{
-			TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
-		}}
+	setStaticEndpoint(inner, internalAddress("outer_connect_originate", ""))
+	inner.TransportSocket = b.transportSocket("internal_upstream_with_tls",
+		&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()})
 
 	outer := b.originalDstCluster("outer_connect_originate", once)
 	outer.TransportSocket = b.upstreamTLS()
@@ -108,18 +103,21 @@ func (b *xdsBuilder) originalDstCluster(name string, http *upstreamv3.HttpProtoc
 	return c
 }
 
-// setInternalEndpoint makes c a static cluster whose only endpoint is the named
-// internal listener.
-func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
+func metadataKey(filter, key string) *metadatav3.MetadataKey {
+	segment := &metadatav3.MetadataKey_PathSegment{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: key}}
+	return &metadatav3.MetadataKey{Key: filter, Path: []*metadatav3.MetadataKey_PathSegment{segment}}
+}
+
+// setStaticEndpoint makes c a static cluster whose only endpoint is address.
+func setStaticEndpoint(c *clusterv3.Cluster, address *corev3.Address) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
-	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(),
-		Endpoints: []*endpointv3.LocalityLbEndpoints{{
-			LbEndpoints: []*endpointv3.LbEndpoint{
-				{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
-					Address: internalAddress(listener, ""),
-				}}},
-			},
-		}}}
+	endpoint := &endpointv3.LbEndpoint{
+		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}},
+	}
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{
+		ClusterName: c.GetName(),
+		Endpoints:   []*endpointv3.LocalityLbEndpoints{{LbEndpoints: []*endpointv3.LbEndpoint{endpoint}}},
+	}
 }
 
 func internalAddress(listener, endpoint string) *corev3.Address {
@@ -167,11 +165,7 @@ func (b *xdsBuilder) istioMetadata(fields map[string]any) *corev3.Metadata {
 func (b *xdsBuilder) filterMetadata(by map[string]map[string]any) *corev3.Metadata {
 	m := &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{}}
 	for name, fields := range by {
-		s, err := structpb.NewStruct(fields)
-		if err != nil {
-			b.recordError(err)
-		}
-		m.FilterMetadata[name] = s
+		m.FilterMetadata[name] = b.newStruct(fields)
 	}
 	return m
 }
@@ -179,20 +173,18 @@ func (b *xdsBuilder) filterMetadata(by map[string]map[string]any) *corev3.Metada
 // internalSocket returns a transport socket that connects to an internal
 // listener and forwards the endpoint metadata namespaces named in passthrough.
 func (b *xdsBuilder) internalSocket(passthrough []string) *corev3.TransportSocket {
-	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
-		Name:       "raw_buffer",
-		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},
-	}}
+	t := &internalv3.InternalUpstreamTransport{TransportSocket: b.transportSocket("raw_buffer", &rawbufferv3.RawBuffer{})}
 	for _, name := range passthrough {
 		t.PassthroughMetadata = append(t.PassthroughMetadata, &internalv3.InternalUpstreamTransport_MetadataValueSource{
 			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}},
 			Name: name,
 		})
 	}
-	return &corev3.TransportSocket{
-		Name:       "internal_upstream",
-		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)},
-	}
+	return b.transportSocket("internal_upstream", t)
+}
+
+func (b *xdsBuilder) transportSocket(name string, config proto.Message) *corev3.TransportSocket {
+	return &corev3.TransportSocket{Name: name, ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(config)}}
 }
 
 func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_ {

@@ -173,16 +173,12 @@ func (b *xdsBuilder) accessLog() []*accesslogv3.AccessLog {
 	if b.opts.AccessLogPath == "" {
 		return nil
 	}
-	fields, err := structpb.NewStruct(accessLogFields)
-	if err != nil {
-		b.recordError(err)
-	}
 	return []*accesslogv3.AccessLog{
 		{Name: "envoy.access_loggers.file",
 			ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: b.marshalAny(&filelogv3.FileAccessLog{
 				Path: b.opts.AccessLogPath,
 				AccessLogFormat: &filelogv3.FileAccessLog_LogFormat{LogFormat: &corev3.SubstitutionFormatString{
-					Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: fields},
+					Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: b.newStruct(accessLogFields)},
 				}},
 			})}},
 	}
@@ -211,11 +207,13 @@ func (b *xdsBuilder) typedStructHTTPFilter(name, typeName string, value map[stri
 }
 
 func (b *xdsBuilder) typedStruct(typeName string, value map[string]any) *udpav1.TypedStruct {
-	s, err := structpb.NewStruct(value)
-	if err != nil {
-		b.recordError(err)
-	}
-	return &udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + typeName, Value: s}
+	return &udpav1.TypedStruct{TypeUrl: "type.googleapis.com/" + typeName, Value: b.newStruct(value)}
+}
+
+func (b *xdsBuilder) newStruct(fields map[string]any) *structpb.Struct {
+	s, err := structpb.NewStruct(fields)
+	b.recordError(err)
+	return s
 }
 
 func portRange(n uint16) *typev3.Int32Range {

@@ -48,13 +48,7 @@ func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 				ApiType:                   corev3.ApiConfigSource_GRPC,
 				TransportApiVersion:       corev3.ApiVersion_V3,
 				SetNodeOnFirstMessageOnly: true,
-				GrpcServices: []*corev3.GrpcService{
-					{
-						TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
-							EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "sds-grpc"},
-						},
-					},
-				},
+				GrpcServices:              []*corev3.GrpcService{grpcService("sds-grpc", "")},
 			}},
 			InitialFetchTimeout: durationpb.New(0),
 			ResourceApiVersion:  corev3.ApiVersion_V3,
@@ -62,23 +56,19 @@ func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 	}
 }
 
+func grpcService(cluster, authority string) *corev3.GrpcService {
+	return &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+		EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: cluster, Authority: authority},
+	}}
+}
+
 func (b *xdsBuilder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
-	return &corev3.TransportSocket{
-		Name: "tls",
-		ConfigType: &corev3.TransportSocket_TypedConfig{
-			TypedConfig: b.marshalAny(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)}),
-		},
-	}
+	return b.transportSocket("tls", &tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)})
 }
 
 func (b *xdsBuilder) downstreamTLS() *corev3.TransportSocket {
-	return &corev3.TransportSocket{
-		Name: "tls",
-		ConfigType: &corev3.TransportSocket_TypedConfig{
-			TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{
-				CommonTlsContext:         commonTLSContext(),
-				RequireClientCertificate: wrapperspb.Bool(true),
-			}),
-		},
-	}
+	return b.transportSocket("tls", &tlsv3.DownstreamTlsContext{
+		CommonTlsContext:         commonTLSContext(),
+		RequireClientCertificate: wrapperspb.Bool(true),
+	})
 }

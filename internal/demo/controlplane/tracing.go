@@ -8,7 +8,6 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -55,14 +54,7 @@ func (b *xdsBuilder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 					Kind: &metadatav3.MetadataKind{
 						Kind: &metadatav3.MetadataKind_Request_{Request: &metadatav3.MetadataKind_Request{}},
 					},
-					MetadataKey: &metadatav3.MetadataKey{Key: "envoy.filters.http.rbac",
-						Path: []*metadatav3.MetadataKey_PathSegment{
-							{
-								Segment: &metadatav3.MetadataKey_PathSegment_Key{
-									Key: "istio_dry_run_" + action + "_" + r[1],
-								},
-							},
-						}},
+					MetadataKey: metadataKey("envoy.filters.http.rbac", "istio_dry_run_"+action+"_"+r[1]),
 				},
 			}
 		}
@@ -92,12 +84,7 @@ func (b *xdsBuilder) tracingProvider() *tracev3.Tracing_Http {
 		ConfigType: &tracev3.Tracing_Http_TypedConfig{
 			TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
 				ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
-				GrpcService: &corev3.GrpcService{
-					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
-						ClusterName: collectorClusterName,
-						Authority:   "collector.demo.svc.cluster.local",
-					}},
-				},
+				GrpcService: grpcService(collectorClusterName, "collector.demo.svc.cluster.local"),
 			}),
 		},
 	}
@@ -112,15 +99,7 @@ func (b *xdsBuilder) collectorCluster() *clusterv3.Cluster {
 	c := b.baseCluster(collectorClusterName, &upstreamv3.HttpProtocolOptions{
 		UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{}),
 	})
-	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.ConnectTimeout = durationpb.New(connectTimeout)
-	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: collectorClusterName,
-		Endpoints: []*endpointv3.LocalityLbEndpoints{{
-			LbEndpoints: []*endpointv3.LbEndpoint{
-				{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
-					Address: socketAddress(a.Addr().String(), a.Port()),
-				}}},
-			},
-		}}}
+	setStaticEndpoint(c, socketAddress(a.Addr().String(), a.Port()))
 	return c
 }
