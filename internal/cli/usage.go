@@ -149,7 +149,8 @@ func isTypoOf(typed, name string) bool {
 	if len(typed) <= shortWord {
 		limit = min(1, len(typed)/2)
 	}
-	typed, name = strings.ToLower(typed), strings.ToLower(name)
+	typed = strings.ToLower(typed)
+	name = strings.ToLower(name)
 	return manifest.EditDistance(typed, name) <= limit || (typed != "" && strings.HasPrefix(name, typed))
 }
 

@@ -244,6 +244,7 @@ func (ch *checker) newProxyDecision(plan *proxypath.Chains, p *proxypath.Proxy, 
 	d.request.authzContext = ac
 	d.request.request.Query = p.ToRequestAsReceived(ch.request.Query)
 	if d.request.request.Path != ch.request.Path || d.request.request.Host != ch.request.Host {
+		ac.isRewritten = true
 		ac.notes = append(ac.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p,
 			d.request.request.Path, cmp.Or(d.request.request.Host, "none")))
 	}

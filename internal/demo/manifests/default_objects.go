@@ -101,8 +101,11 @@ func AddDefaultManifests(userFiles, defaults []File, running Waypoint) (all []Fi
 		mi.collectReferences(r)
 	}
 	if mi.hasWaypoint && mi.definedObjects["Service"] {
-		clients := File{Name: "generated manifests", Data: mi.generateClients(), onlyClients: true}
-		return append(slices.Clone(userFiles), clients), mi.generated
+		all = slices.Clone(userFiles)
+		if text := mi.generateClients(); len(text) > 0 {
+			all = append(all, File{Name: "generated manifests", Data: text, onlyClients: true})
+		}
+		return all, mi.generated
 	}
 	hasPolicy := mi.definedObjects["AuthorizationPolicy"]
 	guessed := mi.guessWaypoint(resources)
