@@ -78,7 +78,7 @@ To load your own manifests, pass files or directories, with or without -f. The
 demo reloads them when they change. A single policy or route is enough: the demo
 adds its built-in manifests and generates any Services and clients that yours
 refer to. If your manifests include a waypoint and a Service, they are treated as
-the complete mesh.`,
+the complete mesh, and only missing clients are generated.`,
 		Example: `  waypoint demo -f policy.yaml
   waypoint demo --traffic
   waypoint demo --init mesh/ && waypoint demo -f mesh/

@@ -53,17 +53,11 @@ func (d dashboard) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.R
 	for _, c := range all[1:] {
 		merged.UnsupportedFields = appendUnique(merged.UnsupportedFields, c.UnsupportedFields)
 		merged.Notes = appendUnique(merged.Notes, c.Notes)
-		merged.StaleResources = appendUnique(merged.StaleResources,
-			c.StaleResources)
+		merged.StaleResources = appendUnique(merged.StaleResources, c.StaleResources)
 		merged.FailClosedResources = appendUnique(merged.FailClosedResources, c.FailClosedResources)
 		merged.StartupSettings = appendUnique(merged.StartupSettings, c.StartupSettings)
 	}
-	if r.URL.Query().Get("format") == "json" {
-		writeJSONValue(w, merged)
-		return
-	}
-	w.Header().Set("Content-Type", contentTypeText)
-	merged.writeText(w)
+	merged.serve(w, r)
 }
 
 func (d dashboard) serveCerts(w http.ResponseWriter, r *http.Request) {

@@ -11,6 +11,11 @@ const (
 	contentTypeHTML = "text/html; charset=UTF-8"
 )
 
+const (
+	historyHelp  = "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)"
+	servicesHelp = "services with their endpoints, policies and routes (?host= selects one)"
+)
+
 // An adminEndpoint is one path of the admin port.
 type adminEndpoint struct {
 	path         string
@@ -48,10 +53,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheckHandler(true)},
 		{"/heapprofiler", "not supported; use /debug/pprof/heap", true, noProfiler},
 		{"/help", "list of admin endpoints", false, s.serveHelp},
-		{
-			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
-			false, s.serveHistory,
-		},
+		{"/history", historyHelp, false, s.serveHistory},
 		{
 			"/hot_restart_version", "always the same value, because hot restart is not supported", false,
 			staticHandler(http.StatusOK, contentTypeText, hotRestartVersion+"\n"),
@@ -72,10 +74,7 @@ func (s *Server) adminEndpoints() []adminEndpoint {
 			false, s.serveMetricCardinality,
 		},
 		{"/server_info", "version, state, options and node", false, s.serveServerInfo},
-		{
-			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
-			s.serveServices,
-		},
+		{"/services", servicesHelp, false, s.serveServices},
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.serveStats},
 		{
 			"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false,

@@ -71,16 +71,10 @@ func NewMultiReplicaUIHandler(replicas MultiReplicaDataSource) http.Handler {
 	pages := []adminEndpoint{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.serveUnsupportedConfigReport},
 		{"/certs", "certificates of all replicas", false, d.serveCerts},
-		{
-			"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)",
-			false, d.serveHistory,
-		},
+		{"/history", historyHelp, false, d.serveHistory},
 		{"/policies", policiesHelp, false, d.servePolicies},
 		{"/recent", recentHelp, false, d.serveRecent},
-		{
-			"/services", "services with their endpoints, policies and routes (?host= selects one)", false,
-			d.serveServices,
-		},
+		{"/services", servicesHelp, false, d.serveServices},
 		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.serveMetrics},
 		{"/tap", "live stream of completed requests as JSON lines", false, d.serveTap},
 		{"/top", "request totals by route and decisions by policy", false, d.serveTopSnapshot},

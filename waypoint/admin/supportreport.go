@@ -17,13 +17,7 @@ import (
 // unsupported xDS fields, resources that fail closed or still use their last
 // valid version, informational notes, and startup settings that have no effect.
 func (s *Server) serveUnsupportedConfigReport(w http.ResponseWriter, r *http.Request) {
-	c := s.buildUnsupportedConfigReport()
-	if r.URL.Query().Get("format") == "json" {
-		writeJSONValue(w, c)
-		return
-	}
-	w.Header().Set("Content-Type", contentTypeText)
-	c.writeText(w)
+	s.buildUnsupportedConfigReport().serve(w, r)
 }
 
 // An unsupportedConfigReport lists the configuration that the proxy does not
@@ -68,7 +62,12 @@ func (s *Server) buildUnsupportedConfigReport() *unsupportedConfigReport {
 	return c
 }
 
-func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
+func (c *unsupportedConfigReport) serve(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Get("format") == "json" {
+		writeJSONValue(w, c)
+		return
+	}
+	w.Header().Set("Content-Type", contentTypeText)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
 	line("fields set in the active configuration, by level of support (class):")
@@ -87,8 +86,8 @@ func (c *unsupportedConfigReport) writeText(w http.ResponseWriter) {
 		line("  %s\t%s", b.KindAndName, b.Reason)
 	}
 	line("\nparts that fail closed: %d", len(c.FailClosedResources))
-	for _, r := range c.FailClosedResources {
-		line("  %s\t%s", r.KindAndName, r.Reason)
+	for _, f := range c.FailClosedResources {
+		line("  %s\t%s", f.KindAndName, f.Reason)
 	}
 	line("\nnotes: %d", len(c.Notes))
 	for _, n := range c.Notes {

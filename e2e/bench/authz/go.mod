@@ -59,5 +59,3 @@ require (
 	google.golang.org/grpc v1.86.0 // indirect
 	istio.io/api v1.32.1 // indirect
 )
-
-tool golang.org/x/perf/cmd/benchstat

@@ -115,11 +115,13 @@ func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 	return &filterstatev3.FilterStateValue{
 		Key: &filterstatev3.FilterStateValue_ObjectKey{ObjectKey: key},
 		Value: &filterstatev3.FilterStateValue_FormatString{FormatString: &corev3.SubstitutionFormatString{
-			Format: &corev3.SubstitutionFormatString_TextFormatSource{
-				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}},
-			},
+			Format: &corev3.SubstitutionFormatString_TextFormatSource{TextFormatSource: inlineString(format)},
 		}},
 	}
+}
+
+func inlineString(s string) *corev3.DataSource {
+	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
 }
 
 // mainInternalListener returns the internal listener that has the filter chains

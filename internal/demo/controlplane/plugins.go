@@ -30,11 +30,8 @@ func (b *xdsBuilder) pluginFilters(s *manifests.Service, phases ...string) (out 
 	})
 	for _, p := range list {
 		if p.URL == "" {
-			out = append(out, b.pluginFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, &luav3.Lua{
-				DefaultSourceCode: &corev3.DataSource{
-					Specifier: &corev3.DataSource_InlineString{InlineString: p.LuaSource},
-				},
-			}))
+			script := &luav3.Lua{DefaultSourceCode: inlineString(p.LuaSource)}
+			out = append(out, b.pluginFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, script))
 			continue
 		}
 		policy := wasmv3.FailurePolicy_FAIL_CLOSED

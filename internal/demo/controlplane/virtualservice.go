@@ -170,7 +170,7 @@ func directResponse(d *networkingv1.HTTPDirectResponse) *routev3.DirectResponseA
 	out := &routev3.DirectResponseAction{Status: d.GetStatus()}
 	switch b := d.GetBody().GetSpecifier().(type) {
 	case *networkingv1.HTTPBody_String_:
-		out.Body = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: b.String_}}
+		out.Body = inlineString(b.String_)
 	case *networkingv1.HTTPBody_Bytes:
 		out.Body = &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b.Bytes}}
 	}

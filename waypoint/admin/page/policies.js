@@ -19,15 +19,15 @@ const maxPolicies = 20, maxTargets = 3;
 const createPolicyRow = (p, targets) => element('tr', 'policy', element('td', 'text', p.policy === 'none' ? '(no policy matched)' : p.policy),
   element('td', 'text', targets), element('td', 'wide', p.action),
   element('td', '', element('span', `badge ${p.result === 'denied' ? 'warn' : 'good'}`, p.result), p.enforcement === 'dry_run' ? ' (dry run)' : ''),
-  element('td', 'n'), element('td', 'n'));
+  element('td', 'n wide'), element('td', 'n'));
 
 /** @param {Rule} rule */
 function createRuleRow(rule) {
   const conditions = element('div', '', ...rule.conditions.map(line => element('code', '', ...breakable(line))));
   if (rule.tcp_only) conditions.append(element('div', 'hint', 'As enforced on TCP ports, without any HTTP conditions.'));
   const text = element('td', 'text', element('div', 'conditions', element('span', 'idle', `rules[${rule.index}]`), conditions));
-  text.colSpan = 4;
-  return element('tr', 'rule', text, element('td', 'wide'), element('td', 'n'));
+  text.colSpan = 3;
+  return element('tr', 'rule', text, element('td', 'wide'), element('td', 'wide'), element('td', 'n'));
 }
 
 /** @param {Targets} targets */
