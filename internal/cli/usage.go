@@ -132,7 +132,7 @@ func flagError(c *cobra.Command, err error) error {
 		if slices.Contains(names, meant) {
 			return fmt.Errorf("%w; did you mean --%s?", err, meant)
 		}
-		similar := slices.DeleteFunc(names, func(name string) bool { return !isTypoOf(unknown.GetSpecifiedName(), name) })
+		similar := slices.DeleteFunc(names, func(s string) bool { return !isTypoOf(unknown.GetSpecifiedName(), s) })
 		if len(similar) > 0 {
 			return fmt.Errorf("%w; did you mean --%s?", err, strings.Join(similar, " or --"))
 		}

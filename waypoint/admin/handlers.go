@@ -101,7 +101,7 @@ func (s *Server) adminHandler() http.Handler {
 		}
 		byPath[p.path] = h
 	}
-	return requireLocalClient(http.NewCrossOriginProtection().Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	dispatch := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := normalizeSlashes(r.URL.Path)
 		h := byPath[path]
 		if h == nil && strings.HasPrefix(path+"/", pprofPrefix) {
@@ -117,7 +117,8 @@ func (s *Server) adminHandler() http.Handler {
 		default:
 			h.ServeHTTP(w, r)
 		}
-	})))
+	})
+	return requireLocalClient(http.NewCrossOriginProtection().Handler(dispatch))
 }
 
 // normalizeSlashes collapses repeated slashes in path and removes a trailing

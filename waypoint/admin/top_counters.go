@@ -16,7 +16,9 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 	t.Decisions = sum(t.Decisions, other.Decisions)
 	for i, list := range t.failureLists() {
 		*list = sum(*list, *other.failureLists()[i])
-		slices.SortStableFunc(*list, func(a, b diagnosis.FailureCount) int { return b.LastFailureAt.Compare(a.LastFailureAt) })
+		slices.SortStableFunc(*list, func(a, b diagnosis.FailureCount) int {
+			return b.LastFailureAt.Compare(a.LastFailureAt)
+		})
 	}
 	return &t
 }
@@ -79,7 +81,9 @@ func sum[T any](lists ...[]T) []T {
 		switch old := any(&all[at]).(type) {
 		case *metrics.RouteCounts:
 			old.Durations = sum(old.Durations, any(&entry).(*metrics.RouteCounts).Durations)
-			slices.SortFunc(old.Durations, func(a, b metrics.DurationCount) int { return cmp.Compare(a.Micros, b.Micros) })
+			slices.SortFunc(old.Durations, func(a, b metrics.DurationCount) int {
+				return cmp.Compare(a.Micros, b.Micros)
+			})
 			continue
 		case *diagnosis.FailureCount:
 			if old.LastFailureAt.After(any(&entry).(*diagnosis.FailureCount).LastFailureAt) {

@@ -99,7 +99,13 @@ func NewIntervalStats(from, to *admin.TopResponse) IntervalStats {
 	total := to.Plus(&admin.TopResponse{})
 	window := total.Minus(from)
 	for _, c := range window.RouteCounts {
-		r := RouteStats{RouteKey: c.RouteKey, Requests: c.Requests, Errors: c.Errors, DeniedRequests: c.Denied, Retries: c.Retries}
+		r := RouteStats{
+			RouteKey:       c.RouteKey,
+			Requests:       c.Requests,
+			Errors:         c.Errors,
+			DeniedRequests: c.Denied,
+			Retries:        c.Retries,
+		}
 		if r.Requests == 0 {
 			continue
 		}

@@ -184,7 +184,8 @@ func (b *xdsBuilder) internalSocket(passthrough []string) *corev3.TransportSocke
 }
 
 func (b *xdsBuilder) transportSocket(name string, config proto.Message) *corev3.TransportSocket {
-	return &corev3.TransportSocket{Name: name, ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(config)}}
+	typed := &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(config)}
+	return &corev3.TransportSocket{Name: name, ConfigType: typed}
 }
 
 func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_ {
