@@ -148,14 +148,14 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
 		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictor.EvictedTunnels.Load,
-			"Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is not reading are reset first."),
+			"Tunnels reset and idle connections closed to free memory. Tunnels whose client is not reading are reset first."),
 		promfunc.Counter("hbone_streams_overload_total", t.RejectedTunnels.Load,
 			"Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
 		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit,
 			"Memory budget for receive windows and queued data."),
 		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.RecvWindowGrowthBytes,
-			"Total growth of receive windows beyond their initial size."),
+			"Total growth of the receive windows of streams and sockets beyond their initial size."),
 		promfunc.Gauge("window_queued_bytes", func() int64 {
 			return s.h2Options.Budget.QueuedBytes() + s.h2Options.Budget.HeldBytes()
 		}, "Bytes received but not yet read."),
@@ -236,6 +236,26 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 				// MaxInt64 means no limit.
 				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 {
 					emit(float64(limit))
+				}
+			},
+		},
+		{
+			Name: "memory_pressure_ratio",
+			Type: gaugeMetricType,
+			Help: "Memory in use, including socket buffers, divided by the amount at which the proxy rejects requests.",
+			Collect: func(emit promfunc.EmitFunc) {
+				if ratio, ok := s.memoryMonitor.Pressure(); ok {
+					emit(ratio)
+				}
+			},
+		},
+		{
+			Name: "socket_memory_bytes",
+			Type: gaugeMetricType,
+			Help: "Socket buffers that cgroup v2 charges to the container.",
+			Collect: func(emit promfunc.EmitFunc) {
+				if n, ok := s.cfg.Cgroup.SocketBytes(); ok {
+					emit(float64(n))
 				}
 			},
 		},

@@ -22,12 +22,12 @@ import (
 // These constants define the concurrent load of
 // TestMixedLoadStaysWithinMemoryLimit.
 const (
-	smallMemoryLimit = "64MiB" // GOMEMLIMIT
+	// smallMemoryLimit is the GOMEMLIMIT. The load needs about 55 MiB of live
+	// memory, so the proxy would shed some of it at 64 MiB.
+	smallMemoryLimit = "96MiB"
 	// maxAnonymousMemoryBytes is the maximum anonymous memory, in bytes, that
-	// the proxy may use at any time. It is smallMemoryLimit plus 16 MiB for
-	// memory that Go does not count (the binary's variables, threads) or cannot
-	// reclaim immediately. It excludes the read-only pages of the binary, which
-	// are file-backed and which the kernel can evict.
+	// the proxy may use at any time. It excludes the read-only pages of the
+	// binary, which are file-backed and which the kernel can evict.
 	maxAnonymousMemoryBytes = 80 << 20
 
 	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
@@ -36,7 +36,7 @@ const (
 	partialRequestCount               = 1000
 )
 
-// TestMixedLoadStaysWithinMemoryLimit runs a proxy with 64 MiB that
+// TestMixedLoadStaysWithinMemoryLimit runs a proxy with 96 MiB that
 // concurrently holds 9,900 idle tunnels, carries 24 bodies of 150 MB, serves
 // slow readers and writers both downstream and upstream, and waits on a
 // thousand incomplete requests. It verifies that small requests succeed

@@ -6,12 +6,9 @@ import (
 	"math"
 	"runtime/debug"
 	"time"
-)
 
-// gcMemoryLimitFraction is the fraction of the container's memory limit that
-// becomes the garbage collector's limit, as in pilot-agent. The rest is left
-// for the kernel, whose socket buffers count against the same container limit.
-const gcMemoryLimitFraction = 0.9
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
+)
 
 // memoryPollInterval is how often the container's memory limit is read again,
 // because Kubernetes can resize a pod in place.
@@ -54,7 +51,7 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 // computeGoMemoryLimit returns the garbage collector's memory limit for a
 // container whose memory limit is containerBytes.
 func (m *containerMemoryLimitTracker) computeGoMemoryLimit(containerBytes uint64) int64 {
-	limit := int64(float64(min(containerBytes, math.MaxInt64)) * gcMemoryLimitFraction)
+	limit := int64(float64(min(containerBytes, math.MaxInt64)) * memory.ContainerFraction)
 	if m.envGoMemLimit > 0 {
 		return min(limit, m.envGoMemLimit)
 	}

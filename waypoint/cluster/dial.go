@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -26,9 +27,14 @@ const fallbackDelay = 300 * time.Millisecond
 // A forbiddenError is a rejection by the [DialPolicy].
 type forbiddenError struct{ error }
 
+// A keepAliveConn is a TCP connection.
+type keepAliveConn interface {
+	SetKeepAliveConfig(net.KeepAliveConfig) error
+}
+
 // dialTCP opens a TCP connection to hop.Dial. An address that was resolved from
 // a client-chosen host name must be allowed by the [DialPolicy].
-func (m *Manager) dialTCP(ctx context.Context, hop *compiled.Hop, keepalive *net.KeepAliveConfig) (net.Conn, error) {
+func (m *Manager) dialTCP(ctx context.Context, hop *compiled.Hop, p dialParams) (c net.Conn, err error) {
 	if hop.ClientChosen {
 		to, err := netip.ParseAddrPort(hop.Dial)
 		if err == nil {
@@ -38,11 +44,17 @@ func (m *Manager) dialTCP(ctx context.Context, hop *compiled.Hop, keepalive *net
 			return nil, forbiddenError{err}
 		}
 	}
-	c, err := m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
-	if tcp, ok := c.(*net.TCPConn); ok {
+	// An HTTP/2 connection always drains its socket. Any other is read only as
+	// fast as the client accepts the data.
+	if p.carriesTunnels || p.alpnProtocol == "h2" {
+		c, err = m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
+	} else {
+		c, err = hbone.DialWithSmallBuffers(ctx, m.opts.Dialer, hop.Dial, m.opts.HTTP2Options.Budget)
+	}
+	if tcp, ok := c.(keepAliveConn); ok {
 		// The compiler has checked the values. The call can still fail if the
 		// peer has already reset the connection, which the first read reports.
-		_ = tcp.SetKeepAliveConfig(*cmp.Or(keepalive, &defaultKeepalive))
+		_ = tcp.SetKeepAliveConfig(*cmp.Or(p.keepalive, &defaultKeepalive))
 	}
 	return c, err
 }

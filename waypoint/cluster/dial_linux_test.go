@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"net"
+	"syscall"
 	"testing"
 	"time"
 
@@ -17,7 +18,7 @@ import (
 // of c.
 func keepaliveOptions(t *testing.T, c net.Conn) (out [4]int) {
 	t.Helper()
-	testutil.NoError(t, testutil.Must(c.(*net.TCPConn).SyscallConn()).Control(func(fd uintptr) {
+	testutil.NoError(t, testutil.Must(c.(syscall.Conn).SyscallConn()).Control(func(fd uintptr) {
 		out[0] = testutil.Must(unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_KEEPALIVE))
 		for i, option := range []int{unix.TCP_KEEPIDLE, unix.TCP_KEEPINTVL, unix.TCP_KEEPCNT} {
 			out[i+1] = testutil.Must(unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, option))

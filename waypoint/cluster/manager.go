@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // Options holds the dependencies and settings of a [Manager].
@@ -31,9 +32,7 @@ type Options struct {
 	// the current certificates and roots are used.
 	ClientTLS func(*compiled.ClientTLS, identity.ConnOptions) (*tls.Config, error)
 	// Dialer opens TCP connections. If it is nil, a net.Dialer is used.
-	Dialer interface {
-		DialContext(ctx context.Context, network, address string) (net.Conn, error)
-	}
+	Dialer hbone.Dialer
 	// Resolver resolves the names of DNS clusters. If it is nil, names are
 	// resolved as by net.DefaultResolver.
 	Resolver Resolver

@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -23,7 +22,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
@@ -200,7 +198,7 @@ func (sr *testScriptRunner) startProxy() {
 		},
 	}
 	if sr.memoryExhausted {
-		sr.proxy.Admission = newOutOfMemoryLimiter(&sr.proxy.Stats.Active)
+		sr.proxy.Admit = func(int64, netip.AddrPort) bool { return false }
 	}
 	if slices.Contains(sr.responseHeadersToPrint, "telemetry") {
 		sr.enableTelemetryObservers()
@@ -500,19 +498,4 @@ func (sr *testScriptRunner) close() {
 	for _, e := range sr.usedExchanges {
 		checkExchangeCleared(sr.t, e)
 	}
-}
-
-// newOutOfMemoryLimiter returns a load shedding check that rejects every
-// request, as if the proxy were out of memory. The check keeps rejecting
-// requests only until the test's simulated clock advances.
-func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
-	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
-	defer debug.SetMemoryLimit(limit)
-	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
-	var other atomic.Int64
-	first := m.NewAdmissionLimiter(1, &other)
-	// This call triggers the garbage collection, so that the next call does
-	// not.
-	first.Admit(other.Add(1), 1, netip.AddrPort{})
-	return m.NewAdmissionLimiter(1, inFlight)
 }

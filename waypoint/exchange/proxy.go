@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"log/slog"
+	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -49,9 +50,9 @@ type Proxy struct {
 	// MemoryBudget limits the total memory of large headers, of bodies buffered
 	// for filters and of unread received data. If it is nil, there is no limit.
 	MemoryBudget *h2.MemoryBudget
-	// Admission decides whether there is enough memory for another request. If
-	// it is nil, all requests are admitted.
-	Admission *memory.AdmissionLimiter
+	// Admit reports whether there is enough memory for another request of a
+	// client that has ofClient in flight. If it is nil, all are admitted.
+	Admit func(ofClient int64, from netip.AddrPort) bool
 	// RetryBudget limits the memory of bodies that are kept for retries. If it
 	// is nil, there is no limit.
 	RetryBudget *memory.RetryBudget

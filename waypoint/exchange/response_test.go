@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -143,6 +144,7 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 		requestState: requestState{hcm: &compiled.HTTPManager{}, downstream: &slowClientStream{}},
 	},
 		&fakeUnbufferedUpstreamStream{remainingBytes: size}
+	e.fwd.proxy = &Proxy{}
 	e.copyResponseBody(up)
 	if e.phase != phaseComplete {
 		t.Errorf("phase = %v, want %v", e.phase, phaseComplete)
@@ -152,5 +154,24 @@ func TestLargeSocketResponseUsesLargeReads(t *testing.T) {
 	}
 	if up.readCount > size/maxFilterChunkBytes+1 {
 		t.Errorf("reads = %d, want at most %d", up.readCount, size/maxFilterChunkBytes+1)
+	}
+}
+
+func TestLargeChunkIsBorrowed(t *testing.T) {
+	proxy := &Proxy{MemoryBudget: h2.NewBudget(4 * message.LargeChunkSize)} // enough for one
+	var first, second chunkLoan
+	for i, step := range []struct {
+		loan       *chunkLoan
+		size, want int
+	}{
+		{&first, message.LargeChunkSize, message.LargeChunkSize},
+		{&first, message.LargeChunkSize, message.LargeChunkSize},
+		{&second, message.LargeChunkSize, message.MediumChunkSize},
+		{&first, 0, 0},
+		{&second, message.LargeChunkSize, message.LargeChunkSize},
+	} {
+		if got := step.loan.resize(proxy, step.size); got != step.want {
+			t.Errorf("step %d: resize(%d) = %d, want %d", i, step.size, got, step.want)
+		}
 	}
 }

@@ -5,15 +5,12 @@ import (
 	"crypto/tls"
 	"net"
 	"net/netip"
-	"runtime/debug"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -225,24 +222,10 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.Admission = newOutOfMemoryLimiter(&m.env.Stats.ActiveSessions)
+			m.env.Admit = func(int64, netip.AddrPort) bool { return false }
 			m.setFilters(newFixedDecisionPolicy("all", allowed))
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, log)
 		})
 	}
-}
-
-// newOutOfMemoryLimiter returns a [memory.AdmissionLimiter] that rejects every
-// session for lack of memory, as long as the simulated clock does not advance.
-func newOutOfMemoryLimiter(inFlight *atomic.Int64) *memory.AdmissionLimiter {
-	limit := debug.SetMemoryLimit(-1) // NewMonitor changes the process limit
-	defer debug.SetMemoryLimit(limit)
-	m := memory.NewMonitor(memory.Options{LimitBytes: 64 << 10})
-	var other atomic.Int64
-	first := m.NewAdmissionLimiter(1, &other)
-	// This call triggers the garbage collection, so that the next call does
-	// not.
-	first.Admit(other.Add(1), 1, netip.AddrPort{})
-	return m.NewAdmissionLimiter(1, inFlight)
 }

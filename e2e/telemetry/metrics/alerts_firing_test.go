@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
-	"runtime/debug"
 	"strings"
 	"syscall"
 	"testing"
@@ -169,12 +168,11 @@ extensionProviders:
 		}
 		return nil
 	})
-	// Four waypoints and an istiod need far more than this limit. A fraction of
-	// the current heap would not work, because most of the heap may be garbage
-	// that the limit causes to be collected.
-	was := debug.SetMemoryLimit(1 << 20)
+	// Four waypoints and an istiod need far more than this limit. The tests of
+	// e2e/memory check the alert with a real overload.
+	pods["without-port"].SetMemoryLimit(16 << 20)
 	after := scrapeAllPods(t, pods)
-	debug.SetMemoryLimit(was)
+	pods["without-port"].SetMemoryLimit(1 << 50)
 
 	for alert, firing := range evaluateAlerts(t, before, after) {
 		if !firing {

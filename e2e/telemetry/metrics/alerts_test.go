@@ -20,7 +20,7 @@ import (
 // absent.
 var metricsAbsentWhenHealthy = map[string]string{
 	"waypoint_config_behind_seconds": "one for each part that is behind",
-	"waypoint_memory_limit_bytes":    "the test's process has no memory limit",
+	"waypoint_memory_pressure_ratio": "the test's process has no memory limit",
 }
 
 // expectedFiringAlerts lists the Prometheus alerts that the test's traffic

@@ -2,6 +2,7 @@ package memory
 
 import (
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,6 +43,8 @@ type Conn struct {
 		// ShedStream resets one busy tunnel, preferring a stalled one. It
 		// returns false if no tunnel is busy.
 		ShedStream() bool
+		// Close closes the connection and its tunnels.
+		Close(error)
 	}
 }
 
@@ -90,7 +93,7 @@ func (e *Evictor) isLightClient(n int64) bool {
 	return false
 }
 
-// recountInterval is the minimum time between two counts of each client's
+// recountInterval is the usual time between two counts of each client's
 // non-idle tunnels, which load shedding uses to choose a tunnel to reset. A
 // tunnel whose client has read nothing between two counts is considered
 // stalled.
@@ -219,26 +222,60 @@ func (e *Evictor) evictFor(requesterAddr netip.AddrPort, wait bool) bool {
 	}
 }
 
-// shedTunnels resets tunnels that carry about n requests and sessions, to free
-// memory. Each time, it picks the client that currently has the most work in
-// flight. It spares light clients, even while the requests of a heavy client
-// whose tunnels are gone are still ending.
-func (e *Evictor) shedTunnels(n int64) {
+// shed resets the tunnels that carry the given fraction of all work, but keeps
+// at least the amount keep. It reports whether it has reset any.
+//
+// Each time, it picks the client that currently has the most work in flight. It
+// spares light clients, even while the requests of a heavy client whose tunnels
+// are gone are still ending.
+func (e *Evictor) shed(fraction float64, keep int) (done bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if time.Since(e.lastTunnelCountTime) > recountInterval {
+	// An older count would miss a burst.
+	if time.Since(e.lastTunnelCountTime) > recountInterval/10 {
 		e.recountTunnelsLocked()
 	}
-	for n > 0 {
+	total := 0
+	for _, c := range e.loadByClient {
+		total += c.load()
+	}
+	for n := min(int(fraction*float64(total))+1, total-keep); n > 0; {
 		busiest, victim := e.busiestClientLocked()
 		if busiest == nil || e.isLightClient(int64(busiest.load())) {
-			return
+			break
 		}
-		perTunnel := int64(busiest.load() / busiest.busyTunnelCount)
+		perTunnel := busiest.load() / busiest.busyTunnelCount
 		if e.evictTunnelLocked(victim) {
 			n -= perTunnel
+			done = true
 		}
 	}
+	return done
+}
+
+// closeIdle closes up to the given fraction of all connections, if they have no
+// busy tunnel, but keeps at least the number keep. It starts with the clients
+// that have the most connections, and reports whether it has closed any.
+func (e *Evictor) closeIdle(fraction float64, keep int) (done bool) {
+	conns := e.listConnections()
+	counts := map[string]int{}
+	for _, c := range conns {
+		counts[c.ClientIdentity]++
+	}
+	slices.SortFunc(conns, func(a, b Conn) int { return counts[b.ClientIdentity] - counts[a.ClientIdentity] })
+	n := min(int(fraction*float64(len(conns)))+1, len(conns)-keep)
+	for _, c := range conns {
+		if n <= 0 {
+			break
+		}
+		if busy, _ := c.TunnelShedder.CountStreamsForLoadShedding(); busy == 0 {
+			c.TunnelShedder.Close(nil)
+			e.EvictedTunnels.Add(1)
+			n--
+			done = true
+		}
+	}
+	return done
 }
 
 // busiestClientLocked returns the client with the most work in flight. It also

@@ -1,138 +1,255 @@
 package memory
 
 import (
-	"math"
+	"math/rand/v2"
 	"net/netip"
 	"runtime"
-	"runtime/debug"
+	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
-// fakeTunnels simulates a connection with this number of busy tunnels.
-type fakeTunnels int
+const mib = 1 << 20
 
-func (t *fakeTunnels) CountStreamsForLoadShedding() (all, stalled int) { return int(*t), 0 }
-func (t *fakeTunnels) ShedStream() bool {
-	*t--
-	return *t >= 0
+var heavyAddr, lightAddr = netip.MustParseAddrPort("10.0.0.1:1234"), netip.MustParseAddrPort("10.0.0.2:1234")
+
+// A process simulates the memory of a proxy with one heavy client, each of whose
+// requests has a tunnel.
+type process struct {
+	*Monitor
+	heavy *atomic.Int64
+
+	mu       sync.Mutex
+	config   int64 // heap that is always live
+	heap     int64 // of one request
+	sockets  int64 // of one request
+	live     int64 // at the last collection
+	cycles   int64
+	measured int
 }
 
-var testClientAddr = netip.MustParseAddrPort("10.0.0.1:1234")
+// newProcess returns a process whose limit, without the reserve, is the given
+// one. It must be called in a synctest bubble.
+func newProcess(t *testing.T, limit, config int64) *process {
+	p := &process{config: config, live: config, heap: 20 << 10}
+	e := NewEvictor(func() []Conn { return []Conn{{ClientIdentity: "heavy", RemoteAddr: heavyAddr, TunnelShedder: p}} })
+	p.heavy = e.InFlight("heavy")
+	if limit > 0 {
+		limit += reserveBytes
+	}
+	p.Monitor = NewMonitor(Options{LimitBytes: limit, InFlight: p.heavy.Load, Budget: h2.NewBudget(limit / 4), Evictor: e})
+	p.setMemoryLimit = func(int64) int64 { return 0 }
+	p.read = func() usage {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.measured++
+		n := p.heavy.Load()
+		return usage{live: p.live, allocated: max(p.config+n*p.heap-p.live, 0), kernel: n * p.sockets, gcCycle: p.cycles}
+	}
+	p.collect = func() {
+		time.Sleep(20 * time.Millisecond)
+		p.set(func() {
+			p.live = p.config + p.heavy.Load()*p.heap
+			p.cycles++
+		})
+	}
+	p.measure()
+	t.Cleanup(func() {
+		p.Monitor.Close()
+		time.Sleep(time.Second) // collections end
+	})
+	return p
+}
 
-// TestAdmissionFollowsMemoryLimit verifies when the Monitor admits a new
-// request. A minimum number of requests is always admitted. More are admitted
-// while they fit, even in a burst and if they use far less than their maximum.
-func TestAdmissionFollowsMemoryLimit(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	const limit, size = 512 << 20, 16 << 10
-	runtime.GC()
-	r := NewMonitor(Options{LimitBytes: limit})
-	r.forcedGCRunning = true // disable forced collections
-	var inFlight atomic.Int64
-	l := r.NewAdmissionLimiter(3*size, &inFlight)
-	begin := func() (n int64) {
-		inFlight.Store(0)
-		var requests [][]byte
-		for ; l.Admit(inFlight.Add(1), 1, testClientAddr); n++ {
-			if n > 4*limit/size {
-				t.Fatalf("admitted %v requests, want a rejection within the memory limit", n)
-			}
-			requests = append(requests, make([]byte, size))
-			if n%1000 == 0 {
-				runtime.GC()
-			}
+func (p *process) set(change func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	change()
+}
+
+func (p *process) CountStreamsForLoadShedding() (all, stalled int) { return int(p.heavy.Load()), 0 }
+func (p *process) ShedStream() bool                                { return p.heavy.Add(-1) >= 0 }
+func (p *process) Close(error)                                     {}
+
+// request starts n requests, one every 100 µs, and returns how many were admitted.
+func (p *process) request(n int) (admitted int) {
+	for range n {
+		time.Sleep(100 * time.Microsecond)
+		if p.Admit(p.heavy.Add(1), heavyAddr) {
+			admitted++
+		} else {
+			p.heavy.Add(-1)
 		}
-		runtime.KeepAlive(requests)
-		return n
 	}
-	if percent := begin() * size * 100 / limit; percent < 50 || percent > 72 {
-		t.Errorf("an empty process admitted requests that use %d%% of its memory, want 50%% to 72%%", percent)
-	}
-	held := make([]byte, limit) // stands in for configuration
-	inFlight.Store(0)
-	runtime.GC()
-	r.SetLimit(limit)
-	if n := begin(); n != limit/bytesPerGuaranteedRequest {
-		t.Errorf("admitted %d requests without free memory, want %d", n, limit/bytesPerGuaranteedRequest)
-	}
-	r.SetLimit(2 * limit) // simulate resizing the pod
-	if n := begin(); n < 2*limit/bytesPerGuaranteedRequest {
-		t.Errorf("admitted %d requests after memory was freed, want at least %v", n, 2*limit/bytesPerGuaranteedRequest)
-	}
-	runtime.KeepAlive(held)
+	return admitted
 }
 
-// TestNoLimitAdmitsAllWork verifies that without a memory limit all work is
-// admitted, and that the total is still reported to OnLoadChange.
+func (p *process) percentUsed() (percent int64) {
+	p.set(func() { percent = 100 * (p.config + p.heavy.Load()*(p.heap+p.sockets)) / p.share(1) })
+	return percent
+}
+
+func (p *process) resets() uint64 { return p.opts.Evictor.EvictedTunnels.Load() }
+
+func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 256*mib, 16*mib)
+		if n := p.request(8000); n != 8000 {
+			t.Errorf("admitted %d of 8,000 requests that need 67%% of the memory, want all", n)
+		}
+		p.request(8000)
+		if got := p.percentUsed(); got < 70 || got > 72 {
+			t.Errorf("admitted requests up to %d%% of the memory, want 72%%", got)
+		}
+		if !p.Admit(1, lightAddr) {
+			t.Error("a light client was rejected")
+		}
+		if p.resets() != 0 {
+			t.Errorf("%d tunnels were reset, want none", p.resets())
+		}
+
+		p.heavy.Store(0)
+		time.Sleep(time.Second)
+		if n := p.request(8000); n != 8000 {
+			t.Errorf("admitted %d of 8,000 requests after the burst had ended, want all", n)
+		}
+	})
+}
+
+// TestMemoryStaysBelowLimit lets the sockets of admitted requests fill at random
+// speeds, without any further request or collection to prompt a measurement.
+func TestMemoryStaysBelowLimit(t *testing.T) {
+	for seed := range uint64(testutil.Scaled(200)) {
+		synctest.Test(t, func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			limit := int64(57*mib) << r.IntN(3)
+			p := newProcess(t, limit, limit*r.Int64N(60)/100)
+			admitted := int64(p.request(1 + r.IntN(3000)))
+			fits := p.config+admitted*(p.heap+200<<10) < p.share(shedFraction)
+			perMillisecond := max(r.Int64N(mib/2)/admitted, 100) // up to 500 MB/s in total
+			for p.sockets < 200<<10 {
+				p.set(func() { p.sockets = min(p.sockets+perMillisecond, 200<<10) })
+				time.Sleep(time.Millisecond)
+				if p.percentUsed() >= 84 { // the runtime's limit
+					go func() {
+						p.collect()
+						p.measure()
+					}()
+				}
+				if got := p.percentUsed(); got > 100 {
+					t.Fatalf("seed %d: %d%% of the memory is in use", seed, got)
+				}
+			}
+			time.Sleep(time.Second)
+			if got := p.percentUsed(); got > 76 || (!fits && got < 55) {
+				t.Errorf("seed %d: %d%% of the memory stays in use, want 55%% to 76%%", seed, got)
+			}
+			if fits && p.resets() > 0 {
+				t.Errorf("seed %d: %d tunnels were reset although all fit", seed, p.resets())
+			}
+		})
+	}
+}
+
+func TestProxyWithHugeConfigurationStillServes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 1000*mib, 800*mib)
+		if n := p.request(2000); n != 503 {
+			t.Errorf("admitted %d requests, want 503", n)
+		}
+		time.Sleep(time.Minute)
+		if p.resets() != 0 {
+			t.Errorf("%d tunnels were reset, want none", p.resets())
+		}
+		if p.opts.Budget.ReserveWindowGrowth(1) {
+			t.Error("a window may grow, want no growth")
+		}
+
+		p.SetLimit(2000 * mib)
+		if n := p.request(2000); n != 2000 {
+			t.Errorf("admitted %d requests after the pod was resized, want 2,000", n)
+		}
+		if !p.opts.Budget.ReserveWindowGrowth(1) {
+			t.Error("no window may grow after the pod was resized")
+		}
+		if got, _ := p.Pressure(); got < 0.55 || got > 0.6 {
+			t.Errorf("Pressure() = %.2f, want about 800 MiB of 1,440", got)
+		}
+	})
+}
+
+func TestLightLoadIsNotPolled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 921*mib, 20*mib)
+		for _, tc := range []struct {
+			work   int
+			polled bool
+		}{{0, false}, {2000, false}, {5000, true}, {0, false}} {
+			p.heavy.Store(0)
+			p.request(tc.work)
+			time.Sleep(time.Second)
+			p.set(func() { p.measured = 0 })
+			time.Sleep(time.Minute)
+			p.set(func() {
+				if (p.measured > 0) != tc.polled {
+					t.Errorf("with %d requests in flight, memory was measured %d times in a minute", tc.work, p.measured)
+				}
+			})
+		}
+	})
+}
+
 func TestNoLimitAdmitsAllWork(t *testing.T) {
-	var reported []int64
-	r := NewMonitor(Options{OnLoadChange: func(work int64) (int64, bool) {
-		reported = append(reported, work)
-		if work <= 10 {
-			return 10, true
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 0, 1<<40)
+		if n := p.request(100); n != 100 {
+			t.Errorf("admitted %d of 100 requests", n)
 		}
-		return math.MaxInt64, false
-	}})
-	var requests, sessions atomic.Int64
-	a, b := r.NewAdmissionLimiter(1, &requests), r.NewAdmissionLimiter(1, &sessions)
-	sessions.Store(5)
-	if !b.Admit(5, 1, testClientAddr) {
-		t.Error("Admit() without a limit = false, want true")
-	}
-	for range 20 {
-		if !a.Admit(requests.Add(1), 1, testClientAddr) {
-			t.Fatal("Admit() without a limit = false, want true")
+		if _, ok := p.Pressure(); ok {
+			t.Error("Pressure() reports a value, want none")
 		}
-	}
-	// The monitor's timer calls OnLoadChange again with this lock held.
-	r.mu.Lock()
-	if len(reported) != 3 || reported[2] != 16 {
-		t.Errorf("reported values = %v, want three, ending with 16", reported)
-	}
-	r.mu.Unlock()
-	var none *AdmissionLimiter
-	if !none.Admit(1<<40, 1, testClientAddr) {
-		t.Error("a limiter without a limit rejected a request, want it admitted")
-	}
+	})
 }
 
-// TestGCLimitRisesWithLiveMemory verifies that a small excess does not let
-// garbage fill the whole memory limit.
-func TestGCLimitRisesWithLiveMemory(t *testing.T) {
-	const mib = 1 << 20
-	for _, tc := range []struct{ live, want int64 }{{10, 84}, {72, 84}, {75, 87}, {95, 100}} {
-		m := NewMonitor(Options{LimitBytes: 100 * mib})
-		if got := m.gcLimit(tc.live*mib) / mib; got != tc.want {
-			t.Errorf("gcLimit(%d MiB) = %d MiB, want %d MiB", tc.live, got, tc.want)
+func TestGCLimit(t *testing.T) {
+	m := NewMonitor(Options{LimitBytes: 100*mib + reserveBytes, Budget: h2.NewBudget(mib)})
+	defer m.Close()
+	for _, tc := range []struct {
+		live, kernel int64
+		canShed      bool
+		want         int64
+	}{
+		{10, 0, false, 84},
+		{72, 0, false, 84},
+		{75, 0, false, 87},
+		{95, 0, false, 106},
+		{80, 0, true, 84},
+		{40, 30, true, 54},
+		{10, 80, true, 26},
+	} {
+		if got := m.gcLimit(usage{live: tc.live * mib, kernel: tc.kernel * mib}, tc.canShed) / mib; got < tc.want-1 || got > tc.want {
+			t.Errorf("gcLimit(%+v) = %d MiB, want %d", tc, got, tc.want)
 		}
 	}
 }
 
-// TestBurstDoesNotRaiseLimit verifies that requests that are about to be
-// rejected do not make room for others, and that the Monitor recovers.
-func TestBurstDoesNotRaiseLimit(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	const limit = 64 << 20
-	const guaranteed = limit / bytesPerGuaranteedRequest
-	held := make([]byte, limit)
-	runtime.GC()
-	m := NewMonitor(Options{LimitBytes: limit})
-	m.forcedGCRunning = true // disable forced collections
-	var inFlight atomic.Int64
-	l := m.NewAdmissionLimiter(32<<10, &inFlight)
-
-	inFlight.Store(2 * guaranteed)
-	m.SetLimit(limit) // measures during the burst
-	inFlight.Store(guaranteed)
-	n := inFlight.Add(1)
-	if admitted := l.Admit(n, 1, testClientAddr); admitted || !m.overloaded.Load() {
-		t.Errorf("without free memory: Admit(), overloaded = %t, %t, want false, true", admitted, m.overloaded.Load())
+func TestMonitorMeasuresAfterEachCollection(t *testing.T) {
+	m := NewMonitor(Options{LimitBytes: 1 << 40, InFlight: func() int64 { return 0 }, Budget: h2.NewBudget(mib)})
+	defer m.Close()
+	m.setMemoryLimit = func(int64) int64 { return 0 }
+	var measured atomic.Int64
+	m.read = func() usage {
+		measured.Add(1)
+		return usage{}
 	}
-
-	m.SetLimit(16 * limit)
-	if admitted := l.Admit(n, 1, testClientAddr); !admitted || m.overloaded.Load() {
-		t.Errorf("with free memory: Admit(), overloaded = %t, %t, want true, false", admitted, m.overloaded.Load())
-	}
-	runtime.KeepAlive(held)
+	m.Start()
+	testutil.WaitFor(t, "three measurements", func() bool {
+		runtime.GC()
+		return measured.Load() >= 3
+	})
 }

@@ -2,11 +2,6 @@ package memory
 
 import "sync"
 
-// retryMemoryFraction is the fraction of the memory limit up to which request
-// bodies are kept for retries. It is below maxLiveMemoryFraction, so that these
-// bodies alone never cause a tunnel to be reset.
-const retryMemoryFraction = 2.0 / 3
-
 // A RetryBudget limits the memory of request bodies that are kept only in case
 // of a retry. A client may hold as much as remains free, so it always leaves
 // the others as much as it uses.

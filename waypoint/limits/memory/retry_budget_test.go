@@ -1,9 +1,8 @@
 package memory
 
 import (
-	"runtime"
-	"runtime/debug"
 	"testing"
+	"testing/synctest"
 )
 
 // reserveAll reserves blocks of size bytes until b has no more for client, and
@@ -34,25 +33,22 @@ func TestRetryBudgetLeavesRoomForOtherClients(t *testing.T) {
 }
 
 func TestRetryBudgetFollowsFreeMemory(t *testing.T) {
-	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	const mib, limit = 1 << 20, 600 << 20
-	m := NewMonitor(Options{LimitBytes: limit})
-	check := func(when string, least, most int64) {
-		t.Helper()
-		runtime.GC()
-		m.SetLimit(limit)
-		got := reserveAll(m.RetryBudget(), "new", mib)
-		m.RetryBudget().Release("new", got)
-		if got < least*mib || got > most*mib {
-			t.Errorf("%s, a client reserved %d MiB, want %d to %d", when, got/mib, least, most)
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 600*mib, 0)
+		check := func(when string, heap, want int64) {
+			t.Helper()
+			p.config = heap * mib
+			p.collect()
+			p.measure()
+			got := reserveAll(p.RetryBudget(), "new", mib)
+			p.RetryBudget().Release("new", got)
+			if got != want*mib {
+				t.Errorf("%s, a client reserved %d MiB, want %d", when, got/mib, want)
+			}
 		}
-	}
-	check("in an empty process", 170, 200)
-	bodies := make([]byte, 100*mib)
-	m.RetryBudget().TryReserve("other", 100*mib)
-	check("with 100 MiB of other bodies", 120, 150)
-	config := make([]byte, 300*mib)
-	check("at two thirds of the limit", 0, 0)
-	runtime.KeepAlive(bodies)
-	runtime.KeepAlive(config)
+		check("in an empty process", 0, 200)
+		p.RetryBudget().TryReserve("other", 100*mib)
+		check("with 100 MiB of other bodies", 100, 150)
+		check("at two thirds of the limit", 400, 0)
+	})
 }

@@ -6,46 +6,50 @@ import (
 	"sync/atomic"
 )
 
-// A MemoryBudget is a memory limit for received data, shared by all connections
-// of a process. It stops peers from exhausting memory by sending data faster
-// than the proxy reads it. It is safe for concurrent use.
+// A MemoryBudget limits the buffers of all connections of a process. Each
+// stream and connection has a small minimum, and borrows the rest from the
+// budget. A transfer that cannot borrow only slows down.
 //
-// A MemoryBudget tracks three amounts separately:
+// These amounts are counted separately, so that they cannot crowd each other
+// out:
 //
-//   - Window growth is the number of bytes by which HTTP/2 receive windows
-//     exceed their initial size. Windows grow only while the total is below
-//     half the limit.
+//   - Growth is the number of bytes by which receive windows exceed their
+//     initial size. It may reach half the limit.
+//   - Large output buffers may use a quarter of the limit.
 //   - Queued bytes have been received but not yet read. Above half the limit,
 //     receivers withhold WINDOW_UPDATE frames so that windows shrink. Above the
 //     full limit, new streams are reset with REFUSED_STREAM, which clients can
 //     retry.
 //   - Held bytes have been read but are still kept in memory, such as large
-//     headers or a body that a filter inspects. They may use up to half the
-//     limit. Because they are counted separately, large uploads and large
-//     headers cannot crowd each other out.
+//     headers or a body that a filter inspects. They may use half the limit.
 //
-// As a result, the total of queued bytes is at most
-//
-//	limit/2 + streams × InitialWindow
-//
-// The second term matters only if clients fill the window of every stream.
-// Actual memory use can be slightly more than twice this total, because buffers
-// may be only half full.
+// A MemoryBudget is safe for concurrent use. Connections treat a nil
+// *MemoryBudget as unlimited.
 type MemoryBudget struct {
-	limit         atomic.Int64
-	grownBytes    atomic.Int64
-	queuedBytes   atomic.Int64
-	reservedBytes atomic.Int64
-	loadWindow    atomic.Int64 // set by AdjustInitialWindowForLoad; 0 if never set
+	limit atomic.Int64
+	free  atomic.Int64 // see SetFreeMemory
 
-	// openTunnelCount is the number of tunnels that clients have open. Clients
-	// can fill the windows of all their tunnels before the proxy can react, so
-	// the initial window also shrinks when these windows together would exceed
-	// half the limit.
-	openTunnelCount atomic.Int64
-	// tunnelWindow is the initial window, in bytes, of streams that clients
-	// open. Zero means normalInitialWindow.
-	tunnelWindow atomic.Int64
+	grownBytes    allowance
+	outputBytes   allowance
+	reservedBytes allowance
+	queuedBytes   atomic.Int64
+
+	openTunnelCount atomic.Int64 // tunnels that clients have open
+	// These are the initial windows of the streams that clients open, and of
+	// those that the proxy opens.
+	serverWindow, clientWindow sharedWindow
+}
+
+// An allowance counts reserved bytes.
+type allowance struct{ atomic.Int64 }
+
+// tryAdd adds n unless the total would exceed limit.
+func (a *allowance) tryAdd(n, limit int64) bool {
+	if a.Add(n) > limit {
+		a.Add(-n)
+		return false
+	}
+	return true
 }
 
 // NewBudget returns a Budget of limit bytes. A quarter of the process's memory
@@ -54,6 +58,7 @@ type MemoryBudget struct {
 func NewBudget(limit int64) *MemoryBudget {
 	b := &MemoryBudget{}
 	b.limit.Store(limit)
+	b.free.Store(math.MaxInt64)
 	return b
 }
 
@@ -64,73 +69,84 @@ func (b *MemoryBudget) SetLimit(limit int64) { b.limit.Store(limit) }
 // Limit returns the memory limit of b, in bytes.
 func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
-// RecvWindowGrowthBytes returns the total number of bytes by which the receive
-// windows of open streams exceed their initial size.
-func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load() }
+// SetFreeMemory tells b how many more bytes the process can use. All borrowed
+// buffers together grow only to half of that, because they can take twice their
+// size and must not cause load shedding. While n is negative, windows shrink.
+func (b *MemoryBudget) SetFreeMemory(n int64) { b.free.Store(n) }
 
-// AdjustInitialWindowForLoad shrinks or restores the initial HTTP/2 stream
-// window to suit the given number of in-flight requests. It chooses a size at
-// which all their windows together use at most a quarter of the memory limit.
-// Each connection announces the new size with its next request or response.
-//
-// The results tell the caller when to call again. Call again when the number of
-// requests exceeds upTo. If fullSize is false, the window has been reduced, so
-// also call again when the number of requests falls.
-func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) (upTo int64, fullSize bool) {
-	initial := int64(normalInitialWindow)
-	for initial > minInitialWindow && requests*initial > b.limit.Load()/4 {
-		initial /= 2
-	}
-	b.loadWindow.Store(initial)
-	if initial == minInitialWindow {
-		return math.MaxInt64, false
-	}
-	return b.limit.Load() / 4 / initial, initial == normalInitialWindow
+// borrow adds n to a, unless that exceeds limit or the free memory.
+func (b *MemoryBudget) borrow(a *allowance, n, limit int64) bool {
+	return b.grownBytes.Load()+b.outputBytes.Load()+n <= b.free.Load()/2 && a.tryAdd(n, limit)
 }
 
+// RecvWindowGrowthBytes returns the total number of bytes by which receive
+// windows exceed their initial size.
+func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load() }
+
 // normalInitialWindow is the initial HTTP/2 stream window, in bytes, that a
-// [MemoryBudget] starts from. The budget halves the window when many streams
-// are in flight, to save memory. Until the first halving, connections use
+// [MemoryBudget] starts from. Until the budget halves it, connections use
 // [Options.InitialWindow] instead.
 const normalInitialWindow = 64 << 10
+
+// A sharedWindow is the initial window of a group of streams, in bytes. Zero
+// means normalInitialWindow.
+type sharedWindow struct{ atomic.Int64 }
+
+// fit halves w until the given number of streams need at most half of limit. To
+// avoid frequent changes, it doubles w only while they need less than an eighth.
+func (w *sharedWindow) fit(streams, limit int64) {
+	old := cmp.Or(w.Load(), normalInitialWindow)
+	size := old
+	for size > minInitialWindow && streams*size > limit/2 {
+		size /= 2
+	}
+	for size < normalInitialWindow && streams*size < limit/8 {
+		size *= 2
+	}
+	if size != old {
+		w.Store(size)
+	}
+}
+
+// AdjustInitialWindowForLoad sizes the initial stream windows for the given
+// number of in-flight requests and sessions. Call it whenever one starts. Each
+// connection announces a new size with its next request or response.
+func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) {
+	limit := b.limit.Load()
+	// Idle tunnels count, because their clients can all fill them at once.
+	b.serverWindow.fit(requests+b.openTunnelCount.Load(), limit)
+	// A request can have a stream and a tunnel to its endpoint.
+	b.clientWindow.fit(2*requests, limit)
+}
 
 // initialWindow returns the stream window, in bytes, that a connection should
 // announce in SETTINGS_INITIAL_WINDOW_SIZE. The result is the configured
 // size, unless b has reduced the window to save memory. client is true for a
-// client connection. b may be nil.
+// client connection.
 func (b *MemoryBudget) initialWindow(configured uint32, client bool) int64 {
 	size := int64(configured)
 	if b == nil {
 		return size
 	}
-	if initial := b.loadWindow.Load(); initial > 0 && initial < normalInitialWindow {
-		size = min(initial, size)
+	w := &b.serverWindow
+	if client {
+		w = &b.clientWindow
 	}
-	if !client {
-		// Otherwise the configured window applies.
-		if initial := b.tunnelWindow.Load(); initial > 0 && initial < normalInitialWindow {
-			size = min(initial, size)
-		}
+	if reduced := w.Load(); reduced > 0 && reduced < normalInitialWindow {
+		return min(reduced, size)
 	}
 	return size
 }
 
-// adjustTunnelCount adds n to the number of open tunnels, where n is 1 or -1.
-// It halves the initial receive window for tunnels if their windows together
-// would exceed half of the memory limit. It doubles a reduced window again when
-// the total falls below an eighth.
-func (b *MemoryBudget) adjustTunnelCount(n int64) {
-	if b == nil {
-		return
-	}
-	tunnels := b.openTunnelCount.Add(n)
-	initial := cmp.Or(b.tunnelWindow.Load(), normalInitialWindow)
-	switch {
-	case n > 0 && tunnels*initial > b.limit.Load()/2 && initial > minInitialWindow:
-		b.tunnelWindow.Store(initial / 2)
-	case n < 0 && initial < normalInitialWindow && tunnels*initial < b.limit.Load()/8:
-		// Hysteresis, to avoid frequent changes.
-		b.tunnelWindow.Store(initial * 2)
+// InitialWindowForEndpoints returns the initial receive window, in bytes, for a
+// transfer from an endpoint.
+func (b *MemoryBudget) InitialWindowForEndpoints() int64 {
+	return b.initialWindow(normalInitialWindow, true)
+}
+
+func (b *MemoryBudget) addTunnels(n int64) {
+	if b != nil {
+		b.openTunnelCount.Add(n)
 	}
 }
 
@@ -138,26 +154,30 @@ func (b *MemoryBudget) adjustTunnelCount(n int64) {
 // read.
 func (b *MemoryBudget) QueuedBytes() int64 { return b.queuedBytes.Load() }
 
-// reserveWindowGrowth reserves n bytes for enlarging a stream's receive window.
-// It returns false if that much memory is not available.
-func (b *MemoryBudget) reserveWindowGrowth(n int64) bool {
-	if b == nil {
-		return true
-	}
-	maxGrowth := b.limit.Load() / 2
-	if initial := b.loadWindow.Load(); initial > 0 && initial < normalInitialWindow {
-		maxGrowth /= 4 // many requests are in flight
-	}
-	if b.grownBytes.Add(n) > maxGrowth {
-		b.grownBytes.Add(-n)
-		return false
-	}
-	return true
+// ReserveWindowGrowth reserves n bytes for enlarging the receive window of a
+// stream or a socket. It returns false if that much memory is not available.
+func (b *MemoryBudget) ReserveWindowGrowth(n int64) bool {
+	return b == nil || b.borrow(&b.grownBytes, n, b.limit.Load()/2)
 }
 
-func (b *MemoryBudget) releaseWindowGrowth(n int64) {
+// ReleaseWindowGrowth returns n bytes that
+// [MemoryBudget.ReserveWindowGrowth] has reserved.
+func (b *MemoryBudget) ReleaseWindowGrowth(n int64) {
 	if b != nil && n != 0 {
 		b.grownBytes.Add(-n)
+	}
+}
+
+// ReserveOutput reserves n bytes for a large buffer that may wait for a slow
+// receiver. If it returns false, the caller must use a small buffer.
+func (b *MemoryBudget) ReserveOutput(n int64) bool {
+	return b == nil || b.borrow(&b.outputBytes, n, b.limit.Load()/4)
+}
+
+// ReleaseOutput returns n bytes that [MemoryBudget.ReserveOutput] has reserved.
+func (b *MemoryBudget) ReleaseOutput(n int64) {
+	if b != nil {
+		b.outputBytes.Add(-n)
 	}
 }
 
@@ -173,14 +193,7 @@ func (b *MemoryBudget) addUnread(n int64) {
 // After a successful call, the caller must return the bytes with
 // [MemoryBudget.Release].
 func (b *MemoryBudget) TryReserve(n int64) bool {
-	if b == nil {
-		return true
-	}
-	if b.reservedBytes.Add(n) > b.MaxReservableBytes() {
-		b.reservedBytes.Add(-n)
-		return false
-	}
-	return true
+	return b == nil || b.reservedBytes.tryAdd(n, b.MaxReservableBytes())
 }
 
 // MaxReservableBytes returns the limit on the total size of all
@@ -198,11 +211,10 @@ func (b *MemoryBudget) Release(n int64) {
 // HeldBytes returns the number of bytes currently reserved by [MemoryBudget.TryReserve].
 func (b *MemoryBudget) HeldBytes() int64 { return b.reservedBytes.Load() }
 
-// shouldShrinkWindows reports whether received but unread data, across all
-// connections, takes up more than half of the budget's memory limit. HTTP/2
-// receive windows must then shrink.
+// shouldShrinkWindows reports whether no memory is free, or unread data takes up
+// more than half of the budget.
 func (b *MemoryBudget) shouldShrinkWindows() bool {
-	return b != nil && b.queuedBytes.Load() > b.limit.Load()/2
+	return b != nil && (b.free.Load() < 0 || b.queuedBytes.Load() > b.limit.Load()/2)
 }
 
 // isExhausted reports whether received but unread data, across all connections,

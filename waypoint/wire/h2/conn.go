@@ -121,7 +121,7 @@ func newConn(rw io.ReadWriteCloser, o Options, client bool) *Conn {
 	if b, ok := rw.(LargeBodyTransport); ok && b.SupportsVectoredIO() {
 		c.bulkTransport = b
 	}
-	c.writer.init(c.bulkTransport)
+	c.writer.init(c.bulkTransport, c.opts.Budget)
 	// With one thread, a handoff to the writer goroutine is as cheap as a
 	// direct write, and at moderate load it is cheaper.
 	if c.bulkTransport != nil && runtime.GOMAXPROCS(0) > 1 {
@@ -323,7 +323,7 @@ func (c *Conn) finishStream(s *Stream) {
 	s.recv.reservedHeaderBytes = 0
 	s.recv.mu.Unlock()
 	if s.isConnect && !c.isClient {
-		c.opts.Budget.adjustTunnelCount(-1)
+		c.opts.Budget.addTunnels(-1)
 	}
 	c.opts.Budget.Release(held)
 

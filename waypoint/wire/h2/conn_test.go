@@ -545,3 +545,58 @@ func TestHTTP2WorksInsideConnectTunnel(t *testing.T) {
 		return outerClient.ActiveStreams()+outerServer.ActiveStreams() == 0
 	})
 }
+
+// TestStalledConnectionBorrowsItsOutput verifies that a connection keeps only
+// small buffers unless the budget lends it large ones, and that it returns those.
+func TestStalledConnectionBorrowsItsOutput(t *testing.T) {
+	for _, limit := range []int64{largeOutputBytes, 4 * largeOutputBytes} {
+		synctest.Test(t, func(t *testing.T) {
+			const size = 1 << 20
+			budget := NewBudget(limit)
+			near, far := net.Pipe()
+			server := NewServer(near, Options{Budget: budget}, func(s *Stream) {
+				readHead(t, s)
+				_ = s.WriteHead(okResponse(), false)
+				_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: size})
+				_ = s.CloseWrite(nil)
+			})
+			resume := make(chan struct{})
+			client := NewClient(struct {
+				io.Reader
+				io.WriteCloser
+			}{readerFunc(func(p []byte) (int, error) {
+				<-resume
+				return far.Read(p)
+			}), far}, Options{InitialWindow: size})
+			go func() { _ = server.Serve() }()
+			go func() { _ = client.Serve() }()
+			defer time.Sleep(time.Minute) // both connections end
+			defer client.Close(nil)
+			s := openStream(t, client, getRequest("/"), true)
+			synctest.Wait()
+
+			want, borrowed := smallOutputBufferSize, int64(0)
+			if limit/4 >= largeOutputBytes {
+				want = largeOutputBufferSize
+				borrowed = largeOutputBytes
+			}
+			server.writer.mu.Lock()
+			got := cap(server.writer.buf.b)
+			server.writer.mu.Unlock()
+			if got != want || budget.outputBytes.Load() != borrowed {
+				t.Errorf("the buffer has %d bytes and %d are borrowed, want %d and %d", got, budget.outputBytes.Load(), want, borrowed)
+			}
+
+			close(resume)
+			readHead(t, s)
+			_, sum := readChecksum(t, &patternReader{n: size})
+			if n, got := readChecksum(t, s); n != size || got != sum {
+				t.Errorf("got %d bytes with the checksum %x, want %d with %x", n, got, size, sum)
+			}
+			synctest.Wait()
+			if n := budget.outputBytes.Load(); n != 0 {
+				t.Errorf("an idle connection has borrowed %d bytes, want none", n)
+			}
+		})
+	}
+}

@@ -24,7 +24,7 @@ func FuzzHeads(f *testing.F) {
 	text := string(make([]byte, 1024))
 	f.Fuzz(func(t *testing.T, steps []byte) {
 		var fw frameWriter
-		fw.init(nil)
+		fw.init(nil, nil)
 		d := hpack.NewDecoder(encoderTableSize, nil)
 		h := &message.Head{Status: 200}
 		resized := false

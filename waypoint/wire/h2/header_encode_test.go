@@ -19,7 +19,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 	for seed := range uint64(50) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		var fw frameWriter
-		fw.init(nil)
+		fw.init(nil, nil)
 		d := hpack.NewDecoder(4096, nil)
 		for i := range 300 {
 			if r.IntN(40) == 0 {
@@ -70,7 +70,7 @@ func TestHeaderEncodingRoundTrip(t *testing.T) {
 // index each, and that sensitive headers are marked as never indexed.
 func TestHPACKIndexCacheIsUsed(t *testing.T) {
 	var fw frameWriter
-	fw.init(nil)
+	fw.init(nil, nil)
 	h := message.Head{Method: "POST", Path: "/hello.World/Hi", Authority: "hello:80"}
 	h.Fields.AppendByID(header.UserAgent, "grpc-go/1.80")
 	h.Fields.Append("grpc-encoding", "identity")

@@ -283,7 +283,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	c.runningHandlerCount++
 	c.mu.Unlock()
 	if s.isConnect {
-		c.opts.Budget.adjustTunnelCount(1)
+		c.opts.Budget.addTunnels(1)
 	}
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)

@@ -99,14 +99,22 @@ func (s *Stream) resetNow(code message.ResetCode) {
 // abort resets s, usually because the peer violated the protocol on it, and
 // reports e to the OnReset callback.
 func (s *Stream) abort(e *message.ResetError) {
+	if s.abortUnreported(e) {
+		s.reportReset(e)
+	}
+}
+
+// abortUnreported is like abort, but leaves it to the caller to call reportReset.
+// It returns false if s had already ended.
+func (s *Stream) abortUnreported(e *message.ResetError) bool {
 	if s.closedStateBits.Or(closedBoth|closedReset)&closedBoth == closedBoth {
-		return
+		return false
 	}
 	s.conn.resetsSent.Add(1)
 	s.conn.removeStream(s, causeLocalReset)
 	s.failReadsAndWrites(e, true, keepNothing)
 	s.conn.finishStream(s)
-	s.reportReset(e)
+	return true
 }
 
 // fail ends s with the error e because the peer reset it or the connection was

@@ -75,7 +75,13 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 	case "shed-stream":
 		return c.ShedStream()
 	case "adjust-window":
-		sc.budget.AdjustInitialWindowForLoad(int64(sc.parseInt(arg)))
+		// The requests have a tunnel each, and earlier sizes do not matter.
+		requests := int64(sc.parseInt(arg))
+		sc.budget.serverWindow.Store(0)
+		sc.budget.clientWindow.Store(0)
+		sc.budget.addTunnels(requests)
+		sc.budget.AdjustInitialWindowForLoad(requests)
+		sc.budget.addTunnels(-requests)
 	case "other-conns-unread":
 		n := int64(sc.parseInt(arg))
 		sc.budget.addUnread(n - sc.memoryUsedByOtherConns)

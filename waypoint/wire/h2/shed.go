@@ -38,7 +38,11 @@ func (c *Conn) ShedStream() bool {
 	if victim == nil {
 		return false
 	}
-	victim.abort(&message.ResetError{Code: message.EnhanceYourCalm})
+	// The callback may close a socket, which waits until its reader has run. In
+	// an overload, that takes too long to do for one victim after another.
+	if e := (&message.ResetError{Code: message.EnhanceYourCalm}); victim.abortUnreported(e) {
+		go victim.reportReset(e)
+	}
 	return true
 }
 

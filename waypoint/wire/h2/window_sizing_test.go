@@ -160,40 +160,48 @@ func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
 }
 
 func TestWindowSizesFollowMemoryBudget(t *testing.T) {
-	for _, c := range []struct {
-		requests, window, upTo, growth int64
-	}{
-		{0, 64 * kib, 4, 512 * kib},
-		{4, 64 * kib, 4, 512 * kib},
-		{5, 32 * kib, 8, 128 * kib},
-		{64, 4 * kib, 64, 128 * kib},
-		{65, 2 * kib, math.MaxInt64, 128 * kib},
-		{10000, 2 * kib, math.MaxInt64, 128 * kib},
+	for _, c := range []struct{ requests, tunnels, client, server int64 }{
+		{0, 0, mib, mib},
+		{4, 4, mib, mib},
+		{5, 1, 32 * kib, mib},
+		{5, 4, 32 * kib, 32 * kib},
+		{64, 64, 4 * kib, 4 * kib},
+		{65, 64, 2 * kib, 2 * kib},
+		{10000, 1, 2 * kib, 2 * kib},
 	} {
 		b := NewBudget(mib)
-		upTo, usual := b.AdjustInitialWindowForLoad(c.requests)
-		if got := b.initialWindow(64*kib, true); got != c.window {
-			t.Errorf("%d requests: window = %d, want %d", c.requests, got, c.window)
+		b.addTunnels(c.tunnels)
+		b.AdjustInitialWindowForLoad(c.requests)
+		if client, server := b.initialWindow(mib, true), b.initialWindow(mib, false); client != c.client || server != c.server {
+			t.Errorf("%+v: got the windows %d and %d", c, client, server)
 		}
-		if upTo != c.upTo {
-			t.Errorf("%d requests: upTo = %d, want %d", c.requests, upTo, c.upTo)
+		if got := b.initialWindow(100, false); got != 100 {
+			t.Errorf("%+v: a window of 100 bytes became %d", c, got)
 		}
-		if want := c.window == 64*kib; usual != want {
-			t.Errorf("%d requests: usual = %v, want %v", c.requests, usual, want)
-		}
-		large, small := b.initialWindow(mib, false), b.initialWindow(100, false)
-		if usual != (large == mib) || small != 100 {
-			t.Errorf("%d requests: windows for 1 MiB and 100 bytes = %d and %d, want only the large one reduced under load",
-				c.requests, large, small)
-		}
-		if b.reserveWindowGrowth(c.growth + 1) {
-			t.Errorf("%d requests: reserveWindowGrowth(%d) = true, want false", c.requests, c.growth+1)
-		}
-		if !b.reserveWindowGrowth(c.growth) {
-			t.Errorf("%d requests: reserveWindowGrowth(%d) = false, want true", c.requests, c.growth)
-		}
-		if got := b.RecvWindowGrowthBytes(); got != c.growth {
-			t.Errorf("%d requests: RecvWindowGrowthBytes() = %d, want %d", c.requests, got, c.growth)
+	}
+}
+
+func TestNothingGrowsWhileMemoryIsScarce(t *testing.T) {
+	b := NewBudget(8 * largeOutputBytes)
+	b.SetFreeMemory(-1)
+	if b.ReserveWindowGrowth(1) || b.ReserveOutput(largeOutputBytes) {
+		t.Error("a buffer may grow while memory is scarce")
+	}
+	if !b.shouldShrinkWindows() {
+		t.Error("windows do not shrink while memory is scarce")
+	}
+	b.SetFreeMemory(200)
+	if !b.ReserveOutput(60) || b.ReserveWindowGrowth(41) {
+		t.Error("buffers may not borrow exactly half of the free memory")
+	}
+	b.ReleaseOutput(60)
+	b.SetFreeMemory(math.MaxInt64)
+	if b.ReserveWindowGrowth(b.Limit()/2+1) || !b.ReserveWindowGrowth(b.Limit()/2) {
+		t.Error("windows may not grow by exactly half of the budget")
+	}
+	for i, want := range []bool{true, true, false} {
+		if got := b.ReserveOutput(largeOutputBytes); got != want {
+			t.Errorf("connection %d: ReserveOutput() = %t, want %t", i, got, want)
 		}
 	}
 }
@@ -209,12 +217,8 @@ func TestInitialWindowAdaptsToNumberOfTunnels(t *testing.T) {
 		{4, 32 * kib}, {3, mib}, {0, mib},
 		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
 	} {
-		for b.openTunnelCount.Load() < c.tunnels {
-			b.adjustTunnelCount(1)
-		}
-		for b.openTunnelCount.Load() > c.tunnels {
-			b.adjustTunnelCount(-1)
-		}
+		b.openTunnelCount.Store(c.tunnels)
+		b.AdjustInitialWindowForLoad(0)
 		if got, ours := b.initialWindow(mib, false), b.initialWindow(mib, true); got != c.window || ours != mib {
 			t.Errorf("%d tunnels: %d, want %d; streams of this side %d", c.tunnels, got, c.window, ours)
 		}
@@ -251,8 +255,8 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	if !b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() above half the limit = false, want true")
 	}
-	b.reserveWindowGrowth(2)
-	b.releaseWindowGrowth(1)
+	b.ReserveWindowGrowth(2)
+	b.ReleaseWindowGrowth(1)
 	if b.RecvWindowGrowthBytes() != 1 {
 		t.Errorf("RecvWindowGrowthBytes() = %d, want 1", b.RecvWindowGrowthBytes())
 	}

@@ -115,7 +115,7 @@ func TestLiteralUsesStaticNameIndex(t *testing.T) {
 // to a value that changes once.
 func TestUniqueValuesStayOutOfFullTable(t *testing.T) {
 	var fw frameWriter
-	fw.init(nil)
+	fw.init(nil, nil)
 	e := &fw.headerEncoder
 	decoder := hpack.NewDecoder(encoderTableSize, nil)
 	const blocks = 1000

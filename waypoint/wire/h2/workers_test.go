@@ -22,7 +22,7 @@ func TestWorkerPoolReusesGoroutines(t *testing.T) {
 		}
 		c := &Conn{}
 		c.opts = Options{}.withDefaults()
-		c.writer.init(nil)
+		c.writer.init(nil, nil)
 		serve := func(f func()) {
 			s := newStream(c, 1)
 			s.closedStateBits.Store(closedBoth)

@@ -116,5 +116,7 @@ func (fw *frameWriter) endDirectWrite(err error) {
 	fw.inlineWrites.err = err
 	if fw.buf != nil || err != nil {
 		fw.wakeWriter()
+	} else {
+		fw.releaseLargeOutput()
 	}
 }

@@ -125,11 +125,11 @@ func TestVectoredWriteDoesNotOverflowBufferHeadroom(t *testing.T) {
 // larger size class when necessary and keeps its contents.
 func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	var fw frameWriter
-	fw.init(nil)
+	fw.init(nil, nil)
 	_, _ = fw.Write([]byte("x"))
 	largest := outputBufferSizes[len(outputBufferSizes)-1]
 	for _, c := range []struct{ more, size int }{
-		{4*kib - 1, 4 * kib}, {4 * kib, 16 * kib}, {largest, 16 * kib}, {largest - 1, largest},
+		{4*kib - 1, 4 * kib}, {4 * kib, 18 * kib}, {largest, 18 * kib}, {largest - 1, largest},
 	} {
 		fw.reserveBufferSpace(c.more)
 		if cap(fw.buf.b) != c.size || string(fw.buf.b) != "x" {
@@ -145,7 +145,7 @@ func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 func TestWriterDropsSentZeroCopyBuffers(t *testing.T) {
 	mt := newMemoryTransport(func([]byte) {}, nil)
 	var fw frameWriter
-	fw.init(mt)
+	fw.init(mt, nil)
 	c := newChunk(largeChunkSize)
 	c.writePos += minZeroCopyBytes
 	blocks := []zeroCopyPayload{{1, c}}

@@ -1,9 +1,15 @@
 package hbone
 
 import (
+	"context"
 	"errors"
 	"net"
 )
+
+// A Dialer opens connections, like [net.Dialer].
+type Dialer interface {
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
+}
 
 // A socket is a TCP connection that saves CPU time by using raw system calls
 // for reads and writes (see socket_linux.go). One goroutine may read while
@@ -18,6 +24,7 @@ import (
 type socket struct {
 	*net.TCPConn
 	readState, writeState socketSyscallState
+	recvBuffer            *recvBuffer // nil if the kernel sizes the buffer
 }
 
 // asSocket returns c as a socket, or nil if c is not a TCP connection.

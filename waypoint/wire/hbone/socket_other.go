@@ -3,6 +3,8 @@
 package hbone
 
 import (
+	"context"
+	"net"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
@@ -11,7 +13,15 @@ import (
 // socketSyscallState is empty on this platform, where net.TCPConn does all I/O.
 type socketSyscallState struct{}
 
+type recvBuffer struct{}
+
 func (s *socket) init() {}
+
+// DialWithSmallBuffers opens a TCP connection. On this platform, the kernel sizes
+// its buffers.
+func DialWithSmallBuffers(ctx context.Context, d Dialer, addr string, _ *h2.MemoryBudget) (net.Conn, error) {
+	return d.DialContext(ctx, "tcp", addr)
+}
 
 // readPooled reads into a buffer from batchBufferPool. If block is false, it
 // returns [h2.ErrWouldBlock], because this platform cannot check for data
