@@ -34,7 +34,7 @@ GOVULNCHECK_VERSION := v1.11.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: help env install-deps build demo test test-alone test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster soak \
+.PHONY: help env install-deps build demo test test-alone test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster memory soak \
 	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz \
 	lint lint-go lint-js lint-links lint-shell lint-source lint-workflows vulncheck outdated image release clean
 
@@ -146,6 +146,10 @@ multicluster: ## Test two clusters with Envoy and gowaypoint as the east-west ga
 	e2e/lab/build.sh
 	cd e2e && go test -tags $(TAG),multicluster -count=1 -v -timeout 1h ./lab/multicluster
 
+memory: ## Test the memory limit with slow peers, under cgroup v2 or in QEMU (requires root)
+	cd e2e && go test -tags $(TAG),gigabyte -count=1 -v -timeout 30m ./memory
+	e2e/memory/run.sh
+
 soak: ## Rotate certificates, connections and pods for a minute, or for GOWAYPOINT_SOAK=1h (requires root)
 	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 2h -run TestSoak ./faults
 
@@ -197,7 +201,7 @@ bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCH
 # The Go modules, and the build tags that enable all of their tests.
 MODULES ?= . e2e e2e/gatewayapi e2e/bench/authz e2e/browser release
 TAGS_. := --build-tags $(TAG),luajit,alone,source
-TAGS_e2e := --build-tags $(TAG),alone,lab,multicluster,envoy,releases,zipkin,prometheus
+TAGS_e2e := --build-tags $(TAG),alone,cgroup,gigabyte,lab,multicluster,envoy,releases,zipkin,prometheus
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 

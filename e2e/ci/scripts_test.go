@@ -150,7 +150,7 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 
 func TestLongChecksResume(t *testing.T) {
 	r := newRepository(t)
-	const parts = 10
+	const parts = 11
 	for _, c := range []struct {
 		name, command string
 		code, calls   int

@@ -65,6 +65,9 @@ func NewCgroup(copyDir string) (*Cgroup, error) {
 	return c, nil
 }
 
+// Dir returns the directory of the cgroup's files.
+func (c *Cgroup) Dir() string { return c.dir }
+
 // Remove deletes the cgroup. Its process must have exited.
 func (c *Cgroup) Remove() error { return os.Remove(c.dir) }
 
