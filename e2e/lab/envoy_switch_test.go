@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"regexp"
-	"strings"
 	"testing"
 	"time"
 )
@@ -106,10 +105,5 @@ func (mt *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 // printedCommand returns the kubectl command in preflight's output.
 func printedCommand(t *testing.T, out string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(out, "kubectl annotate ")
-	if !found {
-		t.Fatalf("preflight printed no command:\n%s", out)
-	}
-	line, _, _ := strings.Cut(rest, "\n")
-	return "kubectl annotate " + line
+	return hintedCommand(t, out, "annotate")
 }

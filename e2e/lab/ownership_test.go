@@ -118,4 +118,10 @@ func (mt *meshTest) testOwner(ctx context.Context, t *testing.T, namespace, comm
 	deploy(WaypointImage, "", WaypointImage)
 	cli.run(ctx, t, switchTo+SlowWaypointImage, "0")
 	deploy("", "", "")
+
+	// The printed command leaves the same owners.
+	cli.run(ctx, t, "waypoint switch --force --dry-run --image "+WaypointImage+in+" | sed -n 's/^# or run: //p' | bash", "0", "annotated")
+	deploy(WaypointImage, "", WaypointImage)
+	deploy(SlowWaypointImage, "", SlowWaypointImage)
+	deploy("", "", "")
 }

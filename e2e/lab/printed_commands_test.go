@@ -17,7 +17,7 @@ import (
 // a command. It ends with its line, or at a closing quote.
 func hintedCommand(t *testing.T, out, verb string) string {
 	t.Helper()
-	m := regexp.MustCompile(`"(kubectl ` + verb + `\b[^"]*)"|(kubectl ` + verb + `\b.*)`).FindStringSubmatch(out)
+	m := regexp.MustCompile(`"(kubectl ` + verb + `\b[^"]*)"|((?:owners=\$\(.*?)?kubectl ` + verb + `\b.*)`).FindStringSubmatch(out)
 	if m == nil {
 		t.Fatalf("the output has no kubectl %s command:\n%s", verb, out)
 	}

@@ -3,6 +3,7 @@ package envoyfilter
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"sigs.k8s.io/yaml"
 
@@ -44,6 +45,7 @@ type Gateway struct {
 	Metadata struct {
 		Name, Namespace string
 		Annotations     map[string]string
+		ManagedFields   kubectl.ManagedFields
 	}
 	Spec struct {
 		GatewayClassName string
@@ -94,15 +96,21 @@ func (g *Gateway) AnnotatePodsCommand(k kubectl.Command, name, value string) str
 		return g.AnnotateCommand(k, name, value)
 	}
 	patch := encode(object{"spec": object{"infrastructure": object{"annotations": object{name: value}}}})
-	return k.CommandLine("patch", gatewayResource, g.Metadata.Name, "-n", g.Metadata.Namespace, "--type", "merge", "-p", patch)
+	return g.editCommand(k, "patch", "--type", "merge", "-p", patch)
 }
 
 // AnnotateCommand returns the command that annotates g itself. That is where
 // istiod reads the image, even if g has infrastructure annotations.
 func (g *Gateway) AnnotateCommand(k kubectl.Command, name, value string) string {
-	args := []string{"annotate", gatewayResource, g.Metadata.Name, "-n", g.Metadata.Namespace, name + "=" + value}
 	if _, set := g.Metadata.Annotations[name]; set {
-		args = append(args, "--overwrite")
+		return g.editCommand(k, "annotate", name+"="+value, "--overwrite")
 	}
-	return k.CommandLine(args...)
+	return g.editCommand(k, "annotate", name+"="+value)
+}
+
+// editCommand returns the command that edits g and leaves its owners as they are.
+func (g *Gateway) editCommand(k kubectl.Command, verb string, args ...string) string {
+	object := []string{gatewayResource, g.Metadata.Name, "-n", g.Metadata.Namespace}
+	edit := k.CommandLine(slices.Concat([]string{verb}, object, args)...)
+	return k.KeepOwners(edit, g.Metadata.ManagedFields, object...)
 }

@@ -124,7 +124,7 @@ func listWaypoints(ctx context.Context, o ClusterOptions) ([]envoyfilter.Gateway
 		where = "namespace " + o.Namespace
 	}
 	var list struct{ Items []envoyfilter.Gateway }
-	if err := o.Kubectl.Get(ctx, &list, "gateways.gateway.networking.k8s.io", scope); err != nil {
+	if err := o.Kubectl.Get(ctx, &list, "--show-managed-fields", "gateways.gateway.networking.k8s.io", scope); err != nil {
 		return nil, err
 	}
 	var selected []envoyfilter.Gateway

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -22,6 +23,7 @@ func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
 		owner("kubectl", "Apply", "spec"):                    unsafe,
 		`"labels":{"kustomize.toolkit.fluxcd.io/name":"a"}`:  unsafe,
 		owner("kubectl-client-side-apply", "Update", "spec"): "",
+		owner("istioctl", "Apply", "spec"):                   "",
 		owner("pilot-discovery", "Apply", "status"):          "",
 		`"labels":{"app.kubernetes.io/instance":"a"}`:        "",
 	} {
@@ -58,12 +60,38 @@ func TestSwitchKeepsOwners(t *testing.T) {
 		k := kubectl.Command{"sh", "-c", `echo "$*" >>"$0"; case $1 in get) echo '` + live + `' ;; patch) exit ` + patchStatus + ` ;; esac`, calls}
 		var log strings.Builder
 		steps := annotatedWaypoint(t, "", "a/envoy").PlanSwitch("waypoint", "a/ours", true).Steps
-		testutil.NoError(t, runKeepingOwners(t.Context(), k, steps, &log))
+		testutil.NoError(t, runKeepingOwners(t.Context(), k, steps[0], &log))
 		if got := string(testutil.Must(os.ReadFile(calls))); !strings.HasSuffix(got, want) {
 			t.Errorf("kubectl calls:\n%swant the last to end with %s", got, want)
 		}
 		if got := strings.Contains(log.String(), "kubectl now owns"); got != warning {
 			t.Errorf("with exit code %s of the patch: log = %q, want a warning = %v", patchStatus, log.String(), warning)
+		}
+	}
+}
+
+func TestPrintedCommandsKeepOwners(t *testing.T) {
+	const owners = `[{"manager":"MANAGER","operation":"Apply","fieldsV1":{"f:spec":{}}}]`
+	const object = "gateway.gateway.networking.k8s.io waypoint -n shop "
+	for manager, kept := range map[string]bool{"helm": true, "kubectl": true, "istioctl": false} {
+		owners := strings.Replace(owners, "MANAGER", manager, 1)
+		sn := annotatedWaypoint(t, `},"managedFields":`+owners+`,"labels":{`, "a/envoy")
+		plan := sn.PlanSwitch("waypoint", "a/ours", true)
+		k := kubectl.Command{"sh", "-c", `if [ $1 = get ]; then echo '` + owners + `'; else echo "$*"; fi`, "kubectl"}
+		g := sn.findGateway("waypoint").podSettings()
+		for _, command := range []string{
+			plan.Steps[0].ShellCommand(k), plan.undo[0].ShellCommand(k),
+			g.AnnotateCommand(k, proxyImageAnnotation, "a/ours"), g.PinCommand(k, "1.27.9"),
+		} {
+			out := string(testutil.Must(exec.Command("sh", "-c", command).Output()))
+			edit, rest, _ := strings.Cut(out, "\n")
+			want := ""
+			if kept {
+				want = "patch " + object + `--type merge -p {"metadata":{"managedFields":` + owners + "}}\n"
+			}
+			if !strings.HasPrefix(edit, "annotate "+object) || rest != want {
+				t.Errorf("%s\nran:\n%swant annotate, and then %q", command, out, want)
+			}
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
 
 // These are the labels and annotations that configure Istio's waypoints.
@@ -33,13 +34,13 @@ type kubeObject struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Metadata   struct {
-		Name              string            `json:"name"`
-		Namespace         string            `json:"namespace"`
-		Labels            map[string]string `json:"labels"`
-		Annotations       map[string]string `json:"annotations"`
-		Owners            []ownerReference  `json:"ownerReferences"`
-		DeletionTimestamp string            `json:"deletionTimestamp"`
-		ManagedFields     []jsonObject      `json:"managedFields"`
+		Name              string                `json:"name"`
+		Namespace         string                `json:"namespace"`
+		Labels            map[string]string     `json:"labels"`
+		Annotations       map[string]string     `json:"annotations"`
+		Owners            []ownerReference      `json:"ownerReferences"`
+		DeletionTimestamp string                `json:"deletionTimestamp"`
+		ManagedFields     kubectl.ManagedFields `json:"managedFields"`
 	} `json:"metadata"`
 	Spec struct {
 		Selector           any    `json:"selector"`           // of a Service
