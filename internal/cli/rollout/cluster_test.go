@@ -320,7 +320,7 @@ func TestRevertWatchesCountersOfEnvoy(t *testing.T) {
 	testutil.NoError(t, err)
 	verdict, err := sn.PlanRevert("waypoint", true).Run(t.Context(), k, SwitchOptions{Watch: 1, Log: io.Discard})
 	// The fake has /top, but not Envoy's /stats.
-	const want = "not verified: waypoint shop/waypoint runs Envoy in 1 of 1 pods; the traffic could not be " +
+	const want = "partly verified: waypoint shop/waypoint runs Envoy in 1 of 1 pods; not verified: the traffic could not be " +
 		"watched: missing permission to get this"
 	if fmt.Sprint(verdict) != want {
 		t.Errorf("got %q and error %v, want %q", verdict, err, want)
