@@ -156,7 +156,12 @@ func (sn *Snapshot) chooseWaypoint(name string) waypointRef {
 			}
 		}
 	}
-	return waypointRef{sn.namespaceName(), cmp.Or(name, replicas.ChooseDefaultWaypointName(names))}
+	fallback := replicas.ChooseDefaultWaypointName(names)
+	if w := sn.namespaceWaypoint(); w.namespace == sn.namespaceName() && !slices.Contains(names, fallback) &&
+		slices.Contains(names, w.name) {
+		fallback = w.name
+	}
+	return waypointRef{sn.namespaceName(), cmp.Or(name, fallback)}
 }
 
 // listOtherWaypoints records that the namespace's other waypoints in use were

@@ -41,6 +41,7 @@ func TestSwitchTarget(t *testing.T) {
 	}{
 		{"", nil, "waypoint<nil>"},
 		{"second", nil, "second<nil>"},
+		{"", []string{`{"name":"waypoint"`, `{"name":"front"`, `"waypoint","ns":""`, `"second"`}, "second<nil>"},
 		{"typo", nil, "waypoint typo not found in namespace shop; existing waypoints: waypoint, second"},
 		{"second", []string{class, `"gatewayClassName":"istio"`}, "cannot switch Gateway shop/second: its class is istio,"},
 		{"second", []string{class, class + `,"addresses":[{"type":"Hostname"}]`}, "waypoint shop/second: istiod does not manage"},
