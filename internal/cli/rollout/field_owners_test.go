@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -42,12 +43,29 @@ func TestSyncThatWouldDropPolicyIsUnsafe(t *testing.T) {
 }
 
 func TestSyncThatWouldBypassWaypointIsUnsafe(t *testing.T) {
-	sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, "second")}, `"svc":""`,
-		`"istio.io/use-waypoint":"none","app.kubernetes.io/managed-by":"Helm"`)
-	steps, _, err := PlanCanaryTrafficShift(sn,
-		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
-	testutil.NoError(t, err)
-	expectLine(t, "unsafe", sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, "use-waypoint=none again")
+	for _, c := range []struct {
+		label   string
+		targets []string
+		owner   string // of the label
+		unsafe  bool
+	}{
+		{"none", []string{"second"}, "helm", true},
+		{"none", []string{"second"}, "kubectl-label", false},
+		{"waypoint", []string{"second"}, "helm", true},
+		{"waypoint", []string{"second", "waypoint"}, "helm", false},
+	} {
+		sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, c.targets...)}, `"svc":""`,
+			`"istio.io/use-waypoint":"`+c.label+`","app.kubernetes.io/managed-by":"Helm"},"managedFields":[{"manager":"`+c.owner+
+				`","fieldsV1":{"f:metadata":{"f:labels":{"f:istio.io/use-waypoint":{}}}}}],"annotations":{`)
+		steps, _, err := PlanCanaryTrafficShift(sn,
+			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
+		testutil.NoError(t, err)
+		want := ""
+		if c.unsafe {
+			want = "use-waypoint=" + c.label + " again"
+		}
+		expectLine(t, fmt.Sprint(c), sn.Effects(kubectl.DefaultCommand, "second", steps).Unsafe, want)
+	}
 }
 
 func TestSwitchKeepsOwners(t *testing.T) {
