@@ -88,11 +88,3 @@ func appliedBy(o, entry jsonObject, others []jsonObject) jsonObject {
 	out["spec"] = spec
 	return out
 }
-
-// objectAt returns the object at path below o, or nil if there is none.
-func objectAt(o jsonObject, path ...string) jsonObject {
-	for _, name := range path {
-		o, _ = o[name].(jsonObject)
-	}
-	return o
-}

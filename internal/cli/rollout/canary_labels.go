@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"encoding/json"
 	"strconv"
 )
 
@@ -30,10 +29,7 @@ func (s objectSet) object(key string) *kubeObject {
 	if s[key] == nil {
 		return nil
 	}
-	var o kubeObject
-	text, _ := json.Marshal(s[key]) // decoded JSON encodes
-	_ = json.Unmarshal(text, &o)    // it came from a kubeObject
-	return &o
+	return newKubeObject(s[key])
 }
 
 // canaryOf returns the canary waypoint of the object with the given key in s,

@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// deletionTimeout is short, because "kubectl delete" has already waited.
+const deletionTimeout = 10 * time.Second
+
 // DeleteSteps returns the kubectl steps that delete a waypoint without losing
 // requests. The steps first remove every label that refers to the waypoint, in
 // any namespace, wait until no pod uses it, and then delete the Gateway. If a
@@ -20,8 +23,7 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 		return nil, nil, err
 	}
 	deleted := waypointRef{sn.namespaceName(), waypoint}
-	var waits []KubectlStep
-	var checks []KubectlStep
+	var checks, waits []KubectlStep
 	var h waypointCutoverPlan
 	services := slices.Clone(sn.Services)
 	for i := range services {
@@ -33,11 +35,7 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 			!slices.ContainsFunc(checks, func(c KubectlStep) bool { return c.awaitedReadiness.waypoint == rest }) {
 			checks = append(checks, sn.awaitFallbackWaypointStep(rest))
 		}
-		handedOver, err := h.addStepsForService(sn, s, deleted, 0)
-		if err != nil {
-			return nil, nil, err
-		}
-		services[i] = *handedOver
+		services[i] = *h.addStepsForService(sn, s, deleted, 0)
 	}
 	for _, n := range sn.withUsers() {
 		if n != sn {
@@ -55,8 +53,7 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	g := sn.findGateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
-		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, sn.namespaceName(),
-			existingWaypointsHint(sn.waypointNames()))
+		return nil, nil, sn.notFoundError(waypoint)
 	case g == nil:
 		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
@@ -64,17 +61,10 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 			g.Spec.GatewayClassName) //nolint:staticcheck // capitalized because Gateway is a kind
 	default:
 		steps = append(steps, KubectlStep{
-			Args: []string{
-				"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", sn.namespaceName(),
-			},
+			Args:   g.command("delete"),
 			patch:  &kubeObjectMergePatch{kind: "Gateway", namespace: sn.namespaceName(), name: waypoint},
 			target: g,
-		}, KubectlStep{
-			// kubectl also exits with 0 if it has canceled the deletion.
-			Args: []string{
-				"wait", "-n", sn.namespaceName(), "--for=delete", "gateway.gateway.networking.k8s.io/" + waypoint, "--timeout=10s",
-			},
-		})
+		}, waitGatewayStep(deleted, "delete", deletionTimeout)) // kubectl also exits with 0 if it has canceled the deletion
 	}
 	for _, p := range sn.extensionResources {
 		if refs := p.targetRefs(); len(refs) == 1 && p.targetsGateway(waypoint) {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 	"strconv"
@@ -53,10 +54,8 @@ type kubeObject struct {
 		PodSelector      mesh.LabelSelector `json:"podSelector"`      // of a NetworkPolicy
 		GatewayClassName string             `json:"gatewayClassName"` // of a Gateway
 		Listeners        []gatewayListener  `json:"listeners"`        // of a Gateway
-		// Of a Gateway; a ServiceEntry has strings.
-		Addresses      any `json:"addresses"`
-		Infrastructure any `json:"infrastructure"` // of a Gateway
-		Type           any `json:"type"`           // of a Service
+		Infrastructure   any                `json:"infrastructure"`   // of a Gateway
+		Type             any                `json:"type"`             // of a Service
 	} `json:"spec"`
 	Status struct {
 		Conditions []statusCondition `json:"conditions"`
@@ -126,13 +125,18 @@ func (o *kubeObject) decode() (all jsonObject) {
 	return all
 }
 
+// newKubeObject is the inverse of [kubeObject.decode].
+func newKubeObject(decoded jsonObject) *kubeObject {
+	var o kubeObject
+	_ = json.Unmarshal([]byte(encodeJSON(decoded)), &o) // it came from a kubeObject
+	return &o
+}
+
+// key returns the key of o in an [objectSet].
+func (o *kubeObject) key() string { return objectKey(o.Kind, o.Metadata.Namespace, o.Metadata.Name) }
+
 // specJSON returns the spec of o as compact JSON with sorted keys, for searching.
 func (o *kubeObject) specJSON() string { return encodeJSON(o.spec) }
-
-func encodeJSON(v any) string {
-	text, _ := json.Marshal(v) // decoded JSON encodes
-	return string(text)
-}
 
 // waypointMetadata returns a merge patch for metadata that restores the current
 // waypoint labels and annotations of o.
@@ -156,23 +160,21 @@ func (o *kubeObject) waypointMetadata() jsonObject {
 func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 
 // isManualGateway reports whether the Deployment of the Gateway o is created by
-// something other than istiod, such as the Helm chart. Such a Gateway has a
-// Hostname address.
-func (o *kubeObject) isManualGateway() bool {
-	addresses, _ := o.Spec.Addresses.([]any)
-	return slices.ContainsFunc(addresses, func(a any) bool { return lookupPath(a, "type") == "Hostname" })
+// something other than istiod, such as the Helm chart.
+func (o *kubeObject) isManualGateway() bool { return !o.podSettings().Managed() }
+
+// canBeWaypoint reports whether istiod binds traffic to the Gateway o.
+func (o *kubeObject) canBeWaypoint() bool {
+	return o.Spec.GatewayClassName == waypointClass || slices.ContainsFunc(o.Spec.Listeners, gatewayListener.isHBONE)
 }
 
 // isGatewayService reports whether o is the Service of a waypoint.
-func (o *kubeObject) isGatewayService() bool {
-	return hasWaypointLabels(func(name string) string { return o.Metadata.Labels[name] })
-}
+func (o *kubeObject) isGatewayService() bool { return hasWaypointLabels(o.Metadata.Labels) }
 
-// hasWaypointLabels reports whether the labels of an object, which label looks
-// up, mark it as part of a waypoint.
-func hasWaypointLabels(label func(name string) string) bool {
-	return label("gateway.istio.io/managed") == "istio.io-mesh-controller" ||
-		label("gateway.networking.k8s.io/gateway-class-name") == waypointClass
+// hasWaypointLabels reports whether labels mark an object as part of a waypoint.
+func hasWaypointLabels(labels map[string]string) bool {
+	return labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" ||
+		labels["gateway.networking.k8s.io/gateway-class-name"] == waypointClass
 }
 
 type ownerReference struct {
@@ -207,12 +209,7 @@ func (o *kubeObject) selectsPod(pod *kubeObject) bool {
 }
 
 // serviceAccount returns the service account that the pod o runs as.
-func (o *kubeObject) serviceAccount() string {
-	if o.Spec.ServiceAccountName == "" {
-		return "default"
-	}
-	return o.Spec.ServiceAccountName
-}
+func (o *kubeObject) serviceAccount() string { return cmp.Or(o.Spec.ServiceAccountName, "default") }
 
 // findCondition returns o's status condition of the given type, or nil if there
 // is none.

@@ -95,7 +95,7 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 		}
 	}
 	for _, field := range []string{"labels", "annotations"} {
-		entries, _ := lookupPath(old.Spec.Infrastructure, field).(jsonObject)
+		entries := objectAt(old.Spec.Infrastructure, field)
 		for _, name := range slices.Sorted(maps.Keys(entries)) {
 			if !isProxySetting(name) && name != proxyImageAnnotation &&
 				lookupPath(next.Spec.Infrastructure, field, name) != entries[name] {
@@ -128,7 +128,7 @@ func (c *comparison) compareAttachments(m relocation, old, next *kubeObject) {
 		case "DestinationRule":
 			matters = o.originatesTLS() || lookupPath(o.spec, "subsets") != nil
 		case "ProxyConfig":
-			variables, _ := lookupPath(o.spec, "environmentVariables").(jsonObject)
+			variables := objectAt(o.spec, "environmentVariables")
 			matters = slices.ContainsFunc(slices.Collect(maps.Keys(variables)), affectsResponses)
 		}
 		c.addLoss(matters, describeObject(&o), m, "create a copy of "+describeObject(&o)+" for waypoint "+m.to.String())
@@ -138,11 +138,7 @@ func (c *comparison) compareAttachments(m relocation, old, next *kubeObject) {
 // extensionsFor returns the policies and extensions that apply to the destination
 // of m at its old waypoint.
 func (sn *Snapshot) extensionsFor(m relocation) []kubeObject {
-	all := slices.Clone(sn.meshWide)
-	for _, n := range append([]*Snapshot{sn}, sn.others...) {
-		all = slices.Concat(all, n.policies, n.extensionResources)
-	}
-	return slices.DeleteFunc(all, func(o kubeObject) bool {
+	return slices.DeleteFunc(sn.allPolicies(), func(o kubeObject) bool {
 		onDestination := o.namespace() == m.destination.Namespace && o.targets(m.destination.Kind, m.destination.Name)
 		return !onDestination && !sn.attachesToGateway(&o, m.from)
 	})

@@ -56,9 +56,21 @@ type Snapshot struct {
 	getObject func(kind, name string) (*kubeObject, error)
 }
 
+// namespaces returns sn and the other namespaces that were read with it.
+func (sn *Snapshot) namespaces() []*Snapshot { return append([]*Snapshot{sn}, sn.others...) }
+
+// allPolicies returns the policies and extensions of all namespaces that were read.
+func (sn *Snapshot) allPolicies() []kubeObject {
+	all := slices.Clone(sn.meshWide)
+	for _, n := range sn.namespaces() {
+		all = slices.Concat(all, n.policies, n.extensionResources)
+	}
+	return all
+}
+
 // in returns the snapshot of the named namespace, or nil if it was not read.
 func (sn *Snapshot) in(name string) *Snapshot {
-	for _, n := range append([]*Snapshot{sn}, sn.others...) {
+	for _, n := range sn.namespaces() {
 		if n.namespaceName() == name {
 			return n
 		}

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
-
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 )
 
@@ -20,10 +18,8 @@ type serviceScope struct {
 // globalScopes returns the rules that make a Service global, which means that
 // other clusters use its pods and it uses theirs.
 func (sn *Snapshot) globalScopes() []serviceScope {
-	var configMap struct{ Data struct{ Mesh string } }
 	var config struct{ ServiceScopeConfigs []serviceScope }
-	_ = yaml.Unmarshal(sn.istio.MeshConfigMap, &configMap) // Discover has parsed both
-	_ = yaml.Unmarshal([]byte(configMap.Data.Mesh), &config)
+	sn.decodeMeshConfig(&config)
 	if len(config.ServiceScopeConfigs) == 0 { // use the rule of Istio's ambient profile
 		return []serviceScope{{ServicesSelector: mesh.LabelSelector{
 			MatchLabels: map[string]string{"istio.io/global": "true"},
@@ -118,7 +114,7 @@ func (sn *Snapshot) PlanForOtherClusters(waypoint string, steps []KubectlStep) (
 			if _, global := n.globalLabels(scopes, s); !global || s.isGatewayService() {
 				continue
 			}
-			key := objectKey(s.Kind, s.Metadata.Namespace, s.Metadata.Name)
+			key := s.key()
 			was, is := sn.waypointsOf(before, key), sn.waypointsOf(after, key)
 			if slices.Equal(was, is) {
 				continue

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -148,13 +147,6 @@ func restartsPods(steps []KubectlStep) bool {
 	return slices.ContainsFunc(steps, func(s KubectlStep) bool { return s.target.Kind != "Pod" })
 }
 
-func nestJSONUnderPath(path []string, value jsonObject) jsonObject {
-	for _, field := range slices.Backward(path) {
-		value = jsonObject{field: value}
-	}
-	return value
-}
-
 // findPodTemplate returns the object that defines the labels of pod, and the
 // path to the pod metadata within it. That object is the outermost owner, or
 // the pod itself if it has no owner. A change to an inner owner would be
@@ -180,22 +172,14 @@ func (sn *Snapshot) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject,
 	if at == pod {
 		return pod, []string{"metadata"}, nil
 	}
-	var all jsonObject
-	if err := json.Unmarshal(at.raw, &all); err != nil {
-		return nil, nil, err
-	}
 	// An Argo Rollout that uses a Deployment's template.
-	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok {
-		name, _ := ref["name"].(string)
-		kind, _ := ref["kind"].(string)
-		if at, err = sn.getObject(strings.ToLower(kind), name); err != nil {
-			return nil, nil, err
-		}
-		return at, podTemplatePaths[0], nil
+	if ref := objectAt(at.spec, "workloadRef"); ref != nil {
+		at, err = sn.getObject(strings.ToLower(stringAt(ref, "kind")), stringAt(ref, "name"))
+		return at, podTemplatePaths[0], err
 	}
 	for _, path := range podTemplatePaths {
-		parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject)
-		if ok &&
+		parent := objectAt(at.decode(), path[:len(path)-1]...)
+		if parent != nil &&
 			(len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
 			return at, path, nil
 		}
@@ -211,14 +195,4 @@ func ownerResourceName(o ownerReference) string {
 		return o.Kind + "." + version + "." + group
 	}
 	return strings.ToLower(o.Kind)
-}
-
-// lookupPath returns the value at path in the decoded JSON v, or nil if there
-// is none.
-func lookupPath(v any, path ...string) any {
-	for _, field := range path {
-		m, _ := v.(jsonObject)
-		v = m[field]
-	}
-	return v
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
@@ -109,11 +110,23 @@ func mayBeFailing(top *admin.TopResponse) bool {
 	})
 }
 
-// increase returns how much the counter that count reads grew during s.
-func (s sample) increase(count func(*admin.TopResponse) uint64) (n uint64) {
+// A routeTotal counts completed requests and TCP sessions.
+type routeTotal struct{ requests, denied, errors int64 }
+
+// total returns what completed during s on the routes that match.
+func (s sample) total(match func(*metrics.RouteCounts) bool) (n routeTotal) {
+	add := func(top *admin.TopResponse, sign int64) {
+		for _, r := range top.RouteCounts {
+			if match(&r) {
+				n.requests += sign * int64(r.Requests)
+				n.denied += sign * int64(r.Denied)
+				n.errors += sign * int64(r.Errors)
+			}
+		}
+	}
 	for i := range s {
-		last := count(&s[i].last)
-		n += last - min(count(&s[i].first), last)
+		add(&s[i].last, 1)
+		add(&s[i].first, -1)
 	}
 	return n
 }
@@ -121,26 +134,25 @@ func (s sample) increase(count func(*admin.TopResponse) uint64) (n uint64) {
 // allowed returns how many completed requests and TCP sessions no policy
 // denied, for the Services whose hosts match.
 func (s sample) allowed(match func(host string) bool) uint64 {
-	return s.increase(func(top *admin.TopResponse) (n uint64) {
-		for _, r := range top.RouteCounts {
-			if match(r.Service) {
-				n += r.Requests - r.Denied
-			}
-		}
-		return n
-	})
+	n := s.total(func(r *metrics.RouteCounts) bool { return match(r.Service) })
+	return uint64(max(n.requests-n.denied, 0))
 }
 
 // failed returns the number of failures that match.
-func (s sample) failed(match func(*diagnosis.FailureCount) bool) uint64 {
-	return s.increase(func(top *admin.TopResponse) (n uint64) {
-		for i := range top.FailureCounts {
-			if f := &top.FailureCounts[i]; match(f) {
+func (s sample) failed(match func(*diagnosis.FailureCount) bool) (total uint64) {
+	count := func(top *admin.TopResponse) (n uint64) {
+		for _, f := range top.FailureCounts {
+			if match(&f) {
 				n += f.Count
 			}
 		}
 		return n
-	})
+	}
+	for i := range s {
+		last := count(&s[i].last)
+		total += last - min(count(&s[i].first), last)
+	}
+	return total
 }
 
 // served is like allowed, but leaves out the requests that failed without a
@@ -190,47 +202,10 @@ func (s sample) faults() (out []diagnosis.FailureCount) {
 func (s sample) failingServices() (hosts []string) {
 	for i := range s {
 		for _, r := range s[i].last.RouteCounts {
-			if r.Errors > 0 && s.errorsOf(r.Service) > 0 {
+			if r.Errors > 0 && s.total(func(q *metrics.RouteCounts) bool { return q.Service == r.Service }).errors > 0 {
 				addOnce(&hosts, "%s", r.Service)
 			}
 		}
 	}
 	return hosts
-}
-
-func (s sample) errorsOf(host string) uint64 {
-	return s.increase(func(top *admin.TopResponse) (n uint64) {
-		for _, r := range top.RouteCounts {
-			if r.Service == host {
-				n += r.Errors
-			}
-		}
-		return n
-	})
-}
-
-// hasSuccess reports whether a request succeeded during s that a client sent to
-// host, or that a route did.
-func (s sample) hasSuccess(host string) bool {
-	return s.increase(func(top *admin.TopResponse) (n uint64) {
-		for _, r := range top.RouteCounts {
-			if r.Service == host || r.Backend == host {
-				n += r.Requests - min(r.Errors+r.Denied, r.Requests)
-			}
-		}
-		return n
-	}) > 0
-}
-
-// isIdle reports whether no request completed during s that a client sent to
-// host, or that a route did.
-func (s sample) isIdle(host string) bool {
-	return s.increase(func(top *admin.TopResponse) (n uint64) {
-		for _, r := range top.RouteCounts {
-			if r.Service == host || r.Backend == host {
-				n += r.Requests
-			}
-		}
-		return n
-	}) == 0
 }

@@ -213,7 +213,7 @@ func (r *StatusReport) checkGateway(sn *Snapshot) bool {
 				existingWaypointsHint(sn.in(r.Namespace).waypointNames())),
 			"Check the name and the namespace (-n), or create the waypoint.")
 		return false
-	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):
+	case !g.canBeWaypoint():
 		r.addCheck("gateway", Failed,
 			fmt.Sprintf("Gateway %s is not a waypoint: its class is %s", r.Gateway, g.Spec.GatewayClassName),
 			"Name a Gateway of class "+waypointClass+".")

@@ -21,7 +21,7 @@ var relayedHostPattern = lazyregexp.New(`"inbound-vip\|\d+\|tcp\|([^"|]+)"`)
 // that its replicas have Services to relay to.
 func (r *StatusReport) checkEastWestGateway(sn *Snapshot, g *kubeObject, proxies []*proxyStatus) {
 	network := g.Metadata.Labels[networkLabel]
-	addresses, _ := lookupPath(g.decode(), "status", "addresses").([]any)
+	addresses := listAt(g.decode(), "status", "addresses")
 	switch {
 	case network == "":
 		r.addCheck("network", Failed, "the Gateway has no label "+networkLabel+", so other networks do not use it",

@@ -35,7 +35,7 @@ func (c *policyChecker) checkLint(all []kubeObject) {
 	verifiesTokens := false
 	for i := range all {
 		o := &all[i]
-		byName[objectKey(o.Kind, o.namespace(), o.Metadata.Name)] = o
+		byName[o.key()] = o
 		verifiesTokens = verifiesTokens || (o.Kind == "EnvoyFilter" && strings.Contains(o.specJSON(), "jwt_authn"))
 	}
 	for _, f := range lint.Check(c.set, o) {

@@ -13,22 +13,6 @@ import (
 // This file finds the routes and DestinationRules of a destination, and checks
 // that they lead somewhere.
 
-// listAt returns the list at path in the decoded JSON v, or nil.
-func listAt(v any, path ...string) []any {
-	list, _ := lookupPath(v, path...).([]any)
-	return list
-}
-
-// stringsAt returns the map of strings at path in the decoded JSON v.
-func stringsAt(v any, path ...string) map[string]string {
-	out := map[string]string{}
-	fields, _ := lookupPath(v, path...).(jsonObject)
-	for name := range fields {
-		out[name] = stringAt(fields, name)
-	}
-	return out
-}
-
 // podSelector returns the labels with which the Istio resource o selects pods.
 func (o *kubeObject) podSelector() map[string]string {
 	for _, path := range [][]string{

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"encoding/json"
 	"slices"
 	"strconv"
 	"time"
@@ -35,7 +34,7 @@ type waypointCutoverPlan struct {
 // steps that set the final labels.
 func (p *waypointCutoverPlan) addStepsForService(
 	sn *Snapshot, s *kubeObject, newWaypoint waypointRef, percent int,
-) (*kubeObject, error) {
+) *kubeObject {
 	own, _ := waypointFromLabels(s, useWaypointLabel, waypointNamespaceLabel)
 	canary, shared := waypointFromLabels(s, canaryLabel, canaryNamespaceLabel)
 	rest := sn.fallbackWaypoint(s, newWaypoint)
@@ -44,12 +43,9 @@ func (p *waypointCutoverPlan) addStepsForService(
 	if rest.namespace != sn.namespaceName() || sn.findGateway(rest.name) == nil || inheritsCanary ||
 		(shared && canary != newWaypoint && !resumed) {
 		// There is no second waypoint, or the canary label is in use.
-		return s, nil
+		return s
 	}
-	var state jsonObject
-	if err := json.Unmarshal(s.raw, &state); err != nil {
-		return nil, err
-	}
+	state := s.decode()
 	record := func(phase *[]KubectlStep, step KubectlStep) {
 		*phase = append(*phase, step)
 		state = mergePatch(state, step.patch.mergePatch)
@@ -80,12 +76,7 @@ func (p *waypointCutoverPlan) addStepsForService(
 			record(&p.shiftCommands, newSetAnnotationsStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
-	raw, err := json.Marshal(state)
-	if err != nil {
-		return nil, err
-	}
-	after := &kubeObject{}
-	return after, json.Unmarshal(raw, after)
+	return newKubeObject(state)
 }
 
 // listStepsInOrder returns all planned steps for moving Services between

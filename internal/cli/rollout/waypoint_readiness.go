@@ -159,33 +159,25 @@ func (sn *Snapshot) waitImageStep(r waypointRef, image *string) KubectlStep {
 func (sn *Snapshot) awaitFallbackWaypointStep(r waypointRef) KubectlStep {
 	timeout := cmp.Or(sn.PodWaitTimeout, DefaultTimeout)
 	return KubectlStep{
-		Args: []string{
-			"wait", "-n", r.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + r.name,
-			"--timeout=" + timeout.String(),
-		},
+		Args:             r.waitArgs("deployment", "jsonpath={.status.readyReplicas}", timeout),
 		awaitedReadiness: &waypointReadinessCheck{waypoint: r, anyPod: true, timeout: timeout},
 	}
 }
 
-// buildKubectlWaitArgs returns the arguments for "kubectl wait" commands that
-// block until the waypoint's Deployment exists and uses the required image.
-// They are used when the commands are printed as a script instead of being run.
-// They must precede "kubectl rollout status", which could otherwise report on
-// the previous image.
-func (r *waypointReadinessCheck) buildKubectlWaitArgs() (calls [][]string) {
-	wait := func(condition string) {
-		calls = append(calls, []string{
-			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
-			"--timeout=" + r.timeout.String(),
-		})
+// imageWaitCommands returns the lines of a script that wait until the waypoint's
+// Deployment exists and has the required image. They must precede "kubectl rollout
+// status", which could otherwise report on the previous image.
+func (r *waypointReadinessCheck) imageWaitCommands(k kubectl.Command) string {
+	wait := func(condition string) string {
+		return k.CommandLine(r.waypoint.waitArgs("deployment", condition, r.timeout)...) + "\n"
 	}
-	if r.requiredImage != nil {
-		wait("create")
-		if *r.requiredImage != "" {
-			wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=` + *r.requiredImage)
-		}
+	switch {
+	case r.requiredImage == nil:
+		return ""
+	case *r.requiredImage == "":
+		return wait("create")
 	}
-	return calls
+	return wait("create") + wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=`+*r.requiredImage)
 }
 
 // A waypointReadinessStatus describes how close a waypoint is to meeting a
@@ -291,10 +283,8 @@ func (r *waypointReadinessCheck) pollUntilMet(
 				time.Since(start).Round(time.Second), state.message,
 				cmp.Or(state.hint, "Check the Deployment's events."))
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Second):
+		if err := sleep(ctx, time.Second); err != nil {
+			return err
 		}
 	}
 }
