@@ -191,3 +191,21 @@ func TestSwitchKeepsImageAfterOneBurst(t *testing.T) {
 	testutil.NoError(t, err)
 	expectLine(t, "doubts", doubts, "in one sample only, "+cartHost)
 }
+
+func TestSwitchWaitsForEndOfLull(t *testing.T) {
+	for later, want := range map[uint64]string{100: "", 30: "the traffic fell by 70%"} {
+		r := newSwitchRun(t)
+		r.workload = func(context.Context) (*waypointWorkload, error) {
+			return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
+		}
+		ok := uint64(30)
+		r.sample = func(context.Context, bool) (sample, error) {
+			s := newSample([]routeTraffic{{service: "cart", ok: ok}})
+			ok = later
+			return s, nil
+		}
+		_, doubts, err := r.watchTraffic(t.Context())
+		testutil.NoError(t, err)
+		expectLine(t, fmt.Sprintf("doubts with %d later requests", later), doubts, want)
+	}
+}
