@@ -25,8 +25,8 @@ func statusCommand() *cobra.Command {
 		Use:   "status [GATEWAY]",
 		Short: "Check that a waypoint works",
 		Long: `Check that a waypoint works as your labels and policies specify. GATEWAY defaults
-to the namespace's only waypoint, to the shared waypoint that the namespace uses,
-or to "waypoint". The checks cover every namespace that uses the waypoint:
+to the namespace's only waypoint, to "waypoint", or to the one that the namespace
+uses, which may be shared. The checks cover every namespace that uses the waypoint:
 
   gateway        istiod has programmed the Gateway, and spec.infrastructure
                  shadows none of its annotations
