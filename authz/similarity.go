@@ -3,6 +3,7 @@ package authz
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 )
@@ -46,13 +47,25 @@ func hasSimilarPath(reasons []Reason) bool {
 			return slices.ContainsFunc(r.AnyOf, hasSimilarPath)
 		}
 		for word := range strings.FieldsSeq(r.Wanted) {
-			path := strings.Trim(word, `"*`)
-			if word == "not" || (strings.HasPrefix(path, "/") && editsToFind(path, r.Got) <= min(len(path), maxPatternBytes)/3) {
+			if word == "not" || (strings.ContainsAny(word, `"/`) && resemblesPath(word, r.Got)) {
 				return true
 			}
 		}
 		return false
 	})
+}
+
+// resemblesPath reports whether got has the text around the wildcards of pattern
+// with few edits, or lacks only its leading segments, as "/cart/1" does for
+// "/api/v1/cart/*". got is quoted, and pattern may be.
+func resemblesPath(pattern, got string) bool {
+	edits, size, lastSegment := 0, 0, ""
+	for text := range strings.FieldsFuncSeq(pattern, func(c rune) bool { return strings.ContainsRune(`"*{}`, c) }) {
+		edits += editsToFind(text, got)
+		size += min(len(text), maxPatternBytes)
+		lastSegment = path.Base(text)
+	}
+	return edits <= size/3 || strings.HasPrefix(got, `"/`+lastSegment)
 }
 
 // maxPatternBytes is the number of bytes at the end of a pattern that

@@ -179,6 +179,25 @@ func TestUnrelatedRulesAreNotCalledClosest(t *testing.T) {
 	}
 }
 
+func TestSimilarPathsAreShown(t *testing.T) {
+	for _, c := range []struct {
+		pattern, path string
+		similar       bool
+	}{
+		{"/users/{*}/orders/{**}", "/users/12345678/order/1", true},
+		{"/users/{*}/orders/{**}", "/healthz", false},
+		{"*.png", "/logo.PNG", true},
+		{"*.png", "/loans/1", false},
+		{"/api/v1/cart/*", "/cart/1", true},
+		{"/api/v1/cart/*", "/loans/1", false},
+	} {
+		got := explainRequest(t, "web/front GET "+c.path, newRule(nil, to("", c.pattern)))
+		if shown := strings.Contains(got, c.pattern); shown != c.similar {
+			t.Errorf("the reason for %s shows %s: %v, want %v: %s", c.path, c.pattern, shown, c.similar, got)
+		}
+	}
+}
+
 // TestLongListsShowNearMiss puts a misspelled value at each position of a list.
 func TestLongListsShowNearMiss(t *testing.T) {
 	const long = "platform-production-europe-west/"
