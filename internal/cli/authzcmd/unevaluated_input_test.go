@@ -48,6 +48,29 @@ func TestDiffFailsOnlyWithEvidenceOfTheMesh(t *testing.T) {
 	})
 }
 
+// A missing Namespace leaves its labels open. Adding it is a change only if they matter.
+func TestDiffOfNewNamespaceBehindUnevaluatedRoute(t *testing.T) {
+	const gatewayAPI = "gateway.networking.k8s.io/v1"
+	ingress := objectYAML(gatewayAPI, "Gateway", "edge/public", "",
+		"gatewayClassName: istio, listeners: [{name: http, port: 80, protocol: HTTP}]") +
+		policyYAML("edge/deny", "targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: public}]"+denyAdminSpec) +
+		objectYAML(gatewayAPI, "HTTPRoute", "shop/cart", "",
+			`parentRefs: [{name: public, namespace: edge}], hostnames: ["cart.${DOMAIN}"], rules: [{backendRefs: [{name: cart, port: 80}]}]`) +
+		serviceYAML("cart", "")
+	client := strings.NewReplacer("shop", "web", "cart", "web").Replace(cartDeploymentYAML(""))
+	add := func(before, added string) map[string]string {
+		return commit(oneFile("m.yaml", before), oneFile("ns.yaml", added))
+	}
+	plain, enrolled := shopNamespaceYAML(""), shopNamespaceYAML(sidecarInjectionLabel)
+	protected := ingress + cartDeploymentYAML("") + denyPathYAML("deny", "/admin")
+	runCommandCases(t, []commandCase{
+		{"no policy on the pods", add(ingress, plain), "diff a b", exitOK, "!incomplete"},
+		{"enrolled, without a policy on the pods", add(ingress, enrolled), "diff a b", exitOK, "!incomplete"},
+		{"namespace of a client", add(ingress+plain+client, strings.ReplaceAll(plain, "shop", "web")), "diff a b", exitOK, "!incomplete"},
+		{"not enrolled, with a policy on the pods", add(protected, shopNamespaceYAML("istio-injection: disabled")), "diff a b", exitDenied, "-> ALLOWED"},
+	})
+}
+
 // TestHelmRecipe runs the script of the CI guide, and the step that the commands print.
 // A shell script stands in for Helm. Like Helm, it prints no namespace of its own.
 func TestHelmRecipe(t *testing.T) {
