@@ -3,7 +3,6 @@ package manifest
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -108,12 +107,8 @@ func (r *UndecodedResource) collectDecodeErrors(decode func(*objectDecoder)) err
 // object may have the top-level fields in extra.
 func (r *UndecodedResource) DecodeMetadata(extra ...string) error {
 	return r.collectDecodeErrors(func(d *objectDecoder) {
-		rest := *r.root
-		rest.objectMembers = slices.DeleteFunc(slices.Clone(rest.objectMembers), func(m yamlMappingEntry) bool {
-			return slices.Contains(extra, m.name)
-		})
 		var h rawObject
-		d.decode("", &rest, &h)
+		d.decode("", r.root.without(extra...), &h)
 		r.Labels = h.Metadata.Labels
 		if r.Name == "" && len(d.errs) == 0 {
 			d.addErrorAt("metadata", "name is missing")
