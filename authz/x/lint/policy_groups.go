@@ -58,7 +58,7 @@ func (p *lintedPolicy) targetsWithin(o *lintedPolicy) bool {
 		return true
 	}
 	for i := range p.certainTargets {
-		if !p.certainTargets[i].IsTargetedBy(o.Namespace, o.Spec) {
+		if !p.certainTargets[i].IsSelectedBy(o.Namespace, o.Spec) {
 			return false
 		}
 	}

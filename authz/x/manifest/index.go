@@ -324,7 +324,7 @@ func (s *Set) AuthenticationsFor(t *Target) []*RequestAuthentication {
 	slices.Sort(indexes)
 	var out []*RequestAuthentication
 	for _, i := range indexes {
-		if a := &s.Authentications[i]; t.IsTargetedBy(a.Namespace, a.Spec) {
+		if a := &s.Authentications[i]; t.IsSelectedBy(a.Namespace, a.Spec) {
 			out = append(out, a)
 		}
 	}

@@ -65,7 +65,7 @@ func (ev *evaluator) bypassedPolicies() []istio.Policy {
 			}
 			seen[p] = true
 			for _, policy := range ev.Manifests.PoliciesFor(&p.Target.Target) {
-				if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) && !containsPolicy(out, &policy) {
+				if p.Target.IsSelectedBy(policy.Namespace, policy.Spec) && !containsPolicy(out, &policy) {
 					out = append(out, policy)
 				}
 			}

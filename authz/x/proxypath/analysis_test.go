@@ -47,7 +47,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
-						return x.GatewayOrWorkload == own && x.Target.IsTargetedBy(p.Namespace, p.Spec)
+						return x.GatewayOrWorkload == own && x.Target.IsSelectedBy(p.Namespace, p.Spec)
 					})
 				})
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool { return e.Name == own })
@@ -74,7 +74,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 				}
 				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
-						return x.Enforcer == istio.ByWaypoint && x.Target.IsTargetedBy(p.Namespace, p.Spec)
+						return x.Enforcer == istio.ByWaypoint && x.Target.IsSelectedBy(p.Namespace, p.Spec)
 					})
 				})
 				led := false // subject to policies for the whole waypoint

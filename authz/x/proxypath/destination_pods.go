@@ -449,7 +449,7 @@ func (f *pathFinder) findInboundProxyOfPods(
 		p.WaypointIdentity = WaypointIdentity(f.manifests, &precedingProxies[len(precedingProxies)-1])
 	}
 	for _, policy := range f.manifests.PoliciesFor(&p.Target.Target) {
-		if p.Target.IsTargetedBy(policy.Namespace, policy.Spec) {
+		if p.Target.IsSelectedBy(policy.Namespace, policy.Spec) {
 			enforced += " " + policy.Namespace + "/" + policy.Name
 		}
 	}

@@ -220,7 +220,7 @@ func (f *pathFinder) findGatewayPaths() {
 			Target:            f.gatewayTarget(o, true),
 		}
 		if slices.ContainsFunc(f.manifests.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
-			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsTargetedBy(p.Namespace, p.Spec)
+			return len(manifest.TargetRefs(&p)) == 0 && ingress.Target.IsSelectedBy(p.Namespace, p.Spec)
 		}) {
 			f.foundPaths.uncertain = true
 			f.addSequence(ProxySequence{

@@ -72,7 +72,7 @@ func (f *pathFinder) newDummyPodMatchingSelector(namespace string, spec manifest
 	t := f.newTarget(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: formatLabels(w.Labels)})
 	t.Workload = &w
 	w.Mode = istio.Ambient
-	if !t.IsTargetedBy(namespace, spec) {
+	if !t.IsSelectedBy(namespace, spec) {
 		w.Mode = istio.HasSidecar
 	}
 	return []manifest.Target{t}
@@ -88,7 +88,7 @@ func PoliciesMayOverlap(
 ) bool {
 	names := func(by []manifest.Target, namespace string, spec manifest.AttachmentSpec) bool {
 		return slices.ContainsFunc(by, func(t manifest.Target) bool {
-			return t.IsTargetedBy(namespace, spec) ||
+			return t.IsSelectedBy(namespace, spec) ||
 				gatewayMayServe(set, &t, manifest.TargetRefsInNamespace(namespace, spec))
 		})
 	}

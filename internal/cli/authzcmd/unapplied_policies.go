@@ -61,13 +61,13 @@ func unappliedPolicies(all []proxyChainResult) []istio.Skipped {
 // routes.
 func enforcedElsewhere(all []proxyChainResult, ac *proxyAuthzConfig, k *istio.Skipped) bool {
 	p := ac.manifests.Policy(k.Namespace, k.Name)
-	if p == nil || strings.HasPrefix(k.Why, "rules[") || ac.target.IsTargetedBy(p.Namespace, p.Spec) {
+	if p == nil || strings.HasPrefix(k.Why, "rules[") || ac.target.IsSelectedBy(p.Namespace, p.Spec) {
 		return false
 	}
 	return slices.ContainsFunc(all, func(r proxyChainResult) bool {
 		return slices.ContainsFunc(r.proxyDecisions, func(d *proxyDecision) bool {
 			return d.request.authzContext != ac && d.request.authzContext.target != nil &&
-				d.request.authzContext.target.IsTargetedBy(p.Namespace, p.Spec)
+				d.request.authzContext.target.IsSelectedBy(p.Namespace, p.Spec)
 		})
 	})
 }
