@@ -33,10 +33,6 @@ func listItemPath(list string, i int) string { return list + "[" + strconv.Itoa(
 // but not read.
 type ignoredInputField struct{}
 
-// A documentNodeUnmarshaler decodes itself from a node. Its method returns an
-// error message, or "" on success.
-type documentNodeUnmarshaler interface{ unmarshalNode(n *documentNode) string }
-
 // decode decodes the parsed YAML or JSON value n into the Go value that dest
 // points to, matching fields by their json tags. path is the field path of n,
 // for error messages. A field that the Go type does not have is an error.
@@ -48,10 +44,8 @@ func (d *objectDecoder) decodeValue(path string, n *documentNode, v reflect.Valu
 	if n.kind == kindNull || v.Type() == reflect.TypeFor[ignoredInputField]() { // null is treated as absent
 		return
 	}
-	if own, ok := v.Addr().Interface().(documentNodeUnmarshaler); ok {
-		if problem := own.unmarshalNode(n); problem != "" {
-			d.addErrorAt(path, "%s", problem)
-		}
+	if v.Type() == reflect.TypeFor[RawJSON]() {
+		v.SetBytes(n.toJSON())
 		return
 	}
 	switch v.Kind() {

@@ -143,11 +143,6 @@ func (r *UndecodedResource) JSON() []byte { return r.root.toJSON() }
 // JSON. It is nil if the field is absent or null.
 type RawJSON []byte
 
-func (j *RawJSON) unmarshalNode(n *documentNode) string {
-	*j = n.toJSON()
-	return ""
-}
-
 // ServiceInfo is the part of a Service's spec that affects routing.
 type ServiceInfo struct {
 	ClusterIP, Type string
