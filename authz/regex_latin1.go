@@ -37,8 +37,7 @@ func toLatin1Regex(expr string) (string, error) {
 // trimRegexpErrorPrefix removes the "error parsing regexp" prefix from a regexp
 // syntax error.
 func trimRegexpErrorPrefix(err error) error {
-	var e *syntax.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*syntax.Error](err); ok {
 		return fmt.Errorf("%s: `%s`", e.Code, e.Expr)
 	}
 	return err

@@ -99,8 +99,7 @@ func (p *csvParser) read(name string, from *bufio.Reader, onEntry func(*LogEntry
 		}
 		p.logReader.currentFileName = name
 		p.logReader.lineNumber = line
-		var wrong *csv.ParseError
-		if errors.As(err, &wrong) {
+		if wrong, ok := errors.AsType[*csv.ParseError](err); ok {
 			p.logReader.lineNumber = wrong.StartLine
 			p.logReader.countUnparsedLine(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
 			continue
