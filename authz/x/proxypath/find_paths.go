@@ -154,18 +154,8 @@ func (f *pathFinder) addNote(format string, args ...any) {
 // to the policy compiler. It fills in only the common settings: the Istio
 // version, the root namespace, the protocol and the trust domains.
 func (f *pathFinder) newTarget(o istio.Object) manifest.Target {
-	t := manifest.Target{
-		Object: o,
-		Target: istio.Target{
-			Version:       f.Version,
-			RootNamespace: f.manifests.RootNamespace(),
-			TCP:           f.TCP,
-			TrustDomains:  f.TrustDomains,
-		},
-	}
-	if len(t.TrustDomains) == 0 {
-		t.TrustDomains = f.manifests.TrustDomains()
-	}
+	t := f.manifests.NewTarget(f.TargetOptions)
+	t.Object = o
 	return t
 }
 
