@@ -37,7 +37,7 @@ func (ni *nameIndex) addPodOrCronJob(o *kubeObject, w parsedWorkload) {
 	}
 	// A pod on the host network shares its address, and a finished pod's
 	// address may have been reused.
-	status := o.rootNode.memberValue("status")
+	status := o.root.memberValue("status")
 	phase := status.stringField("phase")
 	if o.Kind != "Pod" || w.template.HostNetwork || phase == "Succeeded" || phase == "Failed" {
 		return

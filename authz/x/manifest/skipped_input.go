@@ -320,7 +320,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 	r.addNonManifest(o.location, o.String(), problem)
 	at := r.objectOriginOf(o).FieldLocation("")
 	problem, _, _ = strings.Cut(problem, "; ")
-	text := o.rootNode.toJSON()
+	text := o.root.toJSON()
 	step := r.substituteStep(at.File, text)
 	if strings.Contains(problem, "{{") {
 		_, step, _ = strings.Cut(r.templateReason(at.File), "; ")
@@ -329,7 +329,7 @@ func (r *manifestReader) skipTemplatedPolicy(o *kubeObject, problem string) {
 		File:            at.File,
 		Line:            at.Line,
 		Impact:          ImpactPolicy,
-		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.rootNode)},
+		skippedPolicies: []templatedPolicySummary{summarizeTemplatedPolicy(o.root)},
 		Reason:          fmt.Sprintf("has %s, in which %s; %s", o, problem, step),
 	}, text, exactly(text))
 }
