@@ -289,7 +289,7 @@ func (s *Set) ProxyScopes(t *istio.Target) []AttachmentScope {
 		out = append(out, AttachmentScope{Object: o})
 	}
 	if t.Gateway.Name != "" {
-		out = append(out, AttachmentScope{Object: gatewayObject(t.Gateway.Namespace, t.Gateway.Name)})
+		out = append(out, AttachmentScope{Object: GatewayObject(t.Gateway.Namespace, t.Gateway.Name)})
 	}
 	if t.Workload == nil || t.Gateway.Name != "" {
 		class := istio.Object{Group: gatewayGroup, Kind: "GatewayClass", Namespace: t.RootNamespace, Name: istio.WaypointClass}

@@ -17,12 +17,13 @@ func (s *Set) Targets() []istio.Object {
 		out = append(out, s.Mesh.Services[i].Object)
 	}
 	for i := range s.Mesh.Gateways {
-		out = append(out, gatewayObject(s.Mesh.Gateways[i].Namespace, s.Mesh.Gateways[i].Name))
+		out = append(out, GatewayObject(s.Mesh.Gateways[i].Namespace, s.Mesh.Gateways[i].Name))
 	}
 	return append(out, s.lazyLookupTables().targeted...)
 }
 
-func gatewayObject(namespace, name string) istio.Object {
+// GatewayObject returns the reference to a Gateway of the Gateway API.
+func GatewayObject(namespace, name string) istio.Object {
 	return istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
 }
 

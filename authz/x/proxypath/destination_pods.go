@@ -80,7 +80,7 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	// The input overrides the option, which may be meant for Services.
 	if namespace, name, ok := strings.Cut(f.Waypoint, "/"); ok && at == nil &&
 		(f.mayUseAnyWaypoint(w) || len(f.hintedPodWaypoints(w)) > 0) {
-		at = &istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: namespace, Name: name}
+		at = new(manifest.GatewayObject(namespace, name))
 	}
 	if at == nil || f.Waypoint == manifest.NoWaypoint || f.client.bypassReason != "" ||
 		f.manifests.IsGateway(w.Namespace, w.Labels) {

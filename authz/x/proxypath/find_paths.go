@@ -382,12 +382,7 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 		f.guessWarning = fmt.Sprintf(
 			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
-	at := istio.Object{
-		Group:     gatewayGroup,
-		Kind:      "Gateway",
-		Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace),
-		Name:      cmp.Or(t.Gateway.Name, "waypoint"),
-	}
+	at := manifest.GatewayObject(cmp.Or(t.Gateway.Namespace, o.Namespace), cmp.Or(t.Gateway.Name, "waypoint"))
 	return &Proxy{
 		Enforcer:          istio.ByWaypoint,
 		GatewayOrWorkload: at,

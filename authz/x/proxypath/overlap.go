@@ -30,12 +30,8 @@ func CoveredTargets(set *manifest.Set, namespace string, spec manifest.Attachmen
 	for _, o := range refs {
 		switch o.Kind {
 		case "GatewayClass":
-			out = append(out, f.gatewayTarget(istio.Object{
-				Group:     gatewayGroup,
-				Kind:      "Gateway",
-				Namespace: wildcardResourceName,
-				Name:      wildcardResourceName,
-			}, false))
+			anyGateway := manifest.GatewayObject(wildcardResourceName, wildcardResourceName)
+			out = append(out, f.gatewayTarget(anyGateway, false))
 		case "Gateway":
 			g := set.GatewayByName(o.Namespace, o.Name)
 			waypoint := g != nil && g.IsWaypoint()
