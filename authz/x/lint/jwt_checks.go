@@ -24,10 +24,7 @@ func (l *linter) checkJWTPolicies() {
 			continue
 		}
 		t := tests[i]
-		field := t.FieldPath
-		if len(t.Values) == 0 {
-			field = t.NotValuesPath
-		}
+		field := t.WrittenPath()
 		effect := "no request has a verified token and the rule never matches"
 		if len(t.Values) == 0 {
 			effect = "the rule treats every request as having no token"

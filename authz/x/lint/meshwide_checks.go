@@ -82,10 +82,7 @@ func (l *linter) checkSidecarTCPDeny(p *lintedPolicy) {
 				continue
 			}
 			t, effect := &r.Constraints[http], "denies every connection"
-			field := t.FieldPath
-			if len(t.Values) == 0 {
-				field = t.NotValuesPath
-			}
+			field := t.WrittenPath()
 			if slices.ContainsFunc(r.Constraints, func(t dnf.Constraint) bool {
 				return !t.HTTPOnly && t.Attribute.Kind != dnf.Port
 			}) {
