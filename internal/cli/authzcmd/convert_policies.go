@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -77,26 +78,14 @@ func recoverPolicies(chains []*manifest.FilterChain) []*recoveredPolicy {
 			switch {
 			case better:
 				r.RecoveredPolicy = p
-			case r.FromNetworkFilter == p.FromNetworkFilter &&
-				!equalRBACPolicies(r.OriginalRBACPolicies, p.OriginalRBACPolicies):
+			case r.FromNetworkFilter == p.FromNetworkFilter && !proto.Equal(
+				&rbacv3.RBAC{Policies: r.OriginalRBACPolicies}, &rbacv3.RBAC{Policies: p.OriginalRBACPolicies}):
 				r.conflicts = append(r.conflicts, c.String())
 			}
 			r.sourceFilterChains = append(r.sourceFilterChains, c)
 		}
 	}
 	return out
-}
-
-func equalRBACPolicies(a, b map[string]*rbacv3.Policy) bool {
-	if len(a) != len(b) {
-		return false
-	}
-	for name := range a {
-		if !proto.Equal(a[name], b[name]) {
-			return false
-		}
-	}
-	return true
 }
 
 func rbacFilters(c *manifest.FilterChain) []decompile.RBACFilterRules {
@@ -175,12 +164,7 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	text, err := yaml.Marshal(object)
-	if err != nil {
-		return err
-	}
-	_, err = w.Write(text)
-	return err
+	return encodeYAML(w, object)
 }
 
 func (r *recoveredPolicy) writeRawRBACAsYAMLComment(w io.Writer) error {
@@ -331,12 +315,6 @@ func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
 		}
 		items = append(items, object)
 	}
-	text, err := marshalIndented(map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
-	if err != nil {
-		return err
-	}
-	if _, err := w.Write(text); err != nil {
-		return err
-	}
-	return errors.Join(problems...)
+	err := encodeJSON(w, map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
+	return cmp.Or(err, errors.Join(problems...))
 }
