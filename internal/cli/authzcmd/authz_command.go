@@ -67,7 +67,7 @@ waypoint, ztunnel, sidecar or gateway.`,
 func completeSharedFlags(c *cobra.Command) {
 	for flag, values := range map[string][]string{
 		"pods":               {"ambient", "sidecar"},
-		"path-normalization": {"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"},
+		"path-normalization": pathNormalizationModes,
 		"scheme":             {"http", "https"},
 		"method":             {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"},
 	} {

@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -323,11 +324,7 @@ func (i *requestInfo) attributeRows() [][2]string {
 			out = append(out, [2]string{name, value})
 		}
 	}
-	source := istioname.TrimScheme(i.SourceIdentity)
-	if source == "" {
-		source = "none"
-	}
-	add("source principal", source)
+	add("source principal", cmp.Or(istioname.TrimScheme(i.SourceIdentity), "none"))
 	add("method", i.Method)
 	add("host", i.Host)
 	path := i.Path

@@ -11,25 +11,17 @@ import (
 // attributes that need no such hint, such as the method and the path, which
 // always have a value.
 func flagForAttribute(name string) string {
-	switch plain := reasontext.AttributeName(name); plain {
-	case "source principal":
-		return "--source"
-	case "host":
-		return "--host"
-	case "port":
-		return "--port"
-	case "source IP":
-		return "--source-ip"
-	case "remote IP":
-		return "--remote-ip"
-	case "destination IP":
-		return "--destination-ip"
-	case "SNI":
-		return "--sni"
-	default:
-		if strings.HasPrefix(plain, "JWT ") {
-			return "--jwt"
-		}
+	plain := reasontext.AttributeName(name)
+	if strings.HasPrefix(plain, "JWT ") {
+		return "--jwt"
 	}
-	return ""
+	return map[string]string{
+		"source principal": "--source",
+		"host":             "--host",
+		"port":             "--port",
+		"source IP":        "--source-ip",
+		"remote IP":        "--remote-ip",
+		"destination IP":   "--destination-ip",
+		"SNI":              "--sni",
+	}[plain]
 }

@@ -48,7 +48,7 @@ func (r *proxyChainResult) finalDecision() *proxyDecision {
 // may pass through. It returns the overall result and the decision of each
 // proxy in each sequence.
 func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyChainResult, error) {
-	if _, err := ch.proxy.podDataplaneMode(); err != nil {
+	if _, err := parsePodMode(ch.proxy.dataplane); err != nil {
 		return nil, nil, err
 	}
 	options := ch.pathOptions()
@@ -68,7 +68,7 @@ func (ch *checker) evaluateProxyPaths(c *cobra.Command) (*checkResult, []proxyCh
 
 // pathOptions returns the options for finding the proxies on the request's path.
 func (ch *checker) pathOptions() proxypath.Options {
-	pods, _ := ch.proxy.podDataplaneMode() //nolint:errcheck // evaluateProxyPaths reports the error.
+	pods, _ := parsePodMode(ch.proxy.dataplane) //nolint:errcheck // evaluateProxyPaths reports the error.
 	options := proxypath.Options{
 		TargetOptions:  ch.proxy.TargetOptions,
 		Port:           ch.request.Port,
