@@ -135,10 +135,7 @@ func compileJSONValue(v *structpb.Value, o Options) (jsonNode, error) {
 	case *structpb.Value_NumberValue:
 		return constantNode(appendNumber(nil, v.NumberValue)), nil
 	case *structpb.Value_BoolValue:
-		if v.BoolValue {
-			return constantNode("true"), nil
-		}
-		return constantNode("false"), nil
+		return constantNode(strconv.FormatBool(v.BoolValue)), nil
 	case *structpb.Value_StructValue:
 		return compileJSONObject(v.StructValue, o)
 	case *structpb.Value_ListValue:

@@ -1,10 +1,14 @@
 package format
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -66,32 +70,18 @@ func appendMetadataValue(dst []byte, v *structpb.Value) ([]byte, valueKind) {
 	}
 	// This is not a hot path, because structs are rare in logs. A struct that
 	// cannot be marshaled (NaN, invalid UTF-8) is absent, as in Envoy.
-	out, err := v.MarshalJSON()
-	if err != nil {
-		return dst, kindAbsent
-	}
-	return append(dst, compactJSON(out)...), kindRawJSON
+	return appendMessage(dst, v)
 }
 
-// compactJSON removes, in place, the spaces that protojson deliberately inserts
-// at random between tokens.
-func compactJSON(b []byte) []byte {
-	out, quoted := b[:0], false
-	for i := 0; i < len(b); i++ {
-		c := b[i]
-		switch {
-		case quoted && c == '\\':
-			out = append(out, c, b[i+1])
-			i++
-			continue
-		case c == '"':
-			quoted = !quoted
-		case c == ' ' && !quoted:
-			continue
-		}
-		out = append(out, c)
+// appendMessage appends m as JSON, without the spaces that protojson inserts at
+// random.
+func appendMessage(dst []byte, m proto.Message) ([]byte, valueKind) {
+	text, err := protojson.Marshal(m)
+	out := bytes.NewBuffer(dst)
+	if err != nil || json.Compact(out, text) != nil {
+		return dst, kindAbsent
 	}
-	return out
+	return out.Bytes(), kindRawJSON
 }
 
 // compileFilterState compiles %FILTER_STATE(key:PLAIN|TYPED|FIELD:name)%. The
@@ -201,10 +191,6 @@ func compilePeerFilterState(peer func(*record) *telemetry.Peer, form, field stri
 		if p == nil {
 			return dst, kindAbsent
 		}
-		out, err := protojson.Marshal(p.Struct())
-		if err != nil {
-			return dst, kindAbsent
-		}
-		return append(dst, compactJSON(out)...), kindRawJSON
+		return appendMessage(dst, p.Struct())
 	}, nil
 }

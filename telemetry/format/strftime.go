@@ -3,6 +3,7 @@ package format
 import (
 	"bytes"
 	"errors"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -275,7 +276,7 @@ func fractionalSecondFormatter(n int) timeAppender {
 	if n == 0 {
 		return literalTextFormatter("")
 	}
-	unit := pow10(9 - n)
+	unit := int(math.Pow10(9 - n))
 	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, t.Nanosecond()/unit, n) }
 }
 
@@ -291,16 +292,8 @@ func appendTrimmedFraction(dst []byte, t time.Time) []byte {
 // appendZeroPadded appends v in decimal, padded with zeros to at least n
 // digits.
 func appendZeroPadded(dst []byte, v, n int) []byte {
-	for limit := pow10(n - 1); limit > 1 && v < limit; limit /= 10 {
+	for limit := int(math.Pow10(n - 1)); limit > 1 && v < limit; limit /= 10 {
 		dst = append(dst, '0')
 	}
 	return strconv.AppendInt(dst, int64(v), 10)
-}
-
-func pow10(n int) int {
-	p := 1
-	for range n {
-		p *= 10
-	}
-	return p
 }
