@@ -44,14 +44,19 @@ func (g stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 }
 
 func (g stringGetter) compileWithMaxLength(maxBytes int) compiledCommand {
-	b := compiledCommand{
-		textOperator:    truncateOperator(g.appendTo, maxBytes, false),
-		appendJSONValue: truncateOperator(g.appendTo, maxBytes, true),
-	}
+	b := operator(g.appendTo).compileWithMaxLength(maxBytes)
 	if maxBytes < 0 {
 		b.getString = g
 	}
 	return b
+}
+
+// compileWithMaxLength returns the command that applies the :LENGTH suffix to op.
+func (op operator) compileWithMaxLength(maxBytes int) compiledCommand {
+	return compiledCommand{
+		textOperator:    truncateOperator(op, maxBytes, false),
+		appendJSONValue: truncateOperator(op, maxBytes, true),
+	}
 }
 
 // commandBuilders maps the names of some access log operators to the functions
@@ -72,10 +77,7 @@ var commandBuilders = map[string]func(formatToken, Options) (compiledCommand, er
 				appendJSONValue: grpcStatsOperator("request_message_count", "response_message_count"),
 			}, nil
 		}
-		return compiledCommand{
-			textOperator:    truncateOperator(op, p.maxOutputLength, false),
-			appendJSONValue: truncateOperator(op, p.maxOutputLength, true),
-		}, err
+		return op.compileWithMaxLength(p.maxOutputLength), err
 	},
 	"TYPED_CEL": func(p formatToken, o Options) (compiledCommand, error) {
 		plain, err := compileCEL(p, o, false)
@@ -136,11 +138,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 	} else {
 		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
-	return compiledCommand{
-			textOperator:    truncateOperator(op, p.maxOutputLength, false),
-			appendJSONValue: truncateOperator(op, p.maxOutputLength, true),
-		},
-		nil
+	return op.compileWithMaxLength(p.maxOutputLength), nil
 }
 
 // Operators returns the sorted names of all recognized operators, including

@@ -3,6 +3,7 @@ package format
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"net"
 	"net/url"
 	"strings"
 	"time"
@@ -37,11 +38,7 @@ func peerCertOperator(getProperty func(*x509.Certificate) string) operator {
 // certificate that the downstream peer sent, separated by commas.
 func peerChainOperator(getProperty func(*x509.Certificate) string) operator {
 	return downstreamTLSOperator(func(t *telemetry.TLS) string {
-		var all []string
-		for _, c := range t.State.PeerCertificates {
-			all = append(all, getProperty(c))
-		}
-		return strings.Join(all, ",")
+		return joinWithCommas(t.State.PeerCertificates, getProperty)
 	})
 }
 
@@ -59,13 +56,7 @@ func peerURISANs(t *telemetry.TLS) string {
 	return t.PeerURISANs
 }
 
-func certIPSANs(c *x509.Certificate) string {
-	var all []string
-	for _, ip := range c.IPAddresses {
-		all = append(all, ip.String())
-	}
-	return strings.Join(all, ",")
-}
+func certIPSANs(c *x509.Certificate) string { return joinWithCommas(c.IPAddresses, net.IP.String) }
 
 func joinWithCommas[T any](list []T, s func(T) string) string {
 	all := make([]string, len(list))
