@@ -2,6 +2,7 @@ package accesslog
 
 import (
 	"fmt"
+	"slices"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -68,7 +69,7 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (func(*structpb.Value) bool,
 		}, err
 	case *matcherv3.ValueMatcher_ListMatch:
 		one, err := compileValueMatcher(m.GetListMatch().GetOneOf())
-		return func(v *structpb.Value) bool { return anyMatches(v.GetListValue().GetValues(), one) }, err
+		return func(v *structpb.Value) bool { return slices.ContainsFunc(v.GetListValue().GetValues(), one) }, err
 	case *matcherv3.ValueMatcher_OrMatch:
 		var list []func(*structpb.Value) bool
 		for _, part := range m.GetOrMatch().GetValueMatchers() {
@@ -79,17 +80,8 @@ func compileValueMatcher(m *matcherv3.ValueMatcher) (func(*structpb.Value) bool,
 			list = append(list, match)
 		}
 		return func(v *structpb.Value) bool {
-			return anyMatches(list, func(match func(*structpb.Value) bool) bool { return match(v) })
+			return slices.ContainsFunc(list, func(match func(*structpb.Value) bool) bool { return match(v) })
 		}, nil
 	}
 	return func(*structpb.Value) bool { return false }, nil // an empty matcher matches nothing
-}
-
-func anyMatches[T any](list []T, f func(T) bool) bool {
-	for _, v := range list {
-		if f(v) {
-			return true
-		}
-	}
-	return false
 }
