@@ -1,0 +1,136 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+)
+
+// Envoy's rq_error includes timeouts, and gowaypoint's does not.
+func TestTimeoutsCountOnceForBothProxies(t *testing.T) {
+	const clusters = `{"cluster_statuses": [{"name": "inbound-vip|80|http|cart", "host_statuses": [{"stats": [
+		{"name": "rq_success", "value": "90"}, {"name": "rq_error", "value": "%d"}, {"name": "rq_timeout", "value": "7"}]}]}]}`
+	for envoy, errors := range map[bool]int{true: 10, false: 3} {
+		ts := tallies{}
+		testutil.NoError(t, ts.addEndpoints(fmt.Appendf(nil, clusters, errors), envoy))
+		if got, want := ts.of("cart").endpoints, (count{100, 10}); got != want {
+			t.Errorf("envoy = %t: got %v, want %v", envoy, got, want)
+		}
+	}
+}
+
+func TestIstioMetricsByHostAndStatus(t *testing.T) {
+	const cart = "cart.shop.svc.cluster.local"
+	for _, c := range []struct {
+		host, status, wantHost string
+		wantBad                float64
+	}{
+		{cart, "399", cart, 0},
+		{cart, "400", cart, 1},
+		{cart, "0", cart, 1},
+		{"cart.shop:80", "200", cart, 0},
+		{"car", "200", otherHosts, 0},
+		{"db", "200", otherHosts, 0},
+	} {
+		ts := tallies{cart: {}, "db.shop.svc.cluster.local" + tcpSuffix: {}}
+		ts.addIstioMetrics(fmt.Sprintf("istio_requests_total{destination_service=%q,response_code=%q} 1\n", c.host, c.status), false)
+		if got, want := ts.of(c.wantHost).clients, (count{1, c.wantBad}); got != want {
+			t.Errorf("%s with status %s: %s has %v, want %v", c.host, c.status, c.wantHost, got, want)
+		}
+	}
+}
+
+func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
+	requests := func(total, bad float64) tally { return tally{clients: count{total, bad}, complete: true} }
+	round := func(t tally) sample { return sample{{tallies: tallies{"cart": &t}, length: 10 * time.Second}} }
+	for _, c := range []struct {
+		name          string
+		before, after tally
+		passes        bool
+		want          string
+	}{
+		{"less traffic", requests(1000, 0), requests(400, 0), false, "; the traffic fell by 60%"},
+		{"one stream", tally{open: 1}, tally{open: 1}, true, "cart: 1 open streams or connections before, 1 after"},
+		{"1% fail without a baseline", requests(0, 0), requests(100, 1), true, "nothing counted before"},
+		{"2% fail without a baseline", requests(0, 0), requests(100, 2), false, "; too little evidence"},
+		{"no traffic", tally{}, tally{}, false, "no request or connection was seen in 10s"},
+	} {
+		change := trafficChange{round(c.before), round(c.after)}
+		passed, doubts := change.summarize(10 * time.Second)
+		if (len(passed) > 0) != c.passes || len(passed)+len(doubts) != 1 ||
+			!strings.Contains(fmt.Sprint(passed, doubts), c.want) {
+			t.Errorf("%s: passed %q and doubted %q, want one line with %q that passes: %t", c.name, passed, doubts, c.want, c.passes)
+		}
+	}
+}
+
+func TestSummaryWithOnePassAndOneDoubt(t *testing.T) {
+	round := sample{{length: time.Second, tallies: tallies{
+		"busy": {clients: count{total: 1000}, complete: true},
+		"rare": {clients: count{total: 1}, complete: true},
+	}}}
+	change := trafficChange{round, round}
+	if passed, doubts := change.summarize(time.Second); len(passed) != 1 || len(doubts) != 1 {
+		t.Errorf("passed %q and doubted %q, want one line each", passed, doubts)
+	}
+}
+
+func TestPeriodStopsGrowingAtItsLimits(t *testing.T) {
+	for _, p := range []period{{rounds: maxRounds}, {seconds: maxSeconds}} {
+		if p.mayGrow() {
+			t.Errorf("a period of %v rounds and %v s may grow", p.rounds, p.seconds)
+		}
+	}
+}
+
+func TestRecentFailureHasTheSameServiceAndCause(t *testing.T) {
+	now := time.Now()
+	for _, c := range []struct {
+		service string
+		cause   failures.Cause
+		age     time.Duration
+		want    bool
+	}{
+		{"cart", failures.Overload, recentTime, true},
+		{"cart", failures.Overload, recentTime + 1, false},
+		{"cart", failures.BadRequest, 0, false},
+		{"web", failures.Overload, 0, false},
+	} {
+		earlier := diagnosis.FailureCount{LastFailureAt: now.Add(-c.age)}
+		earlier.Service = c.service
+		earlier.Cause = c.cause
+		s := sample{{last: admin.TopResponse{TakenAt: now, FailureCounts: []diagnosis.FailureCount{earlier}}}}
+		var f diagnosis.FailureCount
+		f.Service = "cart"
+		f.Cause = failures.Overload
+		if got := s.hasRecent(&f); got != c.want {
+			t.Errorf("after %s for %s %v ago: hasRecent() = %t, want %t", c.cause, c.service, c.age, got, c.want)
+		}
+	}
+}
+
+func TestDeploymentUsesImage(t *testing.T) {
+	for _, c := range []struct {
+		actual, annotated string
+		want              bool
+	}{
+		{"mirror.example/proxy:2@sha256:0", "example.com/proxy:2", true},
+		{"example.com/proxy:1", "example.com/proxy:2", false},
+		{"other.example/proxy:2", "other.example/proxy:2", false},
+	} {
+		var d deployment
+		text := fmt.Sprintf(`{"spec": {"template": {"metadata": {"annotations": {%q: %q}},
+			"spec": {"containers": [{"name": "istio-proxy", "image": %q}]}}}}`, proxyImageAnnotation, c.annotated, c.actual)
+		testutil.NoError(t, json.Unmarshal([]byte(text), &d))
+		if got := d.usesImage("example.com/proxy:2"); got != c.want {
+			t.Errorf("image %s, annotated with %s: usesImage() = %t, want %t", c.actual, c.annotated, got, c.want)
+		}
+	}
+}
