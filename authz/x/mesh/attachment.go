@@ -1,6 +1,9 @@
 package mesh
 
-import "slices"
+import (
+	"maps"
+	"slices"
+)
 
 // AllowedRoutes is allowedRoutes.namespaces of a Gateway's listener. On a
 // waypoint, it lists the namespaces whose Services and pods may use it. The zero
@@ -19,9 +22,7 @@ func (a AllowedRoutes) Allows(gatewayNamespace, namespace string, labels map[str
 	case "Selector":
 		// The API server adds this label to every Namespace.
 		all := map[string]string{"kubernetes.io/metadata.name": namespace}
-		for key, value := range labels {
-			all[key] = value
-		}
+		maps.Copy(all, labels)
 		return a.Selector != nil && a.Selector.Selects(all)
 	}
 	return gatewayNamespace == namespace

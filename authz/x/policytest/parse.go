@@ -2,6 +2,7 @@ package policytest
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -214,12 +215,8 @@ func (p *testTableParser) parseCase(n *yaml.Node, at string) []Case {
 				f.applyToTestCase(&one)
 			}
 			if !one.Query.IsTCPConnection {
-				if one.Query.Method == "" {
-					one.Query.Method = "GET"
-				}
-				if one.Query.Path == "" {
-					one.Query.Path = "/"
-				}
+				one.Query.Method = cmp.Or(one.Query.Method, "GET")
+				one.Query.Path = cmp.Or(one.Query.Path, "/")
 			}
 			names := joinNonEmpty(caller.name, operation.name)
 			if names != "" && (len(clients) > 1 || len(operations) > 1) {

@@ -1,6 +1,8 @@
 package witness
 
 import (
+	"slices"
+
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
@@ -163,7 +165,7 @@ func (g *requestGenerator) missOtherRules(
 		clear := true
 		r, err := q.ToAuthzRequest(g.options.PathOptions)
 		for _, o := range g.compiledRules {
-			if err != nil || isRuleInList(o, mustMatch) || !shouldAvoid(o) ||
+			if err != nil || slices.Contains(mustMatch, o) || !shouldAvoid(o) ||
 				!g.tryCountRuleEvaluation() ||
 				!o.wholeRuleMatcher.Match(r) {
 				continue
@@ -220,15 +222,6 @@ func isAttributeUnconstrained(a dnf.RequestAttribute, mustMatch []*compiledRule)
 		}
 	}
 	return true
-}
-
-func isRuleInList(r *compiledRule, list []*compiledRule) bool {
-	for _, o := range list {
-		if o == r {
-			return true
-		}
-	}
-	return false
 }
 
 // addNearMissRequests adds test requests that fail the policy rule r in exactly

@@ -2,6 +2,7 @@ package witness
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -87,9 +88,7 @@ func setQueryAttribute(q *query.Query, a dnf.RequestAttribute, c candidate) {
 	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(a.Name, "]"), "[")
 		m := map[string]map[string]any{}
-		for k, values := range q.Metadata {
-			m[k] = values
-		}
+		maps.Copy(m, q.Metadata)
 		m[filter] = withValueAt(m[filter], []string{key}, c.metadataValue(),
 			c.attributeAbsent)
 		if m[filter] == nil {
@@ -113,9 +112,7 @@ func (c candidate) metadataValue() any {
 // to v, or is removed if absent is true. It returns nil if the result is empty.
 func withValueAt(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
-	for k, old := range m {
-		out[k] = old
-	}
+	maps.Copy(out, m)
 	switch {
 	case len(path) > 1:
 		inner, _ := m[path[0]].(map[string]any)
