@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -10,7 +11,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net/url"
 	"time"
 
@@ -58,17 +58,12 @@ func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
-	if err != nil {
-		return tls.Certificate{}, err
-	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial,
-		URIs:         []*url.URL{u},
-		NotBefore:    time.Now().Add(-time.Minute),
-		NotAfter:     time.Now().Add(certLifetime),
-		KeyUsage:     x509.KeyUsageDigitalSignature,
-		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		URIs:        []*url.URL{u},
+		NotBefore:   time.Now().Add(-time.Minute),
+		NotAfter:    time.Now().Add(certLifetime),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, f.ca.Leaf, &key.PublicKey, f.ca.PrivateKey)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -120,14 +115,10 @@ func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	if err != nil {
 		return none, err
 	}
-	name := i.ServerName
-	if name == "" {
-		name = "istiod.istio-system.svc"
-	}
 	conn, err := grpc.NewClient("passthrough:///"+i.Address,
 		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
 			RootCAs:    i.RootCertPool(),
-			ServerName: name,
+			ServerName: cmp.Or(i.ServerName, "istiod.istio-system.svc"),
 			MinVersion: tls.VersionTLS12,
 		})))
 	if err != nil {
