@@ -34,6 +34,7 @@ func TestMaxRequestsCountsUntilResponseHasArrived(t *testing.T) {
 		{"response without a body", []string{"endpoint 204"}, 0},
 		{"headers only", []string{"endpoint 200 content-length:5 …"}, 1},
 		{"part of the body", []string{"endpoint 200 content-length:5 …", "wait 1s", "endpoint sends hel"}, 1},
+		{"late end of the body", []string{"endpoint 200 content-length:5 …", "wait 1s", "endpoint sends hello"}, 0},
 		{"whole body", []string{"endpoint writes HTTP/1.1 200 OK|content-length: 5||hello", "wait 500ms"}, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
