@@ -1,10 +1,6 @@
 package exchange
 
-import (
-	"sync"
-
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
-)
+import "sync"
 
 // clientUsage records how much of the memory budget each client identity holds.
 // It lists only the clients that hold some.
@@ -91,30 +87,4 @@ func (r *reservation) resize(budget clientBudget, n int) bool {
 func (r *reservation) release() {
 	r.budget.Release(int64(r.bytes))
 	*r = reservation{}
-}
-
-// A chunkLoan borrows the memory of a large chunk, which a slow client could keep
-// waiting. The zero value holds nothing.
-type chunkLoan struct{ from *Proxy }
-
-// resize returns the size of the next read, which is less than want if that
-// memory is not available.
-func (l *chunkLoan) resize(from *Proxy, want int) int {
-	switch {
-	case want <= message.MediumChunkSize:
-		l.release()
-	case l.from != nil:
-	case from.MemoryBudget.ReserveOutput(message.LargeChunkSize):
-		l.from = from
-	default:
-		return message.MediumChunkSize
-	}
-	return want
-}
-
-func (l *chunkLoan) release() {
-	if l.from != nil {
-		l.from.MemoryBudget.ReleaseOutput(message.LargeChunkSize)
-		l.from = nil
-	}
 }

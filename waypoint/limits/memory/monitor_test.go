@@ -36,7 +36,7 @@ type process struct {
 // newProcess returns a process whose limit, without the reserve, is the given
 // one. It must be called in a synctest bubble.
 func newProcess(t *testing.T, limit, config int64) *process {
-	p := &process{config: config, live: config, heap: 20 << 10}
+	p := &process{config: config, live: config, heap: 28 << 10}
 	e := NewEvictor(func() []Conn { return []Conn{{ClientIdentity: "heavy", RemoteAddr: heavyAddr, TunnelShedder: p}} })
 	p.heavy = e.InFlight("heavy")
 	if limit > 0 {
@@ -99,10 +99,10 @@ func (p *process) resets() uint64 { return p.opts.Evictor.EvictedTunnels.Load() 
 func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProcess(t, 256*mib, 16*mib)
-		if n := p.request(8000); n != 8000 {
-			t.Errorf("admitted %d of 8,000 requests that need 67%% of the memory, want all", n)
+		if n := p.request(5800); n != 5800 {
+			t.Errorf("admitted %d of 5,800 requests that need 68%% of the memory, want all", n)
 		}
-		p.request(8000)
+		p.request(5800)
 		if got := p.percentUsed(); got < 70 || got > 72 {
 			t.Errorf("admitted requests up to %d%% of the memory, want 72%%", got)
 		}
@@ -115,8 +115,18 @@ func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
 
 		p.heavy.Store(0)
 		time.Sleep(time.Second)
-		if n := p.request(8000); n != 8000 {
-			t.Errorf("admitted %d of 8,000 requests after the burst had ended, want all", n)
+		if n := p.request(5800); n != 5800 {
+			t.Errorf("admitted %d of 5,800 requests after the burst had ended, want all", n)
+		}
+	})
+}
+
+func TestRequestsThatHaveNotGrownYetLeaveRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 58*mib, 12*mib)
+		p.heap = 8 << 10
+		if n := p.request(3000); n < 1100 || n > 1200 {
+			t.Errorf("admitted %d waiting requests, want the 1,170 that fit at their usual size", n)
 		}
 	})
 }

@@ -14,6 +14,10 @@ import (
 // program's code.
 const ContainerFraction = 0.9
 
+// codeBytes is the part of the executable that a busy proxy runs. With less room,
+// the kernel keeps evicting and rereading it, and the proxy stalls.
+const codeBytes = 12 << 20
+
 // A usage is one measurement of memory. Sizes are in bytes.
 type usage struct {
 	live      int64 // the heap at the last collection, stacks and the runtime's own
@@ -98,8 +102,9 @@ func (c *Cgroup) kernelBytes(limit int64) int64 {
 	if err != nil {
 		return 0 // "max"; the group may also hold other processes
 	}
-	// A low GOMEMLIMIT already leaves room for the kernel.
-	spare := max(int64(ContainerFraction*containerLimit)-limit, 0)
+	// A low GOMEMLIMIT already leaves room for the kernel. A small container
+	// leaves too little for the code.
+	spare := int64(min(ContainerFraction*containerLimit, containerLimit-codeBytes)) - limit
 	return max(c.sum("sock", "kernel_stack", "pagetables", "slab_unreclaimable")-spare, 0)
 }
 

@@ -29,10 +29,11 @@ func TestCgroupCountsSocketsButNotPageCache(t *testing.T) {
 		container   string
 		limit, want int64
 	}{
-		{"100000\n", 90000, 4321},
-		{"100000\n", 89000, 3321},
-		{"100000\n", 50000, 0},
-		{"max\n", 90000, 0},
+		{"1000000000\n", 900_000_000, 4321},
+		{"1000000000\n", 899_999_000, 3321},
+		{"1000000000\n", 500_000_000, 0},
+		{"67108864\n", 58 * mib, 6*mib + 4321},
+		{"max\n", 900_000_000, 0},
 	} {
 		write("memory.max", tc.container)
 		if got := readUsage(c, tc.limit).kernel; got != tc.want {
