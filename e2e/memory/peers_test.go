@@ -135,7 +135,7 @@ func (b *backend) listen(t *testing.T, ip string, config *tls.Config) {
 		TLSConfig: func() (*tls.Config, error) { return config, nil },
 		H2Options: func() h2.Options { return peerOptions(smallWindow) },
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
-			if _, err := s.ReadHead(new(message.Head)); err == nil && s.WriteHead(&message.Head{Status: http.StatusOK}, false) == nil {
+			if _, err := s.ReadHead(new(message.Head)); err == nil && writeOK(s) == nil {
 				b.serve(s.AsTunnelConn())
 			}
 		},
@@ -160,6 +160,8 @@ func (b *backend) listen(t *testing.T, ip string, config *tls.Config) {
 		}
 	}()
 }
+
+func writeOK(s *h2.Stream) error { return s.WriteHead(&message.Head{Status: http.StatusOK}, false) }
 
 func (b *backend) serve(c message.TransportConn) {
 	defer c.Reset(message.Cancel)
@@ -188,7 +190,7 @@ func (b *backend) serveStream(s *h2.Stream) {
 	if _, err := s.ReadHead(&head); err != nil {
 		return
 	}
-	if b.respond(head.Path, s, s, func(int64) error { return s.WriteHead(&message.Head{Status: http.StatusOK}, false) }) == nil {
+	if b.respond(head.Path, s, s, func(int64) error { return writeOK(s) }) == nil {
 		_ = s.CloseWrite(nil) // the client reports a failure
 	}
 }

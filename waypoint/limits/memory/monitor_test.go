@@ -42,14 +42,24 @@ func newProcess(t *testing.T, limit, config int64) *process {
 	if limit > 0 {
 		limit += reserveBytes
 	}
-	p.Monitor = NewMonitor(Options{LimitBytes: limit, InFlight: p.heavy.Load, Budget: h2.NewBudget(limit / 4), Evictor: e})
+	p.Monitor = NewMonitor(Options{
+		LimitBytes: limit,
+		InFlight:   p.heavy.Load,
+		Budget:     h2.NewBudget(limit / 4),
+		Evictor:    e,
+	})
 	p.setMemoryLimit = func(int64) int64 { return 0 }
 	p.read = func() usage {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.measured++
 		n := p.heavy.Load()
-		return usage{live: p.live, allocated: max(p.config+n*p.heap-p.live, 0), kernel: n * p.sockets, gcCycle: p.cycles}
+		return usage{
+			live:      p.live,
+			allocated: max(p.config+n*p.heap-p.live, 0),
+			kernel:    n * p.sockets,
+			gcCycle:   p.cycles,
+		}
 	}
 	p.collect = func() {
 		time.Sleep(20 * time.Millisecond)
@@ -242,7 +252,8 @@ func TestGCLimit(t *testing.T) {
 		{40, 30, true, 54},
 		{10, 80, true, 26},
 	} {
-		if got := m.gcLimit(usage{live: tc.live * mib, kernel: tc.kernel * mib}, tc.canShed) / mib; got < tc.want-1 || got > tc.want {
+		got := m.gcLimit(usage{live: tc.live * mib, kernel: tc.kernel * mib}, tc.canShed) / mib
+		if got < tc.want-1 || got > tc.want {
 			t.Errorf("gcLimit(%+v) = %d MiB, want %d", tc, got, tc.want)
 		}
 	}

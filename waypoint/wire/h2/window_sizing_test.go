@@ -172,7 +172,8 @@ func TestWindowSizesFollowMemoryBudget(t *testing.T) {
 		b := NewBudget(mib)
 		b.addTunnels(c.tunnels)
 		b.AdjustInitialWindowForLoad(c.requests)
-		if client, server := b.initialWindow(mib, true), b.initialWindow(mib, false); client != c.client || server != c.server {
+		client, server := b.initialWindow(mib, true), b.initialWindow(mib, false)
+		if client != c.client || server != c.server {
 			t.Errorf("%+v: got the windows %d and %d", c, client, server)
 		}
 		if got := b.initialWindow(100, false); got != 100 {
