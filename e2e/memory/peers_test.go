@@ -318,5 +318,5 @@ func exchangeHTTP2(in io.Reader, c message.TransportConn, head *message.Head) (i
 		var resp message.Head
 		_, err := s.ReadHead(&resp)
 		return resp.Status, s, err
-	}, s.WriteHead(head, head.Method == "GET")
+	}, s.WriteHead(head, head.Method == http.MethodGet)
 }
