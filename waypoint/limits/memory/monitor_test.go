@@ -274,3 +274,34 @@ func TestMonitorMeasuresAfterEachCollection(t *testing.T) {
 		return measured.Load() >= 3
 	})
 }
+
+func TestSocketMemoryLowersGCLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 100*mib, 10*mib)
+		synctest.Wait()
+		var applied atomic.Int64
+		p.setMemoryLimit = applied.Swap
+		p.sockets = mib
+		p.heavy.Store(20)
+		p.measure()
+		synctest.Wait()
+		if got := applied.Load() / mib; got < 63 || got > 64 {
+			t.Errorf("the collector's limit is %d MiB, want 84 MiB less 20 MiB of sockets", got)
+		}
+	})
+}
+
+func TestMeasurementsSpeedUpNearLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 100*mib, 10*mib)
+		p.request(2000)
+		time.Sleep(time.Second)
+		p.set(func() { p.measured = 0 })
+		time.Sleep(time.Second)
+		p.set(func() {
+			if p.measured < 50 || p.measured > 200 {
+				t.Errorf("memory was measured %d times in a second, want about every 10 ms", p.measured)
+			}
+		})
+	})
+}

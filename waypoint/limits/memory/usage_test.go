@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"testing"
 
@@ -73,4 +74,34 @@ func growStackThenCall(kib int, wait func()) byte {
 	}
 	wait()
 	return frame[0]
+}
+
+func TestUsageSeparatesNewObjectsFromLiveOnes(t *testing.T) {
+	if testutil.Isolate(t) {
+		return
+	}
+	debug.SetGCPercent(-1)
+	if got := RuntimeLimitBytes(); got != 0 && os.Getenv("GOMEMLIMIT") == "" {
+		t.Errorf("RuntimeLimitBytes() = %d without a limit, want 0", got)
+	}
+	debug.SetMemoryLimit(1 << 30)
+	if got := RuntimeLimitBytes(); got != 1<<30 {
+		t.Errorf("RuntimeLimitBytes() = %d, want 1 GiB", got)
+	}
+	old := make([]byte, 64*mib)
+	runtime.GC()
+	recent := make([]byte, 16*mib)
+	u := readUsage(nil, 0)
+	if u.live < 64*mib || u.live > 79*mib || u.allocated < 15*mib || u.allocated > 24*mib {
+		t.Errorf("usage = %+v, want about 64 MiB live and 16 MiB allocated", u)
+	}
+	runtime.GC()
+	if next := readUsage(nil, 0).gcCycle; next != u.gcCycle+1 {
+		t.Errorf("the cycle after %d is %d", u.gcCycle, next)
+	}
+	runtime.KeepAlive(old)
+	runtime.KeepAlive(recent)
+	if _, ok := (*Cgroup)(nil).SocketBytes(); ok {
+		t.Error("SocketBytes() reports a value without a cgroup")
+	}
 }
