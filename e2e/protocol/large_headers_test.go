@@ -30,7 +30,7 @@ func TestLargeHeadersStayWithinMemoryLimit(t *testing.T) {
 			var reached atomic.Int64
 			e := startEnvWithConfigEdit(t, waypointUnderTest(t), requestCountingBackend(&reached),
 				removeRBACFilters,
-				"GOMEMLIMIT="+smallMemoryLimit)
+				"GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, e)
 			stopBystander := startWellBehavedClient(t, e)
 			e.during("overload", func(t *testing.T, n *proxyTestEnv) {
