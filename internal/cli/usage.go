@@ -219,7 +219,7 @@ func errorMessage(c *cobra.Command, err error) string {
 
 var missingURLPattern = regexp.MustCompile(`\bhttps?:\S*: no such file`)
 
-// adviceForURL says what to do about a URL that c took for a file name.
+// adviceForURL says what to do about a URL that c read as a file name.
 func adviceForURL(c *cobra.Command) string {
 	for _, arg := range c.Flags().Args() {
 		u, err := url.Parse(arg)

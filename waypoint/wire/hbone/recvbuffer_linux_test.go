@@ -3,6 +3,7 @@ package hbone
 import (
 	"io"
 	"net"
+	"os"
 	"testing"
 	"time"
 
@@ -29,7 +30,11 @@ func dialEndlessSender(t *testing.T, budget *h2.MemoryBudget) *socket {
 	s := testutil.Must(DialWithSmallBuffers(t.Context(), new(net.Dialer), l.Addr().String(), budget)).(*socket)
 	t.Cleanup(func() { _ = s.Close() })
 	if s.recvBuffer == nil {
-		t.Skip("this kernel has no SO_BUF_LOCK")
+		const reason = "the receive buffer is not limited, which requires SO_BUF_LOCK (Linux 5.14)"
+		if os.Getenv("CI") == "true" {
+			t.Fatal(reason)
+		}
+		t.Skip(reason)
 	}
 	s.recvBuffer.rtt = time.Hour
 	return s
