@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
 )
 
 // memoryPollInterval is how often the container's memory limit is read again,
@@ -46,6 +47,20 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 		return
 	}
 	debug.SetMemoryLimit(m.computeGoMemoryLimit(containerBytes))
+}
+
+// openCgroup returns the source of the kernel's memory use, or nil. It warns if
+// socket buffers can exceed the container's limit unnoticed. Call
+// setInitialGCLimit first.
+func (m *containerMemoryLimitTracker) openCgroup() *memory.Cgroup {
+	cgroup, err := memory.OpenCgroup()
+	if cgroup != nil {
+		err = hbone.CheckSmallBuffers()
+	}
+	if err != nil && m.lastLimitBytes > 0 {
+		m.log.Warn("socket buffers may exceed the container's memory limit if clients are slow", "error", err)
+	}
+	return cgroup
 }
 
 // computeGoMemoryLimit returns the garbage collector's memory limit for a

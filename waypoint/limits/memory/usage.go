@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/metrics"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -56,29 +57,40 @@ func readUsage(c *Cgroup, limit int64) usage {
 // Its files stay open, so that it works when descriptors have run out.
 type Cgroup struct{ stat, limit *os.File }
 
-// OpenCgroup returns the control group of this process. It returns nil without
-// the memory controller of cgroup v2. Version 1 does not charge socket buffers.
-func OpenCgroup() *Cgroup {
-	groups, _ := os.ReadFile("/proc/self/cgroup")
-	for line := range strings.Lines(string(groups)) {
-		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			return openCgroupDir(filepath.Join("/sys/fs/cgroup", path))
-		}
+// OpenCgroup returns the control group of this process. It returns nil and no
+// error under cgroup v1, which does not charge socket buffers.
+func OpenCgroup() (*Cgroup, error) {
+	groups, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return nil, err
 	}
-	return nil
+	return openCgroup("/sys/fs/cgroup", string(groups))
 }
 
-func openCgroupDir(dir string) *Cgroup {
-	limit, err := os.Open(filepath.Join(dir, "memory.max"))
-	if err != nil {
-		return nil
+// openCgroup opens the group that groups, the text of /proc/self/cgroup, names
+// below root.
+func openCgroup(root, groups string) (*Cgroup, error) {
+	var dir string
+	for line := range strings.Lines(groups) {
+		_, rest, _ := strings.Cut(strings.TrimSpace(line), ":")
+		controllers, path, _ := strings.Cut(rest, ":")
+		if slices.Contains(strings.Split(controllers, ","), "memory") {
+			return nil, nil
+		}
+		if controllers == "" {
+			dir = path
+		}
 	}
-	stat, err := os.Open(filepath.Join(dir, "memory.stat"))
+	limit, err := os.Open(filepath.Join(root, dir, "memory.max"))
+	if err != nil {
+		return nil, err
+	}
+	stat, err := os.Open(filepath.Join(root, dir, "memory.stat"))
 	if err != nil {
 		_ = limit.Close()
-		return nil
+		return nil, err
 	}
-	return &Cgroup{stat: stat, limit: limit}
+	return &Cgroup{stat: stat, limit: limit}, nil
 }
 
 // SocketBytes returns the size of the container's socket buffers. It returns

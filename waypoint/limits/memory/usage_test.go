@@ -12,9 +12,12 @@ import (
 )
 
 func TestCgroupCountsSocketsButNotPageCache(t *testing.T) {
-	dir := t.TempDir()
-	if c := openCgroupDir(dir); c != nil {
-		t.Fatal("opened a directory without the memory controller")
+	root := t.TempDir()
+	dir := filepath.Join(root, "pod:1")
+	testutil.NoError(t, os.Mkdir(dir, 0o700))
+	const version2, hybrid = "0::/pod:1\n", "4:cpu,memory:/pod:1\n0::/pod:1\n"
+	if _, err := openCgroup(root, version2); err == nil {
+		t.Error("a group without the memory controller's files gave no error")
 	}
 	write := func(name, text string) {
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
@@ -22,7 +25,10 @@ func TestCgroupCountsSocketsButNotPageCache(t *testing.T) {
 	write("memory.max", "")
 	write("memory.stat", "anon 7000\nfile 9000\nkernel 999\nkernel_stack 1\npagetables 20\nsec_pagetables 5\nsock 4000\n"+
 		"slab_reclaimable 600\nslab_unreclaimable 300\nsock_throttled 8\n")
-	c := openCgroupDir(dir)
+	if c, err := openCgroup(root, hybrid); c != nil || err != nil {
+		t.Errorf("under cgroup v1, openCgroup() = %v, %v, want nil, nil", c, err)
+	}
+	c := testutil.Must(openCgroup(root, version2))
 	if got, ok := c.SocketBytes(); got != 4000 || !ok {
 		t.Errorf("SocketBytes() = %d, %t, want 4000, true", got, ok)
 	}

@@ -29,6 +29,9 @@ func dialEndlessSender(t *testing.T, budget *h2.MemoryBudget) *socket {
 	}()
 	s := testutil.Must(DialWithSmallBuffers(t.Context(), new(net.Dialer), l.Addr().String(), budget)).(*socket)
 	t.Cleanup(func() { _ = s.Close() })
+	if err := CheckSmallBuffers(); (err == nil) != (s.recvBuffer != nil) {
+		t.Fatalf("CheckSmallBuffers() = %v, but the socket's buffer is limited: %t", err, s.recvBuffer != nil)
+	}
 	if s.recvBuffer == nil {
 		const reason = "the receive buffer is not limited, which requires SO_BUF_LOCK (Linux 5.14)"
 		if os.Getenv("CI") == "true" {

@@ -4,6 +4,7 @@ package hbone
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -22,6 +23,10 @@ func (s *socket) init() {}
 func DialWithSmallBuffers(ctx context.Context, d Dialer, addr string, _ *h2.MemoryBudget) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", addr)
 }
+
+// CheckSmallBuffers returns an error, because [DialWithSmallBuffers] cannot limit
+// buffers on this platform.
+func CheckSmallBuffers() error { return errors.ErrUnsupported }
 
 // readPooled reads into a buffer from batchBufferPool. If block is false, it
 // returns [h2.ErrWouldBlock], because this platform cannot check for data
