@@ -80,9 +80,9 @@ func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
 		}
 	})
 	for _, note := range s.dataSources.ConfigReport().Notes {
-		if reason, ok := note.SkippedPlugin(); ok {
+		if note.SkippedPlugin != "" {
 			if v := of(note.Resource); v != nil {
-				v.Skipped = append(v.Skipped, reason)
+				v.Skipped = append(v.Skipped, note.SkippedPlugin)
 			}
 		}
 	}

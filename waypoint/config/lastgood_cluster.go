@@ -38,7 +38,7 @@ type pendingClusterUpdate struct {
 	// awaitedSecrets is set if the newest version is valid and becomes active
 	// once these secrets arrive.
 	awaitedSecrets []SecretRef
-	// deadline is when the newest version becomes active even without its
+	// secretDeadline is when the newest version becomes active even without its
 	// secrets. Zero means never.
 	secretDeadline time.Time
 }

@@ -1,6 +1,7 @@
 package push
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -126,10 +127,10 @@ func (u *Updater) Problems() (all []problems.Problem) {
 	}
 	noted := map[string]bool{} // one note can apply to every Service
 	for _, n := range report.Notes {
-		reason, skipped := n.SkippedPlugin()
+		reason := cmp.Or(n.SkippedPlugin, n.Text)
 		switch {
 		case noted[reason]:
-		case skipped:
+		case n.SkippedPlugin != "":
 			noted[reason] = true
 			all = append(all, problems.Problem{
 				Kind:          problems.ExtensionSkipped,

@@ -41,7 +41,7 @@ type memoryBudget struct {
 	processMemoryLimitFunc func() int64 // Options.MemoryLimit
 
 	mu                 sync.Mutex
-	memoryReleasedCond sync.Cond // signals that transient has decreased
+	memoryReleasedCond sync.Cond // signals that scratchBytes has decreased
 	usedBytes          int64
 	scratchBytes       int64
 }
