@@ -45,10 +45,12 @@ linters:
       ignore-rules: [cancelled] # it is in public names and in gRPC
       mode: restricted # comments only; identifiers and strings follow protocol and xDS spelling
     revive:
-      rules: # only the rules that require documentation for exported names
+      rules:
         - name: exported
           arguments: [disableStutteringCheck]
         - name: package-comments
+        - name: line-length-limit # lll exempts lines with a string; wrap those after the message
+          arguments: [160]
     depguard:
       # Imports go in one direction: cmd -> extend/program -> internal/cli -> waypoint ->
       # (authz, xdsclient, telemetry, extend).
@@ -197,6 +199,14 @@ linters:
       - linters: [lll]
         path: '(example_test|lua/.*_test|bench/load/wrk)\.go$'
         # Expected output and Lua scripts.
+      - linters: [revive]
+        text: line-length-limit
+        source: '`others:"|"n": "|^- \{'
+        # Struct tags, a key, and YAML inside a literal.
+      - linters: [revive]
+        text: line-length-limit
+        path: '_test\.go$'
+        # Tables of inputs and expected output.
 issues:
   max-same-issues: 0 # report all of them, so that one run is enough
 formatters:

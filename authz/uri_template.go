@@ -216,7 +216,8 @@ func parseURITemplateVariable(s string) (name string, segment []string, rest str
 	}
 	name, form, explicit := strings.Cut(body, "=")
 	if !isValidVariableName(name) {
-		return "", nil, "", fmt.Errorf("invalid variable name %q: must start with a letter and have at most %d letters, digits or underscores", name, maxVariableNameLen)
+		return "", nil, "", fmt.Errorf("invalid variable name %q: must start with a letter and have at most %d letters, digits or underscores",
+			name, maxVariableNameLen)
 	}
 	if !explicit {
 		return name, []string{segmentWildcard}, rest, nil

@@ -44,7 +44,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Labels:  []string{"serves"},
 			Collect: s.collectUnappliedConfigCount,
 			Type:    gaugeMetricType,
-			Help:    "Resources whose latest configuration is invalid or unsupported. The serves label is last_good if the previous version is still active, or nobody if the resource fails closed.",
+			Help: "Resources whose latest configuration is invalid or unsupported. " +
+				"The serves label is last_good if the previous version is still active, or nobody if the resource fails closed.",
 		},
 		{
 			Name:    "config_behind_seconds",
@@ -58,7 +59,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Labels:  []string{"problem"},
 			Collect: s.collectProblemsByKind,
 			Type:    gaugeMetricType,
-			Help:    "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 if the whole waypoint is affected. See /top for details.",
+			Help: "Current problems of the waypoint, by kind. " +
+				"The value is the number of affected resources, or 1 if the whole waypoint is affected. See /top for details.",
 		},
 		promfunc.Counter("config_compiles_total", s.configUpdater.CompileCount.Load, "Configuration compilations."),
 		promfunc.Gauge("config_compile_seconds", func() float64 {
@@ -281,7 +283,8 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			Labels:  []string{"state"},
 			Collect: s.collectEndpointsByState,
 			Type:    gaugeMetricType,
-			Help:    "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by outlier detection) or silent (not accepting connections or not responding to requests).",
+			Help: "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), " +
+				"ejected (by outlier detection) or silent (not accepting connections or not responding to requests).",
 		},
 	}
 }

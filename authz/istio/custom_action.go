@@ -127,7 +127,8 @@ func (g *extAuthzPolicyGroup) buildFilters(providers map[string]*extAuthzProvide
 	switch {
 	case len(g.providers) > 1:
 		c.Provider = ""
-		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one", strings.Join(g.providers, ", "), t.Version)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one",
+			strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod",
 			strings.Join(groups, ", "), multipleProvidersEnvVar)

@@ -62,7 +62,9 @@ func resolveProviders(t *Target) map[string]*extAuthzProvider {
 		if config.GetName() == "" {
 			errs = append(errs, errors.New("name is required"))
 		} else if t.Version.groupsByProvider() && !isValidProviderName(config.GetName()) {
-			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and hyphens, and must not start or end with a hyphen", config.GetName()))
+			errs = append(errs,
+				fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and hyphens, and must not start or end with a hyphen",
+					config.GetName()))
 		}
 		if _, err := proto.Marshal(config); err != nil { // a string is not valid UTF-8
 			errs = append(errs, err)

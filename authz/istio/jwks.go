@@ -95,10 +95,12 @@ func (a *Authentication) inlineJWKS(r sourcedJWTRule, t *Target) (string, error)
 		return keys, nil
 	}
 	if !t.Version.hasUnforgeableFallbackJWKS() {
-		return "", fmt.Errorf("jwksUri: %w; istiod %s then substitutes a key whose private key is public, so anyone can forge tokens; put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later",
+		return "", fmt.Errorf("jwksUri: %w; istiod %s then substitutes a key whose private key is public, so anyone can forge tokens; "+
+			"put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later",
 			err, t.Version)
 	}
-	a.Notes = append(a.Notes, Note{r.parentResource.Namespace, r.parentResource.Name, fmt.Sprintf("%s: all tokens from issuer %q are rejected: %v", r.fieldPath, r.GetIssuer(), err)})
+	a.Notes = append(a.Notes, Note{r.parentResource.Namespace, r.parentResource.Name,
+		fmt.Sprintf("%s: all tokens from issuer %q are rejected: %v", r.fieldPath, r.GetIssuer(), err)})
 	return placeholderJWKS, nil
 }
 

@@ -209,7 +209,8 @@ func (t *ruleTranslator) policyValueAsRegex(v string, escapesValues bool, fixedR
 	if q == v || escapesValues {
 		return q
 	}
-	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
+	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, "+
+		"so the value also matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later",
 		t.target.Version, v, fixedReleases)
 	if !slices.Contains(t.broadValues, note) {
 		t.broadValues = append(t.broadValues, note)

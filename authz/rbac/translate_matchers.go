@@ -24,7 +24,8 @@ func translateStringMatcher(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 	case errors.Is(err, xdsmatch.ErrUnsupported):
 		return pattern, errors.New("match_pattern: missing or unsupported type")
 	case m.GetSafeRegex() != nil && m.GetIgnoreCase():
-		return authz.Pattern{}, wrapFieldError("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use (?i) in the expression instead"))
+		return authz.Pattern{}, wrapFieldError("ignore_case",
+			errors.New("cannot be used with safe_regex (Envoy rejects it too); use (?i) in the expression instead"))
 	}
 	return pattern, wrapFieldError("safe_regex", err)
 }

@@ -93,7 +93,8 @@ func runImageCommand(args []string, epoch string) error {
 		}
 		var removed []string
 		if o.caBundle, removed = removeCompromisedRoots(o.caBundle); len(removed) > 0 {
-			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys are compromised: %s\n", strings.Join(removed, ", "))
+			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys are compromised: %s\n",
+				strings.Join(removed, ", "))
 		}
 	}
 	archive, err := buildImage(o)

@@ -64,7 +64,8 @@ func (r *Report) describeMachineLoad() string {
 	if len(percents) > 0 {
 		slices.Sort(percents)
 		below, _ := slices.BinarySearch(percents, 10)
-		text += fmt.Sprintf(" Other processes used %.1f%% of the proxy's CPU in the median sample, and at least 10%% in %d of %d samples.", percents[len(percents)/2], len(percents)-below, len(percents))
+		text += fmt.Sprintf(" Other processes used %.1f%% of the proxy's CPU in the median sample, and at least 10%% in %d of %d samples.",
+			percents[len(percents)/2], len(percents)-below, len(percents))
 		text += " This estimate is rough for samples in which the proxy is not busy."
 	}
 	return text

@@ -21,8 +21,9 @@ const cpuBoundPolicies = 1500
 // connection, first with the proxy on one CPU and then on two.
 func cpuScalingScenarios() []Scenario {
 	return []Scenario{{
-		Name:              ScenarioTwoCoreScaling,
-		Description:       fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that cannot be indexed", formatThousands(cpuBoundPolicies)),
+		Name: ScenarioTwoCoreScaling,
+		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that cannot be indexed",
+			formatThousands(cpuBoundPolicies)),
 		InShortSuite:      true,
 		OnlyInFullSuite:   true,
 		customMeasureFunc: measureTwoCoreSpeedup,

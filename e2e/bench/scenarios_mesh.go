@@ -89,8 +89,9 @@ func meshScenarios() []Scenario {
 		scenario(ScenarioMeshRate, fmt.Sprintf("%s, open loop, %d requests/s", workload, meshRate),
 			meshRate, meshServices, false),
 		{
-			Name:              ScenarioMeshTwoCPUs,
-			Description:       "like mesh-rate, with two threads on two CPUs, which is Istio's default for a waypoint; the load generator may share one of them",
+			Name: ScenarioMeshTwoCPUs,
+			Description: "like mesh-rate, with two threads on two CPUs, which is Istio's default for a waypoint; " +
+				"the load generator may share one of them",
 			OfferedRate:       meshRate,
 			customMeasureFunc: measureMeshOnTwoCPUs,
 		},

@@ -59,7 +59,8 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	}
 	rc := &routev3.RouteConfiguration{}
 	if err := protojson.Unmarshal(
-		[]byte(`{"virtual_hosts":[{"name":"test","domains":["*"],"routes":[{"name":"test","match":{"prefix":"/"},"route":{"cluster":"endpoint"}}]}]}`), rc); err != nil {
+		[]byte(`{"virtual_hosts":[{"name":"test","domains":["*"],"routes":[{"name":"test","match":{"prefix":"/"},"route":{"cluster":"endpoint"}}]}]}`),
+		rc); err != nil {
 		t.Fatal(err)
 	}
 	routes, _, err := route.Compile(rc, route.Options{})

@@ -76,7 +76,8 @@ func (f *Failure) explainRemoteConnectFailure() (reason, hint string) {
 			fmt.Sprintf("Check that the targetPort in %s is the container's port, and that the application is running there.", service)
 	case f.Cause == EndpointDenied:
 		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", f.endpoint()),
-			fmt.Sprintf("Check the AuthorizationPolicies whose selector matches the pods of %s. They must allow the identity of this cluster's waypoint.", service)
+			fmt.Sprintf("Check the AuthorizationPolicies whose selector matches the pods of %s. They must allow the identity of this cluster's waypoint.",
+				service)
 	}
 	return fmt.Sprintf("failed to connect to %s of %s%s", f.endpoint(), f.Service, detail), f.reachabilityHint()
 }

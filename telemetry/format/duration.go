@@ -54,7 +54,9 @@ func compileCommonDuration(p formatToken, o Options) (operator, error) {
 		// Envoy treats any other name as a time point that a filter may set. No
 		// filter in this proxy sets one.
 		if o.Report == nil {
-			return nil, fmt.Errorf("invalid argument %q: unknown time point; expected TUNNEL_BEG, DS_RX_BEG, DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, US_CX_END, US_TX_BEG, US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
+			return nil, fmt.Errorf("invalid argument %q: unknown time point; "+
+				"expected TUNNEL_BEG, DS_RX_BEG, DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, "+
+				"US_CX_END, US_TX_BEG, US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
 		}
 		o.Report("%COMMON_DURATION(" + p.arg + ")%: this time point is never recorded, so the operator prints nothing")
 		return absentOperator, nil

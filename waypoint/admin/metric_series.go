@@ -19,7 +19,8 @@ func (s *Server) serveMetricCardinality(w http.ResponseWriter, r *http.Request) 
 	}
 	w.Header().Set("Content-Type", contentTypeText)
 	_, _ = fmt.Fprintf(w,
-		"label sets: %d of %d; unused label sets expire after %v, or after %v when more than half of the limit is in use\n", c.LabelSets, c.Max, c.Idle, c.IdleWhenMany)
+		"label sets: %d of %d; unused label sets expire after %v, or after %v when more than half of the limit is in use\n",
+		c.LabelSets, c.Max, c.Idle, c.IdleWhenMany)
 	_, _ = fmt.Fprintf(w,
 		"label sets over the limit since startup: %d; their requests are counted in one series with the label value unknown\n\n", c.Refused)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

@@ -270,6 +270,7 @@ func (l *livenessLog) logChange(h *Host, s HostLiveness) {
 		l.manager.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers",
 			append(args, "because_it", s.String())...)
 	default:
-		l.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is available, or the configuration requires it", append(args, "because_it", s.String())...)
+		l.manager.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is available, or the configuration requires it",
+			append(args, "because_it", s.String())...)
 	}
 }

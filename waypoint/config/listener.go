@@ -239,7 +239,8 @@ func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 		out.TLS = chains[0].tls
 	default:
 		errs = append(errs,
-			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port supports only a single catch-all chain", len(chains)))
+			fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port supports only a single catch-all chain",
+				len(chains)))
 	}
 	c.result.socketListener = out
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, l)}

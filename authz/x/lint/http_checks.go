@@ -75,7 +75,8 @@ func (l *linter) checkPath(x lintedPolicyValue) {
 	if base != v && !x.inNegativeField && x.containingPolicy.isAllow() && len(base) > 1 &&
 		base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
 		x.reportFinding(l, "path-prefix",
-			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end with a slash", v, base), fmt.Sprintf("to match only %s and the paths below it, use %s and %s/*", base, base, base))
+			fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end with a slash", v, base),
+			fmt.Sprintf("to match only %s and the paths below it, use %s and %s/*", base, base, base))
 	}
 }
 

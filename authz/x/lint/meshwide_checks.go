@@ -52,7 +52,8 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 		where = "at every waypoint"
 	}
 	l.reportFinding(p, "mesh-wide-allow-all", fmt.Sprintf("spec.rules[%d]", rule),
-		"this rule in the root namespace allows every request "+where+"; a request only has to match one ALLOW policy, so other ALLOW policies cannot restrict access",
+		"this rule in the root namespace allows every request "+where+"; a request only has to match one ALLOW policy, "+
+			"so other ALLOW policies cannot restrict access",
 		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
 }
 
@@ -89,7 +90,8 @@ func (l *linter) checkSidecarTCPDeny(p *lintedPolicy) {
 				effect = "denies every connection that matches its other conditions"
 			}
 			l.reportFinding(p, "l7-on-tcp-port", field,
-				fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service,
+				fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s cannot be evaluated; on that port the rule %s",
+					strings.Join(closed, " and "), service,
 					t.Name, effect),
 				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP (appProtocol: http) if it serves HTTP")
 			return
@@ -151,7 +153,8 @@ func (l *linter) reportHTTPRouteTarget(p *lintedPolicy, field string) {
 		l.reportFinding(p, "target-kind", field, "a policy cannot target an HTTPRoute together with other kinds",
 			"split it into two policies")
 	default:
-		l.reportFinding(p, "target-route", field, "istiod accepts a policy for an HTTPRoute only with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true, which is off by default, and only ingress gateways enforce it",
+		l.reportFinding(p, "target-route", field, "istiod accepts a policy for an HTTPRoute only with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true, "+
+			"which is off by default, and only ingress gateways enforce it",
 			"set that variable on istiod and disable this lint rule, or target the Gateway or Service")
 	}
 }

@@ -85,7 +85,8 @@ func LoadPerOverlay(paths []string, o Options, dir string) ([]OverlayManifests, 
 			l.loaded[f] = true
 		}
 		if out = append(out, OverlayManifests{OverlayPath: variantDir, Set: set}); len(out) > maxLoadedOverlays {
-			return nil, errors.New("the input has more than 30 overlays or environments that define the same resources; run the command on each directory separately")
+			return nil, errors.New("the input has more than 30 overlays or environments that define the same resources; " +
+				"run the command on each directory separately")
 		}
 	}
 	l.reportFilesInNoVariant(out)

@@ -37,7 +37,8 @@ func (p *migrationPlanner) checkSidecars() {
 		}
 		switch modeAfterRestart(set, w) {
 		case istio.NotInMesh:
-			p.addLimitation("workload %s has the label %s: %s, so no proxy protects its pods once the sidecar is gone; remove the label", w.Name, mesh.LabelDataplaneMode, w.Labels[mesh.LabelDataplaneMode])
+			p.addLimitation("workload %s has the label %s: %s, so no proxy protects its pods once the sidecar is gone; remove the label",
+				w.Name, mesh.LabelDataplaneMode, w.Labels[mesh.LabelDataplaneMode])
 		case istio.HasSidecar:
 			p.addLimitation("workload %s has an istio-proxy container, which a restart does not remove", w.Name)
 		default:
@@ -57,7 +58,8 @@ func (p *migrationPlanner) checkNetworkPolicies(w *istio.Workload) {
 		if n.BlocksHBONE {
 			p.addLimitation("NetworkPolicy %s/%s does not allow port 15008, which carries all mesh traffic in ambient mode; add that port", n.Namespace, n.Name)
 		} else if n.NamesClients && behindWaypoint {
-			p.addLimitation("NetworkPolicy %s/%s admits clients by their labels, but requests will come from the waypoint's pods, on port 15008; admit those too", n.Namespace, n.Name)
+			p.addLimitation("NetworkPolicy %s/%s admits clients by their labels, "+
+				"but requests will come from the waypoint's pods, on port 15008; admit those too", n.Namespace, n.Name)
 		}
 	}
 }
@@ -68,7 +70,8 @@ func (p *migrationPlanner) checkRoutes(s *backedService, sources []sidecarPolicy
 	set := p.originalMesh
 	for _, r := range set.MeshRoutes(s.Object) {
 		if !s.usesWaypoint || r.Namespace != p.Namespace {
-			p.addLimitation("%s (%s) will not apply to clients in ambient mode, because no waypoint in its namespace serves %s %s", r, r.Location, s.Kind, s.Name)
+			p.addLimitation("%s (%s) will not apply to clients in ambient mode, because no waypoint in its namespace serves %s %s",
+				r, r.Location, s.Kind, s.Name)
 			continue
 		}
 		for _, rule := range r.Rules {
@@ -78,12 +81,14 @@ func (p *migrationPlanner) checkRoutes(s *backedService, sources []sidecarPolicy
 			}
 			for _, host := range hosts {
 				if to, inMesh := set.ServiceForHost(host, r.Namespace); inMesh && to != s.Object {
-					p.addLimitation("%s (%s) sends requests for Service %s to %s. The waypoint applies only the policies of %[3]s to them, and the pods of %[4]s see the waypoint as the client", r, r.Location,
+					p.addLimitation("%s (%s) sends requests for Service %s to %s. "+
+						"The waypoint applies only the policies of %[3]s to them, and the pods of %[4]s see the waypoint as the client", r, r.Location,
 						s.Name, to.Name)
 				}
 			}
 			if rule.ChangesRequest() && s.hasHTTPRules(sources) {
-				p.addLimitation("%s (%s) rewrites requests for Service %s. A sidecar's policies see the rewritten request, but a waypoint's see the original", r, r.Location, s.Name)
+				p.addLimitation("%s (%s) rewrites requests for Service %s. A sidecar's policies see the rewritten request, but a waypoint's see the original",
+					r, r.Location, s.Name)
 			}
 		}
 	}

@@ -102,7 +102,8 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 			return []client{bypassing, c}
 		}
 		if !set.IngressUsesWaypoint(called) {
-			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service with %s: true", identity, description, mesh.LabelIngressUseWaypoint)
+			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service with %s: true",
+				identity, description, mesh.LabelIngressUseWaypoint)
 		}
 		return []client{c}
 	}

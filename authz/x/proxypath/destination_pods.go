@@ -93,7 +93,8 @@ func (f *pathFinder) workloadWaypoint(w *istio.Workload) []Proxy {
 	case (g == nil || HasUnknownClass(g)) && f.Waypoint == at.Namespace+"/"+at.Name:
 		// The user chose this waypoint, so the assumption needs no note.
 	case g == nil && w.Labels[mesh.LabelUseWaypoint] != "":
-		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint and its Gateway is not in the input", at.Namespace, at.Name)
+		f.addNote("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint and its Gateway is not in the input",
+			at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
 		return nil
 	}

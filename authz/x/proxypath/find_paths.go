@@ -308,7 +308,9 @@ func (f *pathFinder) addDirectPaths() {
 
 func (f *pathFinder) findHeadlessPaths(s *istio.Service) {
 	if s.Waypoint != nil || f.manifests.IsTargeted(s.Object) {
-		f.addNote("%s is headless, so clients connect directly to pod IPs: policies that target the Service do not apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
+		f.addNote("%s is headless, so clients connect directly to pod IPs: "+
+			"policies that target the Service do not apply, and only a waypoint for workloads handles the traffic",
+			manifest.ObjectName(s.Object))
 	}
 	if f.client.bypassReason != "" || f.client.isGateway {
 		f.addDirectPaths()
@@ -350,7 +352,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	if svc != nil && f.Waypoint == "" {
 		if reason := f.noWaypointReason(svc); reason != "" {
 			if named {
-				f.addNote("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on it or its Namespace", manifest.ObjectName(o), reason)
+				f.addNote("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on it or its Namespace",
+					manifest.ObjectName(o), reason)
 			} else if svc.Waypoint != nil || f.manifests.RejectingWaypoint(o) != nil {
 				f.addNote("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), reason)
 			}
@@ -377,7 +380,8 @@ func (f *pathFinder) serviceWaypoint() (*Proxy, error) {
 	case t.Gateway.Name == "" && !named:
 		// Policies for the GatewayClass apply to any waypoint, so its name does
 		// not matter.
-		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input does not show whether it has one", manifest.ObjectName(o))
+		f.addNote("assuming that %s uses a waypoint, because a policy targets all waypoints and the input does not show whether it has one",
+			manifest.ObjectName(o))
 	case t.Gateway.Name == "":
 		f.guessWarning = fmt.Sprintf(
 			"assuming that %s uses waypoint %s/waypoint, because a policy targets it; override with --waypoint", manifest.ObjectName(o), o.Namespace)

@@ -162,7 +162,8 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 	case f.client.outsideMesh:
 		return true
 	case f.client.hasSidecar && !f.usesClientSidecar():
-		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the connection has no identity", f.foundPaths.DestinationPort)
+		f.addNote("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the connection has no identity",
+			f.foundPaths.DestinationPort)
 		return true
 	case p.Enforcer == istio.BySidecar && (f.client.hasSidecar || f.client.isGateway) && f.disablesMTLS(w.Namespace):
 		return true
@@ -193,7 +194,8 @@ func (f *pathFinder) clientConnectsWithoutMTLS(p *Proxy) bool {
 			return !f.hasOnlySidecars(s, w)
 		}
 	}
-	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for with the Service to evaluate calls to the Service")
+	f.addNote("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; " +
+		"use --for with the Service to evaluate calls to the Service")
 	return true
 }
 

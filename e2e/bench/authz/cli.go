@@ -150,7 +150,8 @@ func generateAccessLog(lines int) string {
 			path = fmt.Sprintf("/scan/%x/page-%d", i*7919, i)
 		}
 		fmt.Fprintf(&b,
-			`{"method":"GET","path":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/edge/sa/gateway"}`+"\n", path)
+			`{"method":"GET","path":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|`+
+				`web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/edge/sa/gateway"}`+"\n", path)
 	}
 	return b.String()
 }

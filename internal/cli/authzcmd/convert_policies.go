@@ -151,7 +151,8 @@ func (r *recoveredPolicy) writeYAML(w io.Writer) error {
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.conflicts) > 0 {
 		fmt.Fprintf(w,
-			"# The rules in these filter chains differ from those printed here, possibly because the policy changed between xDS pushes: %s\n", strings.Join(r.conflicts, ", "))
+			"# The rules in these filter chains differ from those printed here, possibly because the policy changed between xDS pushes: %s\n",
+			strings.Join(r.conflicts, ", "))
 	}
 	if r.FailureReason != "" {
 		return r.writeRawRBACAsYAMLComment(w)
@@ -306,7 +307,8 @@ func writeRecoveredPoliciesJSON(w io.Writer, all []*recoveredPolicy) error {
 	var problems []error
 	for _, r := range all {
 		if r.FailureReason != "" {
-			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o yaml to see its RBAC rules)", r.Namespace, r.Name, r.FailureReason))
+			problems = append(problems,
+				fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o yaml to see its RBAC rules)", r.Namespace, r.Name, r.FailureReason))
 			continue
 		}
 		object, err := r.toManifest()

@@ -17,10 +17,14 @@ func (di *differ) gaps(c *comparison) (out []string) {
 		return nil
 	}
 	if len(c.droppedHosts) > 0 {
-		out = append(out, fmt.Sprintf("the policies of %s no longer apply to %q, and requests to those hosts were not compared: check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts))
+		out = append(out,
+			fmt.Sprintf("the policies of %s no longer apply to %q, and requests to those hosts were not compared: "+
+				"check that they are unreachable or covered by another ServiceEntry", c.target, c.droppedHosts))
 	}
 	for _, port := range policydiff.RedeclaredPorts(di.parseTarget(c.target), di.sets[0], di.sets[1]) {
-		out = append(out, fmt.Sprintf("port %d of %s changes between TCP and HTTP, and connections that do not use HTTP were not compared: they usually fail on an HTTP port", port, c.target))
+		out = append(out,
+			fmt.Sprintf("port %d of %s changes between TCP and HTTP, and connections that do not use HTTP were not compared: they usually fail on an HTTP port",
+				port, c.target))
 	}
 	return out
 }
@@ -36,7 +40,10 @@ func (di *differ) trustDomainGaps() (out []string) {
 	}
 	for i := range di.sets[1].Policies {
 		if p := &di.sets[1].Policies[i]; strings.Contains(p.Spec.String(), `"`+old+"/") {
-			out = append(out, lint.EscapeControlChars(fmt.Sprintf("the trust domain changes to %s, but %s/%s still names %s, which no longer matches any client: add it to trustDomainAliases", domains[0], p.Namespace, p.Name, old)))
+			out = append(out,
+				lint.EscapeControlChars(fmt.Sprintf("the trust domain changes to %s, "+
+					"but %s/%s still names %s, which no longer matches any client: add it to trustDomainAliases",
+					domains[0], p.Namespace, p.Name, old)))
 		}
 	}
 	return out
@@ -61,7 +68,9 @@ func (di *differ) describeUnreadable(namespace string) string {
 			kinds = appendUnique(kinds, []string{u.Kind})
 		}
 	}
-	return lint.EscapeControlChars(fmt.Sprintf("objects in namespace %s could not be read, and may affect the result: use an account that may list its %s objects", namespace, strings.Join(kinds, ", ")))
+	return lint.EscapeControlChars(fmt.Sprintf("objects in namespace %s could not be read, and may affect the result: "+
+		"use an account that may list its %s objects",
+		namespace, strings.Join(kinds, ", ")))
 }
 
 // isUnchangedConflict reports whether o has conflicting definitions, and the inputs

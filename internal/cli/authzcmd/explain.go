@@ -400,7 +400,8 @@ func writeMatchReasons(w io.Writer, reasons []conditionResult, matched bool, ind
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		case r.ActualValue == reasontext.UnknownAttributeValueText:
-			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies require a known value)", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
+			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies require a known value)",
+				indent, r.Attribute, r.ActualValue, r.ExpectedValue)
 		case r.ActualValue == r.ExpectedValue:
 			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.ActualValue)
 		case strings.HasPrefix(r.ExpectedValue, "not "):

@@ -22,7 +22,8 @@ type accessLogFlags struct {
 
 func (l *accessLogFlags) register(c *cobra.Command) {
 	c.Flags().StringVar(&l.format, "format", "", "format string of a text log, as in MeshConfig's accessLogFormat (default: Istio's default format)")
-	c.Flags().StringToStringVar(&l.fields, "field", nil, "key of a field in a JSON log, such as host=my_authority; fields are method, path, host, identity, address, destination, cluster and status")
+	c.Flags().StringToStringVar(&l.fields, "field", nil,
+		"key of a field in a JSON log, such as host=my_authority; fields are method, path, host, identity, address, destination, cluster and status")
 }
 
 // readLogs parses the access logs in files and calls handle for each entry. It
@@ -104,7 +105,8 @@ func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 		fmt.Fprintf(w, "note: in the log, %s\n", strings.Join(s.JSONFieldNames, ", "))
 	}
 	if s.ReroutedRequests > 0 {
-		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, the policies of the called Service apply\n", s.ReroutedRequests)
+		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, the policies of the called Service apply\n",
+			s.ReroutedRequests)
 	}
 	if s.ApplicationLogLineCount > 0 {
 		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n",

@@ -56,7 +56,8 @@ func warningIfValueNearlyMatches(r *authz.Reason) string {
 	case "host":
 		host, port, err := net.SplitHostPort(got)
 		if err == nil && strings.Contains(strings.ToLower(wants), strconv.Quote(strings.ToLower(host))) {
-			return fmt.Sprintf("the request's host %q includes a port, but the policy lists only %q; clients add non-default ports, so use hosts: [%q, %q]", got, host, host, host+":"+port)
+			return fmt.Sprintf("the request's host %q includes a port, but the policy lists only %q; clients add non-default ports, so use hosts: [%q, %q]",
+				got, host, host, host+":"+port)
 		}
 		if err != nil && strings.Contains(strings.ToLower(wants), `"`+strings.ToLower(got)+":") {
 			return fmt.Sprintf("the request's host %q has no port, but the policy requires one; clients omit the default port, so add %q to hosts", got, got)
@@ -74,7 +75,8 @@ func warningIfValueNearlyMatches(r *authz.Reason) string {
 		}
 	case "path":
 		if before, _, found := strings.Cut(got, "?"); !found && strings.Contains(wants, strconv.Quote(before+"/*")) {
-			return fmt.Sprintf("the path %q does not match %q, which requires the prefix %q; add %q if it should match too", got, before+"/*", before+"/", before)
+			return fmt.Sprintf("the path %q does not match %q, which requires the prefix %q; add %q if it should match too",
+				got, before+"/*", before+"/", before)
 		}
 	}
 	return ""

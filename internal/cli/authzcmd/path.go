@@ -109,7 +109,8 @@ func (ch *checker) addPathNotes(out *checkResult, plan *proxypath.Chains) {
 	}
 	switch {
 	case ch.request.ClientIdentity == "" && plan.RejectsPlaintext():
-		out.Notes = append(out.Notes, "without --source, the client has no identity and can only send plaintext; to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
+		out.Notes = append(out.Notes,
+			"without --source, the client has no identity and can only send plaintext; to check a client in the mesh, pass --source NAMESPACE/ACCOUNT")
 	case ch.request.ClientIdentity != "" && plan.IgnoresIdentity:
 		out.Notes = append(out.Notes, "the gateway's listener does not use mutual TLS, so its policies do not see the client's identity")
 	}
@@ -212,9 +213,11 @@ func (ch *checker) describeURLRewritesAtGateways(c *cobra.Command, destination i
 		if err != nil {
 			return nil, err
 		}
-		out = appendUnique(out, []string{fmt.Sprintf("this decision is for requests from inside the mesh. For requests through gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
-			v.Gateway, rule.Route, rule.Route.Location, path, cmp.Or(host, "none"),
-			gatewayResult.Decision)})
+		out = appendUnique(out,
+			[]string{fmt.Sprintf("this decision is for requests from inside the mesh. "+
+				"For requests through gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
+				v.Gateway, rule.Route, rule.Route.Location, path, cmp.Or(host, "none"),
+				gatewayResult.Decision)})
 	}
 	return out, nil
 }
@@ -413,7 +416,8 @@ func mergeDecisions(all []proxyChainResult, pathsDisagree bool) *checkResult {
 		}
 	}
 	if len(all) > 1 && !pathsDisagree && !path.somePods {
-		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but the decision is the same for all %d possible setups", len(all)))
+		out.Notes = append(out.Notes,
+			fmt.Sprintf("the input does not show which proxies enforce the policies, but the decision is the same for all %d possible setups", len(all)))
 	}
 	return &out
 }

@@ -137,7 +137,8 @@ func readCredential(name string) ([]byte, error) {
 // Prometheus recorded during the given period may be incomplete: query warnings
 // and gaps in the metrics.
 func writeIncompleteMetricsWarnings(w io.Writer, window traffic.ObservationWindow) {
-	fmt.Fprintln(w, `note: a caller whose only request is still open, such as a gRPC stream or a WebSocket, may be missing; "waypoint authz ready" finds it at a gowaypoint`)
+	fmt.Fprintln(w, `note: a caller whose only request is still open, such as a gRPC stream or a WebSocket, may be missing; `+
+		`"waypoint authz ready" finds it at a gowaypoint`)
 	for _, warning := range window.Warnings {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)
 	}

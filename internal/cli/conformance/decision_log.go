@@ -136,7 +136,8 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingAuthzPolicyName != "" &&
 			reported.Policy != r.MatchingAuthzPolicyName {
 			r.Outcome = OutcomeMismatch
-			r.Explanation = fmt.Sprintf("the decision is correct, but it should have been made by %s and the waypoint reports %s", r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))
+			r.Explanation = fmt.Sprintf("the decision is correct, but it should have been made by %s and the waypoint reports %s",
+				r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))
 		}
 	}
 }

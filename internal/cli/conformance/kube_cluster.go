@@ -86,7 +86,9 @@ func (c *KubeCluster) ReadPolicyObjects(
 			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
 				return nil, nil, err
 			}
-			notes = append(notes, fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces that affect this waypoint are not considered", kind, namespace))
+			notes = append(notes,
+				fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces that affect this waypoint are not considered",
+					kind, namespace))
 		}
 		objects = append(objects, b)
 	}

@@ -118,7 +118,8 @@ func parseResponse(status int, body []byte) (model.Matrix, []string, error) {
 	err := json.Unmarshal(body, &r)
 	switch {
 	case status == http.StatusUnauthorized || status == http.StatusForbidden:
-		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d: %.200q; check --bearer-token-file, or pass a tenant's ID with --header", status, bytes.TrimSpace(body))
+		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d: %.200q; check --bearer-token-file, or pass a tenant's ID with --header",
+			status, bytes.TrimSpace(body))
 	// VictoriaMetrics has no error types, and reports its limits with status 422.
 	case r.ErrorType == "execution" || r.ErrorType == "timeout" ||
 		status == http.StatusGatewayTimeout || status == http.StatusUnprocessableEntity:

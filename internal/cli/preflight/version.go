@@ -79,8 +79,9 @@ func (v *versionChange) isUncertain() bool { return v.unread != "" && v.from != 
 // EnvoyFilter has added.
 func (v *versionChange) patchedFilterFinding(filter string) IncompatibleSetting {
 	return IncompatibleSetting{
-		Setting:           fmt.Sprintf("filter %q", filter),
-		ImpactDescription: fmt.Sprintf("disappears if its EnvoyFilter has a proxyVersion that matches Envoy's version %s but not gowaypoint's %s", v.from, v.to),
+		Setting: fmt.Sprintf("filter %q", filter),
+		ImpactDescription: fmt.Sprintf("disappears if its EnvoyFilter has a proxyVersion that matches Envoy's version %s but not gowaypoint's %s",
+			v.from, v.to),
 		SourceKubeObjects: []string{"an EnvoyFilter"},
 		Action:            "check the EnvoyFilter's proxyVersion, or keep the reported version: " + v.pinCommand(),
 	}

@@ -68,11 +68,14 @@ func DeleteSteps(sn *Snapshot, waypoint string) (steps []KubectlStep, notes []st
 	}
 	for _, p := range sn.extensionResources {
 		if refs := p.targetRefs(); len(refs) == 1 && p.targetsGateway(waypoint) {
-			notes = append(notes, fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
+			notes = append(notes,
+				fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
 		}
 	}
 	if g != nil && g.isManualGateway() {
-		notes = append(notes, "istiod does not manage the Deployment of waypoint "+waypoint+", so it keeps running: remove it with the tool that installed it, such as helm uninstall")
+		notes = append(notes,
+			"istiod does not manage the Deployment of waypoint "+waypoint+", so it keeps running: "+
+				"remove it with the tool that installed it, such as helm uninstall")
 	}
 	return steps, notes, nil
 }

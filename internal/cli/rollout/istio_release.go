@@ -66,10 +66,13 @@ func (sn *Snapshot) versionPin(waypoint string, moved []*kubeObject) (pin string
 	case strings.Contains(pin, envoyfilter.PinVariable):
 		return pin, notes, nil
 	case sn.istio.Version == "":
-		return "", nil, fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, so gowaypoint would not get the same patches as Envoy: change the expression to match %s too", conditions[i].Filter, conditions[i].Expression,
+		return "", nil, fmt.Errorf("EnvoyFilter %s has the proxyVersion %s, "+
+			"so gowaypoint would not get the same patches as Envoy: change the expression to match %s too",
+			conditions[i].Filter, conditions[i].Expression,
 			bootstrap.IstioVersion)
 	}
-	notes = append(notes, fmt.Sprintf("the waypoint will report Istio version %s, because EnvoyFilter %s has a proxyVersion", sn.istio.Version, conditions[i].Filter))
+	notes = append(notes,
+		fmt.Sprintf("the waypoint will report Istio version %s, because EnvoyFilter %s has a proxyVersion", sn.istio.Version, conditions[i].Filter))
 	return envoyfilter.Pin(pin, sn.istio.Version), notes, nil
 }
 
@@ -101,7 +104,8 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 				result = Warning
 				state = "is applied, but would not be applied to Envoy " + envoy
 			}
-			message := fmt.Sprintf("a patch of EnvoyFilter %s %s: its proxyVersion is %s, and the waypoint reports version %s", c.Filter, state, c.Expression, p.istioVersion)
+			message := fmt.Sprintf("a patch of EnvoyFilter %s %s: its proxyVersion is %s, and the waypoint reports version %s",
+				c.Filter, state, c.Expression, p.istioVersion)
 			if c.Differs(sn.istio.Version, p.istioVersion) && !slices.Contains(reported, message) {
 				reported = append(reported, message)
 				r.addCheck("policy", result, message, "Change the expression, or report istiod's version: "+pin(envoy))
@@ -115,8 +119,10 @@ func (r *StatusReport) checkEnvoyFilterVersions(sn *Snapshot, proxies []*proxySt
 func (r *StatusReport) checkGracePeriod(proxies []*proxyStatus) {
 	for _, p := range proxies {
 		if p.topSnapshot != nil && p.gracePeriod != nil && time.Duration(*p.gracePeriod)*time.Second < p.drain {
-			r.addCheck("pod", Warning, fmt.Sprintf("a stopping pod is killed after %ds, before its drain time of %v ends, so slower requests fail", *p.gracePeriod, p.drain),
-				"Raise terminationGracePeriodSeconds with a ConfigMap in the Gateway's infrastructure.parametersRef (Istio 1.26 or later), or use the Helm chart.")
+			r.addCheck("pod", Warning,
+				fmt.Sprintf("a stopping pod is killed after %ds, before its drain time of %v ends, so slower requests fail", *p.gracePeriod, p.drain),
+				"Raise terminationGracePeriodSeconds with a ConfigMap in the Gateway's infrastructure.parametersRef (Istio 1.26 or later), "+
+					"or use the Helm chart.")
 			return
 		}
 	}

@@ -152,12 +152,16 @@ func (c *GlobalChange) AddTo(e *Effects, prepared bool) {
 	}
 	subject := "global Service " + strings.Join(c.services, ", ")
 	e.NotChecked = append(e.NotChecked, "the other clusters of "+subject+": only this cluster was checked")
-	repeat := fmt.Sprintf("run the same command in every other cluster; until all have the same waypoints, a client whose waypoint has no ready pod cannot fail over to waypoint %s", c.waypoint)
+	repeat := fmt.Sprintf("run the same command in every other cluster; "+
+		"until all have the same waypoints, a client whose waypoint has no ready pod cannot fail over to waypoint %s", c.waypoint)
 	var risk, preparation string
 	switch {
 	case c.joins:
-		risk = fmt.Sprintf("the pods of %s in other clusters may deny waypoint %s, and failover between waypoints ends until they use it too", subject, c.waypoint)
-		preparation = fmt.Sprintf("in every other cluster, add the service account of waypoint %s to the AuthorizationPolicies that limit who may reach those pods; this command without --yes prints the fixes for the cluster that it runs in", c.waypoint)
+		risk = fmt.Sprintf("the pods of %s in other clusters may deny waypoint %s, and failover between waypoints ends until they use it too",
+			subject, c.waypoint)
+		preparation = fmt.Sprintf("in every other cluster, "+
+			"add the service account of waypoint %s to the AuthorizationPolicies that limit who may reach those pods; "+
+			"this command without --yes prints the fixes for the cluster that it runs in", c.waypoint)
 	case c.deletes && c.leaves:
 		risk = fmt.Sprintf("clients of %s in other clusters may fail over to waypoint %s, and the pods there may admit only that waypoint", subject, c.waypoint)
 		preparation = "in every other cluster, run this command without --yes and apply the fixes that it prints"

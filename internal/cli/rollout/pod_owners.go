@@ -102,7 +102,8 @@ func (sn *Snapshot) detachPods(
 				Substring:      "pod/",
 				MustNotContain: true,
 				Timeout:        cmp.Or(timeout, DefaultTimeout),
-				Awaited:        "the pods that use waypoint " + w.String() + " to be replaced; it keeps serving them, so run the command again when they are gone",
+				Awaited: "the pods that use waypoint " + w.String() + " to be replaced; " +
+					"it keeps serving them, so run the command again when they are gone",
 			},
 		})
 	}

@@ -26,7 +26,8 @@ func (sn *Snapshot) retargetPolicies(
 		}
 		switch {
 		case moved.Metadata.Labels[waypointNamespaceLabel] != "" && old.namespace != newWaypoint.namespace:
-			return nil, nil, fmt.Errorf("%s has labels for a waypoint in namespace %s, which a rollback could not restore: move them to the Namespace first", describeObject(moved), old.namespace)
+			return nil, nil, fmt.Errorf("%s has labels for a waypoint in namespace %s, which a rollback could not restore: move them to the Namespace first",
+				describeObject(moved), old.namespace)
 		case old.namespace != newWaypoint.namespace:
 			// A policy cannot target a Gateway in another namespace.
 			notes = append(notes, sn.in(old.namespace).unusedExtensionNotes(old.name, describeObject(moved))...)
@@ -51,7 +52,8 @@ func (sn *Snapshot) retargetPolicies(
 			Name:  newWaypoint.name,
 		})
 		if len(refs) > maxTargetRefs {
-			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name,
+			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d targetRefs: "+
+				"create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name,
 				newWaypoint.name, maxTargetRefs)
 		}
 		spec := jsonObject{"targetRefs": refs}
@@ -59,7 +61,9 @@ func (sn *Snapshot) retargetPolicies(
 			spec["targetRef"] = nil // targetRef and targetRefs are exclusive
 		}
 		steps = append(steps, patchStep(&p, jsonObject{"spec": spec}))
-		notes = append(notes, fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its manifest, or the next kubectl apply will remove it", p.Kind, p.Metadata.Name, newWaypoint.name))
+		notes = append(notes,
+			fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its manifest, or the next kubectl apply will remove it",
+				p.Kind, p.Metadata.Name, newWaypoint.name))
 	}
 	return steps, notes, nil
 }
@@ -81,7 +85,8 @@ func (sn *Snapshot) checkNetworkPolicies(oldWaypoints []string, waypoint string)
 	}
 	for _, old := range oldWaypoints {
 		if i := policyIndex(old); i >= 0 && policyIndex(waypoint) < 0 {
-			return fmt.Errorf("NetworkPolicy %s restricts access to waypoint %s, but no NetworkPolicy covers waypoint %s: first create one with the podSelector %s: %[3]s",
+			return fmt.Errorf("NetworkPolicy %s restricts access to waypoint %s, but no NetworkPolicy covers waypoint %s: "+
+				"first create one with the podSelector %s: %[3]s",
 				sn.networkPolicies[i].Metadata.Name, old, waypoint, gatewayNameLabel)
 		}
 	}

@@ -135,10 +135,12 @@ func (r *meshReader) checkBackends(route *Route) {
 			r.warnf(route.source, "requests for the subset %s of %s fail because no DestinationRule defines it",
 				to.GetSubset(), name)
 		case to.GetSubset() != "" && r.mesh.Service(s.Namespace, s.Name) == nil:
-			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that Service does not use the waypoint", to.GetSubset(), name)
+			r.warnf(route.source, "the demo reaches the subset %s of %s, but a cluster may not, because that Service does not use the waypoint",
+				to.GetSubset(), name)
 		case len(route.wildcards) > 0 && r.mesh.Service(s.Namespace, s.Name) == nil:
 			// istiod looks up the backends outside of a waypoint by the exact host.
-			r.warnf(route.source, "the demo reaches the backend %s, but a cluster may not, because that Service does not use the waypoint and spec.hosts has a wildcard", name)
+			r.warnf(route.source,
+				"the demo reaches the backend %s, but a cluster may not, because that Service does not use the waypoint and spec.hosts has a wildcard", name)
 		}
 	}
 }

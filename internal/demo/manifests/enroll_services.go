@@ -95,7 +95,8 @@ func (r *meshReader) enrollServices() error {
 			list = &r.mesh.Services
 			if !r.mesh.assumedWaypoint &&
 				!r.allowedRoutes.Allows(w.Namespace, s.Namespace, r.labelsByNamespace[s.Namespace]) {
-				r.warnf(s.sourceManifest, "in a cluster, it has no waypoint, because allowedRoutes of the Gateway %s does not include the namespace %s", w, s.Namespace)
+				r.warnf(s.sourceManifest, "in a cluster, it has no waypoint, because allowedRoutes of the Gateway %s does not include the namespace %s",
+					w, s.Namespace)
 			}
 		case optOut, w.Name == "" && !enrollAll:
 		case w.Name == "":

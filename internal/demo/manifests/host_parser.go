@@ -14,7 +14,8 @@ const serviceHostSuffix = ".svc." + TrustDomain
 // wellKnownInternetTLDs are the suffixes that suggest an internet host. The
 // public suffix list is too broad for this, because it has many words that are
 // ordinary namespace names, such as shop and prod.
-const wellKnownInternetTLDs = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local internal at au be br ca ch cn cz de dk es eu fi fr ie il in it jp kr mx nl no nz pl pt ru se sg tw ua uk us za "
+const wellKnownInternetTLDs = " com org net edu gov mil int info biz io ai co dev app cloud me tv xyz local " +
+	"internal at au be br ca ch cn cz de dk es eu fi fr ie il in it jp kr mx nl no nz pl pt ru se sg tw ua uk us za "
 
 // A hostParser determines which Service the host of a VirtualService or
 // DestinationRule names. The zero value is ready to use.

@@ -227,7 +227,8 @@ func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string,
 				found = true
 				pods := m.Endpoints(s)
 				if len(pods) == 0 {
-					return nil, fmt.Errorf("backend %s: Service %s/%s selects no pod for the backend to replace; add its Deployment to the manifests", name, s.Namespace, s.Name)
+					return nil, fmt.Errorf("backend %s: Service %s/%s selects no pod for the backend to replace; add its Deployment to the manifests",
+						name, s.Namespace, s.Name)
 				}
 				for _, p := range pods {
 					out[p.IP] = address

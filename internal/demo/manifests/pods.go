@@ -106,7 +106,8 @@ func (r *meshReader) enrollPod(p *Pod) {
 	case !p.UsesHBONE:
 		r.warnf(p.source, "in a cluster, its own requests bypass the waypoint because it is outside the mesh")
 	case defined && !mesh.IsAmbient(p.Labels, inherited):
-		r.warnings.add("Namespace "+p.Namespace, "in a cluster, its pods are outside the mesh unless you add the label %s: ambient, which the demo assumes", mesh.LabelDataplaneMode)
+		r.warnings.add("Namespace "+p.Namespace, "in a cluster, its pods are outside the mesh unless you add the label %s: ambient, which the demo assumes",
+			mesh.LabelDataplaneMode)
 	}
 }
 

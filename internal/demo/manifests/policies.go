@@ -154,7 +154,9 @@ func (r *meshReader) compileZtunnelPolicies() error {
 				if !pod.AllowsConnection(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
 					s.DeniesWaypoint = true
 					r.warnings.add("Service "+s.Namespace+"/"+s.Name,
-						"requests fail with 503 because ztunnel denies the waypoint's connections to its pods. Policies without targetRefs see the waypoint's identity, not the client's, and must allow the principal %s/ns/%s/sa/%s", TrustDomain,
+						"requests fail with 503 because ztunnel denies the waypoint's connections to its pods. "+
+							"Policies without targetRefs see the waypoint's identity, not the client's, and must allow the principal %s/ns/%s/sa/%s",
+						TrustDomain,
 						waypoint.Namespace, waypoint.Name)
 				}
 			}

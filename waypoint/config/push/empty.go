@@ -116,6 +116,7 @@ func (d *emptyConfigDelayer) describeDelayedConfig() []config.UnappliedResource 
 		return nil
 	}
 	held := d.delayed
-	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again after a reconnect", held.Reason, d.applyEmptyConfigAt.Format(time.RFC3339))
+	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again after a reconnect",
+		held.Reason, d.applyEmptyConfigAt.Format(time.RFC3339))
 	return []config.UnappliedResource{held}
 }

@@ -69,7 +69,8 @@ type memoryError struct {
 }
 
 func (e *memoryError) Error() string {
-	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit are available to Wasm plugins; raise the waypoint's memory limit",
+	return fmt.Sprintf("not enough memory: %s needs about %d MiB, "+
+		"but only %d MiB of the %d MiB memory limit are available to Wasm plugins; raise the waypoint's memory limit",
 		e.allocationPurpose, (e.neededBytes+1<<20-1)>>20, max(e.availableBytes, 0)>>20, e.limitBytes>>20)
 }
 

@@ -32,7 +32,8 @@ func NewIstiodReachabilityCheck(client *xdsclient.Client, started time.Time, ser
 			TrafficImpact: serves,
 			Since:         since,
 			ReportAfter:   since.Add(istiodUnreachableGracePeriod),
-			Hint:          "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also check istiod's logs for errors about this pod.",
+			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. " +
+				"Also check istiod's logs for errors about this pod.",
 		}}
 	}
 }
