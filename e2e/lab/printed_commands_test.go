@@ -174,6 +174,11 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 	const dir = stateDir + "/examples"
 	p.run(ctx, t, "mkdir -p "+dir+"/policies && kubectl get authorizationpolicies,services,gateways -n hints -o yaml >"+
 		dir+"/policies/all.yaml && kubectl get namespace hints -o yaml >"+dir+"/policies/namespace.yaml", "0")
+	// The proxy writes its access log in batches, after it has responded.
+	eventually(t, 30*time.Second, func() error {
+		_, err := p.RunShellCommand(ctx, `kubectl logs -n hints deploy/waypoint | grep '"POST /hello.* 403 '`)
+		return err
+	})
 	here := strings.NewReplacer("shop/cart", "hints/hints", "shop", "hints")
 	for _, c := range []struct{ command, output string }{
 		{"replay", "DENY policy hints/no-post"},
