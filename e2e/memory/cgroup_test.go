@@ -90,6 +90,7 @@ func runLoads(t *testing.T, m *mesh, c container, mib int) {
 func runLoad(t *testing.T, m *mesh, c container, l *load, fits bool) {
 	shedBefore := m.shedCount(t)
 	refaultsBefore := c.sum("memory.stat", "workingset_refault_file")
+	limitHitsBefore := c.sum("memory.events", "max")
 	peak := watchPeak(50*time.Millisecond, func() int64 { return c.sum("memory.stat", "anon", "sock", "kernel") })
 	stopLightClient := m.startLightClient(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -97,8 +98,9 @@ func runLoad(t *testing.T, m *mesh, c container, l *load, fits bool) {
 	l.start(ctx, t, m)
 	time.Sleep(1500 * time.Millisecond) // observe the steady state
 	slowest := stopLightClient()
-	t.Logf("peak %.1f MiB, %d pages read again, slowest light request %v",
-		float64(peak())/(1<<20), c.sum("memory.stat", "workingset_refault_file")-refaultsBefore, slowest)
+	t.Logf("peak %.1f MiB, %d reclaims at the limit, %d pages read again, slowest light request %v",
+		float64(peak())/(1<<20), c.sum("memory.events", "max")-limitHitsBefore,
+		c.sum("memory.stat", "workingset_refault_file")-refaultsBefore, slowest)
 
 	metrics := m.scrape(t)
 	shed := m.shedCount(t) - shedBefore

@@ -65,8 +65,9 @@ chmod +x "$tmp/root/init"
 mke2fs -q -t ext4 -O ^has_journal -E lazy_itable_init=0 -d "$tmp/disk" "$tmp/disk.img" 1G >/dev/null
 
 # The guest's clock counts instructions, so that neither the slow emulation nor a
-# busy host causes timeouts. That requires a single CPU.
-qemu-system-x86_64 -accel tcg -icount shift=0 -rtc clock=vm -cpu qemu64,+rdrand -m 2048 \
+# busy host causes timeouts. That requires a single CPU. The peers' buffers take
+# gigabytes, and a guest that runs short would evict the proxy's code.
+qemu-system-x86_64 -accel tcg -icount shift=0 -rtc clock=vm -cpu qemu64,+rdrand -m 6144 \
 	-nodefaults -nic none -display none -serial stdio -no-reboot \
 	-kernel "$kernel"/boot/vmlinuz-* -initrd "$tmp/initrd" -drive "file=$tmp/disk.img,format=raw,if=virtio,cache=unsafe" \
 	-append 'console=ttyS0 loglevel=1 panic=-1 mitigations=off nowatchdog init_on_alloc=0 no_timer_check tsc=reliable tsc_early_khz=1000000 lpj=4000000 cryptomgr.notests' \
