@@ -14,11 +14,13 @@ record() { printf '%-7s %5d s  %s\n' "$@" >>"$results"; }
 step() {
 	local -r name=$1
 	local -i start=$SECONDS
-	local result=passed
+	local result=passed log
 	shift
 	printf '\n== %s\n' "$name"
 	# Unlike a pipeline, this does not wait for a daemon that inherits the output.
-	"$@" > >(tee "$logs/$name.log") 2>&1 || result=FAILED
+	exec {log}> >(tee "$logs/$name.log")
+	"$@" >&"$log" 2>&1 {log}>&- || result=FAILED
+	exec {log}>&-
 	record $result $((SECONDS - start)) "$name"
 }
 
