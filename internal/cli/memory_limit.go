@@ -42,6 +42,9 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 		return
 	}
 	m.lastLimitBytes = containerBytes
+	if err := disableHugePages(); err != nil {
+		m.log.Warn("cannot turn off huge pages, which may stall the proxy near its memory limit", "error", err)
+	}
 	if setGCLimit > 0 && uint64(setGCLimit) < containerBytes {
 		m.envGoMemLimit = setGCLimit
 		return
