@@ -1,25 +1,32 @@
 package cli
 
 import (
-	"log/slog"
 	"os"
-	"regexp"
+	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func TestMemoryLimitTurnsOffHugePages(t *testing.T) {
+func TestDisableHugePages(t *testing.T) {
 	if testutil.Isolate(t) {
 		return
 	}
-	m := &containerMemoryLimitTracker{
-		readLimit: func() (uint64, error) { return 1 << 30, nil },
-		log:       slog.New(slog.DiscardHandler),
-	}
-	m.setInitialGCLimit()
-	status := testutil.Must(os.ReadFile("/proc/self/status"))
-	if !regexp.MustCompile(`THP_enabled:\s+0`).Match(status) {
-		t.Errorf("huge pages are still enabled:\n%s", status)
+	for mode, want := range map[string]int{
+		"[always] madvise never\n": 1,
+		"always [madvise] never\n": 0,
+		"":                         1, // the file is missing
+	} {
+		testutil.NoError(t, unix.Prctl(unix.PR_SET_THP_DISABLE, 0, 0, 0, 0))
+		file := filepath.Join(t.TempDir(), "enabled")
+		if mode != "" {
+			testutil.NoError(t, os.WriteFile(file, []byte(mode), 0o600))
+		}
+		testutil.NoError(t, disableHugePages(file))
+		if got := testutil.Must(unix.PrctlRetInt(unix.PR_GET_THP_DISABLE, 0, 0, 0, 0)); got != want {
+			t.Errorf("in mode %q, PR_GET_THP_DISABLE = %d, want %d", mode, got, want)
+		}
 	}
 }

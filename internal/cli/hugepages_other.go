@@ -3,4 +3,4 @@
 package cli
 
 // disableHugePages does nothing, because only Linux has transparent huge pages.
-func disableHugePages() error { return nil }
+func disableHugePages(string) error { return nil }

@@ -41,15 +41,20 @@ func (m *containerMemoryLimitTracker) setInitialGCLimit() {
 		m.log.Debug("the container has no memory limit", "error", err)
 		return
 	}
-	m.lastLimitBytes = containerBytes
-	if err := disableHugePages(); err != nil {
-		m.log.Warn("cannot turn off huge pages, which may stall the proxy near its memory limit", "error", err)
-	}
+	m.adoptLimit(containerBytes)
 	if setGCLimit > 0 && uint64(setGCLimit) < containerBytes {
 		m.envGoMemLimit = setGCLimit
 		return
 	}
 	debug.SetMemoryLimit(m.computeGoMemoryLimit(containerBytes))
+}
+
+// adoptLimit records that the container has a memory limit.
+func (m *containerMemoryLimitTracker) adoptLimit(containerBytes uint64) {
+	m.lastLimitBytes = containerBytes
+	if err := disableHugePages("/sys/kernel/mm/transparent_hugepage/enabled"); err != nil {
+		m.log.Warn("cannot turn off huge pages, which may stall the proxy near its memory limit", "error", err)
+	}
 }
 
 // openCgroup returns the source of the kernel's memory use, or nil. It warns if
@@ -95,7 +100,7 @@ func (m *containerMemoryLimitTracker) watchLimit(ctx context.Context, setGCLimit
 			continue
 		}
 		m.log.Info("the container's memory limit has changed", "bytes", containerBytes, "before", m.lastLimitBytes)
-		m.lastLimitBytes = containerBytes
+		m.adoptLimit(containerBytes)
 		setGCLimit(m.computeGoMemoryLimit(containerBytes))
 	}
 }
