@@ -78,9 +78,7 @@ func TestConformance(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	if err := l.Apply(ctx, backendManifests(t)); err != nil {
-		t.Fatal(err)
-	}
+	upgradeCRDs(ctx, t, l)
 	s, err := suite.NewConformanceTestSuite(conformanceOptions(t, l))
 	if err != nil {
 		t.Fatal(err)
@@ -88,6 +86,10 @@ func TestConformance(t *testing.T) {
 	tests, outcomes := wrapTestsToRecordOutcomes()
 	s.Setup(t, tests)
 	installWaypoint(ctx, t, l, image)
+	if *reportDir != "" {
+		// The suite has no report until its own cleanup function has run.
+		t.Cleanup(func() { writeReports(t, s, outcomes) })
+	}
 	if err := s.Run(t, tests); err != nil {
 		t.Fatal(err)
 	}
@@ -95,9 +97,10 @@ func TestConformance(t *testing.T) {
 	if t.Failed() {
 		logDiagnostics(ctx, t, l)
 	}
-	if *reportDir == "" {
-		return
-	}
+}
+
+// writeReports saves the suite's report and the outcome of each test.
+func writeReports(t *testing.T, s *suite.ConformanceTestSuite, outcomes map[string]string) {
 	result, err := s.Report()
 	if err != nil {
 		t.Fatal(err)

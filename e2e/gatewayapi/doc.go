@@ -8,7 +8,7 @@
 //
 //	go test -tags lab -count=1 -v -proxy gowaypoint
 //
-// The suite's pods run Istio's echo server and the Gateway API's echo server.
+// The suite's pods run Istio's echo server.
 // Their connections are redirected through the waypoint, as they would be by
 // ztunnel. With -proxy envoy, the waypoint consists of Istio's agent and a
 // stock Envoy; see package stock. Each run writes the suite's report, and
@@ -16,5 +16,5 @@
 // two reports.
 //
 // The package is a separate module because of the suite's dependencies. It uses
-// the same dependency versions as the e2e module.
+// the same dependency versions as the e2e module, except for the Gateway API.
 package gatewayapi

@@ -12,35 +12,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 )
 
-// suiteImagePattern matches a line of a Gateway API conformance manifest that
-// names one of the conformance suite's container images.
-var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
+// echoImagePattern matches a line of the suite's manifests that names its echo
+// server.
+var echoImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/conformance/echo-advanced:\S+)`)
 
-// substituteImages returns a local replacement for each container image in the
-// manifests of the Gateway API conformance suite. The map is keyed by the full
-// image reference.
+// substituteImages returns a local replacement for the container image of the
+// Gateway API's mesh tests. The map is keyed by the full image reference.
 func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
-	advanced, err := images.IstioEchoServer(ctx)
+	text, err := fs.ReadFile(conformance.Manifests, "mesh/manifests.yaml")
 	if err != nil {
 		return nil, err
 	}
-	basic, err := images.GatewayAPIEchoServer()
-	if err != nil {
-		return nil, err
-	}
-	substitutes := map[string]runner.Image{"echo-advanced": advanced, "echo-basic": basic}
-	all := map[string]runner.Image{}
-	for _, file := range []string{"base/manifests.yaml", "mesh/manifests.yaml"} {
-		text, err := fs.ReadFile(conformance.Manifests, file)
-		if err != nil {
-			return nil, err
-		}
-		for _, found := range suiteImagePattern.FindAllStringSubmatch(string(text), -1) {
-			all[found[1]] = substitutes[found[2]]
-		}
-	}
-	if len(all) == 0 {
+	found := echoImagePattern.FindSubmatch(text)
+	if found == nil {
 		return nil, errors.New("the suite's manifests name no image that is known here")
 	}
-	return all, nil
+	echo, err := images.IstioEchoServer(ctx)
+	return map[string]runner.Image{string(found[1]): echo}, err
 }

@@ -5,17 +5,17 @@ package gatewayapi
 import (
 	"context"
 	"fmt"
-	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/gateway-api/conformance"
 	"sigs.k8s.io/gateway-api/conformance/utils/suite"
 	"sigs.k8s.io/gateway-api/pkg/features"
 
+	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/images"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 )
 
@@ -28,26 +28,26 @@ func supportedFeatures() []features.FeatureName {
 		features.SupportMeshConsumerRoute).UnsortedList()
 }
 
-// backendManifests returns the YAML for the app and web backend namespaces and
-// their Deployments, extracted from the Gateway API conformance suite's base
-// manifests. The suite always waits for these namespaces, but defines them only
-// in its manifests for gateway tests.
-func backendManifests(t *testing.T) string {
-	text, err := fs.ReadFile(conformance.Manifests, "base/manifests.yaml")
+// upgradeCRDs applies the suite's version of the Gateway API. The lab installs
+// the minor version that istiod was written for, which can be older.
+func upgradeCRDs(ctx context.Context, t *testing.T, l *lab.Lab) {
+	dir, err := images.PathInModule(ctx, "sigs.k8s.io/gateway-api", "config/crd/experimental")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var chosen []string
-	for part := range strings.SplitSeq(string(text), "\n---\n") {
-		for _, name := range []string{suite.AppBackendNamespace, suite.WebBackendNamespace} {
-			if (strings.Contains(part, "kind: Namespace\n") && strings.Contains(part, "  name: "+name+"\n")) ||
-				(strings.Contains(part, "kind: Deployment\n") && strings.Contains(part, "  namespace: "+name+"\n") &&
-					!strings.Contains(part, "volumes:")) {
-				chosen = append(chosen, part)
-			}
+	files, err := filepath.Glob(filepath.Join(dir, "gateway.*.yaml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := l.Apply(ctx, string(text)); err != nil {
+			t.Fatalf("%s: %v", file, err)
 		}
 	}
-	return strings.Join(chosen, "\n---\n")
 }
 
 // installWaypoint creates a waypoint in the namespace of the Gateway API

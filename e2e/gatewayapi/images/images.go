@@ -1,6 +1,6 @@
 // Package images provides the lab's substitutes for third-party container
 // images: Istio's echo server, the Gateway API's echo server, Istio's
-// Envoy-based proxy, and Prometheus.
+// Envoy-based proxy, Prometheus, and an image registry.
 package images
 
 import (
@@ -22,13 +22,19 @@ import (
 var (
 	echoServerProgram = lab.GoBinary{Name: "echo-server", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/server"}
 	echoClientProgram = lab.GoBinary{Name: "echo-client", GoPackagePath: "istio.io/istio/pkg/test/echo/cmd/client"}
-	echoBasicProgram  = lab.GoBinary{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api/conformance/echo-basic"}
+	echoBasicProgram  = lab.GoBinary{Name: "echo-basic", GoPackagePath: "sigs.k8s.io/gateway-api-conformance-images/echo-basic"}
 )
 
 // PrometheusProgram is the program that the [PrometheusServerImage] image runs.
 var PrometheusProgram = lab.GoBinary{
 	Name:          "prometheus",
 	GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/prometheus",
+}
+
+// RegistryProgram is the program that the [Registry] image runs.
+var RegistryProgram = lab.GoBinary{
+	Name:          "registry",
+	GoPackagePath: "github.com/gowaypoint/gowaypoint/e2e/gatewayapi/registry",
 }
 
 // RequiredPrograms returns the Go programs that [lab.Main] must build for this
@@ -94,6 +100,15 @@ func PrometheusServerImage() (runner.Image, error) {
 	})
 }
 
+// Registry returns the image of a registry that serves the Wasm plugin of
+// Istio's tests.
+func Registry() (runner.Image, error) {
+	return addSharedLibrariesToImage(runner.Image{
+		Entrypoint: []string{"/registry"},
+		HostFiles:  map[string]string{"/registry": RegistryProgram.Path()},
+	})
+}
+
 // addSharedLibrariesToImage returns the container image i with the shared
 // libraries that its executables need added to it.
 func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
@@ -115,9 +130,14 @@ func addSharedLibrariesToImage(i runner.Image) (runner.Image, error) {
 // PathInIstioModule returns the absolute path of a file or directory in Istio's
 // Go module.
 func PathInIstioModule(ctx context.Context, path string) (string, error) {
-	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "istio.io/istio").Output()
+	return PathInModule(ctx, "istio.io/istio", path)
+}
+
+// PathInModule is like [PathInIstioModule], for any required module.
+func PathInModule(ctx context.Context, module, path string) (string, error) {
+	out, err := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", module).Output()
 	if err != nil {
-		return "", fmt.Errorf("looking for Istio's module: %w", err)
+		return "", fmt.Errorf("looking for module %s: %w", module, err)
 	}
 	return filepath.Join(strings.TrimSpace(string(out)), path), nil
 }

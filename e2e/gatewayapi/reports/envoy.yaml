@@ -1,7 +1,7 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-22T05:32:45Z"
+date: "2026-12-30T22:50:36Z"
 gatewayAPIChannel: experimental
-gatewayAPIVersion: v1.6.1
+gatewayAPIVersion: v1.7.1
 implementation:
   contact:
   - https://github.com/gowaypoint/gowaypoint/issues
@@ -16,7 +16,7 @@ profiles:
     result: success
     statistics:
       Failed: 0
-      Passed: 2
+      Passed: 3
       Skipped: 0
   name: MESH-GRPC
   summary: Core tests succeeded.
@@ -45,8 +45,3 @@ profiles:
     - MeshConsumerRoute
   name: MESH-HTTP
   summary: Core tests succeeded. Extended tests succeeded.
-succeededProvisionalTests:
-- MeshHTTPRoute303Redirect
-- MeshHTTPRoute307Redirect
-- MeshHTTPRoute308Redirect
-- MeshHTTPRouteNamedRule

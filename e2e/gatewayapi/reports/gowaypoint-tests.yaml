@@ -1,6 +1,7 @@
 MeshBasic: passes
 MeshFrontend: passes
 MeshFrontendHostname: passes
+MeshGRPCRouteRequestHeaderModifier: passes
 MeshGRPCRouteWeight: passes
 MeshHTTPRoute303Redirect: passes
 MeshHTTPRoute307Redirect: passes
