@@ -8,7 +8,6 @@ var excludedTests = []struct {
 	Why   string
 	Tests []string
 }{
-	{"Runs Istio's general traffic suite, which is mostly about sidecars and gateways; not tried in the lab", []string{"TestTraffic"}},
 	{
 		"Involves no waypoint, and fails in the lab for an unknown reason",
 		[]string{"TestIngressToRemoteSidecar", "TestServiceEntryVisibility"},
@@ -21,11 +20,20 @@ var excludedTests = []struct {
 		},
 	},
 	{
-		"Downloads plugins from an external registry",
-		[]string{"TestWasmPluginConfigurations", "TestTrafficExtension_WasmConfigurations"},
+		"Tests the CNI plugin, which the lab does not run",
+		[]string{
+			"cni.TestTrafficWithEstablishedPodsIfCNIMissing", "cni.TestCNIRestartsWithMissingKubeConfig",
+			"cni.TestCNIMisconfigHealsOnRestart", "cni.TestCNINeverEnrollsPodsInExcludedNamespaces",
+			"cnirepair.TestTrafficWithCNIRepair", "cniupgrade.TestTrafficWithCNIUpgrade", "untaint.TestTaintsRemoved",
+		},
+	},
+	{"Tests ztunnel's revocation lists", []string{"crl.TestZtunnelCrlInbound", "crl.TestZtunnelCrlOutbound"}},
+	{
+		"Needs agentgateway's image",
+		[]string{"agentgateway.TestAgentgatewayWaypointTraffic", "agentgateway.TestWeightedWaypointCanaryToAgentgateway"},
 	},
 	{"Tests only ztunnel, and is slow", []string{"TestPeerAuthentication"}},
-	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich"}},
+	{"Uses an ingress gateway instead of a waypoint", []string{"TestSimpleHTTPSandwich", "pqc.TestIngress"}},
 	{"Run separately as the [Gateway API suite](gateway-api.md)", []string{"TestGatewayConformance"}},
 }
 
@@ -40,6 +48,13 @@ var (
 		"TestWaypointWithSidecarBackend", "TestWaypointWithInvalidBackend", "TestSidecarXFCCClientIdentity",
 		"TestServiceRestart", "TestEastWestServerFirst", "TestEastWestClientFirst", "TestNorthSouth",
 	}
+)
+
+// These tests need settings of their own.
+const (
+	// TrafficTest is Istio's general traffic suite. Each of its cases is reported.
+	TrafficTest     = "TestTraffic"
+	postQuantumTest = "pqc.TestWaypoint"
 )
 
 // SkippedByIstioReason is the reason shown for a test that Istio itself skips.

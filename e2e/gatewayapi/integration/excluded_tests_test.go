@@ -18,7 +18,8 @@ func TestExcludedTestsExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	listed := slices.Concat(twoClusterTests, sidecarTests, testsWithoutWaypointTraffic)
+	listed := slices.Concat(twoClusterTests, sidecarTests, testsWithoutWaypointTraffic,
+		[]string{TrafficTest, postQuantumTest})
 	for _, l := range excludedTests {
 		listed = append(listed, l.Tests...)
 	}

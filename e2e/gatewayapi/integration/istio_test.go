@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -28,13 +29,13 @@ var (
 		"directory for the outcome of each test; without it, a failed test fails the run")
 )
 
-// testBinaryEnvVar is the environment variable that passes the path of Istio's
-// compiled test binary to the child process that runs the test cluster.
+// testBinaryEnvVar is the environment variable that passes the directory of
+// Istio's compiled tests to the child process that runs the test cluster.
 const testBinaryEnvVar = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	programs := append(images.RequiredPrograms(true), images.PrometheusProgram)
+	programs := append(images.RequiredPrograms(true), images.PrometheusProgram, images.RegistryProgram)
 	// The process is either inside the lab already, or lacks root, which the
 	// lab then reports.
 	if os.Getenv(testBinaryEnvVar) != "" || os.Geteuid() != 0 {
@@ -43,7 +44,7 @@ func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
 		err = errors.Join(images.DownloadIptablesAndEnvoy(context.Background(), true), compileIstioTests(dir),
-			os.Setenv(testBinaryEnvVar, filepath.Join(dir, "tests")))
+			os.Setenv(testBinaryEnvVar, dir))
 	}
 	code := 1
 	if err == nil {
@@ -55,24 +56,46 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// compileIstioTests builds Istio's test binary in dir. Its additional module
-// requirements are added to a copy of go.mod.
+// compileIstioTests builds Istio's test binaries in dir. Their additional module
+// requirements are added to a copy of the e2e module's go.mod, because Istio does
+// not compile with this module's newer Gateway API.
 func compileIstioTests(dir string) error {
+	const module = "../.."
+	// The conformance suite that Istio requires does not compile with a later patch
+	// release of the API.
+	api := regexp.MustCompile(`(?m)^\t(sigs\.k8s\.io/gateway-api) (v\S+)$`)
 	for _, name := range []string{"go.mod", "go.sum"} {
-		text, err := os.ReadFile(filepath.Join("..", name))
+		text, err := os.ReadFile(filepath.Join(module, name))
 		if err == nil {
+			text = api.ReplaceAll(text, []byte("$0\n\t$1/conformance $2"))
 			err = os.WriteFile(filepath.Join(dir, name), text, 0o600)
 		}
 		if err != nil {
 			return err
 		}
 	}
-	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
-		"-ldflags=-s -w",
-		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+IstioTestPackagePath)
-	cmd.Stdout = os.Stderr
-	cmd.Stderr = os.Stderr
-	return cmd.Run()
+	source, err := images.PathInIstioModule(context.Background(), IstioTestPackagePath)
+	if err != nil {
+		return err
+	}
+	for _, pkg := range []string{source, filepath.Join(source, "waypoint"), filepath.Join(source, "pqc")} {
+		// Name the files, or Go would build trafficextension_wasm_test.go only for
+		// the architecture wasm.
+		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
+		if err != nil {
+			return err
+		}
+		cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off",
+			"-ldflags=-s -w", "-c", "-o", filepath.Join(dir, filepath.Base(pkg)+".test"))
+		cmd.Args = append(cmd.Args, files...)
+		cmd.Dir = module
+		cmd.Stdout = os.Stderr
+		cmd.Stderr = os.Stderr
+		if err := cmd.Run(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // istioInstallValues lists the key=value settings for installing Istio before
@@ -93,6 +116,15 @@ var istioInstallValues = []string{
 var istiodEnv = []string{
 	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true",
 	"PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",
+}
+
+// groupsWithoutWaypoint lists the groups of the traffic suite that are not run,
+// because their requests do not pass through a waypoint.
+var groupsWithoutWaypoint = []string{
+	// These test an ingress gateway, a virtual machine or a Sidecar resource.
+	"autopassthrough", "externalservice", "gateway", "jwt-claim-route", "vm",
+	// These create Services or ServiceEntries that have no waypoint.
+	"consistent-hash", "service-entry-vips-resolution-none", "services",
 }
 
 // waypointImageConfigMap makes istiod use the gowaypoint image only for
@@ -146,10 +178,11 @@ func prepareCluster(t *testing.T, l *lab.Lab) {
 }
 
 func TestIstioAmbientIntegrationSuite(t *testing.T) {
-	tests := selectTests(t, func(name string) bool {
-		return !slices.Contains(twoClusterTests, name) && !slices.Contains(sidecarTests, name)
-	})
-	if len(tests) == 0 {
+	special := slices.Concat(twoClusterTests, sidecarTests, []string{TrafficTest, postQuantumTest})
+	ordinary := selectTests(t, func(name string) bool { return !slices.Contains(special, name) })
+	traffic := selectTests(t, func(name string) bool { return name == TrafficTest })
+	postQuantum := selectTests(t, func(name string) bool { return name == postQuantumTest })
+	if len(ordinary)+len(traffic)+len(postQuantum) == 0 {
 		return
 	}
 	l, err := lab.StartClusterWithOptions(t.Context(), labOptions(t), t.Logf)
@@ -163,7 +196,20 @@ func TestIstioAmbientIntegrationSuite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runIstioTests(t, l, tests, "--istio.test.kube.config="+kubeconfig)
+	cluster := "--istio.test.kube.config=" + kubeconfig
+	// This case targets a waypoint that the suite does not deploy.
+	runIstioTests(t, l, ordinary, cluster, "-test.skip=TestTrafficExtension_WasmConfigurations/for_waypoint$")
+	// By default, most applications of the traffic suite have sidecars, whose
+	// requests bypass waypoints.
+	runIstioTests(t, l, traffic, cluster, "-test.skip="+TrafficTest+"/^("+strings.Join(groupsWithoutWaypoint, "|")+")$",
+		"--istio.test.ambient.everywhere", "--istio.test.skipWorkloads=proxyless,sotw,statefulset,tproxy")
+	if len(postQuantum) > 0 {
+		l.KillIstiod()
+		if err := l.StartIstiod(t.Context(), append(slices.Clip(istiodEnv), "COMPLIANCE_POLICY=pqc")...); err != nil {
+			t.Fatal(err)
+		}
+		runIstioTests(t, l, postQuantum, cluster)
+	}
 }
 
 func TestIstioTestsWithSidecarsAndTwoClusters(t *testing.T) {
@@ -199,9 +245,19 @@ func TestIstioTestsWithSidecarsAndTwoClusters(t *testing.T) {
 // runIstioTests runs the named tests, with flags that select the clusters. If
 // they fail, it shows the pods of l.
 func runIstioTests(t *testing.T, l *lab.Lab, tests []string, flags ...string) {
-	if len(tests) == 0 {
-		return
+	byPrefix := map[string][]string{}
+	for _, test := range tests {
+		at := strings.Index(test, ".") + 1
+		byPrefix[test[:at]] = append(byPrefix[test[:at]], test[at:])
 	}
+	for _, prefix := range slices.Sorted(maps.Keys(byPrefix)) {
+		runPackage(t, l, prefix, byPrefix[prefix], flags)
+	}
+}
+
+// runPackage runs tests of one package. prefix is what [ListTests] adds to their
+// names.
+func runPackage(t *testing.T, l *lab.Lab, prefix string, tests, flags []string) {
 	source, err := images.PathInIstioModule(t.Context(), IstioTestPackagePath)
 	if err != nil {
 		t.Fatal(err)
@@ -211,15 +267,17 @@ func runIstioTests(t *testing.T, l *lab.Lab, tests []string, flags ...string) {
 		pattern += "/" + subtests
 	}
 	work := t.TempDir()
-	cmd := exec.CommandContext(t.Context(), os.Getenv(testBinaryEnvVar), append(flags,
+	dir := filepath.Join(source, strings.TrimSuffix(prefix, "."))
+	binary := filepath.Join(os.Getenv(testBinaryEnvVar), filepath.Base(dir)+".test")
+	cmd := exec.CommandContext(t.Context(), binary, append(slices.Clip(flags),
 		"-test.v", "-test.run="+pattern, "-test.timeout=24m", "--istio.test.kube.deploy=false",
 		"--istio.test.hub=gowaypoint.lab", "--istio.test.tag=test", "--istio.test.work_dir="+work)...)
-	cmd.Dir = source
+	cmd.Dir = dir
 	// A binary built with -trimpath cannot locate its source, so pass the path
 	// explicitly.
 	root := strings.TrimSuffix(source, IstioTestPackagePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
-	var results TestOutputParser
+	results := TestOutputParser{Prefix: prefix}
 	cmd.Stdout = io.MultiWriter(os.Stdout, &results)
 	cmd.Stderr = os.Stderr
 	failed := cmd.Run()
@@ -227,6 +285,11 @@ func runIstioTests(t *testing.T, l *lab.Lab, tests []string, flags ...string) {
 	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
 		pods, _ := l.RunShellCommand(t.Context(), "kubectl get pods -A -o wide") // best-effort diagnostics
 		t.Errorf("Istio's integration suite failed: %v\n%s", failed, pods)
+	}
+	for _, test := range tests {
+		if outcomes[prefix+test] == "" {
+			t.Errorf("%s%s did not run", prefix, test)
+		}
 	}
 	if *reportDir != "" {
 		if err := WriteOutcomes(*reportDir, *proxyName, outcomes); err != nil {
@@ -252,12 +315,9 @@ func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image
 	add(images.EnvoyImageName, envoy, err)
 	prometheus, err := images.PrometheusServerImage()
 	add("quay.io/prometheus/prometheus:v3.10.0", prometheus, err)
-	for name, port := range map[string]string{
-		"ghcr.io/prometheus-operator/prometheus-config-reloader:v0.89.0": "8080",
-		"registry.istio.io/testing/fake-registry:1.6":                    "1338",
-	} {
-		i, err := images.GatewayAPIEchoServer("HTTP_PORT="+port, "H2C_PORT=1"+port, "HTTPS_PORT=2"+port)
-		add(name, i, err)
-	}
+	reloader, err := images.GatewayAPIEchoServer("HTTP_PORT=8080", "H2C_PORT=18080", "HTTPS_PORT=28080")
+	add("ghcr.io/prometheus-operator/prometheus-config-reloader:v0.89.0", reloader, err)
+	registry, err := images.Registry()
+	add("registry.istio.io/testing/fake-registry:1.6", registry, err)
 	return made
 }

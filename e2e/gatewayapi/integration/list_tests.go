@@ -14,7 +14,8 @@ import (
 // that holds Istio's ambient integration tests.
 const IstioTestPackagePath = "tests/integration/ambient"
 
-// ListTests returns the sorted names of the tests in dir. It parses the source
+// ListTests returns the sorted names of the tests in dir and its subdirectories.
+// A test in a subdirectory is named like "pqc.TestWaypoint". It parses the source
 // files, because Istio's tests are behind a build tag and their binary always
 // starts with an installation, even when it only lists tests.
 func ListTests(dir string) (names []string, err error) {
@@ -22,7 +23,15 @@ func ListTests(dir string) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range files {
+	below, err := filepath.Glob(filepath.Join(dir, "*", "*_test.go"))
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range append(files, below...) {
+		var prefix string
+		if slices.Contains(below, name) {
+			prefix = filepath.Base(filepath.Dir(name)) + "."
+		}
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return nil, err
@@ -30,7 +39,7 @@ func ListTests(dir string) (names []string, err error) {
 		for _, d := range file.Decls {
 			f, ok := d.(*ast.FuncDecl)
 			if ok && f.Recv == nil && strings.HasPrefix(f.Name.Name, "Test") && f.Name.Name != "TestMain" {
-				names = append(names, f.Name.Name)
+				names = append(names, prefix+f.Name.Name)
 			}
 		}
 	}

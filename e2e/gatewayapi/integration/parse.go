@@ -23,6 +23,9 @@ const (
 // TestOutputParser collects the outcomes of Istio's tests. It is an [io.Writer]
 // for the standard output of the test run.
 type TestOutputParser struct {
+	// Prefix is added to each name, as in [ListTests].
+	Prefix string
+
 	outcomeByTest map[string]string // by name, including "TestX/subtest"
 	partialLine   string            // the last line, until its newline arrives
 }
@@ -40,7 +43,7 @@ func (op *TestOutputParser) Write(p []byte) (int, error) {
 	op.partialLine = lines[len(lines)-1]
 	for _, line := range lines[:len(lines)-1] {
 		if found := testStatusLine.FindStringSubmatch(line); found != nil {
-			op.outcomeByTest[found[2]] = map[string]string{
+			op.outcomeByTest[op.Prefix+found[2]] = map[string]string{
 				"PASS": OutcomePass, "SKIP": OutcomeSkip, "FAIL": OutcomeFail, "": OutcomeFail,
 			}[found[1]]
 		}
@@ -48,9 +51,10 @@ func (op *TestOutputParser) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// OutcomesByTestName returns the outcome of each top-level test. A test that
-// passes although all of its subtests were skipped is reported as skipped,
-// because Istio skips the cases that the mesh cannot run.
+// OutcomesByTestName returns the outcome of each top-level test, and of each
+// case of [TrafficTest] that ran. A test that passes although all of its subtests
+// were skipped is reported as skipped, because Istio skips the cases that the
+// mesh cannot run.
 func (op *TestOutputParser) OutcomesByTestName() map[string]string {
 	hasSubtests := map[string]bool{} // tests and subtests that have subtests
 	for name := range op.outcomeByTest {
@@ -69,6 +73,8 @@ func (op *TestOutputParser) OutcomesByTestName() map[string]string {
 	outcomes := map[string]string{}
 	for name, outcome := range op.outcomeByTest {
 		switch {
+		case strings.HasPrefix(name, TrafficTest+"/") && !hasSubtests[name] && outcome != OutcomeSkip:
+			outcomes[name] = outcome
 		case strings.Contains(name, "/"):
 		case outcome == OutcomePass && !hasPassingLeaf[name]:
 			outcomes[name] = OutcomeSkip

@@ -26,12 +26,18 @@ func TestOutputParserReportsOutcomes(t *testing.T) {
 --- SKIP: TestSkipped (0.00s)
 --- FAIL: TestBad (0.00s)
     --- PASS: TestBad/a (0.00s)
+--- FAIL: TestTraffic (0.02s)
+    --- FAIL: TestTraffic/a (0.02s)
+        --- PASS: TestTraffic/a/b (0.00s)
+        --- FAIL: TestTraffic/a/c (0.00s)
+        --- SKIP: TestTraffic/a/d (0.00s)
 === RUN   TestCutShort
 panic: a sidecar was wanted
 `
 	want := map[string]string{
 		"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip,
 		"TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail,
+		"TestTraffic": OutcomeFail, "TestTraffic/a/b": OutcomePass, "TestTraffic/a/c": OutcomeFail,
 	}
 	var op TestOutputParser
 	if _, err := io.Copy(&op, iotest.HalfReader(strings.NewReader(output))); err != nil {

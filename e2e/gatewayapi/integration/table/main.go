@@ -111,6 +111,7 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "\ngowaypoint passes %d tests that send traffic through a waypoint.\n", passed)
 	b.WriteString("\n| Test with traffic through a waypoint | gowaypoint | Envoy |\n|---|---|---|\n" + rows.String())
+	b.WriteString(renderTrafficCases(ours, envoy))
 	b.WriteString("\n| Test without such traffic | With gowaypoint | With Envoy |\n|---|---|---|\n" + unrelated.String())
 	b.WriteString("\n| Why the test is not run | Tests |\n|---|---|\n")
 	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
@@ -120,11 +121,44 @@ func renderTable(tests []string, ours, envoy map[string]string) string {
 	return b.String()
 }
 
-// checkParity returns an error that lists the tests that Envoy passes and
-// gowaypoint does not.
+// renderTrafficCases returns a Markdown table that counts the passing cases in
+// each group of Istio's traffic suite.
+func renderTrafficCases(ours, envoy map[string]string) string {
+	groups := map[string][]string{}
+	for _, name := range trafficCases(ours) {
+		group := strings.Split(name, "/")[1]
+		groups[group] = append(groups[group], name)
+	}
+	var b strings.Builder
+	b.WriteString("\n| Cases of " + integration.TrafficTest + " | gowaypoint passes | Envoy passes |\n|---|---|---|\n")
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		b.WriteString("| " + group + " |")
+		for _, outcomes := range []map[string]string{ours, envoy} {
+			passed := 0
+			for _, name := range groups[group] {
+				if outcomes[name] == integration.OutcomePass {
+					passed++
+				}
+			}
+			fmt.Fprintf(&b, " %d of %d |", passed, len(groups[group]))
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}
+
+// trafficCases returns the sorted names of the traffic suite's cases that ran.
+func trafficCases(outcomes map[string]string) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(outcomes)), func(name string) bool {
+		return !strings.HasPrefix(name, integration.TrafficTest+"/")
+	})
+}
+
+// checkParity returns an error that lists the tests and cases that Envoy passes
+// and gowaypoint does not.
 func checkParity(tests []string, ours, envoy map[string]string) error {
 	var names []string
-	for _, test := range tests {
+	for _, test := range slices.Concat(tests, trafficCases(envoy)) {
 		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass &&
 			ours[test] != integration.OutcomePass {
 			names = append(names, test)

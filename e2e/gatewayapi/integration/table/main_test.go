@@ -7,6 +7,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/integration"
 )
 
+func TestTrafficCasesAreCompared(t *testing.T) {
+	const first, second = "TestTraffic/services/a", "TestTraffic/services/b"
+	ours := map[string]string{first: integration.OutcomePass, second: integration.OutcomeFail}
+	envoy := map[string]string{first: integration.OutcomePass, second: integration.OutcomePass}
+	if got, want := renderTable(nil, ours, envoy), "| services | 1 of 2 | 2 of 2 |\n"; !strings.Contains(got, want) {
+		t.Errorf("the tables lack %q:\n%s", want, got)
+	}
+	if err := checkParity(nil, ours, envoy); err == nil || !strings.HasSuffix(err.Error(), ": "+second) {
+		t.Errorf("checkParity() = %v, want an error that names only %s", err, second)
+	}
+}
+
 func TestRenderTable(t *testing.T) {
 	tests := []string{"TestAPIServer", "TestGatewayConformance", "TestL7JWT", "TestK8sNetPol", "TestNew", "TestTCPRoute"}
 	ours := map[string]string{
