@@ -189,8 +189,8 @@ record: ## Refresh the stored results of Envoy and older Istio releases (require
 bench: ## Benchmark against Envoy and HAProxy, and write BENCHMARKS.md; ARGS=-check fails on a missed target
 	cd e2e && go run ./bench/cmd/bench -report ../BENCHMARKS.md $(ARGS)
 
-bench-full: ## Run bench with every scenario in every round, and the growth checks
-	cd e2e && go run ./bench/cmd/bench -set full -report ../BENCHMARKS.md $(ARGS)
+bench-full: ## Run bench with the supplementary scenarios too, and print the results
+	cd e2e && go run ./bench/cmd/bench -set full $(ARGS)
 
 bench-short: ## Run a few benchmark scenarios; fails on a regression of more than a third
 	cd e2e && go run ./bench/cmd/bench -set short -rounds 1 -seconds 3 -check -slack $(ARGS)

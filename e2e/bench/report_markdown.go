@@ -24,7 +24,8 @@ headline is the [mesh workload](#the-mesh-workload): 50 Services, 50 clients, an
 `)
 	r.writeHeadlineTable(&b)
 	b.WriteString("\nA ratio is gowaypoint's value divided by Envoy's. Lower is better, except for throughput. " +
-		"A range shows the lowest and the highest round. Some small workloads use more memory than on Envoy; see the [full results](#requests).\n")
+		"A range shows the lowest and the highest round. " +
+		"The last rows show the highest ratios in the [full results](#full-results).\n")
 	if r.HasChart() {
 		fmt.Fprintf(&b, "\n![CPU time per request and P99 latency against the request rate](%s)\n\n"+
 			"The chart shows small requests to one Service. The floor is HAProxy as a plain TLS relay.\n", ChartPath)
@@ -49,7 +50,7 @@ type summaryTableRow struct {
 // README.md repeats the first columns of some of them.
 func summaryTableRows() []summaryTableRow {
 	const saturated, cpu = "Mesh, saturated", "CPU per request"
-	const updates, largeUpdates = "Mesh with updates, 50 Services", "Mesh with updates, 1,000 Services"
+	const updates = "Mesh with updates, 1,000 Services"
 	fixed := fmt.Sprintf("Mesh, %d requests/s", meshRate)
 	p50 := newPrintableLatency(p50Millis)
 	p99 := newPrintableLatency(p99Millis)
@@ -65,10 +66,10 @@ func summaryTableRows() []summaryTableRow {
 		{fixed, "Peak working set", ScenarioMeshRate, printedWorkingSet, "MB"},
 		{fixed + ", two CPUs", cpu, ScenarioMeshTwoCPUs, printedCPU, "µs"},
 		{fixed + ", two CPUs", "P99 latency", ScenarioMeshTwoCPUs, p99, "ms"},
-		{updates, "P99 latency", ScenarioDisturbed, p99, "ms"},
-		{updates, "P99.9 latency", ScenarioDisturbed, p999, "ms"},
-		{largeUpdates, "P99 latency", ScenarioDisturbedLarge, p99, "ms"},
-		{largeUpdates, "P99.9 latency", ScenarioDisturbedLarge, p999, "ms"},
+		{updates, "P99 latency", ScenarioDisturbedLarge, p99, "ms"},
+		{updates, "P99.9 latency", ScenarioDisturbedLarge, p999, "ms"},
+		{updates + ", two CPUs", "P99 latency", ScenarioDisturbedTwoCPUs, p99, "ms"},
+		{updates + ", two CPUs", "P99.9 latency", ScenarioDisturbedTwoCPUs, p999, "ms"},
 		{"1 MiB responses", cpu, "bodies-1MiB", printedCPU, "µs"},
 		{"East-west gateway", cpu, ScenarioEastWest, printedCPU, "µs"},
 		{"East-west gateway", "Peak working set", ScenarioEastWest, printedWorkingSet, "MB"},
@@ -79,12 +80,43 @@ func summaryTableRows() []summaryTableRow {
 	}
 }
 
+// worstRows returns, for each main measurement, a row for the scenario in which
+// gowaypoint has the highest ratio to Envoy.
+func (r *Report) worstRows() []summaryTableRow {
+	const label = "Worst for gowaypoint"
+	var rows []summaryTableRow
+	for _, row := range []summaryTableRow{
+		{label, "CPU per request", "", printedCPU, "µs"},
+		{label, "Working set", "", printedWorkingSet, "MB"},
+		{label, "P99 latency", "", newPrintableLatency(p99Millis), "ms"},
+		{label, "P99.9 latency", "", newPrintableLatency(p999Millis), "ms"},
+	} {
+		highest := 0.0
+		for _, s := range Scenarios() {
+			q := row.metricAndFormat
+			// Latencies are comparable only at a fixed rate that both proxies sustain.
+			saturated := r.formatRatio(s.Name, ProxyEnvoy, q) == saturatedValue
+			if q.hideIfProxyOverloaded && (s.OfferedRate == 0 || saturated) {
+				continue
+			}
+			if v := r.printedRatio(s.Name, ProxyWaypoint, ProxyEnvoy, q); v > highest {
+				highest = v
+				row.scenarioName = s.Name
+			}
+		}
+		if highest > 0 {
+			rows = append(rows, row)
+		}
+	}
+	return rows
+}
+
 func (r *Report) writeHeadlineTable(b *strings.Builder) {
 	version := strings.Split(r.Machine.EnvoyVersion, ".")
 	envoy := "Envoy " + strings.Join(version[:min(len(version), 2)], ".")
 	writeTableRow(b, "Scenario", "Measurement", "gowaypoint", envoy, "Ratio", "gowaypoint range", "Envoy range", "Name")
 	b.WriteString("|---|---|--:|--:|--:|--:|--:|---|\n")
-	for _, h := range summaryTableRows() {
+	for _, h := range append(summaryTableRows(), r.worstRows()...) {
 		name, q := h.scenarioName, h.metricAndFormat
 		if r.RoundCount(name, ProxyWaypoint) == 0 {
 			continue

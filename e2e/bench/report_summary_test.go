@@ -170,19 +170,6 @@ func TestSampleIsSaturatedAtLowThroughputOrHighCPU(t *testing.T) {
 	}
 }
 
-func TestWhichScenariosRunForOnlyOneRound(t *testing.T) {
-	scenarios, err := SelectScenarios("mesh,churn,services-10000,idle", "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, want := range [][2]bool{{false, false}, {true, true}, {true, true}, {false, true}} {
-		s := scenarios[i]
-		if got := [2]bool{s.RunsOnce(proxyproc.Waypoint("")), s.RunsOnce(proxyproc.Envoy(""))}; got != want {
-			t.Errorf("%s: RunsOnce for gowaypoint and Envoy = %v, want %v", s.Name, got, want)
-		}
-	}
-}
-
 func TestSelectScenarios(t *testing.T) {
 	scenarios, err := SelectScenarios("4x99,policies-1000", "")
 	if err != nil {

@@ -25,7 +25,6 @@ func cpuScalingScenarios() []Scenario {
 		Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %s path template policies that cannot be indexed",
 			formatThousands(cpuBoundPolicies)),
 		InShortSuite:      true,
-		OnlyInFullSuite:   true,
 		customMeasureFunc: measureTwoCoreSpeedup,
 		Policy:            testmesh.AllowPolicyOptions{PolicyCount: cpuBoundPolicies, UsePathTemplates: true},
 		runLoad: func(ctx context.Context, s *scenarioRun) error {

@@ -36,25 +36,22 @@ func fairnessScenarios() []Scenario {
 		smallRequestTunnels)
 	return []Scenario{
 		{
-			Name:            ScenarioSmallRequests,
-			Description:     small,
-			OfferedRate:     smallRequestsPerSecond,
-			HasFloor:        true,
-			OnlyInFullSuite: true,
-			runLoad:         smallRequestsDuringDownloads(nil),
+			Name:        ScenarioSmallRequests,
+			Description: small,
+			OfferedRate: smallRequestsPerSecond,
+			HasFloor:    true,
+			runLoad:     smallRequestsDuringDownloads(nil),
 		},
 		{
-			Name:            ScenarioStalledDownloads,
-			Description:     small + ", plus ten stalled 1 GB downloads",
-			OfferedRate:     smallRequestsPerSecond,
-			OnlyInFullSuite: true,
-			runLoad:         smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
+			Name:        ScenarioStalledDownloads,
+			Description: small + ", plus ten stalled 1 GB downloads",
+			OfferedRate: smallRequestsPerSecond,
+			runLoad:     smallRequestsDuringDownloads((*load.Tunnel).DoWithoutReadingBody),
 		},
 		{
-			Name:            "small-flowing",
-			Description:     small + ", plus ten downloads at 10 MB/s each",
-			OnlyInFullSuite: true,
-			OfferedRate:     smallRequestsPerSecond,
+			Name:        "small-flowing",
+			Description: small + ", plus ten downloads at 10 MB/s each",
+			OfferedRate: smallRequestsPerSecond,
 			runLoad: smallRequestsDuringDownloads(
 				func(t *load.Tunnel, r *load.Request) error {
 					r.ReadBytesPerSecond = downloadBytesPerSecond

@@ -32,21 +32,19 @@ func highLatencyScenarios() []Scenario {
 		highLatencyBodyBytes/1_000_000)
 	return []Scenario{
 		{
-			Name:            ScenarioHighLatencyUpload,
-			Description:     fmt.Sprintf(format, "from the client"),
-			InShortSuite:    true,
-			OnlyInFullSuite: true,
-			Policy:          testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
-			warmUp:          warmUpWithUploads,
+			Name:         ScenarioHighLatencyUpload,
+			Description:  fmt.Sprintf(format, "from the client"),
+			InShortSuite: true,
+			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
+			warmUp:       warmUpWithUploads,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewUploadRequest(highLatencyBodyBytes)
 			}),
 		},
 		{
-			Name:            ScenarioHighLatencyDownload,
-			Description:     fmt.Sprintf(format, "to the client"),
-			InShortSuite:    true,
-			OnlyInFullSuite: true,
+			Name:         ScenarioHighLatencyDownload,
+			Description:  fmt.Sprintf(format, "to the client"),
+			InShortSuite: true,
 			runLoad: highLatencyTransfer(func(t load.Target) *load.Request {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
 			}),

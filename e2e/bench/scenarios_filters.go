@@ -32,7 +32,6 @@ func filterScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name:                 "lua-2x50",
-			slow:                 true,
 			Description:          "like 2x50, with a Lua script that reads one request header and sets another",
 			setUpExtraHTTPFilter: addLuaFilter,
 			runLoad:              closedLoopLoad(2, 50),
@@ -48,21 +47,18 @@ func filterScenarios() []Scenario {
 		},
 		{
 			Name:                 "ext-proc-2x50",
-			slow:                 true,
 			Description:          "like 2x50, with an external processor (ext_proc) that adds a request header",
 			setUpExtraHTTPFilter: addExtProcFilter,
 			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
 			Name:                 "wasm-2x50",
-			slow:                 true,
 			Description:          "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
 			setUpExtraHTTPFilter: addWasmFilter,
 			runLoad:              closedLoopLoad(2, 50),
 		},
 		{
 			Name:                 "ratelimit-2x50",
-			OnlyInFullSuite:      true,
 			Description:          "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
 			setUpExtraHTTPFilter: addRateLimitFilter,
 			runLoad:              closedLoopLoad(2, 50),

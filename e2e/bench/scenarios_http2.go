@@ -20,7 +20,6 @@ func http2Scenarios() []Scenario {
 		{
 			Name:         ScenarioGRPC,
 			InShortSuite: true,
-			slow:         true,
 			Description:  "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
 			PortProtocol: testmesh.HTTP2,
 			Policy:       testmesh.AllowPolicyOptions{AllowedMethod: "POST"},
@@ -28,12 +27,11 @@ func http2Scenarios() []Scenario {
 			runLoad:      http2StreamLoad(2, 4, 25, newUnaryGRPCRequest),
 		},
 		{
-			Name:            "http2",
-			Description:     "HTTP/2 GET requests, 2 connections × 4 tunnels × 25 streams",
-			OnlyInFullSuite: true,
-			PortProtocol:    testmesh.HTTP2,
-			warmUp:          warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
-			runLoad:         http2StreamLoad(2, 4, 25, http2Get),
+			Name:         "http2",
+			Description:  "HTTP/2 GET requests, 2 connections × 4 tunnels × 25 streams",
+			PortProtocol: testmesh.HTTP2,
+			warmUp:       warmUpHTTP2(http2Get, deniedHTTP2Request("POST")),
+			runLoad:      http2StreamLoad(2, 4, 25, http2Get),
 		},
 	}
 }

@@ -31,7 +31,6 @@ func jwtScenarios() []Scenario {
 		Name:         ScenarioJWT,
 		Description:  "like 2x50, with a RequestAuthentication and the same RS256 token in every request",
 		InShortSuite: true,
-		slow:         true,
 		UseJWT:       true,
 		warmUp:       warmUpWithJWT,
 		runLoad:      closedLoopLoad(2, 50),

@@ -27,7 +27,6 @@ func fixedRequestRateScenarios() []Scenario {
 			OfferedRate:  rate,
 			HasFloor:     true,
 			InShortSuite: rate == 5000,
-			slow:         true,
 			runLoad:      openLoopLoad(rateSeriesConns, rateSeriesTunnelsPerConn),
 		})
 	}
@@ -57,10 +56,9 @@ const keepaliveInterval = 10 * time.Second
 
 func idleCPUScenarios() []Scenario {
 	return []Scenario{{
-		Name:            ScenarioIdleCPU,
-		HasFloor:        true,
-		OnlyInFullSuite: true,
-		runLoad:         measureIdleCPU,
+		Name:     ScenarioIdleCPU,
+		HasFloor: true,
+		runLoad:  measureIdleCPU,
 		Description: fmt.Sprintf("%d connections × %d open tunnels, no requests",
 			rateSeriesConns, rateSeriesTunnelsPerConn),
 	}}

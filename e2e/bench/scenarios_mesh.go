@@ -21,11 +21,12 @@ import (
 
 // These are the names of the scenarios that use the mesh workload.
 const (
-	ScenarioMesh           = "mesh"
-	ScenarioMeshRate       = "mesh-rate"
-	ScenarioMeshTwoCPUs    = "mesh-rate-2cpus"
-	ScenarioDisturbed      = "disturbed-50"
-	ScenarioDisturbedLarge = "disturbed-1000"
+	ScenarioMesh             = "mesh"
+	ScenarioMeshRate         = "mesh-rate"
+	ScenarioMeshTwoCPUs      = "mesh-rate-2cpus"
+	ScenarioDisturbed        = "disturbed-50"
+	ScenarioDisturbedLarge   = "disturbed-1000"
+	ScenarioDisturbedTwoCPUs = "disturbed-1000-2cpus"
 )
 
 const (
@@ -63,8 +64,7 @@ const meshDefinition = `
 
 A sample under disturbance counts only if the proxy acknowledged every update, sends requests to the new endpoints and
 enforces the new policies. With 1,000 Services, the other 950 have the same kind of configuration and no traffic.
-Envoy's scrape is much smaller than gowaypoint's. Each proxy applies the updates on the core that serves the requests;
-with a second core, updates would delay fewer requests.
+Envoy's scrape is much smaller than gowaypoint's. With one CPU, updates and requests compete for it.
 `
 
 func meshScenarios() []Scenario {
@@ -84,20 +84,19 @@ func meshScenarios() []Scenario {
 	saturated := scenario(ScenarioMesh, fmt.Sprintf("%s, closed loop on %d tunnels", workload, meshTunnels),
 		0, meshServices, false)
 	saturated.InShortSuite = true
+	steady := scenario(ScenarioMeshRate, fmt.Sprintf("%s, open loop, %d requests/s", workload, meshRate),
+		meshRate, meshServices, false)
+	small := scenario(ScenarioDisturbed, "like mesh-rate, under disturbance", meshRate, meshServices, true)
+	small.OnlyInFullSuite = true
+	large := scenario(ScenarioDisturbedLarge, "like mesh-rate, under disturbance, with 1,000 Services",
+		meshRate, 1000, true)
 	return []Scenario{
 		saturated,
-		scenario(ScenarioMeshRate, fmt.Sprintf("%s, open loop, %d requests/s", workload, meshRate),
-			meshRate, meshServices, false),
-		{
-			Name: ScenarioMeshTwoCPUs,
-			Description: "like mesh-rate, with two threads on two CPUs, which is Istio's default for a waypoint; " +
-				"the load generator may share one of them",
-			OfferedRate:       meshRate,
-			customMeasureFunc: measureMeshOnTwoCPUs,
-		},
-		scenario(ScenarioDisturbed, "like mesh-rate, under disturbance", meshRate, meshServices, true),
-		scenario(ScenarioDisturbedLarge, "like mesh-rate, under disturbance, with 1,000 Services",
-			meshRate, 1000, true),
+		steady,
+		onTwoCPUs(ScenarioMeshTwoCPUs, steady),
+		small,
+		large,
+		onTwoCPUs(ScenarioDisturbedTwoCPUs, large),
 	}
 }
 

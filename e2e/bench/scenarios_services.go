@@ -51,7 +51,6 @@ func manyServicesScenarios() []Scenario {
 			Description: fmt.Sprintf("startup, memory and configuration updates with services (%s in all)",
 				formatThousands(n)),
 			OnlyInFullSuite: n != 10_000,
-			slow:            true,
 			customMeasureFunc: func(
 				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
 			) (*Sample, error) {

@@ -23,7 +23,6 @@ func tcpScenarios() []Scenario {
 			HasFloor:        true,
 			OfferedRate:     rate,
 			OnlyInFullSuite: rate > 0,
-			slow:            true,
 			warmUp:          warmUpTCP,
 			runLoad:         tcpEchoLoad(conns, tunnelsPerConn),
 		}

@@ -41,8 +41,8 @@ type commandFlags struct {
 }
 
 // scalabilityScenarioName is the value of the -rows flag that runs only the
-// benchmarks of how costs grow with input size. The short and the full set of
-// scenarios also include those benchmarks.
+// benchmarks of how costs grow with input size. Every set of scenarios also
+// includes those benchmarks.
 const scalabilityScenarioName = "growth"
 
 func main() {
@@ -51,15 +51,14 @@ func main() {
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, default or full")
 	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
-	// The defaults for time keep a run of the default set under 30 minutes.
+	// The defaults for time keep a run of the default set under an hour.
 	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for fixed-rate scenarios and the mesh workload")
 	flag.Float64Var(&o.longWarmupSeconds, "long-warm", 3, "like -warm, for fixed-rate scenarios and the mesh workload")
 	flag.Float64Var(&o.measureSeconds, "seconds", 2, "duration of each measurement, in seconds")
 	flag.Float64Var(&o.warmupSeconds, "warm", 0.5, "duration of the warm-up before each measurement, in seconds")
 	flag.IntVar(&o.tailRequests, "tail-requests", 25_000,
 		"minimum number of requests per measurement in the scenarios that measure tail latency")
-	flag.IntVar(&o.rounds, "rounds", 3,
-		"number of rounds; the default set runs some scenarios only once; 0 only reads the -from files")
+	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds; 0 only reads the -from files")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "comma-separated CPUs for the proxy; empty means all")
 	flag.StringVar(&o.loadGeneratorCPUs, "load-cpus", "0",
 		"comma-separated CPUs for the load generator and the backend; empty means all")
