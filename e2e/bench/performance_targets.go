@@ -47,6 +47,9 @@ func PerformanceTargets() []PerformanceTarget {
 	return []PerformanceTarget{
 		envoyTarget("CPU per request, mesh workload, saturated", ScenarioMesh, printedCPU, 0.31),
 		envoyTarget("Working set, mesh workload, saturated", ScenarioMesh, printedWorkingSet, 1.1),
+		// Only the full set measures the next two.
+		newLatencyTarget("P99 latency with updates, 50 Services", ScenarioDisturbed, p99Millis),
+		newLatencyTarget("P99.9 latency with updates, 50 Services", ScenarioDisturbed, p999Millis),
 		newLatencyTarget("P99 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p99Millis),
 		newLatencyTarget("P99.9 latency with updates, 1,000 Services", ScenarioDisturbedLarge, p999Millis),
 		newLatencyTarget("P99.9 latency with updates, two CPUs", ScenarioDisturbedTwoCPUs, p999Millis),
