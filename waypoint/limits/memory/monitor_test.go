@@ -131,6 +131,31 @@ func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
 	})
 }
 
+// TestBorrowingStopsBeforeRejection verifies that buffers that are not necessary
+// cannot take the memory up to the point at which requests are rejected.
+func TestBorrowingStopsBeforeRejection(t *testing.T) {
+	for requests := 0; requests <= 1900; requests += 100 {
+		synctest.Test(t, func(t *testing.T) {
+			p := newProcess(t, 100*mib, 16*mib)
+			if n := p.request(requests); n != requests {
+				t.Fatalf("admitted %d of %d requests, want all", n, requests)
+			}
+			p.measure()
+			borrowed := int64(0)
+			for p.opts.Budget.ReserveWindowGrowth(64 << 10) {
+				borrowed += 64 << 10
+			}
+			if requests < 1000 && borrowed == 0 {
+				t.Errorf("with %d requests, no window may grow", requests)
+			}
+			// A borrowed buffer can take twice its size.
+			if got := p.percentUsed() + 2*borrowed/mib; borrowed > 0 && got > 67 {
+				t.Errorf("with %d requests, buffers may grow to %d%% of the memory, want at most two thirds", requests, got)
+			}
+		})
+	}
+}
+
 func TestRequestsThatHaveNotGrownYetLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProcess(t, 58*mib, 12*mib)
