@@ -145,7 +145,7 @@ func possibleClients(set *manifest.Set, called istio.Object, o *Options) []clien
 		all = []client{newClient(identity, pod, istio.HasSidecar)}
 		all[0].condition = ""
 	default:
-		all = []client{{}}
+		all = []client{{keepsIdentity: set.DataplaneMode(pod.Namespace) == istio.Ambient && set.DisablesMTLS()}}
 	}
 	return all
 }

@@ -117,6 +117,7 @@ func assumeNamespace(m Mesh, o Object, removed map[string]bool) {
 
 // isAssumedClient reports whether a client that is not in the input has the mode
 // that check assumes: a sidecar if the input says so, and otherwise ambient mode.
+// Without the client's Namespace, check also assumes that DISABLE affects it.
 func isAssumedClient(cluster, input Mesh, id string) bool {
 	client := cluster.Find(id)
 	if client.Kind() == "Gateway" {
@@ -125,5 +126,8 @@ func isAssumedClient(cluster, input Mesh, id string) bool {
 	namespace := "Namespace//" + client.Namespace()
 	p := pod{labels: map[string]string{}}
 	p.enroll(stringMap(cluster.Find(namespace).Get("metadata.labels")))
-	return p.kind == ambientPod || (p.kind == sidecarPod && input.Find(namespace) != nil)
+	if input.Find(namespace) != nil {
+		return p.kind == ambientPod || p.kind == sidecarPod
+	}
+	return p.kind == ambientPod && !strings.Contains(input.OfKind("PeerAuthentication").YAML(), "DISABLE")
 }

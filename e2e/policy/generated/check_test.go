@@ -104,7 +104,8 @@ func checkRequest(manifests string, r Request, outcomes []Outcome) (result check
 // flags that it offers give a definite result.
 func followNextStep(manifests string, r Request, result checkResult) string {
 	steps := slices.DeleteFunc(result.Notes, func(note string) bool {
-		return !strings.HasPrefix(note, "to ") && !strings.HasPrefix(note, "each outcome")
+		return !strings.HasPrefix(note, "to ") && !strings.Contains(note, "; to get a definite result") &&
+			!strings.HasPrefix(note, "each outcome")
 	})
 	if len(steps) != 1 {
 		return fmt.Sprintf("check %v has the next steps %q, want one", r, steps)

@@ -66,6 +66,17 @@ func TestSidecarMTLSAndPortExclusions(t *testing.T) {
 				cart, peerAuthnYAML("p", disable)), check, exitOK, "ALLOW",
 		},
 		{
+			"DISABLE spares a client whose Namespace is in ambient mode",
+			filesFromManifests(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), own,
+				annotatedDeploymentYAML("cart", `sidecar.istio.io/inject: "true"`, ""), peerAuthnYAML("p", disable)),
+			check, exitOK, "ALLOW",
+		},
+		{
+			"DISABLE affects a client of which nothing is known",
+			filesFromManifests(base, peerAuthnYAML("p", disable)), strings.Replace(check, "ns/shop", "ns/other", 1),
+			exitDenied, "no mTLS identity",
+		},
+		{
 			"STRICT rejects an outsider",
 			filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""),
 				outsider, cart, peerAuthnYAML("p", strict)), check, exitDenied, "requires mutual TLS",
