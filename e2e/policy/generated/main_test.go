@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	istiolog "istio.io/istio/pkg/log"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/authzcmd"
@@ -92,6 +94,7 @@ func failIf(t *testing.T, m Mesh, problem func(Mesh) string) {
 // For an error, it returns the message instead.
 func runAuthz(stdin string, args ...string) (string, int) {
 	c := authzcmd.Command()
+	defer clearFlags(c)
 	var out, notes bytes.Buffer
 	c.SetArgs(args)
 	c.SetIn(strings.NewReader(stdin))
@@ -108,6 +111,15 @@ func runAuthz(stdin string, args ...string) (string, int) {
 		return err.Error(), 2
 	}
 	return out.String(), 0
+}
+
+// clearFlags lets the garbage collector free c and its input. Cobra keeps each
+// flag that has a completion function forever, which adds up to 5 MB per mesh.
+func clearFlags(c *cobra.Command) {
+	c.Flags().VisitAll(func(f *pflag.Flag) { f.Value = nil })
+	for _, sub := range c.Commands() {
+		clearFlags(sub)
+	}
 }
 
 func writeMesh(t *testing.T, m Mesh) string {
