@@ -277,7 +277,7 @@ func labelsConflict(labels, selector map[string]string) bool {
 // the possible destination pods in cases. A route is a list of proxies: first
 // precedingProxies, such as a waypoint, and then the pod's own proxy, such as
 // its sidecar or ztunnel, if that proxy can affect the decision. Pods with the
-// same policies share one route.
+// same policies and RequestAuthentications share one route.
 func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidatePods) {
 	type group struct {
 		path ProxySequence
@@ -414,8 +414,8 @@ func WaypointIdentity(set *manifest.Set, waypoint *Proxy) string {
 // findInboundProxyOfPods returns the proxy that receives traffic for the
 // destination pod c if the pod runs in the given data plane mode. That proxy is
 // a sidecar, a ztunnel, or the pod itself if it is a gateway. The string
-// enforced lists the policies that the proxy enforces, and is empty if there
-// are none.
+// enforced lists the policies and RequestAuthentications that the proxy enforces,
+// and is empty if there are none.
 func (f *pathFinder) findInboundProxyOfPods(
 	c *candidatePods, mode istio.Mode, precedingProxies []Proxy,
 ) (p Proxy, enforced string) {
@@ -454,8 +454,10 @@ func (f *pathFinder) findInboundProxyOfPods(
 			enforced += " " + policy.Namespace + "/" + policy.Name
 		}
 	}
-	if enforced == "" && mode == istio.HasSidecar && f.manifests.HasAuthentication(&p.Target) {
-		enforced = "tokens"
+	if mode == istio.HasSidecar {
+		for _, a := range f.manifests.AuthenticationsFor(&p.Target) {
+			enforced += " tokens:" + a.Namespace + "/" + a.Name
+		}
 	}
 	return p, enforced
 }

@@ -165,6 +165,13 @@ func TestRoutesTokensAndPodAddresses(t *testing.T) {
 		", rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]")
 	denyAdmin := policyYAML("deny", cartTargetRef+denyAdminSpec)
 	withoutGateway := strings.Replace(waypointMesh(), gatewayYAML("waypoint", "istio-waypoint", ""), "", 1) + denyAdmin
+	twoVersions := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + cartDeploymentYAML("version: v1") +
+		strings.Replace(cartDeploymentYAML("version: v2"), "name: cart", "name: cart-v2", 1)
+	tokensAt := func(version string) map[string]string {
+		return filesFromManifests(twoVersions, requestAuthnYAML("selector: {matchLabels: {version: "+version+"}}"),
+			policyYAML("deny", cartSelector+denyAdminSpec))
+	}
+	checkToken := "check . --for Service/shop/cart --path /?access_token=" + token
 	runCommandCases(t, []commandCase{
 		{"the first route by name wins", filesFromManifests(sidecarMesh(), gatewayYAML("edge", "istio", ""),
 			policyYAML("deny", cartSelector+denyAdminSpec), rewrite("b", "/old"), rewrite("a", "/admin")),
@@ -172,6 +179,8 @@ func TestRoutesTokensAndPodAddresses(t *testing.T) {
 			"shop/deny"},
 		{"token in its header", issuers, "check . --header x-b:" + token, exitOK, "ALLOW"},
 		{"token in another issuer's header", issuers, "check . --header x-a:" + token, exitDenied, "issuer"},
+		{"only the first pods check tokens", tokensAt("v1"), checkToken, exitError, "shop/cart-v2: ALLOW"},
+		{"only the last pods check tokens", tokensAt("v2"), checkToken, exitError, "shop/cart-v2: DENY"},
 		{"a sidecar sends plaintext to a pod address", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel),
 			cartDeploymentYAML(""), policyYAML("p", "action: DENY, rules: [{from: [{source: {namespaces: [shop]}}]}]")),
 			"check . --for Deployment/shop/cart --source cluster.local/ns/shop/sa/default --port 80", exitOK, "ALLOW"},
