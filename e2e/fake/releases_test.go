@@ -156,9 +156,14 @@ func findCause(t *testing.T, name, output string) string {
 	case len(ours) == 0 && logMismatch.MatchString(output):
 		return "log"
 	}
-	out, _ := fixtureOnEnvoyCommand(t, name).CombinedOutput() // it is expected to fail
-	envoys := failedLines(string(out))
-	shared := slices.DeleteFunc(slices.Clone(ours), func(line string) bool { return !slices.Contains(envoys, line) })
+	// A failure that depends on a random endpoint may not occur in Envoy's first run.
+	const maxRuns = 6
+	var envoys, shared []string
+	for run := 0; run < maxRuns && len(shared) == 0; run++ {
+		out, _ := fixtureOnEnvoyCommand(t, name).CombinedOutput() // it is expected to fail
+		envoys = failedLines(string(out))
+		shared = slices.DeleteFunc(slices.Clone(ours), func(line string) bool { return !slices.Contains(envoys, line) })
+	}
 	if len(shared) > 0 && len(shared) == len(ours) {
 		return "envoy"
 	}
