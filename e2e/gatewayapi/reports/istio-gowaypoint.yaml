@@ -45,6 +45,7 @@ TestServices: passes
 TestSidecarXFCCClientIdentity: passes
 TestTCPRoute: passes
 TestTLSRoute: passes
+TestTraffic: passes
 TestTraffic/destinationrule/only_idletimeout_specified_in_DR: passes
 TestTraffic/sniffing/auto-http/captured.echo/to_a.echo: passes
 TestTraffic/sniffing/auto-http/captured.echo/to_b.echo: passes
@@ -135,7 +136,6 @@ TestTraffic/virtualservice/weird_header_matches/captured/to_b/match: passes
 TestTraffic/virtualservice/weird_header_matches/captured/to_b/no_match: passes
 TestTraffic/virtualservice/weird_header_matches/captured/to_c/match: passes
 TestTraffic/virtualservice/weird_header_matches/captured/to_c/no_match: passes
-TestTraffic: passes
 TestTrafficExtension_WasmConfigurations: passes
 TestTrafficSplit: passes
 TestWasmPluginConfigurations: passes
