@@ -156,6 +156,22 @@ func TestBorrowingStopsBeforeRejection(t *testing.T) {
 	}
 }
 
+func TestBorrowingResumesAfterBurst(t *testing.T) {
+	for requests := 1500; requests <= 2500; requests += 100 {
+		synctest.Test(t, func(t *testing.T) {
+			p := newProcess(t, 100*mib, 16*mib)
+			p.request(requests)
+			p.collect()
+			p.measure()
+			p.heavy.Store(1)
+			time.Sleep(time.Second)
+			if !p.opts.Budget.ReserveWindowGrowth(64<<10) || !p.RetryBudget().TryReserve("light", 64<<10) {
+				t.Errorf("no memory can be borrowed a second after %d requests have ended", requests)
+			}
+		})
+	}
+}
+
 func TestRequestsThatHaveNotGrownYetLeaveRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newProcess(t, 58*mib, 12*mib)

@@ -69,7 +69,7 @@ func (b *MemoryBudget) SetLimit(limit int64) { b.limit.Store(limit) }
 // Limit returns the memory limit of b, in bytes.
 func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
-// SetFreeMemory tells b how many more bytes the process can use. All borrowed
+// SetFreeMemory tells b how many more bytes the process can spare. All borrowed
 // buffers together grow only to half of that, because they can take twice their
 // size and must not cause load shedding. While n is negative, windows shrink.
 func (b *MemoryBudget) SetFreeMemory(n int64) { b.free.Store(n) }
@@ -211,8 +211,8 @@ func (b *MemoryBudget) Release(n int64) {
 // HeldBytes returns the number of bytes currently reserved by [MemoryBudget.TryReserve].
 func (b *MemoryBudget) HeldBytes() int64 { return b.reservedBytes.Load() }
 
-// shouldShrinkWindows reports whether no memory is free, or unread data takes up
-// more than half of the budget.
+// shouldShrinkWindows reports whether no memory is spare, or unread data takes
+// up more than half of the budget.
 func (b *MemoryBudget) shouldShrinkWindows() bool {
 	return b != nil && (b.free.Load() < 0 || b.queuedBytes.Load() > b.limit.Load()/2)
 }
