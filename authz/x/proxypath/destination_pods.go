@@ -276,8 +276,8 @@ func labelsConflict(labels, selector map[string]string) bool {
 // addPathsToPods adds to f.foundPaths the routes that a request can follow to
 // the possible destination pods in cases. A route is a list of proxies: first
 // precedingProxies, such as a waypoint, and then the pod's own proxy, such as
-// its sidecar or ztunnel, if that proxy can affect the decision. Pods with the
-// same policies and RequestAuthentications share one route.
+// its sidecar or ztunnel, if that proxy can affect the decision. Pods whose
+// proxies treat every request alike share one route.
 func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidatePods) {
 	type group struct {
 		path ProxySequence
@@ -313,7 +313,7 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 				}
 				if decides {
 					w.Proxies = append(w.Proxies, p)
-					key = fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejectionReason)
+					key = f.proxyKey(&p, enforced)
 					if f.guessWarning != "" {
 						f.addNote("%s", f.guessWarning)
 						f.guessWarning = ""
@@ -354,6 +354,18 @@ func (f *pathFinder) addPathsToPods(precedingProxies []Proxy, cases []candidateP
 	for _, g := range groups {
 		f.addSequence(g.path)
 	}
+}
+
+// proxyKey returns a string that is equal for the proxies of pods that treat every
+// request alike. enforced lists the policies of p.
+func (f *pathFinder) proxyKey(p *Proxy, enforced string) string {
+	key := fmt.Sprint(p.Enforcer, p.Port, p.Target.TCP, enforced, p.ReceivesPlaintext, p.RejectionReason)
+	g := pathFinder{Options: f.Options, manifests: f.manifests}
+	g.addProxyUnknowns(0, p)
+	for _, u := range g.unknowns {
+		key += " " + u.Key()
+	}
+	return key
 }
 
 // podUnknowns returns the unknown objects that affect p, the proxy of the

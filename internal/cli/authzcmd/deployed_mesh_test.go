@@ -166,11 +166,14 @@ func TestRoutesTokensAndPodAddresses(t *testing.T) {
 	denyAdmin := policyYAML("deny", cartTargetRef+denyAdminSpec)
 	withoutGateway := strings.Replace(waypointMesh(), gatewayYAML("waypoint", "istio-waypoint", ""), "", 1) + denyAdmin
 	twoVersions := shopNamespaceYAML(sidecarInjectionLabel) + serviceYAML("cart", "") + cartDeploymentYAML("version: v1") +
-		strings.Replace(cartDeploymentYAML("version: v2"), "name: cart", "name: cart-v2", 1)
+		strings.Replace(cartDeploymentYAML("version: v2"), "name: cart", "name: cart-v2", 1) +
+		policyYAML("deny", cartSelector+denyAdminSpec)
 	tokensAt := func(version string) map[string]string {
-		return filesFromManifests(twoVersions, requestAuthnYAML("selector: {matchLabels: {version: "+version+"}}"),
-			policyYAML("deny", cartSelector+denyAdminSpec))
+		return filesFromManifests(twoVersions, requestAuthnYAML("selector: {matchLabels: {version: "+version+"}}"))
 	}
+	filterAtV2 := istioYAML("EnvoyFilter", "login", "workloadSelector: {labels: {version: v2}}, configPatches: "+
+		"[{applyTo: HTTP_FILTER, patch: {operation: INSERT_FIRST, value: {name: envoy.filters.http.ext_authz}}}]")
+	tcpAtV2 := objectYAML("v1", "Service", "raw", "", "selector: {version: v2}, ports: [{name: tcp, port: 90}]")
 	checkToken := "check . --for Service/shop/cart --path /?access_token=" + token
 	runCommandCases(t, []commandCase{
 		{"the first route by name wins", filesFromManifests(sidecarMesh(), gatewayYAML("edge", "istio", ""),
@@ -181,6 +184,10 @@ func TestRoutesTokensAndPodAddresses(t *testing.T) {
 		{"token in another issuer's header", issuers, "check . --header x-a:" + token, exitDenied, "issuer"},
 		{"only the first pods check tokens", tokensAt("v1"), checkToken, exitError, "shop/cart-v2: ALLOW"},
 		{"only the last pods check tokens", tokensAt("v2"), checkToken, exitError, "shop/cart-v2: DENY"},
+		{"only the last pods have an EnvoyFilter", filesFromManifests(twoVersions, filterAtV2),
+			"check . --for Service/shop/cart --path /", exitError, "EnvoyFilter shop/login"},
+		{"only the last pods treat the port as TCP", filesFromManifests(twoVersions, tcpAtV2),
+			"check . --for Service/shop/cart --port 90 --path /", exitError, "shop/cart-v2: DENY"},
 		{"a sidecar sends plaintext to a pod address", filesFromManifests(shopNamespaceYAML(sidecarInjectionLabel),
 			cartDeploymentYAML(""), policyYAML("p", "action: DENY, rules: [{from: [{source: {namespaces: [shop]}}]}]")),
 			"check . --for Deployment/shop/cart --source cluster.local/ns/shop/sa/default --port 80", exitOK, "ALLOW"},
