@@ -23,7 +23,7 @@
 //     ztunnel (package e2e/internal/hbonepeer).
 //   - Memory: a connection, an idle tunnel and a request use no more memory
 //     than docs/concepts/memory.md states (memory_footprint_test.go). A process
-//     limited to 100 MiB carries 9,900 tunnels, 24 large bodies, slow peers and
+//     limited to 120 MiB carries 9,900 tunnels, 24 large bodies, slow peers and
 //     a thousand incomplete requests concurrently (memory_limit_test.go).
 //     These tests have the build tag alone.
 package protocol

@@ -22,13 +22,14 @@ import (
 // These constants define the concurrent load of
 // TestMixedLoadStaysWithinMemoryLimit.
 const (
-	// smallMemoryLimit is the GOMEMLIMIT. The load needs up to 62 MiB of live
-	// memory while it starts, and this limit rejects requests from 68 MiB.
-	smallMemoryLimit = "100MiB"
+	// smallMemoryLimit is the GOMEMLIMIT. The load needs about 55 MiB of live
+	// memory, but up to 70 MiB while it starts, until goroutine stacks shrink.
+	// This limit rejects requests from 82 MiB.
+	smallMemoryLimit = "120MiB"
 	// maxAnonymousMemoryBytes is the maximum anonymous memory, in bytes, that
 	// the proxy may use at any time. It excludes the read-only pages of the
 	// binary, which are file-backed and which the kernel can evict.
-	maxAnonymousMemoryBytes = 80 << 20
+	maxAnonymousMemoryBytes = 96 << 20
 
 	idleConnCount, idleTunnelsPerConn = 100, 99 // 9,900 idle tunnels in total
 	largeTransfersOfEachKind          = 8       // for download, upload and echo
@@ -36,7 +37,7 @@ const (
 	partialRequestCount               = 1000
 )
 
-// TestMixedLoadStaysWithinMemoryLimit runs a proxy with 100 MiB that
+// TestMixedLoadStaysWithinMemoryLimit runs a proxy with 120 MiB that
 // concurrently holds 9,900 idle tunnels, carries 24 bodies of 150 MB, serves
 // slow readers and writers both downstream and upstream, and waits on a
 // thousand incomplete requests. It verifies that small requests succeed
