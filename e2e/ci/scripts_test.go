@@ -17,6 +17,7 @@ import (
 // fakeMake fails for the targets in FAIL, and appends to the file in EDIT.
 const fakeMake = `#!/bin/bash
 echo "$*" >>"$HOME/calls"
+echo "$CI" >"$HOME/ci"
 [ -z "$EDIT" ] || echo edited >>"$EDIT"
 for word; do [[ " $FAIL " != *" $word "* ]] || exit 2; done
 `
@@ -160,6 +161,8 @@ func TestLongChecksResume(t *testing.T) {
 		{"the last one passes", ".ci/long", 0, 1},
 		{"nothing is left", ".ci/long", 0, 0},
 		{"a report changes", "echo figures >BENCHMARKS.md && .ci/long", 0, 0},
+		{"a part draws the chart", "mkdir -p docs/images && EDIT=docs/images/benchmark.svg .ci/long bench", 0, 1},
+		{"the other parts still count", ".ci/long", 0, 0},
 		{"a named part runs, and fails", "FAIL=soak .ci/long soak", 1, 1},
 		{"it is pending again", ".ci/long --list | grep -c pending | grep -x 1 && .ci/long", 0, 1},
 		{"an uncommitted edit", "echo edit >>waypoint/server.go && .ci/long", 0, parts},
@@ -172,5 +175,12 @@ func TestLongChecksResume(t *testing.T) {
 			t.Fatalf("%s: exit code %d after the calls %q, want %d after %d calls:\n%s",
 				c.name, code, calls, c.code, c.calls, out)
 		}
+	}
+}
+
+func TestLongChecksDoNotSkipTests(t *testing.T) {
+	r := newRepository(t)
+	if got := r.mustRun(".ci/long soak >/dev/null && cat ~/ci"); got != "true\n" {
+		t.Errorf("make ran with CI=%q, want true", got)
 	}
 }
