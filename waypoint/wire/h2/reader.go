@@ -352,7 +352,8 @@ func (c *Conn) beginDataFrame(h frameHeader, p []byte) (int, error) {
 func (c *Conn) acceptData(s *Stream, frame, data int, end bool) (bool, error) {
 	v := &s.recv
 	v.mu.Lock()
-	ended, closed := v.endStream, v.readClosed
+	ended := v.endStream
+	closed := v.readClosed && !v.readShutdown // after StopReading, a response may still follow
 	v.window.availableBytes -= int64(frame)
 	avail, overflow := v.window.availableBytes, v.window.isExceeded()
 	credit := uint32(0)
