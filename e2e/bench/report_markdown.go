@@ -25,7 +25,7 @@ headline is the [mesh workload](#the-mesh-workload): 50 Services, 50 clients, an
 	r.writeHeadlineTable(&b)
 	b.WriteString("\nA ratio is gowaypoint's value divided by Envoy's. Lower is better, except for throughput. " +
 		"A range shows the lowest and the highest round. " +
-		"The last rows show the highest ratio of four measurements in the [full results](#full-results).\n")
+		"For each of four metrics, the last rows show the highest ratio in the [full results](#full-results).\n")
 	if r.HasChart() {
 		fmt.Fprintf(&b, "\n![CPU time per request and P99 latency against the request rate](%s)\n\n"+
 			"The chart shows small requests to one Service. The floor is HAProxy as a plain TLS relay.\n", ChartPath)

@@ -192,7 +192,7 @@ func (r *Report) writeCostScalingTable(b *strings.Builder) {
 These microbenchmarks show how cost scales with the size of a mesh. The full size is ten times a typical one.
 Growth is the increase in cost over the last step, divided by the increase in size: 0.1 is constant, 1 is linear and
 10 is quadratic. A value above %d fails the check; CPU cache misses can cause values up to that.
-Each cost is the lower of two runs, because other processes can only add to it. The last row is measured once.
+Each microbenchmark reports the lower of two runs. Retained memory is measured once.
 
 | Input and measurement | 1%% of the size | 10%% of the size | Full size | Growth |
 |---|--:|--:|--:|--:|
