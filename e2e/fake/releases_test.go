@@ -39,7 +39,7 @@ func buildRelease(t *testing.T, release string) string {
 // cause that is given for each:
 //
 //	istiod  the release rejects the fixture's manifests, or crashes on them
-//	envoy   with the same xDS, Envoy fails every request line that gowaypoint fails
+//	envoy   with the same xDS, Envoy fails every request line that gowaypoint fails, in some run
 //	random  Envoy fails too, but whether a line fails depends on a random endpoint
 //	log     all responses are as expected, and only a log or the census differs
 func TestFixturesOnReleases(t *testing.T) {
@@ -156,19 +156,19 @@ func findCause(t *testing.T, name, output string) string {
 	case len(ours) == 0 && logMismatch.MatchString(output):
 		return "log"
 	}
-	// A failure that depends on a random endpoint may not occur in Envoy's first run.
-	const maxRuns = 6
-	var envoys, shared []string
-	for run := 0; run < maxRuns && len(shared) == 0; run++ {
+	// Any line can depend on a random endpoint, and then passes in some of Envoy's runs.
+	const maxRuns = 8
+	onlyOurs := slices.Clone(ours)
+	for run := 0; run < maxRuns && len(onlyOurs) > 0; run++ {
 		out, _ := fixtureOnEnvoyCommand(t, name).CombinedOutput() // it is expected to fail
-		envoys = failedLines(string(out))
-		shared = slices.DeleteFunc(slices.Clone(ours), func(line string) bool { return !slices.Contains(envoys, line) })
+		envoys := failedLines(string(out))
+		onlyOurs = slices.DeleteFunc(onlyOurs, func(line string) bool { return slices.Contains(envoys, line) })
+		if len(onlyOurs) == 0 {
+			return "envoy"
+		}
 	}
-	if len(shared) > 0 && len(shared) == len(ours) {
-		return "envoy"
-	}
-	t.Logf("%s: gowaypoint fails lines %v, and Envoy fails lines %v", name, ours, envoys)
-	if len(shared) > 0 {
+	t.Logf("%s: gowaypoint fails lines %v, of which Envoy never fails %v", name, ours, onlyOurs)
+	if len(onlyOurs) < len(ours) {
 		return "random"
 	}
 	return "gowaypoint"
