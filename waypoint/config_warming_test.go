@@ -20,7 +20,6 @@ import (
 // previous configuration while it waits for a Wasm module, and that a policy
 // for another port takes effect meanwhile.
 func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
-	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	requested, release := make(chan struct{}, 10), make(chan struct{})

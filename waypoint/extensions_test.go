@@ -212,7 +212,6 @@ func startWasmModuleServer(t *testing.T) (url string, requested, release chan st
 // the same filter name. While one port is downloading a new module, it must
 // keep running its own previous plugin, and never the other port's plugin.
 func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
-	t.Parallel()
 	url, requested, _ := startWasmModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
@@ -265,7 +264,6 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 // ready until its Wasm module has loaded. This must hold even if the download
 // takes longer than the proxy would wait for any other resource.
 func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
-	t.Parallel()
 	url, requested, release := startWasmModuleServer(t)
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))

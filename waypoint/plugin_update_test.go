@@ -33,6 +33,8 @@ type pluginMesh struct {
 	slowRequested chan struct{}
 }
 
+// startPluginMesh compiles a module. Tests that do so are not parallel, because
+// on a busy machine, compiling next to other tests can exceed their time limit.
 func startPluginMesh(t *testing.T, app http.Handler) *pluginMesh {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -103,7 +105,6 @@ func (m *pluginMesh) statusOf(path string) int {
 
 // The module and its configuration are unchanged, so open streams must continue.
 func TestUnchangedPluginKeepsStreams(t *testing.T) {
-	t.Parallel()
 	for name, next := range map[string][2]string{
 		"new resourceVersion": {"2", "first"},
 		"rotated pull secret": {"1", "second"},
@@ -123,7 +124,6 @@ func TestUnchangedPluginKeepsStreams(t *testing.T) {
 
 // With IfNotPresent, Istio's agent uses its cached module after a secret changes.
 func TestRotatedPullSecretKeepsRunningPlugin(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.unavailable.Store(true)
 	if status := m.statusOf("/hello"); status != 200 {
@@ -138,7 +138,6 @@ func TestRotatedPullSecretKeepsRunningPlugin(t *testing.T) {
 // Istio's agent delays only the ECDS response while it downloads the next version
 // of a plugin. Envoy applies listener updates meanwhile.
 func TestDenyAppliesWhileNextModuleLoads(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.pushPlugin("/slow", "2", "first")
 	<-m.slowRequested
@@ -152,7 +151,6 @@ func TestDenyAppliesWhileNextModuleLoads(t *testing.T) {
 // TestPluginUpdateKeepsStreams replaces a plugin's module and configuration. A
 // policy must still close the streams that the first version admitted.
 func TestPluginUpdateKeepsStreams(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, http.HandlerFunc(serveEndlessEcho))
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 	m.pushWasmPluginConfig(m.url+"/v2", "two")
@@ -173,7 +171,6 @@ func TestPluginUpdateKeepsStreams(t *testing.T) {
 // TestNewPluginIsNotBypassed adds a plugin together with a route that relies on
 // it. A deleted plugin with the same name is not its previous version.
 func TestNewPluginIsNotBypassed(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.pushConfigAndWait(t, func() {
 		m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -203,7 +200,6 @@ func TestNewPluginIsNotBypassed(t *testing.T) {
 // A mistyped tag or an unavailable registry must not stop the running version.
 // The download fails only after the update has been acknowledged.
 func TestFailedDownloadKeepsRunningPlugin(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.unavailable.Store(true)
 	m.pushPlugin("/v2", "2", "first")
@@ -219,7 +215,6 @@ func TestFailedDownloadKeepsRunningPlugin(t *testing.T) {
 
 // A rollout moves the route to a new cluster and then deletes the old one.
 func TestRouteChangeAppliesWhileNextModuleLoads(t *testing.T) {
-	t.Parallel()
 	m := startPluginMesh(t, helloHandler("v1"))
 	m.startNonHBONEPod("10.244.0.50:5000", helloHandler("v2"))
 	m.pushPlugin("/slow", "2", "first")

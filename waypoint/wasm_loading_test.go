@@ -65,7 +65,6 @@ func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 // open connections. While the next version is being fetched, the previous
 // version serves requests and none of them fail.
 func TestPluginUpdateWithoutDowntime(t *testing.T) {
-	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	fetched := make(chan struct{})
