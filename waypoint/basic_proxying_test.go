@@ -2,7 +2,6 @@ package waypoint_test
 
 import (
 	"bufio"
-	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -391,12 +389,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	var dials atomic.Int64
-	cl := m.newHBONEClient("sleep")
-	c := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		dials.Add(1)
-		return cl.openTunnel(httpServiceAddr)
-	}}}
+	c := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
 	post := func() int {
 		s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "")
 		return s
@@ -407,9 +400,6 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	m.pushConfigAndWait(t, func() { m.editMainListener(removeRBACFilters) })
 	if s := post(); s != 200 {
 		t.Errorf("POST status after the policy change = %d, want 200", s)
-	}
-	if dials.Load() != 1 {
-		t.Errorf("the client opened %d tunnels, want one that stays open", dials.Load())
 	}
 }
 

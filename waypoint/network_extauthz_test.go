@@ -3,7 +3,6 @@ package waypoint_test
 import (
 	"context"
 	"net"
-	"net/http"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -67,13 +66,7 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-				var tunnels atomic.Int64
-				c := m.newHBONEClient("sleep")
-				h := &http.Client{Timeout: testutil.WaitLimit,
-					Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-						tunnels.Add(1)
-						return c.openTunnel(httpServiceAddr)
-					}}}
+				h := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
 				get := func() int {
 					resp, err := h.Get("http://helloworld/hello")
 					if err != nil {
@@ -112,13 +105,10 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 				}
 				m.pushConfigAndWait(t, func() { m.editListener(listener, withDenyPolicyForPath(t, "/elsewhere")) })
 				if got := get(); got != 200 {
-					t.Errorf("after another push: status = %d, want 200", got)
+					t.Errorf("after another push: status = %d, want 200 on the same tunnel", got)
 				}
 				if got := a.checkCount.Load(); got != 1 {
 					t.Errorf("after another push: checks = %d, want 1", got)
-				}
-				if got := tunnels.Load(); got != 1 {
-					t.Errorf("after another push: tunnels = %d, want 1", got)
 				}
 			})
 		}

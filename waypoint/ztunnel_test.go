@@ -1,6 +1,7 @@
 package waypoint_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/tls"
@@ -77,6 +78,40 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 		Timeout:       testutil.WaitLimit,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+}
+
+// singleTunnelClient returns an HTTP/1.1 client that sends all of its requests on
+// one tunnel to authority, and fails once that has closed. An http.Transport may
+// open another connection whenever a goroutine is delayed by 50 ms.
+func (c *hboneClient) singleTunnelClient(t *testing.T, authority string) *http.Client {
+	conn, err := c.openTunnel(authority)
+	testutil.NoError(t, err)
+	t.Cleanup(func() { _ = conn.Close() })
+	return &http.Client{Transport: connTransport{conn, bufio.NewReader(conn)}}
+}
+
+// A connTransport sends one request at a time on its connection.
+type connTransport struct {
+	conn net.Conn
+	in   *bufio.Reader
+}
+
+func (c connTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+	_ = c.conn.SetDeadline(time.Now().Add(testutil.WaitLimit))
+	defer func() { _ = c.conn.SetDeadline(time.Time{}) }()
+	if err := req.Write(c.conn); err != nil {
+		return nil, err
+	}
+	resp, err := http.ReadResponse(c.in, req)
+	if err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return nil, err
+	}
+	resp.Body = io.NopCloser(bytes.NewReader(body))
+	return resp, nil
 }
 
 // http2Client returns an HTTP/2 prior-knowledge client whose connections are
