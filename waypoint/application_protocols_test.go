@@ -306,7 +306,8 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 	p := m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
+	client := m.newHBONEClient("sleep")
+	c := client.singleTunnelClient(t, httpServiceAddr)
 	for range 50 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 			t.Fatalf("GET status = %v, want 200", s)
@@ -316,6 +317,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 		t.Errorf("50 sequential requests used %d tunnels on %d connections, want 1 and 1",
 			p.tunnelCount.Load(), p.connectionCount.Load())
 	}
+	c = client.http1Client(httpServiceAddr)
 	var failed atomic.Int64
 	done := make(chan struct{})
 	for range 60 {

@@ -198,7 +198,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	}
 	cl := m.newHBONEClient("sleep")
 	for i := range 4 {
-		c := cl.http1Client(httpServiceAddr)
+		c := cl.singleTunnelClient(t, httpServiceAddr)
 		for k := range 3 {
 			closed, err := get(c)
 			testutil.NoError(t, err)

@@ -116,7 +116,6 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 // module download that outlasts the timeouts for all resources from istiod. It
 // verifies that no request fails meanwhile.
 func TestSlowPluginDownloadKeepsServing(t *testing.T) {
-	t.Parallel()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
