@@ -307,7 +307,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	client := m.newHBONEClient("sleep")
-	c := client.singleTunnelClient(t, httpServiceAddr)
+	c := client.singleTunnelClient(t)
 	for range 50 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 			t.Fatalf("GET status = %v, want 200", s)

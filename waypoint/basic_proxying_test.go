@@ -389,7 +389,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
+	c := m.newHBONEClient("sleep").singleTunnelClient(t)
 	post := func() int {
 		s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "")
 		return s

@@ -198,7 +198,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	}
 	cl := m.newHBONEClient("sleep")
 	for i := range 4 {
-		c := cl.singleTunnelClient(t, httpServiceAddr)
+		c := cl.singleTunnelClient(t)
 		for k := range 3 {
 			closed, err := get(c)
 			testutil.NoError(t, err)

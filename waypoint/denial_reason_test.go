@@ -107,7 +107,7 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep")
-	web := c.singleTunnelClient(t, httpServiceAddr)
+	web := c.singleTunnelClient(t)
 	if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello", ""); s != 200 {
 		t.Fatalf("GET status = %v, want 200", s)
 	}
@@ -181,7 +181,7 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	m.logDenialReasons = true
 	m.startHelloPods()
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	web := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
+	web := m.newHBONEClient("sleep").singleTunnelClient(t)
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 	}

@@ -38,7 +38,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
 			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-			web := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
+			web := m.newHBONEClient("sleep").singleTunnelClient(t)
 			for _, method := range []string{http.MethodGet, http.MethodPost} {
 				_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 			}

@@ -34,7 +34,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	const n = 50
 	var clients []*http.Client
 	for range n {
-		clients = append(clients, c.singleTunnelClient(t, httpServiceAddr))
+		clients = append(clients, c.singleTunnelClient(t))
 	}
 	// In a slow round, the first tunnels are suspended before the last one gets
 	// its request.

@@ -66,7 +66,7 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
 					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
 				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-				h := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
+				h := m.newHBONEClient("sleep").singleTunnelClient(t)
 				get := func() int {
 					resp, err := h.Get("http://helloworld/hello")
 					if err != nil {

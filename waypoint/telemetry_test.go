@@ -101,7 +101,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	c := m.newHBONEClient("sleep").singleTunnelClient(t, httpServiceAddr)
+	c := m.newHBONEClient("sleep").singleTunnelClient(t)
 	if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
 		t.Fatalf("GET status = %v, want 200", s)
 	}

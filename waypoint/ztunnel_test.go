@@ -81,10 +81,10 @@ func (c *hboneClient) http1Client(authority string) *http.Client {
 }
 
 // singleTunnelClient returns an HTTP/1.1 client that sends all of its requests on
-// one tunnel to authority, and fails once that has closed. An http.Transport may
-// open another connection whenever a goroutine is delayed by 50 ms.
-func (c *hboneClient) singleTunnelClient(t *testing.T, authority string) *http.Client {
-	conn, err := c.openTunnel(authority)
+// one tunnel to the HTTP Service, and fails once that has closed. An http.Transport
+// may open another connection whenever a goroutine is delayed by 50 ms.
+func (c *hboneClient) singleTunnelClient(t *testing.T) *http.Client {
+	conn, err := c.openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return &http.Client{Transport: connTransport{conn, bufio.NewReader(conn)}}
