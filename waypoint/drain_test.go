@@ -18,16 +18,28 @@ import (
 // requests complete, and the old connection accepts no new tunnels.
 func TestDrainCompletesInFlightRequests(t *testing.T) {
 	t.Parallel()
-	t.Run("grace period", func(t *testing.T) {
-		// The period outlasts the test, so nothing that it sees is due to its end.
-		m := checkDrain(t, waypoint.DrainOptions{GracePeriod: time.Hour})
-		select {
-		case err := <-m.waypointExitErr:
-			t.Errorf("Run() returned %v during the grace period", err)
-		default:
-		}
-		m.waypointExitErr <- nil // the cleanup must not wait for Run
-	})
+	// These periods outlast the test, so nothing that it sees is due to their end.
+	for name, drain := range map[string]waypoint.DrainOptions{
+		"grace period":     {GracePeriod: time.Hour},
+		"minimum duration": {ExitOnZeroStreams: true, MinDuration: time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := checkDrain(t, drain)
+			// Clients that have not yet seen the endpoint's removal are still
+			// served on a new connection.
+			late := m.newHBONEClient("late").http1Client(httpServiceAddr)
+			s, b := doRequest(t, late, "GET", "http://helloworld:5000/hello", "")
+			if s != 200 || b != "done" {
+				t.Errorf(`response to a late client = %d %q, want 200 "done"`, s, b)
+			}
+			select {
+			case err := <-m.waypointExitErr:
+				t.Errorf("Run() returned %v before the period ended", err)
+			default:
+			}
+			m.waypointExitErr <- nil // the cleanup must not wait for Run
+		})
+	}
 	t.Run("until the last stream", func(t *testing.T) {
 		// The cleanup verifies that Run returns.
 		checkDrain(t, waypoint.DrainOptions{ExitOnZeroStreams: true, MinDuration: time.Millisecond})
@@ -84,14 +96,6 @@ func checkDrain(t *testing.T, drain waypoint.DrainOptions) *fakeMeshEnvironment 
 	}
 	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
 		t.Errorf("Open() during the drain = %v, want ErrGoAway", err)
-	}
-	// Clients that have not yet seen the endpoint's removal are still served on
-	// a new connection.
-	s, b := doRequest(t, m.newHBONEClient("late").http1Client(httpServiceAddr), "GET",
-		"http://helloworld:5000/hello",
-		"")
-	if s != 200 || b != "done" {
-		t.Errorf(`response to a late client = %d %q, want 200 "done"`, s, b)
 	}
 	close(release)
 	a := <-slow
