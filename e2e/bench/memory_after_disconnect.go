@@ -20,39 +20,49 @@ const (
 // MeasureRetainedMemory measures how much memory the proxy retains after
 // clients with idle tunnels disconnect. It waits up to a minute for the memory
 // to be released. The result shows how the retained memory grows with the
-// number of tunnels.
+// number of tunnels. It is the median of several rounds, each with a new proxy.
 func (l *Lab) MeasureRetainedMemory(ctx context.Context, kind proxyproc.ProxyKind) (ScalabilityResult, error) {
 	r := ScalabilityResult{
 		Description: "idle tunnels: memory retained a minute after they close",
 		CostUnit:    "MB",
 		InputSizes:  [3]int{99, 990, 9900},
 	}
-	_, err := l.measureOnCPUs(ctx, kind,
-		Scenario{
-			Name: "retained-memory",
-			runLoad: func(ctx context.Context, s *scenarioRun) error {
-				// Take the baseline after a first round of clients. The code and
-				// the pools that serve them stay resident by design.
-				if err := s.openUseAndCloseTunnels(ctx, r.InputSizes[0]); err != nil {
+	var retainedMB [len(r.InputSizes)][]float64
+	scenario := Scenario{
+		Name: "retained-memory",
+		runLoad: func(ctx context.Context, s *scenarioRun) error {
+			// Take the baseline after a first group of clients. The code and
+			// the pools that serve them stay resident by design.
+			if err := s.openUseAndCloseTunnels(ctx, r.InputSizes[0]); err != nil {
+				return err
+			}
+			time.Sleep(memorySettleTime)
+			baseline, err := proxyproc.MemoryOf(s.proxy.PID())
+			if err != nil {
+				return err
+			}
+			for i, n := range r.InputSizes {
+				if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
 					return err
 				}
-				time.Sleep(memorySettleTime)
-				baseline, err := proxyproc.MemoryOf(s.proxy.PID())
+				mb, err := s.waitForMemoryRelease(ctx, baseline)
 				if err != nil {
 					return err
 				}
-				for i, n := range r.InputSizes {
-					if err := s.openUseAndCloseTunnels(ctx, n); err != nil {
-						return err
-					}
-					if r.CostPerInputSize[i], err = s.waitForMemoryRelease(ctx, baseline); err != nil {
-						return err
-					}
-				}
-				return nil
-			},
-		}, l.ProxyCPUs, false)
-	return r, err
+				retainedMB[i] = append(retainedMB[i], mb)
+			}
+			return nil
+		},
+	}
+	for range growthRounds {
+		if _, err := l.measureOnCPUs(ctx, kind, scenario, l.ProxyCPUs, false); err != nil {
+			return r, err
+		}
+	}
+	for i, rounds := range retainedMB {
+		r.CostPerInputSize[i] = sortedMedian(rounds)
+	}
+	return r, nil
 }
 
 // openUseAndCloseTunnels opens the given number of tunnels, sends one request

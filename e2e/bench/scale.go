@@ -58,6 +58,10 @@ func costScalingBenchmarks() []scalabilityBenchmark {
 	}
 }
 
+// growthRounds is how often each row of the growth table is measured. It is the
+// minimum for any published figure.
+const growthRounds = 3
+
 // maxGrowthFactor is the highest acceptable value of
 // [ScalabilityResult.GrowthRelativeToLinear]. Data that no longer fits in the
 // CPU caches costs two to three times as much for that reason alone, whereas
@@ -83,7 +87,9 @@ func MeasureCostScaling(ctx context.Context, root string) ([]ScalabilityResult, 
 	}
 	slices.Sort(packages)
 	args := append([]string{
-		"test", "-run=^$", "-benchtime=50ms", "-count=2", "-p=1", "-bench=^(" + strings.Join(names, "|") + ")$",
+		"test", "-run=^$", "-benchtime=50ms", "-p=1",
+		"-count=" + strconv.Itoa(growthRounds),
+		"-bench=^(" + strings.Join(names, "|") + ")$",
 	}, slices.Compact(packages)...)
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = root
@@ -192,11 +198,12 @@ func (r *Report) writeCostScalingTable(b *strings.Builder) {
 These microbenchmarks show how cost scales with the size of a mesh. The full size is ten times a typical one.
 Growth is the increase in cost over the last step, divided by the increase in size: 0.1 is constant, 1 is linear and
 10 is quadratic. A value above %d fails the check; CPU cache misses can cause values up to that.
-Each microbenchmark reports the lower of two runs. Retained memory is measured once.
+Each row is measured %d times. Retained memory is the median, and is shown as at least %d MB because resident memory
+varies by that much. The other rows show the lowest result.
 
 | Input and measurement | 1%% of the size | 10%% of the size | Full size | Growth |
 |---|--:|--:|--:|--:|
-`, maxGrowthFactor)
+`, maxGrowthFactor, growthRounds, memoryToleranceMB)
 	for _, g := range r.ScalabilityResults {
 		writeTableRow(b, formatThousands(g.InputSizes[2])+" "+g.Description, g.formatCost(0), g.formatCost(1),
 			g.formatCost(2), formatNumber(g.GrowthRelativeToLinear(), 2))
