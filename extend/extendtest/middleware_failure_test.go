@@ -65,6 +65,40 @@ var earlyReturnExtension = extensionFromFunc(func(next http.Handler, w http.Resp
 	http.Error(w, "not today", http.StatusTeapot)
 })
 
+// backgroundExtension returns a middleware that runs the next handler on another
+// goroutine and waits for it. It cancels that handler's context at the first
+// write of the body, as a timeout might. If buffer is true, it sends the response
+// only after the handler has returned.
+func backgroundExtension(buffer bool) extend.Extension {
+	return extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), time.Hour)
+		defer cancel()
+		recorder := httptest.NewRecorder()
+		inner := cancelingWriter{w, cancel}
+		if buffer {
+			inner.ResponseWriter = recorder
+		}
+		var wg sync.WaitGroup
+		wg.Go(func() { next.ServeHTTP(inner, r.WithContext(ctx)) })
+		wg.Wait()
+		if buffer {
+			w.WriteHeader(recorder.Code)
+			_, _ = w.Write(recorder.Body.Bytes())
+		}
+	})
+}
+
+// A cancelingWriter cancels a context after each write.
+type cancelingWriter struct {
+	http.ResponseWriter
+	cancel context.CancelFunc
+}
+
+func (w cancelingWriter) Write(p []byte) (int, error) {
+	defer w.cancel()
+	return w.ResponseWriter.Write(p)
+}
+
 // statusAborted is the status that sendGet returns if the response or the
 // connection ends prematurely.
 const statusAborted = 0
@@ -95,10 +129,10 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 			extensionUsingHTTPTimeoutHandler(time.Minute), echoEndpoint, 201, "GET shop.test",
 		},
 		"http.TimeoutHandler, no answer": {
-			extensionUsingHTTPTimeoutHandler(shortTimeout), unresponsiveEndpoint, 503, "too late",
+			extensionUsingHTTPTimeoutHandler(time.Second), unresponsiveEndpoint, 503, "too late",
 		},
 		"http.TimeoutHandler, half an answer": {
-			extensionUsingHTTPTimeoutHandler(shortTimeout), stallingEndpoint, 503, "too late",
+			extensionUsingHTTPTimeoutHandler(time.Second), stallingEndpoint, 503, "too late",
 		},
 		"http.TimeoutHandler, an answer that is cut": {
 			extensionUsingHTTPTimeoutHandler(time.Minute), abortingEndpoint, 502, "",
@@ -111,6 +145,12 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 		},
 		"a goroutine of its own, no answer":      {earlyReturnExtension, unresponsiveEndpoint, 418, "not today"},
 		"a goroutine of its own, half an answer": {earlyReturnExtension, stallingEndpoint, 418, "not today"},
+		"buffers on another goroutine, and times out in the body": {
+			backgroundExtension(true), stallingEndpoint, 502, "",
+		},
+		"streams on another goroutine, and times out in the body": {
+			backgroundExtension(false), stallingEndpoint, statusAborted, "",
+		},
 		"its own writer, and an answer that is cut off": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				next.ServeHTTP(uppercaseWriter{w}, r)

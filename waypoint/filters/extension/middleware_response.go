@@ -62,7 +62,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 		n, err := a.body.Read(buf)
 		// A growing buffer has up to twice the size.
 		if n > 0 && c.isResponseNotStarted() && !c.reserveMemory(2*n) {
-			c.abortResponse(ctx)
+			c.abortResponse(ctx, a.status)
 			return
 		}
 		if n > 0 {
@@ -77,7 +77,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 			break
 		}
 		if err != nil {
-			c.abortResponse(ctx)
+			c.abortResponse(ctx, a.status)
 			return
 		}
 	}
@@ -98,18 +98,20 @@ func (c *call) isResponseNotStarted() bool {
 	return !c.headersSent
 }
 
-// abortResponse records that the upstream response body was cut short. The
-// client then sees an error even if the middleware ignores the failure.
+// abortResponse records that the body of the upstream response, which has the
+// given status, was cut short. The client then sees an error even if the
+// middleware ignores the failure.
 //
-// It does nothing if ctx has ended and the caller is a goroutine that the
-// middleware started. This exception lets a middleware such as
-// [http.TimeoutHandler] send its own response after a timeout.
-func (c *call) abortResponse(ctx context.Context) {
+// If ctx has ended and the caller is a goroutine that the middleware started, the
+// middleware may still send a response with another status. This exception lets
+// [http.TimeoutHandler] report its timeout.
+func (c *call) abortResponse(ctx context.Context, status int) {
+	c.mu.Lock()
+	c.truncatedStatus = status
 	if ctx.Err() == nil || inCoroutine() {
-		c.mu.Lock()
 		c.truncated = true
-		c.mu.Unlock()
 	}
+	c.mu.Unlock()
 	abortHandler()
 }
 
@@ -131,6 +133,15 @@ type responseState struct {
 	bodyTooLarge   bool // localReplyBody exceeded its limit
 	pendingChunk   []byte
 	truncated      bool
+	// truncatedStatus is the status of an upstream response whose body was cut
+	// short, or 0.
+	truncatedStatus int
+}
+
+// mayBeTruncated reports whether the middleware's response may be an incomplete
+// copy of the upstream's.
+func (s *responseState) mayBeTruncated() bool {
+	return s.truncated || (s.truncatedStatus != 0 && s.status == s.truncatedStatus)
 }
 
 // maxMiddlewareReplyBodyBytes limits the size of a body that a middleware
@@ -150,7 +161,7 @@ func (c *call) localReply() filter.Reply {
 		return c.middleware.outOfMemoryReply()
 	case c.recoveredPanic != nil && !c.recoveredPanic.isErrAbortHandler():
 		return c.middleware.panicReply()
-	case c.recoveredPanic != nil || c.truncated:
+	case c.recoveredPanic != nil || c.mayBeTruncated():
 		return filter.Reply{
 			Status:  http.StatusBadGateway,
 			Details: "extension_aborted",
@@ -230,7 +241,7 @@ func (c *call) applyResponseChanges(h *message.Head) bool {
 func (c *call) isUpstreamBodyTruncated() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.truncated
+	return c.mayBeTruncated()
 }
 
 // responseWriter is the [http.ResponseWriter] that is passed to the middleware.
