@@ -166,7 +166,7 @@ func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = hangs.Close() }()
+	t.Cleanup(func() { _ = hangs.Close() })
 	for name, silent := range map[string]string{"dead": deadAddress, "hangs": hangs.Addr().String()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
