@@ -60,9 +60,7 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 				t.Errorf("the log does not contain \"istiod removed %v\":\n%s", what, log)
 			}
 
-			for name, r := range was {
-				m.ads.setEncodedResource(name, typeURL, r.GetValue())
-			}
+			m.ads.restoreAllOfType(typeURL, was)
 			testutil.Eventually(t, "nothing behind", func() error {
 				if m.findMetricLine(series) != "" {
 					return errConditionNotMet

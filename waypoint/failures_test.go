@@ -193,8 +193,8 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 	} {
 		conn, err := c.openTunnel(httpServiceAddr)
 		testutil.NoError(t, err)
-		_, err = io.WriteString(conn, tc.raw)
-		testutil.NoError(t, err)
+		// The proxy may respond and reset the tunnel before a large request is written.
+		_, _ = io.WriteString(conn, tc.raw)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Errorf("%s: reading the response: %v", name, err)
@@ -266,7 +266,11 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 // and otherwise sends a local reply.
 func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	t.Parallel()
-	m := newSampleMesh(t, removeRBACFilters)
+	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
+		// With istiod's value of 5, one retry in 64 picks the dead endpoint again.
+		route := h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes()[0].GetRoute()
+		route.RetryPolicy.HostSelectionRetryMaxAttempts = 64
+	}))
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
 	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)

@@ -445,6 +445,16 @@ func (a *fakeADS) removeAllOfType(typeURL string) map[string]*anypb.Any {
 	return was
 }
 
+// restoreAllOfType publishes the result of removeAllOfType again in one update,
+// so that the proxy never applies only a part of it.
+func (a *fakeADS) restoreAllOfType(typeURL string, resources map[string]*anypb.Any) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.resources[typeURL] = resources
+	close(a.resourcesChanged)
+	a.resourcesChanged = make(chan struct{})
+}
+
 // removeResource deletes the named resource and notifies subscribers.
 func (a *fakeADS) removeResource(typeURL, name string) {
 	a.mu.Lock()

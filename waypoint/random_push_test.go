@@ -212,6 +212,10 @@ func (ps *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid b
 			return
 		}
 		m.pushConfigAndWait(ps.t, func() { m.ads.setResource(name, l) })
+		// A chain keeps its previous version while a new Go filter starts.
+		testutil.WaitFor(ps.t, "the new filters to start", func() bool {
+			return len(m.server.CompiledConfig().WarmingChains) == 0
+		})
 	}
 	if m.server == nil || ps.connectTerminateFeatures.String() != ps.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")

@@ -223,7 +223,7 @@ func TestUpdatesFromGoControlPlane(t *testing.T) {
 // returns at the same address.
 func TestReconnectAfterServerRestart(t *testing.T) {
 	p, cp := newTestPKI(), newControlPlane()
-	addr, stop := cp.serve(t, p, "127.0.0.1:0")
+	addr, stop := cp.serve(t, p, testutil.UnusedAddress(t))
 	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
 	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
 	testutil.WaitFor(t, "first configuration", func() bool {

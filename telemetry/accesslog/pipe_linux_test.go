@@ -1,11 +1,15 @@
 package accesslog
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestStdoutPipeBufferGrows verifies that a standard stream's buffer is
@@ -28,9 +32,12 @@ func TestStdoutPipeBufferGrows(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0); got != maxPipeSize {
-		t.Errorf("pipe size = %d (error: %v), want %v", got, err, maxPipeSize)
-	}
+	testutil.Eventually(t, "the pipe to grow", func() error {
+		if got, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0); got != maxPipeSize {
+			return errors.Join(err, fmt.Errorf("pipe size = %d, want %d", got, maxPipeSize))
+		}
+		return nil
+	})
 }
 
 // TestBlockedOpenBuffersLines verifies that Open does not hang on a file that

@@ -94,7 +94,10 @@ func TestScriptRecoversFromExceededLimit(t *testing.T) {
 			if h:headers():get("exceed") then `+source+` end
 			local _ = ("x"):rep(1e7)
 		end`)
-		f.defaultScript.timeLimit = time.Second
+		f.defaultScript.timeLimit = time.Minute // another limit must apply, even on a slow machine
+		if source == `while true do end` {
+			f.defaultScript.timeLimit = time.Second
+		}
 		if got := replyStatus(f, filtertest.New("GET", "/", "exceed: 1")); got != want {
 			t.Errorf("%s got the reply %d, want %d", source, got, want)
 		}

@@ -29,6 +29,8 @@ func lockSoleInstance(t *testing.T, f *httpFilter) *moduleInstance {
 // crashes, and that the instance's memory is released.
 func TestPausedRequestGetsResponseWhenWasmInstanceCrashes(t *testing.T) {
 	f, _ := startPlugin(t, "")
+	// The polling below must not make the plugin start a second instance.
+	f.plugin.addingInstance.Store(true)
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
 	done := make(chan filter.Action)
 	go func() { done <- f.Request(waits) }()

@@ -143,13 +143,16 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			local, peer := newTCPPair(t)
-			ended := startServer(local, Options{}, respondOK)
 			_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\n"+c.head+"\r\n\r\n")
 			sent := make(chan struct{})
 			go func() {
 				_, _ = io.WriteString(peer, strings.Repeat("x", c.body))
 				close(sent)
 			}()
+			if c.keep {
+				<-sent // the server waits only briefly for the body
+			}
+			ended := startServer(local, Options{}, respondOK)
 			r := bufio.NewReader(peer)
 			if resp := readResponseFrom(t, r, "POST"); resp.StatusCode != http.StatusOK {
 				t.Errorf("POST status = %v, want 200", resp.Status)
@@ -160,7 +163,6 @@ func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 				}
 				return
 			}
-			<-sent
 			_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 			if resp := readResponseFrom(t, r, "GET"); resp.StatusCode != http.StatusOK {
 				t.Errorf("GET status = %v, want 200", resp.Status)

@@ -35,10 +35,9 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 			t.Errorf("read %v bytes, want 16 MiB", n)
 		}
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
-		if b != nil && (b.RecvWindowGrowthBytes() != 0 || b.QueuedBytes() != 0) {
-			t.Errorf("budget holds %d bytes of window growth and %d queued, want 0 and 0",
-				b.RecvWindowGrowthBytes(), b.QueuedBytes())
-		}
+		testutil.WaitFor(t, "the budget to be released", func() bool {
+			return b.RecvWindowGrowthBytes() == 0 && b.QueuedBytes() == 0
+		})
 	}
 	roomy, tight := NewBudget(64<<20), NewBudget(1<<20)
 	download(roomy)

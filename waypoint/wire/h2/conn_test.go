@@ -111,7 +111,8 @@ func TestShutdownGraceResetsStreams(t *testing.T) {
 func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	blocked := make(chan *Conn, 1)
 	addr := listenTLS(t, func(nc net.Conn) {
-		c := NewServer(nc, Options{}, func(s *Stream) {
+		// Without a rate limit, only the limit on queued frames ends the connection.
+		c := NewServer(nc, Options{AbuseLimits: Limits{ControlFrameBurst: 1 << 30}}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(okResponse(), false)
 			_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 64 << 20})
@@ -135,14 +136,14 @@ func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	_ = fr.WritePing(false, [8]byte{1})
 	testutil.WaitFor(t, "the PING is read", func() bool { return c.Stats().BytesRead > before })
 	c.writer.mu.Lock()
-	waiting := len(c.writer.buf.b)
+	waiting := c.writer.pendingBytes()
 	c.writer.mu.Unlock()
 	if waiting > maxPendingOutput+2*maxSendFrameSize {
 		t.Errorf("%d bytes of output are pending, want at most %v", waiting, maxPendingOutput+2*maxSendFrameSize)
 	}
 	// A flood of PINGs whose acknowledgments are not read closes the
 	// connection.
-	for range 3000 {
+	for i := 0; i < 100_000 && c.Err() == nil; i++ {
 		if err := fr.WritePing(false, [8]byte{1}); err != nil {
 			break
 		}
@@ -178,6 +179,11 @@ func TestClientDetectsWritesBlockedByPeer(t *testing.T) {
 		_ = fr.WriteWindowUpdate(0, 1<<24)
 	}()
 	s := openStream(t, c, connectHead(), false)
+	testutil.WaitFor(t, "the first write to start", func() bool {
+		c.writer.mu.Lock()
+		defer c.writer.mu.Unlock()
+		return c.writer.bufferSwapCount > 0
+	})
 	go func() { _, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20}) }()
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		time.Sleep(10 * time.Millisecond)

@@ -22,6 +22,7 @@ import (
 func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 	const canceled = 2 * minStreamIDRingCapacity // all within one round trip
 	serverDone := make(chan error, 1)
+	allReset := make(chan struct{})
 	addr := listenTLS(t, func(nc net.Conn) {
 		serverDone <- func() error {
 			if _, err := io.ReadFull(nc, make([]byte, len(http2.ClientPreface))); err != nil {
@@ -40,6 +41,7 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 					resets++
 				}
 			}
+			close(allReset)
 			for i := range uint32(canceled) {
 				if err := fr.WriteHeaders(http2.HeadersFrameParam{
 					StreamID:      2*i + 1,
@@ -73,7 +75,14 @@ func TestResponsesToResetStreamsAreIgnored(t *testing.T) {
 		testutil.WaitFor(t, "there is room", client.CanOpenStream)
 		openStream(t, client, getRequest("/"), true).Reset(message.Cancel)
 	}
-	testutil.WaitFor(t, "the server is told of all of them", func() bool { return client.ActiveStreams() == 0 })
+	select {
+	case <-allReset:
+	case err := <-serverDone:
+		t.Fatalf("the server failed: %v", err)
+	case <-time.After(testutil.WaitLimit):
+		t.Fatal("the server did not receive all resets")
+	}
+	testutil.WaitFor(t, "the streams to end", func() bool { return client.ActiveStreams() == 0 })
 	var h message.Head
 	if _, err := openStream(t, client, getRequest("/"), true).ReadHead(&h); err != nil || h.Status != 200 {
 		t.Errorf("next request = %v, %v, want 200", h.Status, err)

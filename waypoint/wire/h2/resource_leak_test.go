@@ -17,7 +17,7 @@ import (
 // stream.
 func TestRandomOperationsLeakNothing(t *testing.T) {
 	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
-	lenient := Limits{MaxStreamResetBurst: 1 << 30, ControlFrameBurst: 1 << 30}
+	lenient := Limits{MaxStreamResetBurst: 1 << 30, ControlFrameBurst: 1 << 30, MaxQueuedControlFrames: 1 << 30}
 	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, AbuseLimits: lenient},
 		Options{Budget: cb, AbuseLimits: lenient}, func(s *Stream) {
 			var h message.Head
