@@ -198,7 +198,7 @@ func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbon
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.t.Cleanup(cancel)
-	go func() { _ = a.Serve(ctx, l) }()
+	go func() { _ = a.Serve(ctx, podListener{l, p}) }()
 	p.acceptor = a
 	m.mapPodAddrToLoopback(ip+":15008", l.Addr().String())
 	return p
@@ -207,6 +207,21 @@ func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbon
 type hbonePod struct {
 	acceptor                     *hbone.Acceptor
 	connectionCount, tunnelCount atomic.Int64
+	lastSocket                   atomic.Pointer[net.TCPConn]
+}
+
+// A podListener records the socket that its pod accepted last.
+type podListener struct {
+	net.Listener
+	pod *hbonePod
+}
+
+func (l podListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if socket, ok := c.(*net.TCPConn); ok {
+		l.pod.lastSocket.Store(socket)
+	}
+	return c, err
 }
 
 func (m *fakeMeshEnvironment) mapPodAddrToLoopback(virtual, real string) {

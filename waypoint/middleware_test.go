@@ -179,3 +179,33 @@ func TestMiddlewareCannotHideBrokenUpload(t *testing.T) {
 		})
 	}
 }
+
+// TestMiddlewareCannotHideLostUpstream closes the connection to the endpoint's
+// node during a response that has no Content-Length. The resulting error wraps
+// io.EOF, but must not be mistaken for the end of the body.
+func TestMiddlewareCannotHideLostUpstream(t *testing.T) {
+	t.Parallel()
+	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, addWasmPluginFilter)
+	m.extensions = append(m.extensions,
+		newMiddlewareExtension("wrap", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(countingWriter{w, new(atomic.Int64)}, r)
+		}))
+	m.pushWasmPluginConfig("oci://gowaypoint.invalid/wrap", "")
+	pod := m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprint(w, "half")
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	})))
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+
+	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Get("http://helloworld/hello")
+	testutil.NoError(t, err)
+	defer func() { _ = resp.Body.Close() }()
+	_, err = io.ReadFull(resp.Body, make([]byte, len("half")))
+	testutil.NoError(t, err)
+	testutil.NoError(t, pod.lastSocket.Load().CloseWrite())
+	if rest, err := io.ReadAll(resp.Body); err == nil {
+		t.Errorf("the response ended normally after %q, want an error", "half"+string(rest))
+	}
+}

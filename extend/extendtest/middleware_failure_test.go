@@ -67,23 +67,22 @@ var earlyReturnExtension = extensionFromFunc(func(next http.Handler, w http.Resp
 
 // backgroundExtension returns a middleware that runs the next handler on another
 // goroutine and waits for it. It cancels that handler's context at the first
-// write of the body, as a timeout might. If buffer is true, it sends the response
-// only after the handler has returned.
-func backgroundExtension(buffer bool) extend.Extension {
+// write of the body, as a timeout might. If send is not nil, the middleware buffers
+// the response, and calls send after the handler has returned.
+func backgroundExtension(send func(http.ResponseWriter, *httptest.ResponseRecorder)) extend.Extension {
 	return extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := context.WithTimeout(r.Context(), time.Hour)
 		defer cancel()
 		recorder := httptest.NewRecorder()
 		inner := cancelingWriter{w, cancel}
-		if buffer {
+		if send != nil {
 			inner.ResponseWriter = recorder
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { next.ServeHTTP(inner, r.WithContext(ctx)) })
 		wg.Wait()
-		if buffer {
-			w.WriteHeader(recorder.Code)
-			_, _ = w.Write(recorder.Body.Bytes())
+		if send != nil {
+			send(w, recorder)
 		}
 	})
 }
@@ -145,11 +144,8 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 		},
 		"a goroutine of its own, no answer":      {earlyReturnExtension, unresponsiveEndpoint, 418, "not today"},
 		"a goroutine of its own, half an answer": {earlyReturnExtension, stallingEndpoint, 418, "not today"},
-		"buffers on another goroutine, and times out in the body": {
-			backgroundExtension(true), stallingEndpoint, 502, "",
-		},
 		"streams on another goroutine, and times out in the body": {
-			backgroundExtension(false), stallingEndpoint, statusAborted, "",
+			backgroundExtension(nil), stallingEndpoint, statusAborted, "",
 		},
 		"its own writer, and an answer that is cut off": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
@@ -183,6 +179,33 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestCutResponseNeverSucceeds has a middleware buffer a body until its timeout,
+// and then send that part with any status. Only a status that reports a failure
+// of the middleware's own may reach the client.
+func TestCutResponseNeverSucceeds(t *testing.T) {
+	const silent = 0 // the middleware writes nothing
+	for _, upstream := range []int{200, 201, 404, 500} {
+		for _, sent := range []int{silent, 200, 201, 302, 404, 500, 503} {
+			h := extendtest.Handler(t, backgroundExtension(func(w http.ResponseWriter, got *httptest.ResponseRecorder) {
+				if sent != silent {
+					w.WriteHeader(sent)
+					_, _ = w.Write(got.Body.Bytes())
+				}
+			}), "", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.WriteHeader(upstream)
+				stallingEndpoint(w, r)
+			}))
+			want := sent
+			if sent < 300 || sent == upstream {
+				want = http.StatusBadGateway
+			}
+			if got, _ := sendGet(h); got != want {
+				t.Errorf("the endpoint sent %d and the middleware %d: status = %d, want %d", upstream, sent, got, want)
+			}
+		}
 	}
 }
 

@@ -73,7 +73,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 				_ = http.NewResponseController(w).Flush() // without Flush, it is sent later
 			}
 		}
-		if errors.Is(err, io.EOF) {
+		if err == io.EOF { // the error of a lost connection may wrap io.EOF
 			break
 		}
 		if err != nil {
@@ -103,8 +103,8 @@ func (c *call) isResponseNotStarted() bool {
 // middleware ignores the failure.
 //
 // If ctx has ended and the caller is a goroutine that the middleware started, the
-// middleware may still send a response with another status. This exception lets
-// [http.TimeoutHandler] report its timeout.
+// middleware may still report that failure itself, as [http.TimeoutHandler] does.
+// See [responseState.mayBeTruncated].
 func (c *call) abortResponse(ctx context.Context, status int) {
 	c.mu.Lock()
 	c.truncatedStatus = status
@@ -139,9 +139,11 @@ type responseState struct {
 }
 
 // mayBeTruncated reports whether the middleware's response may be an incomplete
-// copy of the upstream's.
+// copy of the upstream's. After a cut, only a status that is not a success and
+// differs from the upstream's shows that the response is the middleware's own.
 func (s *responseState) mayBeTruncated() bool {
-	return s.truncated || (s.truncatedStatus != 0 && s.status == s.truncatedStatus)
+	isOwn := s.status >= http.StatusMultipleChoices && s.status != s.truncatedStatus
+	return s.truncated || (s.truncatedStatus != 0 && !isOwn)
 }
 
 // maxMiddlewareReplyBodyBytes limits the size of a body that a middleware
