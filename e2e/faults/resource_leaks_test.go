@@ -109,7 +109,9 @@ func (tm *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 			break
 		}
 	}
-	for range 3 { // retry to ignore briefly in-flight work
+	// The waypoint looks for idle HTTP/1.1 connections that their peers have
+	// closed only every 10 s.
+	for began := time.Now(); time.Since(began) < testutil.WaitLimit; {
 		now = tm.idleResourceUsage(t)
 		if now.goroutines <= baseline.goroutines &&
 			now.fileDescriptors <= baseline.fileDescriptors &&
