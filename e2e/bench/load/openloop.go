@@ -32,8 +32,11 @@ func openLoop[T any](
 	do func(T) error,
 ) (*Result, error) {
 	run := newLoadRun()
-	// The run fails if a tunnel falls so far behind that its queue overflows.
-	const maxBacklog = 1024
+	// A queue has room for all of its tunnel's requests, so that a saturated
+	// proxy gets a result. The spare entries cover a run that stops late.
+	const spareEntries = 1024
+	requests := int((w.Warmup + w.Duration).Seconds() * float64(rate))
+	maxBacklog := requests/len(tunnels) + spareEntries
 	queues := make([]chan time.Time, len(tunnels))
 	for i, t := range tunnels {
 		queue := make(chan time.Time, maxBacklog)

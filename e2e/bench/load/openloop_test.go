@@ -30,3 +30,20 @@ func TestOpenLoopKeepsItsRate(t *testing.T) {
 		})
 	}
 }
+
+// TestOpenLoopMeasuresSaturatedProxy verifies that a proxy that falls far behind
+// gets a result, which the report shows as saturated, instead of ending the run.
+func TestOpenLoopMeasuresSaturatedProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, err := openLoop(t.Context(), make([]*Tunnel, 2), 2000,
+			MeasurementWindow{Warmup: 3 * time.Second, Duration: 10 * time.Second}, time.Sleep,
+			func(*Tunnel) error {
+				time.Sleep(100 * time.Millisecond)
+				return nil
+			})
+		testutil.NoError(t, err)
+		if rate := r.RequestsPerSecond(); rate < 19 || rate > 21 {
+			t.Errorf("%.0f requests per second, want 20", rate)
+		}
+	})
+}
