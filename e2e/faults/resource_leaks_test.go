@@ -109,8 +109,8 @@ func (tm *faultTestMesh) checkNoLeaks(t *testing.T, baseline resourceUsage) {
 			break
 		}
 	}
-	// The waypoint looks for idle HTTP/1.1 connections that their peers have
-	// closed only every 10 s.
+	// If a peer closes an idle HTTP/1.1 connection, the waypoint notices at its
+	// next sweep, which runs every 10 s.
 	for began := time.Now(); time.Since(began) < testutil.WaitLimit; {
 		now = tm.idleResourceUsage(t)
 		if now.goroutines <= baseline.goroutines &&

@@ -98,6 +98,14 @@ func (w cancelingWriter) Write(p []byte) (int, error) {
 	return w.ResponseWriter.Write(p)
 }
 
+// A failingWriter passes each write on, and then reports that it failed.
+type failingWriter struct{ http.ResponseWriter }
+
+func (w failingWriter) Write(p []byte) (int, error) {
+	n, _ := w.ResponseWriter.Write(p)
+	return n, io.ErrShortWrite
+}
+
 // statusAborted is the status that sendGet returns if the response or the
 // connection ends prematurely.
 const statusAborted = 0
@@ -157,6 +165,12 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 				defer func() { _ = recover() }()
 				next.ServeHTTP(uppercaseWriter{w}, r)
 			}), abortingEndpoint, statusAborted, "",
+		},
+		"fails a write, and aborts": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				next.ServeHTTP(failingWriter{w}, r)
+				panic(http.ErrAbortHandler)
+			}), stallingEndpoint, statusAborted, "",
 		},
 		"aborts": {
 			extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),
