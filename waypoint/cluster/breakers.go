@@ -187,11 +187,11 @@ var errMaxConnectionsReached = errors.New("max_connections reached")
 // first connection of a pool is always allowed, because connections to other
 // hosts or with another protocol cannot serve its requests.
 func (h *Host) reserveConnection(first bool) bool {
-	limit := h.cluster.Config().CircuitBreakers.MaxConnections
-	if first {
+	limit := int64(h.cluster.Config().CircuitBreakers.MaxConnections) + max(h.cluster.retiredConns.Load(), 0)
+	if first || limit > noCircuitBreakerLimit {
 		limit = noCircuitBreakerLimit
 	}
-	if !incrementWithinLimit(&h.cluster.Stats.ConnectionsActive, limit) {
+	if !incrementWithinLimit(&h.cluster.Stats.ConnectionsActive, uint32(limit)) {
 		return false
 	}
 	h.Stats.ConnectActive.Add(1)

@@ -61,7 +61,9 @@ func (h *Host) openHTTP2Tunnel(
 		return h.connect(ctx, dialParams{connPoolKey: k, alpnProtocol: "h2"})
 	}
 	for {
-		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, h.http2PoolConfig(), nil)
+		cfg := h.http2PoolConfig()
+		cfg.host = nil // the circuit breakers count the TCP sessions instead
+		stream, _, err := h.http2Pool().openStream(ctx, "tunnel|"+h.EndpointKey+k.poolKey(), dial, cfg, nil)
 		if err != nil {
 			return nil, err
 		}

@@ -1,6 +1,9 @@
 package cluster
 
 import (
+	"reflect"
+	"slices"
+
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -49,8 +52,7 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	oldHops := h.endpoint.Swap(ep)
-	if oldHops == nil ||
-		(!sanCheckAdded && computeConnPoolKey(oldHops.Hops) == computeConnPoolKey(ep.Hops)) {
+	if oldHops == nil || (!sanCheckAdded && sameHops(oldHops.Hops, ep.Hops)) {
 		return
 	}
 	// Increment after storing the endpoint, so that a reader of the new
@@ -60,6 +62,50 @@ func (h *Host) setEndpoint(ep *compiled.Endpoint, sanCheckAdded bool) {
 		h.minTLSSettings.Store(newHops)
 	}
 	h.closeIdleLocked()
+}
+
+// replaceConns makes later requests to h use new connections.
+func (h *Host) replaceConns() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.dialConfigVersion.Add(1)
+	h.closeIdleLocked()
+}
+
+// sameConnSettings reports whether a connection that was opened for the cluster
+// prev is as good as one for next. It lists the fields that do not matter, so
+// that a change of any other field replaces the connections.
+func sameConnSettings(prev, next *compiled.Cluster) bool {
+	c := *prev
+	// These fields select hosts, whose hops are compared separately.
+	c.InternalListener = next.InternalListener
+	c.Endpoints = next.Endpoints
+	c.Warm = next.Warm
+	c.OriginalDst = next.OriginalDst
+	c.DNS = next.DNS
+	c.DynamicDNS = next.DynamicDNS
+	// These fields are read for each request or dial.
+	c.DropFraction = next.DropFraction
+	c.ConnectTimeout = next.ConnectTimeout
+	c.LB = next.LB
+	c.Outlier = next.Outlier
+	c.Metadata = next.Metadata
+	// Open connections could exceed a lower limit.
+	if c.CircuitBreakers.MaxConnections <= next.CircuitBreakers.MaxConnections {
+		c.CircuitBreakers = next.CircuitBreakers
+	}
+	return reflect.DeepEqual(&c, next)
+}
+
+// sameHops reports whether a and b establish the same kind of connection.
+func sameHops(a, b []compiled.Hop) bool {
+	return computeConnPoolKey(a) == computeConnPoolKey(b) && slices.EqualFunc(a, b, func(x, y compiled.Hop) bool {
+		// The key covers these fields, and ignores the order of addresses.
+		x.Dial = y.Dial
+		x.FallbackAddrs = y.FallbackAddrs
+		x.TLS = y.TLS
+		return reflect.DeepEqual(x, y)
+	})
 }
 
 // tlsChanged reports whether a configuration update adds or changes TLS to an
