@@ -85,6 +85,8 @@ type Table struct {
 	// failClosedPrefixes lists the prefixes of message names whose unlisted
 	// fields fail closed.
 	failClosedPrefixes []string
+	// exemptPrefixes lists the exceptions to failClosedPrefixes.
+	exemptPrefixes []string
 }
 
 // Load returns the table of supported xDS fields. It parses fields.txt on the
@@ -116,6 +118,7 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 //	[message]
 //	field, field = VALUE | class | location or reason
 //	secure | prefix
+//	exempt | prefix
 //	whole | message | class | reason
 //
 // See [Rule.Path] for how the rules are keyed.
@@ -139,6 +142,8 @@ func parseFieldSupportTable(text string) (*Table, error) {
 		case strings.HasPrefix(line, "secure |"):
 			t.failClosedPrefixes = append(t.failClosedPrefixes,
 				strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+		case strings.HasPrefix(line, "exempt |"):
+			t.exemptPrefixes = append(t.exemptPrefixes, strings.TrimSpace(strings.TrimPrefix(line, "exempt |")))
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
 		default:
@@ -236,13 +241,12 @@ func (t *Table) addFieldRule(r *Rule) error {
 // security sensitive, the rule is to fail closed. Otherwise the rule is to
 // ignore the field and report it.
 func (t *Table) RuleForUnknownField(message protoreflect.FullName, path string) *Rule {
-	for _, p := range t.failClosedPrefixes {
-		if strings.HasPrefix(string(message), p) {
-			return &Rule{
-				Path:         path,
-				SupportLevel: FailClosed,
-				Reason:       "this field is not supported, and ignoring it could affect security",
-			}
+	matches := func(prefix string) bool { return strings.HasPrefix(string(message)+".", prefix) }
+	if slices.ContainsFunc(t.failClosedPrefixes, matches) && !slices.ContainsFunc(t.exemptPrefixes, matches) {
+		return &Rule{
+			Path:         path,
+			SupportLevel: FailClosed,
+			Reason:       "this field is not supported, and ignoring it could affect security",
 		}
 	}
 	return &Rule{Path: path, SupportLevel: IgnoredAndReported, Reason: "this field is not supported"}
