@@ -153,6 +153,10 @@ type Chain struct {
 // An HTTPManager is a compiled http_connection_manager.
 type HTTPManager struct {
 	StatPrefix string
+	// OptionsHash identifies all settings except the filters, the routes and
+	// telemetry. A connection reads some of them only once, so its client is
+	// asked to reconnect when they change.
+	OptionsHash uint64
 	// Codec is the downstream codec. AUTO detects HTTP/2 by its connection
 	// preface.
 	Codec hcmv3.HttpConnectionManager_CodecType

@@ -209,8 +209,8 @@ func (e *exchange) saveTunnelAuthzState() *TunnelAuthzState {
 	a := &TunnelAuthzState{
 		Chains:                 e.recheck.chains,
 		HBONEConn:              e.x.Conn,
-		NetworkFilters:         e.chain.NetworkPlan,
-		httpFiltersAtAdmission: e.hcm.RecheckPlan,
+		NetworkFilters:         e.chain.NetworkPlan.Summary(),
+		httpFiltersAtAdmission: e.hcm.RecheckPlan.Summary(),
 		savedCONNECTAttributes: e.fwd.proxy.connects.Intern(e.x.Conn.ID, &e.recheck.snapshots),
 	}
 	if a.HBONEConn == &e.connCopy {

@@ -17,6 +17,17 @@ type ConfigHash [16]byte
 type Plan struct {
 	runOnceFilters []runOnceFilter
 	policies       []rbacFilterEntry
+	summary        *Plan // nil if there are no RBAC filters to leave out
+}
+
+// Summary returns p without its compiled policies. It can stand for p as the old
+// plan of a comparison, so a connection that has passed p need not keep them
+// alive.
+func (p *Plan) Summary() *Plan {
+	if p == nil || p.summary == nil {
+		return p
+	}
+	return p.summary
 }
 
 // A runOnceFilter is a filter that can reject a request or change its
@@ -50,11 +61,16 @@ func (p *Plan) AddGuard(key ConfigHash) {
 // configuration.
 func (p *Plan) AddTransformer(key ConfigHash) {
 	p.runOnceFilters = append(p.runOnceFilters, runOnceFilter{filterConfigHash: key})
+	p.Summary().runOnceFilters = p.runOnceFilters
 }
 
 // AddRBAC appends an RBAC filter.
 func (p *Plan) AddRBAC(key ConfigHash, f filter.Reevaluator) {
 	p.policies = append(p.policies, rbacFilterEntry{key, f, len(p.runOnceFilters)})
+	if p.summary == nil {
+		p.summary = &Plan{runOnceFilters: p.runOnceFilters}
+	}
+	p.summary.policies = append(p.summary.policies, rbacFilterEntry{key, nil, len(p.runOnceFilters)})
 }
 
 // EqualExceptRBAC reports whether the lists a and b have the same filters in
@@ -97,7 +113,7 @@ type rbacEvaluatorFunc func(p filter.Reevaluator, stages int, stale bool) (denia
 // current one appears among the old ones, in the same order. RBAC filters can
 // be run again, and the function calls evaluate to do so.
 func compare(old, current *Plan, evaluate rbacEvaluatorFunc) (result Decision) {
-	if old == current {
+	if old.Summary() == current.Summary() {
 		return result
 	}
 	old = old.emptyIfNil()

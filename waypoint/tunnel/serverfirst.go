@@ -76,13 +76,13 @@ func (d *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		switch {
 		case c.clientActive.Load():
 			if !isServerFirst { // the next client may be silent
-				d.recordProbe(chain.Name, time.Time{})
+				d.recordProbe(r.FilterChain, time.Time{})
 			}
 			return
 		case !isServerFirst && !upstreamSendsDataFirst(upstream):
 			return
 		}
-		d.recordProbe(chain.Name, time.Now().Add(neverReprobeDelay))
+		d.recordProbe(r.FilterChain, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
 		s.FailureLog.Diagnose(&diagnosis.Failure{Record: r, Cause: failures.ServerFirst})
 	})
