@@ -17,10 +17,10 @@ import (
 // Windows), or put the decoded path in a URL for another server, which decodes
 // it again.
 type ambiguousPathForms struct {
-	// normalized lists the interpretations that refer to a different path than
+	// required lists the interpretations that refer to a different path than
 	// the original, such as /a/b for /a%2Fb. Policies must allow each of them
-	// as well. They are in the mesh's normalized form.
-	normalized []string
+	// as well.
+	required []string
 	// encodings lists every interpretation in every spelling that a policy
 	// might use, such as /café, /caf%C3%A9 and /caf%c3%a9. None of them may be
 	// denied.
@@ -58,15 +58,25 @@ func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool)
 		if !ok {
 			return f, false
 		}
-		if resolved != normalizedPath && !slices.Contains(f.normalized, resolved) {
-			f.normalized = append(f.normalized, resolved)
-		}
+		f.addRequired(normalizedPath, resolved)
 		for _, variant := range []string{text, percentDecode(resolved)} {
 			f.addEncodingVariants(normalizedPath, variant)
 			f.addEncodingVariants(normalizedPath, path.Clean("/"+variant))
 		}
 	}
 	return f, true
+}
+
+func (f *ambiguousPathForms) addRequired(normalizedPath, p string) {
+	if p != normalizedPath && !slices.Contains(f.required, p) {
+		f.required = append(f.required, p)
+	}
+}
+
+func (f *ambiguousPathForms) addEncoding(normalizedPath, p string) {
+	if p != normalizedPath && !slices.Contains(f.encodings, p) {
+		f.encodings = append(f.encodings, p)
+	}
 }
 
 // decodedPathEscaper escapes the characters of a decoded path that would
@@ -98,15 +108,10 @@ func isUnreserved(c byte) bool {
 // Applications escape them when encoding a single segment, but not when
 // encoding a whole URL.
 func (f *ambiguousPathForms) addEncodingVariants(normalizedPath, text string) {
-	add := func(s string) {
-		if s != normalizedPath && !slices.Contains(f.encodings, s) {
-			f.encodings = append(f.encodings, s)
-		}
-	}
-	add(text)
+	f.addEncoding(normalizedPath, text)
 	for _, kept := range []string{"", "!$&'()*+,;=:@", "!$&'()*+,;=:@[]"} {
-		add(percentEncode(text, kept, "0123456789ABCDEF"))
-		add(percentEncode(text, kept, "0123456789abcdef"))
+		f.addEncoding(normalizedPath, percentEncode(text, kept, "0123456789ABCDEF"))
+		f.addEncoding(normalizedPath, percentEncode(text, kept, "0123456789abcdef"))
 	}
 }
 

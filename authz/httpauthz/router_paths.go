@@ -1,0 +1,75 @@
+package httpauthz
+
+import (
+	"cmp"
+	"net/url"
+	"path"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+)
+
+// addRouterPaths adds the paths by which a router in front of the middleware may
+// have chosen the handler. Such a router never sees normalizedPath. It matches u
+// as it was received (chi), with each segment decoded (http.ServeMux) or fully
+// decoded, and it may clean the path first. The middleware cannot tell whether
+// there is a router, so it always assumes one.
+//
+// addRouterPaths returns false if the path is too long to check.
+func (f *ambiguousPathForms) addRouterPaths(normalizedPath string, u *url.URL) bool {
+	received := receivedPath(u)
+	if received == normalizedPath && !strings.Contains(received, "%") {
+		return true
+	}
+	if len(received) > maxAmbiguousURLPathBytes {
+		return false
+	}
+	for _, escaped := range withCleanedPath(received) {
+		literal := normalizeSpelling(decodedPathEscaper.Replace(escaped))
+		f.addRequired(normalizedPath, strings.ReplaceAll(literal, "%25", "%"))
+		f.addRequired(normalizedPath, normalizeSpelling(escaped))
+		f.addEncoding(normalizedPath, percentDecode(escapedSlashKeeper.Replace(escaped)))
+		for _, decoded := range withCleanedPath(percentDecode(escaped)) {
+			f.addRequired(normalizedPath, normalizeSpelling(decodedPathEscaper.Replace(decoded)))
+			f.addEncodingVariants(normalizedPath, decoded)
+		}
+	}
+	return true
+}
+
+var (
+	escapedSlashKeeper = strings.NewReplacer("%2F", "%252F", "%2f", "%252f")
+	tildeDecoder       = strings.NewReplacer("%7E", "~", "%7e", "~")
+	segmentProtector   = strings.NewReplacer("/", "/x", `\`, "%5C")
+)
+
+// receivedPath returns the path of u as the client spelled it, except for "~".
+// That is the one unreserved character that ordinary clients escape, because
+// RFC 1738 required it.
+func receivedPath(u *url.URL) string {
+	// EscapedPath ignores a RawPath that lacks an escape, but routers do not.
+	if u.RawPath != "" && percentDecode(u.RawPath) == u.Path {
+		return tildeDecoder.Replace(u.RawPath)
+	}
+	return cmp.Or(u.EscapedPath(), "/")
+}
+
+// withCleanedPath returns p and, if it differs by more than a trailing slash,
+// its cleaned form.
+func withCleanedPath(p string) []string {
+	cleaned := path.Clean(p)
+	if strings.HasSuffix(p, "/") && cleaned != "/" {
+		cleaned += "/"
+	}
+	if cleaned == p {
+		return []string{p}
+	}
+	return []string{p, cleaned}
+}
+
+// normalizeSpelling escapes the characters of p as the mesh does, but keeps all
+// segments, including "..". p must not contain a NUL.
+func normalizeSpelling(p string) string {
+	normalized, _, _ := pathnorm.Normalize(segmentProtector.Replace(p), pathnorm.Base)
+	return strings.ReplaceAll(normalized, "/x", "/")
+}
