@@ -27,7 +27,7 @@
 // # Pitfalls
 //
 //   - A Request whose HTTP field is false describes a TCP connection, which has
-//     no method, path or headers.
+//     no method, path or headers. As in Istio, a DENY on a path denies it.
 //   - A nil *PolicySet allows every request. An empty Allow set, the zero
 //     Decision and the zero Verdict deny.
 //   - A Verdict with Custom set is not final. The extension provider must also
@@ -44,7 +44,8 @@
 //
 // A PolicySet, a Chain and all returned values are safe for concurrent use.
 // Decide retains no part of the Request, and calls its interfaces on the calling
-// goroutine. It allocates only reusable buffers for multi-valued attributes.
+// goroutine. It allocates only reusable buffers for multi-valued attributes,
+// and once for the rules of [PolicySet.UseTCPRules].
 //
 // Decisions equal Envoy's, except where Envoy would let an ambiguous request
 // pass. [Clause] lists these differences.

@@ -100,6 +100,7 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	if s == nil {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
 	}
+	s = s.forRequest(r)
 	firstMatchIndex := s.firstMatch(r)
 	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
 	if firstMatchIndex < len(s.policies) {

@@ -37,6 +37,7 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
 	}
+	s = s.forRequest(r)
 	first := s.firstMatch(r)
 	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
 	e := s.newEvaluation(r)

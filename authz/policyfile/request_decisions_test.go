@@ -173,3 +173,19 @@ func TestRequestWithoutHTTPGetsTCPRules(t *testing.T) {
 		}
 	}
 }
+
+// Only the caller knows whether to trust x-forwarded-for, so the peer's address
+// must not stand in for the client's.
+func TestSourceIPIsTheClientUnlessForwarded(t *testing.T) {
+	for field, wantForwarded := range map[string]bool{"ipBlocks": true, "remoteIpBlocks": false} {
+		chain := parseSpecs(t, "rules: [{from: [{source: {"+field+": [10.0.0.0/8]}}]}]")
+		r := &authz.Request{HTTP: true, SourceIP: netip.MustParseAddr("10.0.0.1")}
+		if !chain.Decide(r).Allowed {
+			t.Errorf("%s: a direct request is denied", field)
+		}
+		r.SetHeaders(http.Header{"X-Forwarded-For": {"192.0.2.1"}})
+		if got := chain.Decide(r).Allowed; got != wantForwarded {
+			t.Errorf("%s: forwarded request allowed = %v, want %v", field, got, wantForwarded)
+		}
+	}
+}

@@ -18,6 +18,10 @@ import (
 // set that denies everything (ALLOW) or nothing (DENY, LOG). Nil rules mean
 // that nothing is enforced, and yield a nil set.
 //
+// ALLOW and DENY rules may be those of an HTTP filter, so they fail closed for a
+// TCP connection; see [authz.PolicySet.UseTCPRules]. Use [FromNetwork] for a
+// network filter.
+//
 // The audit_logging_options field does not affect decisions; use [AuditOf] to
 // read it.
 //
@@ -36,7 +40,11 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.compile()
+	set, err := t.compile()
+	if t.action != authz.Log {
+		set.UseTCPRules()
+	}
+	return set, err
 }
 
 // An rbacFilterKind distinguishes the HTTP RBAC filter from the network RBAC
