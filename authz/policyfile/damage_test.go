@@ -3,6 +3,7 @@ package policyfile_test
 import (
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -259,18 +260,72 @@ func TestUnrelatedFileCanBeRenamed(t *testing.T) {
 }
 
 // A server that restarts has no previous version of a file.
-func TestLoadRejectsOnlyPartialPolicies(t *testing.T) {
-	for text, wantErr := range map[string]bool{
-		denyYAML("deny")[:30]: true,
-		"port: 80\n":          false,
-		"a: {{ .b }} c\n":     false,
-		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nspec: {}\n": false,
-	} {
-		files := &lockedFS{files: fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "b.yaml": {Data: []byte(text)}}}
-		if _, err := (policyfile.Options{FS: files}).Load("."); (err != nil) != wantErr {
-			t.Errorf("Load() with %q: error = %v, want an error: %v", text, err, wantErr)
+func TestLoadRejectsDamage(t *testing.T) {
+	head, _, _ := strings.Cut(denyYAML("deny"), "  rules:")
+	dryRun := func(value string) string {
+		return strings.Replace(denyYAML("deny"), "spec:", "  annotations: {istio.io/dry-run: '"+value+"'}\nspec:", 1)
+	}
+	const otherTarget = "  targetRefs: [{kind: Service, name: other}]\n"
+	damaged := []string{
+		"{{ broken",
+		"a: {{ .b }} c\n",
+		"404 Not Found\n",
+		"\x00\x00\x00\x00",
+		serviceYAML + "---\napiVer",
+		"apiVersion: v1\nkind: ConfigMap\n",
+		"apiVersion: v1\nitems:\n",
+		"apiVersion: v1\nkind: List\nitems:\n- apiVer",
+		"metadata: {name: deny}\nspec: {action: DENY}\n",
+		head + "  action: DENY\n  rules: []\n",
+		head + "  action: CUSTOM\n  provider: {name: opa}\n",
+		head + otherTarget + "  action: DENY\n",
+		head + otherTarget + "  rules: [{to: [{operation: {ports: [http]}}]}]\n",
+		dryRun("maybe"),
+		strings.Replace(dryRun("true"), "DENY", "AUDIT", 1),
+	}
+	whole := head + "  action: DENY\n  rules: [{to: [{operation: {paths: [/admin]}}]}]"
+	for n := 1; n < len(whole); n++ {
+		damaged = append(damaged, whole[:n])
+	}
+	for _, text := range damaged {
+		if _, err := loadBesideAllow(text); err == nil || !strings.Contains(err.Error(), "b.yaml") {
+			t.Errorf("Load() with %q: error = %v, want one that names b.yaml", text, err)
 		}
 	}
+}
+
+func TestLoadReportsFilesWithoutObjects(t *testing.T) {
+	for text, wantLog := range map[string]bool{
+		"":                              true,
+		"# none\n---\n":                 true,
+		"port: 80\n":                    true,
+		"80: http\n":                    true,
+		"- a\n- b\n":                    true,
+		"{}":                            true,
+		"apiVersion: v2\nname: chart\n": true,
+		"apiVersion: kind.x-k8s.io/v1alpha4\nkind: Cluster\nnodes: []\n":         true,
+		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nspec: {}\n": true,
+		serviceYAML: false,
+	} {
+		log, err := loadBesideAllow(text)
+		if err != nil {
+			t.Errorf("Load() with %q: %v", text, err)
+		}
+		if strings.Contains(log, "file=b.yaml") != wantLog {
+			t.Errorf("Load() with %q logged %q, want b.yaml reported: %v", text, log, wantLog)
+		}
+	}
+}
+
+// loadBesideAllow loads a directory with a valid policy, and with text as b.yaml.
+func loadBesideAllow(text string) (log string, err error) {
+	var out strings.Builder
+	_, err = policyfile.Options{
+		FS:  fstest.MapFS{"allow.yaml": {Data: []byte(allowAllYAML)}, "b.yaml": {Data: []byte(text)}},
+		For: "Service/shop/cart",
+		Log: slog.New(slog.NewTextHandler(&out, nil)),
+	}.Load(".")
+	return out.String(), err
 }
 
 func TestDamagedConfigMapKeepsDeny(t *testing.T) {
