@@ -100,7 +100,8 @@ func responseStatus(t *testing.T, method, address string) int {
 }
 
 func TestGuideExamplesBuildAndRun(t *testing.T) {
-	dir := guidetest.Follow(t, "../../..", "docs/guides/enforce-policies-in-go.md")
+	const page = "docs/guides/enforce-policies-in-go.md"
+	dir := guidetest.Follow(t, "../../..", page)
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./interceptor", "./watcher")
 
 	t.Run("interceptor", func(t *testing.T) {
@@ -117,6 +118,17 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 		_, err = client.List(context.Background(), &healthpb.HealthListRequest{})
 		if status.Code(err) != codes.PermissionDenied {
 			t.Error(err)
+		}
+	})
+	t.Run("xds", func(t *testing.T) {
+		// istioctl prints the listeners from istiod as an array, in camel case.
+		listeners := runCommand(t, "../../..", "jq", `.resources | walk(if type == "object"
+			then with_entries(.key |= gsub("_(?<c>[a-z])"; .c | ascii_upcase)) else . end)`, "waypoint/config/testdata/lds.json")
+		writeFile(t, dir, "listeners.json", strings.ReplaceAll(listeners, "5000|http|helloworld.default", "80|http|cart.shop"))
+		_, script, _ := strings.Cut(string(testutil.Must(os.ReadFile("../../../"+page))), "```sh\n")
+		script, _, _ = strings.Cut(script, "```")
+		if got, want := runCommand(t, dir, "sh", "-c", script), `expected "GET", got "POST"`; !strings.Contains(got, want) {
+			t.Errorf("output = %q, want it to contain %q", got, want)
 		}
 	})
 	t.Run("watcher", func(t *testing.T) {
