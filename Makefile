@@ -35,7 +35,7 @@ VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
 .PHONY: help env install-deps build demo test test-alone test-long race e2e screenshot fuzz differential meshes luajit mutants lab multicluster memory soak \
-	conformance gateway-api istio-tests istio-releases record bench bench-full bench-short bench-authz \
+	conformance gateway-api istio-tests istio-releases client-go record bench bench-full bench-short bench-authz \
 	lint lint-go lint-js lint-links lint-shell lint-source lint-workflows vulncheck outdated image release clean
 
 help: ## List the targets
@@ -177,6 +177,9 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake
 	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 1h -run TestWaypoint ./lab
+
+client-go: ## Build a program that imports the library beside five versions of client-go
+	cd e2e && go test -tags $(TAG),releases -count=1 -v -timeout 30m ./api/clientgo
 
 # Envoy's failures are published too, so only a missing report is an error.
 record: ## Refresh the stored results of Envoy and older Istio releases (requires root and pip)
