@@ -86,7 +86,7 @@ func NewSource(c SourceConfig) (CertificateSource, error) {
 		return nil, err
 	}
 	if useSDS {
-		return &sdsSource{socketPath: socket, node: c.Node, log: c.Log}, nil
+		return &sdsSource{socketPath: socket, node: withoutBuildVersion(c.Node), log: c.Log}, nil
 	}
 	if hasNonEmptyFiles(filepath.Join(c.RootDir, credentialDir), certChainFile, keyFile, rootCertFile) {
 		return newFileSource(c, credentialDir, keyPairAndRoots), nil

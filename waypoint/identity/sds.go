@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	grpcstatus "google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
@@ -35,6 +37,18 @@ type sdsSource struct {
 	log        *slog.Logger
 
 	dialOptions []grpc.DialOption // lets tests connect in memory
+}
+
+// withoutBuildVersion returns a copy of node, which may be nil, for an SDS
+// server. SPIRE takes the build version for Envoy's, and withholds federated
+// roots from versions before 1.18.
+func withoutBuildVersion(node *corev3.Node) *corev3.Node {
+	if node == nil {
+		return nil
+	}
+	node = proto.CloneOf(node)
+	node.UserAgentVersionType = nil
+	return node
 }
 
 const secretTypeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
@@ -205,7 +219,7 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 		return "", false,
 			fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without a directory", name, sdsSocketDir)
 	}
-	dir := filepath.Join(c.RootDir, sdsSocketDir)
+	dir := findSDSSocketDir(c.RootDir, name)
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {
 		return "", false, err
 	}
@@ -222,6 +236,19 @@ func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 			return "", false, nil
 		}
 	}
+}
+
+// findSDSSocketDir returns the directory for the SDS socket with the given name.
+// Istio's SPIRE guide mounts it below /run, to which /var/run is a link in
+// Istio's image. In this proxy's image, that directory exists only if it is
+// mounted.
+func findSDSSocketDir(root, name string) string {
+	usual := filepath.Join(root, sdsSocketDir)
+	belowRun := filepath.Join(root, strings.TrimPrefix(sdsSocketDir, "var/"))
+	if _, err := os.Stat(belowRun); err != nil || isListening(filepath.Join(usual, name)) {
+		return usual
+	}
+	return belowRun
 }
 
 // isReadOnlyMount reports whether dir is on a read-only file system.

@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
 
@@ -221,6 +222,9 @@ func (f *jwksFetcher) fetchWithRetries() (l *fetchedJWKS, err error) {
 
 func (f *jwksFetcher) fetchOnce(ctx context.Context) (*fetchedJWKS, error) {
 	q := &message.Head{Method: http.MethodGet, Scheme: f.scheme, Authority: f.authority, Path: f.path}
+	// Some firewalls reject requests without a User-Agent. This is Envoy's value,
+	// so rules that allow Envoy keep working.
+	q.Fields.AppendByID(header.UserAgent, "Go-browser")
 	head, body, err := rpc.DoHTTP(ctx, f.clusters, f.cluster, q, nil)
 	if err != nil {
 		return nil, err

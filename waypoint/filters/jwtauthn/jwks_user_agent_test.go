@@ -1,0 +1,26 @@
+package jwtauthn
+
+import (
+	"net/http"
+	"testing"
+
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// TestJWKSFetchHasUserAgent puts the keys behind a firewall that rejects requests
+// without a User-Agent. Envoy sends one.
+func TestJWKSFetchHasUserAgent(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	s.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.UserAgent() == "" {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		s.ServeHTTP(w, r)
+	})
+	w := newJWTFilterFixture(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
+		t.Errorf("reply to a valid token = %q, want none", got)
+	}
+}
