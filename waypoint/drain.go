@@ -11,6 +11,10 @@ import (
 // ProxyConfig.terminationDrainDuration.
 const defaultDrainGracePeriod = 5 * time.Second
 
+// minGoAwayDelay is the least time that a new connection has to open its tunnels
+// in a drain without a fixed end. An earlier GOAWAY would fail them.
+const minGoAwayDelay = time.Second
+
 func (s *Server) drainGracePeriod() time.Duration {
 	return cmp.Or(s.cfg.Drain.GracePeriod, defaultDrainGracePeriod)
 }
@@ -43,7 +47,7 @@ func (s *Server) drain() {
 		// does, because endpoints are removed with a delay.
 		time.Sleep(grace)
 	} else {
-		s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: s.cfg.Drain.MinDuration})
+		s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: max(s.cfg.Drain.MinDuration, minGoAwayDelay)})
 		time.Sleep(s.cfg.Drain.MinDuration)
 		for n := s.tunnelServer.ActiveStreams(); n > 0; n = s.tunnelServer.ActiveStreams() {
 			s.log.Info("There are still active connections", "streams", n)
@@ -65,5 +69,5 @@ func (s *Server) StartDrain(skipExit bool) {
 	if skipExit {
 		s.drainRequested.Store(true)
 	}
-	s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: s.drainGracePeriod()})
+	s.tunnelServer.Drain(hbone.DrainOptions{NewConnGoAwayDelay: max(s.drainGracePeriod(), minGoAwayDelay)})
 }
