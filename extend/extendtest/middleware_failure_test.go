@@ -166,10 +166,16 @@ func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
 				next.ServeHTTP(uppercaseWriter{w}, r)
 			}), abortingEndpoint, statusAborted, "",
 		},
-		"fails a write, and aborts": {
+		"fails a write": {
 			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 				next.ServeHTTP(failingWriter{w}, r)
-				panic(http.ErrAbortHandler)
+			}), stallingEndpoint, statusAborted, "",
+		},
+		"returns in the middle of the body": {
+			extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+				wrote, notify := context.WithCancel(context.Background())
+				go next.ServeHTTP(cancelingWriter{w, notify}, r)
+				<-wrote.Done()
 			}), stallingEndpoint, statusAborted, "",
 		},
 		"aborts": {

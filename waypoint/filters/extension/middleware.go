@@ -58,6 +58,9 @@ type call struct {
 	// the middleware's behavior.
 	memoryReservation *filter.MemoryReservation
 	outOfMemory       atomic.Bool
+	// copyUnfinished is true from when next starts to write a response with a
+	// body until it has written all of it.
+	copyUnfinished atomic.Bool
 	// maxReplyBytes is the maximum size of a body that the middleware produces
 	// by itself, in bytes.
 	maxReplyBytes int
@@ -174,6 +177,9 @@ func (c *call) run(yield func(paused bool) bool) {
 			c.recoveredPanic = &recoveredPanic{v, debug.Stack()}
 		}
 		c.middlewareReturned = true
+		if c.copyUnfinished.Load() {
+			c.truncatedStatus = c.response.status
+		}
 		c.stateChanged.Broadcast()
 		if !c.middlewareRunning && !c.headersSent { // another goroutine is still waiting in next
 			go c.stopWaitingForUpstream()

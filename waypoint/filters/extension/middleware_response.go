@@ -49,6 +49,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 	for key, values := range a.header {
 		w.Header()[key] = append(w.Header()[key], values...)
 	}
+	c.copyUnfinished.Store(a.body != nil)
 	w.WriteHeader(a.status)
 	if a.body == nil {
 		return
@@ -67,6 +68,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 		}
 		if n > 0 {
 			if _, err := w.Write(buf[:n]); err != nil {
+				c.abortResponse(ctx, a.status)
 				return
 			}
 			if buffered, _ := a.body.Buffered(); buffered == 0 {
@@ -87,6 +89,7 @@ func (c *call) copyResponse(ctx context.Context, w http.ResponseWriter, a *upstr
 			w.Header().Add(http.TrailerPrefix+c.middleware.nameCache.canonical(name), value)
 		}
 	}
+	c.copyUnfinished.Store(false)
 }
 
 // isResponseNotStarted reports whether the middleware has yet to send its
