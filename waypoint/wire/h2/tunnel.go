@@ -131,6 +131,19 @@ func (s *Stream) StopReading() bool {
 	return true
 }
 
+// ResumeReading implements [message.ReadResumer].
+func (t tunnel) ResumeReading() {
+	r := &t.recv
+	r.mu.Lock()
+	if !r.readShutdown {
+		r.mu.Unlock()
+		return
+	}
+	r.readClosed = false
+	r.readShutdown = false
+	t.replenishAndUnlock(0) // returns the credit for the discarded data
+}
+
 // tunnelLingerTimeout is how long the proxy waits, after closing a tunnel, for
 // the peer to close its side too. Without a timeout, the tunnel could use one
 // of the connection's limited streams forever. For example, ztunnel keeps its

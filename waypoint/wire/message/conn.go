@@ -42,6 +42,13 @@ type ReadSideCloser interface {
 	StopReading() bool
 }
 
+// A ReadResumer is a [ReadSideCloser] that can read again.
+type ReadResumer interface {
+	// ResumeReading ends the effect of StopReading, if it was called. The data
+	// that was discarded in between is lost.
+	ResumeReading()
+}
+
 // A HalfCloser is a [TransportConn] that learns of the peer's half-close
 // without being read.
 type HalfCloser interface {
