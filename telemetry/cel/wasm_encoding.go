@@ -56,6 +56,12 @@ func (e *Env) Raw(r *telemetry.Record, path ...string) (value []byte, ok bool) {
 	return encodeForWasm(v)
 }
 
+// Raw evaluates the expression for r and returns the result in the encoding of
+// [Env.Raw]. ok is false if evaluation fails or the result has no such encoding.
+func (p *Program) Raw(r *telemetry.Record) (value []byte, ok bool) {
+	return encodeForWasm(p.eval(r))
+}
+
 func encodeForWasm(v ref.Val) ([]byte, bool) {
 	number := func(n uint64) ([]byte, bool) { return binary.LittleEndian.AppendUint64(nil, n), true }
 	switch v := v.(type) {

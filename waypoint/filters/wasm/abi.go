@@ -78,7 +78,7 @@ func hostFunctions() map[string]hostFunction {
 		"proxy_get_status":            {"ooo", handleProxyGetStatus},
 		"proxy_set_effective_context": {"i", setEffectiveContext},
 		"proxy_done":                  {"", handleProxyDone},
-		"proxy_call_foreign_function": {"pliioo", callForeignFunction},
+		"proxy_call_foreign_function": {"plploo", callForeignFunction},
 		"proxy_continue_request": {
 			"", func(in *moduleInstance, _ []uint64) abiStatus {
 				return continueStream(in, []uint64{directionRequest})
@@ -138,7 +138,10 @@ func linkHostFunctions(r wazero.Runtime, code wazero.CompiledModule) error {
 		k := known[name]
 		if k.implementation == nil || len(k.paramTypeLetters) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
 			k = hostFunction{"", func(in *moduleInstance, _ []uint64) abiStatus {
-				in.plugin.recordUnimplementedHostCall(name)
+				// C++ plugins send this notice, which needs no action.
+				if name != "emscripten_notify_memory_growth" {
+					in.plugin.recordUnimplementedHostCall(name)
+				}
 				return statusUnimplemented
 			}}
 		}
@@ -243,12 +246,19 @@ func getLogLevel(in *moduleInstance, a []uint64) abiStatus {
 }
 
 // callForeignFunction implements proxy_call_foreign_function, which calls
-// functions that a build of Envoy may add. Only clear_route_cache is supported,
-// which is the one that plugins use.
+// functions that a build of Envoy may add.
 func callForeignFunction(in *moduleInstance, a []uint64) abiStatus {
 	name := in.readBytes(a[0], a[1])
-	if string(name) == "clear_route_cache" {
+	argument := in.readBytes(a[2], a[3])
+	switch string(name) {
+	case "clear_route_cache":
 		return clearRouteCache(in, nil)
+	case "expr_create":
+		return in.createExpression(string(argument), a[4], a[5])
+	case "expr_evaluate":
+		return in.evaluateExpression(argument, a[4], a[5])
+	case "expr_delete":
+		return in.deleteExpression(argument)
 	}
 	in.plugin.recordUnimplementedHostCall("the foreign function " + string(name))
 	return statusNotFound

@@ -124,6 +124,7 @@ type moduleInstance struct {
 	currentStream *streamContext
 	grpcCalls     map[uint64]*grpcCallState // gRPC calls in flight, by token
 	calloutResult *calloutResult            // the result being delivered, or nil
+	expressions   expressionTable
 	// currentConfigBuffer is the configuration that the plugin may read now.
 	// configBufferType is its buffer type: bufferVMConfig or
 	// bufferPluginConfig.
@@ -222,6 +223,7 @@ func (in *moduleInstance) terminate() {
 	// Long-lived requests may still point to the instance.
 	clear(in.streamContextsByID)
 	clear(in.callbacks[:])
+	in.expressions = expressionTable{}
 	in.wazeroModule = nil
 	in.memory = nil
 	in.allocFunc = nil

@@ -99,7 +99,7 @@ func setProperty(in *moduleInstance, a []uint64) abiStatus {
 		s.properties = map[string]string{}
 	}
 	s.properties[name] = string(value)
-	if s.synchronous && !s.inLogPhase {
+	if s.synchronous {
 		s.exchange.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
 	}
 	return statusOK

@@ -33,7 +33,7 @@ type streamContext struct {
 	// another goroutine.
 	telemetrySnapshot *telemetry.Record
 	// inLogPhase is true once the request has ended. The plugin can then read
-	// the request and response headers, but cannot change anything.
+	// the request and response headers, but can only set properties.
 	inLogPhase          bool
 	properties          map[string]string // set by proxy_set_property
 	storedPropertyBytes int               // see maxPropertyBytes
@@ -277,11 +277,16 @@ func (s *streamContext) wakeUp() {
 	}
 }
 
+// skipPlugin replaces the context of a request that the plugin must not see
+// again.
+type skipPlugin struct{}
+
 // Request implements [filter.HTTPFilter].
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := &streamContext{filter: f, exchange: x, synchronous: true}
 	in, err := f.plugin.acquireInstance()
 	if err != nil {
+		x.SetPrivateData(f, skipPlugin{})
 		return s.filterAction(nil, err)
 	}
 	if err = s.createContext(in); err == nil {
@@ -292,7 +297,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if err != nil {
 		// Skip the plugin for the local reply. To process it, a new instance
 		// would have to see the request that has just made the plugin fail.
-		x.SetPrivateData(f, nil)
+		x.SetPrivateData(f, skipPlugin{})
 	}
 	return s.finishHeaders(directionRequest, err)
 }
@@ -395,12 +400,32 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish implements [filter.RequestEndObserver]. It calls proxy_on_log and
 // deletes the request's context.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	s, _ := x.PrivateData(f).(*streamContext)
-	if s == nil {
+	switch s := x.PrivateData(f).(type) {
+	case *streamContext:
+		x.SetPrivateData(f, skipPlugin{})
+		s.recordFailOpen(x) // a body callback cannot use x
+		s.finish(true)
+	case nil:
+		f.logUnseenRequest(x)
+	}
+}
+
+// logUnseenRequest runs the log phase for a request that ended before it reached
+// the plugin, as Envoy does. The plugin can therefore classify denied requests.
+func (f *httpFilter) logUnseenRequest(x *filter.Exchange) {
+	if !f.plugin.module.hasCallback[onLog] || x.Record.Flags.Has(telemetry.FlagOverloadManagerTerminated) {
 		return
 	}
-	x.SetPrivateData(f, nil)
-	s.recordFailOpen(x) // a body callback cannot use x
+	s := &streamContext{filter: f, exchange: x, finished: true}
+	in, err := f.plugin.acquireInstance()
+	if err == nil {
+		err = s.createContext(in)
+		in.unlock()
+	}
+	if err != nil {
+		f.plugin.reportError(err)
+		return
+	}
 	s.finish(true)
 }
 
