@@ -131,7 +131,7 @@ func TestInvalidHTTP2TargetsAreRejected(t *testing.T) {
 		{"GET", "a,b", "/", "400 invalid_authority"},
 		{"GET", "[::1", "/", "400 invalid_authority"},
 		{"GET", "", "/", "400 missing_host_header"},
-		{"GET", "a", "a", "PROTOCOL_ERROR"},
+		{"GET", "a", "a", "PROTOCOL_ERROR http2.violation.of.messaging.rule"},
 		{"OPTIONS", "a", "*", "404 absolute_path_rejected"},
 	} {
 		status, details := "", ""

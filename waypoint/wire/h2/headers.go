@@ -26,7 +26,7 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 	if err != nil {
 		return err
 	}
-	if selfDependent && kind != headerBlockDiscard {
+	if selfDependent && kind != headerBlockDiscard && kind != headerBlockRequest {
 		b.resetCode = message.ProtocolError
 		kind = headerBlockDiscard
 	}
@@ -35,6 +35,9 @@ func (c *Conn) onHeaders(h frameHeader, p []byte) error {
 		head = messageHeadersPool.Get().(*message.Head)
 	}
 	b.begin(kind, head)
+	if selfDependent {
+		b.markMalformed("a stream depends on itself")
+	}
 	r.decoder.SetEmitEnabled(kind != headerBlockDiscard)
 	if len(fragment) == 0 && !h.has(flagEndHeaders) {
 		if err := c.limitControlFrames(1, "empty HEADERS"); err != nil {
@@ -209,7 +212,7 @@ func (c *Conn) dispatchHeaderBlock() error {
 	case headerBlockDiscard:
 		if b.resetCode != message.NoError {
 			if b.stream != nil {
-				err = c.resetForPeerError(b.stream, b.resetCode, "a stream depends on itself")
+				err = c.resetForPeerError(b.stream, b.resetCode, b.malformedReason)
 			} else {
 				err = c.resetUnknownStream(b.streamID, b.resetCode)
 			}
@@ -218,14 +221,14 @@ func (c *Conn) dispatchHeaderBlock() error {
 		if b.malformedReason == "" && !b.tooLarge && b.endStream && b.contentLength > 0 {
 			b.markMalformed("body is shorter than content-length")
 		}
-		if b.malformedReason != "" {
-			c.opts.Logger.Debug("h2: malformed request", "stream", b.streamID, "reason", b.malformedReason)
-			err = c.resetUnknownStream(b.streamID, message.ProtocolError)
-		} else if b.size > largeHeaderSize && !c.opts.Budget.TryReserve(int64(b.size)) {
+		if b.malformedReason != "" || b.tooLarge {
+			clearInvalidPseudoHeaders(head)
+		}
+		if b.size > largeHeaderSize && !c.opts.Budget.TryReserve(int64(b.size)) {
 			c.stats.refused.Add(1)
 			err = c.resetUnknownStream(b.streamID, message.RefusedStream)
 		} else {
-			c.openServerStream(b, head)
+			err = c.openServerStream(b, head)
 			head = nil
 		}
 	case headerBlockResponse:
@@ -247,7 +250,10 @@ func (c *Conn) dispatchHeaderBlock() error {
 // single connection.
 const largeHeaderSize = 4 << 10
 
-func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
+// openServerStream creates the stream of a request and schedules its handler. A
+// malformed request is reset at once. Its handler still runs, so that it can
+// report the error that ReadHead returns.
+func (c *Conn) openServerStream(b *headerBlock, head *message.Head) error {
 	s := newStream(c, b.streamID)
 	s.isConnect = head.Method == "CONNECT" || head.Upgrade != ""
 	s.isExtendedConnect = head.Upgrade != ""
@@ -276,7 +282,7 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if c.closed {
 		c.mu.Unlock()
 		c.opts.Budget.Release(v.reservedHeaderBytes)
-		return
+		return nil
 	}
 	c.streams[s.id] = s
 	c.countOpenStreamLocked()
@@ -288,8 +294,12 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) {
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)
 	}
-	c.controlFrameLimiter.refill(quotaPerDataFrame)
 	c.reader.scheduleWakeup(s)
+	if b.malformedReason != "" {
+		return c.resetForPeerError(s, message.ProtocolError, b.malformedReason)
+	}
+	c.controlFrameLimiter.refill(quotaPerDataFrame)
+	return nil
 }
 
 // handleResponse validates the decoded response headers in head and delivers

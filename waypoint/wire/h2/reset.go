@@ -166,7 +166,8 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 	if keep != keepWholeMessage && r.err == nil {
 		r.err = e
 	}
-	if keep == keepNothing {
+	// The headers of a malformed request identify it in the log.
+	if keep == keepNothing && !s.isMalformedRequestLocked() {
 		r.nextUnreadHeaders = nil
 		r.queuedHeads = nil
 	}
@@ -198,6 +199,13 @@ func (s *Stream) failReadsAndWrites(e *message.ResetError, rst bool, keep resetP
 	if flooded {
 		s.conn.terminate(errControlFlood)
 	}
+}
+
+// isMalformedRequestLocked reports whether a server has reset s because the
+// client violated the protocol on it. The caller must hold s.recv.mu.
+func (s *Stream) isMalformedRequestLocked() bool {
+	e := s.recv.err
+	return e != nil && !s.conn.isClient && !e.ConnLost && message.AsMalformed(e) != nil
 }
 
 // discardUnread frees the data that was received but not read, and releases its
