@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -194,6 +195,10 @@ func (b *requestBody) startBackgroundCopy(upstream message.Stream) {
 	go b.pump()
 }
 
+// envoyStreamWindow is Envoy's default for initial_stream_window_size, which it
+// also uses as the buffer limit of an HTTP/2 request.
+const envoyStreamWindow = 16 << 20
+
 // retryBufferLimit returns how many bytes of the body are kept so that they can
 // be resent. With a retry policy, that is the request's buffer limit, as in
 // Envoy. Without one, the limit is small, because the request is then resent
@@ -205,6 +210,8 @@ func (b *requestBody) retryBufferLimit() int {
 		return 0
 	case !e.fwd.retry.enabled():
 		return maxSmallBodyBytes
+	case e.downstream.Version() == message.HTTP2:
+		return max(e.x.BodyLimit(), int(cmp.Or(e.hcm.HTTP2.InitialStreamWindow, envoyStreamWindow)))
 	}
 	return b.e.x.BodyLimit()
 }
@@ -286,7 +293,9 @@ func (b *requestBody) recordReadError(err error) {
 	if err == nil || errors.Is(err, errReadAfterEnd) || b.errorReply.Load() != nil {
 		return
 	}
-	if m := message.AsMalformed(err); m != nil {
+	reset, isReset := errors.AsType[*message.ResetError](err)
+	m := message.AsMalformed(err)
+	if m != nil && !isReset {
 		b.errorReply.Store(new(b.e.malformedReply(m)))
 	} else if r, ok := errors.AsType[*filter.Reply](err); ok {
 		b.errorReply.Store(r)
@@ -294,12 +303,12 @@ func (b *requestBody) recordReadError(err error) {
 		b.errorReply.Store(new(endReasonOverloaded.localReply()))
 	} else if b.filterFailed {
 		b.errorReply.Store(new(endReasonFilterError.explainedReply(err.Error())))
-	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.ResetByPeer || r.ConnLost) &&
+	} else if isReset && (reset.ResetByPeer || reset.ConnLost || m != nil) &&
 		// A timeout also interrupts the read, but is not a client reset.
 		b.e.fwd.deadlines.expiredTimeout() == nil {
 		// The reader may see the reset before the connection's OnReset callback
 		// runs.
-		b.e.fwd.deadlines.onDownstreamReset(r)
+		b.e.fwd.deadlines.onDownstreamReset(reset)
 	}
 }
 

@@ -38,7 +38,7 @@ func (e *exchange) ClearRoute() {
 
 func (e *exchange) OnAbort(f func()) bool { return e.fwd.deadlines.onAbort(f) }
 
-func (e *exchange) AbortRequest() { e.fwd.deadlines.abort() }
+func (e *exchange) AbortRequest() { e.fwd.deadlines.abort(endReasonFilterTimeout) }
 
 func (e *exchange) SleepUnlessAborted(d time.Duration) bool { return e.fwd.deadlines.sleep(d) }
 

@@ -191,9 +191,10 @@ func (e *exchange) exceededLimit() (limit time.Duration, setting string) {
 			setting = "idle_timeout"
 		}
 	case endReasonMaxStreamDuration:
-		limit = e.hcm.MaxStreamDuration
-		if forward.MaxStreamDuration > 0 {
-			limit = forward.MaxStreamDuration
+		limit = cmp.Or(max(forward.MaxStreamDuration, 0), e.hcm.MaxStreamDuration)
+		if t, ok := e.grpcTimeout(&forward); ok && t != limit && forward.LimitsStream && forward.UseGRPCTimeout {
+			limit = t
+			setting = "grpc-timeout"
 		}
 	case endReasonUpstreamMaxDuration:
 		limit = e.fwd.cluster.Config().MaxStreamDuration

@@ -188,6 +188,7 @@ func (sr *testScriptRunner) startProxy() {
 		}),
 		Logger:           discardLogger,
 		MemoryBudget:     sr.memoryBudget,
+		RetryBudget:      sr.retryBudget,
 		NewRequestID:     func() string { return "new" },
 		NewTunnelHandler: sr.newTunnelHandler,
 		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {

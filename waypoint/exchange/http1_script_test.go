@@ -30,6 +30,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
@@ -184,6 +185,7 @@ type testEnv struct {
 	cluster                *compiled.Cluster
 	responseHeadersToPrint []string // response headers to print
 	memoryBudget           *h2.MemoryBudget
+	retryBudget            *memory.RetryBudget
 	chain                  compiled.Chain // wraps http
 	clientUsesHTTP2        bool           // the client uses HTTP/2
 	onHBONEPort            bool           // the client does not use a tunnel

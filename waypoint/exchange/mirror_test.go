@@ -13,15 +13,15 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
 	e.fwd.proxy = &Proxy{MemoryBudget: h2.NewBudget(1 << 30)}
 	e.downstream = &chunkedResponseStream{chunks: []string{"more", "to come"}}
-	b := e.fwd.body.newMirrorBody()
+	b := e.fwd.body.newMirrorBody(new(deadlines))
 	b.enqueue(make([]byte, maxMirrorBacklogBytes-1))
 	b.enqueue([]byte("x"))
-	if b.ctx.Err() != nil || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
-		t.Errorf("at the backlog limit: error = %v with %d bytes held, want nil and %v",
-			b.ctx.Err(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
+	if b.isCanceled() || e.fwd.proxy.MemoryBudget.HeldBytes() != maxMirrorBacklogBytes {
+		t.Errorf("at the backlog limit: canceled = %t with %d bytes held, want false and %v",
+			b.isCanceled(), e.fwd.proxy.MemoryBudget.HeldBytes(), maxMirrorBacklogBytes)
 	}
 	b.enqueue([]byte("x"))
-	if b.ctx.Err() == nil {
+	if !b.isCanceled() {
 		t.Error("the mirror is still running over the backlog limit, want it canceled")
 	}
 	b.release()

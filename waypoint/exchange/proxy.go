@@ -53,8 +53,8 @@ type Proxy struct {
 	// Admit reports whether there is enough memory for another request of a
 	// client that has ofClient in flight. If it is nil, all are admitted.
 	Admit func(ofClient int64, from netip.AddrPort) bool
-	// RetryBudget limits the memory of bodies that are kept for retries. If it
-	// is nil, there is no limit.
+	// RetryBudget limits the memory of bodies that are kept for retries, and of
+	// mirrored requests. If it is nil, there is no limit.
 	RetryBudget *memory.RetryBudget
 	// RouteMetrics counts requests by route while the counts are being watched.
 	// It may be nil.
@@ -92,8 +92,8 @@ type Stats struct {
 	BodiesTooLarge      atomic.Uint64
 	BodiesWithoutMemory atomic.Uint64
 	Mirrors             atomic.Uint64
-	// MirrorsLeftOut counts mirrors that were skipped for an upgrade, or for a
-	// missing or unsupported cluster.
+	// MirrorsLeftOut counts mirrors that were skipped for an upgrade, for a
+	// missing or unsupported cluster, or for lack of memory.
 	MirrorsLeftOut atomic.Uint64
 	// Refused counts requests that failed closed with a 500 because of
 	// unsupported configuration.

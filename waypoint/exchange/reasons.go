@@ -290,6 +290,10 @@ func (e *exchange) timeoutReply(er *endReason) filter.Reply {
 	if er.hasFlag(reasonIsStreamTimeout) && er != endReasonRequestTimeout && e.fwd.deadlines.requestDuration() > 0 {
 		r.Status = http.StatusGatewayTimeout // the proxy was waiting for the upstream
 	}
+	if er == endReasonMaxStreamDuration {
+		const deadlineExceeded = 4
+		r.GRPCStatus = telemetry.GRPC(deadlineExceeded)
+	}
 	// The client is too slow, so it would not finish its body in time for the
 	// connection to be reused.
 	if c, ok := e.downstream.(http1Stream); ok && er == endReasonRequestTimeout {
@@ -532,12 +536,26 @@ func (e *exchange) recordBodyFilterError(err error) {
 	t.reason = r.Reason
 }
 
-// recordDownstreamReset records that the client reset the request or
-// disconnected before the response was complete.
+// recordMalformedReset records a malformed HTTP/2 request, which gets a stream
+// reset instead of a response.
+func (e *exchange) recordMalformedReset(m *message.MalformedError) {
+	r := e.malformedReply(m)
+	e.recordReason(r.ResponseFlag, r.Details)
+	t := e.ensureOptional()
+	t.cause = r.Cause
+	t.reason = r.Reason
+}
+
+// recordDownstreamReset records that the client reset the request, violated the
+// protocol or disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
+	reset := e.fwd.deadlines.downstreamReset.Load()
+	if m := message.AsMalformed(reset); m != nil {
+		e.recordMalformedReset(m)
+		return
+	}
 	e.fwd.proxy.Stats.DownstreamReset.Add(1)
 	er := endReasonClientDisconnected
-	reset := e.fwd.deadlines.downstreamReset.Load()
 	if e.downstream.Version() == message.HTTP2 && reset.ResetByPeer && !reset.ConnLost {
 		er = endReasonClientReset
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/route/localreply"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
@@ -60,6 +61,14 @@ var scriptSettingFuncsByName = map[string]func(w *testEnv, value string){
 	"hcm memory-budget": func(w *testEnv, v string) {
 		n, _ := strconv.Atoi(v)
 		w.memoryBudget = h2.NewBudget(int64(n))
+	},
+	"hcm stream-window": func(w *testEnv, v string) {
+		n, _ := strconv.Atoi(v)
+		w.httpManager.HTTP2.InitialStreamWindow = uint32(n)
+	},
+	"hcm retry-budget": func(w *testEnv, v string) {
+		n, _ := strconv.Atoi(v)
+		w.retryBudget = memory.NewRetryBudget(int64(n))
 	},
 	"cluster drop-overload":        func(w *testEnv, v string) { w.cluster.DropFraction, _ = strconv.ParseFloat(v, 64) },
 	"cluster config-error":         func(w *testEnv, v string) { w.cluster.ConfigErr = errors.New(v) },

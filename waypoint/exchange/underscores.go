@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -26,20 +27,21 @@ func (e *exchange) checkUnderscores() bool {
 		e.AddBodyFilter(u)
 		return true
 	}
+	m := &message.MalformedError{
+		Status:  http.StatusBadRequest,
+		Details: "http1.unexpected_underscore",
+		Reason:  "underscore in a header name",
+	}
 	if e.downstream.Version() == message.HTTP2 { // Envoy resets the stream without a reply
-		e.fwd.proxy.Stats.Malformed.Add(1)
-		e.fwd.rec.ResponseCodeDetails = "http2.unexpected_underscore"
+		m.Details = "http2.unexpected_underscore"
+		e.recordMalformedReset(m)
 		e.downstream.Reset(message.ProtocolError)
 		return false
 	}
 	if c, ok := e.downstream.(http1Stream); ok {
 		c.CloseAfterResponse()
 	}
-	e.sendLocalReply(e.malformedReply(&message.MalformedError{
-		Status:  http.StatusBadRequest,
-		Details: "http1.unexpected_underscore",
-		Reason:  "underscore in a header name",
-	}))
+	e.sendLocalReply(e.malformedReply(m))
 	return false
 }
 
@@ -64,6 +66,8 @@ func (u headerUnderscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte,
 			Status:  http.StatusBadRequest,
 			Details: "unexpected_underscore",
 			Body:    http.StatusText(http.StatusBadRequest),
+			Cause:   failures.BadRequest,
+			Reason:  "underscore in a trailer name",
 		}
 	}
 	return p, nil

@@ -198,27 +198,22 @@ func ConvertSubstitution(s string, groups int) (string, bool) {
 //
 // The gRPC limit normally comes from the deprecated max_grpc_timeout, which
 // istiod sets equal to the route's timeout. If max_stream_duration is set,
-// max_grpc_timeout is ignored, as in Envoy. The limit then comes from
-// max_stream_duration.grpc_timeout_header_max.
+// both are ignored, as in Envoy. The default route of Istio 1.30 and earlier
+// sets it.
 func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
 	f.IdleTimeout = timeoutOverride(a.GetIdleTimeout())
-	f.MaxStreamDuration = timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
-	if a.GetMaxStreamDuration() == nil {
-		if t := a.GetMaxGrpcTimeout(); t != nil {
-			f.MaxGRPCTimeout = t.AsDuration()
-			f.UseGRPCTimeout = true
+	limit := a.GetMaxGrpcTimeout()
+	if stream := a.GetMaxStreamDuration(); stream != nil {
+		if a.GetTimeout().AsDuration() > 0 {
+			c.warnIgnoredField(path+".timeout", "has no effect on a route with max_stream_duration, as in Envoy")
 		}
-		return
+		f.Timeout = 0
+		f.LimitsStream = true
+		f.MaxStreamDuration = timeoutOverride(stream.GetMaxStreamDuration())
+		limit = stream.GetGrpcTimeoutHeaderMax()
 	}
-	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
-		f.MaxGRPCTimeout = t.AsDuration()
-		f.UseGRPCTimeout = true
-		// The default route of older istiod releases sets neither limit. The
-		// call then ends at its own deadline under both settings.
-		if f.MaxGRPCTimeout != 0 || f.Timeout != 0 {
-			c.warnIgnoredField(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
-		}
-	}
+	f.UseGRPCTimeout = limit != nil
+	f.MaxGRPCTimeout = limit.AsDuration()
 }
 
 // timeoutOverride converts a route timeout that overrides the connection

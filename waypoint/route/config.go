@@ -179,7 +179,10 @@ type Forward struct {
 	// UseGRPCTimeout applies the grpc-timeout header, capped at MaxGRPCTimeout
 	// unless that is zero.
 	UseGRPCTimeout bool
-	Retry          *RetryPolicy
+	// LimitsStream is true if the route has max_stream_duration. The
+	// grpc-timeout header then replaces MaxStreamDuration instead of Timeout.
+	LimitsStream bool
+	Retry        *RetryPolicy
 
 	// At most one of PrefixRewrite, RegexRewrite and PathFormat is set. None of
 	// them changes the query.

@@ -28,17 +28,5 @@
 // position, so that its requests do not fall through to a later route.
 // fields.txt classifies the fields.
 //
-// # Differences from Envoy
-//
-//   - A rewritten path that does not begin with "/" is given that prefix. Envoy
-//     sends it unchanged.
-//   - A header value that contains a line break or NUL, which a format operator
-//     can copy from a JWT claim, is omitted. Envoy sends it.
-//   - A route never adds content-length or transfer-encoding.
-//   - APPEND_IF_EXISTS_OR_ADD always adds a separate header line. Envoy joins
-//     some well-known headers into one line.
-//   - Inline direct response bodies are limited only by the size of the
-//     configuration.
-//   - require_tls on "host:80" redirects to "https://host". Envoy keeps the
-//     port, which cannot work.
+// e2e/parity/differences.md lists the differences from Envoy.
 package route

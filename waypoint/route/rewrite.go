@@ -21,8 +21,10 @@ import (
 // RequestHeaders should be h. Call ApplyRequest once per request, not once per
 // attempt.
 func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *telemetry.Record) {
+	// Not earlier, because policies check each line of a repeated header.
+	h.Fields.JoinRepeated(header.RequestHeaders)
 	if choice != nil {
-		choice.RequestHeaders.Apply(h, rec)
+		choice.RequestHeaders.applyToRequest(h, rec)
 		if choice.HostRewrite != "" {
 			// In Envoy, this rewrite adds neither x-envoy-original-host nor
 			// x-forwarded-host.
@@ -30,7 +32,7 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 		}
 	}
 	for _, l := range r.headerSettingsInApplyOrder() {
-		l.RequestHeaders.Apply(h, rec)
+		l.RequestHeaders.applyToRequest(h, rec)
 	}
 	if r.Forward != nil {
 		r.Forward.rewriteHost(h, rec, r.VirtualHost.Config.AddOriginalHeaders)

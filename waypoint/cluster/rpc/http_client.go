@@ -118,6 +118,7 @@ func DoHTTPWithLimit(
 func roundTrip(
 	up message.Stream, req *message.Head, body []byte, resp *message.Head, limit ResponseBodyLimit,
 ) ([]byte, error) {
+	req.Fields.JoinRepeated(header.RequestHeaders)
 	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(req, len(body) == 0)
 	if err == nil && len(body) > 0 {
