@@ -307,7 +307,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	m.editMainListener(editHTTPConnManager(newRoutePrepender("/new", &routev3.Route{
 		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 418}},
 	})))
-	m.await("/new", "418")
+	m.await("/new", "500") // the old routes must not serve what a new one denies
 	m.await("/hello", "200 one")
 
 	// istiod drops a mistyped field, such as inline_strng.
@@ -315,7 +315,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	m.denyAdmin()
 	m.await("/hello", "200 one")
 
-	// With another match, it is another route.
+	// A changed match waits for the fix too.
 	m.setRouteScript(script(`"`))
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, r := range h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes() {
@@ -324,9 +324,11 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 			}
 		}
 	}))
-	m.await("/hello", "500")
+	m.waitForConfigAfter(t, 0)
+	m.await("/hello", "200 one")
 	m.setRouteScript(script("two"))
 	m.await("/hello", "200 two")
+	m.await("/new", "418")
 	m.awaitStale()
 }
 

@@ -3,7 +3,6 @@ package config
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"hash/maphash"
 
 	"google.golang.org/protobuf/proto"
@@ -12,16 +11,14 @@ import (
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
 // A Validator checks serialized xDS resources for the errors that would make
 // Envoy reject them. It is not safe for concurrent use.
 //
-// To be fast, it caches which parts of a resource, such as filter chains, are
-// valid, and does not check those parts again. With 10,000 Services, one
-// listener has 10,000 filter chains that differ mainly in their routes. A push
-// usually changes only one chain.
+// To be fast, it caches which parts of a resource, such as endpoints, are valid,
+// and does not check those parts again. It leaves the filter chains of a listener
+// to the compiler, which decodes them anyway.
 //
 // The cache stores only a hash of each part (maphash with a per-process seed),
 // so a hash collision would skip validation. The risk is acceptable because
@@ -47,7 +44,7 @@ func NewResourceValidator() *Validator {
 }
 
 // maxValidationCacheEntries limits the Validator's cache of configuration
-// parts, such as filter chains, that are known to be valid. The cache consists
+// parts, such as IP ranges, that are known to be valid. The cache consists
 // of a recent and an older set of hashes, and this is the capacity of each. A
 // mesh of 10,000 Services has 30,000 parts.
 const maxValidationCacheEntries = 1 << 17
@@ -98,9 +95,7 @@ func (va *Validator) validateCached(ec *errorCollector, h uint64, check func()) 
 // These constants identify the kinds of configuration whose validation result
 // is cached. The kind is hashed together with the serialized bytes.
 const (
-	validationCacheKindChain byte = iota
-	validationCacheKindIPRange
-	validationCacheKindHCM
+	validationCacheKindIPRange byte = iota
 	validationCacheKindCluster
 	validationCacheKindExtension
 	validationCacheKindEndpoint
@@ -108,13 +103,17 @@ const (
 
 var errUnsupportedType = errors.New("unsupported resource type")
 
-// filterChainValidationErrors returns the errors that a Validator found in
-// individual filter chains of the listener r.
+// filterChainValidationErrors returns the errors in the filter chains of the
+// listener r, which a Validator has decoded.
 func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
-	if r.lazyListener != nil {
-		for i := range r.lazyListener.rawChains {
-			own, _ := errors.AsType[multiValidationError](r.lazyListener.rawChains[i].validationErr)
-			problems = append(problems, own...)
+	if r.lazyListener == nil {
+		return nil
+	}
+	needsWalk := map[protoreflect.FullName]bool{}
+	for i, chain := range r.lazyListener.rawChains {
+		ec := &errorCollector{needsWalk: needsWalk}
+		if ec.checkChain(i, chain.messageBytes()) != nil {
+			problems = append(problems, ec.errs...)
 		}
 	}
 	return problems
@@ -191,13 +190,8 @@ func (va *Validator) checkListener(ec *errorCollector, name string, r, old Resou
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
 		ch := &chains[i]
-		if !ch.passedValidation { // otherwise validated in the old listener
-			raw := ch.messageBytes()
-			if h := va.validationCacheKey(validationCacheKindChain, raw); !va.isKnownValid(h) {
-				ch.validationErr = va.validateFilterChain(ec, i, raw, h)
-			}
-			ch.nameHash = va.computeFilterChainNameHash(raw)
-			ch.passedValidation = ch.validationErr == nil
+		if ch.nameHash == 0 { // otherwise known from the old listener
+			ch.nameHash = va.computeFilterChainNameHash(ch.messageBytes())
 		}
 		names[ch.nameHash] = struct{}{}
 	}
@@ -219,26 +213,6 @@ func (va *Validator) computeFilterChainNameHash(chain []byte) uint64 {
 		return 0
 	}
 	return maphash.Bytes(va.hashSeed, name)
-}
-
-// validateFilterChain validates the serialized filter chain raw and returns its
-// errors, without adding them to ec. i is the chain's index in its listener,
-// for error messages. If the chain is valid, its hash h is added to the cache
-// of valid chains.
-func (va *Validator) validateFilterChain(ec *errorCollector, i int, raw []byte, h uint64) error {
-	fc, err := decodeChain(raw)
-	if err != nil {
-		return multiValidationError{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
-	}
-	others := ec.errs
-	defer func() { ec.errs = others }()
-	ec.errs = nil
-	ec.checkChain(i, fc)
-	if len(ec.errs) > 0 {
-		return multiValidationError(ec.errs)
-	}
-	va.markValid(h)
-	return nil
 }
 
 func (va *Validator) checkCluster(ec *errorCollector, name string, raw []byte) error {
@@ -275,36 +249,12 @@ func (va *Validator) checkCluster(ec *errorCollector, name string, raw []byte) e
 // found valid. It returns false if it cannot split the configuration into
 // cacheable parts. The caller must then validate the whole configuration.
 func (va *Validator) checkExtension(ec *errorCollector, a *anypb.Any) bool {
-	switch messageNameFromURL(a.GetTypeUrl()) {
-	case typeHCM:
-		return va.checkHCM(ec, a)
-	case typeIPMatcher:
+	if messageNameFromURL(a.GetTypeUrl()) == typeIPMatcher {
 		return va.isValidIPMatcher(ec, a)
 	}
 	va.validateCached(ec,
 		va.validationCacheKey(validationCacheKindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()),
 		func() { ec.checkAny(a) })
-	return true
-}
-
-// checkHCM validates the HttpConnectionManager in a, and adds errors to ec. If
-// all settings other than the routes were found valid earlier, only the routes
-// are validated. checkHCM returns false, and validates nothing, if the message
-// is malformed or has no inline route_config.
-func (va *Validator) checkHCM(ec *errorCollector, a *anypb.Any) bool {
-	if _, _, err := va.partition(a.GetValue(), hcmRouteFieldNumbers); err != nil {
-		return false
-	}
-	routes := &hcmv3.HttpConnectionManager{}
-	if proto.Unmarshal(va.selectedFields, routes) != nil || routes.GetRouteConfig() == nil {
-		return false
-	}
-	h := va.validationCacheKey(validationCacheKindHCM, va.remainingFields)
-	if !va.isKnownValid(h) {
-		va.validateCached(ec, h, func() { ec.checkAny(a) })
-		return true
-	}
-	ec.checkNestedMessage(fieldPathSegment{field: "route_config", listIndex: noListIndex}, routes.GetRouteConfig())
 	return true
 }
 

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	matchersv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
@@ -37,6 +38,8 @@ type xdsFieldCounter struct {
 	// internedStats interns the results that have no unsupported fields, by
 	// their counts.
 	internedStats map[fieldCounts]*fieldStats
+	needsWalk     map[protoreflect.FullName]bool // see [errorCollector]
+	locator       fieldLocator
 }
 
 func newFieldCounter() *xdsFieldCounter {
@@ -45,6 +48,8 @@ func newFieldCounter() *xdsFieldCounter {
 		rulesByField:      map[protoreflect.FieldDescriptor]*xdsfields.Rule{},
 		rulesByPath:       map[string]*xdsfields.Rule{},
 		internedStats:     map[fieldCounts]*fieldStats{},
+		needsWalk:         map[protoreflect.FullName]bool{},
+		locator:           fieldLocator{},
 	}
 }
 
@@ -54,6 +59,15 @@ type fieldStats struct {
 	fieldCounts fieldCounts
 	// unsupportedFields lists the fields that are set but not supported.
 	unsupportedFields []unsupportedFieldOccurrences
+	// invalid is true if [xdsFieldCounter.countAndValidate] found an error.
+	invalid bool
+}
+
+// hasIssues reports whether an unsupported field has an effect.
+func (t *fieldStats) hasIssues() bool {
+	return slices.ContainsFunc(t.unsupportedFields, func(f unsupportedFieldOccurrences) bool {
+		return f.SupportLevel >= xdsfields.IgnoredAndReported
+	})
 }
 
 // An unsupportedFieldOccurrences records how often an unsupported xDS field is
@@ -88,6 +102,7 @@ func mergeXDSFieldStats(ts []*fieldStats) *fieldStats {
 	out := &fieldStats{}
 	found := map[*xdsfields.Rule]int{}
 	for _, t := range ts {
+		out.invalid = out.invalid || t.invalid
 		for i, n := range t.fieldCounts {
 			out.fieldCounts[i] += n
 		}
@@ -106,7 +121,27 @@ func mergeXDSFieldStats(ts []*fieldStats) *fieldStats {
 // countFields counts the xDS fields that are set in the messages ms, and lists
 // the unsupported ones. It reuses the Any messages that d has already decoded.
 func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *fieldStats {
+	return c.walk(d, nil, ms)
+}
+
+// countAndValidate is like countFields, but also makes the checks of
+// [errorCollector.checkMessage] in the same pass. It records only whether they
+// failed, so that valid configuration does not pay for the paths in errors.
+func (c *xdsFieldCounter) countAndValidate(d *anyDecoder, ms ...proto.Message) *fieldStats {
+	ec := c.newErrorCollector()
+	for _, m := range ms {
+		ec.checkRules(m)
+	}
+	return c.walk(d, ec, ms)
+}
+
+func (c *xdsFieldCounter) newErrorCollector() *errorCollector {
+	return &errorCollector{needsWalk: c.needsWalk}
+}
+
+func (c *xdsFieldCounter) walk(d *anyDecoder, ec *errorCollector, ms []proto.Message) *fieldStats {
 	w := xdsFieldWalker{
+		validator:         ec,
 		xdsFieldCounter:   c,
 		decoder:           d,
 		unsupportedFields: map[*xdsfields.Rule]*unsupportedFieldOccurrences{},
@@ -114,8 +149,8 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *field
 	for _, m := range ms {
 		w.walkMessage(m.ProtoReflect())
 	}
-	t := &fieldStats{fieldCounts: w.fieldsPerSupportLevel}
-	if len(w.unsupportedFields) == 0 { // similar parts often have equal counts
+	t := &fieldStats{fieldCounts: w.fieldsPerSupportLevel, invalid: ec != nil && len(ec.errs) > 0}
+	if len(w.unsupportedFields) == 0 && !t.invalid { // similar parts often have equal counts
 		if shared := c.internedStats[t.fieldCounts]; shared != nil {
 			return shared
 		}
@@ -136,6 +171,7 @@ func (c *xdsFieldCounter) countFields(d *anyDecoder, ms ...proto.Message) *field
 type xdsFieldWalker struct {
 	*xdsFieldCounter
 	decoder               *anyDecoder
+	validator             *errorCollector // nil if the messages are only counted
 	fieldsPerSupportLevel fieldCounts
 	unsupportedFields     map[*xdsfields.Rule]*unsupportedFieldOccurrences
 }
@@ -188,6 +224,10 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 		return
 	case *structpb.Struct, *structpb.Value, *structpb.ListValue:
 		return
+	case *matchersv3.RegexMatcher:
+		if w.validator != nil {
+			w.validator.checkNested(m)
+		}
 	}
 	if m.Descriptor().ParentFile().Package() == "google.protobuf" {
 		return // well-known types count as values
@@ -197,10 +237,10 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 			return fmt.Sprintf("%d bytes", len(u))
 		})
 	}
-	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+	w.locator.forEachSet(m, func(fd protoreflect.FieldDescriptor) {
 		r := w.lookUpFieldSupport(fd)
 		if len(r.Overrides) > 0 {
-			value := formatScalar(fd, v)
+			value := formatScalar(fd, m.Get(fd))
 			if fd.IsList() {
 				value = headersRuleKey(m.Interface())
 			}
@@ -208,17 +248,20 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 				r = x
 			}
 		}
-		w.recordField(r, func() string { return formatExampleValue(fd, v) })
-		if r.SupportLevel == xdsfields.Supported && !r.Nested {
-			w.walkField(fd, v)
+		w.recordField(r, func() string { return formatExampleValue(fd, m.Get(fd)) })
+		switch {
+		case fd.Message() == nil:
+		case r.SupportLevel == xdsfields.Supported && !r.Nested:
+			w.walkField(fd, m.Get(fd))
+		case w.validator != nil:
+			w.validator.checkValue(fd, m.Get(fd))
 		}
-		return true
 	})
 }
 
 // walkField descends into v, the value of the protobuf field fd, and counts the
 // fields that are set in each nested message. The value may be a single
-// message, a list or a map. Scalar values are ignored.
+// message, a list or a map.
 func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protoreflect.Value) {
 	switch {
 	case fd.IsMap():
@@ -228,7 +271,6 @@ func (w *xdsFieldWalker) walkField(fd protoreflect.FieldDescriptor, v protorefle
 				return true
 			})
 		}
-	case fd.Message() == nil:
 	case fd.IsList():
 		for i := range v.List().Len() {
 			w.walkMessage(v.List().Get(i).Message())
@@ -245,10 +287,18 @@ func (w *xdsFieldWalker) walkAny(a *anypb.Any) {
 		return
 	}
 	e, err := w.decoder.unpack(a)
+	r := w.fieldSupportTable.ExtensionTypeRules[e.TypeName]
+	switch {
+	case w.validator == nil:
+	case err != nil || r != nil:
+		w.validator.checkAny(a)
+	case e.needsValidation():
+		w.validator.checkRules(e.Message)
+	}
 	if err != nil { // reported when the extension is compiled
 		return
 	}
-	if r := w.fieldSupportTable.ExtensionTypeRules[e.TypeName]; r != nil {
+	if r != nil {
 		w.recordField(r, func() string { return "{…}" })
 		return
 	}

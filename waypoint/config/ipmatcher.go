@@ -103,7 +103,7 @@ func (m *matcherCompiler) compileIPMatcher(packed *anypb.Any) ([]cidrPrefixMatch
 func (m *matcherCompiler) compileIPRangeCached(raw []byte) *compiledIPRange {
 	r := m.prevRanges.findByKey(raw)
 	if r == nil || !m.canReuseCompiledIPRange(r) {
-		r = m.compileRange(raw)
+		r = m.compileRange(raw, r)
 		r.serializedRange = string(raw)
 	}
 	m.ipRanges = append(m.ipRanges, r)
@@ -127,17 +127,19 @@ func (m *matcherCompiler) canReuseCompiledIPRange(r *compiledIPRange) bool {
 	return true
 }
 
-func (m *matcherCompiler) compileRange(raw []byte) *compiledIPRange {
+// compileRange compiles raw. last is nil, or was compiled from the same bytes.
+func (m *matcherCompiler) compileRange(raw []byte, last *compiledIPRange) *compiledIPRange {
 	one := &matcherv3.IPMatcher_IPRangeMatcher{}
 	if err := proto.Unmarshal(raw, one); err != nil {
 		return &compiledIPRange{err: err, xdsFieldStats: &fieldStats{}}
 	}
 	x := &matcherCompiler{chainsByName: m.chainsByName, decoder: newAnyDecoder()}
 	to := x.compilePorts(one.GetOnMatch())
-	r := &compiledIPRange{
-		chainRefs:              x.chainRefs,
-		filterChainMatchErrors: x.errs,
-		xdsFieldStats:          m.comp.fieldCounter.countFields(x.decoder, one),
+	r := &compiledIPRange{chainRefs: x.chainRefs, filterChainMatchErrors: x.errs}
+	if last != nil {
+		r.xdsFieldStats = last.xdsFieldStats
+	} else {
+		r.xdsFieldStats = m.comp.fieldCounter.countFields(x.decoder, one)
 	}
 	for _, c := range one.GetRanges() {
 		p, err := parseCIDR(c)

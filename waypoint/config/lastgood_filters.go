@@ -9,8 +9,8 @@ import (
 )
 
 // A filterList holds the HTTP filters of a connection manager that has
-// extensions. The other filters have only their names, which locate the
-// extensions. A nil list is empty.
+// extensions. Policies and passive filters have only their names, which locate
+// the extensions. A nil list is empty.
 type filterList struct{ versions []*filterVersion }
 
 func newFilterList(versions []*filterVersion) *filterList {
@@ -19,8 +19,8 @@ func newFilterList(versions []*filterVersion) *filterList {
 	}
 	l := &filterList{slices.Clone(versions)}
 	for i, v := range versions {
-		if !v.isExtension {
-			l.versions[i] = &filterVersion{name: v.name, isGuard: v.isGuard} // policies can be large
+		if !v.isExtension && !v.isGuard && !v.isTransformer {
+			l.versions[i] = &filterVersion{name: v.name} // policies can be large
 		}
 	}
 	return l
@@ -107,6 +107,7 @@ func splitExtensions(versions []*filterVersion) (extensions, others []*filterVer
 // of a new filter, such as a Service's first policy, follows from where next has
 // extensions. placeIn returns an error if that leaves any doubt, or if next
 // lacks a guard, whose check may have moved to an extension that does not run.
+// It also does so if the extensions would read the output of changed filters.
 func (l *filterList) placeIn(next []*filterVersion) ([]*filterVersion, error) {
 	old, oldOthers, oldPositions := splitExtensions(l.versions)
 	edited, others, positions := splitExtensions(next)
@@ -138,7 +139,19 @@ func (l *filterList) placeIn(next []*filterVersion) ([]*filterVersion, error) {
 		out = append(append(out, others[placed:at]...), v)
 		placed = at
 	}
+	before := oldOthers[:oldPositions[len(old)-1]]
+	if !slices.EqualFunc(l.inputsAmong(before), l.inputsAmong(others[:placed]), (*filterVersion).equal) {
+		return nil, errors.New("a filter that prepares requests for an extension has changed")
+	}
 	return append(out, others[placed:]...), nil
+}
+
+// inputsAmong returns those of filters whose output the extensions of l may rely
+// on. A new guard is not one of them.
+func (l *filterList) inputsAmong(filters []*filterVersion) []*filterVersion {
+	return slices.DeleteFunc(slices.Clone(filters), func(v *filterVersion) bool {
+		return !v.isTransformer && !l.has(func(old *filterVersion) bool { return old.isGuard && old.name == v.name })
+	})
 }
 
 // positionRange returns the first and last index at which an extension can be

@@ -81,6 +81,7 @@ func (co *compilation) compileListener(name string, r Resource, old *compiledLis
 		listener:         l,
 		result:           out,
 		previousListener: old,
+		validates:        r.lazyListener != nil,
 	}
 	if old == nil {
 		c.previousListener = &compiledListener{}
@@ -109,6 +110,8 @@ type listenerCompiler struct {
 	comp                     *compilation
 	listener                 *listenerv3.Listener // without filter_chains
 	result, previousListener *compiledListener
+	// validates is true if a Validator has left the chains to the compiler.
+	validates bool
 }
 
 // compileAsTunnel compiles a listener with a single filter chain as a
@@ -121,12 +124,21 @@ func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	}
 	l := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
-	err = errors.Join(chain.validationErr, checkUnsafeFields(c.result.stats...))
+	err = errors.Join(c.validateChain(0, chain.messageBytes()), checkUnsafeFields(c.result.stats...))
 	if err != nil && l.err == nil {
 		l.err = fmt.Errorf("listener %q: %w", l.listenerName, err)
 	}
 	c.result.tunnel = l
 	return true
+}
+
+// validateChain returns the errors for which Envoy would reject raw, the chain at
+// index i.
+func (c *listenerCompiler) validateChain(i int, raw []byte) error {
+	if !c.validates {
+		return nil
+	}
+	return c.comp.fieldCounter.newErrorCollector().checkChain(i, raw)
 }
 
 // compileChains compiles the listener's filter_chains, reusing those that have
@@ -148,7 +160,7 @@ func (c *listenerCompiler) compileChains(fields []rawChain) {
 			if len(chainName(raw)) == 0 && len(c.previousListener.filterChains()) != 1 {
 				last = nil
 			}
-			ch = c.comp.compileSerializedChain(&fields[i], last)
+			ch = c.compileSerializedChain(i, raw, last)
 			c.comp.applyFallbacks(ch, last)
 		}
 		// Refer to the new bytes, so that the old listener can be freed.

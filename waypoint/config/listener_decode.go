@@ -17,13 +17,7 @@ var filterChainsFieldNumber = protoFieldNumbers(&listenerv3.Listener{}, "filter_
 type rawChain struct {
 	bytesWithProtobufTag []byte // includes the tag and length
 	headerSize           int
-	// nameHash and valid are set by a Validator. nameHash is the hash of the
-	// chain's name.
-	nameHash         uint64
-	passedValidation bool
-	// validationErr holds the errors that a Validator found. They make only
-	// this chain fail closed.
-	validationErr error
+	nameHash             uint64 // set by a Validator
 }
 
 func (c *rawChain) messageBytes() []byte {

@@ -33,6 +33,9 @@ type Options struct {
 	// SuppressEnvoyHeaders is the router's suppress_envoy_headers. If it is
 	// true, rewrites do not add x-envoy-original-path or x-envoy-original-host.
 	SuppressEnvoyHeaders bool
+	// Checked is true if the caller has found no violation of the protobuf rules
+	// and no unsupported field, so that Compile need not look for them again.
+	Checked bool
 }
 
 // Compile compiles the route configuration rc.
@@ -235,8 +238,10 @@ func (c *compiler) compileRoute(
 	r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost,
 ) (*Route, error) {
 	defer func(outer error) { c.routeErr = outer }(c.routeErr)
-	if err := r.Validate(); err != nil {
-		return nil, err
+	if !c.opt.Checked {
+		if err := r.Validate(); err != nil {
+			return nil, err
+		}
 	}
 	out := &Route{
 		Name:               r.GetName(),
@@ -288,6 +293,9 @@ func (c *compiler) compileFraction(f *corev3.RuntimeFractionalPercent, path stri
 // the affected routes fail closed. It does not descend into virtual hosts and
 // routes, which are checked separately.
 func (c *compiler) checkFields(m protoreflect.Message, path string) {
+	if c.opt.Checked {
+		return
+	}
 	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {
 		f := all.Get(i)
