@@ -304,10 +304,10 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	})
 	m.setRouteScript(script(`"`))
 	m.waitForNACK(t, "a new pod would fail closed")
-	m.editMainListener(editHTTPConnManager(newRoutePrepender("/new", &routev3.Route{
+	m.editMainListener(editHTTPConnManager(newRoutePrepender("/hello/new", &routev3.Route{
 		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 418}},
 	})))
-	m.await("/new", "500") // the old routes must not serve what a new one denies
+	m.await("/hello/new", "500") // the old routes must not serve what a new one denies
 	m.await("/hello", "200 one")
 
 	// istiod drops a mistyped field, such as inline_strng.
@@ -328,7 +328,7 @@ func TestInvalidEditKeepsScriptOfRoute(t *testing.T) {
 	m.await("/hello", "200 one")
 	m.setRouteScript(script("two"))
 	m.await("/hello", "200 two")
-	m.await("/new", "418")
+	m.await("/hello/new", "418")
 	m.awaitStale()
 }
 

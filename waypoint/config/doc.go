@@ -60,6 +60,6 @@
 //   - For any input, Compile does not panic and never produces a chain that
 //     serves traffic without one of its filters.
 //
-// A [Validator] finds configuration that Envoy would reject. It rejects as
-// little as possible: one resource, or one filter chain of a listener.
+// A [Validator] rejects a resource that Envoy would reject. An invalid filter
+// chain is found during compilation, and does not affect the rest of its listener.
 package config
