@@ -52,8 +52,8 @@ func TestEverySupportedXDSFieldIsReadByCode(t *testing.T) {
 			}
 			continue
 		}
-		if path == "envoy.config.listener.v3.Listener.filter_chains" {
-			continue // splitRawListener reads the wire format
+		if path == "envoy.config.listener.v3.Listener.filter_chains" || path == typeHCM+".http_filters" {
+			continue // they are read in the wire format
 		}
 		dirs, err := si.findPackagesImplementingField(where)
 		if err != nil {
