@@ -101,7 +101,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	t.Run("interrupt", func(t *testing.T) { s.interrupt(ctx, t, "INT") })
 	t.Run("success", func(t *testing.T) {
 		as := s.bindDocumentedRole(ctx, t)
-		out := s.run(ctx, t, toOurs+as, "0", "is managed by Flux", "must reconnect", "\nok   swap.swap.svc.cluster.local: 0.0% of ",
+		out := s.run(ctx, t, toOurs+as, "0", "is managed by Flux", "must reconnect", "\nok   swap.swap.svc.cluster.local: ",
 			"\nverified: waypoint swap/waypoint runs gowaypoint in 1 of 1 pods\n")
 		out += s.run(ctx, t, "waypoint status -n swap"+as, "0")
 		out += s.run(ctx, t, "waypoint status -A"+as+" || [ $? = 1 ]", "0", "\nWaypoint swap/waypoint ")
@@ -139,7 +139,7 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	t.Run("failing traffic", func(t *testing.T) {
 		s.addFilter(ctx, t, ffiFilter, "no ffi")
 		startLoad(t, s.meshClient, s.vip, 100)
-		s.run(ctx, t, toOurs, "255", "swap.swap.svc.cluster.local: 0.0% of ", "fewer reached its endpoints", restored, "with --verify 0")
+		s.run(ctx, t, toOurs, "255", "swap.swap.svc.cluster.local", " unsuccessful before, ", restored, "with --verify 0")
 		s.expect(ctx, t, "Envoy", "")
 	})
 	runLong(t, "commands of status, a refusal and a dry run", func(t *testing.T) {
@@ -173,7 +173,8 @@ func (s *switchTest) bindDocumentedRole(ctx context.Context, t *testing.T) strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyManifestsWithCleanup(ctx, t, docManifestPattern.FindStringSubmatch(string(page))[1])
+	_, section, _ := strings.Cut(string(page), "## Permissions")
+	s.applyManifestsWithCleanup(ctx, t, docManifestPattern.FindStringSubmatch(section)[1])
 	s.run(ctx, t, hintedCommand(t, string(page), "create clusterrolebinding"), "0")
 	return " --kubectl kubectl,--as,system:serviceaccount:ci:deployer"
 }

@@ -32,10 +32,12 @@ var waypointCauses = []failures.Cause{
 type interval struct {
 	first, last admin.TopResponse
 
-	// Only a switch sets these. The intervals of a round are concurrent.
-	tallies tallies
-	length  time.Duration
-	round   int
+	// Only a switch sets these. earlier is the traffic before the interval, since
+	// the replica's start or its previous interval. The intervals of a round are
+	// concurrent.
+	tallies, earlier tallies
+	length           time.Duration
+	round            int
 }
 
 // A sample is the traffic of any number of replicas.
@@ -76,15 +78,16 @@ func sampleWaypoint(ctx context.Context, k kubectl.Command, w waypointRef, d tim
 	if err != nil {
 		return nil, err
 	}
-	return samplePods(ctx, k, w.namespace, workload.pods, func(get func(string) ([]byte, error)) (sample, error) {
+	watch := func(_ string, get func(string) ([]byte, error)) (sample, error) {
 		return sampleReplica(ctx, get, d, readTop)
-	})
+	}
+	return samplePods(ctx, k, w.namespace, workload.pods, watch)
 }
 
 // samplePods calls watch for each of the pods that is ready.
 func samplePods(
 	ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod,
-	watch func(get func(string) ([]byte, error)) (sample, error),
+	watch func(pod string, get func(string) ([]byte, error)) (sample, error),
 ) (sample, error) {
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p replicas.Pod) bool { return !p.Ready() })
 	if len(pods) == 0 {
@@ -95,7 +98,7 @@ func samplePods(
 	forEach(len(pods), func(i int) {
 		errs[i] = replicas.ReadAdmin(ctx, k, namespace, pods[i].Name(), adminTimeout,
 			func(get func(string) ([]byte, error)) (err error) {
-				samples[i], err = watch(get)
+				samples[i], err = watch(pods[i].Name(), get)
 				return err
 			})
 	})

@@ -90,6 +90,12 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	return sn.status(ctx, waypoint)
 }
 
+// DefaultWaypoint returns the waypoint that [Status] selects if it gets no name.
+func (sn *Snapshot) DefaultWaypoint() (namespace, name string) {
+	w := sn.chooseWaypoint("")
+	return w.namespace, w.name
+}
+
 // status is like [Status] for a namespace that has just been read.
 func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport, error) {
 	k, here := sn.kubectl, sn.chooseWaypoint(waypoint)
@@ -220,7 +226,7 @@ func (r *StatusReport) checkGateway(sn *Snapshot) bool {
 		return false
 	default:
 		r.checkCondition("gateway", g, "Programmed", "the Gateway is programmed by istiod",
-			"Check that istiod is running and that the Gateway's istio.io/rev label matches its revision.")
+			"Check that istiod is running and that its revision matches the istio.io/rev label of the Gateway or, if it has none, of the Namespace.")
 		return true
 	}
 }

@@ -20,7 +20,7 @@ func TestTimeoutsCountOnceForBothProxies(t *testing.T) {
 	for envoy, errors := range map[bool]int{true: 10, false: 3} {
 		ts := tallies{}
 		testutil.NoError(t, ts.addEndpoints(fmt.Appendf(nil, clusters, errors), envoy))
-		if got, want := ts.of("cart").endpoints, (count{100, 10}); got != want {
+		if got, want := ts.of("cart").endpoints, (count{100, 10, 0}); got != want {
 			t.Errorf("envoy = %t: got %v, want %v", envoy, got, want)
 		}
 	}
@@ -35,20 +35,20 @@ func TestIstioMetricsByHostAndStatus(t *testing.T) {
 		{cart, "399", cart, 0},
 		{cart, "400", cart, 1},
 		{cart, "0", cart, 1},
-		{"cart.shop:80", "200", cart, 0},
+		{"unknown", "404", otherHosts, 1},
 		{"car", "200", otherHosts, 0},
 		{"db", "200", otherHosts, 0},
 	} {
 		ts := tallies{cart: {}, "db.shop.svc.cluster.local" + tcpSuffix: {}}
 		ts.addIstioMetrics(fmt.Sprintf("istio_requests_total{destination_service=%q,response_code=%q} 1\n", c.host, c.status), false)
-		if got, want := ts.of(c.wantHost).clients, (count{1, c.wantBad}); got != want {
+		if got, want := ts.of(c.wantHost).clients, (count{1, c.wantBad, 0}); got != want {
 			t.Errorf("%s with status %s: %s has %v, want %v", c.host, c.status, c.wantHost, got, want)
 		}
 	}
 }
 
 func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
-	requests := func(total, bad float64) tally { return tally{clients: count{total, bad}, complete: true} }
+	requests := func(total, bad float64) tally { return tally{clients: count{total, bad, 0}, complete: true} }
 	round := func(t tally) sample { return sample{{tallies: tallies{"cart": &t}, length: 10 * time.Second}} }
 	for _, c := range []struct {
 		name          string
@@ -56,14 +56,14 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 		passes        bool
 		want          string
 	}{
-		{"less traffic", requests(1000, 0), requests(400, 0), false, "; the traffic fell by 60%"},
+		{"less traffic", requests(1000, 0), requests(400, 0), true, "0.0% of 400 after"},
 		{"one stream", tally{open: 1}, tally{open: 1}, true, "cart: 1 open streams or connections before, 1 after"},
 		{"1% fail without a baseline", requests(0, 0), requests(100, 1), true, "nothing counted before"},
-		{"2% fail without a baseline", requests(0, 0), requests(100, 2), false, "; too little evidence"},
+		{"2% fail without a baseline", requests(0, 0), requests(100, 2), false, "2.0% of 100 unsuccessful after"},
 		{"no traffic", tally{}, tally{}, false, "no request or connection was seen in 10s"},
 	} {
 		change := trafficChange{round(c.before), round(c.after)}
-		passed, doubts := change.summarize(10 * time.Second)
+		passed, doubts, _ := change.summarize()
 		if (len(passed) > 0) != c.passes || len(passed)+len(doubts) != 1 ||
 			!strings.Contains(fmt.Sprint(passed, doubts), c.want) {
 			t.Errorf("%s: passed %q and doubted %q, want one line with %q that passes: %t", c.name, passed, doubts, c.want, c.passes)
@@ -71,14 +71,14 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 	}
 }
 
-func TestSummaryWithOnePassAndOneDoubt(t *testing.T) {
+func TestRareServiceDoesNotDecideTheVerdict(t *testing.T) {
 	round := sample{{length: time.Second, tallies: tallies{
 		"busy": {clients: count{total: 1000}, complete: true},
 		"rare": {clients: count{total: 1}, complete: true},
 	}}}
 	change := trafficChange{round, round}
-	if passed, doubts := change.summarize(time.Second); len(passed) != 1 || len(doubts) != 1 {
-		t.Errorf("passed %q and doubted %q, want one line each", passed, doubts)
+	if passed, doubts, _ := change.summarize(); len(passed) != 2 || len(doubts) != 0 {
+		t.Errorf("passed %q and doubted %q, want both to pass", passed, doubts)
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,56 +19,72 @@ import (
 
 // This file reads comparable counters from Envoy and from gowaypoint.
 
-// A count is a number of requests, and how many of them were unsuccessful.
-type count struct{ total, bad float64 }
+// A count is a number of requests. bad of them were unsuccessful, which includes
+// those that were denied, with 401, 403 or their gRPC equivalents.
+type count struct{ total, bad, denied float64 }
 
 func (c count) good() float64  { return max(c.total-c.bad, 0) }
 func (c count) share() float64 { return c.bad / max(c.total, c.bad, 1) }
+func (c count) String() string { return fmt.Sprintf("%.1f%% of %.0f", 100*c.share(), c.total) }
 
-func (c *count) add(total, bad float64) {
-	c.total += total
-	c.bad += bad
+// denials returns c with only the denied requests as unsuccessful.
+func (c count) denials() count { return count{c.total, c.denied, c.denied} }
+
+// add adds d, multiplied by n, to c. The result is not negative, although a series
+// can expire and the counters of an endpoint disappear with it.
+func (c *count) add(d count, n float64) {
+	*c = count{max(c.total+n*d.total, 0), max(c.bad+n*d.bad, 0), max(c.denied+n*d.denied, 0)}
 }
 
-// A tally is the traffic of one Service.
+// A tally is the traffic of one Service, or of one of its clients.
 type tally struct {
 	// clients is what the clients received. It is known only if complete is true.
 	// For Envoy, that takes Istio's metrics, which a mesh can turn off.
 	clients  count
 	complete bool
+	// grpc is the part of clients that has a gRPC status. ambiguous is the part
+	// that Envoy labels as HTTP with status 200; see [tally.resolve].
+	grpc, ambiguous count
 	// endpoints is what the endpoints received. It lacks the proxy's own
 	// responses, and takes 4xx for a success.
 	endpoints count
-	denied    float64
+	denied    float64 // by gowaypoint's policies
 	open      float64 // streams and connections that have not ended
 }
 
-// best returns the most complete count of t.
-func (t *tally) best() count {
-	if t.complete {
-		return t.clients
+// resolve returns t.clients with the meaning that it has in other, the same traffic
+// at the other proxy. Envoy labels a gRPC call that a filter refuses like a
+// successful HTTP request, and only gowaypoint shows which of them a client sends.
+func (t *tally) resolve(other *tally) count {
+	c := t.clients
+	if other.grpc.total == 0 || other.ambiguous.total > 0 {
+		return c
 	}
-	return t.endpoints
+	refused := t.ambiguous.total
+	extra := max(other.grpc.bad-t.grpc.bad*other.clients.total/max(c.total, 1), 0)
+	if plain := other.clients.good() - other.grpc.good(); plain > 0 {
+		refused *= extra / (extra + plain)
+	}
+	c.bad += refused
+	// They were denials, unless gowaypoint shows another cause, such as a rate limit.
+	if other.grpc.denied > 0 || t.grpc.bad > refused || extra/other.clients.total < refused/c.total/2 {
+		c.denied += refused
+	}
+	return c
 }
 
-// add adds the counters of u, multiplied by sign, to t.
-func (t *tally) add(u *tally, sign float64) {
-	t.clients.add(sign*u.clients.total, sign*u.clients.bad)
-	t.endpoints.add(sign*u.endpoints.total, sign*u.endpoints.bad)
-	t.denied += sign * u.denied
-	t.complete = t.complete || u.complete
-}
-
-// tallies holds a tally for the host of each Service, with tcpSuffix for its
-// TCP ports, and for the following pseudo hosts.
+// tallies holds a tally for the host of each Service, with tcpSuffix for its TCP
+// ports, for "HOST from CLIENT", and for the following pseudo hosts.
 type tallies map[string]*tally
 
 const (
-	tcpSuffix = " (TCP)"
-	// otherHosts has the requests to pod IPs and to unknown hosts.
+	tcpSuffix  = " (TCP)"
+	fromClient = " from "
+	// otherHosts has the requests to pod IPs, and those without a route.
 	otherHosts = "other destinations"
-	// unknownHost has the denials that Envoy counts only for the whole waypoint.
-	unknownHost = ""
+	// allHosts has the policies' denials, which Envoy's own counters have only for
+	// the whole waypoint, among the requests that reached an endpoint.
+	allHosts = "policies of all Services"
 )
 
 func (ts tallies) of(host string) *tally {
@@ -79,8 +94,26 @@ func (ts tallies) of(host string) *tally {
 	return ts[host]
 }
 
-// sampleTallies is like [sampleReplica], but also fills in the tallies.
-func sampleTallies(ctx context.Context, get func(string) ([]byte, error), d time.Duration, envoy bool) (sample, error) {
+// add adds the counters of more, multiplied by sign, to ts, and returns ts.
+func (ts tallies) add(more tallies, sign float64) tallies {
+	for name, u := range more {
+		t := ts.of(name)
+		t.clients.add(u.clients, sign)
+		t.grpc.add(u.grpc, sign)
+		t.ambiguous.add(u.ambiguous, sign)
+		t.endpoints.add(u.endpoints, sign)
+		t.denied = max(t.denied+sign*u.denied, 0)
+		t.open += max(sign, 0) * u.open
+		t.complete = t.complete || u.complete
+	}
+	return ts
+}
+
+// sampleTallies is like [sampleReplica], but also fills in the tallies. counted
+// has the replica's counters at the end of its previous sample, and is updated.
+func sampleTallies(
+	ctx context.Context, get func(string) ([]byte, error), d time.Duration, envoy bool, counted tallies,
+) (sample, error) {
 	var readings []tallies
 	var times []time.Time
 	s, err := sampleReplica(ctx, get, d, func(get func(string) ([]byte, error), top *admin.TopResponse) error {
@@ -92,17 +125,15 @@ func sampleTallies(ctx context.Context, get func(string) ([]byte, error), d time
 	if err != nil {
 		return nil, err
 	}
-	for host, t := range readings[1] {
-		t.add(readings[0].of(host), -1)
-		// The counters of an endpoint disappear with it.
-		t.endpoints = count{max(t.endpoints.total, 0), max(t.endpoints.bad, 0)}
-	}
-	s[0].tallies = readings[1]
+	s[0].tallies = tallies{}.add(readings[1], 1).add(readings[0], -1)
+	s[0].earlier = readings[0].add(counted, -1)
 	s[0].length = times[1].Sub(times[0])
+	clear(counted)
+	maps.Copy(counted, readings[1])
 	return s, nil
 }
 
-var rbacDeniedPattern = lazyregexp.New(`(?m)^http\..*\.rbac\.denied: (\d+)`)
+var rbacDeniedPattern = lazyregexp.New(`(?m)^(http\..*|tcp)\.rbac\.denied: (\d+)`)
 
 // readTallies returns the counters of a replica. For gowaypoint, it fills in top.
 func readTallies(get func(string) ([]byte, error), top *admin.TopResponse, envoy bool) (tallies, error) {
@@ -126,16 +157,18 @@ func readTallies(get func(string) ([]byte, error), top *admin.TopResponse, envoy
 	}
 	// Istio always turns this counter on.
 	stats, err := get("stats?filter=" + url.QueryEscape(`rbac\.denied`))
-	denied := 0.0
-	for _, m := range rbacDeniedPattern().FindAllSubmatch(stats, -1) {
-		n, _ := strconv.ParseFloat(string(m[1]), 64) // it has only digits
-		denied += n
+	for _, m := range rbacDeniedPattern().FindAllStringSubmatch(string(stats), -1) {
+		n, _ := strconv.ParseFloat(m[2], 64) // it has only digits
+		ts.of(withProtocol(allHosts, m[1])).endpoints.add(count{1, 1, 1}, n)
 	}
-	for _, t := range ts {
-		denied -= t.denied
-	}
-	ts.of(unknownHost).denied = denied
 	return ts, err
+}
+
+func withProtocol(host, protocol string) string {
+	if protocol == "tcp" {
+		return host + tcpSuffix
+	}
+	return host
 }
 
 // addEndpoints adds the response of /clusters, which no mesh setting turns off.
@@ -169,15 +202,16 @@ func (ts tallies) addEndpoints(body []byte, envoy bool) error {
 			stats["rq_error"] += stats["rq_timeout"] // Envoy's includes them
 			stats["cx_connect_fail"] = 0             // Envoy's omits pods behind ztunnel; see addTop
 		}
+		n := count{total: stats["rq_success"] + stats["rq_error"], bad: stats["rq_error"]}
+		open := stats["rq_active"]
 		if name.Protocol == "tcp" {
-			t := ts.of(name.Host + tcpSuffix)
-			t.endpoints.add(stats["cx_total"], stats["cx_connect_fail"])
-			t.open += stats["cx_active"]
-		} else {
-			t := ts.of(name.Host)
-			t.endpoints.add(stats["rq_success"]+stats["rq_error"], stats["rq_error"])
-			t.open += stats["rq_active"]
+			n = count{total: stats["cx_total"], bad: stats["cx_connect_fail"]}
+			open = stats["cx_active"]
 		}
+		ts.add(tallies{
+			withProtocol(name.Host, name.Protocol): {endpoints: n, open: open},
+			withProtocol(allHosts, name.Protocol):  {endpoints: count{total: n.total}},
+		}, 1)
 	}
 	return nil
 }
@@ -185,23 +219,14 @@ func (ts tallies) addEndpoints(body []byte, envoy bool) error {
 var (
 	requestSeriesPattern = lazyregexp.New(`(?m)^istio_requests_total(\{.*\}) (\S+)`)
 	requestLabelPattern  = lazyregexp.New(
-		`[{,](destination_service|response_code|grpc_response_status|response_flags)="([^"]*)"`)
+		`[{,](destination_service|source_principal|response_code|grpc_response_status|response_flags)="([^"]*)"`)
 	// abortedPattern matches the flags of a request that fails with status 200.
 	abortedPattern = lazyregexp.New(`\b(FI|UC|UPE)\b`)
 )
 
 // addIstioMetrics adds the series of istio_requests_total in text to the tallies
-// of the known Services.
+// of the known Services and their clients.
 func (ts tallies) addIstioMetrics(text string, envoy bool) {
-	// The label of a request without a route is its Host header.
-	hosts := map[string]string{}
-	for _, host := range slices.Backward(slices.Sorted(maps.Keys(ts))) {
-		for i, c := range host + "." {
-			if c == '.' && !strings.HasSuffix(host, tcpSuffix) {
-				hosts[host[:i]] = host
-			}
-		}
-	}
 	for _, series := range requestSeriesPattern().FindAllStringSubmatch(text, -1) {
 		labels := map[string]string{}
 		for _, label := range requestLabelPattern().FindAllStringSubmatch(series[1], -1) {
@@ -212,44 +237,61 @@ func (ts tallies) addIstioMetrics(text string, envoy bool) {
 		if err != nil {
 			continue // a Telemetry resource has removed the label
 		}
-		name, _, _ := strings.Cut(labels["destination_service"], ":")
-		t := ts.of(cmp.Or(hosts[name], otherHosts))
-		t.complete = true
-		ts.of(otherHosts).complete = true
-		t.clients.total += n
+		grpcStatus := labels["grpc_response_status"]
 		aborted := status == 200 && abortedPattern().MatchString(labels["response_flags"])
-		if status == 0 || status >= 400 || aborted || cmp.Or(labels["grpc_response_status"], "0") != "0" {
-			t.clients.bad += n
+		t := &tally{clients: count{total: n}, complete: true}
+		switch {
+		case status == 401, status == 403, grpcStatus == "7", grpcStatus == "16":
+			t.clients = count{n, n, n}
+		case status == 0, status >= 400, aborted, cmp.Or(grpcStatus, "0") != "0":
+			t.clients.bad = n
+		case envoy && status == 200 && grpcStatus == "":
+			t.ambiguous = t.clients
 		}
-		if envoy && status == 403 {
-			t.denied += n
+		if grpcStatus != "" {
+			t.grpc = t.clients
+		}
+		host := labels["destination_service"]
+		if ts[host] == nil {
+			host = otherHosts
+		}
+		ts.add(tallies{host: t}, 1)
+		if p, ok := istioname.ParsePrincipal(labels["source_principal"]); ok {
+			ts.add(tallies{host + fromClient + p.Namespace + "/" + p.ServiceAccount: t}, 1)
+		}
+		ts.of(otherHosts).complete = true
+	}
+	// A Service without a series is idle, unless its endpoints get requests. Then a
+	// Telemetry resource has turned off its metrics.
+	hasMetrics := ts.of(otherHosts).complete
+	for host, t := range ts {
+		if hasMetrics && t.endpoints.total == 0 && !strings.HasSuffix(host, tcpSuffix) {
+			t.complete = true
 		}
 	}
 }
 
 // addTop adds gowaypoint's own counters, which stand in for missing Istio metrics.
 func (ts tallies) addTop(top *admin.TopResponse) {
-	find := func(host string, tcp bool) *tally {
-		if tcp {
-			host += tcpSuffix
-		}
-		return cmp.Or(ts[host], ts.of(otherHosts))
+	find := func(host, protocol string) *tally {
+		return cmp.Or(ts[withProtocol(host, protocol)], ts.of(otherHosts))
 	}
 	for _, r := range top.RouteCounts {
-		t := find(cmp.Or(r.Backend, r.Service), r.Route == "tcp")
+		t := find(cmp.Or(r.Backend, r.Service), r.Route)
 		t.denied += float64(r.Denied)
+		ts.of(withProtocol(allHosts, r.Route)).endpoints.add(count{1, 1, 1}, float64(r.Denied))
 		if !t.complete {
-			t.clients.add(float64(r.Requests), float64(r.Errors+r.Denied))
+			t.clients.add(count{float64(r.Requests), float64(r.Errors + r.Denied), float64(r.Denied)}, 1)
 		}
 	}
 	for _, f := range top.AppClientErrors {
-		if t := find(cmp.Or(f.Backend, f.Service), false); !t.complete {
+		if t := find(cmp.Or(f.Backend, f.Service), "http"); !t.complete {
 			t.clients.bad += float64(f.Count)
 		}
 	}
 	for _, f := range top.FailureCounts {
 		if f.MethodAndPath == "" && f.Cause >= failures.TLSName && f.Cause <= failures.TLSHandshake {
-			find(f.Service, true).endpoints.bad += float64(f.Count)
+			find(f.Service, "tcp").endpoints.bad += float64(f.Count)
 		}
 	}
 	for _, t := range ts {

@@ -82,7 +82,7 @@ func TestSwitchWatchesUntilOldPodsHaveStopped(t *testing.T) {
 		want      string
 	}{
 		{name: "no old pod", after: healthy, took: 3 * time.Second, want: "0.0% of 100 after] [] <nil>"},
-		{name: "drain", drain: 5 * time.Second, after: healthy, took: 9 * time.Second, want: "0.0% of 100 after] [] <nil>"},
+		{name: "drain", drain: 5 * time.Second, after: healthy, took: 9 * time.Second, want: "0.0% of 300 after] [] <nil>"},
 		{name: "endless drain", drain: time.Hour, after: healthy, took: DefaultTimeout + 3*time.Second, want: "[old pods are still draining"},
 		{name: "denials count during the drain", drain: time.Hour, after: denied, took: 6 * time.Second, want: "100.0% of 100 after"},
 		{name: "silent outage", drain: 5 * time.Second, took: 12 * time.Second, want: "100 requests or connections in 3s before, but 0"},
@@ -192,20 +192,20 @@ func TestSwitchKeepsImageAfterOneBurst(t *testing.T) {
 	expectLine(t, "doubts", doubts, "in one sample only, "+cartHost)
 }
 
-func TestSwitchWaitsForEndOfLull(t *testing.T) {
-	for later, want := range map[uint64]string{100: "", 30: "the traffic fell by 70%"} {
+func TestRevertOnlyReportsOnTraffic(t *testing.T) {
+	for want, after := range map[string][]routeTraffic{
+		"all traffic stopped": nil,
+		"100.0% of 100 after": {{service: "cart", denied: 100}},
+	} {
 		r := newSwitchRun(t)
+		r.toEnvoy = true
 		r.workload = func(context.Context) (*waypointWorkload, error) {
 			return newTestWorkload(t, "a/ours", "a/ours", readyStatus), nil
 		}
-		ok := uint64(30)
-		r.sample = func(context.Context, bool) (sample, error) {
-			s := newSample([]routeTraffic{{service: "cart", ok: ok}})
-			ok = later
-			return s, nil
-		}
+		r.sample = func(context.Context, bool) (sample, error) { return newSample(after), nil }
 		_, doubts, err := r.watchTraffic(t.Context())
-		testutil.NoError(t, err)
-		expectLine(t, fmt.Sprintf("doubts with %d later requests", later), doubts, want)
+		if err != nil || !strings.Contains(fmt.Sprint(doubts), want) {
+			t.Errorf("got doubts %q and error %v, want the doubt %q", doubts, err, want)
+		}
 	}
 }

@@ -27,31 +27,57 @@ type routeTraffic struct {
 	age                         time.Duration
 	reason                      string
 	open                        int
+	client                      string
+	grpc, envoy                 bool
 }
 
-// tally returns r as a proxy with Istio's metrics counts it.
-func (r *routeTraffic) tally() *tally {
+// tallies returns r as a proxy with Istio's metrics counts it.
+func (r *routeTraffic) tallies() tallies {
+	denied := float64(r.denied)
 	t := &tally{
-		clients:   count{float64(r.ok + r.denied + r.failed), float64(r.denied + r.failed)},
+		clients:   count{float64(r.ok + r.denied + r.failed), float64(r.denied + r.failed), denied},
 		complete:  true,
 		endpoints: count{total: float64(r.ok)},
-		denied:    float64(r.denied),
+		denied:    denied,
+		open:      float64(r.open),
 	}
 	if r.cause >= failures.PortClosed && r.cause <= failures.EndpointError {
-		t.endpoints.add(float64(r.failed), float64(r.failed))
+		t.endpoints.add(count{total: 1, bad: 1}, float64(r.failed))
 	}
-	return t
+	if r.grpc && r.envoy {
+		t.clients.add(count{bad: 1, denied: 1}, -denied)
+		t.ambiguous.total = denied
+	} else if r.envoy {
+		t.ambiguous.total = float64(r.ok)
+	}
+	if r.grpc {
+		t.grpc = t.clients
+		t.grpc.add(t.ambiguous, -1)
+	}
+	host := r.service + ".shop.svc.cluster.local"
+	if r.cause == failures.NoRoute {
+		host = otherHosts
+	}
+	ts := tallies{host: t, allHosts: {endpoints: count{t.endpoints.total + denied, denied, denied}}}
+	if r.client != "" {
+		ts[host+fromClient+r.client] = &tally{clients: t.clients, complete: true, grpc: t.grpc, ambiguous: t.ambiguous}
+	}
+	return ts
 }
 
 // withoutIstioMetrics returns s as an Envoy without Istio's metrics counts it.
 func withoutIstioMetrics(s sample) sample {
-	for i := range s {
-		ts := tallies{unknownHost: {}}
-		for host, t := range s[i].tallies {
-			ts[host] = &tally{endpoints: t.endpoints, open: t.open}
-			ts[unknownHost].denied += t.denied
+	strip := func(full tallies) tallies {
+		ts := tallies{}
+		for host, t := range full {
+			if !strings.Contains(host, fromClient) {
+				ts[host] = &tally{endpoints: t.endpoints, open: t.open}
+			}
 		}
-		s[i] = interval{tallies: ts, length: s[i].length}
+		return ts
+	}
+	for i := range s {
+		s[i] = interval{tallies: strip(s[i].tallies), earlier: strip(s[i].earlier), length: s[i].length}
 	}
 	return s
 }
@@ -60,8 +86,7 @@ func newSample(routes []routeTraffic) sample {
 	in := interval{tallies: tallies{}, length: DefaultVerifyTime}
 	for _, r := range routes {
 		host := r.service + ".shop.svc.cluster.local"
-		in.tallies.of(host).add(r.tally(), 1)
-		in.tallies.of(host).open += float64(r.open)
+		in.tallies.add(r.tallies(), 1)
 		in.last.RouteCounts = append(in.last.RouteCounts, metrics.RouteCounts{
 			RouteKey: metrics.RouteKey{Service: host},
 			Requests: r.ok + r.denied + r.failed,

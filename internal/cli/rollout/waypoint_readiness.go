@@ -197,7 +197,7 @@ func (r *waypointReadinessCheck) evaluatePods(w *waypointWorkload) waypointReadi
 	case d == nil && len(w.pods) == 0:
 		return waypointReadinessStatus{
 			message: "it has no Deployment yet",
-			hint:    "Check istiod's log and the Gateway's istio.io/rev label.",
+			hint:    "Check istiod's log, and the istio.io/rev label of the Gateway or, if it has none, of the Namespace.",
 		}
 	case d == nil:
 		// Only the pods can show why the waypoint is not ready.
