@@ -33,6 +33,8 @@ func TestUIGroupsDenialsAndShowsRules(t *testing.T) {
 	click(ctx, t, "#sources button:first-child")
 	waitUntil(ctx, t, `document.querySelectorAll("#requests tr").length == 2`)
 	waitForText(ctx, t, "#requests", "×5")
+	send("web/front", 300) // more than the proxy keeps
+	waitForText(ctx, t, "#requests", "×305")
 	checkPageLayouts(ctx, t, "grouped-requests")
 
 	openTab(ctx, t, "overview")

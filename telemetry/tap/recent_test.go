@@ -3,6 +3,7 @@ package tap_test
 import (
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strconv"
@@ -183,5 +184,29 @@ func BenchmarkRecentAdd(b *testing.B) {
 	}
 	for i := 0; b.Loop(); i++ {
 		recent.Add(records[i%len(records)])
+	}
+}
+
+// TestRecentCountsDroppedRepeats checks that a count is exact unless it says otherwise.
+func TestRecentCountsDroppedRepeats(t *testing.T) {
+	for _, paths := range []int{2, 150, 1000} {
+		random := rand.New(rand.NewPCG(1, 2))
+		recent := &tap.Recent{}
+		sent, counted := map[string]uint64{}, map[string]uint64{}
+		for range 5000 {
+			path := fmt.Sprint("/", random.IntN(1+random.IntN(paths)))
+			sent[path]++
+			recent.Add(deniedRecord(func(r *telemetry.Record) { r.Path = path }))
+		}
+		list := recent.List(tap.Filter{})
+		for _, r := range list {
+			counted[r.Path] += 1 + r.Repeats
+		}
+		for _, r := range list {
+			got, want := counted[r.Path], sent[r.Path]
+			if got > want || (got < want && !r.Undercounted) || (r.Undercounted && paths <= tap.MaxRecent) {
+				t.Fatalf("%d paths: counted %d of %d for %s, with Undercounted = %t", paths, got, want, r.Path, r.Undercounted)
+			}
+		}
 	}
 }

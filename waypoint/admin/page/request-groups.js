@@ -2,7 +2,10 @@
 // Groups requests that failed or were denied in the same way.
 /** @typedef {import('./request-row.js').Request} Request */
 
-/** Requests that share a row. `request` is the newest one. @typedef {{request: Request, count: number}} Group */
+/**
+ * Requests that share a row. `request` is the newest one. There may be more than `count` if `atLeast` is set.
+ * @typedef {{request: Request, count: number, atLeast?: boolean}} Group
+ */
 
 /** @param {Request} r */
 const reasonsOf = r => [r.reason, r.failed_open, r.retried].join();
@@ -20,7 +23,11 @@ export const repeatKey = r => JSON.stringify([
 ]);
 
 /** Gives repeats one row. @param {Request[]} requests newest first @returns {Group[]} */
-export const groupRequests = requests => [...Map.groupBy(requests, repeatKey).values()].map(all => ({request: all[0], count: all.length}));
+export const groupRequests = requests => [...Map.groupBy(requests, repeatKey).values()].map(all => ({
+  request: all[0],
+  count: all.reduce((sum, r) => sum + 1 + (r.repeats || 0), 0),
+  atLeast: all.some(r => r.undercounted),
+}));
 
 /**
  * Moves the first row of each Service and cause to the front, so that one busy

@@ -33,7 +33,7 @@ const isInUse = list => list.matches(':hover, :focus-within') && list.childEleme
   !getSelection()?.isCollapsed && list.contains(getSelection()?.anchorNode || null);
 
 /** @param {Group} group */
-const groupKey = ({request, count}) => requestKey(request) + count;
+const groupKey = ({request, count, atLeast}) => requestKey(request) + count + atLeast;
 
 /** @param {string} id @param {Group[]} rows @param {Group} [withCommand] the row whose command is open */
 function renderList(id, rows, withCommand) {
@@ -52,7 +52,7 @@ export function renderRecent(requests) {
     if (isLive() || paused || isInUse(byId('requests'))) return;
     groups = groupRequests(requests);
     renderPage();
-    setText(byId('tap'), requests.length ? `${plural(requests.length, 'request')}, newest first. Repeats share a row. Queries and header values are not kept.`
+    setText(byId('tap'), requests.length ? `${plural(groups.reduce((sum, g) => sum + g.count, 0), 'request')} listed, newest first. Repeats share a row. Queries and header values are not kept.`
       : `No denied or failed requests${filterQuery() ? ' match the filter' : ' since the waypoint started'}. Select Live to see successful ones.`);
     return;
   }
@@ -68,8 +68,11 @@ export function renderRecent(requests) {
   byId('denials-section').hidden = !denied.length;
 }
 
-/** Adds r at the top of the live list. A failure replaces the row of its previous occurrence. @param {Request} r */
-function addLiveRow(r) {
+/**
+ * Adds r at the top of the live list. A failure replaces the row of its previous occurrence.
+ * @param {Request} r @param {boolean} atLeast whether the stream has skipped requests
+ */
+function addLiveRow(r, atLeast) {
   const list = byId('requests'), key = repeatKey(r), failed = r.reason || r.failed_open || r.retried || (r.status || 0) >= 400;
   const previous = /** @type {HTMLElement[]} */ ([...list.children]).find(row => failed && row.dataset.repeat === key);
   const count = Number(previous?.dataset.count || 0) + 1;
@@ -77,7 +80,7 @@ function addLiveRow(r) {
     previous.dataset.count = String(count);
     return;
   }
-  const row = createRequestRow({request: r, count});
+  const row = createRequestRow({request: r, count, atLeast});
   Object.assign(row.dataset, {repeat: key, count});
   previous?.remove();
   list.prepend(row);
@@ -93,14 +96,18 @@ async function streamLive() {
     if (!response.ok || !response.body) throw new Error((await response.text()).trim());
     setText(status, 'Waiting for requests.');
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    for (let rest = ''; ;) {
+    for (let rest = '', skipped = false; ;) {
       const {done, value} = await reader.read();
       if (done) throw new Error('the waypoint closed the stream');
       const lines = (rest + value).split('\n');
       rest = lines.pop() || '';
       for (const text of lines) {
         const line = /** @type {Request} */ (JSON.parse(text));
-        if (line.at) addLiveRow(line);
+        if (line.missed && !skipped) {
+          skipped = true;
+          for (const count of byId('requests').querySelectorAll('.count')) count.textContent = (count.textContent || '').replace(/\+?$/, '+');
+        }
+        if (line.at) addLiveRow(line, skipped);
         if (line.missed) setText(status, `${line.missed} more requests were skipped. Use a filter to narrow the list.`);
         else if (line.at) setText(status, 'Showing requests as they complete.');
       }
