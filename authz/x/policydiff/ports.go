@@ -10,50 +10,57 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// withServicePorts returns policies with container ports translated to Service
-// ports. Policies that sidecars or ztunnel enforce refer to container ports,
-// but requests are generated with the ports that clients dial.
-func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*evaluator) []istio.Policy {
-	servicePorts := map[string][]string{}
+// servicePorts maps container ports to Service ports. Policies that sidecars or
+// ztunnel enforce refer to container ports, but requests are generated with the
+// ports that clients dial.
+type servicePorts map[string][]string
+
+func newServicePorts(ports []uint16, sides ...*evaluator) servicePorts {
+	s := servicePorts{}
 	for _, ev := range sides {
 		for _, plan := range ev.plans {
 			for _, path := range plan.Paths {
 				for i := range path.Proxies {
 					at, as := strconv.Itoa(int(path.Proxies[i].Port)), strconv.Itoa(int(plan.DestinationPort))
 					if len(ports) > 0 && path.Proxies[i].Target.Workload != nil &&
-						!slices.Contains(servicePorts[at], as) {
-						servicePorts[at] = append(servicePorts[at], as)
+						!slices.Contains(s[at], as) {
+						s[at] = append(s[at], as)
 					}
 				}
 			}
 		}
 	}
-	translate := func(values []string) (out []string) {
-		for _, v := range values {
-			if as := servicePorts[v]; as != nil {
-				out = append(out, as...)
-			} else {
-				out = append(out, v) // no Service port routes to it
-			}
+	return s
+}
+
+func (s servicePorts) translate(values []string) (out []string) {
+	for _, v := range values {
+		if as := s[v]; as != nil {
+			out = append(out, as...)
+		} else {
+			out = append(out, v) // no Service port routes to it
 		}
-		return out
 	}
+	return out
+}
+
+func (s servicePorts) translatePolicies(policies []istio.Policy) []istio.Policy {
 	out := slices.Clone(policies)
 	for i := range out {
 		p := &out[i]
-		if len(servicePorts) == 0 || len(manifest.TargetRefs(p)) > 0 {
+		if len(s) == 0 || len(manifest.TargetRefs(p)) > 0 {
 			continue
 		}
 		p.Spec = proto.CloneOf(p.Spec)
 		for _, rule := range p.Spec.GetRules() {
 			for _, to := range rule.GetTo() {
 				if o := to.GetOperation(); o != nil {
-					o.Ports, o.NotPorts = translate(o.GetPorts()), translate(o.GetNotPorts())
+					o.Ports, o.NotPorts = s.translate(o.GetPorts()), s.translate(o.GetNotPorts())
 				}
 			}
 			for _, c := range rule.GetWhen() {
 				if c.GetKey() == "destination.port" {
-					c.Values, c.NotValues = translate(c.GetValues()), translate(c.GetNotValues())
+					c.Values, c.NotValues = s.translate(c.GetValues()), s.translate(c.GetNotValues())
 				}
 			}
 		}

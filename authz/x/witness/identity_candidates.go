@@ -25,7 +25,7 @@ const maxCandidatesPerSPIFFEIDPart = 6
 // the given constraints, near misses of them, and every combination of the
 // trust domains, namespaces and service accounts that the constraints contain.
 func identityCandidates(constraints []dnf.Constraint, trustDomain string) []candidate {
-	var domains, namespaces, accounts, exact []string
+	var domains, namespaces, accounts, exact, named []string
 	add := func(list *[]string, s string) {
 		if s != "" && !strings.Contains(s, "/") && len(*list) < maxCandidatesPerSPIFFEIDPart &&
 			!slices.Contains(*list, s) {
@@ -46,6 +46,9 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 		case "namespaces", "source.namespace":
 			for _, n := range exampleStringsForPattern(c.value) {
 				add(&namespaces, n)
+				if n != "" && !strings.Contains(n, "/") {
+					named = append(named, spiffeIdentity{trustDomain, n, otherAccount}.String())
+				}
 			}
 		case "serviceAccounts", "source.serviceAccount":
 			ns, sa, ok := strings.Cut(c.value, "/")
@@ -54,6 +57,9 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 			}
 			add(&namespaces, ns)
 			add(&accounts, sa)
+			if ok {
+				named = append(named, spiffeIdentity{trustDomain, ns, sa}.String())
+			}
 		case "trustDomains", "source.trustDomain":
 			for _, d := range exampleStringsForPattern(strings.ReplaceAll(c.value, "*", "x")) {
 				add(&domains, d)
@@ -71,6 +77,7 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 			}
 		}
 	}
+	out = append(out, stringCandidates(named...)...)
 	for _, p := range exact {
 		if id, ok := parseIdentity(p); ok {
 			id.trustDomain = nonMatchingValue + ".example"
@@ -87,6 +94,22 @@ func identityCandidates(constraints []dnf.Constraint, trustDomain string) []cand
 			nonMatchingValue + ".example", nonMatchingName, otherAccount,
 		}.String())...)
 	return append(out, candidate{attributeAbsent: true}) // no identity
+}
+
+// qualifyAccounts returns t with namespace added to each service account that has none.
+func qualifyAccounts(t dnf.Constraint, namespace string) dnf.Constraint {
+	if t.Name != "serviceAccounts" && t.Name != "source.serviceAccount" {
+		return t
+	}
+	for _, list := range []*[]string{&t.Values, &t.NotValues} {
+		*list = slices.Clone(*list)
+		for i, v := range *list {
+			if !strings.Contains(v, "/") {
+				(*list)[i] = namespace + "/" + v
+			}
+		}
+	}
+	return t
 }
 
 // flattenToFieldValuePairs flattens the policy fields in constraints into pairs

@@ -259,3 +259,35 @@ func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 		}
 	}
 }
+
+func TestDiffNamesValuesInEveryFormat(t *testing.T) {
+	allow := func(operation string) string {
+		return policyYAML("p", cartTargetRef+", rules: [{to: [{operation: {"+operation+"}}]}]")
+	}
+	files := diffSides(allow("methods: [GET], paths: [/healthz]"), allow("methods: [GET, HEAD, DELETE], paths: [/healthz, /admin/*]"))
+	for _, format := range []string{"text", "markdown", "json"} {
+		runCommandCases(t, []commandCase{
+			{format, files, "diff a.yaml b.yaml -o " + format, exitDenied, "/admin/*"},
+			{format, files, "diff b.yaml a.yaml -o " + format, exitDenied, "DELETE"},
+		})
+	}
+}
+
+func TestDiffIgnoresValuesOfTheApplication(t *testing.T) {
+	edit := func(values string) map[string]string {
+		files := map[string]string{"a/dev/cart.yaml": "mesh: true\nport: 80\nconfig: {A: b}", "b/dev/cart.yaml": values}
+		for _, side := range []string{"a/", "b/"} {
+			files[side+"policy.yaml"] = policyYAML("p", cartTargetRef)
+			files[side+"cart/Chart.yaml"] = "apiVersion: v2\nname: cart\nversion: 1.0.0"
+			files[side+"cart/templates/pod.yaml"] = "kind: Pod\nmetadata:\n  labels:\n    sidecar.istio.io/inject: {{ .Values.mesh }}"
+			files[side+"cart/templates/service.yaml"] = "kind: Service\nspec:\n  ports:\n  - port: {{ .Values.port }}"
+			files[side+"cart/templates/settings.yaml"] = "kind: ConfigMap\ndata: {{ toJson .Values.config }}"
+		}
+		return files
+	}
+	runCommandCases(t, []commandCase{
+		{"setting", edit("mesh: true\nport: 80\nconfig: {A: b, C: d}"), "diff a b", exitOK, "cart.yaml"},
+		{"injection", edit("mesh: false\nport: 80\nconfig: {A: b}"), "diff a b", exitError, "cart.yaml"},
+		{"port", edit("mesh: true\nport: 81\nconfig: {A: b}"), "diff a b", exitError, "cart.yaml"},
+	})
+}
