@@ -16,6 +16,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		{"matches-nothing", Error, "a rule contradicts itself, so no request matches it"},
 		{"rules-or-trap", Warning, "an extra dash in the YAML splits one rule into two, and a request only has to match one of them"},
 		{"only-exceptions", Warning, "an ALLOW rule has only negative fields such as notPaths, so it allows everything else"},
+		{"exceptions-cancel-out", Warning, "two alternatives each match what the other excludes, so neither exception applies"},
 		{
 			"name-says-deny", Warning,
 			"a policy's name suggests that it denies, but it has no action and defaults to ALLOW",

@@ -383,12 +383,12 @@ func (l *linter) checkHeaderName(p *lintedPolicy, t dnf.Constraint) {
 	fields := map[string]string{":method": "methods", ":path": "paths", ":authority": "hosts", "host": "hosts"}
 	lower := strings.ToLower(header)
 	switch {
+	case fields[lower] == "hosts":
+		// Current releases treat it like that field.
 	case fields[lower] != "":
 		reason := map[string]string{
-			":method":    "this is a pseudo-header",
-			":path":      "this is a pseudo-header, and its value includes the query string",
-			":authority": "this is a pseudo-header, and it is matched case-sensitively",
-			"host":       "header values are matched case-sensitively, but hostnames are case-insensitive",
+			":method": "this is a pseudo-header",
+			":path":   "this is a pseudo-header, and its value includes the query string",
 		}[lower]
 		l.reportFinding(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason),
 			"use to.operation."+fields[lower])

@@ -63,7 +63,11 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 		}
 		text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind])
 		if text != "" && (l.manifests.HasKind(o.Kind, o.Namespace) || !l.mayHaveNamesake(o)) {
+			n := len(l.findings)
 			l.reportAuthn(ra, "target-missing", field, text, hint)
+			if len(l.findings) > n {
+				l.findings[n].looksMisspelled = hasSimilarName(o, existing[o.Kind])
+			}
 			return true
 		}
 	}

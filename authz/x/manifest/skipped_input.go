@@ -290,11 +290,18 @@ func (r *manifestReader) skipFile(file string, text []byte, reason string) {
 	case skipped.Broken && guessObjects(text) != nil:
 		skipped.mayDefine = guessObjects(text)
 	default:
+		if skipped.Broken && meshConfigKeyPattern().Match(text) {
+			r.set.BrokenMeshConfigs = append(r.set.BrokenMeshConfigs, file)
+		}
 		r.addOpaque(skipped, text, evidence)
 		return
 	}
 	r.addSkipped(skipped, text, evidence)
 }
+
+// meshConfigKeyPattern matches the top-level keys of a MeshConfig that policies depend on.
+var meshConfigKeyPattern = lazyregexp.New(
+	`(?m)^(\{ *|[{ \t]*")?(meshConfig|trustDomain(Aliases)?|rootNamespace|pathNormalization|extensionProviders|defaultConfig)\b`)
 
 // guessObjects returns the kinds and names of the Services, ServiceEntries,
 // Gateways and Namespaces in a manifest that could not be parsed. It searches

@@ -124,13 +124,35 @@ func TestReplayNotesMatchCSVLogFormat(t *testing.T) {
 func TestMarkdownDiffShowsConditions(t *testing.T) {
 	var all []commandCase
 	for want, rule := range map[string]string{
-		`with JWT claims {`:   `{when: [{key: "request.auth.claims[role]", values: [admin]}]}`,
-		"with x-team: ops` |": `{when: [{key: "request.headers[x-team]", values: [ops]}]}`,
-		" for 192.0.2.":       `{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}`,
+		`with JWT claims {`:     `{when: [{key: "request.auth.claims[role]", values: [admin]}]}`,
+		"with x-team: ops`<br>": `{when: [{key: "request.headers[x-team]", values: [ops]}]}`,
+		" for 192.0.2.":         `{from: [{source: {remoteIpBlocks: [192.0.2.0/24]}}]}`,
 	} {
 		files := diffInputFiles(policyYAML("none", cartTargetRef),
 			policyYAML("p", cartTargetRef+", rules: ["+rule+"]"))
 		all = append(all, commandCase{want, files, "diff a.yaml b.yaml -o markdown", exitDenied, want})
 	}
 	runCommandCases(t, all)
+}
+
+func TestLintAcceptsConditionOnHost(t *testing.T) {
+	files := filesFromManifests(policyYAML("p", cartTargetRef+`, rules: [{when: [{key: "request.headers[host]", values: ["a.example", "a.example:*"]}]}]`))
+	runCommandCases(t, []commandCase{{"host", files, "lint .", exitOK, "!header-name"}})
+}
+
+func TestLintPrintsEqualFindingsOnce(t *testing.T) {
+	const rules = ", rules: [{to: [{operation: {methods: [get]}}]}]"
+	files := filesFromManifests(policyYAML("a", cartTargetRef+rules), policyYAML("b", "targetRefs: [{kind: Service, name: web}]"+rules))
+	runCommandCases(t, []commandCase{
+		{"text", files, "lint .", exitDenied, "also at: m.yaml:10 (AuthorizationPolicy shop/b)"},
+		{"json", files, "lint . -o json", exitDenied, `"object": "AuthorizationPolicy shop/b"`},
+	})
+}
+
+func TestOnlyClusterProvesAbsence(t *testing.T) {
+	objects := []string{shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), policyYAML("p", cartTargetRef)}
+	runCommandCases(t, []commandCase{
+		{"files", filesFromManifests(objects...), "lint .", exitOK, "[target-without-waypoint]"},
+		{"cluster", nil, "lint " + fakeKubectl(t, objects...), exitDenied, "[target-without-waypoint]"},
+	})
 }

@@ -1,7 +1,9 @@
 package authzcmd
 
 import (
+	"io"
 	"maps"
+	"strings"
 	"testing"
 )
 
@@ -81,4 +83,25 @@ func TestPoliciesPatchedByOverlaysAreEvaluated(t *testing.T) {
 			"b.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),
 		}, "lint .", exitDenied, "b.yaml:5: error"},
 	})
+}
+
+func runForStderr(args ...string) string {
+	var out strings.Builder
+	c := Command()
+	c.SetArgs(args)
+	c.SetOut(io.Discard)
+	c.SetErr(&out)
+	_ = c.Execute() // it prints the error
+	return out.String()
+}
+
+func TestBrokenMeshConfigIsNamed(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "policy.yaml", policyYAML("d", cartTargetRef+denyAllSpec))
+	writeFile(t, "mesh.yaml", "trustDomain: corp\npathNormalization: {normalization: [\n")
+	for _, command := range []string{"check", "lint"} {
+		if out := runForStderr(command, "."); !strings.Contains(out, `"mesh.yaml" looks like a MeshConfig`) {
+			t.Errorf("%s does not name the file:\n%s", command, out)
+		}
+	}
 }

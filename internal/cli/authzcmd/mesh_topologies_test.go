@@ -241,11 +241,11 @@ func TestLintFindingsAreAccurate(t *testing.T) {
 		{
 			"tokens for no pod",
 			filesFromManifests(whole, requestAuthnYAML("selector: {matchLabels: {app: carts}}")), lint,
-			exitDenied, "[selects-nothing]",
+			exitOK, "[selects-nothing]",
 		},
 		{
 			"tokens without a waypoint", filesFromManifests(shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""),
-				gatewayYAML("waypoint", "istio-waypoint", ""), requestAuthnYAML(cartTargetRef)), lint, exitDenied,
+				gatewayYAML("waypoint", "istio-waypoint", ""), requestAuthnYAML(cartTargetRef)), lint, exitOK,
 			"[target-without-waypoint]",
 		},
 		{

@@ -184,6 +184,8 @@ func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRe
 			cc.t.Fatal(err)
 		}
 		allowed = chain.Decide(r).Allowed
+	case strings.Contains(err.Error(), "istio.io/dry-run requires action"):
+		return false // istiod's webhook rejects this policy too
 	case !strings.Contains(err.Error(), "is for "+cc.generatedRequest.TargetResource):
 		// policyfile deliberately returns an error if no policy applies to the
 		// program.

@@ -5,6 +5,7 @@ package kustomize
 import (
 	"cmp"
 	"fmt"
+	"log"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -83,7 +84,10 @@ func discardWarnings() (restore func()) {
 	}
 	stderr := os.Stderr
 	os.Stderr = null
+	logged := log.Writer() // for others, such as that about unused vars
+	log.SetOutput(null)
 	return func() {
+		log.SetOutput(logged)
 		os.Stderr = stderr
 		_ = null.Close()
 	}

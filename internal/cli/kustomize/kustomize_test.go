@@ -1,6 +1,7 @@
 package kustomize
 
 import (
+	"log"
 	"os"
 	"path/filepath"
 	"strings"
@@ -77,5 +78,19 @@ func TestBuildRejectsRemoteReferences(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), address+", which is not available locally") {
 			t.Errorf(`Build() of %q: error = %v, want "not available locally"`, text, err)
 		}
+	}
+}
+
+func TestBuildLogsNothing(t *testing.T) {
+	dir := writeTempFiles(t, map[string]string{
+		"policy.yaml": policyYAML,
+		"kustomization.yaml": "resources: [policy.yaml]\n" +
+			"vars: [{name: UNUSED, objref: {apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, name: read}}]",
+	})
+	var logged strings.Builder
+	defer log.SetOutput(log.Writer())
+	log.SetOutput(&logged)
+	if _, err := Build(dir); err != nil || logged.Len() > 0 {
+		t.Errorf("Build returned %v and logged %q, want neither", err, &logged)
 	}
 }
