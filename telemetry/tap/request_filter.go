@@ -16,8 +16,9 @@ import (
 // matches every request.
 type Filter struct {
 	// Service is a substring of the host name of the called Service or of its
-	// backend. Client is a substring of the client's identity or address, or
-	// its service account as NAMESPACE/ACCOUNT.
+	// backend, or a name such as NAMESPACE/NAME, Service/NAMESPACE/NAME or HOST:PORT.
+	// Client is a substring of the client's identity or address, or its service
+	// account as NAMESPACE/ACCOUNT.
 	Service, Client string
 	// Path is a prefix of the original or the rewritten path.
 	Path string
@@ -31,8 +32,18 @@ type Filter struct {
 
 // Check returns an error unless f.Status is empty, a status code such as "503",
 // a status class such as "5xx", "denied" or "failed". It also returns an error
-// if f.Cause is not the name of a cause.
+// if f.Cause is not the name of a cause, or if f.Service or f.Client names something
+// that a request does not show.
 func (f Filter) Check() error {
+	d, ok := istioname.ParseDestination(f.Service)
+	if prefix, name, found := strings.Cut(f.Service, "/"); found && (!ok || d.Kind != "Service") &&
+		(prefix == "" || name == "" || strings.Contains(name, "/") || prefix != strings.ToLower(prefix)) {
+		return fmt.Errorf("invalid service %q: must be NAMESPACE/NAME, Service/NAMESPACE/NAME or a part of a host name", f.Service)
+	}
+	if account, object := istioname.ParseClient(f.Client); object.Kind == "Workload" && account.Name == "" &&
+		!strings.Contains(f.Client, "/sa") && !strings.Contains(f.Client, "/ns") {
+		return fmt.Errorf("invalid client %q: a request does not show its workload; name the service account as NAMESPACE/ACCOUNT", f.Client)
+	}
 	if names := CauseNames(); f.Cause != "" && !slices.Contains(names, f.Cause) {
 		return fmt.Errorf("invalid cause %q: must be one of %s", f.Cause, strings.Join(names, ", "))
 	}
@@ -70,7 +81,7 @@ func CauseNames() []string {
 func (f Filter) Match(r *telemetry.Record) bool {
 	failed := r.Failure != nil || r.Tolerated != nil || r.Flags != 0 || r.ResponseCode >= 400 ||
 		(r.Protocol != "" && r.ResponseCode == 0)
-	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
+	return f.matchService(r.DownstreamLocal.Port(), r.CalledService(), r.BackendService()) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
 		(f.matchIdentity(r.PeerPrincipal) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) &&
 		f.matchStatus(r.ResponseCode, r.Denied(), failed) &&
@@ -80,7 +91,7 @@ func (f Filter) Match(r *telemetry.Record) bool {
 // matchEntry is like Match, for a request that a [Recent] has kept.
 func (f Filter) matchEntry(e *entry) bool {
 	r := &e.request
-	return (containsFold(r.Service, f.Service) || containsFold(r.Backend, f.Service)) &&
+	return f.matchService(r.Port, r.Service, r.Backend) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.RewrittenPath, f.Path)) &&
 		(f.matchIdentity(r.Client) || containsFold(r.ClientIP, f.Client)) &&
 		f.matchStatus(r.Status, r.Verdict == "denied", true) &&
@@ -91,12 +102,35 @@ func containsFold(s, part string) bool {
 	return part == "" || strings.Contains(strings.ToLower(s), strings.ToLower(part))
 }
 
+func (f Filter) matchService(port uint16, hosts ...string) bool {
+	return slices.ContainsFunc(hosts, func(host string) bool {
+		if containsFold(host, f.Service) {
+			return true
+		}
+		want, _ := istioname.ParseDestination(f.Service)
+		if want.Port != 0 && want.Port != port {
+			return false
+		}
+		if want.Host != "" {
+			return containsFold(host, want.Host)
+		}
+		if want.Kind != "Service" { // a namespace may be named "gateway"
+			want.Namespace, _, _ = strings.Cut(f.Service, "/")
+		}
+		got, _ := istioname.ParseDestination(host)
+		return got.Name != "" && got.Name == want.Name && (want.Namespace == "" || got.Namespace == want.Namespace)
+	})
+}
+
 func (f Filter) matchIdentity(identity string) bool {
 	if containsFold(identity, f.Client) {
 		return true
 	}
-	namespace, account, ok := strings.Cut(f.Client, "/")
-	return ok && strings.HasSuffix(identity, istioname.Principal{Namespace: namespace, ServiceAccount: account}.Path())
+	account, object := istioname.ParseClient(f.Client)
+	p, _ := istioname.ParsePrincipal(identity)
+	return (account.Name != "" && p.Namespace == account.Namespace && p.ServiceAccount == account.Name) ||
+		(object.Kind == "Namespace" && p.Namespace == object.Name) ||
+		(object.Kind == "ServiceAccount" && p.ServiceAccount == object.Name)
 }
 
 func (f Filter) matchCause(failure, tolerated *failures.Failure) bool {

@@ -19,3 +19,27 @@ func TestFilterValidationRejectsMalformedStatusCode(t *testing.T) {
 		}
 	}
 }
+
+func TestFilterAcceptsNamesOfOtherCommands(t *testing.T) {
+	r := newTelemetryRecord(markRecordDenied)
+	recent := &tap.Recent{}
+	recent.Add(r)
+	for f, want := range map[tap.Filter]bool{
+		{Service: "shop/cart"}: true, {Service: "Service/shop/cart"}: true, {Service: "svc/cart"}: true,
+		{Service: "cart.shop:80"}: true, {Service: "cart.shop.svc.cluster.local:80"}: true, {Service: "art"}: true,
+		{Service: "shop/art"}: false, {Service: "web/cart"}: false, {Service: "cart.shop:81"}: false,
+		{Service: "gateway/cart"}: false,
+		{Client: "web/front"}:     true, {Client: "ns/web"}: true, {Client: "namespace/web"}: true,
+		{Client: "sa/web/front"}: true, {Client: "system:serviceaccount:web:front"}: true,
+		{Client: "shop/front"}: false,
+	} {
+		if live, kept := f.Match(r), len(recent.List(f)) > 0; live != want || kept != want || f.Check() != nil {
+			t.Errorf("%+v: live = %t, kept = %t, error %v; want %t", f, live, kept, f.Check(), want)
+		}
+	}
+	for _, f := range []tap.Filter{{Service: "Gateway/shop/waypoint"}, {Service: "shop/"}, {Client: "Deployment/web/front"}} {
+		if f.Check() == nil {
+			t.Errorf("%+v can never match, but is valid", f)
+		}
+	}
+}

@@ -1,80 +1,103 @@
 package manifest
 
 import (
+	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
-	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-var shorthandPattern = lazyregexp.New(`^([a-z0-9-]+)/([a-z0-9.-]+)$`)
-
-// ExpandClient returns the identity of a client that is written as
-// NAMESPACE/ACCOUNT. It returns any other client unchanged. The trust domain is
-// the first of trustDomains, or else the mesh's.
-func (s *Set) ExpandClient(client string, trustDomains []string) string {
-	m := shorthandPattern().FindStringSubmatch(client)
-	if m == nil {
-		return client
-	}
-	domain := slices.Concat(trustDomains, s.TrustDomains())[0]
-	return istioname.Principal{TrustDomain: domain, Namespace: m[1], ServiceAccount: m[2]}.String()
+// A Client is the result of [Set.ResolveClient].
+type Client struct {
+	Identity string
+	Workload string // if the user named one
+	// Warning is set if the user may have meant something else.
+	Warning string
 }
 
-// workloadKinds lists kubectl's names for the kinds that have pods.
-var workloadKinds = []string{
-	"deploy", "deployment", "deployments", "sts", "statefulset", "statefulsets", "ds", "daemonset", "daemonsets",
-	"po", "pod", "pods", "job", "jobs", "cj", "cronjob", "cronjobs", "workload",
+// ResolveClient returns the client with the given name, in a form of
+// [istioname.ParseClient]. Any other name is an identity. The trust domain is the
+// first of trustDomains, or else the mesh's. It looks for a workload without a
+// namespace in each of namespaces, and then in all.
+func (s *Set) ResolveClient(name string, trustDomains []string, namespaces ...string) (c Client, err error) {
+	account, object := istioname.ParseClient(name)
+	mayBeAccount := account.Name != ""
+	if object.Kind != "" && (!mayBeAccount || !s.knowsNamespace(account.Namespace)) {
+		var w *istio.Workload
+		switch {
+		case object.Kind == "Workload":
+			w, err = s.findWorkload(object.Namespace, object.Name, mayBeAccount, append(namespaces, ""))
+		case object.Kind == "Namespace" && (!mayBeAccount || s.knowsNamespace(object.Name)):
+			err = fmt.Errorf("a namespace is not one client; name a service account in it, such as %s/default", object.Name)
+		case object.Kind == "ServiceAccount" && (!mayBeAccount || s.namesClient(func(_, a string) bool { return a == object.Name })):
+			err = fmt.Errorf("the service account has no namespace; write NAMESPACE/%s", object.Name)
+		}
+		if w != nil {
+			c.Workload = w.Name
+			account = istioname.Client{Namespace: w.Namespace, Name: w.ServiceAccount}
+		} else if account.Namespace != "jobs" { // a common name for a namespace
+			c.Warning = fmt.Sprintf("%s is read as the service account %s in the namespace %s, because the input has no %s %s",
+				name, account.Name, account.Namespace, object.Kind, object.Name)
+		}
+	}
+	c.Identity = name
+	if account.Namespace != "" {
+		c.Identity = istioname.Principal{
+			TrustDomain:    slices.Concat(trustDomains, s.TrustDomains())[0],
+			Namespace:      account.Namespace,
+			ServiceAccount: account.Name,
+		}.String()
+	}
+	return c, err
 }
 
-// parseWorkloadName parses KIND/NAME or KIND/NAMESPACE/NAME.
-func parseWorkloadName(client string) (namespace, name string, ok bool) {
-	parts := strings.Split(client, "/")
-	kind, _, _ := strings.Cut(strings.ToLower(parts[0]), ".") // as in deployment.apps
-	if !slices.Contains(workloadKinds, kind) {
-		return "", "", false
+// knowsNamespace reports whether the input has the namespace, or a policy names it.
+func (s *Set) knowsNamespace(name string) bool {
+	return s.HasNamespace(name) || s.namesClient(func(pattern, _ string) bool {
+		matches, _ := path.Match(pattern, name) // an invalid pattern matches nothing
+		// A pattern such as "*s" is no sign of a namespace "ns".
+		return matches && (pattern == name || len(pattern) > 2)
+	})
+}
+
+// namesClient reports whether match is true for a client that some policy names.
+func (s *Set) namesClient(match func(namespace, account string) bool) bool {
+	for _, rule := range dnf.ExpandRules(s.IstioPolicies()) {
+		for _, c := range rule.Constraints {
+			if c.Attribute.Kind == dnf.Source && slices.ContainsFunc(slices.Concat(c.Values, c.NotValues), func(v string) bool {
+				p, _ := istioname.ParsePrincipal(v)
+				first, _, _ := strings.Cut(v, "/")
+				return match(cmp.Or(p.Namespace, first), path.Base(v))
+			}) {
+				return true
+			}
+		}
 	}
-	switch len(parts) {
-	case 2:
-		return "", parts[1], true
-	case 3:
-		return parts[1], parts[2], true
-	}
-	return "", "", false
+	return false
 }
 
 // ClientNamespace returns the namespace in the name of a client, or "" if it has
 // none.
 func ClientNamespace(client string) string {
-	if namespace, _, ok := parseWorkloadName(client); ok {
-		return namespace
-	}
-	if m := shorthandPattern().FindStringSubmatch(client); m != nil {
-		return m[1]
-	}
 	if id, ok := istioname.ParsePrincipal(client); ok {
 		return id.Namespace
 	}
-	return ""
+	account, object := istioname.ParseClient(client)
+	if object.Kind == "Workload" {
+		return object.Namespace
+	}
+	return account.Namespace
 }
 
-// FindClient returns the workload that client names as KIND/NAME or
-// KIND/NAMESPACE/NAME. Without a namespace, it looks in each of namespaces, in
-// which "" stands for all. It returns nil if client has another form, or if it
-// may be NAMESPACE/ACCOUNT for a namespace that is named like a kind.
-func (s *Set) FindClient(client string, namespaces ...string) (*istio.Workload, error) {
-	namespace, name, ok := parseWorkloadName(client)
-	if !ok {
-		return nil, nil
-	}
-	prefix, _, _ := strings.Cut(client, "/")
-	mayBeAccount := shorthandPattern().MatchString(client)
-	if mayBeAccount && s.HasNamespace(prefix) {
-		return nil, nil
-	}
+// findWorkload returns the named workload. Without a namespace, it looks in each of
+// namespaces, in which "" stands for all. If mayBeAccount is true, it is no error that
+// files lack the workload.
+func (s *Set) findWorkload(namespace, name string, mayBeAccount bool, namespaces []string) (*istio.Workload, error) {
 	if namespace != "" {
 		namespaces = []string{namespace}
 	}

@@ -178,6 +178,7 @@ type Proxy struct {
 func (p *Proxy) ToRequestAsReceived(q query.Query) query.Query {
 	q.IsTCPConnection = p.Target.TCP || p.Enforcer == istio.ByZtunnel
 	q.Port = p.Port
+	q.AtGateway = p.Enforcer == istio.ByGateway
 	if p.Enforcer != istio.ByWaypoint {
 		q.DestinationIP = netip.Addr{} // the pod's address, which is unknown
 	}

@@ -49,10 +49,12 @@ type Query struct {
 	// DestinationIP is the Service address that the client dials.
 	DestinationIP netip.Addr
 	// SourceIP is the address of the direct peer. RemoteIP is the client's
-	// address according to trusted forwarding headers, and defaults to
-	// SourceIP.
+	// address according to trusted forwarding headers. It defaults to
+	// [Query.ForwardedFor], and then to SourceIP.
 	SourceIP, RemoteIP netip.Addr
-	ServerName         string // SNI from the TLS ClientHello
+	// AtGateway is true at a gateway, which by default trusts no forwarding header.
+	AtGateway  bool
+	ServerName string // SNI from the TLS ClientHello
 	// Metadata is the dynamic metadata that other filters write, keyed by
 	// filter name.
 	Metadata map[string]map[string]any
@@ -80,6 +82,33 @@ func (q *Query) Identity() string {
 	return istioname.Scheme + q.ClientIdentity
 }
 
+// ForwardedFor returns the remote address that a waypoint or a sidecar takes from
+// x-forwarded-for: the last entry, if that is a plain IP address.
+func (q *Query) ForwardedFor() netip.Addr {
+	last := ""
+	for _, h := range q.Headers {
+		if strings.EqualFold(h.Name, "x-forwarded-for") {
+			last = h.Value[strings.LastIndexByte(h.Value, ',')+1:]
+		}
+	}
+	a, err := netip.ParseAddr(strings.Trim(last, " \t"))
+	if err != nil || a.Zone() != "" || q.IsTCPConnection || q.Method == "CONNECT" {
+		return netip.Addr{}
+	}
+	return a
+}
+
+// UsePortOf sets q.Port to the port of a target such as cart.shop:80, if it has one.
+// It returns an error if q has another port.
+func (q *Query) UsePortOf(target string) error {
+	d, _ := istioname.ParseDestination(target)
+	if d.Port != 0 && q.Port != 0 && d.Port != q.Port {
+		return fmt.Errorf("the target %s conflicts with port %d; remove one of the ports", target, q.Port)
+	}
+	q.Port = max(q.Port, d.Port)
+	return nil
+}
+
 // ToAuthzRequest converts q to the request that a waypoint would see. It
 // normalizes the path with the given options. The result shares memory with q.
 func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
@@ -89,6 +118,9 @@ func (q *Query) ToAuthzRequest(paths pathnorm.Options) (*authz.Request, error) {
 		DirectRemoteIP: q.SourceIP,
 		RemoteIP:       q.RemoteIP,
 		ServerName:     strings.ToLower(q.ServerName),
+	}
+	if !r.RemoteIP.IsValid() && !q.AtGateway {
+		r.RemoteIP = q.ForwardedFor()
 	}
 	if r.RemoteIP.IsValid() {
 		r.AlsoRemoteIP = q.SourceIP

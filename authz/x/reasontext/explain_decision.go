@@ -45,9 +45,14 @@ func (e explainer) explain(w authz.Why) string {
 		return fmt.Sprintf("no %s policy matched (%s)", action, formatRuleCount(w.Policies))
 	case neverMatches(p.Reasons) && !p.Source.IsZero() && p.Action == authz.Allow:
 		// This is the rule that istiod generates for an ALLOW policy without
-		// rules.
-		return fmt.Sprintf("no ALLOW policy matched: %s/%s has no rules, so it allows nothing",
-			p.Source.Namespace, p.Source.Name)
+		// rules. It is usually correct, and the policy that should allow is missing.
+		others := "applies"
+		if w.Policies > 1 {
+			others = "matches"
+		}
+		return fmt.Sprintf(`no ALLOW policy matched: %s/%s denies by default, and no other ALLOW policy %s; `+
+			`if one should, check the policies with "waypoint authz lint"`,
+			p.Source.Namespace, p.Source.Name, others)
 	case neverMatches(p.Reasons):
 		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
 	case IsUnrelated(p):

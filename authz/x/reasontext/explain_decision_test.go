@@ -85,7 +85,7 @@ func TestExplainDeniedRequests(t *testing.T) {
 		{"nothing can match", authz.Allow, nil, 100, `no ALLOW policy matched: no policy has a rule that can match`},
 		{"a policy without rules", authz.Allow,
 			[]authz.Policy{newPolicy("allow-nothing", 0, &authz.Not{Clause: authz.Always{}})}, 100,
-			`no ALLOW policy matched: shop/allow-nothing has no rules, so it allows nothing`},
+			`no ALLOW policy matched: shop/allow-nothing denies by default, and no other ALLOW policy applies; if one should, check the policies with "waypoint authz lint"`},
 		{"a long list", authz.Allow, []authz.Policy{newPolicy("m", 0, authz.Or(many))}, 100,
 			`no ALLOW policy matched: closest rule is shop/m rules[0]: method is "POST", expected "M0" or "M1" or "M2" or 47 more`},
 		{"a secret", authz.Allow, []authz.Policy{

@@ -140,4 +140,7 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 				r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))
 		}
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	clear(d.requestsByKey) // a repeat gets a report of its own
 }

@@ -70,12 +70,15 @@ func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 		return err
 	}
 	for i := range results {
-		if r := &results[i]; r.Outcome == OutcomeMismatch || r.Outcome == OutcomeFailed {
+		if r := &results[i]; r.Outcome == OutcomeMismatch || r.Outcome == OutcomeFailed || r.Varied {
 			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service,
 				r.Description, decisionName(r.ExpectAllowed), r.ExpectedDecisionReason, r.Explanation, r.ID)
 		}
 	}
 	writeOmittedRequests(w, collectUntestedRequests(p, results))
+	if slices.ContainsFunc(results, func(r Result) bool { return r.Varied }) {
+		fmt.Fprintln(w, "\nThe results varied. The waypoint may still have been receiving its configuration, so run the test again.")
+	}
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
 		len(results), Count(results, OutcomeAsExpected),
 		Count(results, OutcomeMismatch),
@@ -119,11 +122,27 @@ func writeOmittedRequests(w io.Writer, p *TestRequestPlan) {
 	if len(p.OmittedRequests) > 0 {
 		fmt.Fprintln(w, "\nNot sent:")
 	}
+	var reasons []string
+	services := map[string][]string{}
+	counts := map[string]int{}
 	for _, l := range p.OmittedRequests {
-		if l.Count == 0 {
-			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Reason)
+		if services[l.Reason] == nil {
+			reasons = append(reasons, l.Reason)
+		}
+		services[l.Reason] = append(services[l.Reason], l.Service)
+		counts[l.Reason] += l.Count
+	}
+	for _, reason := range reasons {
+		const maxNames = 3
+		all := services[reason]
+		names := strings.Join(all[:min(len(all), maxNames)], ", ")
+		if len(all) > maxNames {
+			names += fmt.Sprintf(" and %d more (see -o json)", len(all)-maxNames)
+		}
+		if counts[reason] == 0 {
+			fmt.Fprintf(w, "  %s: %s\n", names, reason)
 		} else {
-			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.Count, l.Reason)
+			fmt.Fprintf(w, "  %s: %d requests, because %s\n", names, counts[reason], reason)
 		}
 	}
 }
@@ -152,6 +171,7 @@ type (
 		Failure *junitMessage `xml:"failure,omitempty"`
 		Error   *junitMessage `xml:"error,omitempty"`
 		Skipped *junitMessage `xml:"skipped,omitempty"`
+		Output  string        `xml:"system-out,omitempty"`
 	}
 	junitMessage struct {
 		Message string `xml:"message,attr"`
@@ -184,6 +204,10 @@ func WriteJUnit(w io.Writer, p *TestRequestPlan, results []Result) error {
 			c.Error = msg
 		case OutcomeNotTried:
 			c.Skipped = msg
+		default:
+			if r.Varied {
+				c.Output = r.Explanation
+			}
 		}
 		s.Cases = append(s.Cases, c)
 	}
