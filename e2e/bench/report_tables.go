@@ -113,11 +113,22 @@ func (r *Report) resultTables() []resultTable {
 		},
 		{
 			"Configuration", "",
-			func(s *Sample) bool { return s.TimeToReadySeconds > 0 },
+			func(s *Sample) bool { return s.TimeToReadySeconds > 0 && s.AllPoliciesMillis == 0 },
 			[]resultColumn{
 				r.valueColumn("Startup (s)", printedStartup),
 				values("Endpoint change (ms)", millisToApplyEndpointUpdate, 1),
 				values("New service (ms)", millisToApplyNewService, 0), memory, anonymous,
+			},
+		},
+		{
+			"Policy updates", "An update is timed from its push to the first request that it denies.",
+			func(s *Sample) bool { return s.AllPoliciesMillis > 0 },
+			[]resultColumn{
+				r.valueColumn("Startup (s)", printedStartup),
+				values("Policy of one Service (ms)", func(s *Sample) float64 { return s.OnePolicyMillis }, 0),
+				values("Policy of all Services (ms)", func(s *Sample) float64 { return s.AllPoliciesMillis }, 0),
+				r.valueColumn("Peak working set (MB)", printedWorkingSet),
+				r.valueColumn("Peak anonymous memory (MB)", printedAnonymous),
 			},
 		},
 	}

@@ -76,7 +76,14 @@ func meshScenarios() []Scenario {
 			customMeasureFunc: func(
 				ctx context.Context, l *Lab, kind proxyproc.ProxyKind, s Scenario,
 			) (*Sample, error) {
-				return l.measureMesh(ctx, kind, s, services, disturbed)
+				if disturbed {
+					longer := *l
+					longer.LongDuration = max(l.LongDuration, time.Duration(l.TailRequests)*time.Second/meshRate)
+					l = &longer
+				}
+				return l.measureMesh(ctx, kind, s, services, func(m *meshRun, ctx context.Context) error {
+					return m.run(ctx, disturbed)
+				})
 			},
 		}
 	}
