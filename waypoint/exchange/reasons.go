@@ -469,6 +469,9 @@ func (e *exchange) replyWithFailure(f *failure) {
 		r = e.timeoutReply(f.endReason)
 	case f.responseCodeDetails == "{}":
 		r = f.resetReply(f.transportReason, e.fwd.attemptIndex > 0)
+		if e.fwd.retry.sentInterim {
+			r.Details = f.lateResetDetails()
+		}
 	default:
 		r = f.localReply()
 	}
@@ -500,6 +503,7 @@ func (e *exchange) abortResponse(err error) {
 		e.responseFilters.isLocalError(err):
 		e.recordBodyFilterError(err)
 	default:
+		e.fwd.reportCutResponse(reason)
 		t := e.ensureOptional()
 		t.cause = failures.CutOff
 		if reason.hasFlag(reasonIsTimeout) {
