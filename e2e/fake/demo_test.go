@@ -207,7 +207,7 @@ func sendToDemo(t *testing.T, d *demorun.Demo, r *fixtureRequest, account string
 		"grpc": response.Header.Get("Grpc-Status") + response.Trailer.Get("Grpc-Status"),
 	}
 	for name, values := range response.Header {
-		got["header "+strings.ToLower(name)] = strings.Join(values, ",")
+		got["header "+strings.ToLower(name)] = strings.Join(values, "\n")
 	}
 	return got
 }

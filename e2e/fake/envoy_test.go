@@ -79,6 +79,9 @@ func selectedFixtures(t *testing.T) (names []string) {
 			continue // TestFixtures reports parse errors
 		}
 		names = append(names, name)
+		if dependsOnDefaultRoute(f) {
+			names = append(names, name+releasedRouteSuffix)
+		}
 	}
 	which, err := regexp.Compile(os.Getenv(fixtureFilterEnvVar))
 	testutil.NoError(t, err)

@@ -76,7 +76,8 @@ import (
 //	body="TEXT"    the response body; body~"TEXT" matches a substring
 //	length=N       the length of the response body in bytes
 //	name:value     a response header; the application sets X-Path, X-Host and
-//	               others, and Saw-NAME for each request header it received
+//	               others, and Saw-NAME for each request header it received;
+//	               "a\nb" is two header lines, and a,b is one
 //	cut            the response was truncated
 //	grpc=7         the grpc-status
 //	details=       the response code details in the access log

@@ -161,7 +161,7 @@ func (fr *fixtureRunner) doHTTP(r *fixtureRequest, from *Pod, addr string) (*req
 	o.values["length"] = strconv.Itoa(len(b))
 	o.values["pod"] = resp.Header.Get("X-Pod")
 	for k := range resp.Header {
-		o.values["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), ",")
+		o.values["header "+strings.ToLower(k)] = strings.Join(resp.Header.Values(k), "\n")
 	}
 	o.values["grpc"] = resp.Header.Get("Grpc-Status") + resp.Trailer.Get("Grpc-Status")
 	return o, nil

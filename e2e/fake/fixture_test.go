@@ -43,5 +43,11 @@ func TestFixtures(t *testing.T) {
 				RunFixture(t, path)
 			}
 		})
+		if dependsOnDefaultRoute(path) && os.Getenv(releaseEnvVar) == "" {
+			t.Run(strings.TrimSuffix(filepath.Base(path), ".txt")+releasedRouteSuffix, func(t *testing.T) {
+				t.Parallel()
+				runFixture(t, withReleasedRoute(testutil.Must(readFixture(path))))
+			})
+		}
 	}
 }

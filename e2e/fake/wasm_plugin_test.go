@@ -93,7 +93,7 @@ spec:
   pluginConfig: {greeting: hello}
 `})
 	m.RunFixtureLine(t, `GET echo:80/ x-do:greet => 200 saw-x-greeting:"{\"greeting\":\"hello\"}"`)
-	m.RunFixtureLine(t, `GET echo:80/ x-do:deny => 403 x-by:plugin,twice`)
+	m.RunFixtureLine(t, `GET echo:80/ x-do:deny => 403 x-by:"plugin\ntwice"`)
 	m.RunFixtureLine(t, `GET echo-v1:80/ x-do:deny => 200`)
 
 	var plugin string

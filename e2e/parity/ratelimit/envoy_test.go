@@ -205,7 +205,7 @@ func sendRequest(client *http.Client, host, request, id string) (map[string]stri
 	body, err := io.ReadAll(resp.Body)
 	out := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body)}
 	for _, name := range comparedHeaders {
-		out[strings.ToLower(name)] = strings.Join(resp.Header.Values(name), ",")
+		out[strings.ToLower(name)] = strings.Join(resp.Header.Values(name), "|")
 	}
 	return out, err
 }

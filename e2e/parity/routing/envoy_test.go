@@ -98,7 +98,7 @@ func serveEcho(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		text := r.URL.RequestURI()
 		for _, name := range comparedHeaders {
 			if v, ok := r.Header[name]; ok {
-				text += "\n" + name + ": " + strings.Join(v, ",")
+				text += "\n" + name + ": " + strings.Join(v, "|")
 			}
 		}
 		text += fmt.Sprintf("\nown id: %v", r.Header.Get("X-Request-Id") != "mine")

@@ -198,17 +198,17 @@ func observedHeadersAndSpans(
 	defer all.mu.Unlock()
 	out := map[string]string{"to the backend, times": fmt.Sprint(all.requestCounts[name])}
 	for h, v := range all.backendHeadersByCase[name] {
-		out["to the backend "+strings.ToLower(h)] = strings.Join(v, ", ")
+		out["to the backend "+strings.ToLower(h)] = strings.Join(v, "|")
 	}
 	for h, v := range all.backendHeadersByCase[name+mirroredRequestSuffix] {
-		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, ", ")
+		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, "|")
 	}
 	for h, v := range all.extAuthzHeaders[name] {
-		out["to the authorizer "+strings.ToLower(h)] = strings.Join(v, ", ")
+		out["to the authorizer "+strings.ToLower(h)] = strings.Join(v, "|")
 	}
 	for h, v := range response {
 		if h != "Date" && h != "X-Envoy-Upstream-Service-Time" {
-			out["to the client "+strings.ToLower(h)] = strings.Join(v, ", ")
+			out["to the client "+strings.ToLower(h)] = strings.Join(v, "|")
 		}
 	}
 	spans := all.spans[name]
