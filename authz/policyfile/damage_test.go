@@ -16,6 +16,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -285,7 +286,10 @@ func TestLoadRejectsDamage(t *testing.T) {
 	}
 	whole := head + "  action: DENY\n  rules: [{to: [{operation: {paths: [/admin]}}]}]"
 	for n := 1; n < len(whole); n++ {
-		damaged = append(damaged, whole[:n])
+		// A cut between these lines leaves a valid allow-nothing policy.
+		if log, _ := loadBesideAllow(whole[:n]); whole[n-1] != '\n' || !strings.Contains(log, "field=spec") {
+			damaged = append(damaged, whole[:n])
+		}
 	}
 	for _, text := range damaged {
 		if _, err := loadBesideAllow(text); err == nil || !strings.Contains(err.Error(), "b.yaml") {
@@ -305,6 +309,7 @@ func TestLoadReportsFilesWithoutObjects(t *testing.T) {
 		"apiVersion: v2\nname: chart\n": true,
 		"apiVersion: kind.x-k8s.io/v1alpha4\nkind: Cluster\nnodes: []\n":         true,
 		"apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nspec: {}\n": true,
+		"apiVersion: kustomize.config.k8s.io/v1beta1\nkind: Kustomization\n":     true,
 		serviceYAML: false,
 	} {
 		log, err := loadBesideAllow(text)
@@ -359,4 +364,25 @@ func TestDamagedConfigMapKeepsDeny(t *testing.T) {
 			t.Errorf("without the key, Err() = %v and /admin allowed = %v, want the policy removed", w.Err(), allowsAdmin(w))
 		}
 	})
+}
+
+func TestAllowNothingLoadsInEverySpelling(t *testing.T) {
+	const head = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: none, namespace: shop}\n"
+	for _, text := range []string{
+		head,
+		head + "spec:\n",
+		head + "spec:\r\n  # no rules\r\n",
+		head + "spec: null\n",
+		head + "spec: {}",
+		head + "spec:\n  action:\n",
+		head + "---\n" + strings.TrimSpace(serviceYAML),
+		`{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "a", "namespace": "shop"}}`,
+	} {
+		chain, err := policyfile.Options{For: "Service/shop/cart"}.Parse(text)
+		if err != nil {
+			t.Errorf("Parse(%q): %v", text, err)
+		} else if chain.Decide(&authz.Request{HTTP: true, Method: "GET", Path: "/"}).Allowed {
+			t.Errorf("Parse(%q) allows a request, want it denied", text)
+		}
+	}
 }
