@@ -2,6 +2,7 @@ package httpauthz
 
 import (
 	"cmp"
+	"net/http"
 	"net/url"
 	"path"
 	"strings"
@@ -16,8 +17,13 @@ import (
 // there is a router, so it always assumes one.
 //
 // addRouterPaths returns false if the path is too long to check.
-func (f *ambiguousPathForms) addRouterPaths(normalizedPath string, u *url.URL) bool {
+func (f *ambiguousPathForms) addRouterPaths(normalizedPath string, r *http.Request, u *url.URL) bool {
 	received := receivedPath(u)
+	// "~" is the one unreserved character that ordinary clients escape, because
+	// RFC 1738 required it.
+	if strings.Contains(received, "%7") && !matchedEscapedTilde(r) {
+		received = tildeDecoder.Replace(received)
+	}
 	if received == normalizedPath && !strings.Contains(received, "%") {
 		return true
 	}
@@ -43,13 +49,23 @@ var (
 	segmentProtector   = strings.NewReplacer("/", "/x", `\`, "%5C")
 )
 
-// receivedPath returns the path of u as the client spelled it, except for "~".
-// That is the one unreserved character that ordinary clients escape, because
-// RFC 1738 required it.
+// matchedEscapedTilde reports whether a router has matched "%7E" with a wildcard
+// without decoding it, and so may have passed over a route with "~".
+func matchedEscapedTilde(r *http.Request) bool {
+	words := strings.FieldsFunc(r.Pattern, func(c rune) bool { return strings.ContainsRune("/{}:", c) })
+	for _, name := range append(words, "*") {
+		if value := r.PathValue(name); tildeDecoder.Replace(value) != value {
+			return true
+		}
+	}
+	return false
+}
+
+// receivedPath returns the path of u as the client spelled it.
 func receivedPath(u *url.URL) string {
 	// EscapedPath ignores a RawPath that lacks an escape, but routers do not.
 	if u.RawPath != "" && percentDecode(u.RawPath) == u.Path {
-		return tildeDecoder.Replace(u.RawPath)
+		return u.RawPath
 	}
 	return cmp.Or(u.EscapedPath(), "/")
 }
