@@ -43,7 +43,7 @@ const idsPerBatch = 16
 // These constants give the length of a W3C traceparent header value and the
 // offsets of the IDs in it.
 //
-// The IDs of a root span are generated directly as the text of an unsampled
+// The IDs of a B3 root span are generated directly as the text of an unsampled
 // traceparent value. That is cheaper because most traces that start at the
 // proxy are not sampled, so their IDs appear only in headers. B3 headers use
 // substrings of that text. The numeric IDs are parsed from it only for a span
@@ -56,19 +56,11 @@ const (
 	traceparentSpanIDEnd        = 52
 )
 
-// zipkinRootSpanIDPool and otelRootSpanIDPool provide the IDs of new root
-// spans. As in Envoy, a Zipkin root span uses the lower half of the trace ID as
-// its span ID, and an OpenTelemetry root span has an independent one.
-var (
-	zipkinRootSpanIDPool = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
-		return generateRootTraceparents(g, false)
-	})
-	otelRootSpanIDPool = newIDPool(traceparentLength, func(g *rand.ChaCha8) string {
-		return generateRootTraceparents(g, true)
-	})
-)
+// zipkinRootSpanIDPool provides the IDs of new root spans for B3 propagation. As
+// in Envoy, the span ID is the lower half of the trace ID.
+var zipkinRootSpanIDPool = newIDPool(traceparentLength, generateRootTraceparents)
 
-func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
+func generateRootTraceparents(g *rand.ChaCha8) string {
 	var text [idsPerBatch * traceparentLength]byte
 	for i := range idsPerBatch {
 		s := text[i*traceparentLength:][:traceparentLength]
@@ -76,11 +68,7 @@ func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
 		putHex64(s[traceparentTraceIDOffset:], randomNonZeroUint64(g))
 		putHex64(s[traceparentTraceIDLowOffset:], randomNonZeroUint64(g))
 		s[traceparentSpanIDOffset-1] = '-'
-		if separateSpanID {
-			putHex64(s[traceparentSpanIDOffset:], randomNonZeroUint64(g))
-		} else {
-			copy(s[traceparentSpanIDOffset:], s[traceparentTraceIDLowOffset:traceparentSpanIDOffset-1])
-		}
+		copy(s[traceparentSpanIDOffset:], s[traceparentTraceIDLowOffset:traceparentSpanIDOffset-1])
 		copy(s[traceparentSpanIDEnd:], "-00")
 	}
 	return string(text[:])

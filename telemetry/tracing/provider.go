@@ -33,7 +33,7 @@ type Options struct {
 	// empty value omits the tag.
 	NodeID, Zone string
 	// LocalAddress is the proxy's IP address, reported in Zipkin's
-	// zipkinEndpoint.
+	// localEndpoint.
 	LocalAddress netip.Addr
 	// Format is used to compile the format strings in tags and operation names.
 	Format format.Options

@@ -4,27 +4,36 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
+	"time"
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+	"github.com/openzipkin/zipkin-go/model"
+	"github.com/openzipkin/zipkin-go/proto/zipkin_proto3"
+	"github.com/openzipkin/zipkin-go/reporter"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
 
-// A zipkinExporter posts spans to a collector in the JSON format of Zipkin's
-// API v2.
+// A zipkinExporter posts spans to a collector with Zipkin's API v2. It does not
+// use zipkin-go's reporter, whose queue is not bounded in bytes.
 type zipkinExporter struct {
-	collector         *httpservice.Client
-	localEndpointJSON []byte // empty if the endpoint has no fields
+	collector  *httpservice.Client
+	serializer reporter.SpanSerializer
+	local      *model.Endpoint
 }
 
 func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter, error) {
-	if s := config.GetCollectorService(); s == nil {
-		switch v := config.GetCollectorEndpointVersion(); v {
-		case tracev3.ZipkinConfig_HTTP_JSON, tracev3.ZipkinConfig_DEPRECATED_AND_UNAVAILABLE_DO_NOT_USE:
-			// The zero value meant API v1, which no longer exists. Current
-			// collectors accept v2 JSON.
-		default:
-			return nil, fmt.Errorf("collector_endpoint_version %v is not supported; use HTTP_JSON", v)
+	var serializer reporter.SpanSerializer = reporter.JSONSerializer{}
+	switch v := config.GetCollectorEndpointVersion(); v {
+	case tracev3.ZipkinConfig_HTTP_JSON, tracev3.ZipkinConfig_DEPRECATED_AND_UNAVAILABLE_DO_NOT_USE:
+		// The zero value meant API v1, which no longer exists. Current
+		// collectors accept v2 JSON.
+	case tracev3.ZipkinConfig_HTTP_PROTO:
+		serializer = zipkin_proto3.SpanSerializer{}
+	default:
+		if config.GetCollectorService() == nil {
+			return nil, fmt.Errorf("collector_endpoint_version %v is not supported; use HTTP_JSON or HTTP_PROTO", v)
 		}
 	}
 	var c *httpservice.Client
@@ -44,22 +53,65 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}
-	z := &zipkinExporter{collector: c, localEndpointJSON: zipkinEndpoint{o.ServiceName, o.LocalAddress}.encodeJSON()}
+	local := &model.Endpoint{ServiceName: strings.ToLower(o.ServiceName)}
+	if addr := o.LocalAddress.Unmap(); addr.Is4() {
+		local.IPv4 = addr.AsSlice()
+	} else {
+		local.IPv6 = addr.AsSlice()
+	}
+	z := &zipkinExporter{collector: c, serializer: serializer, local: local}
 	return &spanExporter{sendBatch: z.send, close: c.Close, exportTimeout: c.Timeout}, nil
 }
 
 func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {
-	size := 2
+	spans := make([]*model.SpanModel, len(batch))
 	for i := range batch {
-		size += z.estimateSize(&batch[i])
+		spans[i] = z.toModel(&batch[i])
 	}
-	out := append(make([]byte, 0, size), '[')
-	for i := range batch {
-		if i > 0 {
-			out = append(out, ',')
-		}
-		out = z.appendSpan(out, &batch[i])
+	body, err := z.serializer.Serialize(spans)
+	if err != nil {
+		return err
 	}
-	_, err := z.collector.Send(ctx, "application/json", append(out, ']'))
+	_, err = z.collector.Send(ctx, z.serializer.ContentType(), body)
 	return err
+}
+
+// toModel converts f to zipkin-go's model. The serializers reject a whole batch
+// for one time before 1970, negative duration or invalid UTF-8 string, so
+// toModel repairs those.
+func (z *zipkinExporter) toModel(f *finishedSpan) *model.SpanModel {
+	c := &f.spanContext
+	s := &model.SpanModel{
+		SpanContext: model.SpanContext{
+			TraceID: model.TraceID{High: c.traceIDHigh, Low: c.traceIDLow},
+			ID:      model.ID(c.id),
+		},
+		Name:          strings.ToLower(toValidUTF8(f.name)),
+		Kind:          model.Server,
+		Shared:        c.sharesSpanIDWithCaller,
+		Duration:      max(f.duration.Round(time.Microsecond), time.Microsecond), // zero means "not finished"
+		LocalEndpoint: z.local,
+		Tags:          make(map[string]string, len(f.tags)),
+	}
+	if c.parentID != 0 {
+		s.ParentID = new(model.ID(c.parentID))
+	}
+	for _, t := range f.tags {
+		s.Tags[toValidUTF8(t.name)] = toValidUTF8(t.value)
+	}
+	if f.start.Unix() <= 0 {
+		return s
+	}
+	s.Timestamp = f.start
+	for _, e := range f.events {
+		value := e.name
+		if e.duration >= 0 {
+			value += " " + e.duration.Round(time.Microsecond).String()
+		}
+		s.Annotations = append(s.Annotations, model.Annotation{
+			Timestamp: e.timestamp.Round(time.Microsecond),
+			Value:     toValidUTF8(value),
+		})
+	}
+	return s
 }
