@@ -51,7 +51,7 @@ build: ## Build the static binary, bin/waypoint
 	go build -ldflags '$(LDFLAGS)' -o $(BIN)/waypoint ./cmd/waypoint
 
 demo: ## Run a waypoint and a small mesh on this machine (requires only Go)
-	@echo 'The first build takes a minute or two.'
+	@echo 'The first build takes about four minutes on two cores.'
 	@go build -ldflags '$(LDFLAGS)' -o $(BIN)/waypoint ./cmd/waypoint
 	@$(BIN)/waypoint demo $(DEMOFLAGS)
 
@@ -260,9 +260,10 @@ outdated: ## List newer versions of Go, modules, Envoy and tools
 # The image's architecture. The default suits a cluster on this machine.
 ARCH ?= $(shell go env GOARCH)
 
-image: ## Build an OCI image tarball without a container engine; option: ARCH=arm64
+image: ## Build an OCI image tarball without a container engine; options: ARCH=arm64, PUSH=REGISTRY/NAME:TAG
 	GOOS=linux GOARCH=$(ARCH) go build -ldflags '$(LDFLAGS)' -o $(BIN)/image/pilot-agent ./cmd/waypoint
-	go run ./charts/image -binary $(BIN)/image/pilot-agent -platform linux/$(ARCH) -tag gowaypoint/waypoint:$(VERSION) -out $(BIN)/waypoint-image.tar
+	go run ./charts/image -binary $(BIN)/image/pilot-agent -platform linux/$(ARCH) -out $(BIN)/waypoint-image.tar \
+		$(if $(PUSH),-push -tag '$(PUSH)',-tag gowaypoint/waypoint:$(VERSION))
 
 # The platforms to build, separated by commas. A real release leaves this empty
 # and builds all of them.

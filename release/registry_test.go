@@ -13,7 +13,7 @@ import (
 )
 
 // TestPushToRegistry pushes the image and the chart to a private registry,
-// using the command from docs/getting-started/kubernetes.md.
+// with "make image" and with skopeo.
 func TestPushToRegistry(t *testing.T) {
 	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"),
 		requireTool(t, "docker-registry", "docker-registry"), t.TempDir()
@@ -41,6 +41,10 @@ func TestPushToRegistry(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	pushed := address + "/lab/waypoint:1"
+	mustRun(t, "make", "-C", checkoutRoot(t), "image", "BIN="+t.TempDir(), "PUSH="+pushed)
+	mustRun(t, skopeo, "copy", "--insecure-policy", "--src-tls-verify=false", "docker://"+pushed, "dir:"+t.TempDir())
+
 	image := "application/vnd.oci.image.index.v1+json"
 	if expectedIndexImageCount(t) == 0 {
 		image = "application/vnd.oci.image.layer.v1.tar+gzip"

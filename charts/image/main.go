@@ -39,6 +39,7 @@ func runImageCommand(args []string, epoch string) error {
 	chart := flags.String("chart", "", "package the Helm chart to this file instead of building an image, and write it to -out as an OCI artifact")
 	tag := flags.String("tag", "", "image name and tag, such as registry.example/gowaypoint/waypoint:0.1.0")
 	out := flags.String("out", "", "tarball to write")
+	push := flags.Bool("push", false, "also push the image to the registry in -tag, with the credentials of docker login")
 	platform := flags.String("platform", "", "expected platform of the binary: linux/amd64 or linux/arm64 (default: detected from the binary)")
 	ca := flags.String("ca", defaultCAPath(), "CA bundle for servers outside the mesh; empty for none")
 	if err := flags.Parse(args); err != nil {
@@ -56,6 +57,9 @@ func runImageCommand(args []string, epoch string) error {
 	}
 	if len(binaries) > 0 && *chart != "" {
 		return errors.New("-binary and -chart cannot be used together")
+	}
+	if *push && *chart != "" {
+		return errors.New("-push and -chart cannot be used together")
 	}
 	o := imageOptions{imageReference: *tag, requiredPlatform: *platform}
 	if epoch != "" {
@@ -97,11 +101,14 @@ func runImageCommand(args []string, epoch string) error {
 				strings.Join(removed, ", "))
 		}
 	}
-	archive, err := buildImage(o)
+	image, archive, err := buildImage(o)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(*out, archive, 0o644)
+	if err := os.WriteFile(*out, archive, 0o644); err != nil || !*push {
+		return err
+	}
+	return pushImage(*tag, image)
 }
 
 // defaultCAPath returns the path of the build machine's CA bundle, or

@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
@@ -32,30 +33,30 @@ type imageOptions struct {
 	creationTime     time.Time
 }
 
-// buildImage returns the image tarball. For several binaries it creates an
-// image index, from which a runtime selects the image for its machine.
-func buildImage(o imageOptions) ([]byte, error) {
+// buildImage returns the image and its tarball. For several binaries it creates
+// an image index, from which a runtime selects the image for its machine.
+func buildImage(o imageOptions) (remote.Taggable, []byte, error) {
 	repository, version, err := splitImageReference(o.imageReference)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var images []mutate.IndexAddendum
 	var docker tarball.Manifest
 	for _, binary := range o.binariesPerArch {
 		arch, err := checkStaticBinary(binary, o.requiredPlatform)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if slices.ContainsFunc(images, func(a mutate.IndexAddendum) bool { return a.Platform.Architecture == arch }) {
-			return nil, fmt.Errorf("-binary: two binaries were given for linux/%s", arch)
+			return nil, nil, fmt.Errorf("-binary: two binaries were given for linux/%s", arch)
 		}
 		image, err := newImage(binary, arch, version, o)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		manifest, err := image.Manifest()
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		tags := []string{o.imageReference}
 		if len(o.binariesPerArch) > 1 {
@@ -79,7 +80,8 @@ func buildImage(o imageOptions) ([]byte, error) {
 		indexEntry = mutate.IndexAddendum{Add: mutate.AppendManifests(empty.Index, images...)}
 	}
 	indexEntry.Annotations = imageNameAnnotations(repository, version)
-	return ociLayoutTarball(indexEntry, docker, o.creationTime)
+	archive, err := ociLayoutTarball(indexEntry, docker, o.creationTime)
+	return indexEntry.Add.(remote.Taggable), archive, err
 }
 
 // newImage returns the single-layer image that contains binary.
