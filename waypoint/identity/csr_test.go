@@ -502,8 +502,8 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	// A live SDS socket means that the operator assigns this workload a
 	// different identity.
 	c = base(t)
-	// t.TempDir can exceed the maximum length of a socket path.
-	dir := testutil.Must(os.MkdirTemp("", "sds"))
+	// A path in TMPDIR can exceed the maximum length of a socket path.
+	dir := testutil.Must(os.MkdirTemp("/tmp", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	c.RootDir = dir
 	if err := os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755); err != nil {

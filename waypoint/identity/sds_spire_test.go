@@ -32,7 +32,7 @@ func (r nodeRecorder) StreamSecrets(s secretv3.SecretDiscoveryService_StreamSecr
 // SPIRE takes its build version for Envoy's, and serves federated roots only if
 // that is absent or at least 1.18.
 func TestSDSNodeDoesNotLookLikeOldEnvoy(t *testing.T) {
-	dir := testutil.Must(os.MkdirTemp("", "sds"))
+	dir := testutil.Must(os.MkdirTemp("/tmp", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	testutil.NoError(t, os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o750))
 	l := testutil.Must(net.Listen("unix", filepath.Join(dir, sdsSocketDir, "socket")))
@@ -58,7 +58,7 @@ func TestSDSNodeDoesNotLookLikeOldEnvoy(t *testing.T) {
 func TestSDSSocketIsFoundBelowRun(t *testing.T) {
 	dirs := []string{"run/secrets/workload-spiffe-uds", sdsSocketDir}
 	for _, mounted := range dirs {
-		root := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir is too long for a socket
+		root := testutil.Must(os.MkdirTemp("/tmp", "sds")) // TMPDIR can be too long for a socket
 		t.Cleanup(func() { _ = os.RemoveAll(root) })
 		for _, dir := range dirs {
 			testutil.NoError(t, os.MkdirAll(filepath.Join(root, dir), 0o750))

@@ -221,8 +221,8 @@ func TestMissingSDSSocketFallsBackToCA(t *testing.T) {
 		{time.Hour, time.Second, "CA "},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			// t.TempDir can exceed the maximum length of a socket path.
-			root := testutil.Must(os.MkdirTemp("", "sds"))
+			// A path in TMPDIR can exceed the maximum length of a socket path.
+			root := testutil.Must(os.MkdirTemp("/tmp", "sds"))
 			defer removeFile(t, root)
 			dir := filepath.Join(root, sdsSocketDir)
 			wantError(t, os.MkdirAll(dir, 0o700), "")

@@ -173,8 +173,8 @@ func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 // and renewed certificates from a SPIRE agent, including after the agent
 // restarts.
 func TestSPIRECertificateRotation(t *testing.T) {
-	// t.TempDir can exceed the maximum length of a socket path.
-	dir := testutil.Must(os.MkdirTemp("", "sds"))
+	// A path in TMPDIR can exceed the maximum length of a socket path.
+	dir := testutil.Must(os.MkdirTemp("/tmp", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
 	a := &fakeSPIREAgent{secretsChanged: make(chan struct{}), ackedVersions: map[string]string{}}
