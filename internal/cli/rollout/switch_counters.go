@@ -61,8 +61,13 @@ func (t *tally) resolve(other *tally) count {
 		return c
 	}
 	refused := t.ambiguous.total
-	extra := max(other.grpc.bad-t.grpc.bad*other.clients.total/max(c.total, 1), 0)
+	scale := other.clients.total / max(c.total, 1)
+	extra := max(other.grpc.bad-t.grpc.bad*scale, 0)
 	if plain := other.clients.good() - other.grpc.good(); plain > 0 {
+		// The client sends both. Failures that replace successful calls are new.
+		if lost := t.grpc.good()*scale - other.grpc.good(); lost > other.grpc.good() {
+			extra = max(extra-lost, 0)
+		}
 		refused *= extra / (extra + plain)
 	}
 	c.bad += refused
