@@ -69,7 +69,8 @@ func (s *Set) knowsNamespace(name string) bool {
 func (s *Set) namesClient(match func(namespace, account string) bool) bool {
 	for _, rule := range dnf.ExpandRules(s.IstioPolicies()) {
 		for _, c := range rule.Constraints {
-			if c.Attribute.Kind == dnf.Source && slices.ContainsFunc(slices.Concat(c.Values, c.NotValues), func(v string) bool {
+			values := slices.Concat(c.Values, c.NotValues)
+			if c.Attribute.Kind == dnf.Source && slices.ContainsFunc(values, func(v string) bool {
 				p, _ := istioname.ParsePrincipal(v)
 				first, _, _ := strings.Cut(v, "/")
 				return match(cmp.Or(p.Namespace, first), path.Base(v))

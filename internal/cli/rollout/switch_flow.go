@@ -130,6 +130,7 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 	case f.lostDenials():
 		out.text = fmt.Sprintf("%s: %s denied before, %s after; requests that were denied may now be allowed",
 			f.name, was.denials(), f.is.all.denials())
+		out.pending = is.denied > 0 || f.expected.denied < enoughRequests/2
 	case novel.bad > 2 && difference(count{total: f.was.all.total}, novel) > someEvidence:
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", novel.bad)
 	default:
