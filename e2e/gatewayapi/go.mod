@@ -17,6 +17,7 @@ require (
 	github.com/prometheus/prometheus v0.316.0
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
+	istio.io/api v1.32.2
 	istio.io/istio v0.0.0-20261107013529-19cc19624069
 	k8s.io/apiextensions-apiserver v0.37.2
 	k8s.io/apimachinery v0.37.2
@@ -185,7 +186,6 @@ require (
 	gopkg.in/evanphx/json-patch.v4 v4.13.0 // indirect
 	gopkg.in/inf.v0 v0.9.1 // indirect
 	gopkg.in/natefinch/lumberjack.v2 v2.2.1 // indirect
-	istio.io/api v1.32.2 // indirect
 	k8s.io/api v0.37.2 // indirect
 	k8s.io/cri-streaming v0.37.2 // indirect
 	k8s.io/klog/v2 v2.140.0 // indirect

@@ -219,7 +219,7 @@ func sendRequestToPath(client *http.Client, method, path string, headers ...stri
 		return helloResponse{err: err}
 	}
 	for i := 0; i+1 < len(headers); i += 2 {
-		r.Header.Set(headers[i], headers[i+1])
+		r.Header.Add(headers[i], headers[i+1])
 	}
 	kept := false
 	r = r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{

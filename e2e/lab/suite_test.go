@@ -38,7 +38,7 @@ type step struct {
 func TestWaypoint(t *testing.T) {
 	timeout := 35 * time.Minute
 	if isLongRun() {
-		timeout = 55 * time.Minute
+		timeout = 58 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -92,6 +92,7 @@ func TestWaypoint(t *testing.T) {
 		{"the access logs tell of no error", mt.testAccessLogsHaveNoErrors},
 		{"Envoy is replaced and restored while requests flow", mt.testSwitchFromEnvoy},
 		{"waypoint switch verifies or restores", mt.testSwitchCommand},
+		{"waypoint switch judges each client", mt.testSwitchTraffic},
 		{"Helm and kubectl apply keep their objects", mt.testOwnership},
 		{"a service account gets a waypoint of its own", mt.testRolloutToDedicatedWaypoint},
 		{"no order of commands lets a forbidden request through", mt.testNoCommandOrderBypassesPolicy},
