@@ -134,12 +134,26 @@ func TestReadTallies(t *testing.T) {
 			allHosts + tcpSuffix: {endpoints: count{55, 50, 50}},
 		}},
 		{"Envoy", metrics, true, tallies{
-			cartHost:               {clients: count{223, 23, 4}, complete: true, grpc: count{101, 1, 0}, ambiguous: count{total: 100}, endpoints: count{18, 4, 0}, open: 2},
+			cartHost: {
+				clients:   count{223, 23, 4},
+				complete:  true,
+				grpc:      count{101, 1, 0},
+				ambiguous: count{total: 100},
+				endpoints: count{18, 4, 0},
+				open:      2,
+			},
 			cartHost + " from a/b": {clients: count{4, 4, 4}, complete: true},
 			otherHosts:             {clients: count{11, 8, 0}, complete: true},
 		}},
 		{"gowaypoint", metrics, false, tallies{
-			cartHost:         {clients: count{223, 23, 4}, complete: true, grpc: count{101, 1, 0}, endpoints: count{18, 4, 0}, denied: 2, open: 2},
+			cartHost: {
+				clients:   count{223, 23, 4},
+				complete:  true,
+				grpc:      count{101, 1, 0},
+				endpoints: count{18, 4, 0},
+				denied:    2,
+				open:      2,
+			},
 			"db" + tcpSuffix: {clients: count{4, 1, 0}, complete: true, endpoints: count{5, 1, 0}},
 			"api":            {complete: true}, // the metric has its requests without a route
 			otherHosts:       {clients: count{11, 8, 0}, complete: true},
