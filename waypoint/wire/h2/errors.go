@@ -83,3 +83,16 @@ func errorCodeName(c message.ResetCode) string {
 	}
 	return fmt.Sprintf("code %d", uint32(c))
 }
+
+// newPeerError returns the error of a stream that is reset with code because the
+// peer violated the protocol on it.
+func newPeerError(code message.ResetCode, reason string) *message.ResetError {
+	return &message.ResetError{
+		Code: code,
+		Cause: &message.MalformedError{
+			Status:  502,
+			Details: "http2.violation.of.messaging.rule",
+			Reason:  reason,
+		},
+	}
+}

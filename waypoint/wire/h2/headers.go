@@ -268,6 +268,10 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) error {
 	if b.tooLarge { // the headers are incomplete
 		v.headerLimitErr = b.limitError()
 	}
+	if b.malformedReason != "" {
+		// The reset below has no effect if the connection closes first.
+		v.err = newPeerError(message.ProtocolError, b.malformedReason)
+	}
 	if b.size > largeHeaderSize {
 		v.reservedHeaderBytes = int64(b.size)
 	}
