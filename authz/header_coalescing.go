@@ -15,8 +15,8 @@ var headersCoalescedByEnvoy = []string{
 	"if-range", "if-unmodified-since", "origin", "pragma", "referer", "user-agent", "via", "x-client-trace-id",
 	"x-envoy-attempt-count", "x-envoy-decorator-operation", "x-envoy-downstream-service-cluster",
 	"x-envoy-downstream-service-node", "x-envoy-external-address", "x-envoy-is-timeout-retry", "x-envoy-original-host",
-	"x-envoy-original-path", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port",
-	"x-forwarded-proto", "x-request-id",
+	"x-envoy-original-path", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port", "x-forwarded-client-cert",
+	"x-forwarded-proto", "x-request-id", "cdn-loop", "proxy-status", "x-envoy-upstream-stream-duration-ms",
 }
 
 // OneLine reports whether Envoy coalesces the named header. A coalesced header

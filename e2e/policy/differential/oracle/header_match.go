@@ -22,7 +22,7 @@ var InlineHeaders = []string{
 	"x-envoy-attempt-count", "x-envoy-decorator-operation", "x-envoy-downstream-service-cluster",
 	"x-envoy-downstream-service-node", "x-envoy-external-address", "x-envoy-is-timeout-retry", "x-envoy-original-host",
 	"x-envoy-original-path", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port",
-	"x-forwarded-proto", "x-request-id",
+	"x-forwarded-proto", "x-request-id", "cdn-loop", "proxy-status",
 }
 
 // headerValues returns the values of the named header or pseudo-header, one for
