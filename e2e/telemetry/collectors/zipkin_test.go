@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"net/url"
 	"slices"
 	"strings"
@@ -33,6 +34,41 @@ type zipkinAPISpan struct {
 // ID, by service and by tag, and checks the dependency links between the three.
 func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 	t.Parallel()
+	t.Run("JSON", func(t *testing.T) { checkRealZipkin(t, "", "application/json") })
+	t.Run("protobuf", func(t *testing.T) { checkRealZipkin(t, zipkinProtobufPatch, "application/x-protobuf") })
+}
+
+// zipkinProtobufPatch selects HTTP_PROTO, for which Istio has no setting.
+const zipkinProtobufPatch = `
+---
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: protobuf, namespace: default}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]
+  configPatches:
+  - applyTo: NETWORK_FILTER
+    match:
+      context: SIDECAR_INBOUND
+      listener: {name: main_internal, filterChain: {filter: {name: envoy.filters.network.http_connection_manager}}}
+    patch:
+      operation: MERGE
+      value:
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager
+          tracing:
+            provider:
+              name: envoy.tracers.zipkin
+              typed_config:
+                "@type": type.googleapis.com/envoy.config.trace.v3.ZipkinConfig
+                collector_cluster: outbound|9411||zipkin.obs.svc.cluster.local
+                collector_hostname: zipkin.obs.svc.cluster.local
+                collector_endpoint: /api/v2/spans
+                collector_endpoint_version: HTTP_PROTO
+                shared_span_context: false
+`
+
+func checkRealZipkin(t *testing.T, patch, contentType string) {
 	server, err := zipkin.Start(t.Context())
 	testutil.NoError(t, err)
 	defer server.Stop()
@@ -44,9 +80,15 @@ func TestRealZipkinShowsCompleteTrace(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, "hello") // the client may have disconnected
 	}))
+	relay := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		if got := r.In.Header.Get("Content-Type"); got != contentType {
+			t.Errorf("the waypoint sends %s, want %s", got, contentType)
+		}
+		r.SetURL(&url.URL{Scheme: "http", Host: addr})
+	}}
 	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+
-		tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
-		"zipkin": tcpForwarderPodImage(addr),
+		tracingTelemetry("shop", "zipkin")+patch, map[string]fake.Image{
+		"zipkin": func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, relay) },
 		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) },
 	})
 
