@@ -46,6 +46,29 @@ func summarizeByPolicyRule(results []Result) []*summaryRow {
 	return all
 }
 
+// foldPassingRows sums up the rows without a mismatch or a failure if the table
+// would take more than half of a screen.
+func foldPassingRows(rows []*summaryRow) []*summaryRow {
+	const maxRows = 12
+	var kept []*summaryRow
+	sum := &summaryRow{policy: "(see -o json)"}
+	for _, r := range rows {
+		if r.mismatchCount > 0 || r.failedCount > 0 {
+			kept = append(kept, r)
+			continue
+		}
+		sum.total += r.total
+		sum.asExpectedCount += r.asExpectedCount
+		sum.notTriedCount += r.notTriedCount
+	}
+	folded := len(rows) - len(kept)
+	if len(rows) <= maxRows || folded < 2 {
+		return rows
+	}
+	sum.service = fmt.Sprintf("%d rows without differences", folded)
+	return append(kept, sum)
+}
+
 // Count returns the number of results whose outcome is o.
 func Count(results []Result, o Outcome) (n int) {
 	for i := range results {
@@ -61,7 +84,7 @@ func Count(results []Result, o Outcome) (n int) {
 func WriteText(w io.Writer, p *TestRequestPlan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
-	for _, r := range summarizeByPolicyRule(results) {
+	for _, r := range foldPassingRows(summarizeByPolicyRule(results)) {
 		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total,
 			r.asExpectedCount,
 			r.mismatchCount, r.failedCount, r.notTriedCount)
