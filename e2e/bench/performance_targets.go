@@ -65,6 +65,7 @@ func PerformanceTargets() []PerformanceTarget {
 		envoyTarget("CPU per request, 5,000 requests/s", "open-5000", printedCPU, 0.57),
 		envoyTarget("CPU per request, 396 concurrent requests", Scenario4Conns99Tunnels, printedCPU, 0.10),
 		envoyTarget("CPU per request, 100 concurrent requests", "2x50", printedCPU, 1.0/8),
+		envoyTarget("CPU per request with every request traced", "tracing-100-2x50", printedCPU, 0.3),
 		envoyTarget("CPU per unary gRPC call", ScenarioGRPC, printedCPU, 1.0/6),
 		envoyTarget("CPU per request, each with a new tunnel", "churn", printedCPU, 1.0/6),
 		envoyTarget("CPU per request with TLS origination inside a tunnel", ScenarioTLSOrigination, printedCPU, 0.5),

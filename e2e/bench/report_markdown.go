@@ -33,6 +33,7 @@ headline is the [mesh workload](#the-mesh-workload): 50 Services, 50 clients, an
 	b.WriteString(meshDefinition)
 	r.writeMethodologySection(&b)
 	r.writeResultTables(&b)
+	r.writeNetHTTPTable(&b)
 	r.writeCostScalingTable(&b)
 	r.writeScenarioList(&b)
 	_, err := io.WriteString(w, b.String())

@@ -58,10 +58,10 @@ func TestWriteMarkdown(t *testing.T) {
 		"\n## The mesh workload\n",
 		"Its one-minute load average at the start was 0.15.",
 		"Most scenarios ran for 1 round;",
-		"| `4x99` | 9.0 / 100.0 / 3.0 | 0.090 | 3.00 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
+		"| `4x99` | 9.0 / 100 / 3.0 | 0.090 | 3.00 | 9.0–9.0 | 100,000 / 10,000 / 150,000 | - | 2.0 / 1.0 / 3.0 |",
 		"| 1.00 / 2.00 / 0.50 | - | 0.50 | - |",
 		"| 3.00 / saturated / 1.50 | - / saturated | saturated | - |",
-		"| `idle-cpu` | 1,200.0 | - | - | 4.0 |",
+		"| `idle-cpu` | 1,200 | - | - | 4.0 |",
 		"| gowaypoint 2, Envoy 1, HAProxy 1 |\n",
 	} {
 		if !strings.Contains(text, want) {
@@ -146,6 +146,18 @@ func TestFormatNumber(t *testing.T) {
 	} {
 		if got := formatNumber(v, 1); got != want {
 			t.Errorf("formatNumber(%v, 1) = %q, want %q", v, got, want)
+		}
+	}
+}
+
+func TestReportRoundsNetHTTPRow(t *testing.T) {
+	r := &Report{}
+	r.AddSample(newSample(ScenarioNetHTTP, ProxyWaypoint, 99.96, 1, 0))
+	r.AddSample(newSample(ScenarioNetHTTP, ProxyNetHTTP, 1234.5, 1, 0))
+	text := render(t, r.WriteMarkdown)
+	for _, want := range []string{"uses 12.3 times", "| gowaypoint | 100 | - |", "| net/http | 1,230 | - |"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the report lacks %q:\n%s", want, text)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package bench
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,6 +24,18 @@ type printableMetric struct {
 	// needsCgroup marks a metric that is zero on a machine without cgroups.
 	needsCgroup bool
 }
+
+// round rounds v to at most three significant digits, because rounds differ by
+// several percent. It also returns the number of decimals to print.
+func (q printableMetric) round(v float64) (rounded float64, decimals int) {
+	decimals = q.decimalPlaces
+	for !math.IsInf(v, 0) && math.Round(v*math.Pow10(decimals)) >= 1000 {
+		decimals--
+	}
+	return math.Round(v*math.Pow10(decimals)) / math.Pow10(decimals), max(decimals, 0)
+}
+
+func (q printableMetric) format(v float64) string { return formatNumber(q.round(v)) }
 
 // These metrics are printed alike in every table and target, so that their
 // ratios agree.
@@ -171,6 +184,21 @@ func (r *Report) writeResultTables(b *strings.Builder) {
 	}
 }
 
+// writeNetHTTPTable writes the comparison with the standard library's proxy.
+func (r *Report) writeNetHTTPTable(b *strings.Builder) {
+	const name = ScenarioNetHTTP
+	factor := r.printedRatio(name, ProxyNetHTTP, ProxyWaypoint, printedCPU)
+	if factor == 0 {
+		return
+	}
+	fmt.Fprintf(b, "\n### The standard library\n\nA minimal HBONE proxy on `net/http`, without telemetry, "+
+		"uses %.1f times the CPU of gowaypoint in `%s`.\n\n", factor, name)
+	b.WriteString("| Proxy | CPU per request (µs) | CPU range (µs) |\n|---|--:|--:|\n")
+	for _, proxy := range []string{ProxyWaypoint, ProxyNetHTTP} {
+		writeTableRow(b, displayName(proxy), r.formatMedian(name, proxy, printedCPU), r.formatRange(name, proxy, printedCPU))
+	}
+}
+
 // valueColumn returns a column whose cells list the median of q for each proxy.
 func (r *Report) valueColumn(header string, q printableMetric) resultColumn {
 	return r.proxyColumn(header, q, r.formatMedian)
@@ -214,7 +242,7 @@ func (r *Report) formatMedian(scenarioName, proxyName string, q printableMetric)
 	case v == 0:
 		return noValue
 	}
-	return formatNumber(v, q.decimalPlaces)
+	return q.format(v)
 }
 
 // formatRange formats the lowest and the highest value of q over the rounds, if
@@ -228,13 +256,12 @@ func (r *Report) formatRange(scenarioName, proxyName string, q printableMetric) 
 		(q.hideIfProxyOverloaded && r.wasProxyOverloaded(scenarioName, proxyName)) {
 		return noValue
 	}
-	return formatNumber(slices.Min(values), q.decimalPlaces) + "–" + formatNumber(slices.Max(values), q.decimalPlaces)
+	return q.format(slices.Min(values)) + "–" + q.format(slices.Max(values))
 }
 
 // printedMedian returns the median of q, rounded as the report prints it.
 func (r *Report) printedMedian(scenarioName, proxyName string, q printableMetric) float64 {
-	text := strconv.FormatFloat(r.median(scenarioName, proxyName, q.valueFromSample), 'f', q.decimalPlaces, 64)
-	v, _ := strconv.ParseFloat(text, 64) // text is a valid number
+	v, _ := q.round(r.median(scenarioName, proxyName, q.valueFromSample))
 	return v
 }
 
@@ -277,6 +304,8 @@ func displayName(proxyName string) string {
 		return "Envoy"
 	case ProxyHAProxy:
 		return "HAProxy"
+	case ProxyNetHTTP:
+		return "net/http"
 	}
 	return proxyName
 }

@@ -38,4 +38,18 @@
 // Locks are acquired in this order: Manager.mu, googleGRPCClusterSet.mu,
 // Cluster.mu, dnsCache.mu, and then Host.mu or HTTP2Pool.mu. No dial, read or
 // write happens while a lock is held.
+//
+// # Dials and circuit breakers
+//
+// A dial outlives the request that started it, and its connection goes to the
+// pool. If it fails, the requests that wait for it get its error.
+//
+// An admission counts each request against the circuit breakers (breakers.go):
+// as pending while it has no connection, and as active from then on. The stream
+// takes over that count, and frees it before another request can take the
+// stream's place.
+//
+// An upstream connection gets no more requests if its cluster or hops changed,
+// except in the fields that stale.go lists. TCP sessions and WebSockets are
+// closed if their endpoint now requires TLS.
 package cluster

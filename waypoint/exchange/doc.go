@@ -32,4 +32,22 @@
 // A request selects its configuration once, when its headers arrive, and uses
 // it until it ends. A push applies to the next request, even on a keep-alive
 // connection.
+//
+// # Disconnects and bodies
+//
+// ztunnel forwards an application's close, half-close and TCP reset as
+// END_STREAM. The HTTP/1.1 server therefore forbids a half-close of its tunnel
+// until a protocol switch (message.HalfCloser). The connection's reader then
+// reports END_STREAM like a reset, so no goroutine has to watch the client. A
+// request that arrived just before it is forwarded first (disconnect.go).
+//
+// Unless a filter reads it, a body stays in the message.Block that it was
+// received into until the other connection writes it (wire/h2/data.go). For
+// retries, relay.go keeps a reference to each block of a request body. After a
+// failed attempt it pauses the pump, replays the blocks to the next attempt,
+// and lets the pump continue.
+//
+// The exchange caches the clock reading, so call markClockStale after anything
+// that can block. HTTP/1.1 header strings share blocks of 4 KiB, so copy a
+// value that outlives the request.
 package exchange

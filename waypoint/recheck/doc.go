@@ -14,4 +14,10 @@
 //   - In all other cases the result is [Keep].
 //
 // [Measure] also records what new dry-run policies would do to such a request.
+//
+// # Snapshots
+//
+// A request saves its headers, metadata and filter state in [Snapshots] after
+// each filter that can reject or change it. An idle tunnel is rechecked when
+// its next request arrives.
 package recheck

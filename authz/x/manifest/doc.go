@@ -34,4 +34,12 @@
 //
 // YAML is interpreted as in Kubernetes. An unquoted yes, no, on or off is a
 // boolean, and a port in a list of strings must be quoted.
+//
+// # Repositories
+//
+// The package reads what would be deployed: it finds the files (walk.go),
+// follows kustomizations and GitOps objects (deployments.go), and reports every
+// file that it does not reach (file_record.go). evidence.go decides whether
+// such input concerns the mesh. With [Coverage], a caller that has read a
+// cluster declares each kind and namespace complete or unreadable.
 package manifest

@@ -35,6 +35,12 @@
 //   - Local replies with a www-authenticate header and the response code
 //     details jwt_authn_access_denied{...}.
 //   - The counters http.<prefix>.jwt_authn.*.
+//
+// # Parsing
+//
+// The package parses tokens and keys itself, because go-jose rejects those of
+// real issuers: padded base64 from AWS load balancers, EC coordinates without
+// leading zeros from older Keycloak, and short HMAC secrets.
 package jwtauthn
 
 import (

@@ -45,11 +45,14 @@ type commandFlags struct {
 // includes those benchmarks.
 const scalabilityScenarioName = "growth"
 
+// With these proxies, nethttp runs only [bench.ScenarioNetHTTP].
+const defaultProxyNames = "envoy,waypoint,haproxy,nethttp"
+
 func main() {
 	var o commandFlags
 	flag.StringVar(&o.scenarioNames, "rows", "", "comma-separated scenarios to run (default: those of -set)")
 	flag.StringVar(&o.scenarioSet, "set", bench.ScenarioSetDefault, "set of scenarios to run: short, default or full")
-	flag.StringVar(&o.proxyNames, "subjects", "envoy,waypoint,haproxy",
+	flag.StringVar(&o.proxyNames, "subjects", defaultProxyNames,
 		"comma-separated proxies: envoy, waypoint, baseline, haproxy or nethttp; printed ratios are to the first")
 	// The defaults for time keep a run of the default set under an hour.
 	flag.Float64Var(&o.longSeconds, "long-seconds", 10, "like -seconds, for fixed-rate scenarios and the mesh workload")
