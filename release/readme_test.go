@@ -30,11 +30,15 @@ func TestReadmeQuickStart(t *testing.T) {
 	clone := t.TempDir() + "/gowaypoint"
 	mustRun(t, "git", "-c", "safe.directory=*", "clone", "--quiet", checkoutRoot(t), clone)
 
-	var demoOutput strings.Builder
+	output, err := os.Create(t.TempDir() + "/output")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = output.Close() }()
 	demo := exec.CommandContext(t.Context(), "make", "demo")
 	demo.Dir = clone
-	demo.Stdout = &demoOutput
-	demo.Stderr = &demoOutput
+	demo.Stdout = output
+	demo.Stderr = output
 	demo.Env = append(os.Environ(), "TMPDIR="+t.TempDir()) // the demo keeps its log file
 	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C signals the whole process group
 	if err := demo.Start(); err != nil {
@@ -53,11 +57,12 @@ func TestReadmeQuickStart(t *testing.T) {
 			t.Errorf("response to %s = %s, want %v %v", r[0], got, r[3], r[4])
 		}
 	}
+	checkReadmeExamples(t, screen, clone, output.Name())
 	if err := syscall.Kill(-demo.Process.Pid, syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
 	_ = demo.Wait() // make exits because of the signal
-	if text := demoOutput.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
+	if text := mustRun(t, "cat", output.Name()); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
 		t.Errorf("the demo's output has a panic or an error:\n%s", text)
 	}
 	if out, err := runInDir(t, clone, nil, "make", "build"); err != nil {
@@ -65,6 +70,38 @@ func TestReadmeQuickStart(t *testing.T) {
 	}
 	if got := mustRun(t, clone+"/bin/waypoint", "--version"); !strings.HasPrefix(got, "gowaypoint ") {
 		t.Errorf(`waypoint --version = %q, want the prefix "gowaypoint "`, got)
+	}
+}
+
+// checkReadmeExamples runs the commands for a trace, a metric, the library and a
+// conformance test, while the demo runs and writes to bannerFile.
+func checkReadmeExamples(t *testing.T, readme, clone, bannerFile string) {
+	t.Helper()
+	examples := regexp.MustCompile(`(?m)^((?:curl http://127\.0\.0\.1:15|go run ).*?) +# (.*)$`).FindAllStringSubmatch(readme, -1)
+	if len(examples) != 3 {
+		t.Fatalf("the README has %d examples of a trace, a metric and the library, want 3", len(examples))
+	}
+	for _, example := range examples {
+		// Spans are exported in the background.
+		for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(100 * time.Millisecond) {
+			out, err := runInDir(t, clone, nil, "sh", "-c", example[1])
+			if err == nil && strings.Contains(out, example[2]) {
+				break
+			}
+			if time.Now().After(deadline) {
+				t.Fatalf("%s printed %s (error: %v), want %s", example[1], out, err, example[2])
+			}
+		}
+	}
+	_, snippet, _ := strings.Cut(readme, "```go\n")
+	snippet, _, _ = strings.Cut(snippet, "```")
+	source := mustRun(t, "cat", clone+"/docs/examples/library/main.go")
+	if !strings.Contains(strings.ReplaceAll(source, "\n\t", "\n"), snippet) {
+		t.Errorf("the library example does not contain the README's code:\n%s", snippet)
+	}
+	verify := mustRun(t, "sed", "-n", "s/^  verify //p", bannerFile)
+	if out := mustRun(t, "sh", "-c", verify); !strings.Contains(out, " 0 decided differently, 0 failed") {
+		t.Errorf("%s printed %s, want a passing result", verify, out)
 	}
 }
 

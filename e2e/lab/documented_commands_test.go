@@ -62,9 +62,8 @@ var toleratedExitStatusByCommand = map[string]string{
 }
 
 var (
-	docManifestPattern  = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
-	docSavedFilePattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
-	docCommandPattern   = regexp.MustCompile(
+	docManifestPattern = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
+	docCommandPattern  = regexp.MustCompile(
 		`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|preflight|status|switch|tap|top)|until kubectl) .*|make image)$`)
 	docRequestPattern = regexp.MustCompile(
 		`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
@@ -79,13 +78,8 @@ func (mt *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(stateDir, "page")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := os.CopyFS(filepath.Join(dir, "docs/examples"), os.DirFS("../../docs/examples")); err != nil {
 		t.Fatal(err)
-	}
-	for _, file := range docSavedFilePattern.FindAllStringSubmatch(string(page), -1) {
-		if err := os.WriteFile(filepath.Join(dir, file[1]), []byte(file[2]), 0o600); err != nil {
-			t.Fatal(err)
-		}
 	}
 	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
@@ -120,7 +114,7 @@ func (mt *meshTest) runRemainingDocExamples(
 	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
 	// the reader's policies.
 	out, err := mt.RunShellCommand(ctx, "kubectl config set-context --current --namespace=shop && mkdir -p "+dir+
-		"/policies && cp "+dir+"/policy.yaml "+dir+"/policies")
+		"/policies && cp "+dir+"/docs/examples/policy.yaml "+dir+"/policies")
 	if err != nil {
 		t.Fatalf("preparing the examples: %v\n%s", err, out)
 	}

@@ -102,6 +102,7 @@ func TestWaypoint(t *testing.T) {
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 		{"the API server takes what the chart makes", mt.testChartIsAccepted},
 		{"the production example takes effect", mt.testProductionExample},
+		{"a ConfigMap sets the default image", mt.testDefaultImage},
 		{"the XFCC example keeps other annotations", mt.testXFCCExample},
 		{"docs/getting-started/kubernetes.md does what it says", mt.testGettingStartedGuide},
 	}

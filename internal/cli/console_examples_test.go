@@ -29,7 +29,7 @@ func TestConsoleExamples(t *testing.T) {
 	pages = slices.DeleteFunc(pages, func(page string) bool {
 		return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md")
 	})
-	for _, file := range slices.Concat(fixtures, pages, []string{"testdata/preflight.txt", "../../README.md"}) {
+	for _, file := range slices.Concat(fixtures, pages, []string{"testdata/preflight.txt"}) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			consoletest.Run(t, file, "waypoint", func(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 				root := newRootCommand()

@@ -17,8 +17,13 @@ import (
 )
 
 // normalizeDemoAddresses validates the --listen and --backend addresses in o
-// and rewrites them in host:port form.
-func normalizeDemoAddresses(o *demo.Options) (err error) {
+// and rewrites them in host:port form. It also sets o.Zipkin from zipkin.
+func normalizeDemoAddresses(o *demo.Options, zipkin string) (err error) {
+	if zipkin != "" {
+		if o.Zipkin, err = demo.ParseZipkinURL(zipkin); err != nil {
+			return fmt.Errorf("--zipkin: %w", err)
+		}
+	}
 	if o.ListenAddr != "" {
 		if o.ListenAddr, err = parseListenAddress(o.ListenAddr, 8080); err != nil {
 			return fmt.Errorf("--listen: %w", err)
@@ -67,7 +72,7 @@ func commandForThisBinary() string {
 func demoCommand(extensions []extend.Extension) *cobra.Command {
 	o := demo.Options{Extensions: extensions, Version: version, NewAdminDataSources: adminEndpointSources}
 	var once bool
-	var initDir string
+	var initDir, zipkin string
 	c := &cobra.Command{
 		Use:   "demo [FILE|DIR...]",
 		Short: "Run a waypoint and a small mesh locally, without a cluster",
@@ -95,10 +100,13 @@ the complete mesh, and only missing clients are generated.`,
 			if o.GenerateTraffic && (once || initDir != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
+			if zipkin != "" && (once || initDir != "") {
+				return usageError{errors.New("--zipkin cannot be combined with --once or --init")}
+			}
 			if once && len(o.ManifestPaths) > 0 {
 				return usageError{errors.New("--once runs a built-in scenario and cannot be used with -f")}
 			}
-			if err := normalizeDemoAddresses(&o); err != nil {
+			if err := normalizeDemoAddresses(&o, zipkin); err != nil {
 				return usageError{err}
 			}
 			if err := readDemoInput(&o, cmd.InOrStdin()); err != nil {
@@ -142,5 +150,6 @@ the complete mesh, and only missing clients are generated.`,
 		"address for test requests (default 127.0.0.1:8080, or a free port if it is in use)")
 	c.Flags().StringVar(&o.AccessLogPath, "access-log", "",
 		"write the access log to this file, for example for waypoint authz replay")
+	c.Flags().StringVar(&zipkin, "zipkin", "", "send spans to your own Zipkin server, such as http://localhost:9411")
 	return c
 }

@@ -40,8 +40,14 @@ func (d *runningDemo) printBanner(out io.Writer) {
 	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", d.admin.AdminAddr())
 	fmt.Fprintf(out, "  live     %s top --admin http://%s\n", cmp.Or(d.opts.Command, "waypoint"), d.admin.AdminAddr())
 	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", d.admin.AdminAddr())
-	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n",
-		d.traceCollector.addr())
+	if d.opts.Zipkin != nil {
+		fmt.Fprintf(out, "  traces   sent to %s\n", d.opts.Zipkin.Redacted())
+	} else {
+		fmt.Fprintf(out, "  traces   http://%s/traces   the spans of the latest requests\n", d.traceCollector.addr())
+	}
+	if len(m.Policies) > 0 {
+		fmt.Fprintf(out, "  verify   %s\n", d.conformanceCommand())
+	}
 	fmt.Fprintf(out, "  log      %s\n\n", d.logFile)
 }
 

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"net/url"
 	"os"
 	"path/filepath"
 	"sync"
@@ -61,6 +62,9 @@ type Options struct {
 	// AccessLogPath is the file that the waypoint appends its access log to. If
 	// empty, the demo uses a temporary file and removes it on exit.
 	AccessLogPath string
+	// Zipkin, if not nil, receives the spans instead of the demo's collector.
+	// See [ParseZipkinURL].
+	Zipkin *url.URL
 	// Extensions are the custom filters that are compiled into this binary.
 	Extensions []extend.Extension
 	// Version is the version of this binary, which is passed to the waypoint's
@@ -153,7 +157,6 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (d
 	if d.podRootDir, err = os.MkdirTemp("", "waypoint-demo-"); err != nil {
 		return d, err
 	}
-	// A leftover temporary directory is harmless.
 	d.closers = append(d.closers, func() { _ = os.RemoveAll(d.podRootDir) })
 	if err := d.openLog(); err != nil {
 		return d, err
@@ -164,10 +167,9 @@ func startEnvironment(ctx context.Context, o Options, files []manifests.File) (d
 	if d.tokenIssuer, err = newJWTIssuer(); err != nil {
 		return d, err
 	}
-	if d.traceCollector, err = newSpanCollector(); err != nil {
+	if err := d.startCollector(); err != nil {
 		return d, err
 	}
-	d.closers = append(d.closers, d.traceCollector.close)
 	if err := d.startControlPlane(ctx); err != nil {
 		return d, err
 	}
@@ -262,6 +264,7 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 	resources, err := controlplane.Build(mesh, controlplane.Options{
 		AccessLogPath:      d.accessLogPath(),
 		TraceCollectorAddr: d.traceCollector.addr(),
+		UseZipkin:          d.opts.Zipkin != nil,
 		JWKS:               d.tokenIssuer.jwks,
 	})
 	if err != nil {
@@ -272,6 +275,9 @@ func (d *runningDemo) publishMesh(mesh *manifests.Mesh) error {
 		return InputError{err}
 	}
 	if err := d.destinationNode.SyncPods(mesh.Pods, backends); err != nil {
+		return err
+	}
+	if err := d.writeConformanceInput(mesh); err != nil {
 		return err
 	}
 	d.mesh.Store(mesh)

@@ -58,26 +58,18 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 	}
 }
 
-// savedManifestPattern matches a manifest that a documentation page instructs
-// the reader to save, and captures its file name and contents.
-var savedManifestPattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
-
 // TestBannerExamplesForClusterManifests verifies that the demo accepts
 // manifests written for a real cluster, and that the example requests in its
 // banner get the advertised responses.
 func TestBannerExamplesForClusterManifests(t *testing.T) {
-	page, err := os.ReadFile(repoRoot + "docs/getting-started/kubernetes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	// The tutorial binds its waypoint with kubectl, so the demo supplies its own.
 	started := map[string]string{}
-	for _, m := range savedManifestPattern.FindAllStringSubmatch(string(page), -1) {
-		started[m[1]] = m[2]
-	}
-	// The page binds the waypoint with kubectl, so the demo supplies its own.
-	delete(started, "waypoint.yaml")
-	if len(started) != 2 {
-		t.Fatalf("the page has %d files, want 2", len(started))
+	for _, name := range []string{"shop.yaml", "policy.yaml"} {
+		text, err := os.ReadFile(repoRoot + "docs/examples/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		started[name] = string(text)
 	}
 	for name, c := range map[string]struct {
 		files map[string]string

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -77,8 +78,23 @@ func (b *xdsBuilder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 const collectorClusterName = "outbound|4317||collector.demo.svc.cluster.local"
 
 // tracingProvider returns the tracer configuration that istiod sends for an
-// opentelemetry entry in meshConfig.extensionProviders.
+// opentelemetry or zipkin entry in meshConfig.extensionProviders.
 func (b *xdsBuilder) tracingProvider() *tracev3.Tracing_Http {
+	if b.opts.UseZipkin {
+		return &tracev3.Tracing_Http{
+			Name: "envoy.tracers.zipkin",
+			ConfigType: &tracev3.Tracing_Http_TypedConfig{
+				TypedConfig: b.marshalAny(&tracev3.ZipkinConfig{
+					CollectorCluster:         collectorClusterName,
+					CollectorHostname:        "collector.demo.svc.cluster.local",
+					CollectorEndpoint:        "/api/v2/spans",
+					CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON,
+					TraceId_128Bit:           true,
+					SharedSpanContext:        wrapperspb.Bool(false),
+				}),
+			},
+		}
+	}
 	return &tracev3.Tracing_Http{
 		Name: "envoy.tracers.opentelemetry",
 		ConfigType: &tracev3.Tracing_Http_TypedConfig{

@@ -47,6 +47,13 @@ func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.socketByVirtualAddr[virtual] = socket
 }
 
+// Route returns the address of the socket that was set for virtual, or "".
+func (n *Network) Route(virtual netip.AddrPort) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.socketByVirtualAddr[virtual]
+}
+
 // DialContext connects to the socket that the virtual address maps to. A
 // loopback address is dialed directly.
 func (n *Network) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
