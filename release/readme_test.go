@@ -77,7 +77,8 @@ func TestReadmeQuickStart(t *testing.T) {
 // conformance test, while the demo runs and writes to bannerFile.
 func checkReadmeExamples(t *testing.T, readme, clone, bannerFile string) {
 	t.Helper()
-	examples := regexp.MustCompile(`(?m)^((?:curl http://127\.0\.0\.1:15|go run ).*?) +# (.*)$`).FindAllStringSubmatch(readme, -1)
+	examples := regexp.MustCompile(
+		`(?m)^((?:curl http://127\.0\.0\.1:15|go run ).*?) +# (.*)$`).FindAllStringSubmatch(readme, -1)
 	if len(examples) != 3 {
 		t.Fatalf("the README has %d examples of a trace, a metric and the library, want 3", len(examples))
 	}

@@ -42,7 +42,8 @@ func TestPushUsesDockerLogin(t *testing.T) {
 		t.Errorf("push with a wrong password: error = %v, want 401", err)
 	}
 	testutil.NoError(t, push("right"))
-	pushed := testutil.Must(remote.Get(testutil.Must(name.NewTag(tag)), remote.WithAuthFromKeychain(authn.DefaultKeychain)))
+	login := remote.WithAuthFromKeychain(authn.DefaultKeychain)
+	pushed := testutil.Must(remote.Get(testutil.Must(name.NewTag(tag)), login))
 	files, _ := readTarArchive(t, testutil.Must(os.ReadFile(out)))
 	if _, ok := files[blobPath(pushed.Digest.String())]; !ok {
 		t.Errorf("the registry has %s, which is not the image in the archive", pushed.Digest)

@@ -195,7 +195,8 @@ func (r *Report) writeNetHTTPTable(b *strings.Builder) {
 		"uses %.1f times the CPU of gowaypoint in `%s`.\n\n", factor, name)
 	b.WriteString("| Proxy | CPU per request (µs) | CPU range (µs) |\n|---|--:|--:|\n")
 	for _, proxy := range []string{ProxyWaypoint, ProxyNetHTTP} {
-		writeTableRow(b, displayName(proxy), r.formatMedian(name, proxy, printedCPU), r.formatRange(name, proxy, printedCPU))
+		writeTableRow(b, displayName(proxy), r.formatMedian(name, proxy, printedCPU),
+			r.formatRange(name, proxy, printedCPU))
 	}
 }
 

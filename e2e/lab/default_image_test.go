@@ -43,7 +43,8 @@ func (mt *meshTest) testDefaultImage(ctx context.Context, t *testing.T) {
 	awaitImage(t, "earlier", mt.defaultProxyImage)
 
 	t.Run("with the ConfigMap", func(t *testing.T) {
-		mt.applyManifestsWithCleanup(ctx, t, strings.ReplaceAll(example[1], "registry.example/gowaypoint/waypoint:0.1.0", WaypointImage))
+		mt.applyManifestsWithCleanup(ctx, t,
+			strings.ReplaceAll(example[1], "registry.example/gowaypoint/waypoint:0.1.0", WaypointImage))
 		r.run(ctx, t, "istioctl waypoint apply -n defaults --name later", "0")
 		for _, gateway := range []string{"earlier", "later"} {
 			awaitImage(t, gateway, WaypointImage)
