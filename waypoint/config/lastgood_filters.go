@@ -4,13 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
+
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
 // A filterList holds the HTTP filters of a connection manager that has
-// extensions. Policies and passive filters have only their names, which locate
-// the extensions. A nil list is empty.
+// extensions. Policies and passive filters lack their configuration, which can
+// be large. A nil list is empty.
 type filterList struct{ versions []*filterVersion }
 
 func newFilterList(versions []*filterVersion) *filterList {
@@ -20,7 +23,7 @@ func newFilterList(versions []*filterVersion) *filterList {
 	l := &filterList{slices.Clone(versions)}
 	for i, v := range versions {
 		if !v.isExtension && !v.isGuard && !v.isTransformer {
-			l.versions[i] = &filterVersion{name: v.name} // policies can be large
+			l.versions[i] = &filterVersion{name: v.name, discovered: v.discovered, jwtHeaders: v.jwtHeaders}
 		}
 	}
 	return l
@@ -143,7 +146,35 @@ func (l *filterList) placeIn(next []*filterVersion) ([]*filterVersion, error) {
 	if !slices.EqualFunc(l.inputsAmong(before), l.inputsAmong(others[:placed]), (*filterVersion).equal) {
 		return nil, errors.New("a filter that prepares requests for an extension has changed")
 	}
+	for _, v := range before {
+		for _, h := range v.jwtHeaders {
+			sets := func(w *filterVersion) bool { return slices.Contains(w.jwtHeaders, h) }
+			if !slices.ContainsFunc(others[:placed], sets) {
+				return nil, fmt.Errorf("header %q no longer has the JWT claim that an extension may expect", h.name)
+			}
+		}
+	}
 	return append(out, others[placed:]...), nil
+}
+
+// A jwtHeader is a request header that jwt_authn sets to a claim, or to the whole
+// payload if claim is empty. An extension can trust it only for as long as the
+// filter removes the client's value.
+type jwtHeader struct{ name, claim string }
+
+// jwtHeadersOf returns the headers that config sets, if it configures jwt_authn.
+// Its other settings, such as keys, must still update beside a stale extension.
+func jwtHeadersOf(config proto.Message) (headers []jwtHeader) {
+	jwt, _ := config.(*jwtv3.JwtAuthentication)
+	for _, p := range jwt.GetProviders() {
+		if name := p.GetForwardPayloadHeader(); name != "" {
+			headers = append(headers, jwtHeader{name: strings.ToLower(name)})
+		}
+		for _, to := range p.GetClaimToHeaders() {
+			headers = append(headers, jwtHeader{strings.ToLower(to.GetHeaderName()), to.GetClaimName()})
+		}
+	}
+	return headers
 }
 
 // inputsAmong returns those of filters whose output the extensions of l may rely
