@@ -103,7 +103,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"Requests that failed closed with status 500 because of unsupported configuration."),
 		promfunc.Counter("mirrored_requests_total", x.Mirrors.Load, "Mirrored requests sent."),
 		promfunc.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load,
-			"Requests not mirrored because the mirror cluster does not exist or the request is a protocol upgrade."),
+			"Requests not mirrored because the mirror cluster does not exist, the request is a protocol upgrade or memory is short."),
 		{
 			Name:   "rate_limited_requests_total",
 			Labels: []string{"plugin", "limit", "dry_run"},
@@ -149,15 +149,15 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
 			"Connections closed before their first tunnel because one client had too many such connections."),
-		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictor.EvictedTunnels.Load,
-			"Tunnels reset and idle connections closed to free memory. Tunnels whose client is not reading are reset first."),
+		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictions.Load,
+			"Tunnels and transfers reset, and idle connections closed, to free memory. Stalled ones are reset first."),
 		promfunc.Counter("hbone_streams_overload_total", t.RejectedTunnels.Load,
 			"Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
 		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
 		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit,
 			"Memory budget for receive windows and queued data."),
 		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.RecvWindowGrowthBytes,
-			"Total growth of the receive windows of streams and sockets beyond their initial size."),
+			"Memory reserved for the growth of the receive windows of active streams and sockets."),
 		promfunc.Gauge("window_queued_bytes", func() int64 {
 			return s.h2Options.Budget.QueuedBytes() + s.h2Options.Budget.HeldBytes()
 		}, "Bytes received but not yet read."),

@@ -155,26 +155,6 @@ func TestOnlyShortIdleTimeoutEnablesFrequentChecks(t *testing.T) {
 	})
 }
 
-// A fakeTunnelWithLargeWindow simulates a tunnel whose receive window has grown
-// for a large body.
-type fakeTunnelWithLargeWindow struct{ message.TransportConn }
-
-func (fakeTunnelWithLargeWindow) RecvWindowGrowthBytes() int64 { return 1 }
-
-// TestIdleTunnelWithLargeReceiveWindowClosesEarly verifies that an idle tunnel
-// is closed early if its HTTP/2 receive window has grown, so that other streams
-// can use the memory reserved for that window.
-func TestIdleTunnelWithLargeReceiveWindowClosesEarly(t *testing.T) {
-	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
-		large, usual := f.acquireUpstreamStream(h, nil), f.acquireUpstreamStream(h, nil)
-		large.http1Conn.conn = fakeTunnelWithLargeWindow{large.http1Conn.conn}
-		sendRequestAndReleaseStream(large, "/")
-		sendRequestAndReleaseStream(usual, "/")
-		time.Sleep(time.Minute)
-		f.checkConnectionStates(h, "closed at 20s", "open")
-	})
-}
-
 func TestMaxConnectionDuration(t *testing.T) {
 	withBothHTTPVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second},
 		func(f *fakeKubernetesNode, h *Host) {

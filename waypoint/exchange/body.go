@@ -303,7 +303,7 @@ func (b *requestBody) recordReadError(err error) {
 		b.errorReply.Store(new(endReasonOverloaded.localReply()))
 	} else if b.filterFailed {
 		b.errorReply.Store(new(endReasonFilterError.explainedReply(err.Error())))
-	} else if isReset && (reset.ResetByPeer || reset.ConnLost || m != nil) &&
+	} else if isReset && (reset.ResetByPeer || reset.ConnLost || m != nil || errors.Is(reset, message.ErrEvicted)) &&
 		// A timeout also interrupts the read, but is not a client reset.
 		b.e.fwd.deadlines.expiredTimeout() == nil {
 		// The reader may see the reset before the connection's OnReset callback

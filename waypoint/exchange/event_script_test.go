@@ -199,7 +199,7 @@ func (sr *testScriptRunner) startProxy() {
 		},
 	}
 	if sr.memoryExhausted {
-		sr.proxy.Admit = func(int64, netip.AddrPort) bool { return false }
+		sr.proxy.Admit = func(int64) bool { return false }
 	}
 	if slices.Contains(sr.responseHeadersToPrint, "telemetry") {
 		sr.enableTelemetryObservers()

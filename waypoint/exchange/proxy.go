@@ -2,7 +2,6 @@ package exchange
 
 import (
 	"log/slog"
-	"net/netip"
 	"sync/atomic"
 	"time"
 
@@ -52,7 +51,10 @@ type Proxy struct {
 	MemoryBudget *h2.MemoryBudget
 	// Admit reports whether there is enough memory for another request of a
 	// client that has ofClient in flight. If it is nil, all are admitted.
-	Admit func(ofClient int64, from netip.AddrPort) bool
+	Admit func(ofClient int64) bool
+	// IsLightClient reports whether such a client may open HTTP/2 streams while
+	// too much unread data is in memory. If it is nil, none may.
+	IsLightClient func(ofClient int64) bool
 	// RetryBudget limits the memory of bodies that are kept for retries, and of
 	// mirrored requests. If it is nil, there is no limit.
 	RetryBudget *memory.RetryBudget

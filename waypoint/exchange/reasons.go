@@ -499,6 +499,8 @@ func (e *exchange) abortResponse(err error) {
 	switch {
 	case reason == endReasonConfigChanged:
 		e.recordRecheckEnd()
+	case reason == endReasonOverloaded:
+		e.recordEviction()
 	case !reason.hasFlag(reasonIsTimeout) && reason != endReasonDownstreamAborted &&
 		e.responseFilters.isLocalError(err):
 		e.recordBodyFilterError(err)
@@ -517,6 +519,12 @@ func (e *exchange) abortResponse(err error) {
 	}
 	e.fwd.lease.Stream.Reset(message.Cancel)
 	e.downstream.Reset(message.InternalError)
+}
+
+// recordEviction records that the proxy has reset the request to free memory.
+func (e *exchange) recordEviction() {
+	e.ensureOptional().cause = failures.Overload
+	e.recordReason(endReasonOverloaded.responseFlag, endReasonOverloaded.responseCodeDetails)
 }
 
 // recordBodyFilterError records why the response body could not be passed
@@ -554,6 +562,10 @@ func (e *exchange) recordMalformedReset(m *message.MalformedError) {
 // protocol or disconnected before the response was complete.
 func (e *exchange) recordDownstreamReset() {
 	reset := e.fwd.deadlines.downstreamReset.Load()
+	if errors.Is(reset, message.ErrEvicted) {
+		e.recordEviction()
+		return
+	}
 	if m := message.AsMalformed(reset); m != nil {
 		e.recordMalformedReset(m)
 		return

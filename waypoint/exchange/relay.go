@@ -187,7 +187,20 @@ func (r *relay) keepLocked(c message.Chunk) {
 		r.discardLocked()
 		return
 	}
+	if r.reserved == 0 {
+		proxy.RetryBudget.Track(r)
+	}
 	r.reserved = r.chunks.Cap()
+}
+
+// Abandon frees the kept bytes because memory is short.
+func (r *relay) Abandon() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.paused && !r.discarded {
+		r.countAbandoned(&r.budget.proxy.Stats.BodiesWithoutMemory)
+		r.discardLocked()
+	}
 }
 
 // countAbandoned counts that the request has lost its retries, for the given
@@ -226,6 +239,9 @@ func (r *relay) discardLocked() {
 	r.chunks.Free()
 	r.held.release()
 	r.budget.proxy.RetryBudget.Release(r.budget.client, int64(r.reserved))
+	if r.reserved > 0 {
+		r.budget.proxy.RetryBudget.Untrack(r)
+	}
 	r.reserved = 0
 }
 

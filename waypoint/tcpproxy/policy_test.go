@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
-	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -222,7 +221,7 @@ func TestDeniedSessionLogsServerName(t *testing.T) {
 func TestSessionRejectedWithoutMemory(t *testing.T) {
 	for allowed, log := range map[bool]string{true: "after 0s OM overload, overload", false: "after 0s - denied"} {
 		withTestMesh(t, func(m *testMesh) {
-			m.env.Admit = func(int64, netip.AddrPort) bool { return false }
+			m.env.Admit = func(int64) bool { return false }
 			m.setFilters(newFixedDecisionPolicy("all", allowed))
 			m.startSession()
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, noConnTranscriptText, log)

@@ -50,45 +50,28 @@ func (s *Session) notifyReporters(list sessionReporters, p filter.TCPSessionPhas
 	}
 }
 
-// startTimers starts a goroutine that handles periodic reports, the idle
-// timeout and the maximum duration. The returned function stops the goroutine
-// and waits for it.
+// startTimers starts the periodic reports, the idle timeout and the maximum
+// duration. They need no goroutine while they wait. The returned function stops
+// them, and waits for one that is running.
 func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (stop func()) {
-	done, ended := make(chan struct{}), make(chan struct{})
-	go func() {
-		defer close(ended)
-		var tick, life, idle <-chan time.Time
-		if every := list.shortestInterval(); every > 0 {
-			tick = time.Tick(every)
+	g := new(timerGroup)
+	interval := list.shortestInterval()
+	g.start(interval, func() time.Duration {
+		s.notifyReporters(list, filter.SessionOngoing)
+		return interval
+	})
+	g.start(tcp.MaxDuration, func() time.Duration {
+		s.abort(&reasonMaxDuration)
+		return 0
+	})
+	g.start(tcp.IdleTimeout, func() time.Duration {
+		remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActiveNanos.Load()))
+		if remaining <= 0 {
+			s.abort(&reasonIdleTimeout)
 		}
-		if tcp.MaxDuration > 0 {
-			life = time.After(tcp.MaxDuration)
-		}
-		if tcp.IdleTimeout > 0 {
-			idle = time.After(tcp.IdleTimeout)
-		}
-		for {
-			select {
-			case <-done:
-				return
-			case <-tick:
-				s.notifyReporters(list, filter.SessionOngoing)
-			case <-life:
-				s.abort(&reasonMaxDuration)
-			case <-idle:
-				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActiveNanos.Load()))
-				if remaining <= 0 {
-					s.abort(&reasonIdleTimeout)
-					remaining = tcp.IdleTimeout
-				}
-				idle = time.After(remaining)
-			}
-		}
-	}()
-	return func() {
-		close(done)
-		<-ended
-	}
+		return remaining
+	})
+	return g.stop
 }
 
 func (s *Session) fillTelemetryRecord(r *telemetry.Record) {

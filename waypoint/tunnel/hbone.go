@@ -170,12 +170,11 @@ func (s *listeningSocket) RecheckChain() (*compiled.Chain, recheck.Decision) {
 // received but unread data has reached its memory limit. This is the closest
 // equivalent to Envoy's overload manager.
 //
-// If this client has few tunnels, the method resets another client's tunnel and
-// returns false. Otherwise it counts and logs the rejection and returns true.
+// It accepts the tunnels of light clients, and counts and logs a rejection.
 // The new tunnel is then reset with REFUSED_STREAM, so the client can retry.
 func (s *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	info := &c.UserData.(*hboneClient).Conn
-	if s.server.Evictor.EvictTunnelFor(info.RemoteAddr) {
+	if s.server.Evictor.IsLightClient(info.AddInFlight(0)) {
 		return false
 	}
 	s.server.RejectedTunnels.Add(1)
@@ -206,7 +205,6 @@ func (s *Server) listConnections() (all []memory.Conn) {
 			info := &c.UserData.(*hboneClient).Conn
 			all = append(all, memory.Conn{
 				ClientIdentity: info.PeerURISAN,
-				RemoteAddr:     info.RemoteAddr,
 				TunnelShedder:  c.HTTP2Conn(),
 			})
 		}

@@ -1,7 +1,6 @@
 package memory
 
 import (
-	"net/netip"
 	"runtime"
 	"testing"
 )
@@ -14,21 +13,21 @@ type fakeConn struct {
 
 func (c *fakeConn) CountStreamsForLoadShedding() (all, stalled int) { return c.busy, c.stalled }
 func (c *fakeConn) Close(error)                                     { c.closed = true }
-func (c *fakeConn) ShedStream() bool {
-	if c.busy == 0 {
+func (c *fakeConn) ShedStream(healthy bool) bool {
+	if c.busy == 0 || (c.stalled == 0 && !healthy) {
 		return false
 	}
 	c.busy--
+	c.stalled = max(c.stalled-1, 0)
 	return true
 }
 
 // newEvictor returns an Evictor for the connections of a heavy client, and one
 // of a light client.
 func newEvictor(light *fakeConn, heavy ...*fakeConn) *Evictor {
-	conns := []Conn{{ClientIdentity: "light", RemoteAddr: lightAddr, TunnelShedder: light}}
-	for i, c := range heavy {
-		addr := netip.AddrPortFrom(heavyAddr.Addr(), heavyAddr.Port()+uint16(i))
-		conns = append(conns, Conn{ClientIdentity: "heavy", RemoteAddr: addr, TunnelShedder: c})
+	conns := []Conn{{ClientIdentity: "light", TunnelShedder: light}}
+	for _, c := range heavy {
+		conns = append(conns, Conn{ClientIdentity: "heavy", TunnelShedder: c})
 	}
 	return NewEvictor(func() []Conn { return conns })
 }
@@ -40,12 +39,12 @@ func TestSheddingCountsRequestsAndSparesLightClients(t *testing.T) {
 	e := newEvictor(light, heavy)
 	requests := e.InFlight("heavy")
 	requests.Store(20_000)
-	e.shed(0.09, 0)
+	e.shed(0.09, 0, true)
 	if heavy.busy != 18 {
 		t.Errorf("the heavy client has %d tunnels after shedding 9%%, want 18", heavy.busy)
 	}
 	for range 100 {
-		e.shed(0.5, 0)
+		e.shed(0.5, 0, true)
 	}
 	if light.busy != 50 || light.closed {
 		t.Errorf("the light client's connection = %+v, want it untouched", light)
@@ -56,10 +55,10 @@ func TestSheddingCountsRequestsAndSparesLightClients(t *testing.T) {
 func TestSheddingKeepsGuaranteedWork(t *testing.T) {
 	heavy := &fakeConn{busy: 100}
 	e := newEvictor(&fakeConn{busy: 2}, heavy)
-	if !e.shed(0.5, 90) || heavy.busy != 88 {
+	if !e.shed(0.5, 90, true) || heavy.busy != 88 {
 		t.Errorf("the heavy client has %d tunnels, want 88", heavy.busy)
 	}
-	if e.shed(0.5, 90) {
+	if e.shed(0.5, 90, true) {
 		t.Error("shed() = true with only the guaranteed work left")
 	}
 }
@@ -68,7 +67,7 @@ func TestIdleConnectionsAreNotWork(t *testing.T) {
 	light := new(fakeConn)
 	heavy := []*fakeConn{{}, {busy: 3, stalled: 1}, {}, {}, {}, {}, {}}
 	e := newEvictor(light, heavy...)
-	if e.shed(0.5, 3) {
+	if e.shed(0.5, 3, true) {
 		t.Error("shed() reset guaranteed work because other connections are idle")
 	}
 	e.closeIdle(0.5, 4)
@@ -86,13 +85,13 @@ func TestIdleConnectionsAreNotWork(t *testing.T) {
 	}
 }
 
-func TestOnlyLighterClientMayEvict(t *testing.T) {
-	heavy := &fakeConn{busy: 100}
-	e := newEvictor(&fakeConn{busy: 2}, heavy)
-	if e.EvictTunnelFor(heavyAddr) {
-		t.Error("the heavy client evicted its own tunnel, which is not stalled")
-	}
-	if !e.EvictTunnelFor(lightAddr) || heavy.busy != 99 {
-		t.Errorf("the heavy client has %d tunnels after a light client asked, want 99", heavy.busy)
+func TestStalledTunnelsGoBeforeHealthyOnes(t *testing.T) {
+	for healthy, want := range map[bool]int{false: 95, true: 80} {
+		light := &fakeConn{busy: 10, stalled: 3}
+		heavy := &fakeConn{busy: 100, stalled: 5}
+		newEvictor(light, heavy).shed(0.2, 0, healthy)
+		if light.busy != 7 || heavy.busy != want {
+			t.Errorf("healthy = %t: the clients have %d and %d tunnels, want 7 and %d", healthy, light.busy, heavy.busy, want)
+		}
 	}
 }

@@ -2,7 +2,6 @@ package memory
 
 import (
 	"math/rand/v2"
-	"net/netip"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -16,13 +15,13 @@ import (
 
 const mib = 1 << 20
 
-var heavyAddr, lightAddr = netip.MustParseAddrPort("10.0.0.1:1234"), netip.MustParseAddrPort("10.0.0.2:1234")
-
 // A process simulates the memory of a proxy with one heavy client, each of whose
 // requests has a tunnel.
 type process struct {
 	*Monitor
-	heavy *atomic.Int64
+	heavy   *atomic.Int64
+	stalled atomic.Bool // all tunnels
+	evicted atomic.Uint64
 
 	mu       sync.Mutex
 	config   int64 // heap that is always live
@@ -37,7 +36,8 @@ type process struct {
 // one. It must be called in a synctest bubble.
 func newProcess(t *testing.T, limit, config int64) *process {
 	p := &process{config: config, live: config, heap: 28 << 10}
-	e := NewEvictor(func() []Conn { return []Conn{{ClientIdentity: "heavy", RemoteAddr: heavyAddr, TunnelShedder: p}} })
+	e := NewEvictor(func() []Conn { return []Conn{{ClientIdentity: "heavy", TunnelShedder: p}} })
+	e.OnEvict = func(string) { p.evicted.Add(1) }
 	p.heavy = e.InFlight("heavy")
 	if limit > 0 {
 		limit += reserveBytes
@@ -71,7 +71,7 @@ func newProcess(t *testing.T, limit, config int64) *process {
 	p.measure()
 	t.Cleanup(func() {
 		p.Monitor.Close()
-		time.Sleep(time.Second) // collections end
+		time.Sleep(2 * stallTime) // collections end
 	})
 	return p
 }
@@ -82,15 +82,22 @@ func (p *process) set(change func()) {
 	change()
 }
 
-func (p *process) CountStreamsForLoadShedding() (all, stalled int) { return int(p.heavy.Load()), 0 }
-func (p *process) ShedStream() bool                                { return p.heavy.Add(-1) >= 0 }
-func (p *process) Close(error)                                     {}
+func (p *process) CountStreamsForLoadShedding() (all, stalled int) {
+	all = int(p.heavy.Load())
+	if p.stalled.Load() {
+		return all, all
+	}
+	return all, 0
+}
+
+func (p *process) ShedStream(bool) bool { return p.heavy.Add(-1) >= 0 }
+func (p *process) Close(error)          {}
 
 // request starts n requests, one every 100 µs, and returns how many were admitted.
 func (p *process) request(n int) (admitted int) {
 	for range n {
 		time.Sleep(100 * time.Microsecond)
-		if p.Admit(p.heavy.Add(1), heavyAddr) {
+		if p.Admit(p.heavy.Add(1)) {
 			admitted++
 		} else {
 			p.heavy.Add(-1)
@@ -104,7 +111,7 @@ func (p *process) percentUsed() (percent int64) {
 	return percent
 }
 
-func (p *process) resets() uint64 { return p.opts.Evictor.EvictedTunnels.Load() }
+func (p *process) resets() uint64 { return p.evicted.Load() }
 
 func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -116,7 +123,7 @@ func TestBurstIsAdmittedUntilMemoryIsFull(t *testing.T) {
 		if got := p.percentUsed(); got < 70 || got > 72 {
 			t.Errorf("admitted requests up to %d%% of the memory, want 72%%", got)
 		}
-		if !p.Admit(1, lightAddr) {
+		if !p.Admit(1) {
 			t.Error("a light client was rejected")
 		}
 		if p.resets() != 0 {
@@ -191,6 +198,7 @@ func TestMemoryStaysBelowLimit(t *testing.T) {
 			limit := int64(57*mib) << r.IntN(3)
 			p := newProcess(t, limit, limit*r.Int64N(60)/100)
 			admitted := int64(p.request(1 + r.IntN(3000)))
+			p.stalled.Store(true)
 			fits := p.config+admitted*(p.heap+200<<10) < p.share(shedFraction)
 			perMillisecond := max(r.Int64N(mib/2)/admitted, 100) // up to 500 MB/s in total
 			for p.sockets < 200<<10 {
@@ -206,7 +214,7 @@ func TestMemoryStaysBelowLimit(t *testing.T) {
 					t.Fatalf("seed %d: %d%% of the memory is in use", seed, got)
 				}
 			}
-			time.Sleep(time.Second)
+			time.Sleep(5 * stallTime)
 			if got := p.percentUsed(); got > 76 || (!fits && got < 55) {
 				t.Errorf("seed %d: %d%% of the memory stays in use, want 55%% to 76%%", seed, got)
 			}
@@ -215,6 +223,66 @@ func TestMemoryStaysBelowLimit(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestHealthyTunnelsGoLast lets an update take more and more memory beside 600
+// quiet WebSockets.
+func TestHealthyTunnelsGoLast(t *testing.T) {
+	for config, wantResets := range map[int64]bool{60: false, 70: false, 80: false, 83: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newProcess(t, 100*mib, 40*mib)
+			p.request(600)
+			p.set(func() { p.config = config * mib })
+			p.collect()
+			time.Sleep(time.Minute)
+			if (p.resets() > 0) != wantResets {
+				t.Errorf("%d tunnels were reset with %d MiB of configuration, want some: %t", p.resets(), config, wantResets)
+			}
+			if n := p.request(100); n < 10 || n > 30 {
+				t.Errorf("admitted %d of 100 more requests with %d MiB of configuration, want a few", n, config)
+			}
+		})
+	}
+}
+
+func TestMemoryThatWillBeFreeCostsNoTunnel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 100*mib, 20*mib)
+		p.request(600)
+		p.stalled.Store(true)
+		p.set(func() { p.live = 85 * mib }) // with the stacks of a burst
+		time.Sleep(time.Minute)
+		if p.resets() > 0 {
+			t.Errorf("%d tunnels were reset, want none", p.resets())
+		}
+	})
+}
+
+// A keptBody holds 1 MiB of a budget.
+type keptBody struct{ budget *RetryBudget }
+
+func (b *keptBody) Abandon() {
+	b.budget.Release("heavy", mib)
+	b.budget.Untrack(b)
+}
+
+func TestKeptBodiesGoBeforeRequestsAreRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newProcess(t, 100*mib, 16*mib)
+		b := p.RetryBudget()
+		for b.TryReserve("heavy", mib) {
+			b.Track(&keptBody{b})
+		}
+		kept := b.UsedBytes()
+		p.request(500)
+		if got := b.UsedBytes(); got != kept {
+			t.Errorf("%d bytes are kept while memory is spare, want %d", got, kept)
+		}
+		p.request(3000)
+		if got := b.UsedBytes(); got > kept/2 {
+			t.Errorf("%d of %d bytes are still kept while requests are rejected", got, kept)
+		}
+	})
 }
 
 func TestProxyWithHugeConfigurationStillServes(t *testing.T) {
@@ -345,4 +413,14 @@ func TestMeasurementsSpeedUpNearLimit(t *testing.T) {
 			}
 		})
 	})
+}
+
+func TestSocketBuffersFollowSpareMemory(t *testing.T) {
+	for _, tc := range []struct{ spareMiB, work, wantKiB int64 }{
+		{590, 0, 147}, {300, 10_000, 75}, {58, 0, 64}, {55, 100, 64}, {32, 1000, 8},
+	} {
+		if got := socketBufferLimit(tc.spareMiB*mib, tc.work) >> 10; got != tc.wantKiB {
+			t.Errorf("%+v: got %d KiB", tc, got)
+		}
+	}
 }

@@ -1,6 +1,10 @@
 package memory
 
-import "sync"
+import (
+	"maps"
+	"slices"
+	"sync"
+)
 
 // A RetryBudget limits the memory of request bodies that are kept only in case
 // of a retry. A client may hold as much as remains free, so it always leaves
@@ -12,11 +16,18 @@ type RetryBudget struct {
 	limit    int64
 	used     int64
 	byClient map[string]int64 // only clients that hold some
+	bodies   map[KeptBody]struct{}
+}
+
+// A KeptBody is a request body that can return its part of a [RetryBudget].
+type KeptBody interface {
+	// Abandon frees the body, unless a retry is about to use it.
+	Abandon()
 }
 
 // NewRetryBudget returns a RetryBudget of limit bytes.
 func NewRetryBudget(limit int64) *RetryBudget {
-	return &RetryBudget{limit: limit, byClient: map[string]int64{}}
+	return &RetryBudget{limit: limit, byClient: map[string]int64{}, bodies: map[KeptBody]struct{}{}}
 }
 
 // TryReserve reserves n bytes for the client with the given identity. It
@@ -61,4 +72,39 @@ func (b *RetryBudget) setLimit(limit int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.limit = limit
+}
+
+// Track makes b abandon body when no memory is spare, until Untrack is called. A
+// stalled upload would otherwise keep memory that new requests need.
+func (b *RetryBudget) Track(body KeptBody) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.bodies[body] = struct{}{}
+}
+
+// Untrack undoes [RetryBudget.Track].
+func (b *RetryBudget) Untrack(body KeptBody) {
+	if b == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.bodies, body)
+}
+
+// reclaim abandons bodies until the rest are within the limit.
+func (b *RetryBudget) reclaim() {
+	b.mu.Lock()
+	bodies := slices.Collect(maps.Keys(b.bodies))
+	limit := b.limit
+	b.mu.Unlock()
+	for _, body := range bodies {
+		if b.UsedBytes() <= limit {
+			return
+		}
+		body.Abandon()
+	}
 }

@@ -23,17 +23,22 @@ const codeBytes = 12 << 20
 type usage struct {
 	live      int64 // the heap at the last collection, stacks and the runtime's own
 	allocated int64 // heap objects since then, including garbage
+	gaps      int64 // between heap objects; only objects of the same size can fill them
 	kernel    int64
 	gcCycle   int64
 }
 
 func (u usage) used() int64 { return u.live + u.kernel }
 
+// total returns all memory that is occupied, even if it may be garbage.
+func (u usage) total() int64 { return u.used() + u.allocated + u.gaps }
+
 // readUsage measures the memory that counts against the proxy's limit.
 func readUsage(c *Cgroup, limit int64) usage {
 	samples := []metrics.Sample{
 		{Name: "/gc/cycles/total:gc-cycles"},
 		{Name: "/memory/classes/heap/objects:bytes"},
+		{Name: "/memory/classes/heap/unused:bytes"},
 		{Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/heap/stacks:bytes"},
 		{Name: "/memory/classes/os-stacks:bytes"},
@@ -44,8 +49,13 @@ func readUsage(c *Cgroup, limit int64) usage {
 	}
 	metrics.Read(samples)
 	value := func(i int) int64 { return int64(samples[i].Value.Uint64()) }
-	u := usage{gcCycle: value(0), allocated: max(value(1)-value(2), 0), kernel: c.kernelBytes(limit)}
-	for i := 2; i < len(samples); i++ {
+	u := usage{
+		gcCycle:   value(0),
+		allocated: max(value(1)-value(3), 0),
+		gaps:      value(2),
+		kernel:    c.kernelBytes(limit),
+	}
+	for i := 3; i < len(samples); i++ {
 		u.live += value(i)
 	}
 	return u

@@ -13,28 +13,35 @@ import (
 // These amounts are counted separately, so that they cannot crowd each other
 // out:
 //
-//   - Growth is the number of bytes by which receive windows exceed their
-//     initial size. It may reach half the limit.
+//   - Growth is the number of bytes by which the receive windows of active
+//     transfers exceed their initial size. It may reach half the limit.
 //   - Large output buffers may use a quarter of the limit.
 //   - Queued bytes have been received but not yet read. Above half the limit,
-//     receivers withhold WINDOW_UPDATE frames so that windows shrink. Above the
-//     full limit, new streams are reset with REFUSED_STREAM, which clients can
-//     retry.
+//     receivers withhold WINDOW_UPDATE frames so that windows shrink. Near the
+//     queue limit, new streams are reset with REFUSED_STREAM, which clients can
+//     retry. Above it, the receivers that hold the most are evicted.
 //   - Held bytes have been read but are still kept in memory, such as large
 //     headers or a body that a filter inspects. They may use half the limit.
 //
 // A MemoryBudget is safe for concurrent use. Connections treat a nil
 // *MemoryBudget as unlimited.
 type MemoryBudget struct {
-	limit atomic.Int64
-	free  atomic.Int64 // see SetFreeMemory
+	// OnEvict, if non-nil, is called for each evicted [Receiver], with the bytes
+	// that it held. It must not block, and must be set before the budget is used.
+	OnEvict func(bytes int64)
+
+	limit       atomic.Int64
+	queueLimit  atomic.Int64 // see SetQueueLimit
+	free        atomic.Int64 // see SetFreeMemory
+	socketLimit atomic.Int64 // see SetSocketBufferLimit
+	nearlyFull  atomic.Bool
 
 	grownBytes    allowance
 	outputBytes   allowance
 	reservedBytes allowance
 	queuedBytes   atomic.Int64
 
-	openTunnelCount atomic.Int64 // tunnels that clients have open
+	receivers receiverSet
 	// These are the initial windows of the streams that clients open, and of
 	// those that the proxy opens.
 	serverWindow, clientWindow sharedWindow
@@ -57,30 +64,44 @@ func (a *allowance) tryAdd(n, limit int64) bool {
 // again.
 func NewBudget(limit int64) *MemoryBudget {
 	b := &MemoryBudget{}
-	b.limit.Store(limit)
+	b.receivers.all = map[Receiver]struct{}{}
+	b.SetLimit(limit)
 	b.free.Store(math.MaxInt64)
+	b.socketLimit.Store(math.MaxInt64)
 	return b
 }
 
 // SetLimit changes the memory limit, in bytes. Each stream keeps its current
 // receive window until it sends its next WINDOW_UPDATE.
-func (b *MemoryBudget) SetLimit(limit int64) { b.limit.Store(limit) }
+func (b *MemoryBudget) SetLimit(limit int64) {
+	b.limit.Store(limit)
+	b.SetQueueLimit(limit + limit/2)
+}
 
 // Limit returns the memory limit of b, in bytes.
 func (b *MemoryBudget) Limit() int64 { return b.limit.Load() }
 
 // SetFreeMemory tells b how many more bytes the process can spare. All borrowed
 // buffers together grow only to half of that, because they can take twice their
-// size and must not cause load shedding. While n is negative, windows shrink.
-func (b *MemoryBudget) SetFreeMemory(n int64) { b.free.Store(n) }
+// size and must not cause load shedding. While n is below half of the limit,
+// windows start smaller. While it is negative, they shrink.
+func (b *MemoryBudget) SetFreeMemory(n int64) {
+	b.free.Store(n)
+	// The gap between the two amounts avoids frequent changes.
+	if limit := b.limit.Load(); n < limit/2 {
+		b.nearlyFull.Store(true)
+	} else if n > limit*5/8 {
+		b.nearlyFull.Store(false)
+	}
+}
 
 // borrow adds n to a, unless that exceeds limit or the free memory.
 func (b *MemoryBudget) borrow(a *allowance, n, limit int64) bool {
 	return b.grownBytes.Load()+b.outputBytes.Load()+n <= b.free.Load()/2 && a.tryAdd(n, limit)
 }
 
-// RecvWindowGrowthBytes returns the total number of bytes by which receive
-// windows exceed their initial size.
+// RecvWindowGrowthBytes returns the number of bytes that are reserved for the
+// growth of receive windows.
 func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load() }
 
 // normalInitialWindow is the initial HTTP/2 stream window, in bytes, that a
@@ -88,35 +109,43 @@ func (b *MemoryBudget) RecvWindowGrowthBytes() int64 { return b.grownBytes.Load(
 // [Options.InitialWindow] instead.
 const normalInitialWindow = 64 << 10
 
-// A sharedWindow is the initial window of a group of streams, in bytes. Zero
-// means normalInitialWindow.
-type sharedWindow struct{ atomic.Int64 }
+// A sharedWindow is the initial window of a group of streams. It depends only on
+// the streams in which data is waiting, so idle ones make it no smaller.
+type sharedWindow struct {
+	size       atomic.Int64 // in bytes; 0 means normalInitialWindow
+	backlogged atomic.Int64 // streams
+}
 
-// fit halves w until the given number of streams need at most half of limit. To
-// avoid frequent changes, it doubles w only while they need less than an eighth.
-func (w *sharedWindow) fit(streams, limit int64) {
-	old := cmp.Or(w.Load(), normalInitialWindow)
+// fit halves w until its backlogged streams need at most the given bytes, and
+// returns its size. To avoid frequent changes, it doubles w only while they need
+// less than a quarter of that.
+func (w *sharedWindow) fit(bytes int64) int64 {
+	streams := w.backlogged.Load()
+	old := cmp.Or(w.size.Load(), normalInitialWindow)
 	size := old
-	for size > minInitialWindow && streams*size > limit/2 {
+	for size > minInitialWindow && streams*size > bytes {
 		size /= 2
 	}
-	for size < normalInitialWindow && streams*size < limit/8 {
+	for size < normalInitialWindow && streams*size < bytes/4 {
 		size *= 2
 	}
 	if size != old {
-		w.Store(size)
+		w.size.Store(size)
 	}
+	return size
 }
 
-// AdjustInitialWindowForLoad sizes the initial stream windows for the given
-// number of in-flight requests and sessions. Call it whenever one starts. Each
-// connection announces a new size with its next request or response.
-func (b *MemoryBudget) AdjustInitialWindowForLoad(requests int64) {
-	limit := b.limit.Load()
-	// Idle tunnels count, because their clients can all fill them at once.
-	b.serverWindow.fit(requests+b.openTunnelCount.Load(), limit)
-	// A request can have a stream and a tunnel to its endpoint.
-	b.clientWindow.fit(2*requests, limit)
+func (b *MemoryBudget) sharedWindow(client bool) *sharedWindow {
+	if client {
+		return &b.clientWindow
+	}
+	return &b.serverWindow
+}
+
+func (b *MemoryBudget) addBacklogged(n int64, client bool) {
+	if b != nil {
+		b.sharedWindow(client).backlogged.Add(n)
+	}
 }
 
 // initialWindow returns the stream window, in bytes, that a connection should
@@ -128,26 +157,26 @@ func (b *MemoryBudget) initialWindow(configured uint32, client bool) int64 {
 	if b == nil {
 		return size
 	}
-	w := &b.serverWindow
-	if client {
-		w = &b.clientWindow
+	if b.nearlyFull.Load() {
+		size = min(size, lowMemoryWindowSize)
 	}
-	if reduced := w.Load(); reduced > 0 && reduced < normalInitialWindow {
+	// Earlier streams keep what they hold, so each halving adds half as much again.
+	if reduced := b.sharedWindow(client).fit(b.limit.Load() / 8); reduced < normalInitialWindow {
 		return min(reduced, size)
 	}
 	return size
 }
 
-// InitialWindowForEndpoints returns the initial receive window, in bytes, for a
-// transfer from an endpoint.
-func (b *MemoryBudget) InitialWindowForEndpoints() int64 {
-	return b.initialWindow(normalInitialWindow, true)
-}
+// SetSocketBufferLimit limits the receive buffer that a new socket gets without a
+// reservation, in bytes. By default, there is no limit.
+func (b *MemoryBudget) SetSocketBufferLimit(n int64) { b.socketLimit.Store(n) }
 
-func (b *MemoryBudget) addTunnels(n int64) {
-	if b != nil {
-		b.openTunnelCount.Add(n)
+// SocketBufferLimit returns the value of [MemoryBudget.SetSocketBufferLimit].
+func (b *MemoryBudget) SocketBufferLimit() int64 {
+	if b == nil {
+		return math.MaxInt64
 	}
+	return b.socketLimit.Load()
 }
 
 // QueuedBytes returns the number of bytes that have been received but not yet
@@ -181,7 +210,8 @@ func (b *MemoryBudget) ReleaseOutput(n int64) {
 	}
 }
 
-func (b *MemoryBudget) addUnread(n int64) {
+// AddQueued adds n, which may be negative, to the queued bytes.
+func (b *MemoryBudget) AddQueued(n int64) {
 	if b != nil && n != 0 {
 		b.queuedBytes.Add(n)
 	}
@@ -217,6 +247,27 @@ func (b *MemoryBudget) shouldShrinkWindows() bool {
 	return b != nil && (b.free.Load() < 0 || b.queuedBytes.Load() > b.limit.Load()/2)
 }
 
-// isExhausted reports whether received but unread data, across all connections,
-// exceeds the budget's memory limit. New streams must then be rejected.
-func (b *MemoryBudget) isExhausted() bool { return b != nil && b.queuedBytes.Load() > b.limit.Load() }
+// isExhausted reports whether the queued bytes exceed the budget's limit and are
+// close to the queue limit. New streams must then be rejected.
+func (b *MemoryBudget) isExhausted() bool {
+	return b != nil && b.queuedBytes.Load() > max(b.limit.Load(), b.queueLimit.Load()-b.limit.Load()/2)
+}
+
+// A BudgetUsage is everything that counts against a [MemoryBudget]. It is the
+// zero value once all connections have closed.
+type BudgetUsage struct {
+	GrownBytes, OutputBytes, QueuedBytes, HeldBytes int64
+	BackloggedStreams, Receivers                    int64
+}
+
+// Usage returns what currently counts against b.
+func (b *MemoryBudget) Usage() BudgetUsage {
+	return BudgetUsage{
+		GrownBytes:        b.grownBytes.Load(),
+		OutputBytes:       b.outputBytes.Load(),
+		QueuedBytes:       b.queuedBytes.Load(),
+		HeldBytes:         b.reservedBytes.Load(),
+		BackloggedStreams: b.clientWindow.backlogged.Load() + b.serverWindow.backlogged.Load(),
+		Receivers:         int64(len(b.receivers.list())),
+	}
+}

@@ -64,7 +64,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		t.Errorf("window = %d with %d bytes of growth, want half the budget, 512 KiB",
 			w.size, tight.RecvWindowGrowthBytes())
 	}
-	tight.addUnread(600 << 10) // more than half the budget is queued
+	tight.AddQueued(600 << 10) // more than half the budget is queued
 	for range 20 {
 		half(0)
 	}
@@ -72,7 +72,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 		t.Errorf("window = %d with %d bytes of growth, want %v and 0",
 			w.size, tight.RecvWindowGrowthBytes(), lowMemoryWindowSize)
 	}
-	tight.addUnread(600 << 10)
+	tight.AddQueued(600 << 10)
 	if !tight.isExhausted() {
 		t.Error("isExhausted() = false, want true so that new streams are refused")
 	}
@@ -80,7 +80,7 @@ func TestWindowGrowthRespectsBudget(t *testing.T) {
 
 func TestExhaustedBudgetRejectsStreams(t *testing.T) {
 	b := NewBudget(1000)
-	b.addUnread(1001)
+	b.AddQueued(1001)
 	var overloadCalls atomic.Int32
 	server, client := newConnPair(t, Options{
 		Budget: b,

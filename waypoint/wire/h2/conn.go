@@ -318,13 +318,10 @@ func (c *Conn) removeStream(s *Stream, cause closeCause) {
 // hold any lock.
 func (c *Conn) finishStream(s *Stream) {
 	s.recv.mu.Lock()
-	s.recv.window.releaseReservedMemory(c)
+	s.releaseWindow()
 	held := s.recv.reservedHeaderBytes
 	s.recv.reservedHeaderBytes = 0
 	s.recv.mu.Unlock()
-	if s.isConnect && !c.isClient {
-		c.opts.Budget.addTunnels(-1)
-	}
 	c.opts.Budget.Release(held)
 
 	c.mu.Lock()

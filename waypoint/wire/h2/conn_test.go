@@ -212,8 +212,6 @@ func TestHeadersBypassFlowControl(t *testing.T) {
 	fr, _ := dialRawClient(t, addr)
 	c := <-served
 	_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: maxWindow})
-	// Each stream may use only a little of the window reserved for small
-	// messages; see sendWindowFairness.
 	const streams = 40
 	for id := uint32(1); id < 2*streams; id += 2 {
 		writeGet(t, fr, id)

@@ -149,7 +149,7 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 		if fw.connSendWindow > maxWindow {
 			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		fw.sendWindowFairness.update(fw.connSendWindow)
+		fw.maxConnSendWindow = max(fw.maxConnSendWindow, fw.connSendWindow)
 		c.wakeShareWaiters()
 		fw.wakeNextWaiter()
 		return nil

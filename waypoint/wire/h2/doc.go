@@ -19,7 +19,8 @@
 // # Guarantees
 //
 //   - The reader never waits for a stream or for the output. A PING is
-//     acknowledged even while every stream is stalled.
+//     acknowledged even while every stream is stalled. It waits only if new
+//     requests arrive faster than memory allows; see [WorkerPool.Allow].
 //   - A stream that is not being read does not block other streams. Connection
 //     credit is returned as bytes arrive, and stream credit only as they are
 //     read. Buffered data is therefore limited by the sum of the stream

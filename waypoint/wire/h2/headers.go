@@ -292,9 +292,6 @@ func (c *Conn) openServerStream(b *headerBlock, head *message.Head) error {
 	c.countOpenStreamLocked()
 	c.runningHandlerCount++
 	c.mu.Unlock()
-	if s.isConnect {
-		c.opts.Budget.addTunnels(1)
-	}
 	if n := c.stats.opened.Add(1); n == int64(c.opts.MaxLifetimeStreams) {
 		c.Shutdown(0)
 	}

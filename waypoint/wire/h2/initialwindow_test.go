@@ -15,11 +15,10 @@ import (
 )
 
 // TestInitialWindowShrinksUnderLoad verifies that an unread download buffers
-// only minInitialWindow bytes while many requests are in flight, even on an
+// only minInitialWindow bytes while many streams are backlogged, even on an
 // existing connection. The normal window returns when the load drops.
 func TestInitialWindowShrinksUnderLoad(t *testing.T) {
-	b := NewBudget(16 << 20)
-	b.AdjustInitialWindowForLoad(64)
+	b := NewBudget(64 << 20)
 	_, client := newConnPair(t, Options{}, Options{Budget: b}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(okResponse(), false)
@@ -29,7 +28,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 	early := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "the window is full", func() bool { return b.QueuedBytes() == 1<<16 })
 
-	b.AdjustInitialWindowForLoad(5000)
+	b.addBacklogged(5000, true)
 	const late = 20
 	var streams []*Stream
 	for range late {
@@ -48,7 +47,7 @@ func TestInitialWindowShrinksUnderLoad(t *testing.T) {
 		}
 	}
 
-	b.AdjustInitialWindowForLoad(1)
+	b.addBacklogged(-5000, true)
 	last := openStream(t, client, getRequest("/"), true)
 	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.QueuedBytes() == (late/2+1)<<16 })
 	readHead(t, last)
@@ -70,7 +69,8 @@ func TestInitialWindowChangesDuringTransfer(t *testing.T) {
 			case <-done:
 				return
 			case <-time.After(time.Millisecond):
-				b.AdjustInitialWindowForLoad(n)
+				b.clientWindow.backlogged.Store(n / 8)
+				b.serverWindow.backlogged.Store(n / 8)
 			}
 		}
 	})
@@ -129,15 +129,11 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// TestInitialWindowShrinksWithManyTunnels verifies that the initial
-// flow-control window of streams shrinks when clients have many tunnels open.
-// The clients could otherwise fill all of those windows at the same time.
-func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
-	b := NewBudget(1 << 20)
+func TestOnlyUnreadTunnelsShrinkInitialWindow(t *testing.T) {
+	b := NewBudget(4 << 20)
 	done := make(chan struct{})
 	_, client := newConnPair(t, Options{Budget: b}, Options{}, func(s *Stream) {
 		readHead(t, s)
-		b.AdjustInitialWindowForLoad(0)
 		_ = s.WriteHead(okResponse(), false)
 		<-done
 	})
@@ -148,21 +144,22 @@ func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
 		readHead(t, s)
 		tunnels = append(tunnels, s)
 	}
-	testutil.WaitFor(t, "the client knows", func() bool {
-		client.writer.mu.Lock()
-		defer client.writer.mu.Unlock()
-		return tunnels[0].send.window == 8<<10
-	})
+	if got := b.initialWindow(normalInitialWindow, false); got != normalInitialWindow {
+		t.Errorf("the window is %d bytes beside idle tunnels, want %d", got, normalInitialWindow)
+	}
 	for _, s := range tunnels {
 		go func() { _, _ = s.Write(make([]byte, 64<<10)) }()
 	}
-	testutil.WaitFor(t, "all windows are full", func() bool { return b.QueuedBytes() == 64*8<<10 })
+	testutil.WaitFor(t, "the client has a window of 8 KiB", func() bool {
+		client.writer.mu.Lock()
+		defer client.writer.mu.Unlock()
+		return client.writer.peerInitialWindow == 8<<10
+	})
 	for _, s := range tunnels {
 		s.Reset(message.Cancel)
 	}
 	testutil.WaitFor(t, "new tunnels have the usual window", func() bool {
-		b.AdjustInitialWindowForLoad(0)
-		return b.openTunnelCount.Load() == 0 && b.initialWindow(normalInitialWindow, false) == normalInitialWindow
+		return b.Usage() == BudgetUsage{} && b.initialWindow(normalInitialWindow, false) == normalInitialWindow
 	})
 }
 

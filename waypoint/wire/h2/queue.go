@@ -36,11 +36,11 @@ const (
 	chunkHeadroom  = 2 << 10
 )
 
-// chunkSizes lists the size classes of chunks. They fit a small response, the
+// chunkSizes lists the size classes of chunks. They fit small messages, the
 // windows that shrink under load, and a full frame. Chunks of one size are
 // interchangeable and hold no state, so all connections share the pools.
 var (
-	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, 8 << 10, largeChunkSize}
+	chunkSizes = [...]int{256, 1 << 10, 2 << 10, 4 << 10, 8 << 10, largeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool
 )
 
@@ -101,7 +101,7 @@ func (q *pooledByteQueue) push(p []byte) {
 	for len(p) > 0 {
 		t := q.tail
 		if t == nil || t.writePos == len(t.buf) {
-			t = newChunk(len(p))
+			t = newChunk(max(len(p), min(q.queuedBytes, 1<<10))) // small frames share a chunk
 			q.linkTail(t)
 		}
 		n := copy(t.buf[t.writePos:], p)

@@ -13,6 +13,8 @@ import (
 // A frameReader holds the state of a connection's receiving half. Only the
 // goroutine that runs [Conn.Serve] uses it.
 type frameReader struct {
+	bufferLocked bool // see limitTransportBuffer
+
 	remainingPreface string
 	settingsReceived bool
 
@@ -398,6 +400,7 @@ func (c *Conn) consumeDataPayload(b []byte) (int, error) {
 			v := &s.recv
 			v.mu.Lock()
 			if v.err == nil && !v.readClosed {
+				s.noteArrival(n)
 				v.bodyQueue.push(b[:n])
 				c.reader.batchBytes += int64(n)
 			}

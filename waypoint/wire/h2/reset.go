@@ -214,7 +214,7 @@ func (s *Stream) discardUnread() {
 	s.recv.mu.Lock()
 	n := s.recv.bodyQueue.discardAll()
 	s.recv.mu.Unlock()
-	s.conn.opts.Budget.addUnread(-int64(n))
+	s.conn.opts.Budget.AddQueued(-int64(n))
 }
 
 func (s *Stream) reportReset(e *message.ResetError) {

@@ -73,18 +73,17 @@ func (sc *scriptRunner) runConnectionCommand(verb, arg string) (result any) {
 		n, stalled := c.CountStreamsForLoadShedding()
 		return fmt.Sprintf("%d, %d stalled", n, stalled)
 	case "shed-stream":
-		return c.ShedStream()
+		return c.ShedStream(true)
 	case "adjust-window":
-		// The requests have a tunnel each, and earlier sizes do not matter.
-		requests := int64(sc.parseInt(arg))
-		sc.budget.serverWindow.Store(0)
-		sc.budget.clientWindow.Store(0)
-		sc.budget.addTunnels(requests)
-		sc.budget.AdjustInitialWindowForLoad(requests)
-		sc.budget.addTunnels(-requests)
+		// Other connections have this many backlogged streams. Earlier sizes do
+		// not matter.
+		n := int64(sc.parseInt(arg))
+		sc.budget.addBacklogged(n-sc.backloggedElsewhere, c.isClient)
+		sc.budget.sharedWindow(c.isClient).size.Store(0)
+		sc.backloggedElsewhere = n
 	case "other-conns-unread":
 		n := int64(sc.parseInt(arg))
-		sc.budget.addUnread(n - sc.memoryUsedByOtherConns)
+		sc.budget.AddQueued(n - sc.memoryUsedByOtherConns)
 		sc.memoryUsedByOtherConns = n
 	case "next-stream-id":
 		c.mu.Lock()
@@ -269,7 +268,9 @@ func (d *streamDriver) callStreamMethod(verb string, args []string) string {
 	case "close-idle":
 		t.SetIdleTimeout(d.runner.parseDuration(args[0]))
 	case "grown":
-		return fmt.Sprint(t.RecvWindowGrowthBytes())
+		s.recv.mu.Lock()
+		defer s.recv.mu.Unlock()
+		return fmt.Sprint(s.recv.window.reservedBytes)
 	case "watch":
 		d.registerResetLogger()
 	case "unwatch":

@@ -78,6 +78,7 @@ type scriptRunner struct {
 	peer                   *scriptedPeer
 	budget                 *MemoryBudget
 	memoryUsedByOtherConns int64 // budget used by other connections
+	backloggedElsewhere    int64 // streams of other connections
 
 	skipHandshake, skipServe bool // the "raw" and "unserved" options
 
@@ -244,7 +245,7 @@ func (sc *scriptRunner) changedCounters() (changed string) {
 		name string
 		n    int64
 	}{
-		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.openTunnelCount.Load()},
+		{"streams", int64(sc.conn.ActiveStreams())},
 		{"queued", b.QueuedBytes() - sc.memoryUsedByOtherConns}, {"held", b.HeldBytes()},
 		{"grown", b.RecvWindowGrowthBytes()},
 		{"refused", stats.StreamsRefused}, {"resets", stats.ResetsSent}, {"left", stats.StreamsOpenAtClose},
@@ -275,16 +276,20 @@ func (sc *scriptRunner) closeAndCheckLeaks() {
 		sc.t.Error("Done() is not closed at the end of the test")
 	}
 	sc.changedCounters()
+	usage := sc.budget.Usage()
+	sc.lastCounterValues["output"] = usage.OutputBytes
+	sc.lastCounterValues["receivers"] = usage.Receivers
+	sc.lastCounterValues["backlogged"] = usage.BackloggedStreams - sc.backloggedElsewhere
 	sc.conn.mu.Lock()
 	sc.lastCounterValues["handlers"] = int64(sc.conn.runningHandlerCount)
 	sc.lastCounterValues["known streams"] = int64(len(sc.conn.streams))
 	sc.conn.mu.Unlock()
 	sc.conn.writer.mu.Lock()
 	sc.lastCounterValues["waiting writers"] = int64(sc.conn.writer.blockedDataWriters +
-		sc.conn.writer.sendWindowFairness.numStreamsAtLimit)
+		sc.conn.writer.shareWaiters)
 	sc.conn.writer.mu.Unlock()
 	for _, name := range []string{
-		"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
+		"streams", "output", "receivers", "backlogged", "queued", "held", "grown", "handlers", "known streams", "waiting writers",
 	} {
 		if n := sc.lastCounterValues[name]; n != 0 {
 			sc.t.Errorf("counter %s = %d at the end of the test, want 0", name, n)

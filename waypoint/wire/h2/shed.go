@@ -1,76 +1,84 @@
 package h2
 
-import "github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+import (
+	"cmp"
 
-// CountStreamsForLoadShedding counts the streams of a server connection for
-// load shedding. The first result is the number of streams that are not idle.
-// The second is how many of those are stalled. A stream is stalled if it has
-// data to send, and the peer has accepted none of its data since the previous
-// call.
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+)
+
+// CountStreamsForLoadShedding returns the number of streams of a server
+// connection that are not idle, and how many of those are stalled. A stream is
+// stalled if data is waiting in either direction, and none has moved since the
+// previous call.
 func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
-	c.forEachBusyStream(func(_ *Stream, slow bool) {
+	c.forEachBusyStream(func(s *Stream) {
+		w := &s.send
+		now := streamProgress{w.lastFrameGeneration, w.lastFrameOffset, s.dataFramesReceived.Load()}
+		w.stalled = (w.writeBlockedOnPeer || s.recv.window.backlogged) && w.checkedProgress == now
+		w.checkedProgress = now
 		streams++
-		if slow {
+		if w.stalled {
 			stalled++
 		}
 	})
 	return streams, stalled
 }
 
-// ShedStream resets one non-idle stream with ENHANCE_YOUR_CALM to free memory.
-// It returns false if there is no such stream.
-//
-// It prefers the oldest stream whose peer has stopped reading. That means a
-// stream with data to send, of which the peer has accepted none since the last
-// call to [Conn.CountStreamsForLoadShedding] or ShedStream. Otherwise it resets
-// the newest stream, which has waited for the shortest time.
-func (c *Conn) ShedStream() bool {
-	var victim *Stream
-	victimStalled := false
-	c.forEachBusyStream(func(s *Stream, slow bool) {
-		switch {
-		case victim == nil, slow && !victimStalled, slow && s.id < victim.id,
-			!slow && !victimStalled && s.id > victim.id:
-			victim = s
-			victimStalled = slow
+// ShedStream evicts the oldest stream that was stalled at the last call of
+// [Conn.CountStreamsForLoadShedding]. If there is none and healthy is true, it
+// evicts the newest stream that is not idle, which loses the least work. It
+// returns false if it has found no stream.
+func (c *Conn) ShedStream(healthy bool) bool {
+	var oldestStalled, newest *Stream
+	c.forEachBusyStream(func(s *Stream) {
+		if s.send.stalled && (oldestStalled == nil || s.id < oldestStalled.id) {
+			oldestStalled = s
+		}
+		if healthy && (newest == nil || s.id > newest.id) {
+			newest = s
 		}
 	})
+	victim := cmp.Or(oldestStalled, newest)
 	if victim == nil {
+		return false
+	}
+	victim.Evict()
+	return true
+}
+
+// Evict implements [Receiver]. It resets s with ENHANCE_YOUR_CALM.
+func (s *Stream) Evict() bool {
+	e := &message.ResetError{Code: message.EnhanceYourCalm, Cause: message.ErrEvicted}
+	if !s.abortUnreported(e) {
 		return false
 	}
 	// The callback may close a socket, which waits until its reader has run. In
 	// an overload, that takes too long to do for one victim after another.
-	if e := (&message.ResetError{Code: message.EnhanceYourCalm}); victim.abortUnreported(e) {
-		go victim.reportReset(e)
-	}
+	go s.reportReset(e)
 	return true
 }
 
-func (c *Conn) forEachBusyStream(do func(s *Stream, stalled bool)) {
-	fw := &c.writer
-	fw.mu.Lock()
-	defer fw.mu.Unlock()
+// forEachBusyStream calls do for each stream that is not an idle tunnel, with
+// the locks of both of its sides held.
+func (c *Conn) forEachBusyStream(do func(*Stream)) {
+	c.writer.mu.Lock()
+	defer c.writer.mu.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
 		s.recv.mu.Lock()
-		idle := s.recv.handlerSuspension.waitingForPeerData || s.recv.handlerSuspension.resumeHandler != nil
-		s.recv.mu.Unlock()
-		if idle {
-			continue
+		if h := &s.recv.handlerSuspension; !h.waitingForPeerData && h.resumeHandler == nil {
+			do(s)
 		}
-		w := &s.send
-		last := outputFrameLocation{w.lastFrameGeneration, w.lastFrameOffset}
-		do(s, w.writeBlockedOnPeer && w.checkedPosition == last)
-		w.checkedPosition = last
+		s.recv.mu.Unlock()
 	}
 }
 
-// An outputFrameLocation records where in a connection's output a frame was
-// written: in which output buffer, and at which offset. If the position of a
-// stream's latest frame is the same at two checks, the stream has sent nothing
-// in between.
-type outputFrameLocation struct {
-	outputBufferGeneration uint64
-	offset                 int32
+// A streamProgress changes whenever a stream sends or receives data.
+type streamProgress struct {
+	// These locate the stream's latest frame in the connection's output.
+	generation uint64
+	offset     int32
+
+	framesReceived uint32
 }

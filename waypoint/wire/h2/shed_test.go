@@ -36,7 +36,7 @@ func testStalledStreamsAreShedFirst(t *testing.T) {
 			t.Errorf("%v: CountStreamsForLoadShedding() = %d, %d, want 3, %v", c.streams, n, stalled, c.stalled)
 		}
 		var order []string
-		for f.conn.ShedStream() {
+		for f.conn.ShedStream(true) {
 			for line := range strings.Lines(f.collectOutput()) {
 				if rest, ok := strings.CutPrefix(line, "< RST_STREAM "); ok {
 					order = append(order, strings.TrimSuffix(strings.TrimSpace(rest), " ENHANCE_YOUR_CALM"))

@@ -66,16 +66,6 @@ func (t tunnel) RoundTripTime() time.Duration {
 	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
 }
 
-// RecvWindowGrowthBytes returns how far the tunnel's HTTP/2 receive window
-// exceeds its initial size, in bytes. The peer could send that much more data
-// at any time, so the amount counts against the memory limit [Options.Budget]
-// until the tunnel ends.
-func (t tunnel) RecvWindowGrowthBytes() int64 {
-	t.recv.mu.Lock()
-	defer t.recv.mu.Unlock()
-	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
-}
-
 // StreamUserData returns the value that was attached to the tunnel's stream
 // with [Stream.SetUserData].
 func (t tunnel) StreamUserData() any { return t.userData }
@@ -126,7 +116,7 @@ func (s *Stream) StopReading() bool {
 	}
 	unread := r.bodyQueue.discardAll()
 	r.mu.Unlock()
-	s.conn.opts.Budget.addUnread(-int64(unread))
+	s.conn.opts.Budget.AddQueued(-int64(unread))
 	s.wakeReader()
 	return true
 }
@@ -166,7 +156,7 @@ func (t tunnel) Close() error {
 	unread := r.bodyQueue.discardAll()
 	r.readCond.Broadcast()
 	r.mu.Unlock()
-	t.conn.opts.Budget.addUnread(-int64(unread))
+	t.conn.opts.Budget.AddQueued(-int64(unread))
 	if alreadyClosed {
 		return nil
 	}

@@ -15,173 +15,6 @@ const (
 	mib = 1 << 20
 )
 
-func TestPerStreamSendLimitsDependOnConnWindow(t *testing.T) {
-	for _, want := range []perStreamSendLimits{
-		{
-			maxConnWindow:       64 * kib,
-			reserveThreshold:    8 * kib,
-			fairShareThreshold:  16 * kib,
-			mediumThreshold:     16 * kib,
-			smallQuotaThreshold: 4 * kib,
-			mediumStreamQuota:   kib,
-			smallStreamQuota:    kib,
-		},
-		{
-			maxConnWindow:       mib - 64,
-			reserveThreshold:    131064,
-			fairShareThreshold:  262128,
-			mediumThreshold:     262128,
-			smallQuotaThreshold: 65532,
-			mediumStreamQuota:   16383,
-			smallStreamQuota:    2621,
-		},
-		{
-			maxConnWindow:       mib,
-			reserveThreshold:    511 * kib,
-			fairShareThreshold:  256 * kib,
-			mediumThreshold:     256 * kib,
-			smallQuotaThreshold: 64 * kib,
-			mediumStreamQuota:   16 * kib,
-			smallStreamQuota:    2621,
-		},
-		{
-			maxConnWindow:       16 * mib,
-			reserveThreshold:    8*mib - kib,
-			fairShareThreshold:  2796202,
-			mediumThreshold:     512 * kib,
-			smallQuotaThreshold: 128 * kib,
-			mediumStreamQuota:   256 * kib,
-			smallStreamQuota:    5242,
-		},
-	} {
-		var got perStreamSendLimits
-		got.update(want.maxConnWindow)
-		got.update(want.maxConnWindow - 1)
-		if got != want {
-			t.Errorf("limits = %+v, want\n%+v", got, want)
-		}
-	}
-}
-
-// TestUsableConnWindowPerStream verifies how much a stream may send with
-// ztunnel's windows of 16 MiB per connection and 4 MiB per stream.
-func TestUsableConnWindowPerStream(t *testing.T) {
-	const last = 2796202
-	for _, c := range []struct {
-		name             string
-		left, sent, read int64
-		credited         bool
-		want             int64
-	}{
-		{name: "alone: all above the reserve", left: 16 * mib, want: 8*mib + kib},
-		{name: "beside an eighth of others", left: 13 * mib, sent: mib, want: 5*mib + kib},
-		{name: "beside more: half its own window", left: 13*mib - 1, sent: mib, want: mib + kib},
-		{name: "… unless it has had credit", left: 13*mib - 1, sent: mib, credited: true, want: 5*mib + kib - 1},
-		{name: "… to the byte", left: 11 * mib, sent: 2 * mib, want: kib},
-		{name: "a frame above the reserve", left: 8*mib + 31*kib, credited: true, want: 32 * kib},
-		{
-			name:     "less: no more than it leaves above the last line",
-			left:     8*mib + 31*kib - 1,
-			credited: true,
-			want:     8*mib + 31*kib - 1 - last,
-		},
-		{
-			name:     "… what is under way counts",
-			left:     5 * mib,
-			sent:     2 * mib,
-			read:     mib,
-			credited: true,
-			want:     4*mib - last,
-		},
-		{name: "below it: a page", left: mib, sent: 100 * kib, read: 50 * kib, want: 206 * kib},
-		{name: "… down to the next line", left: 600 * kib, want: 88 * kib},
-		{name: "below that: a small message", left: 500 * kib, sent: 9000, read: 8000, want: 4242},
-		{name: "… down to the next line", left: 129 * kib, sent: 9000, read: 9000, want: kib},
-		{name: "at last what was read counts too", left: 128 * kib, sent: 5000, read: 5000, want: 242},
-		{name: "… as far as there is any", left: 7, want: 7},
-	} {
-		s := newStream(newConn(nil, Options{}, false), 1)
-		s.conn.writer.sendWindowFairness.update(16 * mib)
-		s.conn.writer.connSendWindow = c.left
-		s.send.initWindow(4 * mib)
-		s.send.window = 4*mib - c.sent
-		s.send.peerReadBytes = c.read
-		s.send.windowUpdateReceived = c.credited
-		if got := s.windowShare(); got != c.want {
-			t.Errorf("%s: windowShare() = %d, want %d", c.name, got, c.want)
-		}
-	}
-}
-
-// TestDataFromPeerImpliesItReadEarlierResponse tests how a stream guesses the
-// number of sent bytes that the peer has read but not yet acknowledged with
-// WINDOW_UPDATE. The guess must rise when the peer sends data, which suggests
-// that it has read the earlier responses.
-//
-// The guess must not exceed a third of the stream's window. If the peer has
-// sent a WINDOW_UPDATE larger than that, the cap rises to the size of that
-// update, but not beyond half of the window.
-func TestDataFromPeerImpliesItReadEarlierResponse(t *testing.T) {
-	s := newStream(newConn(nil, Options{}, false), 1)
-	s.send.initWindow(1200)
-	for i, step := range []struct {
-		sent, credit int64
-		peerSends    bool
-		read, most   int64
-	}{
-		{sent: 100, peerSends: true, most: 1200}, // the data may have crossed in transit
-		{sent: 100, most: 1200},
-		{peerSends: true, read: 100, most: 1200},
-		{sent: 900, peerSends: true, read: 200, most: 1200},
-		{peerSends: true, read: 400, most: 1200},
-		{credit: 50, read: 350, most: 1200},
-		{credit: 450, most: 1200},
-		{peerSends: true, read: 450, most: 1200},
-		{credit: 700, most: 1300},
-		{sent: 1000, peerSends: true, most: 1300},
-		{peerSends: true, read: 650, most: 1300},
-	} {
-		if s.send.window -= step.sent; step.credit > 0 {
-			s.increaseSendWindow(step.credit)
-		}
-		if step.peerSends {
-			s.dataFramesReceived.Add(1)
-		}
-		s.estimatePeerRead()
-		if s.send.peerReadBytes != step.read || s.send.maxWindow != step.most {
-			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes,
-				s.send.maxWindow,
-				step.read, step.most)
-		}
-	}
-	if !s.send.windowUpdateReceived {
-		t.Error("windowUpdateReceived = false, want true")
-	}
-}
-
-func TestWindowSizesFollowMemoryBudget(t *testing.T) {
-	for _, c := range []struct{ requests, tunnels, client, server int64 }{
-		{0, 0, mib, mib},
-		{4, 4, mib, mib},
-		{5, 1, 32 * kib, mib},
-		{5, 4, 32 * kib, 32 * kib},
-		{64, 64, 4 * kib, 4 * kib},
-		{65, 64, 2 * kib, 2 * kib},
-		{10000, 1, 2 * kib, 2 * kib},
-	} {
-		b := NewBudget(mib)
-		b.addTunnels(c.tunnels)
-		b.AdjustInitialWindowForLoad(c.requests)
-		client, server := b.initialWindow(mib, true), b.initialWindow(mib, false)
-		if client != c.client || server != c.server {
-			t.Errorf("%+v: got the windows %d and %d", c, client, server)
-		}
-		if got := b.initialWindow(100, false); got != 100 {
-			t.Errorf("%+v: a window of 100 bytes became %d", c, got)
-		}
-	}
-}
-
 func TestNothingGrowsWhileMemoryIsScarce(t *testing.T) {
 	b := NewBudget(8 * largeOutputBytes)
 	b.SetFreeMemory(-1)
@@ -207,19 +40,20 @@ func TestNothingGrowsWhileMemoryIsScarce(t *testing.T) {
 	}
 }
 
-// TestInitialWindowAdaptsToNumberOfTunnels verifies that the initial receive
-// window of tunnels adapts to their number. The window is halved when all
-// windows together exceed half of the memory limit. It is doubled again, up to
-// the configured size, when they use less than an eighth.
-func TestInitialWindowAdaptsToNumberOfTunnels(t *testing.T) {
-	b := NewBudget(mib)
+// TestInitialWindowAdaptsToBackloggedStreams verifies that the window is halved
+// when backlogged streams exceed an eighth of the budget, and doubled when they
+// use less than a quarter of that.
+func TestInitialWindowAdaptsToBackloggedStreams(t *testing.T) {
+	b := NewBudget(4 * mib)
 	for _, c := range []struct{ tunnels, window int64 }{
 		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib},
 		{4, 32 * kib}, {3, mib}, {0, mib},
 		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
 	} {
-		b.openTunnelCount.Store(c.tunnels)
-		b.AdjustInitialWindowForLoad(0)
+		b.serverWindow.backlogged.Store(c.tunnels)
+		if got := b.initialWindow(100, false); got != 100 {
+			t.Errorf("%+v: a window of 100 bytes became %d", c, got)
+		}
 		if got, ours := b.initialWindow(mib, false), b.initialWindow(mib, true); got != c.window || ours != mib {
 			t.Errorf("%d tunnels: %d, want %d; streams of this side %d", c.tunnels, got, c.window, ours)
 		}
@@ -248,11 +82,11 @@ func TestBudgetCapsReservationsAndShrinksWindowsAtHalfLimit(t *testing.T) {
 	if b.HeldBytes() != 49 {
 		t.Errorf("HeldBytes() = %d, want 49", b.HeldBytes())
 	}
-	b.addUnread(50)
+	b.AddQueued(50)
 	if b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() at half the limit = true, want false")
 	}
-	b.addUnread(1)
+	b.AddQueued(1)
 	if !b.shouldShrinkWindows() {
 		t.Error("shouldShrinkWindows() above half the limit = false, want true")
 	}

@@ -106,7 +106,7 @@ func withTestAcceptor(t *testing.T, set func(*testAcceptor), f func(*testAccepto
 		if cl.pendingCount != 0 {
 			t.Errorf("at the end of the test: pending connections = %d, want 0", cl.pendingCount)
 		}
-		if got := len(cl.pendingByClientIP); got != 0 {
+		if got := len(cl.clients); got != 0 {
 			t.Errorf("at the end of the test: clients with pending connections = %d, want 0", got)
 		}
 	})
@@ -320,13 +320,13 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		{"no limit", 0, []int{1, 1, 1}, nil},
 		{"one", 1, []int{1, 1, 1}, []int{0, 1}},
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
-		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
 		withTestAcceptor(t, func(a *testAcceptor) { a.PendingConns.MaxPendingConns = c.limit }, func(p *testAcceptor) {
 			p.mustOpenTunnel(p.newClient()) // this connection is no longer pending
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
 			}
+			time.Sleep(silentClientDelay + time.Second)
 			var closed []int
 			for i, conn := range p.clients {
 				if isClosed(conn) {

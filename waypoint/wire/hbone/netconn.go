@@ -46,6 +46,22 @@ func (c *netConnAdapter) CloseWrite() error {
 	return c.Close()
 }
 
+// LockBuffer implements [h2.BufferLocker].
+func (c *netConnAdapter) LockBuffer(lock bool) {
+	if s, ok := c.Conn.(*socket); ok {
+		s.lockBuffer(lock)
+	}
+}
+
+// ReadBlock implements [message.ZeroCopyReader]. It has no block to return, but
+// waits for data, so that the reader of an idle connection holds no buffer.
+func (c *netConnAdapter) ReadBlock(int64) (message.Block, error) {
+	if s, ok := c.Conn.(*socket); ok {
+		s.waitReadable()
+	}
+	return nil, nil //nolint:nilnil // specified by message.ZeroCopyReader
+}
+
 func (c *netConnAdapter) Reset(message.ResetCode) { resetConn(c.Conn) }
 
 // resetConn aborts c with a TCP RST or a stream reset, so that the peer does

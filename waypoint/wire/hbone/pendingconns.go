@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"sync"
 	"sync/atomic"
+	"time"
 )
 
 // A PendingConnLimiter limits the number of connections that have not opened a
@@ -13,61 +14,103 @@ import (
 // within milliseconds, but a misbehaving one could open thousands of
 // connections and fill memory until they time out.
 //
-// When a new connection exceeds Max, the oldest pending connection of the
-// client with the most pending connections is closed. Other clients are not
-// affected. Clients are identified by IP address, because nothing else is known
-// before the handshake.
+// At the limit, further connections wait in the kernel's queue. They do not wait
+// for silent clients, whose oldest connections are closed instead. Clients are
+// identified by IP address, because nothing else is known before the handshake.
 type PendingConnLimiter struct {
 	MaxPendingConns int           // concurrent pending connections; 0: no limit
 	EvictedCount    atomic.Uint64 // connections closed to stay within MaxPendingConns
 
-	mu                sync.Mutex
-	pendingCount      int
-	pendingByClientIP map[netip.Addr]*list.List // lists of *pendingConn, oldest first
+	mu           sync.Mutex
+	pendingCount int
+	clients      map[netip.Addr]*pendingClient
 }
+
+// silentClientDelay is how long a connection may be pending before its client
+// counts as silent. It allows for a busy node, and leaves a client in the queue
+// most of ztunnel's 10 s.
+const silentClientDelay = 3 * time.Second
+
+// pendingRetryDelay is the time between attempts to find room. It is about as
+// long as a few handshakes.
+const pendingRetryDelay = 5 * time.Millisecond
+
+type pendingClient struct {
+	conns  list.List // of *pendingConn, oldest first; never empty
+	silent bool
+}
+
+func (c *pendingClient) oldest() *pendingConn { return c.conns.Front().Value.(*pendingConn) }
 
 type pendingConn struct {
 	conn             net.Conn
 	clientIP         netip.Addr
+	since            time.Time
 	element          *list.Element
 	countedByLimiter atomic.Bool
 }
 
-// add registers c as pending, and evicts another pending connection if the
-// limit is exceeded.
+func (cl *PendingConnLimiter) isUnlimited() bool { return cl == nil || cl.MaxPendingConns <= 0 }
+
+// makeRoom waits until another connection is within the limit, which takes at
+// most silentClientDelay.
+func (cl *PendingConnLimiter) makeRoom() {
+	for !cl.isUnlimited() {
+		victim, full := cl.findVictim()
+		switch {
+		case !full:
+			return
+		case victim == nil:
+			time.Sleep(pendingRetryDelay)
+		default:
+			cl.EvictedCount.Add(1)
+			_ = victim.conn.Close() // its serving goroutine sees the error
+		}
+	}
+}
+
+// findVictim reports whether the limit has been reached. If so, it removes and
+// returns the oldest connection of the silent client that has the most, if any.
+func (cl *PendingConnLimiter) findVictim() (victim *pendingConn, full bool) {
+	cl.mu.Lock()
+	defer cl.mu.Unlock()
+	if cl.pendingCount < cl.MaxPendingConns {
+		return nil, false
+	}
+	now := time.Now()
+	most := 0
+	for _, c := range cl.clients {
+		c.silent = c.silent || now.Sub(c.oldest().since) >= silentClientDelay
+		if c.silent && c.conns.Len() > most {
+			most = c.conns.Len()
+			victim = c.oldest()
+		}
+	}
+	if victim != nil {
+		cl.removeLocked(victim)
+	}
+	return victim, true
+}
+
+// add registers c as pending.
 func (cl *PendingConnLimiter) add(c net.Conn) *pendingConn {
 	w := &pendingConn{conn: c}
-	if cl == nil || cl.MaxPendingConns <= 0 {
+	if cl.isUnlimited() {
 		return w
 	}
 	w.clientIP = AddrPort(c.RemoteAddr()).Addr()
+	w.since = time.Now()
 	cl.mu.Lock()
-	if cl.pendingByClientIP == nil {
-		cl.pendingByClientIP = map[netip.Addr]*list.List{}
+	defer cl.mu.Unlock()
+	if cl.clients == nil {
+		cl.clients = map[netip.Addr]*pendingClient{}
 	}
-	largest := cl.pendingByClientIP[w.clientIP]
-	if largest == nil {
-		largest = list.New()
-		cl.pendingByClientIP[w.clientIP] = largest
+	if cl.clients[w.clientIP] == nil {
+		cl.clients[w.clientIP] = new(pendingClient)
 	}
-	w.element = largest.PushBack(w)
+	w.element = cl.clients[w.clientIP].conns.PushBack(w)
 	w.countedByLimiter.Store(true)
 	cl.pendingCount++
-	var evicted *pendingConn
-	if cl.pendingCount > cl.MaxPendingConns {
-		for _, other := range cl.pendingByClientIP {
-			if other.Len() > largest.Len() {
-				largest = other
-			}
-		}
-		evicted = largest.Front().Value.(*pendingConn)
-		cl.removeLocked(evicted)
-	}
-	cl.mu.Unlock()
-	if evicted != nil {
-		cl.EvictedCount.Add(1)
-		_ = evicted.conn.Close() // its serving goroutine sees the error
-	}
 	return w
 }
 
@@ -89,9 +132,9 @@ func (cl *PendingConnLimiter) remove(w *pendingConn) {
 func (cl *PendingConnLimiter) removeLocked(w *pendingConn) {
 	w.countedByLimiter.Store(false)
 	cl.pendingCount--
-	l := cl.pendingByClientIP[w.clientIP]
+	l := &cl.clients[w.clientIP].conns
 	l.Remove(w.element)
 	if l.Len() == 0 {
-		delete(cl.pendingByClientIP, w.clientIP)
+		delete(cl.clients, w.clientIP)
 	}
 }

@@ -1,9 +1,11 @@
 package hbone
 
 import (
+	"errors"
 	"io"
 	"net"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,36 +13,47 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-const usualRecvBuffer = 64 << 10
-
-// dialEndlessSender returns a socket whose peer sends as fast as it can. The
-// socket assumes a long round trip, so that any reader counts as fast.
+// dialEndlessSender returns a socket whose peer sends as fast as it can.
 func dialEndlessSender(t *testing.T, budget *h2.MemoryBudget) *socket {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(t, err)
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		c, err := l.Accept()
-		for p := make([]byte, 64<<10); err == nil; {
-			_, err = c.Write(p)
+	s, server := dialSender(t, budget)
+	go sendEndlessly(server)
+	return s
+}
+
+func sendEndlessly(c net.Conn) {
+	for p := make([]byte, 64<<10); ; {
+		if _, err := c.Write(p); err != nil {
+			return
 		}
-	}()
-	s := testutil.Must(DialWithSmallBuffers(t.Context(), new(net.Dialer), l.Addr().String(), budget)).(*socket)
-	t.Cleanup(func() { _ = s.Close() })
+	}
+}
+
+// dialSender returns a socket and its peer. The socket assumes a long round trip,
+// so that any reader counts as fast.
+func dialSender(t *testing.T, budget *h2.MemoryBudget) (s, server *socket) {
+	l := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))
+	t.Cleanup(func() { _ = l.Close() })
+	s = testutil.Must(DialWithSmallBuffers(t.Context(), new(net.Dialer), l.Addr().String(), budget)).(*socket)
+	server = asSocket(testutil.Must(l.Accept()))
+	t.Cleanup(func() {
+		_ = s.Close()
+		_ = server.Close()
+	})
 	if err := CheckSmallBuffers(); (err == nil) != (s.recvBuffer != nil) {
 		t.Fatalf("CheckSmallBuffers() = %v, but the socket's buffer is limited: %t", err, s.recvBuffer != nil)
 	}
 	if s.recvBuffer == nil {
-		const reason = "the receive buffer is not limited, which requires SO_BUF_LOCK (Linux 5.14)"
+		const reason = "the receive buffer is not limited, which requires SO_BUF_LOCK (Linux 5.15)"
 		if os.Getenv("CI") == "true" {
 			t.Fatal(reason)
 		}
 		t.Skip(reason)
 	}
 	s.recvBuffer.rtt = time.Hour
-	return s
+	return s, server
 }
 
 func socketOption(s *socket, level, option int) (value int) {
@@ -66,15 +79,15 @@ func TestReceiveBufferStaysSmallWithoutBudget(t *testing.T) {
 	if got := kernelBufferSize(s); got != usualRecvBuffer {
 		t.Errorf("the receive buffer has %d bytes, want %d", got, usualRecvBuffer)
 	}
-	if got := socketOption(s, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT); got != usualRecvBuffer {
-		t.Errorf("%d bytes may wait unsent, want %d", got, usualRecvBuffer)
+	if got := socketOption(s, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT); got != maxUnsentBytes {
+		t.Errorf("%d bytes may wait unsent, want %d", got, maxUnsentBytes)
 	}
 }
 
 func TestReceiveBufferStartsSmallUnderLoad(t *testing.T) {
 	t.Parallel()
 	budget := h2.NewBudget(256 << 20)
-	budget.AdjustInitialWindowForLoad(100_000)
+	budget.SetSocketBufferLimit(0)
 	s := dialEndlessSender(t, budget)
 	if got := kernelBufferSize(s); got != minRecvBuffer {
 		t.Errorf("the receive buffer has %d bytes, want %d", got, minRecvBuffer)
@@ -86,53 +99,76 @@ func TestReceiveBufferStartsSmallUnderLoad(t *testing.T) {
 	}
 }
 
-// TestReceiveBufferFollowsReader includes growth after shrinking, which the
-// kernel's autotuning does not do.
-func TestReceiveBufferFollowsReader(t *testing.T) {
+func TestPausedReceiveBufferKeepsItsSize(t *testing.T) {
 	t.Parallel()
 	budget := h2.NewBudget(12 << 20) // enough for a buffer of 2 MiB
 	s := dialEndlessSender(t, budget)
+	readUntil(t, s, "the buffer has grown", func() bool { return kernelBufferSize(s) >= 1<<20 })
+	size := kernelBufferSize(s)
+	testutil.WaitFor(t, "the buffer fills", func() bool { return s.recvBuffer.usedBytes() > 2*usualRecvBuffer })
+	budget.SetFreeMemory(-1)
+	for range 3 {
+		s.recvBuffer.check()
+	}
+	if budget.RecvWindowGrowthBytes() == 0 {
+		t.Error("nothing is reserved for the data that is still queued")
+	}
+	testutil.Must(io.CopyN(io.Discard, struct{ io.Reader }{s}, 4<<20))
+	if got := kernelBufferSize(s); got != size {
+		t.Errorf("the buffer has %d bytes after a pause, want %d", got, size)
+	}
+	TLSClient(s, nil).Reset(message.Cancel)
+	if got := budget.Usage(); got != (h2.BudgetUsage{}) {
+		t.Errorf("the budget has %+v after a reset, want nothing", got)
+	}
+}
+
+func TestIdleSocketIsEvictedIfItsDataDoesNotFit(t *testing.T) {
+	t.Parallel()
+	budget := h2.NewBudget(12 << 20)
+	var evictions atomic.Int64
+	budget.OnEvict = func(int64) { evictions.Add(1) }
+	s, server := dialSender(t, budget)
+	go func() {
+		_, _ = server.Write(make([]byte, 16<<20))
+		_, _ = server.Read(make([]byte, 1))
+		sendEndlessly(server)
+	}()
+	testutil.Must(io.CopyN(io.Discard, struct{ io.Reader }{s}, 16<<20))
+	testutil.WaitFor(t, "the idle socket returns its reservation", func() bool { return budget.RecvWindowGrowthBytes() == 0 })
+
+	budget.SetLimit(usualRecvBuffer)
+	testutil.Must(s.Write([]byte("?")))
+	testutil.Must(s.Read(make([]byte, 1)))
+	testutil.WaitFor(t, "an eviction", func() bool { return evictions.Load() == 1 })
+	if got := s.recvBuffer.usedBytes(); got != 0 {
+		t.Errorf("the kernel still holds %d bytes, want none", got)
+	}
 	for range 2 {
-		readUntil(t, s, "the buffer has grown", func() bool {
-			return budget.RecvWindowGrowthBytes() >= 1<<20 && kernelBufferSize(s) >= 1<<20
-		})
-		testutil.WaitFor(t, "the unread buffer shrinks to four segments", func() bool {
-			return kernelBufferSize(s) == max(usualRecvBuffer, 4*int(s.tcpInfo().Advmss))
-		})
-		if budget.RecvWindowGrowthBytes() == 0 {
-			t.Error("nothing is reserved for the data that is still queued")
+		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, message.ErrEvicted) {
+			t.Errorf("Read() = %v, want ErrEvicted", err)
 		}
-	}
-	testutil.NoError(t, s.Close())
-	testutil.WaitFor(t, "the budget is returned", func() bool { return budget.RecvWindowGrowthBytes() == 0 })
-}
-
-func TestIdleReceiveBufferShrinksOnlyIfItsMemoryIsTaken(t *testing.T) {
-	for _, taken := range []bool{false, true} {
-		budget := h2.NewBudget(64 << 20)
-		b := &recvBuffer{socket: asSocket(testutil.Must(net.Dial("tcp", listenSilently(t)))), budget: budget, initial: usualRecvBuffer}
-		b.size = 1 << 20
-		t.Cleanup(func() { _ = b.socket.Close() })
-		b.noteRead(1)
-		b.check()
-		if n := budget.RecvWindowGrowthBytes(); n != 0 {
-			t.Errorf("an idle socket has reserved %d bytes, want none", n)
-		}
-		if taken {
-			budget.SetFreeMemory(0)
-		}
-		b.noteRead(1)
-		b.mu.Lock()
-		if shrunk := b.size < 1<<20; shrunk != taken {
-			t.Errorf("memory taken: %t; the buffer has %d bytes", taken, b.size)
-		}
-		b.mu.Unlock()
 	}
 }
 
-// listenSilently returns the address of a listener that never accepts.
-func listenSilently(t *testing.T) string {
-	l := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))
-	t.Cleanup(func() { _ = l.Close() })
-	return l.Addr().String()
+func TestWaitingForDataLeavesResetToRead(t *testing.T) {
+	s, server := dialSender(t, nil)
+	go resetConn(server)
+	s.waitReadable()
+	if _, err := s.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNRESET) {
+		t.Errorf("Read() = %v, want a connection reset", err)
+	}
+}
+
+func TestLockedBufferGrowsAgainOnceUnlocked(t *testing.T) {
+	peer, s := dialSender(t, nil)
+	size := kernelBufferSize(s)
+	s.lockBuffer(true)
+	go sendEndlessly(peer)
+	testutil.Must(io.CopyN(io.Discard, struct{ io.Reader }{s}, 8<<20))
+	if got := kernelBufferSize(s); got != size {
+		t.Errorf("the locked buffer has %d bytes, want %d", got, size)
+	}
+	s.lockBuffer(false)
+	readUntil(t, s, "the buffer has grown", func() bool { return kernelBufferSize(s) > size })
 }

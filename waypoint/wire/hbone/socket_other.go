@@ -50,3 +50,9 @@ func (s *socket) readPooled(block bool) (*[]byte, error) {
 func (s *socket) writeReady([]byte) (int, error) { return 0, nil }
 
 func (s *socket) minRTT() time.Duration { return 0 }
+
+func (s *socket) waitReadable() {}
+
+func (s *socket) hasPeerLeft() bool { return false }
+
+func (s *socket) lockBuffer(bool) {}

@@ -75,6 +75,13 @@ func (c *TLSConn) RoundTripTime() time.Duration {
 	return c.tlsRecordBatcher.minRTT()
 }
 
+// LockBuffer implements [h2.BufferLocker].
+func (c *TLSConn) LockBuffer(lock bool) {
+	if c.tlsRecordBatcher != nil {
+		c.tlsRecordBatcher.lockBuffer(lock)
+	}
+}
+
 // ReadNonBlocking implements [h2.LargeBodyTransport]. Only the reading
 // goroutine may call it.
 func (c *TLSConn) ReadNonBlocking(p []byte) (int, error) {
@@ -130,7 +137,13 @@ func (c *TLSConn) Close() error {
 }
 
 // Reset implements [message.TransportConn].
-func (c *TLSConn) Reset(message.ResetCode) { resetConn(c.NetConn()) }
+func (c *TLSConn) Reset(message.ResetCode) {
+	if c.tlsRecordBatcher != nil {
+		resetConn(c.tlsRecordBatcher.socket) // which returns its buffer to the budget
+		return
+	}
+	resetConn(c.NetConn())
+}
 
 // OnReset implements [message.TransportConn].
 func (c *TLSConn) OnReset(func(*message.ResetError)) {}

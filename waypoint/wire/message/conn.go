@@ -64,6 +64,10 @@ type HalfCloser interface {
 // allowed. Everything that the peer sent before it has arrived.
 var ErrPeerClosed = errors.New("the peer closed the connection")
 
+// ErrEvicted is the cause of a [ResetError] for a transfer that the proxy has
+// ended to free memory. Neither peer is at fault.
+var ErrEvicted = errors.New("the proxy is low on memory")
+
 // A Block is a buffer of body bytes that passes from one connection to another
 // without being copied. A Read followed by a Write would copy the bytes twice.
 // Those copies are the main cost of a large body, because the bytes have left
