@@ -43,7 +43,7 @@ func (c container) sum(file string, names ...string) (total int64) {
 }
 
 // TestSlowPeers runs a series of loads through each proxy, which therefore must
-// also recover. Half of the receivers are slow, and half have stalled.
+// also recover. Half of the receivers are slow, and half stall and resume.
 func TestSlowPeers(t *testing.T) {
 	for _, mib := range []int{64, 128} {
 		for _, port := range []struct {
@@ -78,6 +78,7 @@ func runLoads(t *testing.T, m *mesh, c container, mib int) {
 				if fits {
 					l.count = mib * 3 / 4
 				}
+				l.resumeBytes = func(i int) int { return resumeBytes(i, l.count) }
 				t.Run(fmt.Sprintf("%s-%s-%d", direction, shape, l.count), func(t *testing.T) { runLoad(t, m, c, l, fits) })
 				if c.sum("memory.events", "oom_kill") > 0 {
 					t.Fatal("the kernel killed the proxy")
@@ -85,6 +86,19 @@ func runLoads(t *testing.T, m *mesh, c container, mib int) {
 			}
 		}
 	}
+}
+
+// resumeBytes returns how much the stalled transfer i of count reads when it
+// resumes. Emulation is slow, so about 50 resume, and two of those read more than
+// the proxy's buffers hold.
+func resumeBytes(i, count int) int {
+	switch {
+	case i%(count/2) == 0:
+		return 512 << 10
+	case i%max(count/64, 1) == 0:
+		return 2 * smallWindow
+	}
+	return 0
 }
 
 func runLoad(t *testing.T, m *mesh, c container, l *load, fits bool) {
@@ -97,6 +111,10 @@ func runLoad(t *testing.T, m *mesh, c container, l *load, fits bool) {
 	defer cancel()
 	l.start(ctx, t, m)
 	time.Sleep(1500 * time.Millisecond) // observe the steady state
+	resumed := time.Now()
+	close(l.resume)
+	l.resuming.Wait()
+	t.Logf("the stalled transfers resumed within %v", time.Since(resumed).Round(time.Millisecond))
 	slowest := stopLightClient()
 	t.Logf("peak %.1f MiB, %d reclaims at the limit, %d pages read again, slowest light request %v",
 		float64(peak())/(1<<20), c.sum("memory.events", "max")-limitHitsBefore,

@@ -118,6 +118,11 @@ type load struct {
 	rates  []int // are assigned in turn; see transfer.rate
 	window uint32
 	perPod int
+	// resumeBytes, if non-nil, returns how much the stalled transfer i reads once
+	// resume is closed. resuming waits for those transfers.
+	resumeBytes func(i int) int
+	resume      chan struct{}
+	resuming    sync.WaitGroup
 
 	hurry   chan struct{} // see transfer.hurry
 	running sync.WaitGroup
@@ -129,6 +134,7 @@ type load struct {
 // with ctx.
 func (l *load) start(ctx context.Context, t *testing.T, m *mesh) {
 	l.hurry = make(chan struct{})
+	l.resume = make(chan struct{})
 	release := make(chan struct{})
 	if !l.burst {
 		close(release)
@@ -150,6 +156,7 @@ func (l *load) start(ctx context.Context, t *testing.T, m *mesh) {
 			rate:    l.rates[i%len(l.rates)],
 			start:   release,
 			hurry:   l.hurry,
+			resumed: make(chan struct{}),
 			arrived: make(chan struct{}),
 			flowing: make(chan struct{}),
 		}
@@ -161,8 +168,16 @@ func (l *load) start(ctx context.Context, t *testing.T, m *mesh) {
 			case <-ended:
 			case <-time.After(timeout):
 				l.fail(fmt.Errorf("transfer %d has stalled", i))
-				t.Errorf("transfer %d has neither started nor failed", i)
+				t.Errorf("transfer %d has neither made progress nor failed", i)
 			}
+		}
+		if x.rate == 0 && l.resumeBytes != nil && l.resumeBytes(i) > 0 {
+			x.resume = l.resume
+			x.resumeBytes = l.resumeBytes(i)
+			l.resuming.Go(func() {
+				<-l.resume
+				await(x.resumed)
+			})
 		}
 		starting <- struct{}{}
 		l.running.Go(func() {

@@ -54,6 +54,10 @@ type transfer struct {
 	start  <-chan struct{} // the sender waits for it
 	hurry  <-chan struct{} // the receiver then reads at full speed
 
+	resume      <-chan struct{} // a stalled receiver then reads resumeBytes more
+	resumeBytes int
+
+	resumed chan struct{} // it has read them
 	arrived chan struct{} // the backend has the request
 	flowing chan struct{} // the receiver has the first byte
 }
@@ -78,16 +82,24 @@ var zeros = make([]byte, 16<<10)
 // A slowReader reads at the rate of a transfer, once that is flowing.
 type slowReader struct {
 	io.Reader
-	x    *transfer
-	left int // in this second
+	x        *transfer
+	left     int // in this second
+	resuming bool
 }
 
 func (r *slowReader) Read(p []byte) (int, error) {
 	if !isClosed(r.x.flowing) || isClosed(r.x.hurry) {
 		return r.Reader.Read(p)
 	}
+	resume := r.x.resume
+	if r.resuming {
+		resume = nil
+	}
 	for r.left == 0 {
 		select {
+		case <-resume:
+			r.resuming = true
+			r.left = r.x.resumeBytes
 		case <-time.After(time.Second):
 			r.left = r.x.rate
 		case <-r.x.hurry:
@@ -98,6 +110,9 @@ func (r *slowReader) Read(p []byte) (int, error) {
 	}
 	n, err := r.Reader.Read(p[:min(len(p), r.left)])
 	r.left -= n
+	if r.resuming && r.left == 0 {
+		close(r.x.resumed)
+	}
 	return n, err
 }
 
