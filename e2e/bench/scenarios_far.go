@@ -30,7 +30,7 @@ const (
 func highLatencyScenarios() []Scenario {
 	format := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection",
 		highLatencyBodyBytes/1_000_000)
-	return []Scenario{
+	return append([]Scenario{
 		{
 			Name:         ScenarioHighLatencyUpload,
 			Description:  fmt.Sprintf(format, "from the client"),
@@ -49,7 +49,7 @@ func highLatencyScenarios() []Scenario {
 				return t.NewGetRequest(fmt.Sprintf("/bytes/%d", highLatencyBodyBytes), highLatencyBodyBytes)
 			}),
 		},
-	}
+	}, distantEndpointScenarios()...)
 }
 
 func highLatencyTransfer(request func(load.Target) *load.Request) func(context.Context, *scenarioRun) error {
@@ -58,14 +58,20 @@ func highLatencyTransfer(request func(load.Target) *load.Request) func(context.C
 		if s.sample.HighLatencyTransferSeconds, err = s.timeHighLatencyRequest(ctx, s.target, r); err != nil {
 			return err
 		}
-		pod, direct := s.lab.loopbackAddr(2), s.target
-		direct.Addr = netip.AddrPortFrom(pod, testmesh.HBONEPort).String()
-		direct.ConnectAuthority = netip.AddrPortFrom(pod, testmesh.ServicePort).String()
-		// The backend accepts only the waypoint.
-		direct.TLS = s.lab.waypointIdentity.TLSConfig(s.lab.podIdentity.SPIFFE)
-		s.sample.TransferWithoutProxySeconds, err = s.timeHighLatencyRequest(ctx, direct, r)
+		s.sample.TransferWithoutProxySeconds, err = s.timeHighLatencyRequest(ctx, s.podTarget(), r)
 		return err
 	}
+}
+
+// podTarget returns the target that reaches the pod without a waypoint.
+func (s *scenarioRun) podTarget() load.Target {
+	pod := s.lab.loopbackAddr(2)
+	direct := s.target
+	direct.Addr = netip.AddrPortFrom(pod, testmesh.HBONEPort).String()
+	direct.ConnectAuthority = netip.AddrPortFrom(pod, testmesh.ServicePort).String()
+	// The backend accepts only the waypoint.
+	direct.TLS = s.lab.waypointIdentity.TLSConfig(s.lab.podIdentity.SPIFFE)
+	return direct
 }
 
 // timeHighLatencyRequest sends r to the target over a simulated high-latency
@@ -80,6 +86,11 @@ func (s *scenarioRun) timeHighLatencyRequest(
 	}
 	defer link.Close()
 	to.Addr = link.Addr()
+	return timeRequest(ctx, to, r)
+}
+
+// timeRequest returns how many seconds r takes on a new connection.
+func timeRequest(ctx context.Context, to load.Target, r *load.Request) (seconds float64, err error) {
 	c, err := load.Dial(ctx, to)
 	if err != nil {
 		return 0, err
