@@ -20,7 +20,8 @@ import (
 // optionalDashboardMetrics lists the metrics that the Helm chart's Grafana
 // dashboard uses but that this test does not produce. Each value is the reason.
 var optionalDashboardMetrics = map[string]string{
-	"waypoint_memory_limit_bytes": "the test's process has no memory limit",
+	"waypoint_memory_limit_bytes":  "the test's process has no memory limit",
+	"waypoint_socket_memory_bytes": "it requires cgroup v2",
 }
 
 // requiredDashboardMetrics lists the metrics that the chart's dashboard must
@@ -28,7 +29,7 @@ var optionalDashboardMetrics = map[string]string{
 var requiredDashboardMetrics = []string{
 	"waypoint_heap_bytes", "waypoint_goroutines", "istio_agent_process_resident_memory_bytes",
 	"waypoint_config_age_seconds", "waypoint_config_version", "waypoint_config_compile_seconds",
-	"waypoint_xds_received_bytes_total",
+	"waypoint_xds_received_bytes_total", "waypoint_socket_memory_bytes",
 	"waypoint_window_budget_bytes", "waypoint_window_grown_bytes", "waypoint_window_queued_bytes",
 	"waypoint_upstream_requests_active", "waypoint_upstream_connections_active", "waypoint_endpoints",
 	"waypoint_config_fields", "waypoint_config_refusals", "waypoint_authz_decisions_total",
