@@ -449,14 +449,7 @@ func (c *Conn) onEndStream(s *Stream) {
 // on it. It returns a connection error if the reset rate limit is exceeded.
 func (c *Conn) resetForPeerError(s *Stream, code message.ResetCode, reason string) error {
 	c.opts.Logger.Debug("h2: stream error", "stream", s.id, "code", errorCodeName(code), "reason", reason)
-	s.abort(&message.ResetError{
-		Code: code,
-		Cause: &message.MalformedError{
-			Status:  502,
-			Details: "http2.violation.of.messaging.rule",
-			Reason:  reason,
-		},
-	})
+	s.abort(newPeerError(code, reason))
 	return c.limitResets()
 }
 
