@@ -148,7 +148,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		promfunc.Counter("hbone_connections_refused_total", t.ConnLimit.Rejected.Load,
 			"Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
 		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.EvictedCount.Load,
-			"Connections closed before their first tunnel because one client had too many such connections."),
+			"Connections closed before their first tunnel because their client was silent while others waited."),
 		promfunc.Counter("tunnels_ended_for_memory_total", t.Evictions.Load,
 			"Tunnels and transfers reset, and idle connections closed, to free memory. Stalled ones are reset first."),
 		promfunc.Counter("hbone_streams_overload_total", t.RejectedTunnels.Load,

@@ -1,6 +1,31 @@
 package exchange
 
-import "sync"
+import (
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// refuseUnlessLight reports whether to refuse a new HTTP/2 stream of c while too
+// much unread data is in memory. It counts and logs a refusal.
+func (px *Proxy) refuseUnlessLight(c *filter.Conn) bool {
+	if px.IsLightClient(c.AddInFlight(0)) {
+		return false
+	}
+	r := telemetry.Record{
+		Start:               time.Now(),
+		Protocol:            telemetry.HTTP2,
+		ResponseCodeDetails: endReasonOverloaded.responseCodeDetails,
+	}
+	c.FillRecord(&r)
+	r.Flags.Set(endReasonOverloaded.responseFlag)
+	px.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
+	return true
+}
 
 // clientUsage records how much of the memory budget each client identity holds.
 // It lists only the clients that hold some.

@@ -197,7 +197,8 @@ func (r *relay) keepLocked(c message.Chunk) {
 func (r *relay) Abandon() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.paused && !r.discarded {
+	small := r.complete && len(r.prefix)+r.chunks.Len() <= maxSmallBodyBytes
+	if !small && !r.paused && !r.discarded {
 		r.countAbandoned(&r.budget.proxy.Stats.BodiesWithoutMemory)
 		r.discardLocked()
 	}

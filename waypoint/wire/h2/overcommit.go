@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 )
 
 // A budget reserves nothing for initial windows or for idle transfers, although
@@ -20,10 +21,15 @@ type Receiver interface {
 	Evict() bool
 }
 
+// searchBackoff follows a search that found nothing to evict, as when the queued
+// data belongs to complete responses. Otherwise each frame would repeat it.
+const searchBackoff = 10 * time.Millisecond
+
 type receiverSet struct {
 	// evictMu makes further data wait while receivers are being evicted. It is
 	// acquired before any lock of a connection.
-	evictMu sync.Mutex
+	evictMu     sync.Mutex
+	foundNoneAt time.Time // guarded by evictMu
 
 	mu  sync.Mutex
 	all map[Receiver]struct{}
@@ -67,7 +73,7 @@ func (b *MemoryBudget) EnforceQueueLimit() {
 	}
 	b.receivers.evictMu.Lock()
 	defer b.receivers.evictMu.Unlock()
-	if n := b.excessBytes(); n > 0 {
+	if n := b.excessBytes(); n > 0 && time.Since(b.receivers.foundNoneAt) >= searchBackoff {
 		b.evictLocked(n)
 	}
 }
@@ -103,11 +109,13 @@ func (b *MemoryBudget) evictLocked(n int64) {
 		}
 	}
 	slices.SortFunc(candidates, func(x, y candidate) int { return cmp.Compare(y.bytes, x.bytes) })
-	// Free a little more, so that the next frame does not repeat the search.
 	n = min(n, total-b.transitBytes())
-	if n > 0 {
-		n += b.transitBytes() / 2
+	if n <= 0 {
+		b.receivers.foundNoneAt = time.Now()
+		return
 	}
+	// Free a little more, so that the next frame does not repeat the search.
+	n += b.transitBytes() / 2
 	for _, c := range candidates {
 		if n <= 0 {
 			return
@@ -125,11 +133,15 @@ type BufferLocker interface {
 	LockBuffer(lock bool)
 }
 
-// limitTransportBuffer keeps the socket's buffer from growing while no memory is
-// spare. If many streams use their credit faster than the proxy can decrypt, their
+// limitTransportBuffer keeps the socket's buffer from growing while windows
+// shrink. If many streams use their credit faster than the proxy can decrypt, their
 // data waits there, where evicting a stream does not free it.
 func (c *Conn) limitTransportBuffer() {
-	lock := c.opts.Budget != nil && c.opts.Budget.free.Load() < 0
+	b := c.opts.Budget
+	lock := b.shouldShrinkWindows()
+	if c.reader.bufferLocked { // each unlocking enlarges the buffer, so it must be rare
+		lock = b.nearlyFull.Load() || b.queuedBytes.Load() > b.limit.Load()/4
+	}
 	if lock == c.reader.bufferLocked {
 		return
 	}

@@ -128,6 +128,21 @@ func TestTooManyResumingStreamsLoseTheLargest(t *testing.T) {
 	})
 }
 
+func TestStreamThatIsBeingReadIsNotStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startFeeds(t, NewBudget(16*mib))()
+		orderFeed(s, mib)
+		synctest.Wait()
+		s.conn.CountStreamsForLoadShedding()
+		testutil.Must(s.Read(make([]byte, 10)))
+		for want := range 2 {
+			if _, got := s.conn.CountStreamsForLoadShedding(); got != want {
+				t.Errorf("count %d after a read found %d stalled streams, want %d", want+1, got, want)
+			}
+		}
+	})
+}
+
 func TestFailedWriteReturnsOutputBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBudget(16 * mib)

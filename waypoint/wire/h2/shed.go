@@ -13,7 +13,12 @@ import (
 func (c *Conn) CountStreamsForLoadShedding() (streams, stalled int) {
 	c.forEachBusyStream(func(s *Stream) {
 		w := &s.send
-		now := streamProgress{w.lastFrameGeneration, w.lastFrameOffset, s.dataFramesReceived.Load()}
+		now := streamProgress{
+			generation:     uint32(w.lastFrameGeneration),
+			offset:         w.lastFrameOffset,
+			framesReceived: s.dataFramesReceived.Load(),
+			unread:         int32(s.recv.bodyQueue.queuedBytes),
+		}
 		w.stalled = (w.writeBlockedOnPeer || s.recv.window.backlogged) && w.checkedProgress == now
 		w.checkedProgress = now
 		streams++
@@ -74,11 +79,12 @@ func (c *Conn) forEachBusyStream(do func(*Stream)) {
 	}
 }
 
-// A streamProgress changes whenever a stream sends or receives data.
+// A streamProgress changes whenever a stream sends, receives or reads data.
 type streamProgress struct {
 	// These locate the stream's latest frame in the connection's output.
-	generation uint64
+	generation uint32
 	offset     int32
 
 	framesReceived uint32
+	unread         int32
 }
