@@ -51,29 +51,47 @@ func (e *valueEdit) field() string {
 	}
 }
 
-// forEachEdited calls f with the index of each item of own that others lack, and
-// with that of its other version, which is -1 if it is not evident.
-func forEachEdited[T any](own, others []T, key func(T) string, f func(i, j int)) {
-	onlyIn := func(a, b []T) (indexes []int) {
-		count := map[string]int{}
-		for _, item := range b {
-			count[key(item)]++
-		}
-		for i, item := range a {
-			k := key(item)
-			count[k]--
-			if count[k] < 0 {
-				indexes = append(indexes, i)
-			}
-		}
-		return indexes
+// onlyIn returns the indexes of the items of own that others lack.
+func onlyIn[T any](own, others []T, key func(T) string) (indexes []int) {
+	count := map[string]int{}
+	for _, item := range others {
+		count[key(item)]++
 	}
-	edited, versions := onlyIn(own, others), onlyIn(others, own)
-	for n, i := range edited {
-		if len(edited) == len(versions) {
-			f(i, versions[n])
-		} else {
+	for i, item := range own {
+		k := key(item)
+		count[k]--
+		if count[k] < 0 {
+			indexes = append(indexes, i)
+		}
+	}
+	return indexes
+}
+
+// forEachEdited calls f with the index of each item of own that others lack, and
+// with that of its other version, which is -1 if it is not evident. An item may have
+// moved, so a subject that both versions have once counts more than the position.
+func forEachEdited[T any](own, others []T, key, subject func(T) string, f func(i, j int)) {
+	edited, versions := onlyIn(own, others, key), onlyIn(others, own, key)
+	group := func(items []T, indexes []int) map[string][]int {
+		bySubject := map[string][]int{}
+		for _, i := range indexes {
+			s := subject(items[i])
+			bySubject[s] = append(bySubject[s], i)
+		}
+		return bySubject
+	}
+	here, there := group(own, edited), group(others, versions)
+	isUnique := func(s string) bool { return s != "" && len(here[s]) == 1 && len(there[s]) == 1 }
+	rest := slices.DeleteFunc(slices.Clone(versions), func(j int) bool { return isUnique(subject(others[j])) })
+	for _, i := range edited {
+		switch s := subject(own[i]); {
+		case len(edited) != len(versions):
 			f(i, -1)
+		case isUnique(s):
+			f(i, there[s][0])
+		default:
+			f(i, rest[0])
+			rest = rest[1:]
 		}
 	}
 }
@@ -95,19 +113,34 @@ func ruleEntries(rules []*securityv1beta1.Rule, i int) (sections [3][][]dnf.Cons
 }
 
 // listValueEdits returns the values of the rules own that the rules others lack.
-func listValueEdits(own, others []*securityv1beta1.Rule) (edits []valueEdit) {
+// It takes rules and their entries to have moved, unless that implies more edits.
+func listValueEdits(own, others []*securityv1beta1.Rule) []valueEdit {
+	inPlace, moved := editsOfRules(own, others, 0), editsOfRules(own, others, 1)
+	if len(inPlace) < len(moved) {
+		return inPlace
+	}
+	return moved
+}
+
+// editsOfRules is like listValueEdits. It recognizes a rule or an entry that has
+// moved by its first n fields.
+func editsOfRules(own, others []*securityv1beta1.Rule, n int) (edits []valueEdit) {
 	entryKey := func(entry []dnf.Constraint) (key string) {
 		for _, c := range entry {
 			key += fmt.Sprintf("%s%q%q", c.Name, c.Values, c.NotValues)
 		}
 		return key
 	}
-	otherIsEdited := false
-	forEachEdited(others, own, (*securityv1beta1.Rule).String, func(_, _ int) { otherIsEdited = true })
-	forEachEdited(own, others, (*securityv1beta1.Rule).String, func(rule, otherRule int) {
+	entrySubject := func(entry []dnf.Constraint) string { return entryKey(entry[:min(len(entry), n)]) }
+	ruleSubject := func(r *securityv1beta1.Rule) string {
+		sections := ruleEntries([]*securityv1beta1.Rule{r}, 0)
+		return entrySubject(slices.Concat(sections[:]...)[0]) // "when" always has an entry
+	}
+	otherIsEdited := onlyIn(others, own, (*securityv1beta1.Rule).String) != nil
+	forEachEdited(own, others, (*securityv1beta1.Rule).String, ruleSubject, func(rule, otherRule int) {
 		otherSections := ruleEntries(others, otherRule)
 		for s, entries := range ruleEntries(own, rule) {
-			forEachEdited(entries, otherSections[s], entryKey, func(i, j int) {
+			forEachEdited(entries, otherSections[s], entryKey, entrySubject, func(i, j int) {
 				var other []dnf.Constraint
 				if j >= 0 {
 					other = otherSections[s][j]
@@ -120,18 +153,23 @@ func listValueEdits(own, others []*securityv1beta1.Rule) (edits []valueEdit) {
 }
 
 func editsOfEntry(entry, other []dnf.Constraint, mayHaveOther bool) (edits []valueEdit) {
+	byName := map[string][]dnf.Constraint{} // conditions can repeat a key
+	for _, o := range other {
+		byName[o.Name] = append(byName[o.Name], o)
+	}
 	for i := range entry {
 		c := &entry[i]
 		var was dnf.Constraint
-		if j := slices.IndexFunc(other, func(o dnf.Constraint) bool { return o.Name == c.Name }); j >= 0 {
-			was = other[j]
+		if same := byName[c.Name]; len(same) > 0 {
+			was = same[0]
+			byName[c.Name] = same[1:]
 		}
-		forEachEdited(c.Values, was.Values, strings.Clone, func(k, _ int) {
+		for _, k := range onlyIn(c.Values, was.Values, strings.Clone) {
 			edits = append(edits, valueEdit{in: c, values: c.Values[k : k+1]})
-		})
-		forEachEdited(c.NotValues, was.NotValues, strings.Clone, func(k, _ int) {
+		}
+		for _, k := range onlyIn(c.NotValues, was.NotValues, strings.Clone) {
 			edits = append(edits, valueEdit{in: c, values: c.NotValues[k : k+1], negated: true})
-		})
+		}
 		if mayHaveOther && len(c.Values) > 0 && len(was.Values) == 0 {
 			edits = append(edits, valueEdit{in: c, values: c.Values, wholeField: true})
 		}

@@ -150,3 +150,41 @@ func TestEveryEffectiveValueIsNamed(t *testing.T) {
 		t.Error("no edit changed a decision")
 	}
 }
+
+func TestValuesAreComparedWithTheirOwnVersion(t *testing.T) {
+	const (
+		policy = `{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: p, namespace: shop},
+  spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [%s]}}`
+		rules = "{from: [{source: {namespaces: [%s]}}], to: [{operation: {paths: [%s]}}]}, " +
+			"{from: [{source: {namespaces: [%s]}}], to: [{operation: {paths: [%s]}}]}"
+		operations = "{to: [{operation: {methods: [%s], paths: [%s]}}, {operation: {methods: [%s], paths: [%s]}}]}"
+		conditions = `{when: [{key: "request.headers[x]", values: [a, b, c]}, {key: "request.headers[x]", values: [%s]}]}`
+	)
+	for name, test := range map[string]struct{ before, after, want string }{
+		"moved rules": {
+			fmt.Sprintf(rules, "ops", "/a, /admin", "web", "/x"),
+			fmt.Sprintf(rules, "web", "/x, /a, /admin", "ops", "/a, /admin, /q"),
+			"/a /admin /q",
+		},
+		"moved operations": {
+			fmt.Sprintf(operations, "GET", "/a, /admin", "PUT", "/x"),
+			fmt.Sprintf(operations, "PUT", "/x, /a, /admin", "GET", "/a, /admin, /q"),
+			"/a /admin /q",
+		},
+		"repeated key": {fmt.Sprintf(conditions, "a"), fmt.Sprintf(conditions, "a, b, c"), "b c"},
+	} {
+		report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, "---\n"+fmt.Sprintf(policy, test.before)),
+			parsePolicyRevisionFromYAML(t, "---\n"+fmt.Sprintf(policy, test.after)), policydiff.Options{NameValues: true})
+		testutil.NoError(t, err)
+		var named []string
+		for _, c := range report.Changes {
+			for _, v := range c.Values {
+				named = append(named, v.Values...)
+			}
+		}
+		slices.Sort(named)
+		if got := strings.Join(named, " "); got != test.want {
+			t.Errorf("%s: the report names %q, want %q", name, got, test.want)
+		}
+	}
+}
