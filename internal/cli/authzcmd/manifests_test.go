@@ -97,10 +97,10 @@ func runForStderr(args ...string) string {
 
 func TestBrokenMeshConfigIsNamed(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "policy.yaml", policyYAML("d", cartTargetRef+denyAllSpec))
+	writeFile(t, "policy.yaml", policyYAML("d", cartTargetRef+", rules: [{from: [{source: {remoteIpBlocks: [10.0.0.1]}}]}]"))
 	writeFile(t, "mesh.yaml", "trustDomain: corp\npathNormalization: {normalization: [\n")
-	for _, command := range []string{"check", "lint"} {
-		if out := runForStderr(command, "."); !strings.Contains(out, `"mesh.yaml" looks like a MeshConfig`) {
+	for _, command := range []string{"check .", "check . --source-ip 10.0.0.1", "lint .", "diff . ."} {
+		if out := runForStderr(strings.Fields(command)...); !strings.Contains(out, `"mesh.yaml" looks like a MeshConfig`) {
 			t.Errorf("%s does not name the file:\n%s", command, out)
 		}
 	}
