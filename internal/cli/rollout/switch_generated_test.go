@@ -167,8 +167,9 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 			}
 			if g.with == "small clients" {
 				g.fault = "a small client is denied"
-				// A small client that fails half of the time may fail throughout the baseline.
-				if v := run(g, g.fault); v.restored+v.doubted < runs || (share < 0.5 && v.restored < runs) {
+				// A small client that often fails may do so throughout the baseline. The
+				// switch is then not verified.
+				if v := run(g, g.fault); v.restored+v.doubted < runs || (share < 0.2 && v.restored < runs) {
 					t.Errorf("%+v: of %d runs, %d restored and %d not verified", g, runs, v.restored, v.doubted)
 				}
 			}
@@ -182,6 +183,9 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 	}
 	for _, group := range slices.Sorted(maps.Keys(totals)) {
 		t.Logf("%s: %+v", group, totals[group])
+	}
+	if v := totals["a small client is denied"]; v.restored*10 < v.runs*9 {
+		t.Errorf("switches that deny a small client: %+v, want at least 90%% restored", v)
 	}
 	if v := totals["healthy"]; v.restored*100 >= v.runs || v.doubted*10 >= v.runs {
 		t.Errorf("healthy switches: %+v, want under 1%% restored and under 10%% not verified", v)
