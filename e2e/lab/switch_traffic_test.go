@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // trafficMeshYAML has the Services of testSwitchTraffic. Envoy allows a request to
@@ -95,9 +96,14 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		repeat(t, 50*time.Millisecond, s.call(ctx, t))
 		repeat(t, 200*time.Millisecond, s.call(ctx, t, "authorization", "Bearer a.b.c"))
 		work := s.get(ctx, t, "billing", "queue", "/hello", 200)
-		start := time.Now()
-		repeat(t, 50*time.Millisecond, func() {
-			if time.Since(start)%time.Minute < 10*time.Second {
+		// The worker is busy until the change, and then pauses for longer than the rollout.
+		var resumeAt time.Time
+		repeat(t, 200*time.Millisecond, func() {
+			if resumeAt.IsZero() && s.deploys(ctx, WaypointImage) {
+				resumeAt = time.Now().Add(30 * time.Second)
+			}
+			if time.Now().After(resumeAt) {
+				work()
 				work()
 			}
 		})
@@ -124,8 +130,11 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 			s.run(ctx, t, "kubectl wait -n open deploy/waypoint --timeout 2m "+
 				"'--for=jsonpath={.spec.template.spec.containers[0].image}="+mt.defaultProxyImage+"'", "0")
 		})
-		s.run(ctx, t, "waypoint switch --revert --verify 1s -n open", "0", "all traffic stopped",
+		out := s.run(ctx, t, "waypoint switch --revert --verify 1s -n open", "0", "all traffic stopped",
 			"\nnot verified: waypoint open/waypoint runs Envoy")
+		if strings.Contains(out, "lacks the metric") {
+			t.Error("an Envoy without requests is said to lack the metric")
+		}
 	})
 	runLong(t, "Envoy without the metric", func(t *testing.T) {
 		s := mt.startTrafficTest(ctx, t, "swap-plain",
@@ -163,6 +172,12 @@ func (mt *meshTest) startTrafficTest(ctx context.Context, t *testing.T, namespac
 		s.clients[name] = client
 	}
 	return s
+}
+
+// deploys reports whether the waypoint's Deployment has the given image.
+func (s *trafficTest) deploys(ctx context.Context, image string) bool {
+	d, err := s.KubeClient.AppsV1().Deployments(s.namespace).Get(ctx, waypointName, metav1.GetOptions{})
+	return err == nil && d.Spec.Template.Spec.Containers[0].Image == image
 }
 
 // get returns a function that sends a request with an x-group header for each of
