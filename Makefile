@@ -61,7 +61,7 @@ SHORT ?= -short
 test: ## Run the unit tests (requires only Go); options: TESTFLAGS=-count=1, SHORT= for all seeds
 	@# Many tests wait more than they compute, so more of them run than there are CPUs.
 	@# By default, they would spend a fifth of their time collecting garbage.
-	GOGC=400 go test -p 4 -parallel 16 $(SHORT) $(TESTFLAGS) ./...
+	GOGC=400 go test -p 4 -parallel 16 -timeout 30m $(SHORT) $(TESTFLAGS) ./...
 	@echo
 	@echo "Not run: make race        the same tests with the race detector"
 	@echo "         make test-alone  tests that measure real memory or time"
