@@ -280,13 +280,16 @@ func (h *trafficHistory) measureEndpointWindow() uint32 {
 		testutil.Must(io.CopyN(io.Discard, c, int64(len(http2.ClientPreface))))
 		windows <- readInitialWindow(c)
 	}))
-	h.pushConfigAndWait(h.t, func() { h.ads.setResource(grpcClusterName, newLoadAssignment(grpcClusterName, ip, 5000)) })
+	h.pushConfigAndWait(h.t, func() {
+		h.ads.setResource(grpcClusterName, newLoadAssignment(grpcClusterName, ip, 5000))
+	})
 	h.connect(h.newHBONEClient("new"), overHTTP2).download(0)
 	return <-windows
 }
 
 func readInitialWindow(c net.Conn) uint32 {
 	defer func() { _ = c.Close() }()
-	size, _ := testutil.Must(http2.NewFramer(nil, c).ReadFrame()).(*http2.SettingsFrame).Value(http2.SettingInitialWindowSize)
+	settings := testutil.Must(http2.NewFramer(nil, c).ReadFrame()).(*http2.SettingsFrame)
+	size, _ := settings.Value(http2.SettingInitialWindowSize)
 	return size
 }

@@ -48,7 +48,8 @@ func TestSDSNodeDoesNotLookLikeOldEnvoy(t *testing.T) {
 	store := NewStore(StoreOptions{RootDir: dir})
 	defer store.Close()
 	go func() { _ = source.Run(t.Context(), store) }()
-	if v := (<-agent.nodes).GetUserAgentBuildVersion().GetVersion(); v != nil && v.MajorNumber*1000+v.MinorNumber < 1018 {
+	v := (<-agent.nodes).GetUserAgentBuildVersion().GetVersion()
+	if v != nil && v.MajorNumber*1000+v.MinorNumber < 1018 {
 		t.Errorf("the SDS request has the build version %d.%d, want none", v.MajorNumber, v.MinorNumber)
 	}
 }

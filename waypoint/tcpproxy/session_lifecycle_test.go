@@ -509,7 +509,7 @@ func TestWriteErrorResetsBothSides(t *testing.T) {
 	for _, c := range []struct {
 		prefix, text string
 		left         int
-	}{{"first", "second", 6}, {"", strings.Repeat("x", message.LargeChunkSize+1), 1}, {"", "", 0}} {
+	}{{"first", "second", 6}, {"", strings.Repeat("x", message.MediumChunkSize+1), 1}, {"", "", 0}} {
 		down, up, from := &unwritableConn{}, &unwritableConn{}, fixedContentConn{reader: strings.NewReader(c.text)}
 		s := &Session{downstream: down, upstream: up}
 		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) {

@@ -32,11 +32,13 @@ func (s *listeningSocket) newAcceptor() *hbone.Acceptor {
 		Handler:            s.serveConnect,
 		ShouldRejectStream: s.shouldRejectTunnel,
 		OnHandshakeError:   s.server.OnHandshakeError,
-		OnError:            func(c *hbone.Conn, err error) { s.server.logConnError(&c.UserData.(*hboneClient).Conn, err) },
-		OnTunnelsReleased:  s.server.Releaser.NoteReleased,
-		ConnLimit:          &s.server.ConnLimit,
-		PendingConns:       &s.server.PendingConns,
-		Logger:             s.server.Log,
+		OnError: func(c *hbone.Conn, err error) {
+			s.server.logConnError(&c.UserData.(*hboneClient).Conn, err)
+		},
+		OnTunnelsReleased: s.server.Releaser.NoteReleased,
+		ConnLimit:         &s.server.ConnLimit,
+		PendingConns:      &s.server.PendingConns,
+		Logger:            s.server.Log,
 	}
 }
 

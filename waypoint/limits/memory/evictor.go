@@ -134,7 +134,9 @@ func (e *Evictor) shed(fraction float64, keep int, healthy bool) (done bool) {
 			if c == nil || (healthy && e.IsLightClient(int64(c.work))) {
 				break
 			}
-			conn := slices.MaxFunc(c.conns, func(a, b *connLoad) int { return a.sheddable(healthy) - b.sheddable(healthy) })
+			conn := slices.MaxFunc(c.conns, func(a, b *connLoad) int {
+				return a.sheddable(healthy) - b.sheddable(healthy)
+			})
 			n -= c.remove(conn)
 			if conn.TunnelShedder.ShedStream(healthy) {
 				e.report(conn.Conn)

@@ -35,8 +35,9 @@ func (m *Monitor) shedLocked(u usage, keep int) {
 		m.findingStalled = true
 		go m.shedStalled(keep)
 	}
-	// Memory can fill faster than a collection tells garbage from live data.
-	total := u.total()
+	// Memory can fill faster than a collection tells garbage from live data. No
+	// collection slows down or frees socket buffers, so they bring that point closer.
+	total := max(u.total(), u.used()+min(u.kernel, m.share(criticalFraction-shedFraction)))
 	m.shedAtBytes = min(m.shedAtBytes, total)
 	excess := total - max(m.share(criticalFraction), m.shedAtBytes)
 	if excess <= 0 {
@@ -44,7 +45,8 @@ func (m *Monitor) shedLocked(u usage, keep int) {
 	}
 	m.shedAtBytes = total
 	m.sheds++
-	go m.shedNow(m.sheds, shareToShed(excess, total), keep, total > m.share(lastFraction))
+	// Memory is still rising, so free twice the excess.
+	go m.shedNow(m.sheds, shareToShed(2*excess, total), keep, u.total() > m.share(lastFraction))
 }
 
 // shareToShed returns the fraction of the work to shed. The work is not all that

@@ -25,7 +25,7 @@ func TestMalformedRequestFailsOnClosingConn(t *testing.T) {
 		},
 	}
 	client, server := net.Pipe()
-	defer client.Close()
+	defer func() { _ = client.Close() }()
 	go func() { _, _ = io.Copy(io.Discard, client) }()
 	result := make(chan error, 1)
 	c = NewServer(server, Options{Logger: slog.New(slog.NewTextHandler(io.Discard, closeOnError))}, func(s *Stream) {
