@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,10 +38,15 @@ func (l *Lab) Exec(ctx context.Context, namespace, pod string, argv ...string) (
 
 // RunShellCommand runs line in bash, with kubectl, istioctl and waypoint on the
 // PATH, and returns the combined output. If line fails, the error carries the
-// exit status of the failed command. The timeout is four minutes, because a switch
-// may watch the traffic for a minute before the rollout and for two after it.
+// exit status of the failed command. The timeout is two minutes. A switch gets four,
+// because it may watch the traffic for a minute before the rollout and for two
+// after it.
 func (l *Lab) RunShellCommand(ctx context.Context, line string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 4*time.Minute)
+	timeout := 2 * time.Minute
+	if strings.HasPrefix(line, "waypoint switch ") {
+		timeout = 4 * time.Minute
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-o", "pipefail", "-c", line)
 	as := l.kubernetes.componentCommand("kubectl")
