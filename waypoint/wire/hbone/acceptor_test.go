@@ -318,7 +318,7 @@ func TestPendingConnEvictionOrder(t *testing.T) {
 		closed []int
 	}{
 		{"no limit", 0, []int{1, 1, 1}, nil},
-		{"one", 1, []int{1, 1, 1}, []int{0, 1}},
+		{"one", 1, []int{1, 1, 1}, []int{1, 2}},
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
 	} {
 		withTestAcceptor(t, func(a *testAcceptor) { a.PendingConns.MaxPendingConns = c.limit }, func(p *testAcceptor) {

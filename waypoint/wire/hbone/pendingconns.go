@@ -15,7 +15,7 @@ import (
 // connections and fill memory until they time out.
 //
 // At the limit, further connections wait in the kernel's queue. They do not wait
-// for silent clients, whose oldest connections are closed instead. Clients are
+// for silent clients, whose connections are closed instead. Clients are
 // identified by IP address, because nothing else is known before the handshake.
 type PendingConnLimiter struct {
 	MaxPendingConns int           // concurrent pending connections; 0: no limit
@@ -36,8 +36,7 @@ const silentClientDelay = 3 * time.Second
 const pendingRetryDelay = 5 * time.Millisecond
 
 type pendingClient struct {
-	conns  list.List // of *pendingConn, oldest first; never empty
-	silent bool
+	conns list.List // of *pendingConn, oldest first; never empty
 }
 
 func (c *pendingClient) oldest() *pendingConn { return c.conns.Front().Value.(*pendingConn) }
@@ -52,26 +51,30 @@ type pendingConn struct {
 
 func (cl *PendingConnLimiter) isUnlimited() bool { return cl == nil || cl.MaxPendingConns <= 0 }
 
-// makeRoom waits until another connection is within the limit, which takes at
-// most silentClientDelay.
-func (cl *PendingConnLimiter) makeRoom() {
+// makeRoom waits until c is within the limit, which takes at
+// most silentClientDelay. It closes c and returns false if c is from a silent client,
+// whose further handshakes would hold up the queue.
+func (cl *PendingConnLimiter) makeRoom(c net.Conn) bool {
 	for !cl.isUnlimited() {
-		victim, full := cl.findVictim()
+		victim, full := cl.findVictim(c)
 		switch {
 		case !full:
-			return
+			return true
 		case victim == nil:
 			time.Sleep(pendingRetryDelay)
 		default:
 			cl.EvictedCount.Add(1)
-			_ = victim.conn.Close() // its serving goroutine sees the error
+			_ = victim.Close() // its serving goroutine sees the error
+			return victim != c
 		}
 	}
+	return true
 }
 
-// findVictim reports whether the limit has been reached. If so, it removes and
-// returns the oldest connection of the silent client that has the most, if any.
-func (cl *PendingConnLimiter) findVictim() (victim *pendingConn, full bool) {
+// findVictim reports whether the limit has been reached. If so, it looks for the
+// silent client with the most connections. The victim is next if that is from the
+// same client, and otherwise that client's oldest connection, which it removes.
+func (cl *PendingConnLimiter) findVictim(next net.Conn) (victim net.Conn, full bool) {
 	cl.mu.Lock()
 	defer cl.mu.Unlock()
 	if cl.pendingCount < cl.MaxPendingConns {
@@ -79,17 +82,21 @@ func (cl *PendingConnLimiter) findVictim() (victim *pendingConn, full bool) {
 	}
 	now := time.Now()
 	most := 0
+	var oldest *pendingConn
 	for _, c := range cl.clients {
-		c.silent = c.silent || now.Sub(c.oldest().since) >= silentClientDelay
-		if c.silent && c.conns.Len() > most {
+		if now.Sub(c.oldest().since) >= silentClientDelay && c.conns.Len() > most {
 			most = c.conns.Len()
-			victim = c.oldest()
+			oldest = c.oldest()
 		}
 	}
-	if victim != nil {
-		cl.removeLocked(victim)
+	switch {
+	case oldest == nil:
+		return nil, true
+	case oldest.clientIP == AddrPort(next.RemoteAddr()).Addr():
+		return next, true
 	}
-	return victim, true
+	cl.removeLocked(oldest)
+	return oldest.conn, true
 }
 
 // add registers c as pending.

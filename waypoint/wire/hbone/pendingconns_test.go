@@ -22,8 +22,11 @@ func (c *connFrom) Close() error {
 }
 
 func acceptFrom(cl *PendingConnLimiter, x byte) *pendingConn {
-	cl.makeRoom()
-	return cl.add(&connFrom{x: x})
+	c := &connFrom{x: x}
+	if !cl.makeRoom(c) {
+		return &pendingConn{conn: c}
+	}
+	return cl.add(c)
 }
 
 func TestHealthyConnectionsWaitAtLimit(t *testing.T) {
@@ -46,7 +49,7 @@ func TestHealthyConnectionsWaitAtLimit(t *testing.T) {
 }
 
 // TestPendingConnFloodEvictsOnlyFlooder verifies that a client that opens many
-// silent connections loses its oldest ones, and delays the queue only once.
+// silent connections makes room for others, and delays the queue only once.
 func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cl := &PendingConnLimiter{MaxPendingConns: 10}
@@ -56,8 +59,9 @@ func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
 		for range 100 {
 			all = append(all, acceptFrom(cl, 2))
 		}
+		all = append(all, acceptFrom(cl, 3))
 		for i, c := range all {
-			if got, want := c.conn.(*connFrom).closed, i > 3 && i < len(all)-7; got != want {
+			if got, want := c.conn.(*connFrom).closed, i == 4 || (i > 10 && i < len(all)-1); got != want {
 				t.Errorf("connection %d: closed = %t, want %t", i, got, want)
 			}
 		}
