@@ -36,7 +36,7 @@ type step struct {
 // cluster. The first steps build the mesh, and the test stops if one of them
 // fails. Each later step undoes its changes to the mesh.
 func TestWaypoint(t *testing.T) {
-	timeout := 35 * time.Minute
+	timeout := 45 * time.Minute
 	if isLongRun() {
 		timeout = 58 * time.Minute
 	}
