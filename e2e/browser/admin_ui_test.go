@@ -55,7 +55,7 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 		switch {
 		case strings.Contains(line, "  listen   "):
 			d.trafficURL = address.FindString(line)
-		case strings.Contains(line, "admin "):
+		case strings.HasPrefix(line, "  admin "):
 			d.adminURL = address.FindString(line)
 		case strings.Contains(line, "log "):
 			go func() { _, _ = io.Copy(io.Discard, out) }()
