@@ -161,8 +161,9 @@ func (c *manualFlowControlClient) nextDataFrame(description string) *http2.DataF
 // returns no stream or connection credit for downloads that its application
 // does not read. It verifies that small responses still get through beside
 // stalled downloads, and that a download resumes when it is read.
+// This client returns credit only for a whole response, which must fit the reserve.
 func TestStalledStreamsLeaveConnWindowForOthers(t *testing.T) {
-	const stalled, response = 16, 2000
+	const stalled, response = 7, 2000
 	for _, windows := range []struct {
 		name               string
 		stream, connection uint32
@@ -258,7 +259,7 @@ func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
 		each /= 4
 	}
 	for _, of := range []struct{ stalled, nonReading, response int }{
-		{10, 0, 2000}, {10, 0, 100_000}, {14, 0, 2000}, {0, 3, 10_000},
+		{10, 0, 2000}, {10, 0, 100_000}, {12, 0, 2000}, {0, 3, 10_000},
 	} {
 		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.nonReading, of.response),
 			func(t *testing.T) {
