@@ -17,7 +17,7 @@ import (
 	"github.com/gorilla/websocket"
 	"golang.org/x/net/http2"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // httpClients caches HTTP clients, and thus their connections, by source pod,

@@ -20,7 +20,7 @@
 //   - Session close: a TCP session or a WebSocket closes right after its last
 //     byte (session_close_test.go; -full runs 50 sessions of 100 MB). In these
 //     tests and the fairness tests, the client and the pod are as strict as
-//     ztunnel (package e2e/internal/hbonepeer).
+//     ztunnel (package internal/testutil/hbonepeer).
 //   - Memory: a connection, an idle tunnel and a request use no more memory
 //     than docs/concepts/memory.md states (memory_footprint_test.go). A process
 //     limited to 120 MiB carries 9,900 tunnels, 24 large bodies, slow peers and

@@ -15,10 +15,10 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 var useFullSizeTransfers = flag.Bool("full", false, "transfer 100 MB instead of small bodies")

@@ -13,13 +13,13 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 	democa "github.com/gowaypoint/gowaypoint/internal/demo/ca"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 	"github.com/gowaypoint/gowaypoint/internal/demo/node"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // A pod is an application and its ztunnel.

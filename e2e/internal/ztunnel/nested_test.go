@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // These name the service in another network of localConfigTemplate.

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 const annotateGateway = "kubectl annotate gateway " + gatewayName + " -n istio-system "

@@ -14,7 +14,7 @@ import (
 
 	"istio.io/istio/pkg/workloadapi"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // isLocal reports whether an address or workload in network is in the store's

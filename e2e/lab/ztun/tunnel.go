@@ -5,7 +5,7 @@ import (
 	"io"
 	"net"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // A tunnelConn is a tunnel as an application sees it.

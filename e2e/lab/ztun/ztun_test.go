@@ -15,8 +15,8 @@ import (
 	"golang.org/x/net/http2"
 	"istio.io/istio/pkg/workloadapi"
 
-	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 

@@ -22,8 +22,8 @@
 //     connection. Nothing is retried.
 //
 // If the waypoint exceeds a flow control window, the connection is closed with
-// an error that [Conn.Err] returns. The contract in package ztunnel compares
-// this package with a real ztunnel.
+// an error that [Conn.Err] returns. The contract in e2e/internal/ztunnel
+// compares this package with a real ztunnel.
 package hbonepeer
 
 import (
