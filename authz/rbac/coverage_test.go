@@ -173,19 +173,15 @@ func compileRBACToComparableValue(m proto.Message) (any, error) {
 	if rules, ok := m.(*rbacv3.RBAC); ok {
 		return translateRules(rules, httpLayer)
 	}
-	s, l := filterPolicyConfig{}, httpLayer
-	switch m := m.(type) {
-	case *httpv3.RBAC:
-		s = httpFilterRulesAndMatchers(m)
-	case *networkv3.RBAC:
-		s = extractNetworkRBACPolicies(m)
+	c, l := m.(filterConfig), httpLayer
+	if _, ok := m.(*networkv3.RBAC); ok {
 		l = networkLayer
 	}
-	enforced, err := f.translate("", s.rules, s.matcher, l)
+	enforced, err := f.translate("", c.GetRules(), c.GetMatcher(), l)
 	if err != nil {
 		return nil, err
 	}
-	shadow, err := f.translate("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translate("shadow_", c.GetShadowRules(), c.GetShadowMatcher(), l)
 	// The note about rules being replaced by a tree must not count as a
 	// difference.
 	f.Notes = nil

@@ -35,14 +35,14 @@ func (e backendResponseLogEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "application responded with an error", attrs
 }
 
-// LogApplicationResponse logs that the HTTP status of the request in failure
+// LogApplicationResponse logs that the HTTP status of the request in facts
 // came from the application and not from the proxy. It does nothing on a nil
 // Log.
-func (l *Log) LogApplicationResponse(failure *Failure) {
+func (l *Log) LogApplicationResponse(facts *Facts) {
 	if l == nil {
 		return
 	}
-	r := failure.Record
+	r := facts.Record
 	l.Recent.Add(r)
 	kind := eventlog.Key{
 		Cause:           "application " + strconv.Itoa(r.ResponseCode),
@@ -51,8 +51,8 @@ func (l *Log) LogApplicationResponse(failure *Failure) {
 		Route:           r.RouteName,
 	}
 	if example := l.eventLog.CountEvent(kind); example != nil {
-		failure.Cause = failures.EndpointError
-		example.Enqueue(backendResponseLogEvent{newLogEntry(r, failure.DiagnoseFailure())})
+		facts.Cause = failures.EndpointError
+		example.Enqueue(backendResponseLogEvent{newLogEntry(r, facts.DiagnoseFailure())})
 	}
 }
 

@@ -14,38 +14,38 @@ import (
 
 // diagnoseConnectFailure determines why no connection to the endpoint could be
 // established, and stores the more specific cause in f.
-func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
-	connectErr, ok := errors.AsType[*cluster.ConnectError](fl.Err)
+func (facts *Facts) diagnoseConnectFailure(f *failures.Failure) {
+	connectErr, ok := errors.AsType[*cluster.ConnectError](facts.Err)
 	if !ok {
 		return
 	}
 	f.Said = failures.Clean(connectErr.Err.Error())
 	if connectErr.TimedOut {
 		f.Said = ""
-		if fl.Host != nil {
-			f.Limit = fl.Host.ConnectTimeout()
+		if facts.Host != nil {
+			f.Limit = facts.Host.ConnectTimeout()
 		}
 	}
 	if f.ViaGateway {
-		if f.Hop = fl.failedHop(connectErr.Hop); f.Hop != failures.HopPod {
+		if f.Hop = facts.failedHop(connectErr.Hop); f.Hop != failures.HopPod {
 			return
 		}
 	}
-	throughTunnel, withTLS := fl.endpointUsesTunnelAndTLS()
-	statusErr, hasStatus := errors.AsType[*hbone.StatusError](fl.Err)
+	throughTunnel, withTLS := facts.endpointUsesTunnelAndTLS()
+	statusErr, hasStatus := errors.AsType[*hbone.StatusError](facts.Err)
 	switch {
 	case hasStatus: // a response from the endpoint's ztunnel
 		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
-			fl.diagnoseClosedPort(f)
+			facts.diagnoseClosedPort(f)
 		case http.StatusUnauthorized, http.StatusForbidden:
 			f.Cause = failures.EndpointDenied
 		}
-	case errors.Is(fl.Err, syscall.ECONNREFUSED) && !throughTunnel:
-		fl.diagnoseClosedPort(f)
+	case errors.Is(facts.Err, syscall.ECONNREFUSED) && !throughTunnel:
+		facts.diagnoseClosedPort(f)
 	case connectErr.Step == "TLS" && withTLS:
-		f.Cause = classifyTLSError(fl.Err)
-		if verifyErr, ok := errors.AsType[*identity.VerifyError](fl.Err); ok {
+		f.Cause = classifyTLSError(facts.Err)
+		if verifyErr, ok := errors.AsType[*identity.VerifyError](facts.Err); ok {
 			f.Said = failures.Clean(verifyErr.Err.Error())
 		}
 	}
@@ -54,11 +54,11 @@ func (fl *Failure) diagnoseConnectFailure(f *failures.Failure) {
 // failedHop returns the step of a nested tunnel at the given position in the
 // endpoint's hops, which starts at 1. The first CONNECT goes to the east-west
 // gateway, and the second to the pod's ztunnel.
-func (fl *Failure) failedHop(position int) failures.Hop {
-	if fl.Host == nil {
+func (facts *Facts) failedHop(position int) failures.Hop {
+	if facts.Host == nil {
 		return ""
 	}
-	hops := fl.Host.Endpoint().Hops
+	hops := facts.Host.Endpoint().Hops
 	if position < 1 || position > len(hops) {
 		return ""
 	}
@@ -82,14 +82,14 @@ func (fl *Failure) failedHop(position int) failures.Hop {
 // endpointUsesTunnelAndTLS reports whether the endpoint is reached through its
 // ztunnel, and whether the proxy also uses TLS to the endpoint itself. Without
 // TLS to the endpoint, any TLS failure must have come from the ztunnel.
-func (fl *Failure) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
-	if fl.Host == nil {
+func (facts *Facts) endpointUsesTunnelAndTLS() (throughTunnel, withTLS bool) {
+	if facts.Host == nil {
 		return false, false
 	}
 	// An east-west gateway relays the client's tunnel through an internal
 	// listener, without a CONNECT of its own.
-	throughTunnel = strings.HasPrefix(fl.Host.Endpoint().DisplayName, "envoy://")
-	for _, h := range fl.Host.Endpoint().Hops {
+	throughTunnel = strings.HasPrefix(facts.Host.Endpoint().DisplayName, "envoy://")
+	for _, h := range facts.Host.Endpoint().Hops {
 		throughTunnel = throughTunnel || h.Connect != nil
 		withTLS = h.TLS != nil // only the last hop counts
 	}
@@ -119,17 +119,17 @@ const maxEndpointsPerDiagnosis = 100
 // diagnoseClosedPort refines the cause in f when the endpoint's port is closed.
 // If no endpoint of the cluster has ever accepted a connection, the targetPort
 // is probably wrong. Otherwise, the application is down.
-func (fl *Failure) diagnoseClosedPort(f *failures.Failure) {
+func (facts *Facts) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
-	if fl.Host == nil || fl.Cluster == nil {
+	if facts.Host == nil || facts.Cluster == nil {
 		return
 	}
-	f.Seen = fl.Host.LastConnected()
+	f.Seen = facts.Host.LastConnected()
 	if !f.Seen.IsZero() {
 		f.Cause = failures.EndpointDown
 		return
 	}
-	for i, h := range fl.Cluster.Hosts() {
+	for i, h := range facts.Cluster.Hosts() {
 		if i == maxEndpointsPerDiagnosis {
 			return
 		}

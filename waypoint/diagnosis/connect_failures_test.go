@@ -16,13 +16,13 @@ import (
 )
 
 // failureAt returns a failure to reach ep, a pod of cart.shop.
-func failureAt(t *testing.T, ep *compiled.Endpoint, peer *telemetry.Peer) *Failure {
+func failureAt(t *testing.T, ep *compiled.Endpoint, peer *telemetry.Peer) *Facts {
 	m := cluster.NewManager(cluster.Options{})
 	t.Cleanup(m.Close)
 	m.Update(&compiled.Config{
 		Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{ep}}},
 	})
-	return &Failure{
+	return &Facts{
 		Cause:   failures.EndpointUnreachable,
 		Cluster: m.Get("c"),
 		Host:    m.Get("c").Hosts()[0],

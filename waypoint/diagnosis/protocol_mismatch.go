@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -16,34 +15,34 @@ import (
 // diagnoseProtocolMismatch checks whether the endpoint failed to respond
 // because it uses a different protocol than the name of its Service port
 // declares, and updates f accordingly.
-func (fl *Failure) diagnoseProtocolMismatch(f *failures.Failure) {
-	if fl.Cause == failures.EndpointReset {
+func (facts *Facts) diagnoseProtocolMismatch(f *failures.Failure) {
+	if facts.Cause == failures.EndpointReset {
 		// Drop the socket error. It is not shown, and only a reason that is
 		// shown should distinguish failures.
 		f.Said = ""
 	}
 	expected := "HTTP/1.1"
-	if fl.Record.UpstreamProtocol == "HTTP/2" {
+	if facts.Record.UpstreamProtocol == "HTTP/2" {
 		expected = "HTTP/2"
 	}
-	m := message.AsMalformed(fl.Err)
+	m := message.AsMalformed(facts.Err)
 	switch {
-	case fl.Cause == failures.WrongProtocol:
+	case facts.Cause == failures.WrongProtocol:
 		f.Protocol = expected
-		f.Speaks = fl.Detail
-	case m != nil && strings.HasSuffix(m.Reason, h1.UnexpectedTLSRecordReason):
+		f.Speaks = facts.Detail
+	case m != nil && m.Reason == h1.UnexpectedTLSRecordReason:
 		f.Cause = failures.WrongProtocol
 		f.Protocol = expected
 		f.Speaks = "TLS"
-	case m != nil && strings.HasSuffix(m.Details, ".too_many_headers"):
+	case m != nil && m.IsTooManyHeaders():
 		f.Setting = "max_headers_count"
-	case m != nil && strings.HasSuffix(m.Details, ".headers_too_large"):
+	case m != nil && m.IsHeadersTooLarge():
 		f.Setting = "max_response_headers_kb"
-	case errors.Is(fl.Err, h2.ErrNotHTTP2):
+	case errors.Is(facts.Err, h2.ErrNotHTTP2):
 		f.Cause = failures.WrongProtocol
 		f.Protocol = expected
 		f.Said = ""
-	case fl.Host != nil && !HasClusterResponded(fl.Host.Cluster()):
+	case facts.Host != nil && !HasClusterResponded(facts.Host.Cluster()):
 		f.Protocol = expected
 	}
 }

@@ -15,8 +15,8 @@ func TestTokenReasonKeepsWordsThatTheRequestRepeats(t *testing.T) {
 	const reason = `Jwt is expired; issuer "https://login.example.com/realms/prod"`
 	request := &message.Head{Path: "/orders?status=expired"}
 	request.Fields.Append("referer", "https://login.example.com/")
-	fl := Failure{Cause: failures.TokenRefused, Record: &telemetry.Record{}, Request: request, Detail: reason}
-	if got := fl.DiagnoseFailure().Said; got != reason {
+	facts := Facts{Cause: failures.TokenRefused, Record: &telemetry.Record{}, Request: request, Detail: reason}
+	if got := facts.DiagnoseFailure().Said; got != reason {
 		t.Errorf("reason = %q, want %q", got, reason)
 	}
 }
@@ -26,13 +26,13 @@ func TestTokenReasonKeepsWordsThatTheRequestRepeats(t *testing.T) {
 func TestFailureHasNoCredentials(t *testing.T) {
 	const secret = "SECRET0123456789"
 	request := &message.Head{Path: "/orders?token=" + secret}
-	for name, fl := range map[string]Failure{
+	for name, facts := range map[string]Facts{
 		"detail":  {Cause: failures.FilterFailed, Detail: "bad " + secret, Request: request},
 		"error":   {Cause: failures.FilterFailed, Err: errors.New("bad " + secret), Request: request},
 		"removed": {Cause: failures.FilterFailed, Detail: "bad " + secret, Received: request},
 	} {
-		fl.Record = &telemetry.Record{}
-		got := fmt.Sprintf("%+v", *fl.DiagnoseFailure())
+		facts.Record = &telemetry.Record{}
+		got := fmt.Sprintf("%+v", *facts.DiagnoseFailure())
 		if strings.Contains(got, secret) || !strings.Contains(got, "bad") {
 			t.Errorf("%s: failure = %s, want the message without the secret", name, got)
 		}

@@ -63,15 +63,15 @@ const maxRouteRulesInDiagnosis = 6
 // diagnoseNoRoute explains in f why a request matched no route. If a route rule
 // matches the request's path but not its other conditions, it names that rule.
 // Otherwise it lists the rules that exist for the request's host.
-func (fl *Failure) diagnoseNoRoute(f *failures.Failure) {
-	if fl.Routes == nil || fl.Request == nil {
+func (facts *Facts) diagnoseNoRoute(f *failures.Failure) {
+	if facts.Routes == nil || facts.Request == nil {
 		return
 	}
-	host := fl.Routes.FindVirtualHost(fl.Request)
+	host := facts.Routes.FindVirtualHost(facts.Request)
 	if host == nil {
 		return
 	}
-	if r := host.FindRouteByPath(fl.Request); r != nil {
+	if r := host.FindRouteByPath(facts.Request); r != nil {
 		f.Cause = failures.NoMatch
 		f.Rule = RouteSource(r)
 		return

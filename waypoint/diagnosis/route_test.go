@@ -52,7 +52,7 @@ func TestNoRouteListsNearestRules(t *testing.T) {
 		"/pay": "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, " +
 			"headers or query parameters",
 	} {
-		failure := Failure{
+		failure := Facts{
 			Cause:   failures.NoRoute,
 			Record:  &telemetry.Record{},
 			Routes:  all,
@@ -81,7 +81,7 @@ func TestMissingDestinationIsExplained(t *testing.T) {
 			"request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
-		failure := Failure{Cause: failures.NoDestination, Record: r, LocalReplyStatus: 500, Route: to}
+		failure := Facts{Cause: failures.NoDestination, Record: r, LocalReplyStatus: 500, Route: to}
 		if f := failure.DiagnoseFailure(); f.Cause.String()+": "+f.Reason() != want {
 			t.Errorf("DiagnoseFailure() for %s = %s: %s, want %v", cluster, f.Cause, f.Reason(), want)
 		}
@@ -95,7 +95,7 @@ func BenchmarkNoRoute(b *testing.B) {
 	for i := range 50 {
 		rules = append(rules, routeJSON("cart", "", fmt.Sprintf(`{"prefix":"/cart%d/"}`, i)))
 	}
-	failure := Failure{
+	failure := Facts{
 		Cause:   failures.NoRoute,
 		Record:  &telemetry.Record{},
 		Routes:  compileRoutes(b, rules...),
@@ -110,7 +110,7 @@ func BenchmarkNoRoute(b *testing.B) {
 func TestNamedHTTPRouteRuleIsIdentified(t *testing.T) {
 	for _, name := range []string{"canary", "api.v2", "shop.api.reads"} {
 		routes := compileRoutes(t, routeJSON("shop~80~cart.shop.svc.cluster.local", name, `{"prefix":"/cart"}`))
-		failure := Failure{
+		failure := Facts{
 			Cause:   failures.NoRoute,
 			Record:  &telemetry.Record{},
 			Routes:  routes,

@@ -22,13 +22,13 @@ const (
 // delay and a slow upload by the client. If so, it stores the source of the
 // delay in f.Phase. If the client disconnected while waiting, it may also
 // change f.Cause to match the delay.
-func (fl *Failure) identifyCauseOfDelay(f *failures.Failure) {
-	r := fl.Record
+func (facts *Facts) identifyCauseOfDelay(f *failures.Failure) {
+	r := facts.Record
 	if f.Session || f.Begun {
 		return
 	}
-	firstAttempt := cmp.Or(fl.FirstAttemptStart, r.Timing.PoolWait)
-	firstSent := cmp.Or(fl.FirstAttemptStart, r.Timing.UpstreamFirstTx)
+	firstAttempt := cmp.Or(facts.FirstAttemptStart, r.Timing.PoolWait)
+	firstSent := cmp.Or(facts.FirstAttemptStart, r.Timing.UpstreamFirstTx)
 	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
 	cause := f.Cause
 	switch {
@@ -39,7 +39,7 @@ func (fl *Failure) identifyCauseOfDelay(f *failures.Failure) {
 		f.Phase = failures.PhaseBeforeSending
 	case r.GRPC:
 		// A gRPC client may keep its side of a stream open.
-	case fl.AwaitingRequestBody,
+	case facts.AwaitingRequestBody,
 		received && lastReceived > f.After/2 && r.BytesReceived <= smallBodyBytes && r.BytesReceived > 0:
 		f.Phase = failures.PhaseUpload
 		cause = failures.SlowClient
@@ -51,6 +51,6 @@ func (fl *Failure) identifyCauseOfDelay(f *failures.Failure) {
 
 // isKeepAliveRace reports whether the endpoint closed a reused connection right
 // after the request was written to it.
-func (fl *Failure) isKeepAliveRace(f *failures.Failure) bool {
-	return fl.ReusedConnection && f.After-fl.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+func (facts *Facts) isKeepAliveRace(f *failures.Failure) bool {
+	return facts.ReusedConnection && f.After-facts.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
 }

@@ -47,7 +47,7 @@ func TestTimeoutIsAttributedToSlowestPhase(t *testing.T) {
 		if tt.delayed {
 			r.Flags.Set(telemetry.FlagDelayInjected)
 		}
-		failure := Failure{Cause: failures.NoAnswer, Record: r, FirstAttemptStart: tt.firstAttempt}
+		failure := Facts{Cause: failures.NoAnswer, Record: r, FirstAttemptStart: tt.firstAttempt}
 		if got := failure.DiagnoseFailure().Phase; got != tt.want {
 			t.Errorf("%s: phase = %q, want %q", tt.name, got, tt.want)
 		}
@@ -58,7 +58,7 @@ func TestLateCloseIsNotKeepAliveRace(t *testing.T) {
 	for closedAfter, want := range map[time.Duration]bool{2 * time.Millisecond: true, 400 * time.Millisecond: false} {
 		r := &telemetry.Record{Protocol: telemetry.HTTP11, Duration: telemetry.MillisOf(closedAfter)}
 		r.Timing.UpstreamFirstTx = telemetry.At(time.Millisecond)
-		failure := Failure{Cause: failures.EndpointReset, Record: r, ReusedConnection: true}
+		failure := Facts{Cause: failures.EndpointReset, Record: r, ReusedConnection: true}
 		if got := failure.DiagnoseFailure().ReusedConnection; got != want {
 			t.Errorf("closed after %v: ReusedConnection = %v, want %v", closedAfter, got, want)
 		}

@@ -30,7 +30,7 @@ type failureInfo struct {
 	timeoutEndReason      *endReason
 	exceededPoolLimitName string // the connection pool limit that was hit
 
-	// See the fields with the same names in [diagnosis.Failure].
+	// See the fields with the same names in [diagnosis.Facts].
 	firstAttemptStart telemetry.RelativeTime
 	reusedConnection  bool
 	isRedirectLoop    bool
@@ -71,7 +71,7 @@ func (e *exchange) diagnoseFailure() {
 			t.cause = failures.EndpointError
 		}
 	}
-	failure := diagnosis.Failure{
+	failure := diagnosis.Facts{
 		Cause:               t.cause,
 		Record:              r,
 		LocalReplyStatus:    t.status,
@@ -108,7 +108,7 @@ func (e *exchange) recordRetriedAttempt(f *failure) {
 	// The record cannot be copied, because the pump may be counting bytes in it.
 	r := &e.fwd.rec
 	status, grpcStatus := r.ResponseCode, r.GRPCStatus
-	c := diagnosis.Failure{
+	c := diagnosis.Facts{
 		Cause:   f.cause,
 		Record:  r,
 		Err:     f.err,

@@ -23,7 +23,7 @@ func (px *Proxy) refuseUnlessLight(c *filter.Conn) bool {
 	}
 	c.FillRecord(&r)
 	r.Flags.Set(endReasonOverloaded.responseFlag)
-	px.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
+	px.FailureLog.Diagnose(&diagnosis.Facts{Record: &r, Cause: failures.Overload})
 	return true
 }
 

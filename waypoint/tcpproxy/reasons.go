@@ -78,7 +78,7 @@ var (
 // chain is not a TCP chain.
 func (s *Session) diagnoseFailure(tcp *compiled.TCPProxy, d *filter.Denial) {
 	r := &s.telemetryRecord
-	failure := diagnosis.Failure{
+	failure := diagnosis.Facts{
 		Cause:     d.Cause,
 		Record:    r,
 		Detail:    d.Reason,

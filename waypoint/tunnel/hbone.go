@@ -193,7 +193,7 @@ func (s *listeningSocket) shouldRejectTunnel(c *hbone.Conn) (reject bool) {
 	}
 	info.FillRecord(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	s.server.FailureLog.Diagnose(&diagnosis.Failure{Record: &r, Cause: failures.Overload})
+	s.server.FailureLog.Diagnose(&diagnosis.Facts{Record: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.AccessLogs {
 		to.Log(&r)
 	}

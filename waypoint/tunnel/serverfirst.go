@@ -84,7 +84,7 @@ func (d *serverFirstDetector) watchSilentClient(s *Server, c *tunneledConn, chai
 		}
 		d.recordProbe(r.FilterChain, time.Now().Add(neverReprobeDelay))
 		r.Duration = telemetry.MillisOf(time.Since(now))
-		s.FailureLog.Diagnose(&diagnosis.Failure{Record: r, Cause: failures.ServerFirst})
+		s.FailureLog.Diagnose(&diagnosis.Facts{Record: r, Cause: failures.ServerFirst})
 	})
 }
 

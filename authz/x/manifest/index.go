@@ -50,7 +50,7 @@ func candidateIndexesForLabels(indexesByLabel map[labelKey][]int, namespace stri
 }
 
 func (s *Set) lazyLookupTables() *manifestLookupTables {
-	x := &s.lookupIndex
+	x := s.lookupIndex
 	x.once.Do(func() {
 		x.serviceIndex = map[istio.Object]int{}
 		x.policyIndexByName = map[string]int{}

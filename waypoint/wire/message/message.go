@@ -277,6 +277,16 @@ func TooManyHeaders(codec string, limit int) *MalformedError {
 	}
 }
 
+// IsHeadersTooLarge reports whether e came from [HeadersTooLarge].
+func (e *MalformedError) IsHeadersTooLarge() bool {
+	return e.Details == "http1.headers_too_large" || e.Details == "http2.headers_too_large"
+}
+
+// IsTooManyHeaders reports whether e came from [TooManyHeaders].
+func (e *MalformedError) IsTooManyHeaders() bool {
+	return e.Details == "http1.too_many_headers" || e.Details == "http2.too_many_headers"
+}
+
 // AsMalformed returns the [*MalformedError] in err's chain, or nil if there is
 // none.
 func AsMalformed(err error) *MalformedError {
