@@ -220,7 +220,7 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 		testutil.NoError(t, m.Waypoint.Ready())
 		m.Istiod.Serve()
 		now := []string{"/b", "/a"}[round]
-		Eventually(t, "what changed meanwhile arrives", func() error {
+		testutil.Eventually(t, "what changed meanwhile arrives", func() error {
 			if status, err := c.get(now); status != 200 {
 				return fmt.Errorf("%s: %d, %w", now, status, err)
 			}

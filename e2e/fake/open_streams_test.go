@@ -35,7 +35,7 @@ func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 		_ = a.Body.Close()
 		ended <- a.Header.Get("Grpc-Status")
 	}()
-	Eventually(t, "the stream has reached its pod", func() error {
+	testutil.Eventually(t, "the stream has reached its pod", func() error {
 		for range 2 { // the stream may be on either pod
 			q, err := http.NewRequest(http.MethodGet, "http://echo/", nil)
 			testutil.NoError(t, err)

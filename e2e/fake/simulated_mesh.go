@@ -159,7 +159,7 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 			t.Error("the server does not end")
 		}
 	})
-	Eventually(t, "the waypoint is ready", m.Waypoint.Ready)
+	testutil.Eventually(t, "the waypoint is ready", m.Waypoint.Ready)
 	m.waitForStableConfig()
 }
 
@@ -307,24 +307,6 @@ func (m *Mesh) lookupVirtualAddr(virtual string) (string, bool) {
 	defer m.mu.Unlock()
 	real, ok := m.loopbackByVirtualAddr[virtual]
 	return real, ok
-}
-
-// Eventually polls f until it returns nil, and fails the test after one minute.
-// The limit only keeps a failing test from hanging; it is not a latency
-// requirement.
-func Eventually(t testing.TB, description string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(time.Minute)
-	for {
-		err := f()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: still %v", description, err)
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }
 
 type testLogWriter struct{ t testing.TB }

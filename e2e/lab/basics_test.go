@@ -14,6 +14,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -117,7 +119,7 @@ func (mt *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Log(out)
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		d, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		if err != nil {
 			return fmt.Errorf("istiod's Deployment: %w", err)
@@ -138,10 +140,10 @@ func (mt *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 func (mt *meshTest) switchGatewayToGowaypointImage(ctx context.Context, t *testing.T) {
 	mt.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
 	mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		return mt.checkStatusCondition(ctx, "Gateway", waypointName, "Programmed")
 	})
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		return mt.checkStatusCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
 	})
 	mt.connectWaypointClient(ctx, t)
@@ -213,7 +215,7 @@ spec:
 	mt.applyManifestsWithCleanup(ctx, t, services)
 	mt.applyManifestsWithCleanup(ctx, t, rules)
 	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		for range 5 {
 			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
 				r := sendHello(client, http.MethodGet, headers...)
@@ -226,7 +228,7 @@ spec:
 	})
 	mt.deleteManifests(ctx, t, rules)
 	mt.deleteManifests(ctx, t, services)
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		for range 20 {
 			if sendHello(client, http.MethodGet).backendVersion == "v2" {
 				return nil
@@ -273,7 +275,7 @@ func (mt *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy
 	mt.waitForBackendVersions(t, "v1", "v2")
 	// The log entry of a denied request names the matched policy, which is
 	// "none" if no ALLOW policy matched.
-	eventually(t, 15*time.Second, func() error { // log lines may be flushed late
+	testutil.Within(t, 15*time.Second, func() error { // log lines may be flushed late
 		log, err := mt.PodLog(testNamespace, pod)
 		if err != nil {
 			return err

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // testDefaultImage applies the ConfigMap of docs/getting-started/install.md.
@@ -25,7 +27,7 @@ func (mt *meshTest) testDefaultImage(ctx context.Context, t *testing.T) {
 	}
 	awaitImage := func(t *testing.T, gateway, want string) {
 		t.Helper()
-		eventually(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			d, err := mt.KubeClient.AppsV1().Deployments("defaults").Get(ctx, gateway, metav1.GetOptions{})
 			if err != nil {
 				return err

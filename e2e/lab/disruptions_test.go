@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // This file has the steps in which something changes or fails while requests
@@ -85,7 +86,7 @@ func (mt *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 	t.Helper()
 	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
 	defer client.CloseIdleConnections()
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		seen := map[string]bool{}
 		// With random balancing over two versions, 20 requests miss one of them
 		// only once in 500,000 tries.
@@ -136,7 +137,9 @@ func (mt *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 	// A real ztunnel backs off for up to 15 s between reconnection attempts.
 	// Until it reconnects, it does not learn of pod changes, so replacing a
 	// waypoint in that time would lose requests.
-	eventually(t, time.Minute, func() error { return mt.checkZtunnelsConnected(ctx, mt.clientPod, mt.secondClientPod) })
+	testutil.Within(t, time.Minute, func() error {
+		return mt.checkZtunnelsConnected(ctx, mt.clientPod, mt.secondClientPod)
+	})
 }
 
 func (mt *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
@@ -144,7 +147,7 @@ func (mt *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 	if err := mt.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		pods, err := mt.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && restartCount(&pods[0]) != restartCount(&pod)+1 {
 			err = fmt.Errorf("%d restarts, want one more than %d", restartCount(&pods[0]), restartCount(&pod))

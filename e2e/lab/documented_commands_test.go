@@ -14,6 +14,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // skippedDocCommands lists the commands in the documentation that this test
@@ -177,7 +179,7 @@ func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comm
 	if strings.HasPrefix(command, "kubectl logs") {
 		timeout = 10 * time.Second
 	}
-	err := pollUntilSuccess(ctx, timeout, func() (err error) {
+	err := testutil.Poll(ctx, timeout, func() (err error) {
 		out, err = mt.execDocCommand(ctx, dir, command)
 		for prefix, allowedErr := range toleratedExitStatusByCommand {
 			if err != nil && strings.Contains(command, prefix) && err.Error() == allowedErr {

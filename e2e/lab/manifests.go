@@ -21,6 +21,8 @@ import (
 	clientset "k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/restmapper"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A manifestClient applies and deletes Kubernetes objects, like kubectl.
@@ -69,7 +71,7 @@ func (m *manifestClient) resourceClientFor(
 ) (dynamic.ResourceInterface, error) {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
-	if err := pollUntilSuccess(ctx, 15*time.Second, func() (err error) {
+	if err := testutil.Poll(ctx, 15*time.Second, func() (err error) {
 		if mapping, err = m.mapper.RESTMapping(kind.GroupKind(), kind.Version); meta.IsNoMatchError(err) {
 			m.mapper.Reset()
 		}
@@ -92,7 +94,7 @@ func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Uns
 	for _, o := range objects {
 		resource, err := m.resourceClientFor(ctx, o)
 		if err == nil {
-			err = pollUntilSuccess(ctx, 10*time.Second, func() error {
+			err = testutil.Poll(ctx, 10*time.Second, func() error {
 				_, err := resource.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: "lab", Force: true})
 				return err
 			})
@@ -114,7 +116,7 @@ func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Un
 		if err != nil && !apierrors.IsNotFound(err) {
 			return fmt.Errorf("deleting %s %s: %w", o.GetKind(), o.GetName(), err)
 		}
-		if err := pollUntilSuccess(ctx, time.Minute, func() error {
+		if err := testutil.Poll(ctx, time.Minute, func() error {
 			if _, err := resource.Get(ctx, o.GetName(), metav1.GetOptions{}); !apierrors.IsNotFound(err) {
 				return fmt.Errorf("%s %s is still there: %w", o.GetKind(), o.GetName(), err)
 			}
@@ -152,21 +154,4 @@ func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 		}
 	}
 	return all, nil
-}
-
-// pollUntilSuccess calls f until it succeeds, ctx is done or timeout has
-// elapsed. It returns the last error from f.
-func pollUntilSuccess(ctx context.Context, timeout time.Duration, f func() error) error {
-	deadline := time.Now().Add(timeout)
-	for {
-		err := f()
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(ctx.Err(), err)
-		case <-time.After(100 * time.Millisecond):
-		}
-	}
 }

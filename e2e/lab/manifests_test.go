@@ -1,10 +1,7 @@
 package lab
 
 import (
-	"context"
-	"errors"
 	"testing"
-	"time"
 )
 
 func TestParseManifests(t *testing.T) {
@@ -34,27 +31,5 @@ metadata: {name: b, namespace: a}
 	}
 	if _, err := parseManifests([]byte("kind: [")); err == nil {
 		t.Error("parseManifests() with invalid YAML succeeded, want an error")
-	}
-}
-
-func TestPollUntilSuccess(t *testing.T) {
-	calls := 0
-	if err := pollUntilSuccess(context.Background(), time.Minute, func() error {
-		if calls++; calls < 3 {
-			return errors.New("not yet")
-		}
-		return nil
-	}); err != nil || calls != 3 {
-		t.Errorf("pollUntilSuccess() = %v after %d calls, want nil after 3", err, calls)
-	}
-	last := errors.New("never")
-	if err := pollUntilSuccess(context.Background(), 0, func() error { return last }); !errors.Is(err, last) {
-		t.Errorf("pollUntilSuccess() after the timeout = %v, want the last error", err)
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	err := pollUntilSuccess(ctx, time.Minute, func() error { return last })
-	if !errors.Is(err, last) || !errors.Is(err, context.Canceled) {
-		t.Errorf("pollUntilSuccess() after cancellation = %v, want the last error and context.Canceled", err)
 	}
 }

@@ -16,6 +16,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // testedHTTPMethods lists the methods that are sent against the GET-only
@@ -107,14 +109,6 @@ func (mt *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml stri
 	}
 }
 
-// eventually calls f until it succeeds, and fails the test after limit.
-func eventually(t *testing.T, limit time.Duration, f func() error) {
-	t.Helper()
-	if err := pollUntilSuccess(context.Background(), limit, f); err != nil {
-		t.Fatalf("timed out after %v: %v", limit, err)
-	}
-}
-
 func (mt *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
 	t.Helper()
 	pods, err := mt.WaitForReadyPods(ctx, testNamespace, selector, n, 90*time.Second)
@@ -128,7 +122,7 @@ func (mt *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector
 // which is ready and is not the pod named old.
 func (mt *meshTest) waitForWaypointReplacement(ctx context.Context, t *testing.T, old string) {
 	t.Helper()
-	eventually(t, 2*time.Minute, func() error {
+	testutil.Within(t, 2*time.Minute, func() error {
 		pods, err := mt.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && pods[0].Name == old {
 			err = fmt.Errorf("pod %s has not been replaced", old)
@@ -252,7 +246,7 @@ func mustSendHello(t *testing.T, client *http.Client, method string) helloRespon
 // to the waypoint.
 func (mt *meshTest) retryRequestUntilStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		if r := sendHello(client, method); r.err != nil || r.status != status {
 			return fmt.Errorf("%s: %s, want %d", method, r, status)
 		}

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // toolsYAML is a namespace with a waypoint, and a user who may read only that
@@ -88,7 +90,7 @@ func (mt *meshTest) testPolicyToolsOnCluster(ctx context.Context, t *testing.T) 
 		}
 		exitCode := map[int]string{http.StatusOK: "0", http.StatusForbidden: "1"}[change.postStatus]
 		r.run(ctx, t, "kubectl apply -f "+file, "0")
-		eventually(t, 30*time.Second, func() error {
+		testutil.Within(t, 30*time.Second, func() error {
 			if got := sendHello(client, http.MethodPost).status; got != change.postStatus {
 				return fmt.Errorf("after applying %s: POST has status %d, want %d", change.manifest, got, change.postStatus)
 			}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // hintedCommand returns the kubectl command that starts with verb in the output of
@@ -148,7 +150,7 @@ func (p *printedCommandsTest) testHints(ctx context.Context, t *testing.T) {
 	defer p.run(ctx, t, labelZtunnel+"ztunnel", "0")
 	// The lab has no default image, so the waypoint's own pod cannot start.
 	var out string
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		out, _ = p.RunShellCommand(ctx, "waypoint status -n hints waypoint")
 		for _, want := range []string{"ImagePullBackOff", "--previous", "logs -n hints unready", "without a ready ztunnel"} {
 			if !strings.Contains(out, want) {
@@ -175,7 +177,7 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 	p.run(ctx, t, "mkdir -p "+dir+"/policies && kubectl get authorizationpolicies,services,gateways -n hints -o yaml >"+
 		dir+"/policies/all.yaml && kubectl get namespace hints -o yaml >"+dir+"/policies/namespace.yaml", "0")
 	// The proxy writes its access log in batches, after it has responded.
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		_, err := p.RunShellCommand(ctx, `kubectl logs -n hints deploy/waypoint | grep '"POST /hello.* 403 '`)
 		return err
 	})

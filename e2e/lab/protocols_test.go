@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // This file has the steps for protocols other than plain HTTP/1.1.
@@ -80,7 +82,7 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		err := call()
 		if status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" {
 			return fmt.Errorf("%w, want PermissionDenied", err)
@@ -88,7 +90,7 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 		return nil
 	})
 	mt.deleteManifests(ctx, t, getOnlyPolicy)
-	eventually(t, 30*time.Second, call)
+	testutil.Within(t, 30*time.Second, call)
 }
 
 // testTCP opens TCP connections from two principals and then applies a policy

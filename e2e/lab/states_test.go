@@ -12,6 +12,8 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // stateFunctions are the shell functions with which the states are written.
@@ -574,7 +576,7 @@ func (mt *meshTest) checkState(ctx context.Context, t *testing.T, state *meshSta
 	probe := mt.newStateProbe(ctx, t, state)
 	await := func(want string) {
 		t.Helper()
-		eventually(t, 30*time.Second, func() error {
+		testutil.Within(t, 30*time.Second, func() error {
 			if got := probe(); got != want {
 				return fmt.Errorf("GET and POST: got %s, want %s", got, want)
 			}
@@ -597,7 +599,7 @@ func (mt *meshTest) checkState(ctx context.Context, t *testing.T, state *meshSta
 		if healthy := state.before == enforced; healthy != (state.exit == 0) {
 			t.Fatalf("the client gets %s, which contradicts exit code %d", state.before, state.exit)
 		}
-		eventually(t, 15*time.Second, run) // the client may have seen the previous state
+		testutil.Within(t, 15*time.Second, run) // the client may have seen the previous state
 	} else {
 		traffic, stop := context.WithCancel(ctx)
 		done := make(chan struct{})

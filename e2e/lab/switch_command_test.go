@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // switchGatewayYAML is a waypoint that runs Envoy. With infrastructure
@@ -229,7 +230,7 @@ func (mt *meshTest) startSwitchTest(ctx context.Context, t *testing.T, envoy run
 func (s *switchTest) addFilter(ctx context.Context, t *testing.T, config, mark string) {
 	t.Helper()
 	await := func(want bool) {
-		eventually(t, 30*time.Second, func() error {
+		testutil.Within(t, 30*time.Second, func() error {
 			out, err := s.RunShellCommand(ctx, "kubectl exec -n swap deploy/waypoint -- pilot-agent request GET "+
 				"'config_dump?resource=dynamic_listeners&mask=active_state'")
 			if err == nil && strings.Contains(out, mark) != want {
@@ -255,7 +256,7 @@ func (s *switchTest) expect(ctx context.Context, t *testing.T, proxy, image stri
 	if image == "" {
 		image = s.defaultProxyImage
 	}
-	eventually(t, 90*time.Second, func() error {
+	testutil.Within(t, 90*time.Second, func() error {
 		pods, err := s.WaitForReadyPods(ctx, "swap", waypointPodSelector, 1, 0)
 		if err == nil && pods[0].Spec.Containers[0].Image != image {
 			err = fmt.Errorf("the pod has image %s, want %s", pods[0].Spec.Containers[0].Image, image)

@@ -17,6 +17,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // trafficMeshYAML has the Services of testSwitchTraffic. Envoy allows a request to
@@ -194,7 +196,7 @@ func (s *trafficTest) get(
 	for _, group := range groups {
 		headers = append(headers, "x-group", group)
 	}
-	eventually(t, 30*time.Second, func() error {
+	testutil.Within(t, 30*time.Second, func() error {
 		if r := sendRequestToPath(client, http.MethodGet, path, headers...); r.status != status {
 			return fmt.Errorf("GET %s%s: got %s, want %d", service, path, r, status)
 		}

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // This file has the steps in which tools inspect the waypoint: istioctl,
@@ -22,7 +24,7 @@ import (
 // each.
 func (mt *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		table, err := mt.Istioctl(ctx, "proxy-status", "-v", "1")
 		if err != nil {
 			return err
@@ -204,7 +206,7 @@ func (mt *meshTest) testIstioMetrics(ctx context.Context, t *testing.T) {
 		`destination_app="helloworld"`, `destination_version="v1"`, `destination_cluster="Kubernetes"`,
 	}
 	noEndpoint := []string{`destination_workload="unknown"`, `destination_principal="unknown"`}
-	eventually(t, 15*time.Second, func() error { // TCP is reported every 5 seconds
+	testutil.Within(t, 15*time.Second, func() error { // TCP is reported every 5 seconds
 		resp, err := http.Get(url)
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -44,7 +45,7 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 			l.logf("following the mesh: %v", err)
 		}
 	})
-	return pollUntilSuccess(ctx, time.Minute, func() error {
+	return testutil.Poll(ctx, time.Minute, func() error {
 		if _, ok := l.ztunnelConfig.LookupHost("kubernetes.default.svc." + trustDomain); !ok {
 			return errors.New("istiod has not told of the API server's service")
 		}

@@ -24,6 +24,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // bookinfoServiceManifests defines the Bookinfo Services that Istio's tutorial
@@ -83,7 +85,7 @@ func (mt *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 		if credentials == "" {
 			headers = nil
 		}
-		eventually(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			r := sendRequestToPath(from.HTTPClient(vip, false), http.MethodGet, path, headers...)
 			if r.err != nil || r.status != want {
 				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, r, want)
@@ -136,7 +138,7 @@ func (mt *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, serv
 	for path, want := range map[string]string{
 		"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy",
 	} {
-		eventually(t, time.Minute, func() error {
+		testutil.Within(t, time.Minute, func() error {
 			out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 			if err == nil && !regexp.MustCompile(want).MatchString(out) {
 				err = fmt.Errorf("%s has no %s", path, want)
@@ -154,7 +156,7 @@ func (mt *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, serv
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, time.Minute, func() error {
+	testutil.Within(t, time.Minute, func() error {
 		hop, err := mt.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
 		if err == nil && hop.PeerIdentity != FormatSPIFFEID(testNamespace, gateway) {
 			err = fmt.Errorf("%s is led to %s", service, hop.PeerIdentity)

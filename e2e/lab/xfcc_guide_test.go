@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // testXFCCExample runs the command in docs/guides/security.md that passes the
@@ -51,7 +53,7 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 5000}]}
 
 	r := &waypointCLIRunner{meshTest: mt}
 	r.run(ctx, t, strings.Replace(commands[at], "-n shop", "-n xfcc", 1), "0")
-	eventually(t, 2*time.Minute, func() error {
+	testutil.Within(t, 2*time.Minute, func() error {
 		pods, err := mt.WaitForReadyPods(ctx, "xfcc", waypointPodSelector, 1, 0)
 		if err != nil {
 			return err

@@ -1,13 +1,13 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -26,18 +26,18 @@ func bannerWords(t *testing.T, out *testutil.Buffer, label string) []string {
 // awaitText requests url until the response contains want, and returns it.
 func awaitText(t *testing.T, url, want string) string {
 	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+	var text string
+	testutil.Within(t, testutil.WaitLimit, func() error {
 		resp, err := http.Get(url)
 		testutil.NoError(t, err)
-		text := string(testutil.Must(io.ReadAll(resp.Body)))
+		text = string(testutil.Must(io.ReadAll(resp.Body)))
 		_ = resp.Body.Close()
-		if strings.Contains(text, want) {
-			return text
+		if !strings.Contains(text, want) {
+			return fmt.Errorf("GET %s = %s, want it to contain %q", url, text, want)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("GET %s = %s, want it to contain %q", url, text, want)
-		}
-	}
+		return nil
+	})
+	return text
 }
 
 func TestDemoShowsSpans(t *testing.T) {

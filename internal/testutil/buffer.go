@@ -42,8 +42,8 @@ func (b *Buffer) Take() string {
 // Count returns the number of occurrences of text in the buffer.
 func (b *Buffer) Count(text string) int { return strings.Count(b.String(), text) }
 
-// WaitFor waits until the buffer contains text. It fails the test after
-// [WaitLimit].
+// WaitFor waits until the buffer contains text. It has the timeout of
+// [Eventually].
 func (b *Buffer) WaitFor(t testing.TB, text string) {
 	t.Helper()
 	Eventually(t, strconv.Quote(text), func() error {

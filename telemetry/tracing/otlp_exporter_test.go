@@ -2,6 +2,7 @@ package tracing
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
 	"maps"
 	"net"
@@ -16,6 +17,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A partialSuccessCollector rejects one span of each batch.
@@ -153,13 +156,14 @@ func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 		}, nil
 	}))
 	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"},"timeout":"0.5s"}`))
-	for deadline := time.Now().Add(time.Minute); p.Counts().Sent == 0; time.Sleep(10 * time.Millisecond) {
+	testutil.Eventually(t, "the export", func() error {
+		if p.Counts().Sent > 0 {
+			return nil
+		}
 		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(sampleTelemetryRecord(), "op")
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for the export; Counts() = %+v after %d connections", p.Counts(), dials)
-		}
-	}
+		return fmt.Errorf("Counts() = %+v", p.Counts())
+	})
 	closeProvider(t, p)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
@@ -85,9 +86,8 @@ func TestExchangePoolDoesNotPreventGarbageCollection(t *testing.T) {
 		t.Errorf("the pool tracks %d exchanges, want %d", got, n)
 	}
 	runtime.KeepAlive(held) // collectable after this point
-	for end := time.Now().Add(10 * time.Second); len(x.live()) > 0; runtime.GC() {
-		if time.Now().After(end) {
-			t.Fatalf("%d exchanges are still alive, want them collected", len(x.live()))
-		}
-	}
+	testutil.WaitFor(t, "the exchanges to be collected", func() bool {
+		runtime.GC()
+		return len(x.live()) == 0
+	})
 }

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -66,7 +65,7 @@ func startServer(t *testing.T, dir, program string) string {
 			t.Log(log.String())
 		}
 	})
-	waitUntil(t, program+" listens", func() bool {
+	testutil.WaitFor(t, program+" listens", func() bool {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			_ = conn.Close()
@@ -74,15 +73,6 @@ func startServer(t *testing.T, dir, program string) string {
 		return err == nil
 	})
 	return address
-}
-
-func waitUntil(t *testing.T, desc string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out after a minute waiting for %s", desc)
-		}
-	}
 }
 
 func responseStatus(t *testing.T, method, address string) int {
@@ -141,7 +131,7 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		writeFile(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
-		waitUntil(t, "the new policies hold", func() bool { return responseStatus(t, "POST", at) == 204 })
+		testutil.WaitFor(t, "the new policies hold", func() bool { return responseStatus(t, "POST", at) == 204 })
 		writeFile(t, dir, "policies/cart.yaml", string(policy))
 	})
 }

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A client connects like a program in a pod.
@@ -150,7 +151,7 @@ func (c client) once(r request) string {
 // expect sends batches of r until one batch has exactly the wanted outcomes.
 func (c client) expect(t *testing.T, r request, want ...string) {
 	t.Helper()
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		got := map[string]int{}
 		for range 12 {
 			result := c.once(r)
@@ -220,7 +221,7 @@ func (l *load) counts() (lost, sent int) {
 func (l *load) waitForSuccesses(t *testing.T) {
 	t.Helper()
 	lostBefore, sentBefore := l.counts()
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		lost, sent := l.counts()
 		if lost != lostBefore {
 			lostBefore = lost

@@ -16,6 +16,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
@@ -220,7 +221,7 @@ spec:
 		t.Fatal(err)
 	}
 	// istiod reads a ProxyConfig only when it renders the Gateway.
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		run(t, m.West, fmt.Sprint(annotateGateway, "--overwrite gowaypoint.lab/changed=", time.Now().Unix()))
 		return containsAll(run(t, m.West, "kubectl get deployment -n istio-system -o yaml "+gatewayName), "SECRET_TTL")
 	})
@@ -231,7 +232,7 @@ spec:
 		gateway.replace(t, annotateGateway+"gowaypoint.lab/changed-")
 	})
 	traffic, pool, serials := m.startLoad(t), m.gatewayPool(t), map[string]bool{}
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		pool.StopReusingConns()
 		if _, err := farEnd(t.Context(), pool, "cart.shop.svc.cluster.local:80"); err != nil {
 			t.Fatal(err)
@@ -268,7 +269,7 @@ spec:
 	if err := m.East.Apply(t.Context(), route); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, func() error { return containsAll(gateway.admin(t, "census"), reason) })
+	testutil.Within(t, applyTimeout, func() error { return containsAll(gateway.admin(t, "census"), reason) })
 	gateway.replace(t, annotateGateway+"sidecar.istio.io/proxyImage-")
 	t.Cleanup(func() {
 		run(t, m.East, "kubectl delete tlsroute api && "+patch+`'[{"op": "remove", "path": "/spec/listeners/1"}]'`)

@@ -20,6 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) {
@@ -35,8 +36,8 @@ const (
 	envoyImage       = "gowaypoint.lab/istio-proxy:test"
 	waypointSelector = "gateway.networking.k8s.io/gateway-name=waypoint"
 	gatewayName      = "istio-eastwestgateway"
-	// patience is how long the mesh may take to apply a change on a busy machine.
-	patience = 90 * time.Second
+	// applyTimeout is how long the mesh may take to apply a change on a busy machine.
+	applyTimeout = 90 * time.Second
 )
 
 // A mesh is the two clusters with testdata/shop.yaml applied. Its clients are
@@ -143,20 +144,6 @@ func run(t *testing.T, c *lab.Cluster, line string) string {
 	return out
 }
 
-// eventually calls check until it succeeds, and fails the test if it never does.
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(300 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatal(err)
-		}
-	}
-}
-
 // containsAll returns an error unless text contains each of the parts.
 func containsAll(text string, parts ...string) error {
 	for _, part := range parts {
@@ -170,7 +157,7 @@ func containsAll(text string, parts ...string) error {
 // expectOutput runs a shell command until its output contains each of the parts.
 func expectOutput(t *testing.T, c *lab.Cluster, line string, parts ...string) {
 	t.Helper()
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		out, _ := c.RunShellCommand(t.Context(), line) // the output shows a failure
 		return containsAll(out, parts...)
 	})
@@ -178,7 +165,7 @@ func expectOutput(t *testing.T, c *lab.Cluster, line string, parts ...string) {
 
 func waitForPods(t *testing.T, c *lab.Cluster, namespace, selector string, n int) []corev1.Pod {
 	t.Helper()
-	pods, err := c.WaitForReadyPods(context.Background(), namespace, selector, n, 2*patience)
+	pods, err := c.WaitForReadyPods(context.Background(), namespace, selector, n, 2*applyTimeout)
 	if err != nil {
 		t.Fatalf("%s: %v", c.Name, err)
 	}
@@ -233,7 +220,7 @@ func (w workload) replace(t *testing.T, line string) {
 	t.Helper()
 	old := w.pod(t).Name
 	run(t, w.cluster, line)
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		_, err := w.cluster.KubeClient.CoreV1().Pods(w.namespace).Get(context.Background(), old, metav1.GetOptions{})
 		if err == nil {
 			return fmt.Errorf("pod %s still exists", old)
@@ -267,7 +254,7 @@ func (w workload) admin(t *testing.T, path string) string {
 // each written as NAME="VALUE".
 func (w workload) expectSeries(t *testing.T, metric string, labels ...string) {
 	t.Helper()
-	eventually(t, func() error {
+	testutil.Within(t, applyTimeout, func() error {
 		var all []string
 		for line := range strings.Lines(w.admin(t, "stats/prometheus")) {
 			if !strings.HasPrefix(line, metric+"{") {

@@ -13,6 +13,7 @@ import (
 
 	benchload "github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func (m *mesh) testBasics(t *testing.T) {
@@ -151,7 +152,7 @@ func (m *mesh) testDiagnosis(t *testing.T) {
 	gateway := "east-west gateway " + externalIP(t, m.West, "istio-system", gatewayName) + ":15008"
 	explains := func(t *testing.T, port int, parts ...string) {
 		t.Helper()
-		eventually(t, func() error {
+		testutil.Within(t, applyTimeout, func() error {
 			m.front.once(m.get(port))
 			return containsAll(run(t, m.East, "waypoint tap -n shop --last 1"), parts...)
 		})
@@ -164,7 +165,7 @@ func (m *mesh) testDiagnosis(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, func() error {
+		testutil.Within(t, applyTimeout, func() error {
 			if got := m.front.once(m.get(82)); got != "503" {
 				waypointIn(m.East).restart(t)
 				return fmt.Errorf("got %q, want 503", got)
@@ -246,7 +247,7 @@ func (m *mesh) testIngressAndSidecars(t *testing.T) {
 	stock := "http://" + run(t, m.East, "kubectl get service stock -n shop -o jsonpath={.spec.clusterIP}")
 	receives := func(c client, r request, parts ...string) {
 		t.Helper()
-		eventually(t, func() error {
+		testutil.Within(t, applyTimeout, func() error {
 			body, err := c.fetch(r)
 			if err != nil {
 				return err

@@ -224,14 +224,10 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if gone, all := p.ConnCounts(); gone == 1 && all == 1 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting for the pool to handle the GOAWAY")
-		}
-	}
+	testutil.WaitFor(t, "the pool to handle the GOAWAY", func() bool {
+		gone, all := p.ConnCounts()
+		return gone == 1 && all == 1
+	})
 	other, err := p.Connect(context.Background(), "10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)

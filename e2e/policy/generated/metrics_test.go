@@ -23,7 +23,6 @@ import (
 	"github.com/prometheus/common/model"
 	"github.com/prometheus/prometheus/prompb"
 
-	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -78,7 +77,7 @@ func (s scrape) addWaypoint(t *testing.T, w *runningWaypoint) {
 	for _, pool := range w.clients {
 		pool.Close()
 	}
-	fake.Eventually(t, "waiting for the waypoint's connections to close", func() error {
+	testutil.Eventually(t, "waiting for the waypoint's connections to close", func() error {
 		if _, open := w.server.ConnectionCounts(); open > 0 {
 			return fmt.Errorf("%d are open", open)
 		}
@@ -168,7 +167,7 @@ func startPrometheus(t *testing.T) string {
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has killed it
 	url := "http://" + address
-	fake.Eventually(t, "waiting for Prometheus", func() error { return call(http.MethodGet, url+"/-/ready", nil) })
+	testutil.Eventually(t, "waiting for Prometheus", func() error { return call(http.MethodGet, url+"/-/ready", nil) })
 	return url
 }
 

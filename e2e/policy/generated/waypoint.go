@@ -18,7 +18,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
@@ -86,7 +85,7 @@ func (c *Cluster) waypointOf(p *pod) *runningWaypoint {
 		stop()
 		testutil.NoError(t, <-ended)
 	})
-	fake.Eventually(t, "waiting for the waypoint", server.Ready)
+	testutil.Eventually(t, "waiting for the waypoint", server.Ready)
 	p.waypoint = w
 	w.server = server
 	return w

@@ -77,7 +77,7 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	ready = strings.Replace(ready, "7d", "6s --since 10m --step 3s", 1)
 	observed := func(client string) {
 		t.Helper()
-		fake.Eventually(t, client+" is observed", func() error {
+		testutil.Eventually(t, client+" is observed", func() error {
 			return e.runAndCheckExitCodeAndOutput(observe+" && cat calls.jsonl", 0, `"source":"cluster.local/ns/default/sa/`+client+`"`)
 		})
 	}
@@ -96,12 +96,12 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	m.Istiod.Apply(dryRun)
 	// This mesh has no ztunnel, so only the policy for the waypoint can become
 	// ready.
-	fake.Eventually(t, "CANNOT TELL", func() error {
+	testutil.Eventually(t, "CANNOT TELL", func() error {
 		return e.runAndCheckExitCodeAndOutput(ready, 2, "CANNOT TELL", "no metrics from ztunnel")
 	})
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	e.writeFile("policies/shop.yaml", forWaypoint)
-	fake.Eventually(t, "READY", func() error {
+	testutil.Eventually(t, "READY", func() error {
 		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
 	})
 	e.assertExitCodeAndOutput(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m",
@@ -111,13 +111,13 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 kind: AuthorizationPolicy
 metadata: {name: no-admin, annotations: {istio.io/dry-run: "true"}}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
-	fake.Eventually(t, "CANNOT TELL", func() error {
+	testutil.Eventually(t, "CANNOT TELL", func() error {
 		return e.runAndCheckExitCodeAndOutput(ready+" -f paths/", 2, "CANNOT TELL", "is evaluating other policies")
 	})
 	// Once the waypoint has the policy, it measures what the path rule would do.
 	m.Istiod.Apply(e.readFile("paths/policy.yaml"))
 	ready += " -f paths/"
-	fake.Eventually(t, "READY with a rule on paths", func() error {
+	testutil.Eventually(t, "READY with a rule on paths", func() error {
 		callEcho(t, m, "curl")
 		callEcho(t, m, "sleep")
 		return e.runAndCheckExitCodeAndOutput(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)")
@@ -126,12 +126,12 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {
 		t.Fatalf("status under a dry-run policy = %d, want 200", status)
 	}
-	fake.Eventually(t, "NOT YET", func() error {
+	testutil.Eventually(t, "NOT YET", func() error {
 		return e.runAndCheckExitCodeAndOutput(ready, 1, "NOT YET", "calls from cluster.local/ns/other/sa/sleep would be denied")
 	})
 
 	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))
-	fake.Eventually(t, "the unknown caller is denied", func() error {
+	testutil.Eventually(t, "the unknown caller is denied", func() error {
 		if status := callEcho(t, m, "sleep.other"); status != http.StatusForbidden {
 			return fmt.Errorf("status %d", status)
 		}

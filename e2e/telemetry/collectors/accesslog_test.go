@@ -9,7 +9,6 @@ import (
 
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 
-	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
@@ -46,7 +45,7 @@ spec:
 	testutil.NoError(t, conn.Close())
 
 	var entry *datav3.HTTPAccessLogEntry
-	fake.Eventually(t, "both log services have an entry", func() error {
+	testutil.Eventually(t, "both log services have an entry", func() error {
 		entry = nil
 		tcp := false
 		for _, msg := range als.allMessages() {
@@ -82,7 +81,7 @@ spec:
 	if got := entry.GetCommonProperties().GetUpstreamCluster(); !strings.HasPrefix(got, "inbound-vip|80|http|echo-v1") {
 		t.Errorf("upstream cluster = %q, want that of echo-v1", got)
 	}
-	fake.Eventually(t, "the collector has a record", func() error {
+	testutil.Eventually(t, "the collector has a record", func() error {
 		for _, r := range c.logRecords() {
 			if r.Body().AsString() != "GET /logged 200 -" {
 				continue

@@ -106,7 +106,7 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 	clients.Wait()
 
 	for i, n := range requests {
-		fake.Eventually(t, fmt.Sprintf("an entry and a span of each of %d requests to echo-v%d", n, i+1), func() error {
+		testutil.Eventually(t, fmt.Sprintf("an entry and a span of each of %d requests to echo-v%d", n, i+1), func() error {
 			entries, spans := map[string]bool{}, map[string]bool{}
 			for _, l := range c.logRecords() {
 				if body := l.Body().AsString(); strings.HasPrefix(body, fmt.Sprintf("GET /v%d/", i+1)) {

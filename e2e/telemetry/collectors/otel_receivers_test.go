@@ -177,7 +177,7 @@ func (c *collector) allSpans() (list []receivedSpan) {
 // returns them.
 func (c *collector) waitForTrace(t *testing.T, id pcommon.TraceID, n int) (list []receivedSpan) {
 	t.Helper()
-	fake.Eventually(t, fmt.Sprintf("%d spans of trace %s", n, id), func() error {
+	testutil.Eventually(t, fmt.Sprintf("%d spans of trace %s", n, id), func() error {
 		list = nil
 		for _, s := range c.allSpans() {
 			if s.TraceID() == id {

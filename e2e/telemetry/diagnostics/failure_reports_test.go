@@ -80,7 +80,7 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 					for _, line := range c.requestLines {
 						m.RunFixtureLine(t, requestReplacer.Replace(line))
 					}
-					fake.Eventually(t, "all agree", func() error { return w.checkFailureReports(&c) })
+					testutil.Eventually(t, "all agree", func() error { return w.checkFailureReports(&c) })
 					if c.calledService != "" {
 						w.checkServiceAttribution(t, &c, live)
 					}

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
@@ -67,7 +66,7 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 	if r.applicationStatus != "" && got.RespondedBy != "application" {
 		t.Errorf(`live request to %s: RespondedBy = %q, want "application"`, r.calledService, got.RespondedBy)
 	}
-	fake.Eventually(t, "the route's counts", func() error {
+	testutil.Eventually(t, "the route's counts", func() error {
 		var top admin.TopResponse
 		testutil.NoError(t, json.Unmarshal(w.httpGet(w.admin.AdminAddr().String(), "/top"), &top))
 		if !slices.ContainsFunc(top.RouteCounts, func(c metrics.RouteCounts) bool {

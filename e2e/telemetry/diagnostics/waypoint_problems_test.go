@@ -29,7 +29,7 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 	w := &meshWithDiagnostics{m, log, startAdmin(t, m.Waypoint)}
 	expectReport := func(w *meshWithDiagnostics, r failureCase) {
 		t.Helper()
-		fake.Eventually(t, r.title, func() error { return w.checkFailureReports(&r) })
+		testutil.Eventually(t, r.title, func() error { return w.checkFailureReports(&r) })
 	}
 
 	// Simulate a change of the mesh's CA, after which this client has only the
@@ -107,7 +107,7 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	machine := machineload.Start(t)
 	m.RunFixtureLine(t, "GET echo:80/ do-status:500 => 500")
 	sentAt := time.Now()
-	fake.Eventually(t, "the new cause", func() error {
+	testutil.Eventually(t, "the new cause", func() error {
 		if !log.hasLineWith("cause=endpoint_error") {
 			return fmt.Errorf("not among %s", log)
 		}

@@ -125,7 +125,7 @@ extensionProviders:
 			go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 		}
 	}
-	fake.Eventually(t, "the waypoint without files listens", func() error {
+	testutil.Eventually(t, "the waypoint without files listens", func() error {
 		if len(pods["without-files"].ListenAddrs()) == 0 {
 			return errors.New("not yet")
 		}
@@ -146,23 +146,23 @@ extensionProviders:
 		_, _ = io.ReadAll(c)
 		_ = c.Close()
 	}
-	fake.Eventually(t, "the broken route is held back", func() error {
+	testutil.Eventually(t, "the broken route is held back", func() error {
 		return checkMetricLine(t, m.Waypoint, `waypoint_config_behind{serves="last_good"} 1`)
 	})
-	fake.Eventually(t, "no port", func() error {
+	testutil.Eventually(t, "no port", func() error {
 		return checkMetricLine(t, pods["without-port"], `waypoint_problems{problem="port_closed"} 1`)
 	})
 	m.Istiod.Stop()
 	for _, s := range []string{"istiod_away", "clients_refused", "service_down"} {
-		fake.Eventually(t, s, func() error {
+		testutil.Eventually(t, s, func() error {
 			return checkMetricLine(t, m.Waypoint, `waypoint_problems{problem="`+s+`"} 1`)
 		})
 	}
-	fake.Eventually(t, "no certificate", func() error {
+	testutil.Eventually(t, "no certificate", func() error {
 		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
 	})
 	// the log is flushed once per second.
-	fake.Eventually(t, "the access log has met the full disk", func() error {
+	testutil.Eventually(t, "the access log has met the full disk", func() error {
 		if checkMetricLine(t, m.Waypoint, "waypoint_access_log_errors_total 0") == nil {
 			return errors.New("not yet")
 		}

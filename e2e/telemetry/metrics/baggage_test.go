@@ -24,7 +24,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	unknownClient := m.ClientPod("curl")
 	unknownClient.Baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=caller,service.name=caller,service.version=v3"
 	sendFromUnknownPod(t, m, unknownClient, "echo-v1", "10.96.0.11:80")
-	fake.Eventually(t, "the request is counted", func() error {
+	testutil.Eventually(t, "the request is counted", func() error {
 		labels, _ := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_requests_total", "echo-v1")
 		if labels == nil {
 			return fmt.Errorf("no series")

@@ -76,7 +76,7 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 	for _, change := range manifestsAppliedDuringTraffic {
 		compiled := m.Waypoint.ConfigReport()
 		m.Istiod.Apply(change)
-		fake.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
+		testutil.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
 			request()
 			if m.Waypoint.ConfigReport() == compiled {
 				return fmt.Errorf("it is not")
@@ -84,6 +84,6 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 			return nil
 		})
 		request()
-		fake.Eventually(t, "requests", counted)
+		testutil.Eventually(t, "requests", counted)
 	}
 }

@@ -28,7 +28,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
-	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
@@ -192,7 +191,7 @@ func discoveredTargets(t *testing.T) *targetgroup.Group {
 // waitForScrapes waits until each job has had n successful scrapes after since.
 func (s *promServer) waitForScrapes(n int, since time.Time) {
 	s.t.Helper()
-	fake.Eventually(s.t, fmt.Sprintf("%d scrapes", n), func() error {
+	testutil.Eventually(s.t, fmt.Sprintf("%d scrapes", n), func() error {
 		for job, targets := range s.scraper.TargetsActive() {
 			if len(targets) != 1 {
 				return fmt.Errorf("job %s has %d targets", job, len(targets))

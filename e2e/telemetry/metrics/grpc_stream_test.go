@@ -48,7 +48,7 @@ func TestGRPCMessagesAreCountedBeforeStreamCloses(t *testing.T) {
 	}()
 	count := func(want float64) {
 		t.Helper()
-		fake.Eventually(t, "messages", func() error {
+		testutil.Eventually(t, "messages", func() error {
 			labels, s := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)),
 				"istio_request_messages_total", "echo-grpc")
 			if got := s.GetCounter().GetValue(); got != want {

@@ -24,13 +24,13 @@ func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 	m := fake.RunFixture(t, "testdata/traffic.txt")
 	before := recordedRequestCount(t, m)
 	sendFromUnknownPod(t, m, m.ClientPod("curl"), "echo-v2", "10.96.0.12:80")
-	fake.Eventually(t, "the last request is counted", func() error {
+	testutil.Eventually(t, "the last request is counted", func() error {
 		if n := recordedRequestCount(t, m); n <= before {
 			return fmt.Errorf("%d are", n)
 		}
 		return nil
 	})
-	fake.Eventually(t, "the TCP sessions are counted as closed", func() error {
+	testutil.Eventually(t, "the TCP sessions are counted as closed", func() error {
 		closed := 0.0
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_tcp_connections_closed_total"].GetMetric() {
 			closed += s.GetCounter().GetValue()

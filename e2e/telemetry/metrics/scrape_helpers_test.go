@@ -97,7 +97,7 @@ func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, aut
 	t.Helper()
 	known := m.Waypoint.WorkloadCount()
 	m.Istiod.Delete("apiVersion: v1\nkind: Pod\nmetadata: {name: " + from.Name + "}\n")
-	fake.Eventually(t, "the pod is forgotten", func() error {
+	testutil.Eventually(t, "the pod is forgotten", func() error {
 		if n := m.Waypoint.WorkloadCount(); n != known-1 {
 			return fmt.Errorf("%d workloads are known, of %d", n, known)
 		}

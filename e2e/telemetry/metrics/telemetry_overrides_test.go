@@ -162,7 +162,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	request("10.96.0.35:80", "http://silent/")
 
 	var families map[string]*dto.MetricFamily
-	fake.Eventually(t, "both requests are counted", func() error {
+	testutil.Eventually(t, "both requests are counted", func() error {
 		families = parseMetrics(t, scrapeRegistry(t, m))
 		if n := len(families["istio_requests_total"].GetMetric()); n != 2 {
 			return fmt.Errorf("%d series", n)
@@ -201,7 +201,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	}
 
 	m.Istiod.Delete("apiVersion: telemetry.istio.io/v1\nkind: Telemetry\nmetadata: {name: v1}\n")
-	fake.Eventually(t, "the overrides are gone", func() error {
+	testutil.Eventually(t, "the overrides are gone", func() error {
 		request("10.96.0.11:80", "http://shop.example/a/b?c=d")
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
 			text := formatLabels(s)
@@ -227,7 +227,7 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 	_, err = io.ReadFull(conn, make([]byte, len("echo-v2:0123456789")))
 	testutil.NoError(t, err)
 	var families map[string]*dto.MetricFamily
-	fake.Eventually(t, "bytes of the open session", func() error {
+	testutil.Eventually(t, "bytes of the open session", func() error {
 		families = parseMetrics(t, scrapeRegistry(t, m))
 		_, s := findSeries(t, families, "istio_tcp_received_bytes_total", "echo-v2")
 		if got := s.GetCounter().GetValue(); got != 10 {

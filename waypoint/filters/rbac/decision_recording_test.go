@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -213,9 +214,8 @@ func TestUnusedDecisionSeriesExpire(t *testing.T) {
 	}
 	runtime.KeepAlive(f)
 	runtime.KeepAlive(v)
-	for deadline := time.Now().Add(time.Minute); formatDecisionMetrics(d) != ""; runtime.GC() {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for the unused series to expire; metrics: %q", formatDecisionMetrics(d))
-		}
-	}
+	testutil.WaitFor(t, "the unused series to expire", func() bool {
+		runtime.GC()
+		return formatDecisionMetrics(d) == ""
+	})
 }

@@ -43,15 +43,6 @@ func requestGreetingHeader(f filter.HTTPFilter) string {
 	return v
 }
 
-func eventually(t *testing.T, desc string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after a minute waiting for %s", desc)
-		}
-	}
-}
-
 // TestPluginConfigChangeDoesNotRefetchModule verifies that a module in use is
 // not fetched again when the plugin's configuration changes, and that a new
 // pull secret is tried immediately.
@@ -159,7 +150,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("awaited resource = %+v, want it still loading and delaying the config", waits)
 	}
 	close(open)
-	eventually(t, "the new version", waits.IsDoneLoading)
+	testutil.WaitFor(t, "the new version", waits.IsDoneLoading)
 	next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three"))
 	if err != nil || requestGreetingHeader(next) != "three" {
 		t.Error(err)
@@ -178,7 +169,7 @@ func TestChainWaitsForEachModuleVersion(t *testing.T) {
 		t.Errorf("New() with FAIL_OPEN = %v, want a filter that lets requests continue", err)
 	}
 	available.Store(true)
-	eventually(t, "the module is there in the end", fetchErr.awaitedResource.IsDoneLoading)
+	testutil.WaitFor(t, "the module is there in the end", fetchErr.awaitedResource.IsDoneLoading)
 	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil ||
 		requestGreetingHeader(f) != "late" {
 		t.Error(err)

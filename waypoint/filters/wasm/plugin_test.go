@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -53,7 +52,7 @@ func compilePlugin(
 	t testing.TB, c filter.ConfigCompiler[filter.HTTPFilter], name string, config proto.Message,
 ) (filter.HTTPFilter, error) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); ; {
+	for {
 		f, err := c.New(name, config)
 		var waitErr *pluginNotReadyError
 		if a, ok := f.(*noopPluginPlaceholder); ok && a.moduleStillLoading != nil {
@@ -62,12 +61,7 @@ func compilePlugin(
 		if (waitErr == nil && !errors.As(err, &waitErr)) || !waitErr.awaitedResource.DelaysActivation {
 			return f, err
 		}
-		for !waitErr.awaitedResource.IsDoneLoading() {
-			if time.Now().After(end) {
-				t.Fatal("timed out waiting for the plugin to load")
-			}
-			time.Sleep(time.Millisecond)
-		}
+		testutil.WaitFor(t, "the plugin to load", waitErr.awaitedResource.IsDoneLoading)
 	}
 }
 

@@ -126,7 +126,7 @@ func TestStartupIsRetried(t *testing.T) {
 		t.Fatal(err)
 	}
 	limit.Store(1 << 30)
-	eventually(t, "the plugin starts", func() bool {
+	testutil.WaitFor(t, "the plugin starts", func() bool {
 		_, err := pm.httpFilterCompiler().New("wasm", config)
 		return err == nil
 	})
@@ -181,7 +181,7 @@ func TestShutdownReleasesMemory(t *testing.T) {
 	if _, err := compilePlugin(t, pm.httpFilterCompiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the memory is released", func() bool {
+	testutil.WaitFor(t, "the memory is released", func() bool {
 		runtime.GC()
 		pm.memory.mu.Lock()
 		defer pm.memory.mu.Unlock()
