@@ -50,6 +50,15 @@ func TestScenariosWithEnvoy(t *testing.T) {
 	}
 }
 
+func TestDistantDownloadWithEnvoy(t *testing.T) {
+	lab := testutil.Must(NewLab())
+	s, err := lab.Measure(t.Context(), proxyproc.Envoy(""), distantEndpointScenarios()[0])
+	testutil.NoError(t, err)
+	if least := highLatencyBodyBytes / linkBytesPerSecond; s.HighLatencyTransferSeconds < least {
+		t.Errorf("the download took %v s, want at least the %v s that the link needs", s.HighLatencyTransferSeconds, least)
+	}
+}
+
 // TestMeshUnderDisturbance verifies that both proxies respond correctly to the
 // mesh workload while its endpoints and policies change.
 func TestMeshUnderDisturbance(t *testing.T) {

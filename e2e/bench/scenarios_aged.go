@@ -19,6 +19,7 @@ func distantEndpointScenarios() []Scenario {
 		Name:               "far-pod",
 		Description:        "a download of 50 MB from a pod behind the same link, in a new TCP session",
 		PortProtocol:       testmesh.TCP,
+		Policy:             testmesh.AllowPolicyOptions{MatchPrincipal: true},
 		hasDistantEndpoint: true,
 		warmUp:             func(s *scenarioRun, t *load.Tunnel) error { return t.Do(s.request) },
 		runLoad:            downloadFromDistantPod,
