@@ -2,8 +2,6 @@ package xdsclient
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -22,19 +20,7 @@ import (
 // lines after it are the expected output, and all other lines are commentary.
 // See testdata/README.txt for the inputs.
 func TestStateMachineScripts(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) < 2 {
-		t.Fatalf("Glob() = %v, %v, want at least two fixtures", files, err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
-			want, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			golden.Check(t, file, replayScript(t, string(want)))
-		})
-	}
+	golden.RunFiles(t, "testdata/*.txt", replayScript)
 }
 
 // replayScript runs the inputs in the script text and returns the script with

@@ -2,8 +2,6 @@ package istio
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -11,6 +9,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -57,50 +56,32 @@ func (f meshFixture) toMesh(t *testing.T) *Mesh {
 // sections. Each "policy" section is followed by an "answer" section with the
 // expected result.
 func TestEnforcingProxiesMatchGoldenFiles(t *testing.T) {
-	files, err := filepath.Glob("testdata/enforce/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
+	const pattern = "testdata/enforce/*.txt"
 	var seen []Pitfall
 	ran := 0
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			ran++
-			raw, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var out strings.Builder
-			var m *Mesh
-			for i, section := range strings.Split("\n"+string(raw), "\n-- ") {
-				name, body, _ := strings.Cut(section, " --\n")
-				switch {
-				case i == 0:
-					out.WriteString(strings.TrimPrefix(section, "\n"))
-					continue
-				case name == "answer":
-					continue
-				}
-				body = strings.TrimSuffix(body, "\n")
-				fmt.Fprintf(&out, "\n-- %s --\n%s", name, body)
-				if name == "mesh" {
-					var f meshFixture
-					if err := yaml.UnmarshalStrict([]byte(body), &f); err != nil {
-						t.Fatal(err)
-					}
-					m = f.toMesh(t)
-					continue
-				}
-				policies, _ := parsePolicies(t, body)
+	golden.RunArchives(t, pattern, func(t *testing.T, in golden.Archive) golden.Archive {
+		ran++
+		out := golden.Archive{Description: in.Description}
+		var m *Mesh
+		for _, s := range in.Sections {
+			switch s.Name {
+			case "answer":
+			case "mesh":
+				var f meshFixture
+				testutil.NoError(t, yaml.UnmarshalStrict([]byte(s.Text), &f))
+				m = f.toMesh(t)
+				out.Add(s.Name, s.Text)
+			default:
+				policies, _ := parsePolicies(t, s.Text)
 				e := m.WhoEnforces(&policies[0])
 				seen = append(seen, e.Traps...)
-				out.WriteString("\n-- answer --\n" + strings.TrimSuffix(formatEnforcement(e), "\n"))
+				out.Add(s.Name, s.Text)
+				out.Add("answer", formatEnforcement(e))
 			}
-			out.WriteString("\n")
-			golden.Check(t, file, out.String())
-		})
-	}
-	if ran < len(files) {
+		}
+		return out
+	})
+	if ran < len(testutil.Glob(t, pattern)) {
 		return // -run selected only some fixtures
 	}
 	argument := regexp.MustCompile(`\\\{\d\\\}`)

@@ -13,7 +13,7 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // fixtureProxySettings holds the "target" section of a fixture, which overrides
@@ -78,20 +78,20 @@ func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 // holds a YAML stream of AuthorizationPolicy and RequestAuthentication objects.
 // The "http", "tcp" and "jwt" sections are the expected output.
 func TestFixtures(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.ParseSections(text)
+	golden.RunFiles(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		in := golden.Parse(text)
 		var s fixtureProxySettings
-		if err := yaml.UnmarshalStrict([]byte(sections["target"]), &s); err != nil {
+		if err := yaml.UnmarshalStrict([]byte(in.Text("target")), &s); err != nil {
 			t.Fatal(err)
 		}
 		tgt := s.toTarget(t)
-		policies, authentications := parsePolicies(t, sections["policies"])
+		policies, authentications := parsePolicies(t, in.Text("policies"))
 		var out strings.Builder
-		out.WriteString(prose)
-		if sections["target"] != "" {
-			out.WriteString("-- target --\n" + sections["target"])
+		out.WriteString(in.Description)
+		if in.Text("target") != "" {
+			out.WriteString("-- target --\n" + in.Text("target"))
 		}
-		out.WriteString("-- policies --\n" + sections["policies"])
+		out.WriteString("-- policies --\n" + in.Text("policies"))
 		if len(policies) > 0 {
 			for _, layer := range []string{"http", "tcp"} {
 				tgt.TCP = layer == "tcp"

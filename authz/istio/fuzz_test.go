@@ -2,32 +2,22 @@ package istio
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // FuzzCompile verifies that any policy results either in an error or in rules
 // that package rbac accepts, and that the policy is not modified. The policies
 // of the fixtures are the seeds.
 func FuzzCompile(f *testing.F) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		f.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		raw, err := os.ReadFile(file)
-		if err != nil {
-			f.Fatal(err)
-		}
-		_, sections := fixture.ParseSections(string(raw))
-		policies, _ := parsePolicies(f, sections["policies"])
+	for _, file := range testutil.Glob(f, "testdata/*.txt") {
+		policies, _ := parsePolicies(f, golden.Read(f, file).Text("policies"))
 		for i := range policies {
 			wire, err := proto.Marshal(policies[i].Spec)
 			if err != nil {

@@ -16,7 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestFixtures runs the fixtures in testdata/*.txt. A fixture is prose with
@@ -33,7 +33,7 @@ import (
 // request is the decision, its details and the explanation. Running go test
 // -update rewrites the "=>" blocks; review the diff before you commit it.
 func TestFixtures(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/*.txt", regenerateFixtureOutput)
+	golden.RunFiles(t, "testdata/*.txt", regenerateFixtureOutput)
 }
 
 // regenerateFixtureOutput evaluates the configurations and requests in a test

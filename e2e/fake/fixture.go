@@ -5,11 +5,13 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // A fixture is a text file that describes one test. It begins with a
-// description in prose. Each later section begins with a line "-- NAME", where
-// NAME is one of:
+// description in prose. Each later section begins with a line "-- NAME" or
+// "-- NAME --", where NAME is one of:
 //
 //	mesh       MeshConfig as YAML
 //	names      DNS records, one per line: a name and its addresses;
@@ -151,15 +153,12 @@ func readFixture(path string) (*fixture, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &fixture{path: path}
-	name := "prose"
-	var text []string
-	start := 1
-	end := func() error {
-		body := strings.Join(text, "\n")
+	file := golden.ParseShort(string(b))
+	f := &fixture{path: path, description: strings.TrimSpace(file.Description)}
+	for _, section := range file.Sections {
+		name, body := section.Name, strings.TrimSuffix(section.Text, "\n")
+		text := strings.Split(body, "\n")
 		switch name {
-		case "prose":
-			f.description = strings.TrimSpace(body)
 		case "mesh":
 			f.meshConfig = body
 		case "ours":
@@ -192,31 +191,15 @@ func readFixture(path string) (*fixture, error) {
 				}
 				r, err := parseRequest(line)
 				if err != nil {
-					return fmt.Errorf("%s:%d: %w", path, start+i, err)
+					return nil, fmt.Errorf("%s:%d: %w", path, section.Line+1+i, err)
 				}
-				r.lineNumber = start + i
+				r.lineNumber = section.Line + 1 + i
 				s.requests = append(s.requests, r)
 			}
 			f.sections = append(f.sections, s)
 		default:
-			return fmt.Errorf("%s:%d: no section is called %q", path, start-1, name)
+			return nil, fmt.Errorf("%s:%d: unknown section %q", path, section.Line, name)
 		}
-		return nil
-	}
-	for i, line := range strings.Split(string(b), "\n") {
-		if next, ok := strings.CutPrefix(line, "-- "); ok {
-			if err := end(); err != nil {
-				return nil, err
-			}
-			name = strings.TrimSpace(next)
-			text = nil
-			start = i + 2
-			continue
-		}
-		text = append(text, line)
-	}
-	if err := end(); err != nil {
-		return nil, err
 	}
 	if len(f.description) < 40 {
 		return nil, fmt.Errorf("%s: begins without saying what it shows and why", path)

@@ -24,7 +24,7 @@ import (
 // outcome that is expected from gowaypoint and from Envoy.
 type rawHTTPCase struct {
 	title       string
-	sourceText  string // the verbatim lines before "----"
+	sourceText  string // the verbatim lines before "----", each after a newline
 	bytesToSend []byte
 	// wantWaypointResults and wantEnvoyResults are the expected results for
 	// each proxy, one per line: first the requests that the pod received, then
@@ -33,7 +33,7 @@ type rawHTTPCase struct {
 }
 
 // A caseFile is a file of wire-level test cases. It has an introduction
-// followed by one section per case. A section consists of "## title", an
+// followed by one section per case. A section consists of "-- title --", an
 // explanation, input lines that begin with ">", a "----" separator, and result
 // lines that begin with "ours: " or "envoy: ".
 type caseFile struct {
@@ -54,13 +54,10 @@ var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTr
 
 func (f *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) {
 	t.Helper()
-	raw, err := os.ReadFile(f.path)
-	testutil.NoError(t, err)
-	parts := strings.Split(string(raw), "\n## ")
-	for i, part := range parts[1:] {
-		source, results, _ := strings.Cut(part, "\n----\n")
-		c := &rawHTTPCase{sourceText: source}
-		c.title, _, _ = strings.Cut(source, "\n")
+	file := golden.Read(t, f.path)
+	for i, s := range file.Sections {
+		source, results, _ := strings.Cut("\n"+s.Text, "\n----\n")
+		c := &rawHTTPCase{title: s.Name, sourceText: source}
 		c.bytesToSend = f.encodeCaseToWireBytes(t, source, requestPathForCase(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
@@ -74,7 +71,7 @@ func (f *caseFile) readCases(t *testing.T) (intro string, cases []*rawHTTPCase) 
 	if len(cases) < f.minCaseCount {
 		t.Fatalf("%s has %d cases, want at least %v", f.path, len(cases), f.minCaseCount)
 	}
-	return parts[0], cases
+	return file.Description, cases
 }
 
 func requestPathForCase(i int) string { return fmt.Sprintf("/case-%d/", i) }
@@ -100,9 +97,9 @@ func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 func (f *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) {
 	t.Helper()
 	var b strings.Builder
-	b.WriteString(intro)
+	b.WriteString(strings.TrimSuffix(intro, "\n"))
 	for _, c := range cases {
-		fmt.Fprintf(&b, "\n## %s\n----\n", c.sourceText)
+		fmt.Fprintf(&b, "\n-- %s --%s\n----\n", c.title, c.sourceText)
 		for _, l := range c.wantWaypointResults {
 			fmt.Fprintf(&b, "ours: %s\n", l)
 		}

@@ -6,92 +6,56 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"google.golang.org/protobuf/encoding/protojson"
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
 
-// A fixtureSection is one section of a test file in testdata. A section starts
-// with a line of the form "-- name --".
-type fixtureSection struct{ name, text string }
-
-func parseFixture(text string) (out []fixtureSection) {
-	out = append(out, fixtureSection{})
-	for line := range strings.Lines(text) {
-		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "-- "); ok && strings.HasSuffix(name, " --") {
-			out = append(out, fixtureSection{name: strings.TrimSuffix(name, " --")})
-			continue
-		}
-		out[len(out)-1].text += line
-	}
-	return out
-}
-
 // TestFixtures runs the fixtures in testdata. Each starts with a description.
 // The input sections are "args" (one argument per line), "env", and files named
 // by their path under the root. The expected output is in "node", "settings"
 // and "reports", or in "error".
 func TestFixtures(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			raw, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			o := Options{
-				RootDir: t.TempDir(),
-				Version: "0.1.0",
-				InterfaceAddrs: func() ([]net.Addr, error) {
-					return []net.Addr{
-						&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
-						&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
-					}, nil
-				},
-			}
-			var input strings.Builder
-			for i, s := range parseFixture(string(raw)) {
-				switch s.name {
-				case "node", "settings", "reports", "error":
-					continue
-				case "":
-				case "args":
-					for line := range strings.Lines(s.text) {
-						o.Args = append(o.Args, strings.Trim(strings.TrimSuffix(line, "\n"), `"`))
-					}
-				case "env":
-					for line := range strings.Lines(s.text) {
-						o.Env = append(o.Env, strings.TrimSuffix(line, "\n"))
-					}
-				default:
-					path := filepath.Join(o.RootDir, s.name)
-					if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-						t.Fatal(err)
-					}
-					if err := os.WriteFile(path, []byte(s.text), 0o600); err != nil {
-						t.Fatal(err)
-					}
+	golden.RunFiles(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		o := Options{
+			RootDir: t.TempDir(),
+			Version: "0.1.0",
+			InterfaceAddrs: func() ([]net.Addr, error) {
+				return []net.Addr{
+					&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
+					&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
+				}, nil
+			},
+		}
+		in := golden.Parse(text)
+		out := golden.Archive{Description: in.Description}
+		for _, s := range in.Sections {
+			switch s.Name {
+			case "node", "settings", "reports", "error":
+				continue
+			case "args":
+				for line := range strings.Lines(s.Text) {
+					o.Args = append(o.Args, strings.Trim(strings.TrimSuffix(line, "\n"), `"`))
 				}
-				if i > 0 {
-					fmt.Fprintf(&input, "-- %s --\n", s.name)
+			case "env":
+				for line := range strings.Lines(s.Text) {
+					o.Env = append(o.Env, strings.TrimSuffix(line, "\n"))
 				}
-				input.WriteString(s.text)
+			default:
+				testutil.WriteFile(t, filepath.Join(o.RootDir, s.Name), s.Text)
 			}
-			got := input.String() + strings.ReplaceAll(loadAndFormatBootstrap(t, o), o.RootDir, "ROOT")
-			golden.Check(t, file, got)
-		})
-	}
+			out.Add(s.Name, s.Text)
+		}
+		return out.String() + strings.ReplaceAll(loadAndFormatBootstrap(t, o), o.RootDir, "ROOT")
+	})
 }
 
 func loadAndFormatBootstrap(t *testing.T, o Options) string {

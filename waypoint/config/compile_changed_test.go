@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
@@ -48,7 +49,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 		checkProblemReportIsComplete(t, unhinted)
 		if dumpConfig(a) != dumpConfig(c) || dumpConfig(b) != dumpConfig(c) {
 			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name,
-				firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
+				golden.Diff(dumpConfig(a), dumpConfig(c)), golden.Diff(dumpConfig(b), dumpConfig(c)))
 		}
 		for _, x := range []*Report{ra, rb} {
 			if x.FieldCounts != rc.FieldCounts ||
@@ -56,7 +57,7 @@ func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
 				!reflect.DeepEqual(x.FailClosedResources, rc.FailClosedResources) ||
 				!reflect.DeepEqual(x.Notes, rc.Notes) {
 				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name,
-					firstDifference(dumpReport(rc), dumpReport(x)))
+					golden.Diff(dumpReport(x), dumpReport(rc)))
 			}
 		}
 		if got, want := hinted.EDSNames(), unhinted.EDSNames(); !slices.Equal(got, want) {

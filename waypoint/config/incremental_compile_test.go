@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -128,7 +129,7 @@ func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 			}
 			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
 				t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
-					push.desc, firstDifference(dumpConfig(want), dumpConfig(now)))
+					push.desc, golden.Diff(dumpConfig(now), dumpConfig(want)))
 			}
 		}
 	}

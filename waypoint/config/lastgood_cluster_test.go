@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -138,7 +139,7 @@ func TestUnsupportedListenerFailsClosed(t *testing.T) {
 		config, report := c.Compile(res)
 		fresh, _ := New(fakeOptions()).Compile(res)
 		if got, want := dumpConfig(config), dumpConfig(fresh); got != want {
-			t.Errorf("%s: the config differs from a freshly compiled one: %s", name, firstDifference(want, got))
+			t.Errorf("%s: the config differs from a freshly compiled one: %s", name, golden.Diff(got, want))
 		}
 		if !slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
 			return b.Name == name && b.ShouldReportToIstiod && !b.ServesLastGood && strings.Contains(b.Reason, "typo")

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -181,7 +182,7 @@ func TestPushResultIsIndependentOfPreviousConfig(t *testing.T) {
 			fresh := &pushSimulator{t, New(fakeOptions()), NewResourceValidator(), p.resources}
 			fresh.compile()
 			if got, want := dumpConfig(p.compiler.latestConfig), dumpConfig(fresh.compiler.latestConfig); got != want {
-				t.Errorf("the config differs from a freshly compiled one: %s", firstDifference(want, got))
+				t.Errorf("the config differs from a freshly compiled one: %s", golden.Diff(got, want))
 			}
 			serves := all
 			switch {
@@ -317,7 +318,7 @@ func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
 				want.compile()
 				if got, want := dumpConfig(p.compiler.latestConfig),
 					dumpConfig(want.compiler.latestConfig); got != want {
-					t.Errorf("the config differs from a freshly compiled one: %v", firstDifference(want, got))
+					t.Errorf("the config differs from a freshly compiled one: %v", golden.Diff(got, want))
 				}
 				held := chains[helloworldClusterName]
 				p.editHTTPConnManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local",

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -121,7 +122,7 @@ func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 		largeAssignmentBytes = large
 		if dumpConfig(now) != dumpConfig(want) {
 			t.Errorf("%s: the config differs from a freshly compiled one:\n%s",
-				push.name, firstDifference(dumpConfig(want), dumpConfig(now)))
+				push.name, golden.Diff(dumpConfig(now), dumpConfig(want)))
 		}
 		if report.FieldCounts != wantReport.FieldCounts ||
 			fmt.Sprint(report.FailClosedResources) != fmt.Sprint(wantReport.FailClosedResources) {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -84,7 +85,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 			p2, rep2 := freshCompiler.Compile(fresh)
 			if got, want := dumpConfig(config)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
 				t.Fatalf("seed %d, after %v: the config differs from a freshly compiled one:\n%s",
-					seed, trail, firstDifference(want, got))
+					seed, trail, golden.Diff(got, want))
 			}
 			older[config] = dumpConfig(config)
 			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) ||

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -65,7 +66,7 @@ import (
 //   - "print no-endpoint" omits the endpoint's events, which can race with a
 //     reset.
 func TestScriptedRequestEventOrder(t *testing.T) {
-	runScriptFiles(t, "testdata/scripts/*.txt", runTestScriptSection)
+	golden.RunScripts(t, "testdata/scripts/*.txt", runTestScriptSection)
 }
 
 func runTestScriptSection(t *testing.T, section string) string {
@@ -97,9 +98,6 @@ func runTestScriptSection(t *testing.T, section string) string {
 	out.WriteString("  counters:" + formatCounters("", &sr.proxy.Stats) + sr.formatClusterCounters("c", "") +
 		sr.formatClusterCounters("m", "mirror.") + sr.formatTelemetryCounts() + "\n")
 	sr.close()
-	if strings.HasSuffix(section, "\n\n") {
-		out.WriteString("\n")
-	}
 	return out.String()
 }
 

@@ -11,8 +11,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strconv"
@@ -42,7 +40,7 @@ import (
 )
 
 // TestScriptedHTTP1Connections runs the test scripts in testdata/*.txt, with
-// simulated time. Each test case starts with a "#" line, and describes one
+// simulated time. Each section is a test case, and describes one
 // HTTP/1.1 client connection to a cluster with one endpoint.
 //
 // These lines configure the proxy and the output:
@@ -70,40 +68,8 @@ import (
 //	= CODE FLAGS DETAILS  the log entry, with the number of attempts
 //	~ METHOD PATH HOST BODY
 //	                      the request that the mirror cluster received
-func TestScriptedHTTP1Connections(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runHTTP1Script) }
-
-// runScriptFiles runs the test scripts in the files that match pattern. A
-// script contains its own expected results. runScriptFiles passes each section
-// of a script to the given function, which must return the same text with the
-// actual results filled in, and verifies that the text is unchanged.
-func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
-	files, err := filepath.Glob(pattern)
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		sections := strings.SplitAfter(string(text), "\n\n")
-		for i, s := range sections {
-			if !strings.HasPrefix(s, "#") {
-				continue
-			}
-			t.Run(strings.TrimSpace(s[1:strings.IndexByte(s, '\n')]), func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { sections[i] = play(t, s) })
-				if sections[i] != s && !golden.Updating() {
-					t.Errorf("script output differs from %s:\n%s\nwant:\n%s", file, sections[i], s)
-				}
-			})
-		}
-		if golden.Updating() {
-			if err := os.WriteFile(file, []byte(strings.Join(sections, "")), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
+func TestScriptedHTTP1Connections(t *testing.T) {
+	golden.RunScripts(t, "testdata/*.txt", runHTTP1Script)
 }
 
 // runHTTP1Script runs one section of an HTTP/1.1 test script. It returns the
@@ -133,9 +99,6 @@ func runHTTP1Script(t *testing.T, section string) string {
 	}
 	e.compileConfiguredRoute()
 	out.WriteString(e.sendRequests(requests))
-	if strings.HasSuffix(section, "\n\n") {
-		out.WriteString("\n")
-	}
 	return out.String()
 }
 

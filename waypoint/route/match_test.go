@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -152,11 +153,11 @@ func TestStatusHeaderMatch(t *testing.T) {
 func FuzzMatch(f *testing.F) {
 	var configs []*Config
 	for _, name := range []string{"hosts", "paths", "conditions", "rewrites", "headers", "redirects"} {
-		for _, s := range parseGoldenFileIntoSections(f, "testdata/"+name+".txt") {
-			if s.kind != "config" {
+		for _, s := range golden.Read(f, "testdata/"+name+".txt").Sections {
+			if s.Name != "config" {
 				continue
 			}
-			cfg, _, err := compileYAML(f, s.body())
+			cfg, _, err := compileYAML(f, s.Text)
 			if err != nil {
 				f.Fatal(err)
 			}

@@ -1,17 +1,16 @@
 package route
 
 import (
-	"bufio"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"sort"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -25,10 +24,10 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// TestFixtures runs testdata/*.txt. Lines that start with "#" are comments. "==
-// config" starts a route configuration in YAML, and "== notes" or "== error"
-// holds the expected result of Compile. "== request" starts a request, and "==
-// want" holds its expected outcome.
+// TestFixtures runs testdata/*.txt. The section "config" is a route configuration
+// in YAML, and "notes" or "error" holds the expected result of Compile. A
+// "request" is followed by its expected outcome in "want". In the input, lines
+// that start with "#" are comments.
 //
 // A request is "METHOD scheme://authority/path", followed by headers and
 // directives:
@@ -39,88 +38,43 @@ import (
 //	@filter NAME              show the filter's per-route configuration
 //	@response STATUS          show this response, whose headers follow, as the client receives it
 func TestFixtures(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, name := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(name), ".txt"), func(t *testing.T) { runFixture(t, name) })
-	}
+	golden.RunArchives(t, "testdata/*.txt", runFixture)
 }
 
-type fixtureSection struct {
-	comment, kind string
-	lines         []string
-}
-
-func (s fixtureSection) body() string { return strings.Trim(strings.Join(s.lines, "\n"), "\n") }
-
-func parseGoldenFileIntoSections(t testing.TB, name string) []fixtureSection {
-	f, err := os.Open(name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = f.Close() }()
-	blocks := []fixtureSection{{}}
-	prose := ""
-	for s := bufio.NewScanner(f); s.Scan(); {
-		line := s.Text()
-		switch {
-		case strings.HasPrefix(line, "#"):
-			prose += line + "\n"
-		case strings.HasPrefix(line, "== "):
-			blocks = append(blocks, fixtureSection{comment: prose, kind: strings.TrimPrefix(line, "== ")})
-			prose = ""
-		default:
-			last := &blocks[len(blocks)-1]
-			last.lines = append(last.lines, line)
-		}
-	}
-	return blocks[1:]
-}
-
-func runFixture(t *testing.T, name string) {
+func runFixture(t *testing.T, in golden.Archive) golden.Archive {
 	var cfg *Config
 	var notes []string
 	var fail error
-	var request fixtureSection
-	var out strings.Builder
-	for _, s := range parseGoldenFileIntoSections(t, name) {
-		got := s.body()
-		switch s.kind {
+	var request string
+	for i, s := range in.Sections {
+		var got string
+		switch s.Name {
 		case "config":
-			if fail != nil {
-				t.Errorf("%s: unexpected compile error: %v", name, fail)
+			testutil.NoError(t, fail)
+			cfg, notes, fail = compileYAML(t, s.Text)
+			continue
+		case "request":
+			if fail != nil || cfg == nil {
+				t.Fatalf("line %d: no configuration for the request: %v", s.Line, fail)
 			}
-			cfg, notes, fail = compileYAML(t, got)
+			request = s.Text
+			continue
 		case "error":
 			got = fmt.Sprint(fail)
 			fail = nil
 		case "notes":
 			got = strings.Join(notes, "\n")
-		case "request":
-			if fail != nil || cfg == nil {
-				t.Fatalf("%s: no configuration for the request: %v", name, fail)
-			}
-			request = s
 		case "want":
 			got = simulateRequest(t, cfg, request)
 		default:
-			t.Fatalf("%s: unknown block %q", name, s.kind)
+			t.Fatalf("line %d: unknown section %q", s.Line, s.Name)
 		}
-		if !golden.Updating() && got != s.body() {
-			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), s.body(), got)
-		}
-		fmt.Fprintf(&out, "%s== %s\n%s\n\n", s.comment, s.kind, got)
-	}
-	if fail != nil {
-		t.Errorf("%s: unexpected compile error: %v", name, fail)
-	}
-	if golden.Updating() {
-		if err := os.WriteFile(name, []byte(strings.TrimSuffix(out.String(), "\n")), 0o644); err != nil {
-			t.Fatal(err)
+		if got != strings.Trim(s.Text, "\n") {
+			in.Sections[i].Text = got + "\n\n"
 		}
 	}
+	testutil.NoError(t, fail)
+	return in
 }
 
 func parseYAML(t testing.TB, text string) *routev3.RouteConfiguration {
@@ -157,9 +111,9 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 	return cfg, notes, err
 }
 
-// simulateRequest routes the request that the test case s describes through
+// simulateRequest routes the request that text describes through
 // cfg, and returns a text description of the outcome.
-func simulateRequest(t testing.TB, cfg *Config, s fixtureSection) string {
+func simulateRequest(t testing.TB, cfg *Config, text string) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}
 	metadata := map[string]*structpb.Value{}
@@ -172,11 +126,11 @@ func simulateRequest(t testing.TB, cfg *Config, s fixtureSection) string {
 	}
 	filterName, random := "", uint64(0)
 	head := &req
-	for i, line := range s.lines {
+	for line := range strings.SplitSeq(text, "\n") {
 		word, rest, _ := strings.Cut(line, " ")
 		switch {
-		case line == "":
-		case i == 0:
+		case line == "", line[0] == '#':
+		case req.Method == "":
 			req.Method = word
 			if word == "CONNECT" {
 				req.Authority = rest

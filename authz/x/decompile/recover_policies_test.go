@@ -2,7 +2,6 @@ package decompile_test
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 var testTarget = istio.Target{
@@ -26,21 +27,9 @@ var testTarget = istio.Target{
 // output.
 func loadIstioFixtures(t *testing.T) map[string][]istio.Policy {
 	t.Helper()
-	files, err := filepath.Glob("../../istio/testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
 	out := map[string][]istio.Policy{}
-	for _, file := range files {
-		raw, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, rest, found := strings.Cut(string(raw), "-- policies --\n")
-		if !found {
-			continue
-		}
-		text, _, _ := strings.Cut(rest, "\n-- ")
+	for _, file := range testutil.Glob(t, "../../istio/testdata/*.txt") {
+		text := golden.Read(t, file).Text("policies")
 		// The fixtures omit apiVersion and kind.
 		var sources []manifest.SourceFile
 		for _, doc := range strings.Split(text, "\n---\n") {

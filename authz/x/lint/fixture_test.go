@@ -10,7 +10,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -43,8 +42,8 @@ func TestRuleFixtures(t *testing.T) {
 
 func runRuleFixture(t *testing.T, id, file, raw string) {
 	t.Helper()
-	prose, sections := fixture.ParseSections(raw)
-	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
+	in := golden.Parse(raw)
+	bad, good := lintManifest(t, "bad.yaml", in.Text("bad")), lintManifest(t, "good.yaml", in.Text("good"))
 	has := func(f lint.Finding) bool { return f.RuleID == id }
 	if !slices.ContainsFunc(bad, has) {
 		t.Errorf("findings = %v, want one of rule %v", bad, id)
@@ -54,8 +53,8 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 			t.Errorf("unexpected finding in the good manifest: %v", f)
 		}
 	}
-	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
-		sections["good"]
+	got := in.Description + "-- bad --\n" + in.Text("bad") + "-- findings --\n" + formatFindings(bad) + "-- good --\n" +
+		in.Text("good")
 	golden.Check(t, file, got)
 }
 
@@ -90,10 +89,10 @@ func TestEveryPolicyMisconfigurationHasLintRule(t *testing.T) {
 // policies. The only findings allowed are those listed in a fixture's
 // "findings" section, which the fixture explains.
 func TestCorrectPoliciesHaveNoUnexpectedFindings(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.ParseSections(text)
-		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" +
-			formatFindings(lintManifest(t, "good.yaml", sections["policies"]))
+	golden.RunFiles(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
+		in := golden.Parse(text)
+		got := in.Description + "-- policies --\n" + in.Text("policies") + "-- findings --\n" +
+			formatFindings(lintManifest(t, "good.yaml", in.Text("policies")))
 		return got
 	})
 }

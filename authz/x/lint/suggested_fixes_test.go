@@ -1,8 +1,6 @@
 package lint_test
 
 import (
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,12 +9,13 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestFixesResolveFindings applies each fix that the linter suggests for the
@@ -27,18 +26,10 @@ import (
 //     policy.
 //   - No decision changed if the fix only removed a redundant value or rule.
 func TestFixesResolveFindings(t *testing.T) {
-	files, err := filepath.Glob("testdata/*/*.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
 	made := map[string]int{}
-	for _, file := range files {
-		raw, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, sections := fixture.ParseSections(string(raw))
-		text := sections["bad"] + sections["policies"]
+	for _, file := range testutil.Glob(t, "testdata/*/*.txt") {
+		in := golden.Read(t, file)
+		text := in.Text("bad") + in.Text("policies")
 		found := lintManifest(t, "bad.yaml", text)
 		for _, f := range found {
 			if f.Fix == "" {

@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestReadManifestsMatchesGoldenFiles runs the fixtures in testdata. A fixture
@@ -16,42 +16,28 @@ import (
 // errors or a description of the Set. A "-- case: ... --" line starts the next
 // case.
 func TestReadManifestsMatchesGoldenFiles(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		var out strings.Builder
+	golden.RunArchives(t, "testdata/*.txt", func(t *testing.T, in golden.Archive) golden.Archive {
+		out := golden.Archive{Description: in.Description}
 		var sources []SourceFile
-		skipping := false
 		finish := func() {
 			if sources != nil {
-				out.WriteString("-- result --\n" + summarizeManifestsOrError(sources))
+				out.Add("result", summarizeManifestsOrError(sources))
 			}
 			sources = nil
 		}
-		for line := range strings.Lines(text) {
-			name, ok := strings.CutPrefix(line, "-- ")
-			name, end := strings.CutSuffix(name, " --\n")
+		for _, s := range in.Sections {
 			switch {
-			case !ok || !end:
-				if skipping {
-					continue
-				}
-				if len(sources) > 0 {
-					s := &sources[len(sources)-1]
-					s.Data = append(s.Data, line...)
-				}
-			case name == "result":
-				skipping = true
+			case s.Name == "result":
 				continue
-			case strings.HasPrefix(name, "case"):
+			case strings.HasPrefix(s.Name, "case"):
 				finish()
-				skipping = false
 			default:
-				skipping = false
-				sources = append(sources, SourceFile{Name: name, Data: []byte{}})
+				sources = append(sources, SourceFile{Name: s.Name, Data: []byte(s.Text)})
 			}
-			out.WriteString(line)
+			out.Add(s.Name, s.Text)
 		}
 		finish()
-		return out.String()
+		return out
 	})
 }
 

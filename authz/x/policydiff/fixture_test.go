@@ -5,21 +5,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestCompareFixtures runs the fixtures in testdata. Each has a description,
 // the two inputs for Service/shop/cart in the sections "before" and "after",
 // and the expected output in "report".
 func TestCompareFixtures(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.ParseSections(text)
-		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" +
-			compareAndFormat(t, sections["before"], sections["after"])
+	golden.RunFiles(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		in := golden.Parse(text)
+		got := in.Description + "-- before --\n" + in.Text("before") + "-- after --\n" + in.Text("after") + "-- report --\n" +
+			compareAndFormat(t, in.Text("before"), in.Text("after"))
 		return got
 	})
 }

@@ -4,22 +4,22 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/authz/internal/fixture"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // TestRunFixtures runs the fixtures in testdata. Each has a description, the
 // manifests in the section "policies" and the table in "cases". The expected
 // output is in "result" and, optionally, "junit".
 func TestRunFixtures(t *testing.T) {
-	fixture.RunGoldenTests(t, "testdata/*.txt", func(t *testing.T, text string) string {
-		prose, sections := fixture.ParseSections(text)
-		got := prose + "-- policies --\n" + sections["policies"] + "-- cases --\n" + sections["cases"]
-		result, junit := runTable(t, sections["policies"], sections["cases"])
+	golden.RunFiles(t, "testdata/*.txt", func(t *testing.T, text string) string {
+		in := golden.Parse(text)
+		got := in.Description + "-- policies --\n" + in.Text("policies") + "-- cases --\n" + in.Text("cases")
+		result, junit := runTable(t, in.Text("policies"), in.Text("cases"))
 		got += "-- result --\n" + result
-		if _, ok := sections["junit"]; ok {
+		if _, ok := in.Text("junit"); ok {
 			got += "-- junit --\n" + junit
 		}
 		return got

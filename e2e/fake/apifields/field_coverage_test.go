@@ -2,7 +2,6 @@ package apifields
 
 import (
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,6 +9,9 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // A fieldCoverageRow is one line of testdata/fields.txt.
@@ -63,7 +65,7 @@ func TestCoverageTableListsEveryAPIField(t *testing.T) {
 
 func readFieldCoverageTable(t *testing.T) map[string]fieldCoverageRow {
 	table, message := map[string]fieldCoverageRow{}, ""
-	for i, line := range strings.Split(mustReadFile(t, "testdata/fields.txt"), "\n") {
+	for i, line := range strings.Split(testutil.ReadFile(t, "testdata/fields.txt"), "\n") {
 		if line == "" || line[0] == '#' {
 			continue
 		}
@@ -89,12 +91,9 @@ func readFieldCoverageTable(t *testing.T) map[string]fieldCoverageRow {
 	return table
 }
 
-var (
-	sectionLineRegexp = regexp.MustCompile(`(?m)^-- `)
-	// placeholderRegexp matches the placeholders that the fixture runner
-	// replaces with certificates and keys.
-	placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
-)
+// placeholderRegexp matches the placeholders that the fixture runner
+// replaces with certificates and keys.
+var placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
 
 // collectAPIFieldsUsedByFixture returns the Istio and Gateway API fields that
 // are used in the manifests of the named test fixture.
@@ -102,17 +101,16 @@ func collectAPIFieldsUsedByFixture(
 	t *testing.T, a apiSchema, kinds kindToProtoMessageName, name string,
 ) map[string]bool {
 	found := map[string]bool{}
-	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../testdata/"+name+".txt"), -1)[1:] {
-		title, text, _ := strings.Cut(section, "\n")
-		if title != "mesh" && title != "manifests" && title != "apply" {
+	for _, s := range golden.ParseShort(testutil.ReadFile(t, "../testdata/"+name+".txt")).Sections {
+		if s.Name != "mesh" && s.Name != "manifests" && s.Name != "apply" {
 			continue
 		}
-		for document := range strings.SplitSeq(placeholderRegexp.ReplaceAllString(text, "x"), "\n---\n") {
+		for document := range strings.SplitSeq(placeholderRegexp.ReplaceAllString(s.Text, "x"), "\n---\n") {
 			var object map[string]any
 			if err := yaml.Unmarshal([]byte(document), &object); err != nil {
 				t.Fatalf("fixture %s: %v", name, err)
 			}
-			if kind, _ := object["kind"].(string); title == "mesh" {
+			if kind, _ := object["kind"].(string); s.Name == "mesh" {
 				a.collectPopulatedFields(kinds["MeshConfig"], object, found)
 			} else {
 				a.collectPopulatedFields(kinds[kind], object["spec"], found)
@@ -131,16 +129,7 @@ func checkFileMentionsField(t *testing.T, r fieldCoverageRow, field string) {
 	if !ok {
 		text = field
 	}
-	if !strings.Contains(mustReadFile(t, filepath.Join("../../..", path)), text) {
+	if !strings.Contains(testutil.ReadFile(t, filepath.Join("../../..", path)), text) {
 		t.Errorf("fields.txt:%d: %s does not mention %s", r.lineNumber, path, text)
 	}
-}
-
-func mustReadFile(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 const (
@@ -32,13 +33,11 @@ type event struct {
 }
 
 func readContract(t *testing.T) []event {
-	text, err := os.ReadFile("testdata/contract.txt")
-	testutil.NoError(t, err)
 	var events []event
-	for _, block := range strings.Split(string(text), "\n== ")[1:] {
-		lines := strings.Split(strings.TrimSpace(block), "\n")
-		sides, name, _ := strings.Cut(lines[0], ": ")
-		events = append(events, event{name: name, sides: strings.Fields(sides), steps: lines[1:]})
+	for _, s := range golden.Read(t, "testdata/contract.txt").Sections {
+		sides, name, _ := strings.Cut(s.Name, ": ")
+		steps := strings.Split(strings.TrimSpace(s.Text), "\n")
+		events = append(events, event{name: name, sides: strings.Fields(sides), steps: steps})
 	}
 	return events
 }

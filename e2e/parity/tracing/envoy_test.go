@@ -3,14 +3,12 @@
 package tracing
 
 import (
-	"bufio"
 	"cmp"
 	"flag"
 	"fmt"
 	"io"
 	"maps"
 	"net/http"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 var printDifferences = flag.Bool("differences", false,
@@ -32,28 +31,22 @@ type requestCase struct {
 
 func readRequests(t *testing.T) []requestCase {
 	t.Helper()
-	f, err := os.Open("testdata/requests.txt")
-	testutil.NoError(t, err)
-	defer func() { _ = f.Close() }() // read-only
 	var all []requestCase
-	for lines := bufio.NewScanner(f); lines.Scan(); {
-		line := lines.Text()
-		if head, ok := strings.CutPrefix(line, "== "); ok {
-			words := strings.Fields(head)
-			r := requestCase{name: words[0], method: "GET", path: "/"}
-			if n := len(words); n > 1 {
-				r.path = words[n-1]
-			}
-			if len(words) > 2 {
-				r.method = words[1]
-			}
-			all = append(all, r)
-			continue
+	for _, s := range golden.Read(t, "testdata/requests.txt").Sections {
+		words := strings.Fields(s.Name)
+		r := requestCase{name: words[0], method: "GET", path: "/"}
+		if n := len(words); n > 1 {
+			r.path = words[n-1]
 		}
-		if name, value, ok := strings.Cut(line, ":"); ok && !strings.HasPrefix(line, "#") {
-			r := &all[len(all)-1]
-			r.headers = append(r.headers, [2]string{name, strings.TrimSpace(value)})
+		if len(words) > 2 {
+			r.method = words[1]
 		}
+		for line := range strings.Lines(s.Text) {
+			if name, value, ok := strings.Cut(line, ":"); ok && !strings.HasPrefix(line, "#") {
+				r.headers = append(r.headers, [2]string{name, strings.TrimSpace(value)})
+			}
+		}
+		all = append(all, r)
 	}
 	return all
 }

@@ -2,11 +2,11 @@ package diagnostics
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
 // A failureTable is a parsed test data file that describes request failures and
@@ -52,31 +52,27 @@ type failureCase struct {
 
 func readFailureTable(t *testing.T, path string) (f failureTable) {
 	t.Helper()
-	text, err := os.ReadFile(path)
-	testutil.NoError(t, err)
-	sections := strings.Split("\n"+string(text), "\n-- ")
-	for _, s := range sections[1:] {
-		name, body, _ := strings.Cut(s, "\n")
-		switch name {
+	for _, s := range golden.ParseShort(testutil.ReadFile(t, path)).Sections {
+		switch s.Name {
 		case "mesh":
-			f.meshConfig = body
+			f.meshConfig = s.Text
 		case "manifests":
-			f.manifests = body
+			f.manifests = s.Text
 		case "apply":
-			f.yamlToApplyAfterStartup = body
+			f.yamlToApplyAfterStartup = s.Text
 		case "names":
 			f.dnsRecords = map[string][]string{}
-			for line := range strings.Lines(body) {
+			for line := range strings.Lines(s.Text) {
 				if words := strings.Fields(line); len(words) > 0 {
 					f.dnsRecords[words[0]] = words[1:]
 				}
 			}
 		case "troubles":
-			for block := range strings.SplitSeq(strings.TrimSpace(body), "\n\n") {
+			for block := range strings.SplitSeq(strings.TrimSpace(s.Text), "\n\n") {
 				f.cases = append(f.cases, parseFailureCase(t, block))
 			}
 		default:
-			t.Fatalf("%s: unknown section %q", path, name)
+			t.Fatalf("%s: unknown section %q", path, s.Name)
 		}
 	}
 	return f

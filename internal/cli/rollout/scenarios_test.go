@@ -29,8 +29,7 @@ func TestScenarios(t *testing.T) {
 	golden.RunScripts(t, "testdata/scenarios/*.txt", func(t *testing.T, script string) string {
 		s := &scenario{t: t, objects: objectSet{}, version: "1.31.0", forbidden: map[string][]string{}}
 		s.runAll(cluster)
-		title, _, _ := strings.Cut(script, "\n")
-		return title + "\n" + s.runAll(script)
+		return s.runAll(script)
 	})
 }
 

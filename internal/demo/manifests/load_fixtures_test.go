@@ -2,11 +2,10 @@ package manifests
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -15,51 +14,32 @@ import (
 // start with ">" are the expected result, which is either the error or a
 // description of the mesh.
 func TestLoadFixtures(t *testing.T) {
-	base, err := os.ReadFile("testdata/base.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			raw, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			var out strings.Builder
-			for i, section := range strings.Split(string(raw), "-- case --\n") {
-				if i == 0 {
-					out.WriteString(section)
-					continue
-				}
-				var input strings.Builder
-				for line := range strings.Lines(section) {
-					if !strings.HasPrefix(line, "> ") {
-						input.WriteString(line)
-					}
-				}
-				out.WriteString("-- case --\n" + input.String())
-				list := []File{{Name: "base.yaml", Data: base}, {Name: "case.yaml", Data: []byte(input.String())}}
-				if strings.HasPrefix(file, "testdata/alone") {
-					list = list[1:]
-				}
-				mesh, err := Load(list)
-				result := ""
-				if err != nil {
-					result = err.Error()
-				} else {
-					result = describeMesh(mesh)
-				}
-				for line := range strings.Lines(result + "\n") {
-					out.WriteString("> " + line)
+	base := File{Name: "base.yaml", Data: []byte(testutil.ReadFile(t, "testdata/base.yaml"))}
+	golden.RunArchives(t, "testdata/*.txt", func(t *testing.T, in golden.Archive) golden.Archive {
+		for i, s := range in.Sections {
+			var text strings.Builder
+			for line := range strings.Lines(s.Text) {
+				if !strings.HasPrefix(line, "> ") {
+					text.WriteString(line)
 				}
 			}
-			golden.Check(t, file, out.String())
-		})
-	}
+			list := []File{base, {Name: "case.yaml", Data: []byte(text.String())}}
+			if strings.Contains(t.Name(), "/alone") {
+				list = list[1:]
+			}
+			var result string
+			if mesh, err := Load(list); err != nil {
+				result = err.Error()
+			} else {
+				result = describeMesh(mesh)
+			}
+			for line := range strings.Lines(result + "\n") {
+				text.WriteString("> " + line)
+			}
+			in.Sections[i].Text = text.String()
+		}
+		return in
+	})
 }
 
 func describeMesh(m *Mesh) string {

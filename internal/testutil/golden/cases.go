@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Cases compares the whole output of each case of a test with its section
@@ -28,20 +30,21 @@ func NewCases(t *testing.T, baseline string) *Cases {
 			return // -run has left it out
 		}
 		stored, _ := os.ReadFile(path) // a missing file fails every case
-		var all strings.Builder
+		want := Parse(string(stored))
+		var all Archive
 		for _, name := range slices.Sorted(maps.Keys(c.outputs)) {
 			output := c.outputs[name]
 			if ran && name != baseline {
 				output = ChangedLines(base, output)
 			}
-			section := "== " + name + "\n" + output + "\n"
-			all.WriteString(section)
-			if !*update && !strings.Contains(string(stored), section) {
-				t.Errorf("the output differs from %s (run with -update to rewrite it); got:\n%s", path, section)
+			output += "\n" // a blank line separates the cases
+			all.Add(name, output)
+			if !*update && output != want.Text(name) {
+				t.Errorf("case %q differs from %s (run with -update to rewrite it); got:\n%s", name, path, output)
 			}
 		}
 		if *update {
-			write(t, path, all.String())
+			testutil.WriteFile(t, path, all.String())
 		}
 	})
 	return c

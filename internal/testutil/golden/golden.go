@@ -1,6 +1,6 @@
-// Package golden compares the output of a test with the expected output in a
-// file. With the -update flag, it rewrites the file instead; review the diff
-// before you commit it.
+// Package golden reads fixtures, and compares the output of a test with the
+// expected output in a file. With the -update flag, it rewrites the file instead;
+// review the diff before you commit it.
 package golden
 
 import (
@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // update is a package-level variable because flags must be registered before
@@ -28,7 +30,7 @@ func Check(t testing.TB, file, got string) {
 	switch {
 	case err == nil && got == string(want):
 	case *update:
-		write(t, file, got)
+		testutil.WriteFile(t, file, got)
 	case err != nil:
 		t.Fatal(err)
 	default:
@@ -47,41 +49,49 @@ func Diff(got, want string) string {
 	return fmt.Sprintf("line %d: got:\n%s\n\nwant:\n%s", i+1, context(g), context(w))
 }
 
-// RunScripts runs a subtest with a simulated clock for each script in the files
-// that match pattern. A script starts with a line "# title" and contains its
-// own expected output. The function run must return the script with the actual
-// output in its place.
+// RunFiles runs a subtest for each file that matches pattern. A file contains its
+// own expected output. The function run must return the file's text with the
+// actual output in its place.
+func RunFiles(t *testing.T, pattern string, run func(t *testing.T, text string) string) {
+	t.Helper()
+	for _, file := range testutil.Glob(t, pattern) {
+		t.Run(testName(file), func(t *testing.T) { Check(t, file, run(t, testutil.ReadFile(t, file))) })
+	}
+}
+
+// RunArchives is like [RunFiles] for files with sections.
+func RunArchives(t *testing.T, pattern string, run func(t *testing.T, in Archive) Archive) {
+	t.Helper()
+	for _, file := range testutil.Glob(t, pattern) {
+		t.Run(testName(file), func(t *testing.T) { Check(t, file, run(t, Read(t, file)).String()) })
+	}
+}
+
+// RunScripts is like [RunFiles], but runs a subtest with a simulated clock for
+// each section. The blank line between sections is not part of a script.
 func RunScripts(t *testing.T, pattern string, run func(t *testing.T, script string) string) {
 	t.Helper()
-	files, err := filepath.Glob(pattern)
-	if err != nil || len(files) == 0 {
-		t.Fatalf("Glob(%q) = %q, %v, want at least one file", pattern, files, err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		parts := strings.Split(string(text), "\n# ")
-		scripts := parts[1:]
-		for i, want := range scripts {
-			title, _, _ := strings.Cut(want, "\n")
-			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { scripts[i] = run(t, want) })
-				if got := scripts[i]; got != want && !*update {
-					t.Errorf("script output differs at %s\n\nfull output:\n%s", Diff(got, want), got)
+	for _, file := range testutil.Glob(t, pattern) {
+		a := Read(t, file)
+		for i, s := range a.Sections {
+			t.Run(testName(file)+"/"+s.Name, func(t *testing.T) {
+				script, separator := s.Text, ""
+				if i < len(a.Sections)-1 && strings.HasSuffix(script, "\n\n") {
+					script = strings.TrimSuffix(script, "\n")
+					separator = "\n"
+				}
+				got := script
+				synctest.Test(t, func(t *testing.T) { got = run(t, script) })
+				a.Sections[i].Text = got + separator
+				if got != script && !*update {
+					t.Errorf("%s:%d: the script differs at its %s\n\nfull output:\n%s", file, s.Line, Diff(got, script), got)
 				}
 			})
 		}
 		if *update {
-			write(t, file, strings.Join(parts, "\n# "))
+			Check(t, file, a.String())
 		}
 	}
 }
 
-func write(t testing.TB, file, text string) {
-	t.Helper()
-	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-		t.Fatal(err)
-	}
-}
+func testName(file string) string { return strings.TrimSuffix(filepath.Base(file), ".txt") }

@@ -186,7 +186,7 @@ func runParityCases(t *testing.T) {
 
 	var got strings.Builder
 	for _, c := range s.Cases {
-		fmt.Fprintf(&got, "## %s\n\n", c.Name)
+		fmt.Fprintf(&got, "-- %s --\n\n", c.Name)
 		compiler := NewHTTPCompiler(o)
 		c.Filter["transport_api_version"] = "V3"
 		f := MustCompile(t, compiler, "authz", ParseJSON(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))

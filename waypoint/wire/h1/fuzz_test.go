@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -21,14 +21,9 @@ import (
 // addFixtureSeeds adds the inputs of all fixture files whose name contains
 // match to the seed corpus.
 func addFixtureSeeds(f *testing.F, match string) {
-	files, _ := filepath.Glob("testdata/*.txt")
-	for _, file := range files {
-		raw, err := os.ReadFile(file)
-		if err != nil || !strings.Contains(file, match) {
-			continue
-		}
-		for _, part := range strings.Split(string(raw), "\n## ")[1:] {
-			body, _, _ := strings.Cut(part, "\n----\n")
+	for _, file := range testutil.Glob(f, "testdata/*"+match+"*.txt") {
+		for _, s := range golden.Read(f, file).Sections {
+			body, _, _ := strings.Cut(s.Text, "\n----\n")
 			in, _ := fixtureInput(f, body)
 			f.Add(in)
 		}

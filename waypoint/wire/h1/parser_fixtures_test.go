@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -14,55 +12,38 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-// TestParserFixtures runs the cases in testdata/*.txt. A case consists of a
-// title ("## ..."), a description, options ("with ..."), the input, "----" and
+// TestParserFixtures runs the cases in testdata/*.txt. Each section is a case,
+// and consists of a description, options ("with ..."), the input, "----" and
 // the expected result. In the input, "> ..." is a line with CRLF and ">> ..."
 // is a line without it. Both may contain Go escapes.
 //
 // Each input is sent over a real socket, and must give the same result whether
 // it is read all at once or byte by byte.
 func TestParserFixtures(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runFixtureFile(t, file) })
-	}
+	golden.RunArchives(t, "testdata/*.txt", runFixtureFile)
 }
 
-func runFixtureFile(t *testing.T, file string) {
-	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+func runFixtureFile(t *testing.T, file golden.Archive) golden.Archive {
 	read := readRequests
-	if strings.Contains(file, "response") {
+	if strings.Contains(t.Name(), "response") {
 		read = readResponse
 	}
-	parts := strings.Split(string(raw), "\n## ")
-	for i, part := range parts[1:] {
-		title, _, _ := strings.Cut(part, "\n")
-		body, want, _ := strings.Cut(part, "\n----\n")
+	for i, s := range file.Sections {
+		body, want, _ := strings.Cut(s.Text, "\n----\n")
 		in, options := fixtureInput(t, body)
 		got := read(t, in, options, 0)
 		if slow := read(t, in, options, 1); removeErrorDetailsFromOutput(slow) != removeErrorDetailsFromOutput(got) {
-			t.Errorf("%s: read byte by byte:\n%s\nwant the same as read at once:\n%s", title, slow, got)
+			t.Errorf("%s: read byte by byte:\n%s\nwant the same as read at once:\n%s", s.Name, slow, got)
 		}
 		apart := read(t, in, readHeadersIncrementallyOption+options, 1)
 		if removeErrorDetailsFromOutput(apart) != removeErrorDetailsFromOutput(got) {
-			t.Errorf("%s: with headers read incrementally:\n%s\nwant the same as read at once:\n%s", title, apart, got)
+			t.Errorf("%s: with headers read incrementally:\n%s\nwant the same as read at once:\n%s", s.Name, apart, got)
 		}
-		parts[i+1] = body + "\n----\n" + got
-		if want = strings.TrimRight(want, "\n"); !golden.Updating() && want != strings.TrimRight(got, "\n") {
-			t.Errorf("%s: parser output:\n%s\nwant\n%s", title, got, want)
-		}
-	}
-	if golden.Updating() {
-		if err = os.WriteFile(file, []byte(strings.Join(parts, "\n## ")), 0o644); err != nil {
-			t.Fatal(err)
+		if strings.TrimRight(got, "\n") != strings.TrimRight(want, "\n") {
+			file.Sections[i].Text = body + "\n----\n" + got + "\n"
 		}
 	}
+	return file
 }
 
 // removeErrorDetailsFromOutput removes the reason from each rejection in out,

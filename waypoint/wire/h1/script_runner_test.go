@@ -23,7 +23,7 @@ import (
 // shows exactly which bytes are written, which calls block, and when the
 // connection ends.
 //
-//	# title             start a test case
+//	-- title --         start a test case
 //	server …, client …  the side under test, and its options (newScriptRunner)
 //	> …                 bytes from the peer: "|" is CRLF, "{x*9}" is nine x, and Go escapes apply
 //	* …                 another action of the peer (scriptConn.runPeerAction)
@@ -42,13 +42,11 @@ func TestScriptedConnections(t *testing.T) {
 func runScript(t *testing.T, text string) string {
 	var out []string
 	var sc *scriptRunner
-	for i, line := range strings.Split(text, "\n") {
+	for line := range strings.SplitSeq(text, "\n") {
 		if strings.HasPrefix(line, "  ") {
 			continue
 		}
-		if out = append(out, line); i == 0 {
-			continue
-		}
+		out = append(out, line)
 		switch first, rest, _ := strings.Cut(line, " "); first {
 		case "server", "client":
 			if sc != nil {

@@ -9,8 +9,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -27,9 +25,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
-// TestFixtures runs the scripts in testdata/*.txt. Each section that starts
-// with "#" uses one connection, which is a server or a client depending on the
-// "role" line.
+// TestFixtures runs the scripts in testdata/*.txt. Each section uses one
+// connection, which is a server or a client depending on the file's "role" line.
 //
 // Lines that start with ">" are frames that the peer sends, and lines with "!"
 // are local actions such as client requests. Each group of these lines is
@@ -40,26 +37,22 @@ import (
 // The scripts run in simulated time, because window sizes and rate limits
 // depend on the clock.
 func TestFixtures(t *testing.T) {
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no fixtures, want at least one (Glob error: %v)", err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+	golden.RunArchives(t, "testdata/*.txt", func(t *testing.T, in golden.Archive) golden.Archive {
+		role := "server"
+		if strings.Contains(in.Description, "\nrole client\n") {
+			role = "client"
 		}
-		var got string
-		synctest.Test(t, func(t *testing.T) { got = runFixtureFile(t, file, string(text)) })
-		golden.Check(t, file, got)
-	}
+		for i, s := range in.Sections {
+			synctest.Test(t, func(t *testing.T) { in.Sections[i].Text = runFrameScript(t, s, role) })
+		}
+		return in
+	})
 }
 
-// runFixtureFile runs the script in text and returns it with the expected
+// runFrameScript runs the script in s and returns it with the expected
 // output replaced by the actual output.
-func runFixtureFile(t *testing.T, file, text string) string {
+func runFrameScript(t *testing.T, s golden.Section, role string) string {
 	var out strings.Builder
-	role := "server"
 	var f *frameFixture
 	pending := false
 	finish := func() {
@@ -68,7 +61,7 @@ func runFixtureFile(t *testing.T, file, text string) string {
 		}
 		pending = false
 	}
-	sc := bufio.NewScanner(strings.NewReader(text))
+	sc := bufio.NewScanner(strings.NewReader(s.Text))
 	for sc.Scan() {
 		line := sc.Text()
 		switch {
@@ -76,7 +69,7 @@ func runFixtureFile(t *testing.T, file, text string) string {
 			continue
 		case strings.HasPrefix(line, ">"), strings.HasPrefix(line, "!"):
 			if f == nil {
-				f = newFrameFixture(t, file, role, "")
+				f = newFrameFixture(t, s.Name, role, "")
 			}
 			f.runScriptLine(line)
 			pending = true
@@ -84,15 +77,8 @@ func runFixtureFile(t *testing.T, file, text string) string {
 			continue
 		}
 		finish()
-		if strings.HasPrefix(line, "#") && f != nil {
-			f.close()
-			f = nil
-		}
-		if v, ok := strings.CutPrefix(line, "role "); ok {
-			role = v
-		}
 		if v, ok := strings.CutPrefix(line, "options "); ok {
-			f = newFrameFixture(t, file, role, v)
+			f = newFrameFixture(t, s.Name, role, v)
 		}
 		out.WriteString(line + "\n")
 	}
@@ -105,7 +91,7 @@ func runFixtureFile(t *testing.T, file, text string) string {
 
 type frameFixture struct {
 	t                  *testing.T
-	file               string
+	title              string
 	peerConn           net.Conn
 	conn               *Conn
 	framer             *http2.Framer
@@ -120,13 +106,13 @@ type frameFixture struct {
 
 // newFrameFixture connects a [Conn] to a scripted peer in memory. It must be
 // called in a synctest bubble.
-func newFrameFixture(t *testing.T, file, role, options string) *frameFixture {
+func newFrameFixture(t *testing.T, title, role, options string) *frameFixture {
 	l := bufconn.Listen(1 << 20)
 	defer func() { _ = l.Close() }()
 	accepted := make(chan net.Conn)
 	go func() { accepted <- testutil.Must(l.Accept()) }()
 	ours, theirs := testutil.Must(l.Dial()), <-accepted
-	f := &frameFixture{t: t, file: file, peerConn: theirs, clientOrServerRole: role}
+	f := &frameFixture{t: t, file: title, peerConn: theirs, clientOrServerRole: role}
 	f.enc = hpack.NewEncoder(&f.headerBlockBuf)
 	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
 	f.framer.AllowIllegalWrites = true

@@ -21,7 +21,7 @@ import (
 // the test waits until all goroutines are blocked. A script therefore shows
 // exactly which frames are sent, which calls block, and when.
 //
-//	# title   start a test case
+//	-- title --  start a test case
 //	server ..., client ...   the role under test and its options (scriptRunner.applyOption)
 //	> ...     an action of the peer (scriptRunner.runPeerLine); frames separated by ";" arrive together
 //	! ...     a method call on the connection (scriptRunner.runCallLine), or on a stream if
@@ -43,13 +43,13 @@ func TestScriptedConnections(t *testing.T) {
 func runScript(t *testing.T, text string) string {
 	var out []string
 	var sc *scriptRunner
-	for i, line := range strings.Split(text, "\n") {
+	for line := range strings.SplitSeq(text, "\n") {
 		if strings.HasPrefix(line, "  ") {
 			continue
 		}
 		out = append(out, line)
 		words := splitQuoted(line)
-		if i == 0 || len(words) == 0 {
+		if len(words) == 0 {
 			continue
 		}
 		switch words[0] {
