@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -19,6 +20,8 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // demoURLs holds the URLs that a running `waypoint demo` prints at startup.
@@ -124,13 +127,12 @@ func readElementText(ctx context.Context, t *testing.T, selector chromedp.CSS) s
 // contain text.
 func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text string) {
 	t.Helper()
-	got := ""
-	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(200 * time.Millisecond) {
-		if got = readElementText(ctx, t, selector); strings.Contains(got, text) {
-			return
+	testutil.Within(t, time.Minute, func() error {
+		if got := readElementText(ctx, t, selector); !strings.Contains(got, text) {
+			return fmt.Errorf("%s shows\n%s\nwant it to contain %q", selector, got, text)
 		}
-	}
-	t.Fatalf("%s does not show %q, but\n%s", selector, text, got)
+		return nil
+	})
 }
 
 func sendRequest(t *testing.T, method, address string, headers http.Header) {

@@ -12,23 +12,25 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// waitUntil polls a JavaScript expression until it is true.
-func waitUntil(ctx context.Context, t *testing.T, expression string) {
+// waitForScript polls a JavaScript expression until it is true.
+func waitForScript(ctx context.Context, t *testing.T, expression string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t,
-		"Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s to be true", expression)
+	testutil.Within(t, time.Minute, func() error {
+		if !evaluateScript[bool](ctx, t, "Boolean("+expression+")") {
+			return fmt.Errorf("%s is false, want true", expression)
 		}
-	}
+		return nil
+	})
 }
 
 // click activates the first element that matches selector.
 func click(ctx context.Context, t *testing.T, selector string) {
 	t.Helper()
-	waitUntil(ctx, t, fmt.Sprintf(`document.querySelector(%q)?.dispatchEvent(new MouseEvent("click"))`, selector))
+	waitForScript(ctx, t, fmt.Sprintf(`document.querySelector(%q)?.dispatchEvent(new MouseEvent("click"))`, selector))
 }
 
 // svgPathIsDrawnScript returns an expression that is true if the SVG path at
@@ -102,18 +104,18 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	ctx, scriptErrors := startBrowser(t)
 	const orders = "orders.shop.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
-	waitUntil(ctx, t,
+	waitForScript(ctx, t,
 		svgPathIsDrawnScript(".chart svg.rate .line")+" && "+svgPathIsDrawnScript(".chart svg.p99 .line")+" && "+
 			svgPathIsDrawnScript(".sparkline.rate .line"))
 	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
 	waitForText(ctx, t, "#services tr.open", "has not changed")
 
 	write(strings.Replace(string(manifests), "replicas: 2", "replicas: 0", 1))
-	waitUntil(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
+	waitForScript(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
 	waitForText(ctx, t, `#services tr[data-key^="orders."]`, "failing")
-	waitUntil(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
+	waitForScript(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
 	for _, result := range []string{"allowed", "denied", "failing"} {
-		waitUntil(ctx, t, fmt.Sprintf(`document.querySelectorAll("#map-edges g.%s").length == 1`, result))
+		waitForScript(ctx, t, fmt.Sprintf(`document.querySelectorAll("#map-edges g.%s").length == 1`, result))
 	}
 
 	click(ctx, t, "#map-edges g.denied")
@@ -130,7 +132,7 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	checkPageLayouts(ctx, t, "three-policies")
 	openTab(ctx, t, "overview")
 	// Only the Service that fails has a red line.
-	waitUntil(ctx, t, `document.querySelectorAll(".sparkline.errors:not(.zero)").length == 1`)
+	waitForScript(ctx, t, `document.querySelectorAll(".sparkline.errors:not(.zero)").length == 1`)
 	click(ctx, t, `th[data-column="denied"] button`)
 	checkPageLayouts(ctx, t, "three")
 
@@ -139,8 +141,8 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(url))
 	waitForText(ctx, t, "#map-details", "Policies of cart.shop")
 	waitForText(ctx, t, "#services tr.open", "Dashed lines mark changes")
-	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
-	waitUntil(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
+	waitForScript(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
+	waitForScript(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}
@@ -201,9 +203,9 @@ func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 	runActions(ctx, t, chromedp.Navigate(address))
 	waitForText(ctx, t, "#map-note", "of 3300 connections")
 	waitForText(ctx, t, "#map-services", "api-1050") // the failing one is not left out
-	waitUntil(ctx, t,
+	waitForScript(ctx, t,
 		`document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
-	waitUntil(ctx, t, svgPathIsDrawnScript(".sparkline.rate .line"))
+	waitForScript(ctx, t, svgPathIsDrawnScript(".sparkline.rate .line"))
 	checkPageLayouts(ctx, t, "many")
 
 	// A Service far down the list can be opened by its URL, and the map
@@ -211,17 +213,17 @@ func TestChartsAndServiceMapHandleManyServices(t *testing.T) {
 	const host = "api-1050.team0.svc.cluster.local"
 	runActions(ctx, t, chromedp.Navigate("about:blank"),
 		chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
-	waitUntil(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
-	waitUntil(ctx, t,
+	waitForScript(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
+	waitForScript(ctx, t,
 		`document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
 	checkPageLayouts(ctx, t, "many-selected")
 
 	click(ctx, t, "#map-callers .node")
-	waitUntil(ctx, t,
+	waitForScript(ctx, t,
 		`document.querySelectorAll("#map-callers .node").length == 1 && document.querySelectorAll("#map-services .node").length == 12`)
 	click(ctx, t, `th[data-column="name"] button`)
 	click(ctx, t, `th[data-column="name"] button`)
-	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("api-1059.")`)
+	waitForScript(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("api-1059.")`)
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)
 	}
@@ -245,7 +247,7 @@ func TestRequestRatesAreCorrectAfterRestart(t *testing.T) {
 			return model.trafficByService(interval).get("a").requests / interval.seconds;
 		}).join(" ");
 	}), true`)
-	waitUntil(ctx, t, "window.rates")
+	waitForScript(ctx, t, "window.rates")
 	if got, want := evaluateScript[string](ctx, t, "window.rates"), "50 10 4 10"; got != want {
 		t.Errorf("rates = %s, want %s", got, want)
 	}

@@ -12,6 +12,8 @@ import (
 	"github.com/chromedp/cdproto/cdp"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // fakeAdminResponsesWithFailures returns the admin responses, by path, of a
@@ -144,11 +146,7 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 	for range 30 {
 		sendRequest(t, "GET", d.trafficURL+"/hello", nil)
 	}
-	for began := time.Now(); readElementText(ctx, t, "#services") == before; time.Sleep(100 * time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatal("timed out waiting for the page to refresh")
-		}
-	}
+	testutil.WaitFor(t, "the page to refresh", func() bool { return readElementText(ctx, t, "#services") != before })
 	now := evaluateScript[string](ctx, t, `getSelection().toString() + " " + document.activeElement.textContent`)
 	if now != name+" "+name {
 		t.Errorf("selection and focus = %q, want %q for both", now, name)

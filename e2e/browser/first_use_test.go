@@ -18,7 +18,7 @@ import (
 // waitForText, it ignores text that is hidden or collapsed.
 func waitForVisibleText(ctx context.Context, t *testing.T, selector, text string) {
 	t.Helper()
-	waitUntil(ctx, t, fmt.Sprintf(`(e => e?.checkVisibility() && e.innerText.includes(%q))(document.querySelector(%q))`,
+	waitForScript(ctx, t, fmt.Sprintf(`(e => e?.checkVisibility() && e.innerText.includes(%q))(document.querySelector(%q))`,
 		text, selector))
 }
 
@@ -26,7 +26,7 @@ func waitForVisibleText(ctx context.Context, t *testing.T, selector, text string
 func openTab(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	runActions(ctx, t, chromedp.Click(chromedp.CSS("nav a[data-tab="+name+"]")))
-	waitUntil(ctx, t, `document.querySelector("[data-panel=`+name+`]").checkVisibility()`)
+	waitForScript(ctx, t, `document.querySelector("[data-panel=`+name+`]").checkVisibility()`)
 }
 
 // TestQuickStart follows the README in its order: it starts the demo, sends the
@@ -102,7 +102,7 @@ func TestUIIsNeverFalselyGreen(t *testing.T) {
 	click(ctx, t, `#services button[title^="split."]`)
 	waitForVisibleText(ctx, t, "#services .routes",
 		`path /items/* and header x-user is "ann" → 90% guarded.default:80, 10% limited.default:80`)
-	waitUntil(ctx, t,
+	waitForScript(ctx, t,
 		`/^split-\S+\.default \([\d.:]+\)/.test(document.querySelector("#services .endpoints").innerText)`)
 	checkPageLayouts(ctx, t, "trouble")
 	for tab, want := range map[string]string{

@@ -28,10 +28,10 @@ func TestUIGroupsDenialsAndShowsRules(t *testing.T) {
 	send("library/desk", 3)
 	waitForText(ctx, t, "#requests", "×2")
 	waitForText(ctx, t, "#requests", "×5")
-	waitUntil(ctx, t, `document.querySelectorAll("#requests tr").length == 5`) // successes are not grouped
+	waitForScript(ctx, t, `document.querySelectorAll("#requests tr").length == 5`) // successes are not grouped
 
 	click(ctx, t, "#sources button:first-child")
-	waitUntil(ctx, t, `document.querySelectorAll("#requests tr").length == 2`)
+	waitForScript(ctx, t, `document.querySelectorAll("#requests tr").length == 2`)
 	waitForText(ctx, t, "#requests", "×5")
 	send("web/front", 300) // more than the proxy keeps
 	waitForText(ctx, t, "#requests", "×305")
@@ -43,10 +43,10 @@ func TestUIGroupsDenialsAndShowsRules(t *testing.T) {
 	checkPageLayouts(ctx, t, "grouped-overview")
 
 	openTab(ctx, t, "policies")
-	waitUntil(ctx, t, `document.querySelectorAll("#denials tr").length == 2`)
+	waitForScript(ctx, t, `document.querySelectorAll("#denials tr").length == 2`)
 	waitForVisibleText(ctx, t, "#policies", "when request.headers[x-api-key] is [(redacted)]")
 	waitForVisibleText(ctx, t, "#policies", "from namespaces [library]")
-	waitUntil(ctx, t, `[...document.querySelectorAll("#policies .rule")].map(r => r.lastChild.textContent) == "0,3"`)
+	waitForScript(ctx, t, `[...document.querySelectorAll("#policies .rule")].map(r => r.lastChild.textContent) == "0,3"`)
 	if html := evaluateScript[string](ctx, t, "document.body.outerHTML"); strings.Contains(html, "MARKER") {
 		t.Errorf("the page shows a secret of the policy:\n%s", readElementText(ctx, t, "#policies"))
 	}
@@ -68,7 +68,7 @@ func TestRowsNameOnlyTheirOwnClient(t *testing.T) {
 	const want = "POST /loans/2 library/desk,DELETE /loans/all library/crawler,POST /loans/1 library/desk"
 	for tab, list := range map[string]string{"overview": "#latest", "requests": "#requests", "policies": "#denials"} {
 		openTab(ctx, t, tab)
-		waitUntil(ctx, t, `document.querySelectorAll("`+list+` tr").length == 3`)
+		waitForScript(ctx, t, `document.querySelectorAll("`+list+` tr").length == 3`)
 		got := evaluateScript[string](ctx, t, `[...document.querySelectorAll("`+list+` tr")]
 			.map(r => r.querySelector(".path").textContent + " " + r.cells[3].textContent).join()`)
 		if got != want {
@@ -110,8 +110,8 @@ spec:
 	for search, want := range map[string]int{"service-3.shop": 10, "POLICY-62": 1, "team-5 /api/13/": 1, "typo": 0} {
 		evaluateScript[bool](ctx, t, fmt.Sprintf(
 			`(e => (e.value = %q, e.dispatchEvent(new Event("input"))))(document.querySelector("#find-policy"))`, search))
-		waitUntil(ctx, t, fmt.Sprintf(`document.querySelectorAll("#policies .policy").length == %d`, want))
-		waitUntil(ctx, t, `!document.querySelector("#denials").checkVisibility()`)
+		waitForScript(ctx, t, fmt.Sprintf(`document.querySelectorAll("#policies .policy").length == %d`, want))
+		waitForScript(ctx, t, `!document.querySelector("#denials").checkVisibility()`)
 	}
 	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("script errors = %q, want none", list)

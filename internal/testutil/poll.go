@@ -51,7 +51,7 @@ func Poll(ctx context.Context, timeout time.Duration, check func() error) error 
 
 func poll(ctx context.Context, timeout, maxDelay time.Duration, check func() error) error {
 	deadline := time.Now().Add(timeout)
-	for delay := maxDelay / 10; ; delay = min(2*delay, maxDelay) {
+	for delay := time.Millisecond; ; delay = min(2*delay, maxDelay) {
 		err := check()
 		if err == nil || time.Now().After(deadline) {
 			return err

@@ -3,6 +3,7 @@
 package backendload
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A breakerCase is a service whose circuit breakers admit a known number of
@@ -81,12 +84,16 @@ func (c *breakerCase) checkBurst(s *service, size int) error {
 			}
 		})
 		if c.rampUp && i < c.active && err == nil {
-			err = await("a request to arrive", func() bool { return s.backend.held.Load() > int64(i) })
+			err = awaitRequests("backend", s.backend.held.Load, i+1)
 		}
 	}
 	if err == nil {
-		err = await("the burst", func() bool {
-			return s.backend.held.Load() > active || (s.backend.held.Load() == active && failed.Load() >= wantFailed)
+		err = testutil.Poll(context.Background(), testutil.WaitLimit, func() error {
+			held := s.backend.held.Load()
+			if held > active || (held == active && failed.Load() >= wantFailed) {
+				return nil
+			}
+			return fmt.Errorf("%d requests are active and %d failed, want %d and %d", held, failed.Load(), active, wantFailed)
 		})
 	}
 	held := s.backend.held.Load()

@@ -16,7 +16,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -79,15 +78,14 @@ func (s *service) check(c *http.Client, q request, i int) error {
 	return err
 }
 
-// await waits for a condition. Unlike [testutil.WaitFor], it may be called on
-// any goroutine.
-func await(what string, done func() bool) error {
-	for deadline := time.Now().Add(testutil.WaitLimit); !done(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			return errors.New("timed out waiting for " + what)
+// awaitRequests waits until the named recipient has counted want requests.
+func awaitRequests(recipient string, count func() int64, want int) error {
+	return testutil.Poll(context.Background(), testutil.WaitLimit, func() error {
+		if got := count(); got < int64(want) {
+			return fmt.Errorf("the %s has %d requests, want %d", recipient, got, want)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 func all(loads ...load) load {
@@ -142,7 +140,7 @@ func (s *service) concurrently(n int, send func(i int) error) error {
 	for i := range n {
 		wg.Go(func() { errs[i] = send(i) })
 	}
-	err := await("the whole burst", func() bool { return s.backend.held.Load() == int64(n) })
+	err := awaitRequests("backend", s.backend.held.Load, n)
 	s.backend.release(false)
 	wg.Wait()
 	return cmp.Or(cmp.Or(errs...), err)
@@ -191,17 +189,16 @@ func grpcBurst(n int) load {
 }
 
 func awaitMirror(s *service, sent int) error {
-	return await("the mirror", func() bool { return s.helperBackend.requests.Load() >= int64(sent) })
+	return awaitRequests("mirror", s.helperBackend.requests.Load, sent)
 }
 
 func awaitCollector(s *service) error {
-	return await("the collector to hear of every request", func() bool {
-		n := 0
+	return awaitRequests("collector", func() (n int64) {
 		for range s.helperBackend.reported.Range {
 			n++
 		}
-		return n == steadyRequests
-	})
+		return n
+	}, steadyRequests)
 }
 
 // updateConfiguration changes the endpoint's weight after every fifth request.
@@ -223,7 +220,12 @@ func updateConfiguration(s *service, sent int) error {
 	if _, err := proxy.ControlPlane().Push(update); err != nil {
 		return err
 	}
-	return await("the update", proxy.ControlPlane().AllResponsesAcknowledged)
+	return testutil.Poll(context.Background(), testutil.WaitLimit, func() error {
+		if !proxy.ControlPlane().AllResponsesAcknowledged() {
+			return errors.New("the proxy has not acknowledged the update")
+		}
+		return nil
+	})
 }
 
 // jwks has the key jwtSecret.
