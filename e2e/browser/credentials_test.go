@@ -42,7 +42,7 @@ func TestUIRevealsNoCredentials(t *testing.T) {
 		}
 		html := evaluateScript[string](ctx, t, "document.documentElement.outerHTML")
 		if i := strings.Index(html, "MARKER"); i >= 0 {
-			t.Errorf("%s has a marker: %s", view, html[max(i-200, 0):i+len("MARKER")])
+			t.Errorf("%s contains a credential marker, want none: %s", view, html[max(i-200, 0):i+len("MARKER")])
 		}
 	}
 	search("the live view", "#requests")

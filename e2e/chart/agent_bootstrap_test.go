@@ -138,7 +138,7 @@ func TestAgentAcceptsRenderedPod(t *testing.T) {
 				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" +
 					findVolume(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
 				if strings.TrimPrefix(b.Discovery.TokenFile, b.RootDir) != token {
-					t.Errorf("the agent reads the token from %s, the pod has it at %s", b.Discovery.TokenFile, token)
+					t.Errorf("the agent reads the token from %s, want the pod's mount %s", b.Discovery.TokenFile, token)
 				}
 				grace := time.Duration(*d.Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second
 				if b.Drain.Termination >= grace || b.Drain.Minimum >= grace {

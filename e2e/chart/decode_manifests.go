@@ -107,7 +107,7 @@ func Decode(manifests []string) (Objects, error) {
 		case *corev1.ConfigMap:
 			err = putUniqueObject(out.ConfigMaps, o.Namespace, o.Name, o)
 		default:
-			err = fmt.Errorf("kind %s is not one that the chart makes", kind)
+			err = fmt.Errorf("the chart rendered the unexpected kind %s", kind)
 		}
 		if err != nil {
 			return Objects{}, err
@@ -139,7 +139,7 @@ func (o Objects) decodePrometheusObject(text string) (bool, error) {
 func putUniqueObject[T any](to map[string]T, namespace, name string, object T) error {
 	key := namespace + "/" + name
 	if _, ok := to[key]; ok {
-		return fmt.Errorf("%T %s is there twice", object, key)
+		return fmt.Errorf("duplicate %T %s", object, key)
 	}
 	to[key] = object
 	return nil

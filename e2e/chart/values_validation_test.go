@@ -15,27 +15,27 @@ import (
 // with an error that names the key.
 func TestInvalidValuesAreRejected(t *testing.T) {
 	for name, tc := range map[string]struct{ values, want string }{
-		"negative replicas":          {`waypoints: [{name: a, replicas: -1}]`, "/waypoints/0/replicas"},
-		"negative default":           {`defaults: {replicas: -1}`, "/defaults/replicas"},
-		"half a replica":             {`defaults: {replicas: 1.5}`, "/defaults/replicas"},
-		"unknown key":                {`replicaCount: 2`, "replicaCount"},
-		"unknown key of a waypoint":  {`waypoints: [{name: a, replica: 2}]`, "'replica'"},
-		"unknown key, nested":        {`defaults: {drain: {seconds: 2}}`, "'seconds'"},
-		"age without a unit":         {`defaults: {connections: {maxAge: "10"}}`, "/defaults/connections/maxAge"},
-		"unknown key of istio":       {`istio: {hub: x}`, "'hub'"},
-		"dashboard nobody looks for": {`dashboards: {labels: null}`, "'labels'"},
-		"label that is not text": {
+		"negative replicas":         {`waypoints: [{name: a, replicas: -1}]`, "/waypoints/0/replicas"},
+		"negative default":          {`defaults: {replicas: -1}`, "/defaults/replicas"},
+		"fractional replicas":       {`defaults: {replicas: 1.5}`, "/defaults/replicas"},
+		"unknown key":               {`replicaCount: 2`, "replicaCount"},
+		"unknown key of a waypoint": {`waypoints: [{name: a, replica: 2}]`, "'replica'"},
+		"unknown key, nested":       {`defaults: {drain: {seconds: 2}}`, "'seconds'"},
+		"age without a unit":        {`defaults: {connections: {maxAge: "10"}}`, "/defaults/connections/maxAge"},
+		"unknown key of istio":      {`istio: {hub: x}`, "'hub'"},
+		"dashboard without labels":  {`dashboards: {labels: null}`, "'labels'"},
+		"non-string label": {
 			`dashboards: {labels: {grafana_dashboard: 1}}`, "/dashboards/labels/grafana_dashboard",
 		},
 		"no waypoint":          {`waypoints: []`, "/waypoints"},
 		"no name":              {`waypoints: [{namespace: a}]`, "'name'"},
-		"name of no Service":   {`waypoints: [{name: 1st}]`, "/waypoints/0/name"},
-		"for something else":   {`defaults: {for: services}`, "/defaults/for"},
-		"env that is not text": {`defaults: {proxyMetadata: {A: 1}}`, "/defaults/proxyMetadata/A"},
-		"metadata of identity": {
+		"invalid Service name": {`waypoints: [{name: 1st}]`, "/waypoints/0/name"},
+		"unknown value of for": {`defaults: {for: services}`, "/defaults/for"},
+		"non-string env value": {`defaults: {proxyMetadata: {A: 1}}`, "/defaults/proxyMetadata/A"},
+		"metadata overrides the identity": {
 			`defaults: {proxyMetadata: {TRUST_DOMAIN: x}}`, "/defaults/proxyMetadata/TRUST_DOMAIN",
 		},
-		"env of identity": {`defaults: {env: [{name: POD_NAME, value: x}]}`, "/defaults/env/0/name"},
+		"env overrides the identity": {`defaults: {env: [{name: POD_NAME, value: x}]}`, "/defaults/env/0/name"},
 		"drain in metadata": {
 			`defaults: {proxyMetadata: {EXIT_ON_ZERO_ACTIVE_CONNECTIONS: "true"}}`,
 			"/defaults/proxyMetadata/EXIT_ON_ZERO_ACTIVE_CONNECTIONS",
@@ -47,11 +47,11 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 			`defaults: {podLabels: {sidecar.istio.io/inject: "true"}}`, "/defaults/podLabels/sidecar.istio.io~1inject",
 		},
 		"address without port": {`istio: {caAddress: istiod}`, "/istio/caAddress"},
-		"digest that is none":  {`defaults: {image: {digest: abc}}`, "/defaults/image/digest"},
-		"too much unavailable": {
+		"invalid digest":       {`defaults: {image: {digest: abc}}`, "/defaults/image/digest"},
+		"maxUnavailable too large": {
 			`defaults: {rollingUpdate: {maxUnavailable: "101%"}}`, "/defaults/rollingUpdate/maxUnavailable",
 		},
-		"quantity that is none": {
+		"invalid quantity": {
 			`defaults: {resources: {limits: {memory: 1 GB}}}`, "/defaults/resources/limits/memory",
 		},
 		"HPA to zero": {`defaults: {hpa: {minReplicas: 0}}`, "/defaults/hpa/minReplicas"},
@@ -67,48 +67,48 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 			`defaults: {drain: {terminationDrainSeconds: 30}}`,
 			"is killed after drain.terminationGracePeriodSeconds, 30 s",
 		},
-		"killed before it counts": {
+		"grace period shorter than the minimum drain": {
 			`defaults: {drain: {exitOnZeroActiveConnections: true, minimumDrainSeconds: 40}}`, "drains for 40 s",
 		},
-		"HPA upside down": {`defaults: {hpa: {enabled: true, minReplicas: 9}}`, "hpa.minReplicas 9 above"},
-		"PDB that says two things": {
+		"HPA minimum above maximum": {`defaults: {hpa: {enabled: true, minReplicas: 9}}`, "hpa.minReplicas 9 above"},
+		"PDB with both limits": {
 			`defaults: {pdb: {enabled: true, minAvailable: 1, maxUnavailable: 1}}`, "set only one",
 		},
 		"PDB that blocks nodes": {
 			`defaults: {replicas: 2, pdb: {enabled: true, minAvailable: 2}}`, "this would block node drains",
 		},
-		"PDB of one pod in per cent": {
+		"PDB percentage with one pod": {
 			`defaults: {pdb: {enabled: true, minAvailable: 50%}}`, "this would block node drains",
 		},
 		"PDB that rounds up to all": {
 			`defaults: {replicas: 3, pdb: {enabled: true, minAvailable: 67%}}`, "this would block node drains",
 		},
-		"PDB that lets nobody go": {
+		"PDB that allows no eviction": {
 			`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0}}`, "pdb.maxUnavailable 0",
 		},
-		"PDB that lets 0 % go": {
+		"PDB with maxUnavailable 0%": {
 			`defaults: {replicas: 3, pdb: {enabled: true, maxUnavailable: 0%}}`, "pdb.maxUnavailable 0%",
 		},
 		"no pod can be replaced": {`defaults: {rollingUpdate: {maxSurge: 0}}`, "no pod could ever be replaced"},
 		"request above the limit": {
 			`defaults: {resources: {requests: {memory: 2Gi}}}`, "resources.requests.memory 2Gi above",
 		},
-		"request above it, of CPU": {
+		"CPU request above the limit": {
 			`defaults: {resources: {requests: {cpu: 1500m}, limits: {cpu: 1}}}`, "resources.requests.cpu 1500m above",
 		},
-		"profile of no file": {
+		"Localhost profile without a file": {
 			`defaults: {seccompProfile: {type: Localhost}}`, "set localhostProfile if and only if",
 		},
-		"file of no profile": {
+		"profile file without type Localhost": {
 			`defaults: {seccompProfile: {localhostProfile: a}}`, "set localhostProfile if and only if",
 		},
 		"no name server": {`defaults: {dnsPolicy: None}`, "no dnsConfig.nameservers"},
-		"two families for one": {
+		"two IP families with a single stack": {
 			`defaults: {ipFamilyPolicy: SingleStack, ipFamilies: [IPv4, IPv6]}`, "two ipFamilies",
 		},
-		"family that is none": {`defaults: {ipFamilies: [IPv5]}`, "/defaults/ipFamilies/0"},
-		"mount of nothing":    {`defaults: {volumeMounts: [{name: a, mountPath: /a}]}`, "mounts the volume a"},
-		"two mounts at one place": {
+		"invalid IP family":         {`defaults: {ipFamilies: [IPv5]}`, "/defaults/ipFamilies/0"},
+		"mount of a missing volume": {`defaults: {volumeMounts: [{name: a, mountPath: /a}]}`, "mounts the volume a"},
+		"duplicate mount path": {
 			`defaults: {volumeMounts: [{name: istio-data, mountPath: /etc/istio/pod}]}`,
 			"two volumeMounts at /etc/istio/pod",
 		},
@@ -124,22 +124,22 @@ func TestInvalidValuesAreRejected(t *testing.T) {
 			`defaults: {podLabels: {a: "0123456789012345678901234567890123456789012345678901234567890123"}}`,
 			"/defaults/podLabels/a",
 		},
-		"label with a blank":        {`defaults: {deploymentLabels: {a: "b c"}}`, "/defaults/deploymentLabels/a"},
+		"label with a space":        {`defaults: {deploymentLabels: {a: "b c"}}`, "/defaults/deploymentLabels/a"},
 		"annotation without a name": {`defaults: {podAnnotations: {"a b": c}}`, "'a b' does not match"},
-		"toleration of what": {
+		"toleration with Exists and a value": {
 			`defaults: {tolerations: [{operator: Exists, value: a}]}`, "operator Exists and a value",
 		},
-		"toleration for some seconds": {
+		"tolerationSeconds without NoExecute": {
 			`defaults: {tolerations: [{key: a, tolerationSeconds: 3}]}`, "requires effect NoExecute",
 		},
-		"spread over nothing": {
+		"incomplete spread constraint": {
 			`defaults: {topologySpreadConstraints: [{maxSkew: 1}]}`, "/defaults/topologySpreadConstraints/0",
 		},
-		"hook that does two things": {
+		"hook with two handlers": {
 			`defaults: {lifecycle: {preStop: {sleep: {seconds: 1}, exec: {command: [a]}}}}`,
 			"/defaults/lifecycle/preStop",
 		},
-		"env from two places": {
+		"env with two sources": {
 			`defaults: {env: [{name: A, value: b, valueFrom: {fieldRef: {fieldPath: a}}}]}`, "/defaults/env/0",
 		},
 		"env twice": {

@@ -50,7 +50,7 @@ func TestPluginClassifiesMetrics(t *testing.T) {
 			m.RunFixtureLine(t, "GET echo-v1:80/ratings => 200")
 			m.RunFixtureLine(t, "POST echo-v1:80/reviews/1 => 403")
 			want := map[string]int{"GetReview 2xx": 2, "unknown 2xx": 1, "unknown 4xx": 1}
-			testutil.Eventually(t, "the requests are classified", func() error {
+			testutil.Eventually(t, "the requests to be classified", func() error {
 				got := map[string]int{}
 				for _, s := range m.metricSamples("istio_requests_total") {
 					got[s["request_operation"]+" "+s["response_code"]] += testutil.Must(strconv.Atoi(s[""]))

@@ -220,7 +220,7 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 		testutil.NoError(t, m.Waypoint.Ready())
 		m.Istiod.Serve()
 		now := []string{"/b", "/a"}[round]
-		testutil.Eventually(t, "what changed meanwhile arrives", func() error {
+		testutil.Eventually(t, "the changes made during the outage", func() error {
 			if status, err := c.get(now); status != 200 {
 				return fmt.Errorf("%s: %d, %w", now, status, err)
 			}

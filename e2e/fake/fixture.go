@@ -202,7 +202,7 @@ func readFixture(path string) (*fixture, error) {
 		}
 	}
 	if len(f.description) < 40 {
-		return nil, fmt.Errorf("%s: begins without saying what it shows and why", path)
+		return nil, fmt.Errorf("%s: the description is missing or too short, want at least 40 characters that say what the fixture tests", path)
 	}
 	return f, nil
 }
@@ -276,7 +276,7 @@ func parseRequest(line string) (*fixtureRequest, error) {
 		return nil, fmt.Errorf("no outcome in %q", line)
 	}
 	if hasKey(r.options, "together") && (hasKey(r.options, "new") || r.method == "TCP" || r.method == "WS") {
-		return nil, fmt.Errorf("together is for requests of HTTP that share a client: %q", line)
+		return nil, fmt.Errorf("the option together cannot be combined with new, TCP or WS: %q", line)
 	}
 	_, err = r.envoyExpectation()
 	return r, err
@@ -297,7 +297,7 @@ func parseExpectation(w string) (expectation, error) {
 		return expectation{propertyToCheck: k, wantValue: "yes"}, nil
 	case op == "":
 		if _, err := strconv.Atoi(k); err != nil {
-			return expectation{}, fmt.Errorf("%q is no outcome", w)
+			return expectation{}, fmt.Errorf("invalid outcome %q, want a status code, closed, gave-up, cut or KEY=VALUE", w)
 		}
 		return expectation{propertyToCheck: "status", wantValue: k}, nil
 	}

@@ -90,7 +90,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 	}
 	awaitRequests(150)
 	m.Istiod.Apply(badConfigManifests)
-	testutil.Eventually(t, "the metric names what is not in force", func() error {
+	testutil.Eventually(t, "the metric to report the unapplied configuration", func() error {
 		all := strings.Join(behind(), "")
 		for _, service := range []string{"|echo.default", "|echo-v2.default"} {
 			if !strings.Contains(all, service) || strings.Contains(all, `serves="nobody"`) {
@@ -101,7 +101,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 	})
 	awaitRequests(500)
 	m.Istiod.Delete(badConfigManifests)
-	testutil.Eventually(t, "the mistakes are taken back", func() error {
+	testutil.Eventually(t, "the configuration errors to clear", func() error {
 		if left := behind(); len(left) > 0 {
 			return fmt.Errorf("it has %s", left)
 		}

@@ -35,7 +35,7 @@ func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 		_ = a.Body.Close()
 		ended <- a.Header.Get("Grpc-Status")
 	}()
-	testutil.Eventually(t, "the stream has reached its pod", func() error {
+	testutil.Eventually(t, "the stream to reach its pod", func() error {
 		for range 2 { // the stream may be on either pod
 			q, err := http.NewRequest(http.MethodGet, "http://echo/", nil)
 			testutil.NoError(t, err)
@@ -47,7 +47,7 @@ func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 				return nil
 			}
 		}
-		return errors.New("it has not")
+		return errors.New("the pod has not received the request")
 	})
 	m.Istiod.Apply(`
 apiVersion: security.istio.io/v1

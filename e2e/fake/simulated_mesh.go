@@ -156,10 +156,10 @@ func (m *Mesh) startWaypoint(resolver *net.Resolver, log slog.Handler) {
 				t.Error(err)
 			}
 		case <-time.After(20 * time.Second):
-			t.Error("the server does not end")
+			t.Error("the waypoint is still running 20s after shutdown began, want it stopped")
 		}
 	})
-	testutil.Eventually(t, "the waypoint is ready", m.Waypoint.Ready)
+	testutil.Eventually(t, "the waypoint to become ready", m.Waypoint.Ready)
 	m.waitForStableConfig()
 }
 
@@ -211,7 +211,7 @@ func (m *Mesh) waitForStableConfig() {
 	last, deadline := state(), time.Now().Add(20*time.Second)
 	for still := 0; still < quietPolls; still++ {
 		if time.Now().After(deadline) {
-			m.T.Fatal("istiod does not come to rest")
+			m.T.Fatal("the configuration is still changing after 20s, want istiod to finish pushing")
 		}
 		time.Sleep(10 * time.Millisecond)
 		if now := state(); now != last || pushing {

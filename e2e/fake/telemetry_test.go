@@ -20,7 +20,7 @@ func waitForLogLine(t *testing.T, match func(map[string]any) bool) map[string]an
 	var found map[string]any
 	var log accessLogReader
 	seen := 0
-	testutil.Eventually(t, "the line is in the access log", func() error {
+	testutil.Eventually(t, "the access log entry", func() error {
 		lines, err := log.readNewLines()
 		testutil.NoError(t, err)
 		for _, l := range lines {
@@ -156,7 +156,7 @@ func (m *Mesh) metricSamples(name string) []map[string]string {
 func TestStandardMetricLabels(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{Manifests: getOnlyPolicy})
-	testutil.Eventually(t, "peers are known", func() error {
+	testutil.Eventually(t, "the peer metadata", func() error {
 		if n := m.Waypoint.WorkloadCount(); n < 5 {
 			return fmt.Errorf("%d workloads", n)
 		}
@@ -211,7 +211,7 @@ func TestStandardMetricLabels(t *testing.T) {
 			return fmt.Errorf("no sample with code %s in %v", want["response_code"], samples)
 		})
 	}
-	testutil.Eventually(t, "TCP", func() error {
+	testutil.Eventually(t, "the TCP metrics", func() error {
 		for _, name := range []string{
 			"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total",
 			"istio_tcp_received_bytes_total", "istio_tcp_sent_bytes_total",
@@ -276,7 +276,7 @@ spec:
 		}
 		return nil, false
 	}
-	testutil.Eventually(t, "both services have a count", func() error {
+	testutil.Eventually(t, "the metrics of both services", func() error {
 		_, one := by("istio_requests_total", "echo-v1")
 		_, two := by("istio_requests_total", "echo-v2")
 		if !one || !two {

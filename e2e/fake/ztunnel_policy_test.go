@@ -61,7 +61,7 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 		p := &policies[k]
 		a := sent[p.Name]
 		if a == nil {
-			t.Fatalf("istiod sends no %s: %v", p.Name, p.Spec)
+			t.Fatalf("istiod did not send policy %s: %v", p.Name, p.Spec)
 		}
 		target := istio.Target{
 			Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient},

@@ -94,7 +94,7 @@ func (tm *faultTestMesh) startUnaffectedServiceTraffic() func(t *testing.T) {
 		t.Helper()
 		close(quit)
 		wg.Wait()
-		t.Logf("neighbours made %d requests; the slowest took %s", requests, slowest.Round(time.Millisecond))
+		t.Logf("clients of other Services sent %d requests; the slowest took %s", requests, slowest.Round(time.Millisecond))
 		if len(failures) > 0 || requests == 0 {
 			t.Errorf("%d of %d requests to other Services failed, want none of at least one: %q",
 				len(failures), requests, failures[:min(len(failures), 5)])

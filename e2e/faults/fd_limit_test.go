@@ -75,7 +75,7 @@ func checkConnStaysOpen(addr string) error {
 	defer func() { _ = c.Close() }()
 	_ = c.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
 	if _, err := c.Read(make([]byte, 1)); !os.IsTimeout(err) {
-		return fmt.Errorf("a new connection is not kept: %w", err)
+		return fmt.Errorf("reading from a new connection: got %w, want it to stay open", err)
 	}
 	return nil
 }

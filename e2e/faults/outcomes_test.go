@@ -52,7 +52,7 @@ func waitForServiceWithin(limit time.Duration, clients *ztun.Pool, service strin
 			return nil
 		}
 	}
-	return errors.New("when all is well again, a client of " + service + " gets " + o.statusCodeOrFailure)
+	return errors.New("after the fault, a client of " + service + " got " + o.statusCodeOrFailure + ", want 200")
 }
 
 // sendRequestsAndReturnWorstResult sends requests to service for the given

@@ -364,7 +364,7 @@ func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 		}
 		l.backlogFillerConns = append(l.backlogFillerConns, c)
 	}
-	return nil, errors.Join(fmt.Errorf("%s goes on taking connections", addr), l.Close())
+	return nil, errors.Join(fmt.Errorf("%s still accepts connections, want a full accept queue", addr), l.Close())
 }
 
 func (l *fullBacklogListener) Close() error {

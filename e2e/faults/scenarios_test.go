@@ -153,7 +153,7 @@ func (tm *faultTestMesh) waitForTCPSession() error {
 			return nil
 		}
 	}
-	return errors.New("when all is well again, a session gets " + result)
+	return errors.New("after the fault, a session got " + result + ", want " + resultEchoed)
 }
 
 // sendAndAwaitEcho writes text to the TCP session c and waits for the echo.

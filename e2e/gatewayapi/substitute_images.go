@@ -25,7 +25,7 @@ func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
 	}
 	found := echoImagePattern.FindSubmatch(text)
 	if found == nil {
-		return nil, errors.New("the suite's manifests name no image that is known here")
+		return nil, errors.New("the suite's manifests use none of the images that the lab provides")
 	}
 	echo, err := images.IstioEchoServer(ctx)
 	return map[string]runner.Image{string(found[1]): echo}, err

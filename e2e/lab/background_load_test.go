@@ -115,12 +115,12 @@ func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 	l.workers.Wait()
 	took := time.Since(l.startTime).Seconds()
 	rate := float64(l.sentCount) / took
-	t.Logf("%s: %d requests in %.1f s, %.0f/s of %d/s asked for (%d left out), slowest %v, %d failed",
+	t.Logf("%s: %d requests in %.1f s, %.0f/s with a target of %d/s (%d skipped), slowest %v, %d failed",
 		l.requestPath, l.sentCount, took, rate, l.requestsPerSecond, l.skippedRequestCount,
 		l.maxLatency.Round(time.Millisecond),
 		len(l.failures))
 	if n := len(l.failures); n > 0 {
-		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sentCount,
+		t.Errorf("%d of %d requests failed, want none; first failure: %s", n, l.sentCount,
 			strings.Join(l.failures[:min(n, 5)], "\n"))
 	}
 	if rate < float64(l.requestsPerSecond)/4 {

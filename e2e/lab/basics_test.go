@@ -126,7 +126,7 @@ func (mt *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 		}
 		mt.defaultProxyImage = d.Spec.Template.Spec.Containers[0].Image
 		if mt.defaultProxyImage == WaypointImage {
-			return fmt.Errorf("the image is ours already: %s", WaypointImage)
+			return fmt.Errorf("the image is already %s, want Istio's default", WaypointImage)
 		}
 		if _, err := mt.KubeClient.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName,
 			metav1.GetOptions{}); err != nil {
@@ -234,7 +234,7 @@ spec:
 				return nil
 			}
 		}
-		return errors.New("requests still go to v1 alone")
+		return errors.New("only v1 receives requests, want both versions")
 	})
 }
 

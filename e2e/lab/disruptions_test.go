@@ -50,7 +50,7 @@ func (mt *meshTest) testConfigChangesUnderLoad(ctx context.Context, t *testing.T
 		mt.addOrRemovePodFromService(ctx, t, mt.helloPods[1].Name, true)
 		mt.waitForBackendVersions(t, "v1", "v2")
 	}
-	t.Logf("100 changes took %v to be made and seen", time.Since(began).Round(time.Millisecond))
+	t.Logf("100 changes took %v to take effect", time.Since(began).Round(time.Millisecond))
 	load.stopAndCheck(t)
 }
 
@@ -62,7 +62,7 @@ func (mt *meshTest) waitForPolicyChange(t *testing.T, keepAliveClients []*http.C
 	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, false), http.MethodPost, status)
 	for _, client := range keepAliveClients {
 		if r := mustSendHello(t, client, http.MethodPost); r.status != status || !r.connReused {
-			t.Errorf("next request of a kept connection (really kept: %v): %s, want %d", r.connReused, r, status)
+			t.Errorf("next request on a keep-alive connection (reused: %v) = %s, want %d", r.connReused, r, status)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func (mt *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 			seen[r.backendVersion] = true
 		}
 		if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, want) {
-			return fmt.Errorf("answers come from %q, want %q", got, want)
+			return fmt.Errorf("responses came from %q, want %q", got, want)
 		}
 		return nil
 	})
@@ -199,7 +199,7 @@ func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	if exit.SignaledAt.IsZero() {
 		t.Fatal("the old waypoint exited without a signal, want an exit after SIGTERM")
 	}
-	t.Logf("the old waypoint took %v to end", exit.ShutdownDuration)
+	t.Logf("the old waypoint took %v to exit", exit.ShutdownDuration)
 	select {
 	case at := <-goneAway:
 		// Only a GOAWAY makes ztunnels stop using their pooled connections. Two
@@ -259,7 +259,7 @@ spec:
 			t.Fatalf("the certificate is valid for %v, want about %v", life, ttl)
 		}
 		if left := time.Until(leaf.NotAfter); left <= 0 {
-			t.Errorf("the certificate has expired %v ago", -left)
+			t.Errorf("the certificate expired %v ago, want a valid one", -left)
 		}
 		seen[leaf.SerialNumber.String()] = true
 		time.Sleep(time.Second)

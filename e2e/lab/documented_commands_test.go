@@ -22,25 +22,25 @@ import (
 // does not run. Each key is a command prefix, and its value is the reason.
 var skippedDocCommands = map[string]string{
 	"kind create cluster":                            "the lab is the cluster",
-	"kubectl apply --server-side -f https://github.": "the lab has applied the same CRDs, out of the module",
+	"kubectl apply --server-side -f https://github.": "the lab applies the same CRDs from the Go module",
 	"istioctl install": "the lab has applied what it generates, and runs istiod " +
 		"as a process",
 	"make image": "a program takes the image's place; make release opens the " +
 		"image itself",
-	"kind load":                      "the lab has no kind",
+	"kind load":                      "the lab does not use kind",
 	"kubectl apply -f https://raw.":  "nothing is fetched; e2e/telemetry/metrics runs Prometheus",
-	"istioctl dashboard":             "it opens a browser, and does not end",
-	"helm install":                   "nobody has that registry; the step about the chart has Helm's engine",
+	"istioctl dashboard":             "it opens a browser and runs until interrupted",
+	"helm install":                   "the registry is a placeholder; testChartIsAccepted renders the chart",
 	"helm upgrade":                   "see helm install",
 	"kubectl -n shop rollout status": "it follows helm install",
-	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
+	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "the registry is a placeholder; docs/getting-started/kubernetes.md runs it with a local image",
 	"kubectl annotate gateway.gateway.networking.k8s.io waypoint -n shop ambient.istio.io/xfcc":                         "testXFCCExample runs it",
 	"waypoint tap ":                         "it runs until interrupted; testOperatorCommands tests it",
 	"waypoint dashboard ":                   "it runs until interrupted; testOperatorCommands tests it",
-	"kubectl port-forward":                  "it does not end",
-	"kubectl logs deploy/waypoint | grep f": "nothing has failed",
-	"waypoint apply ": "the step about service accounts does this, and the three that belong " +
-		"to it, with an image that is here",
+	"kubectl port-forward":                  "it runs until interrupted",
+	"kubectl logs deploy/waypoint | grep f": "the log has no failure to find",
+	"waypoint apply ": "testRolloutToDedicatedWaypoint runs it and the three related " +
+		"commands with a local image",
 	"waypoint status cart-waypoint ":                           "see waypoint apply",
 	"waypoint status -n shop waypoint && waypoint delete old ": "it follows helm install next to another waypoint",
 
@@ -48,12 +48,12 @@ var skippedDocCommands = map[string]string{
 	"waypoint status istio-eastwestgateway ":          "package multicluster runs it",
 	"kubectl annotate gateway istio-eastwestgateway ": "package multicluster runs it",
 
-	"waypoint switch ":                   "testSwitchCommand runs it with a real Envoy and an image that is here",
+	"waypoint switch ":                   "testSwitchCommand runs it with a real Envoy and a local image",
 	"kubectl create clusterrolebinding ": "testSwitchCommand runs it",
 	"waypoint canary ":                   "see waypoint apply",
 	"waypoint delete ":                   "see waypoint apply",
-	"waypoint conformance ": "the step about it does this, and says where istiod is, which is " +
-		"no pod here",
+	"waypoint conformance ": "testConformanceCommand runs it with the address of istiod, which is " +
+		"not a pod in the lab",
 }
 
 // toleratedExitStatusByCommand maps a documented command to the exit error that

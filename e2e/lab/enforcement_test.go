@@ -146,7 +146,7 @@ func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *tes
 	if prober.resultCounts["403"] < 100 {
 		t.Errorf("probe results = %v, want at least 100 denials", prober.resultCounts)
 	}
-	t.Logf("what was forbidden got %v", prober.resultCounts)
+	t.Logf("results of the forbidden requests: %v", prober.resultCounts)
 }
 
 // A deniedRequestSender continuously sends requests that must be denied, each
@@ -202,6 +202,6 @@ func (d *deniedRequestSender) recordResponse(method string, r helloResponse) {
 	d.resultCounts[kind]++
 	if r.err == nil && r.status < 400 && len(d.policyViolations) < 10 {
 		d.policyViolations = append(d.policyViolations,
-			fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.runningCLICommand, r))
+			fmt.Sprintf("%s was allowed while waypoint %s ran, want it denied: %s", method, d.runningCLICommand, r))
 	}
 }

@@ -46,7 +46,7 @@ const envoyVersion = "1.27.0"
 
 // testSwitchFromEnvoy follows the migration guide with a real Envoy: it runs
 // preflight and the commands that it prints, and then rolls back. No request
-// may fail, and an EnvoyFilter for Envoy's version must stay in force.
+// may fail, and an EnvoyFilter for Envoy's version must stay active.
 func (mt *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 	image, err := EnvoyImage(ctx)
 	if err != nil {

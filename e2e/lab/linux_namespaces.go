@@ -77,7 +77,7 @@ func Main(m interface{ Run() int }, extraPrograms ...GoBinary) int {
 		return m.Run()
 	}
 	if os.Geteuid() != 0 {
-		fmt.Fprintln(os.Stderr, "lab: NOT RUN: making network namespaces needs root (sudo make lab)")
+		fmt.Fprintln(os.Stderr, "lab: NOT RUN: creating network namespaces requires root (sudo make lab)")
 		if os.Getenv("CI") == "true" {
 			return 1
 		}

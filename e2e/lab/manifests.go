@@ -118,7 +118,7 @@ func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Un
 		}
 		if err := testutil.Poll(ctx, time.Minute, func() error {
 			if _, err := resource.Get(ctx, o.GetName(), metav1.GetOptions{}); !apierrors.IsNotFound(err) {
-				return fmt.Errorf("%s %s is still there: %w", o.GetKind(), o.GetName(), err)
+				return fmt.Errorf("%s %s was not deleted: %w", o.GetKind(), o.GetName(), err)
 			}
 			return nil
 		}); err != nil {

@@ -182,7 +182,7 @@ func (c *Cluster) start(
 	for _, err := os.Stat(c.Kubeconfig); err != nil; _, err = os.Stat(c.Kubeconfig) {
 		select {
 		case <-c.process.done:
-			return fmt.Errorf("cluster %s has ended: %s", c.Name, c.process.logTail())
+			return fmt.Errorf("cluster %s exited: %s", c.Name, c.process.logTail())
 		case <-ctx.Done():
 			return fmt.Errorf("cluster %s is not ready: %w: %s", c.Name, ctx.Err(), c.process.logTail())
 		case <-time.After(100 * time.Millisecond):

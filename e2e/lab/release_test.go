@@ -16,20 +16,20 @@ import (
 // revision and outside istio-system; see the package documentation.
 func (mt *meshTest) releaseSteps() []step {
 	return []step{
-		{"without a policy everything passes", mt.testAllowedWithoutPolicy},
+		{"requests are allowed without a policy", mt.testAllowedWithoutPolicy},
 		{"a pod address through the waypoint", mt.testPodAddressViaWaypoint},
-		{"an HTTPRoute steers requests", mt.testHTTPRoute},
+		{"an HTTPRoute routes requests", mt.testHTTPRoute},
 		{"a GET-only policy on the service", mt.testServicePolicy},
 		{"a GET-only policy on the waypoint", mt.testGatewayPolicy},
 		{"a policy on a service account", mt.testPrincipalPolicy},
 		{"the commands find the installation", mt.testCommandsOnRelease},
 		// This sends invalid requests, which status reports for a minute.
-		{"waypoint conformance finds that it does as it is told", mt.testConformanceCommand},
-		{"WebSocket messages pass", mt.testWebSocket},
-		{"gRPC calls pass, and are denied in its own terms", mt.testGRPC},
-		{"TCP passes, and a policy ends what it forbids", mt.testTCP},
-		{"Prometheus finds Istio's metrics", mt.testIstioMetrics},
-		{"nothing of the configuration is without effect", mt.testAllConfigIsSupported},
+		{"waypoint conformance passes", mt.testConformanceCommand},
+		{"WebSocket messages are proxied", mt.testWebSocket},
+		{"gRPC calls are proxied or denied with a gRPC status", mt.testGRPC},
+		{"TCP is proxied and a policy closes denied connections", mt.testTCP},
+		{"the waypoint exports Istio's metrics", mt.testIstioMetrics},
+		{"all configuration is supported", mt.testAllConfigIsSupported},
 		{"the commands report what a client sees", mt.testStates},
 		{"a longer grace period clears the warning", mt.testGracePeriod},
 		{"the waypoint is replaced while requests flow", mt.testRollingRestart},

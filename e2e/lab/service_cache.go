@@ -42,7 +42,7 @@ func watchServices(ctx context.Context, client clientset.Interface) (*serviceCac
 	serviceInformer := follow(client.CoreV1().RESTClient(), "services", &corev1.Service{})
 	sliceInformer := follow(client.DiscoveryV1().RESTClient(), "endpointslices", &discoveryv1.EndpointSlice{})
 	if !cache.WaitForCacheSync(ctx.Done(), serviceInformer.HasSynced, sliceInformer.HasSynced) {
-		return nil, errors.New("the API server does not tell its services and their endpoints")
+		return nil, errors.New("the Service and EndpointSlice caches did not sync with the API server")
 	}
 	return &serviceCache{
 		corelisters.NewServiceLister(serviceInformer.GetIndexer()),

@@ -36,7 +36,7 @@ func newBuildDir(temp string) (*buildDir, error) {
 			continue // its owner is running or just removed it
 		}
 		if err := old.remove(); err != nil {
-			return nil, fmt.Errorf("removing what an earlier run has left: %w", err)
+			return nil, fmt.Errorf("removing the files of an earlier run: %w", err)
 		}
 	}
 	for {

@@ -72,7 +72,7 @@ func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 			continue
 		}
 		if len(cells) != len(names) {
-			return nil, fmt.Errorf("%d cells under %d names:\n%s", len(cells), len(names), table)
+			return nil, fmt.Errorf("a row has %d columns, want %d:\n%s", len(cells), len(names), table)
 		}
 		row := map[string]string{}
 		for i, cell := range cells {
@@ -236,7 +236,7 @@ func (mt *meshTest) testIstioMetrics(ctx context.Context, t *testing.T) {
 		} {
 			labels := slices.Concat(common, want.labels, want.target)
 			if !hasMetricSeries(string(text), want.name, labels) {
-				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels,
+				return fmt.Errorf("%s has no %s with %s; got:\n%s", url, want.name, labels,
 					linesWithPrefix(string(text), want.name+"{"))
 			}
 		}

@@ -42,12 +42,12 @@ func (l *Lab) watchZtunnelConfig(ctx context.Context) error {
 	}
 	l.backgroundTasks.Go(func() {
 		if err := client.Run(ctx); err != nil && ctx.Err() == nil {
-			l.logf("following the mesh: %v", err)
+			l.logf("watching the mesh configuration: %v", err)
 		}
 	})
 	return testutil.Poll(ctx, time.Minute, func() error {
 		if _, ok := l.ztunnelConfig.LookupHost("kubernetes.default.svc." + trustDomain); !ok {
-			return errors.New("istiod has not told of the API server's service")
+			return errors.New("istiod has not sent the API server's Service")
 		}
 		return nil
 	})

@@ -159,7 +159,7 @@ func (mt *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, serv
 	testutil.Within(t, time.Minute, func() error {
 		hop, err := mt.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
 		if err == nil && hop.PeerIdentity != FormatSPIFFEID(testNamespace, gateway) {
-			err = fmt.Errorf("%s is led to %s", service, hop.PeerIdentity)
+			err = fmt.Errorf("%s is routed to %s, want waypoint %s", service, hop.PeerIdentity, gateway)
 		}
 		return err
 	})

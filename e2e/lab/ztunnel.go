@@ -56,7 +56,7 @@ func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error 
 	}
 	for _, pod := range pods {
 		if !strings.Contains(known, pod) {
-			return fmt.Errorf("istiod does not know the ztunnel of pod %s:\n%s", pod, known)
+			return fmt.Errorf("the ztunnel of pod %s is not connected to istiod:\n%s", pod, known)
 		}
 	}
 	return nil

@@ -154,7 +154,7 @@ var floodAttacks = []http2FloodTestCase{
 		sendAttackFrames: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) },
 	},
 	{
-		name:                  "an answer taken byte by byte (CVE-2019-9511)",
+		name:                  "a response read byte by byte (CVE-2019-9511)",
 		maxStreamsBeforeClose: 1,
 		maxRequests:           1,
 		setup: func(f *floodConn) error {

@@ -68,7 +68,7 @@ func TestResponsesAreNeverMixedUp(t *testing.T) {
 	}
 	all.Wait()
 	stopBystander(t)
-	t.Logf("%d of %d answers were whole", complete.Load(), requests.Load())
+	t.Logf("%d of %d responses were complete", complete.Load(), requests.Load())
 	if complete.Load() == 0 {
 		t.Error("received no complete response, want at least one")
 	}
@@ -113,14 +113,14 @@ func sendRandomRequest(ctx context.Context, rt http.RoundTripper, id string) (ok
 		return false, nil
 	}
 	if got := resp.Header.Get("X-Id"); got != id {
-		return false, fmt.Errorf("request %s got the answer to %q: %v", id, got, resp)
+		return false, fmt.Errorf("request %s got the response to %q, want its own: %v", id, got, resp)
 	}
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return false, nil //nolint:nilerr // canceled or aborted
 	}
 	if rest := strings.ReplaceAll(string(b), id+" ", ""); rest != "" {
-		return false, fmt.Errorf("request %s got another's body: %.100q", id, rest)
+		return false, fmt.Errorf("request %s got the body %.100q, want its own", id, rest)
 	}
 	return true, nil
 }

@@ -74,14 +74,14 @@ func TestMemoryFootprint(t *testing.T) {
 	b := (many - one) / (conns * tunnels)
 	a := (one-none)/conns - b
 	r := (busy-many)/requests + b
-	t.Logf("a connection %.1f KiB, an idle tunnel %.2f KiB, a request under way %.1f KiB", float64(a)/1024,
+	t.Logf("a connection %.1f KiB, an idle tunnel %.2f KiB, an active request %.1f KiB", float64(a)/1024,
 		float64(b)/1024, float64(r)/1024)
 	for _, c := range []struct {
 		name            string
 		measured, limit int64
 	}{
 		{"a connection", a, maxBytesPerConnection}, {"an idle tunnel", b, maxBytesPerIdleTunnel},
-		{"a request under way", r, maxBytesPerRequest},
+		{"an active request", r, maxBytesPerRequest},
 	} {
 		if c.measured > c.limit {
 			t.Errorf("%s uses %d bytes, want at most the documented %d", c.name, c.measured, c.limit)

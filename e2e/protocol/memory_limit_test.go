@@ -79,7 +79,7 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeTransfersOfEachKind, time.Since(began).Seconds())
 	slow.checkProgress(t, before)
 	requests, worst := stop()
-	t.Logf("beside them %d small requests, the slowest in %v", requests, worst)
+	t.Logf("%d concurrent small requests; the slowest took %v", requests, worst)
 
 	for i, c := range half {
 		if err := c.sendRemainder(); err != nil {

@@ -50,10 +50,10 @@ func TestOverloadStaysWithinMemoryLimit(t *testing.T) {
 			func(n *proxyTestEnv) error { return n.openManyTunnels(9000, false, sendRequestThatHangs) },
 		},
 		{
-			"handshakes that do not end", testmesh.HTTP,
+			"unfinished handshakes", testmesh.HTTP,
 			func(n *proxyTestEnv) error { return n.openStalledHandshakes(5000) },
 		},
-		{"connections without a word", testmesh.HTTP, func(n *proxyTestEnv) error { return n.openIdleTLSConns(5000) }},
+		{"silent connections", testmesh.HTTP, func(n *proxyTestEnv) error { return n.openIdleTLSConns(5000) }},
 		{
 			"TCP sessions with a slow client", testmesh.TCP,
 			func(n *proxyTestEnv) error { return n.openManyTunnels(2000, true, slowDownloader("/download")) },

@@ -70,7 +70,7 @@ func TestSessionClosesAfterLastByte(t *testing.T) {
 			if err := c.Err(); err != nil {
 				t.Error("the HBONE connection has ended:", err)
 			}
-			t.Logf("%d sessions of %d bytes: the latest end came %v after the last byte", sessions, size, worst)
+			t.Logf("%d sessions of %d bytes: the slowest closed %v after its last byte", sessions, size, worst)
 		})
 	}
 }
@@ -128,7 +128,7 @@ func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late 
 	}
 	last := time.Now()
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
-		return 0, fmt.Errorf("behind the last byte: %w", err)
+		return 0, fmt.Errorf("reading after the last byte: got %w, want EOF", err)
 	}
 	return time.Since(last), <-sent
 }

@@ -120,10 +120,10 @@ func verifyLargePatternBody(r io.Reader) error {
 	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
 		p := buf[:min(left, len(buf))]
 		if _, err := io.ReadFull(r, p); err != nil {
-			return fmt.Errorf("%d bytes before the end: %w", left, err)
+			return fmt.Errorf("reading with %d bytes left: %w", left, err)
 		}
 		if !bytes.Equal(p, bodyPattern[:len(p)]) {
-			return fmt.Errorf("other bytes than were sent, %d before the end", left)
+			return fmt.Errorf("the body differs from the one sent, with %d bytes left", left)
 		}
 	}
 	return nil

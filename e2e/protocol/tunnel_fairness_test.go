@@ -218,7 +218,7 @@ func runWithTimeout(reset func(), operation func() error) error {
 	defer cancel()
 	defer context.AfterFunc(ctx, reset)()
 	if err := operation(); err != nil {
-		return fmt.Errorf("beside huge streams: %w", err)
+		return fmt.Errorf("request during large transfers: %w", err)
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ func TestEarlyDataWaitsForUpgrade(t *testing.T) {
 					smuggled)
 			testutil.NoError(t, err)
 			if g := <-got; g != tc.wantData {
-				t.Errorf("the pod has got %q, want %q", g, tc.wantData)
+				t.Errorf("the pod received %q, want %q", g, tc.wantData)
 			}
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 			testutil.NoError(t, err)

@@ -131,7 +131,7 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		writeFile(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
-		testutil.WaitFor(t, "the new policies hold", func() bool { return responseStatus(t, "POST", at) == 204 })
+		testutil.WaitFor(t, "the new policies to take effect", func() bool { return responseStatus(t, "POST", at) == 204 })
 		writeFile(t, dir, "policies/cart.yaml", string(policy))
 	})
 }

@@ -64,7 +64,7 @@ func TestMain(m *testing.M) {
 // and then reruns the tests in a new network namespace.
 func rerunTestsInNetns() error {
 	if os.Geteuid() != 0 {
-		const reason = "NOT RUN: making a network namespace needs root"
+		const reason = "NOT RUN: creating a network namespace requires root"
 		if os.Getenv("CI") == "true" {
 			return errors.New(reason)
 		}

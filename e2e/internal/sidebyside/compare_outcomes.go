@@ -122,7 +122,7 @@ func (l *Lab) CompareOutcomes(
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		a, b := fmt.Sprint(envoyResult[name]), fmt.Sprint(waypointResult[name])
 		if a != b && !known.MarkSeenIfExpected("counters", name, a, b) {
-			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
+			t.Errorf("counter %s: Envoy has %s, gowaypoint has %s", name, a, b)
 		}
 	}
 	known.CheckAllSeen(t)

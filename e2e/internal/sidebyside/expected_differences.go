@@ -43,7 +43,7 @@ func ReadExpectedDifferences(t testing.TB, file string) *ExpectedDifferences {
 		case line == "":
 			reason = false
 		case len(fields) != 4 || !reason:
-			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
+			t.Fatalf("%s: invalid line %q, want CASE | PROPERTY | ENVOY | GOWAYPOINT below a reason", file, line)
 		default:
 			all.entries = append(all.entries,
 				&expectedDifferenceFromEnvoy{line, fields[0], fields[1], fields[2], fields[3], false})
@@ -77,7 +77,7 @@ func (d *ExpectedDifferences) CheckAllSeen(t testing.TB) {
 	t.Helper()
 	for _, l := range d.entries {
 		if !l.wasObserved {
-			t.Errorf("%s lists a difference that is none any more: %s", d.filePath, l.sourceLine)
+			t.Errorf("%s lists a difference that no longer occurs: %s", d.filePath, l.sourceLine)
 		}
 	}
 }

@@ -43,7 +43,7 @@ func (c certificateService) CreateCertificate(
 ) (*securityv1.IstioCertificateResponse, error) {
 	block, _ := pem.Decode([]byte(r.GetCsr()))
 	if block == nil {
-		return nil, errors.New("the request is no PEM")
+		return nil, errors.New("the certificate request is not PEM-encoded")
 	}
 	request, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {

@@ -113,7 +113,7 @@ func (s MultiServiceWaypointConfig) Resources() (*ServiceXDSGenerator, error) {
 		}
 	}
 	if g.cluster == nil || len(g.mainListener.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
-		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", templateServiceName)
+		return nil, fmt.Errorf("testdata/waypoint.json must describe exactly one service, named %s", templateServiceName)
 	}
 	g.endpoint = r.Endpoints[0]
 	if g.serializedFilterChain, err = marshalDeterministic(g.mainListener.GetFilterChains()[0]); err != nil {
@@ -223,7 +223,7 @@ func (g *ServiceXDSGenerator) Workload(i int) Workload {
 func (g *ServiceXDSGenerator) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := g.waypointConfig.ServiceCount
 	if n > MaxServices {
-		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
+		return nil, fmt.Errorf("got %d services, want at most %d", n, MaxServices)
 	}
 	l, err := g.Listener(n)
 	if err != nil {

@@ -142,7 +142,7 @@ func TestResourcesIncludeTelemetryConfig(t *testing.T) {
 	}
 	for part, want := range map[string]int{"envoy.access_loggers.file": 6, "envoy.tracers.zipkin": 1, "127.0.0.4": 1} {
 		if got := strings.Count(string(text), part); got != want {
-			t.Errorf("%s is there %d times, want %d", part, got, want)
+			t.Errorf("%s occurs %d times, want %d", part, got, want)
 		}
 	}
 }

@@ -54,7 +54,7 @@ func FindOrDownloadServerJar(ctx context.Context) (string, error) {
 		"-DoutputDirectory="+tmp,
 		"-Dmaven.repo.local="+filepath.Join(tmp, "repository")).CombinedOutput()
 	if err != nil {
-		return "", fmt.Errorf("maven does not get %s: %w\n%s", artifact, err, out)
+		return "", fmt.Errorf("downloading %s with Maven: %w\n%s", artifact, err, out)
 	}
 	if err := verifyChecksum(filepath.Join(tmp, jarName)); err != nil {
 		return "", err

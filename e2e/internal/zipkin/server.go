@@ -68,12 +68,12 @@ func Start(ctx context.Context) (*Server, error) {
 		case <-time.After(50 * time.Millisecond):
 			continue
 		case <-s.exited:
-			err = errors.New("it has ended")
+			err = errors.New("the process exited")
 		case <-ctx.Done():
 			err = ctx.Err()
 		}
 		s.Stop()
-		return nil, fmt.Errorf("the Zipkin server does not start: %w\n%s", err, text)
+		return nil, fmt.Errorf("starting the Zipkin server: %w\n%s", err, text)
 	}
 }
 

@@ -102,7 +102,7 @@ func NewClient(
 		IP:                  clientIP.Addr(),
 		IstiodAddr:          istiod,
 		RootPEM:             ca.RootPEM,
-		ServiceAccountToken: "nobody looks at it",
+		ServiceAccountToken: "unused",
 		Dir:                 c.tempDir,
 		LogFile:             filepath.Join(c.tempDir, "log"),
 		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(),

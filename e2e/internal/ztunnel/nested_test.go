@@ -37,7 +37,7 @@ func behindGateway(t *testing.T, l net.Listener, config *tls.Config) func() (net
 		}
 		t.Cleanup(c.Close)
 		if got := <-authorities; got != remoteServiceName {
-			return nil, fmt.Errorf("the gateway is asked for %s, want %s", got, remoteServiceName)
+			return nil, fmt.Errorf("the gateway received CONNECT %s, want %s", got, remoteServiceName)
 		}
 		return tls.Server(hbonepeer.Tunnel{Stream: tunnel}, config), tunnel.Respond(http.StatusOK)
 	}

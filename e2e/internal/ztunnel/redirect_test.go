@@ -21,7 +21,7 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("CI must run this test as root, because it creates network namespaces")
 		}
-		t.Skip("making network namespaces needs root")
+		t.Skip("creating network namespaces requires root")
 	}
 	if err := netns.RequireIptables(); err != nil {
 		t.Fatal(err)

@@ -228,7 +228,7 @@ func (l *load) waitForSuccesses(t *testing.T) {
 			sentBefore = sent
 		}
 		if sent < sentBefore+100 {
-			return fmt.Errorf("requests do not succeed: %d of %d failed", lost, sent)
+			return fmt.Errorf("%d of %d requests failed, want 100 successes in a row", lost, sent)
 		}
 		return nil
 	})
@@ -244,7 +244,7 @@ func (l *load) finish(t *testing.T) (lost, sent int) {
 	t.Logf("allowed requests: %v; forbidden requests: %v", l.allowed, l.forbidden)
 	for result, n := range l.forbidden {
 		if strings.HasPrefix(result, "200") {
-			t.Errorf("%d forbidden requests got %q", n, result)
+			t.Errorf("%d forbidden requests got %q, want a denial", n, result)
 		}
 	}
 	if l.forbidden["403"] == 0 {

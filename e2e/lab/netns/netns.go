@@ -24,7 +24,7 @@ func New() (*Namespace, error) {
 	var n *Namespace
 	err := runAndRestoreNetns(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			return fmt.Errorf("making a network namespace: %w", err)
+			return fmt.Errorf("creating a network namespace: %w", err)
 		}
 		file, err := os.Open(threadNetnsPath)
 		n = &Namespace{file}

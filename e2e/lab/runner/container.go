@@ -303,7 +303,7 @@ func (c *container) environment(
 	a downwardAPI, image Image,
 ) (env []string, lookup func(string) (string, bool), err error) {
 	if len(c.spec.EnvFrom) > 0 {
-		return nil, nil, errors.New("envFrom is not known to the pod runner")
+		return nil, nil, errors.New("envFrom is not supported by the pod runner")
 	}
 	values := map[string]string{}
 	lookup = func(name string) (string, bool) {
@@ -321,7 +321,7 @@ func (c *container) environment(
 			case from.ResourceFieldRef != nil:
 				value, err = a.resolveResourceFieldRef(c.spec, from.ResourceFieldRef)
 			default:
-				err = errors.New("only fieldRef and resourceFieldRef are known to the pod runner")
+				err = errors.New("only fieldRef and resourceFieldRef are supported by the pod runner")
 			}
 			if err != nil {
 				return nil, nil, fmt.Errorf("env %s: %w", e.Name, err)
@@ -354,7 +354,7 @@ func (c *container) killProcess() error {
 	c.pod.mu.Lock()
 	defer c.pod.mu.Unlock()
 	if c.process == nil {
-		return fmt.Errorf("container %s does not run", c.spec.Name)
+		return fmt.Errorf("container %s is not running", c.spec.Name)
 	}
 	c.process.kill()
 	return nil

@@ -101,7 +101,7 @@ func withHostname(hostname string, start func() error) error {
 	}
 	defer func() { _ = home.Close() }()
 	if err := unix.Unshare(unix.CLONE_NEWUTS); err != nil {
-		return fmt.Errorf("making a namespace for the host name: %w", err)
+		return fmt.Errorf("creating a UTS namespace: %w", err)
 	}
 	err = unix.Sethostname([]byte(hostname[:min(len(hostname), maxHostnameLength)]))
 	if err == nil {

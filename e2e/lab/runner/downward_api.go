@@ -57,7 +57,7 @@ func (a downwardAPI) resolveFieldRef(path string) (string, error) {
 	case "status.hostIP", "status.hostIPs":
 		return a.hostIP.String(), nil
 	}
-	return "", fmt.Errorf("fieldRef %q is not known to the pod runner", path)
+	return "", fmt.Errorf("fieldRef %q is not supported by the pod runner", path)
 }
 
 // parseFieldPathSubscript returns name if path has the form field['name'].
@@ -91,12 +91,12 @@ func (a downwardAPI) resolveResourceFieldRef(c *corev1.Container, ref *corev1.Re
 	case "requests":
 		list = c.Resources.Requests
 	default:
-		return "", fmt.Errorf("resourceFieldRef %q is not known to the pod runner", ref.Resource)
+		return "", fmt.Errorf("resourceFieldRef %q is not supported by the pod runner", ref.Resource)
 	}
 	quantity, ok := list[corev1.ResourceName(name)]
 	if !ok && kind == "limits" {
 		if quantity, ok = nodeAllocatable[corev1.ResourceName(name)]; !ok {
-			return "", fmt.Errorf("resourceFieldRef %q is not known to the pod runner", ref.Resource)
+			return "", fmt.Errorf("resourceFieldRef %q is not supported by the pod runner", ref.Resource)
 		}
 	}
 	divisor := ref.Divisor.AsApproximateFloat64()

@@ -64,7 +64,7 @@ func TestResolveDownwardAPIFieldRef(t *testing.T) {
 		}
 	}
 	if _, err := a.resolveFieldRef("status.phase"); err == nil {
-		t.Error("an unknown field was resolved")
+		t.Error("resolving an unknown field succeeded, want an error")
 	}
 }
 
@@ -95,6 +95,6 @@ func TestResolveResourceFieldRef(t *testing.T) {
 	}
 	_, err := (downwardAPI{}).resolveResourceFieldRef(c, &corev1.ResourceFieldSelector{Resource: "limits.gpu"})
 	if err == nil {
-		t.Error("an unknown resource was resolved")
+		t.Error("resolving an unknown resource succeeded, want an error")
 	}
 }

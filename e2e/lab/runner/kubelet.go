@@ -104,7 +104,7 @@ func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int
 	namespace, podName, _ := strings.Cut(name, "/")
 	p := f.runner.findPod(namespace, podName)
 	if p == nil {
-		return fmt.Errorf("pod %s does not run here", name)
+		return fmt.Errorf("pod %s is not running on this node", name)
 	}
 	address := net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port)))
 	p.mu.Lock()
@@ -150,7 +150,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 	}
 	p := e.runner.findPod(namespace, podName)
 	if p == nil {
-		return fmt.Errorf("pod %s does not run here", name)
+		return fmt.Errorf("pod %s is not running on this node", name)
 	}
 	for _, c := range p.containers {
 		if c.spec.Name != containerName {
@@ -171,7 +171,7 @@ func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, 
 		main := c.process
 		p.mu.Unlock()
 		if main == nil {
-			return fmt.Errorf("container %s of pod %s does not run", containerName, name)
+			return fmt.Errorf("container %s of pod %s is not running", containerName, name)
 		}
 		process, err := s.start(sandbox, in, out, errOut)
 		if err != nil {

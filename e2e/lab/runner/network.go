@@ -31,7 +31,7 @@ func NewNetwork(prefix netip.Prefix) (*Network, error) {
 	n := &Network{nodeAddrPrefix: prefix, lastAssignedAddr: prefix.Addr()}
 	link := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: bridgeName}}
 	if err := netlink.LinkAdd(link); err != nil {
-		return nil, fmt.Errorf("making the bridge %s: %w", bridgeName, err)
+		return nil, fmt.Errorf("creating the bridge %s: %w", bridgeName, err)
 	}
 	return n, errors.Join(netns.SetLinkUp("lo"), netns.AddAddress(bridgeName, prefix), netns.SetLinkUp(bridgeName))
 }

@@ -20,7 +20,7 @@ func validateProbe(p *corev1.Probe) error {
 		return nil
 	}
 	if p.HTTPGet == nil || p.HTTPGet.Scheme == corev1.URISchemeHTTPS || p.HTTPGet.Host != "" {
-		return errors.New("only plain httpGet and tcpSocket probes are known to the pod runner")
+		return errors.New("only plain httpGet and tcpSocket probes are supported by the pod runner")
 	}
 	return nil
 }

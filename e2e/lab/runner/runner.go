@@ -120,7 +120,7 @@ func (r *Runner) LogPath(namespace, name string) string {
 func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 	p := r.findPod(namespace, name)
 	if p == nil {
-		return nil, fmt.Errorf("pod %s/%s does not run here", namespace, name)
+		return nil, fmt.Errorf("pod %s/%s is not running on this node", namespace, name)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -136,7 +136,7 @@ func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 func (r *Runner) CrashPodContainer(namespace, name string) error {
 	p := r.findPod(namespace, name)
 	if p == nil {
-		return fmt.Errorf("pod %s/%s does not run here", namespace, name)
+		return fmt.Errorf("pod %s/%s is not running on this node", namespace, name)
 	}
 	return p.containers[0].killProcess()
 }
@@ -279,7 +279,7 @@ func (r *Runner) lookupImage(name string) (Image, error) {
 	image, ok := r.Images[name]
 	r.imagesMu.Unlock()
 	if !ok {
-		return Image{}, fmt.Errorf("image %q is not known to the pod runner", name)
+		return Image{}, fmt.Errorf("the pod runner has no image %q", name)
 	}
 	if len(image.Entrypoint) == 0 {
 		return Image{}, errors.New("image " + name + " has no entrypoint")

@@ -53,7 +53,7 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeF
 		}
 		return all, nil
 	}
-	return nil, errors.New("this kind of volume is not known to the pod runner")
+	return nil, errors.New("this kind of volume is not supported by the pod runner")
 }
 
 func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
@@ -68,7 +68,7 @@ func (s *volumeSource) readProjection(ctx context.Context, p corev1.VolumeProjec
 	case p.DownwardAPI != nil:
 		return s.downwardAPIFiles(p.DownwardAPI.Items)
 	}
-	return nil, errors.New("this kind of projected volume is not known to the pod runner")
+	return nil, errors.New("this kind of projected volume is not supported by the pod runner")
 }
 
 func (s *volumeSource) configMapFiles(
@@ -128,7 +128,7 @@ func (s *volumeSource) downwardAPIFiles(items []corev1.DownwardAPIVolumeFile) (v
 	all := volumeFiles{}
 	for _, item := range items {
 		if item.FieldRef == nil {
-			return nil, fmt.Errorf("downward API file %q: resourceFieldRef is not known to the pod runner", item.Path)
+			return nil, fmt.Errorf("downward API file %q: resourceFieldRef is not supported by the pod runner", item.Path)
 		}
 		value, err := s.podInfo.resolveFieldRef(item.FieldRef.FieldPath)
 		if err != nil {

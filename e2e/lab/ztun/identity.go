@@ -77,7 +77,7 @@ func (ca CA) FetchIdentity(ctx context.Context, spiffe, token string, validity t
 	// The chain starts with the leaf and ends with the root.
 	chain := resp.CertChain
 	if len(chain) < 2 {
-		return nil, fmt.Errorf("certificate for %s: a chain of %d", spiffe, len(chain))
+		return nil, fmt.Errorf("the chain for %s has %d certificates, want at least 2", spiffe, len(chain))
 	}
 	identity := &Identity{SPIFFE: spiffe, Certificate: tls.Certificate{PrivateKey: key}, Roots: x509.NewCertPool()}
 	identity.Roots.AppendCertsFromPEM([]byte(chain[len(chain)-1]))
@@ -111,7 +111,7 @@ func (id *Identity) tlsConfig(wantPeer string) *tls.Config {
 // that the leaf has the SPIFFE ID want.
 func verifyPeer(chain []*x509.Certificate, roots *x509.CertPool, want string) error {
 	if len(chain) == 0 {
-		return errors.New("the peer shows no certificate")
+		return errors.New("the peer presented no certificate")
 	}
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {

@@ -229,7 +229,7 @@ func (cs *MeshConfigStore) routeViaWaypoint(
 			return hop, nil
 		}
 	}
-	return OutboundRoute{}, fmt.Errorf("the waypoint of %v, %v, is not known", to, waypoint)
+	return OutboundRoute{}, fmt.Errorf("%v uses the unknown waypoint %v", to, waypoint)
 }
 
 // routeToEndpoint returns the route to a randomly chosen healthy workload of
@@ -291,13 +291,13 @@ func (cs *MeshConfigStore) workloadAddress(w *workloadapi.Workload) (netip.Addr,
 	case len(w.Addresses) > 0:
 		ip, ok := netip.AddrFromSlice(w.Addresses[0])
 		if !ok {
-			return ip, fmt.Errorf("an address of %d bytes", len(w.Addresses[0]))
+			return ip, fmt.Errorf("the address has %d bytes, want 4 or 16", len(w.Addresses[0]))
 		}
 		return ip, nil
 	case w.Hostname != "" && cs.ResolveHost != nil:
 		return cs.ResolveHost(w.Hostname)
 	}
-	return netip.Addr{}, errors.New("it has no address")
+	return netip.Addr{}, errors.New("the workload has no address")
 }
 
 // workloadIdentity returns the SPIFFE ID of w, using the defaults for the

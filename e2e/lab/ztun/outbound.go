@@ -185,7 +185,7 @@ func originalDestination(conn net.Conn) (to netip.AddrPort, err error) {
 		address, sockErr = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)
 	})
 	if err := errors.Join(err, sockErr); err != nil {
-		return to, fmt.Errorf("where a connection was to go: %w", err)
+		return to, fmt.Errorf("reading the original destination: %w", err)
 	}
 	m := address.Multiaddr
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte(m[4:8])), uint16(m[2])<<8|uint16(m[3])), nil

@@ -92,7 +92,7 @@ func compareLogFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.
 		for name := range ports[lab.Envoy] {
 			envoyLogged, waypointLogged := passed[lab.Envoy][name], passed[lab.Waypoint][name]
 			if envoyLogged != waypointLogged && !malformedRequestNamePattern.MatchString(name) {
-				differ = append(differ, fmt.Sprintf("%s: Envoy logs it: %v, we: %v", name, envoyLogged, waypointLogged))
+				differ = append(differ, fmt.Sprintf("%s: logged by Envoy: %v, by gowaypoint: %v", name, envoyLogged, waypointLogged))
 			}
 			if envoyLogged {
 				all = append(all, name)

@@ -116,7 +116,7 @@ func readFixtures(t *testing.T) []*formatOperatorFixture {
 		case line == "" || strings.HasPrefix(line, "#"):
 			above = append(above, line)
 		default:
-			t.Fatalf("%s:%d: %q is neither comment, operator nor value", operatorFixtureFile, i+1, line)
+			t.Fatalf("%s:%d: invalid line %q, want a comment, an operator or a value", operatorFixtureFile, i+1, line)
 		}
 	}
 	return all

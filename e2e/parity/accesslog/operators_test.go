@@ -162,7 +162,7 @@ func compareFormatOperatorValues(
 				t.Errorf("%s of %s: Envoy logged %s, want %s from %s", f.format, name, a, wantA, operatorFixtureFile)
 			}
 			if b != wantB {
-				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
+				t.Errorf("%s of %s: gowaypoint logged %s, want %s", f.format, name, b, wantB)
 			}
 		}
 		if len(f.waypointValueByRequest) > 0 && len(f.differenceReason) == 0 {

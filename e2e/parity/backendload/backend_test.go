@@ -27,7 +27,7 @@ type backend struct {
 	port                        int
 	conns, handshakes, requests atomic.Int64
 	held                        atomic.Int64 // requests that wait for release
-	reported                    sync.Map     // the requests that a collector has heard of
+	reported                    sync.Map     // the requests that were reported to a collector
 
 	mu   sync.Mutex
 	gate chan struct{}

@@ -265,7 +265,7 @@ func TestJWTAuthenticationMatchesEnvoy(t *testing.T) {
 		defer server.mu.Unlock()
 		got[s] = append(got[s], sidebyside.RequestOutcome{
 			CaseName:       "keys",
-			Request:        "what servers of keys are asked",
+			Request:        "requests to JWKS servers",
 			ObservedValues: server.firstRequestByPath,
 		})
 	})

@@ -79,11 +79,11 @@ var sniCases = []struct {
 		false, "app.example",
 	},
 	{
-		"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes",
+		"a trailing dot", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes",
 		"closed", true, "app.example.",
 	},
 	{
-		"a character that hosts do not have", strings.Replace(clientHello("app-example"), "app-example", "app\nexample",
+		"an invalid character", strings.Replace(clientHello("app-example"), "app-example", "app\nexample",
 			1), "passes", "closed", false, "invalid:app_example",
 	},
 	{"no TLS", "hello, who is there?\n", "passes", "closed", false, "-"},

@@ -85,16 +85,16 @@ spec:
 // detect.
 var injectedPolicyErrors = []struct{ name, old, new string }{
 	{"none", "", ""},
-	{"every policy is left out", readOnlyPolicy + denyInternalPolicy, ""},
-	{"a policy is left out", denyInternalPolicy, ""},
-	{"a DENY is turned round", "action: DENY", "action: ALLOW"},
-	{"a host does without its port form", `, "helloworld.default:*"`, ""},
-	{"a prefix is taken for an exact path", `"/cart*"`, "/cart"},
+	{"every policy is omitted", readOnlyPolicy + denyInternalPolicy, ""},
+	{"a policy is omitted", denyInternalPolicy, ""},
+	{"a DENY is inverted", "action: DENY", "action: ALLOW"},
+	{"a host does not match with a port", `, "helloworld.default:*"`, ""},
+	{"a prefix is matched as an exact path", `"/cart*"`, "/cart"},
 	{"a method is missing", "[GET, HEAD]", "[GET]"},
-	{"a namespace is taken for a beginning", "namespaces: [web]", `namespaces: ["web*"]`},
-	{"a service account is not looked at", "cluster.local/ns/ops/sa/admin", "cluster.local/ns/ops/*"},
-	{"a condition is passed over", `    when: [{key: "request.headers[x-reason]", values: ["*"]}]` + "\n", ""},
-	{"the configuration is an older one", "DELETE", "PURGE"},
+	{"a namespace is matched as a prefix", "namespaces: [web]", `namespaces: ["web*"]`},
+	{"a service account is ignored", "cluster.local/ns/ops/sa/admin", "cluster.local/ns/ops/*"},
+	{"a condition is ignored", `    when: [{key: "request.headers[x-reason]", values: ["*"]}]` + "\n", ""},
+	{"the configuration is stale", "DELETE", "PURGE"},
 }
 
 func TestHTTPPolicyFaultsAreFound(t *testing.T) {
@@ -151,12 +151,12 @@ spec:
 		envoy, ours    int
 	}{
 		{"none", "", "", conforms, conforms},
-		{"the policy is left out", policy, "", differs, differs},
-		{"everybody of a namespace is let in", "ns/web/sa/sync", "ns/web/*", differs, differs},
+		{"the policy is omitted", policy, "", differs, differs},
+		{"a whole namespace is allowed", "ns/web/sa/sync", "ns/web/*", differs, differs},
 		// Envoy connects upstream before it evaluates the policy, which reveals
 		// that the backend is reachable.
-		{"everybody is refused", "sa/sync", "sa/other", differs, unknown},
-		{"nobody is there", "", "", unknown, unknown},
+		{"every client is denied", "sa/sync", "sa/other", differs, unknown},
+		{"nothing listens", "", "", unknown, unknown},
 		{"the node is gone", "", "", unknown, unknown},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
@@ -177,7 +177,7 @@ spec:
 				// Send nothing and close with the client.
 				ServeTunnel: func(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) },
 			})
-			if fault.name == "nobody is there" {
+			if fault.name == "nothing listens" {
 				lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 					s.DestinationPod.ConnectRejectStatus.Store(http.StatusServiceUnavailable)
 				})

@@ -190,7 +190,7 @@ func (r *Report) compareEnvoyReply(
 		return
 	}
 	if !ok {
-		fail("envoy takes a path that cannot be normalised")
+		fail("envoy accepted a path that cannot be normalized")
 		return
 	}
 	if mismatch := reply.DiffRequestAttributes(view); mismatch != "" {
@@ -270,7 +270,7 @@ func (r *Report) String() string {
 		}
 	}
 	for reason, n := range r.MalformedRequestCountByReason {
-		fmt.Fprintf(&b, "%8d more requests that Envoy's parser refused: %s\n", n, reason)
+		fmt.Fprintf(&b, "%8d more requests that Envoy's parser rejected: %s\n", n, reason)
 	}
 	return b.String()
 }

@@ -32,7 +32,7 @@ func TestHTTPDecisionsMatchEnvoy(t *testing.T) {
 			we.FormatFixture(e.Port(we.ConnSettings.Listener)))
 	}
 	if r.FailureCount > len(r.Failures) {
-		t.Errorf("%d pairs differ; of each set at most one is shown, and no more than %d", r.FailureCount,
+		t.Errorf("%d pairs differ, want none; showing at most one per set and %d in total", r.FailureCount,
 			maxReportedFailures)
 	}
 }

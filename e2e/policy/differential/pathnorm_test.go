@@ -70,7 +70,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Logf("%d paths seen alike; refused: %v", seen, rejected)
+			t.Logf("%d paths were normalized identically; rejected: %v", seen, rejected)
 			if seen < 2000 {
 				t.Errorf("%d paths reached the filters, want at least 2000", seen)
 			}

@@ -77,7 +77,7 @@ func (s scrape) addWaypoint(t *testing.T, w *runningWaypoint) {
 	for _, pool := range w.clients {
 		pool.Close()
 	}
-	testutil.Eventually(t, "waiting for the waypoint's connections to close", func() error {
+	testutil.Eventually(t, "the waypoint's connections to close", func() error {
 		if _, open := w.server.ConnectionCounts(); open > 0 {
 			return fmt.Errorf("%d are open", open)
 		}
@@ -167,7 +167,7 @@ func startPrometheus(t *testing.T) string {
 	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the test's context has killed it
 	url := "http://" + address
-	testutil.Eventually(t, "waiting for Prometheus", func() error { return call(http.MethodGet, url+"/-/ready", nil) })
+	testutil.Eventually(t, "Prometheus to become ready", func() error { return call(http.MethodGet, url+"/-/ready", nil) })
 	return url
 }
 

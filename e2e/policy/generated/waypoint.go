@@ -85,7 +85,7 @@ func (c *Cluster) waypointOf(p *pod) *runningWaypoint {
 		stop()
 		testutil.NoError(t, <-ended)
 	})
-	testutil.Eventually(t, "waiting for the waypoint", server.Ready)
+	testutil.Eventually(t, "the waypoint to become ready", server.Ready)
 	p.waypoint = w
 	w.server = server
 	return w
@@ -144,7 +144,7 @@ func (c *Cluster) serve(conn net.Conn, to netip.AddrPort, peer string) {
 // ping is what a TCP client sends. It is long enough to rule out HTTP.
 const ping = "\x00not HTTP at all, but raw TCP\n"
 
-// report answers each request on conn with a. For TCP, it does so once.
+// report responds to each request on conn with a. For TCP, it does so once.
 func report(conn net.Conn, a arrival) {
 	defer func() { _ = conn.Close() }()
 	in := bufio.NewReader(conn)

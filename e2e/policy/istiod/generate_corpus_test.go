@@ -231,30 +231,30 @@ var sourceAndOperationFieldsToTest = []struct {
 }{
 	{
 		"source-principals",
-		"Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of " +
+		"The client's identity, written without spiffe://. A trust domain that the mesh knows stands for all of " +
 			"its aliases.", "from", "principals", principalTestValues,
 	},
 	{
 		"source-request-principals",
-		"Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from",
+		"The principal of a verified token: ISSUER/SUBJECT, split at the last slash.", "from",
 		"requestPrincipals", requestPrincipalTestValues,
 	},
-	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceTestValues},
+	{"source-namespaces", "The namespace in the client's identity.", "from", "namespaces", namespaceTestValues},
 	{
-		"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.",
+		"source-service-accounts", "The client's service account, by default in the policy's namespace. Since 1.25.",
 		"from", "serviceAccounts", serviceAccountTestValues,
 	},
-	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainTestValues},
-	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressTestValues},
+	{"source-trust-domains", "The client's trust domain. Not in 1.27.", "from", "trustDomains", trustDomainTestValues},
+	{"source-ip-blocks", "The source address of the connection.", "from", "ipBlocks", addressTestValues},
 	{
-		"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from",
+		"source-remote-ip-blocks", "The client address from X-Forwarded-For or the PROXY protocol.", "from",
 		"remoteIpBlocks", addressTestValues,
 	},
-	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostTestValues},
-	{"operation-ports", "To which port.", "to", "ports", portTestValues},
-	{"operation-methods", "With which method.", "to", "methods", methodTestValues},
+	{"operation-hosts", "The host, compared case-insensitively.", "to", "hosts", hostTestValues},
+	{"operation-ports", "The destination port.", "to", "ports", portTestValues},
+	{"operation-methods", "The request method.", "to", "methods", methodTestValues},
 	{
-		"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths",
+		"operation-paths", "The request path, with wildcards at the ends or with templates.", "to", "paths",
 		pathTestValues,
 	},
 }
@@ -268,7 +268,7 @@ var policyRuleConditions = []struct {
 	forms       []policyFieldTestCase
 }{
 	{
-		"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"},
+		"when-headers", "Header fields. Values are case-sensitive.", []string{"request.headers[x-user]"},
 		stringFieldTestValues("alice-smith", "bobby-jones"),
 	},
 	{

@@ -54,7 +54,7 @@ func ReadSamplePolicies(dir string) ([]*SamplePolicy, error) {
 				return nil, fmt.Errorf("%s: %w\n%s", file, err, text)
 			}
 			if first, twice := seen[p.Kind+p.String()]; twice {
-				return nil, fmt.Errorf("%s is in %s and in %s", p, first, file)
+				return nil, fmt.Errorf("%s is defined in both %s and %s", p, first, file)
 			}
 			seen[p.Kind+p.String()] = file
 			out = append(out, p)
@@ -88,7 +88,7 @@ func (p *SamplePolicy) parse() error {
 	p.Name = object.Metadata.Name
 	p.Annotations = object.Metadata.Annotations
 	if p.Name == "" || p.Namespace == "" {
-		return errors.New("no name or no namespace")
+		return errors.New("the object lacks a name or a namespace")
 	}
 	specs := map[string]proto.Message{
 		"AuthorizationPolicy":   &securityv1beta1.AuthorizationPolicy{},

@@ -67,7 +67,7 @@ func (rel Release) LoadRecording() (*ResponseRecording, error) {
 	}
 	want, err := rel.pinnedVersion()
 	if err == nil && r.Istio != want {
-		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, rel.modfile, want,
+		err = fmt.Errorf("%s was recorded with Istio %s, but %s requires %s: %w", file.Name(), r.Istio, rel.modfile, want,
 			errStaleRecording)
 	}
 	return r, err

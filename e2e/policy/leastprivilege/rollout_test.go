@@ -77,7 +77,7 @@ func TestPolicyRolloutFromLiveMetrics(t *testing.T) {
 	ready = strings.Replace(ready, "7d", "6s --since 10m --step 3s", 1)
 	observed := func(client string) {
 		t.Helper()
-		testutil.Eventually(t, client+" is observed", func() error {
+		testutil.Eventually(t, client+" to be observed", func() error {
 			return e.runAndCheckExitCodeAndOutput(observe+" && cat calls.jsonl", 0, `"source":"cluster.local/ns/default/sa/`+client+`"`)
 		})
 	}
@@ -131,7 +131,7 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 	})
 
 	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))
-	testutil.Eventually(t, "the unknown caller is denied", func() error {
+	testutil.Eventually(t, "the unknown caller to be denied", func() error {
 		if status := callEcho(t, m, "sleep.other"); status != http.StatusForbidden {
 			return fmt.Errorf("status %d", status)
 		}

@@ -115,7 +115,7 @@ func (e *cliTestEnv) startPrometheus(config string, args ...string) {
 			t.Logf("the end of Prometheus's log:\n%s", log.Bytes()[max(log.Len()-1000, 0):])
 		}
 	})
-	testutil.Eventually(t, "Prometheus is ready", func() error {
+	testutil.Eventually(t, "Prometheus to become ready", func() error {
 		resp, err := http.Get(e.prometheusURL + "/-/ready")
 		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
 			err = errors.New(resp.Status)

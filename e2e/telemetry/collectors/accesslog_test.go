@@ -45,7 +45,7 @@ spec:
 	testutil.NoError(t, conn.Close())
 
 	var entry *datav3.HTTPAccessLogEntry
-	testutil.Eventually(t, "both log services have an entry", func() error {
+	testutil.Eventually(t, "an entry in both log services", func() error {
 		entry = nil
 		tcp := false
 		for _, msg := range als.allMessages() {
@@ -81,7 +81,7 @@ spec:
 	if got := entry.GetCommonProperties().GetUpstreamCluster(); !strings.HasPrefix(got, "inbound-vip|80|http|echo-v1") {
 		t.Errorf("upstream cluster = %q, want that of echo-v1", got)
 	}
-	testutil.Eventually(t, "the collector has a record", func() error {
+	testutil.Eventually(t, "a log record at the collector", func() error {
 		for _, r := range c.logRecords() {
 			if r.Body().AsString() != "GET /logged 200 -" {
 				continue

@@ -118,13 +118,13 @@ func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRe
 	before := readSpanCounts(t, m)
 	p.start(t, behaviorAccept)
 	sendRequests(150)
-	testutil.Eventually(t, p.protocol+": the spans arrive", func() error { return checkEqual(p.spanCount(), 150) })
+	testutil.Eventually(t, p.protocol+" spans", func() error { return checkEqual(p.spanCount(), 150) })
 	sendRequests(50) // some of these spans may be in flight
 	p.killCurrentProcess()
 	sendRequests(50)
 	p.start(t, behaviorAccept)
 	sendRequests(50)
-	testutil.Eventually(t, p.protocol+": all spans arrive", func() error {
+	testutil.Eventually(t, p.protocol+" to deliver all spans", func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300})
 	})
 	p.killCurrentProcess() // also reads the collector's remaining output
@@ -144,13 +144,13 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		// Status 500 and RESOURCE_EXHAUSTED without RetryInfo are permanent
 		// errors.
 		if p.protocol == "zipkin" || (p.protocol == "grpc" && behavior == behaviorResourceExhausted) {
-			testutil.Eventually(t, p.protocol+": a collector that "+behavior, func() error {
+			testutil.Eventually(t, p.protocol+" export to a collector that "+behavior, func() error {
 				return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30})
 			})
 			p.killCurrentProcess()
 			continue
 		}
-		testutil.Eventually(t, p.protocol+": it is asked twice", func() error {
+		testutil.Eventually(t, p.protocol+" to retry the export", func() error {
 			if n := p.rejectionCount(); n < 2 {
 				return fmt.Errorf("%d times", n)
 			}
@@ -158,7 +158,7 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		})
 		p.killCurrentProcess()
 		p.start(t, behaviorAccept)
-		testutil.Eventually(t, p.protocol+": after a collector that "+behavior, func() error {
+		testutil.Eventually(t, p.protocol+" to recover from a collector that "+behavior, func() error {
 			return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 30})
 		})
 		p.killCurrentProcess()
@@ -174,7 +174,7 @@ func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 	before, received := readSpanCounts(t, m), p.spanCount()
 	p.start(t, behaviorSlow)
 	sendRequests(900)
-	testutil.Eventually(t, p.protocol+": a collector that "+behaviorSlow, func() error {
+	testutil.Eventually(t, p.protocol+" export to a collector that "+behaviorSlow, func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 900})
 	})
 	p.killCurrentProcess()
@@ -191,7 +191,7 @@ func testCollectorUnresponsive(t *testing.T, m *fake.Mesh, p *collectorProcess, 
 	p.start(t, behaviorUnresponsive)
 	const n = 2000
 	sendRequests(n)
-	testutil.Eventually(t, p.protocol+": a collector that "+behaviorUnresponsive, func() error {
+	testutil.Eventually(t, p.protocol+" export to a collector that "+behaviorUnresponsive, func() error {
 		return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{dropped: n - 1024})
 	})
 }

@@ -159,7 +159,7 @@ func (p *collectorProcess) start(t *testing.T, behavior string) {
 	case <-exited:
 		t.Fatalf("the collector for %s exited before it listened", p.protocol)
 	case <-time.After(time.Minute):
-		t.Fatalf("the collector for %s does not start", p.protocol)
+		t.Fatalf("the collector for %s did not start", p.protocol)
 	}
 }
 

@@ -52,7 +52,7 @@ defaultConfig:
 	if got := c.waitForTrace(t, [16]byte(id), 1)[0].serviceName; got != "waypoint.default" {
 		t.Errorf("the span's service is %q, want waypoint.default", got)
 	}
-	testutil.Eventually(t, "the access log service has the request", func() error {
+	testutil.Eventually(t, "the request's entry in the access log service", func() error {
 		for _, msg := range als.allMessages() {
 			for _, e := range msg.GetHttpLogs().GetLogEntry() {
 				if e.GetRequest().GetPath() == "/observed" {

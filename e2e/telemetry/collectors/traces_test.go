@@ -202,7 +202,7 @@ func checkTrace(
 		t.Fatalf("spans = %v, want one each from the client, the waypoint and the backend", by)
 	}
 	if waypoint.ParentSpanID() != outside.SpanID() || inside.ParentSpanID() != waypoint.SpanID() {
-		t.Errorf("the trace does not join: client %s, waypoint %s of %s, backend of %s", outside.SpanID(),
+		t.Errorf("client span %s, waypoint span %s with parent %s, backend's parent %s; want a chain", outside.SpanID(),
 			waypoint.SpanID(),
 			waypoint.ParentSpanID(), inside.ParentSpanID())
 	}

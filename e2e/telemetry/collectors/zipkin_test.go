@@ -119,7 +119,7 @@ func checkRealZipkin(t *testing.T, patch, contentType string) {
 			t.Fatalf("GET %s = %d, want %v", path, resp.StatusCode, status)
 		}
 		by := map[string]zipkinAPISpan{}
-		testutil.Eventually(t, "Zipkin shows the trace of "+path, func() error {
+		testutil.Eventually(t, "Zipkin to show the trace of "+path, func() error {
 			var spans []zipkinAPISpan
 			if err := get("/api/v2/trace/"+id.String(), &spans); err != nil {
 				return err

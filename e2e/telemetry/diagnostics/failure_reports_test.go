@@ -80,7 +80,7 @@ func TestFailureCauseIsReportedConsistently(t *testing.T) {
 					for _, line := range c.requestLines {
 						m.RunFixtureLine(t, requestReplacer.Replace(line))
 					}
-					testutil.Eventually(t, "all agree", func() error { return w.checkFailureReports(&c) })
+					testutil.Eventually(t, "all reports to show the failure", func() error { return w.checkFailureReports(&c) })
 					if c.calledService != "" {
 						w.checkServiceAttribution(t, &c, live)
 					}
@@ -159,11 +159,11 @@ func (w *meshWithDiagnostics) checkFailureReports(r *failureCase) error {
 		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.wantReason, r.wantHint, w.log)
 	}
 	if !shown {
-		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.FailureCounts,
+		return fmt.Errorf("/top has no matching entry: failures %+v, policies %+v, problems %+v", top.FailureCounts,
 			top.Decisions, top.Problems)
 	}
 	if !hasNonzeroSeries(scrape, series) {
-		return fmt.Errorf("%s is not above 0", series)
+		return fmt.Errorf("%s is missing or 0, want a positive value", series)
 	}
 	return w.checkRecent(r)
 }

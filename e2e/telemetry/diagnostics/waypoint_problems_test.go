@@ -80,7 +80,7 @@ func TestWaypointProblemsAreReported(t *testing.T) {
 
 	m.Istiod.Stop()
 	expectReport(w, failureCase{
-		title:             "istiod is away",
+		title:             "istiod is down",
 		wantConfigProblem: "istiod_away",
 		wantReason:        "istiod is unreachable",
 		wantHint:          "Check that istiod is running",

@@ -125,7 +125,7 @@ extensionProviders:
 			go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 		}
 	}
-	testutil.Eventually(t, "the waypoint without files listens", func() error {
+	testutil.Eventually(t, "the waypoint without file descriptors to listen", func() error {
 		if len(pods["without-files"].ListenAddrs()) == 0 {
 			return errors.New("not yet")
 		}
@@ -146,10 +146,10 @@ extensionProviders:
 		_, _ = io.ReadAll(c)
 		_ = c.Close()
 	}
-	testutil.Eventually(t, "the broken route is held back", func() error {
+	testutil.Eventually(t, "the invalid route to be held back", func() error {
 		return checkMetricLine(t, m.Waypoint, `waypoint_config_behind{serves="last_good"} 1`)
 	})
-	testutil.Eventually(t, "no port", func() error {
+	testutil.Eventually(t, "the waypoint without a port", func() error {
 		return checkMetricLine(t, pods["without-port"], `waypoint_problems{problem="port_closed"} 1`)
 	})
 	m.Istiod.Stop()
@@ -158,11 +158,11 @@ extensionProviders:
 			return checkMetricLine(t, m.Waypoint, `waypoint_problems{problem="`+s+`"} 1`)
 		})
 	}
-	testutil.Eventually(t, "no certificate", func() error {
+	testutil.Eventually(t, "the waypoint without a certificate", func() error {
 		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
 	})
 	// the log is flushed once per second.
-	testutil.Eventually(t, "the access log has met the full disk", func() error {
+	testutil.Eventually(t, "the access log to report the full disk", func() error {
 		if checkMetricLine(t, m.Waypoint, "waypoint_access_log_errors_total 0") == nil {
 			return errors.New("not yet")
 		}
@@ -176,7 +176,7 @@ extensionProviders:
 
 	for alert, firing := range evaluateAlerts(t, before, after) {
 		if !firing {
-			t.Errorf("%s does not fire", alert)
+			t.Errorf("alert %s is not firing, want it to fire", alert)
 		}
 	}
 }

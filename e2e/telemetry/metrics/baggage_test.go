@@ -24,7 +24,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	unknownClient := m.ClientPod("curl")
 	unknownClient.Baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=caller,service.name=caller,service.version=v3"
 	sendFromUnknownPod(t, m, unknownClient, "echo-v1", "10.96.0.11:80")
-	testutil.Eventually(t, "the request is counted", func() error {
+	testutil.Eventually(t, "the request to be counted", func() error {
 		labels, _ := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_requests_total", "echo-v1")
 		if labels == nil {
 			return fmt.Errorf("no series")
@@ -41,7 +41,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	const waypoint = "k8s.pod.name=waypoint,service.name=waypoint,service.version=latest,k8s.namespace.name=default,k8s.cluster.name=Kubernetes,k8s.instance.name=waypoint"
 	for _, pod := range []string{"curl", "echo-v1"} {
 		if got := m.Pods[pod].PeerBaggage.Load(); got != waypoint {
-			t.Errorf("%s has heard %q, want %q", pod, got, waypoint)
+			t.Errorf("%s received the baggage %q, want %q", pod, got, waypoint)
 		}
 	}
 	for _, e := range m.Waypoint.ConfigReport().UnsupportedFields {

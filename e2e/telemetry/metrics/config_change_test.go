@@ -69,21 +69,21 @@ func TestCountersSurviveConfigChanges(t *testing.T) {
 			}
 		}
 		if len(values) != 1 || int(values[0]) != sent {
-			return fmt.Errorf("%v are counted, of %d", values, sent)
+			return fmt.Errorf("counted %v requests, want %d", values, sent)
 		}
 		return nil
 	}
 	for _, change := range manifestsAppliedDuringTraffic {
 		compiled := m.Waypoint.ConfigReport()
 		m.Istiod.Apply(change)
-		testutil.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
+		testutil.Eventually(t, "the change "+strings.TrimSpace(change), func() error {
 			request()
 			if m.Waypoint.ConfigReport() == compiled {
-				return fmt.Errorf("it is not")
+				return fmt.Errorf("the configuration has not changed")
 			}
 			return nil
 		})
 		request()
-		testutil.Eventually(t, "requests", counted)
+		testutil.Eventually(t, "the requests to be counted", counted)
 	}
 }

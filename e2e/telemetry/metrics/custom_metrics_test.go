@@ -42,7 +42,7 @@ func TestCustomMetricDefinitionIsExported(t *testing.T) {
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
-	testutil.Eventually(t, "the metric is there", func() error {
+	testutil.Eventually(t, "the custom metric", func() error {
 		text := scrapeRegistry(t, m)
 		if !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
 			return fmt.Errorf("not in\n%s", text)

@@ -120,25 +120,25 @@ func explainWhyPromQLNodeHasNoData(e parser.Node) string {
 func reasonPromQLSelectorHasNoData(v *parser.VectorSelector) string {
 	switch {
 	case strings.HasPrefix(v.Name, "envoy_wasm_"):
-		return "no Wasm is run"
+		return "the test runs no Wasm plugin"
 	case !strings.HasPrefix(v.Name, "istio_") && !strings.HasPrefix(v.Name, "envoy_"):
-		return "not a metric of proxies: " + v.Name
+		return "not a proxy metric: " + v.Name
 	case strings.HasPrefix(v.Name, "istio_request_duration_seconds"):
-		return "a metric of Istio's past: " + v.Name
+		return "an obsolete Istio metric: " + v.Name
 	}
 	for _, m := range v.LabelMatchers {
 		switch m.Name {
 		case "reporter":
 			if !m.Matches("waypoint") {
-				return "of other reporters"
+				return "for other reporters"
 			}
 		case "connection_security_policy":
 			if !m.Matches("mutual_tls") {
-				return "what comes through a waypoint's tunnel is mutual TLS"
+				return "all waypoint traffic uses mutual TLS"
 			}
 		case "source_workload":
 			if m.Type == labels.MatchEqual && m.Value == "istio-ingressgateway" {
-				return "of an ingress gateway"
+				return "for an ingress gateway"
 			}
 		case "pod", "app":
 			if (!m.Matches("waypoint-abc") && m.Name == "pod") || (m.Type == labels.MatchEqual && m.Value == "ztunnel") {
@@ -218,7 +218,7 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 			if withData < least[name] {
 				t.Errorf("%d queries returned data, want at least %v", withData, least[name])
 			}
-			t.Logf("%d queries have data; others are not of a waypoint: %v", withData, others)
+			t.Logf("%d queries have data; the others do not apply to a waypoint: %v", withData, others)
 		})
 	}
 	t.Run("Kiali", func(t *testing.T) { checkKialiQueries(t, p) })

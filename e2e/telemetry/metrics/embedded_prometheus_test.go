@@ -194,7 +194,7 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 	testutil.Eventually(s.t, fmt.Sprintf("%d scrapes", n), func() error {
 		for job, targets := range s.scraper.TargetsActive() {
 			if len(targets) != 1 {
-				return fmt.Errorf("job %s has %d targets", job, len(targets))
+				return fmt.Errorf("job %s has %d targets, want 1", job, len(targets))
 			}
 			// Prometheus limits a scrape's timeout to the interval. Ignore a
 			// scrape that timed out because the machine was busy.
@@ -215,7 +215,7 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 			}
 		}
 		if len(m) != len(s.scrapeJobNames) {
-			return fmt.Errorf("%d targets are up", len(m))
+			return fmt.Errorf("%d targets are up, want %d", len(m), len(s.scrapeJobNames))
 		}
 		return nil
 	})

@@ -48,11 +48,11 @@ func TestGRPCMessagesAreCountedBeforeStreamCloses(t *testing.T) {
 	}()
 	count := func(want float64) {
 		t.Helper()
-		testutil.Eventually(t, "messages", func() error {
+		testutil.Eventually(t, "the messages to be counted", func() error {
 			labels, s := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)),
 				"istio_request_messages_total", "echo-grpc")
 			if got := s.GetCounter().GetValue(); got != want {
-				return fmt.Errorf("%v of %v are counted", got, want)
+				return fmt.Errorf("counted %v messages, want %v", got, want)
 			}
 			checkLabels(t, "istio_request_messages_total", labels,
 				map[string]string{"source_workload": "sleep", "destination_workload": "echo-v1"})

@@ -180,7 +180,7 @@ func TestLatencyBucketHasTraceExemplar(t *testing.T) {
 	}
 	want := []string{`istio_request_duration_milliseconds_bucket of echo-v1 {trace_id="` + trace + `"}`}
 	for port, url := range statsURLs(startAdmin(t, m)) {
-		testutil.Eventually(t, port+" leads to the trace", func() error {
+		testutil.Eventually(t, port+" to have an exemplar of the trace", func() error {
 			if _, got := scrapeAndParse(t, url, openMetricsAcceptHeader); !slices.Equal(got, want) {
 				return fmt.Errorf("exemplars %q", got)
 			}

@@ -86,7 +86,7 @@ func TestMergedTelemetryResourcesSetLabels(t *testing.T) {
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
-	testutil.Eventually(t, "the request is counted", func() error {
+	testutil.Eventually(t, "the request to be counted", func() error {
 		if len(parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric()) == 0 {
 			return fmt.Errorf("no series")
 		}

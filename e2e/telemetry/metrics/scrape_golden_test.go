@@ -24,13 +24,13 @@ func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 	m := fake.RunFixture(t, "testdata/traffic.txt")
 	before := recordedRequestCount(t, m)
 	sendFromUnknownPod(t, m, m.ClientPod("curl"), "echo-v2", "10.96.0.12:80")
-	testutil.Eventually(t, "the last request is counted", func() error {
+	testutil.Eventually(t, "the last request to be counted", func() error {
 		if n := recordedRequestCount(t, m); n <= before {
 			return fmt.Errorf("%d are", n)
 		}
 		return nil
 	})
-	testutil.Eventually(t, "the TCP sessions are counted as closed", func() error {
+	testutil.Eventually(t, "the TCP sessions to be counted as closed", func() error {
 		closed := 0.0
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_tcp_connections_closed_total"].GetMetric() {
 			closed += s.GetCounter().GetValue()
@@ -94,7 +94,7 @@ func TestScrapeMatchesGoldenFile(t *testing.T) {
 // visible in dashboards, so run with -update only if the change is intended.
 func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	var b strings.Builder
-	b.WriteString("What port 15020 says after traffic.txt. Label sets are written one to a paragraph, with the " +
+	b.WriteString("The metrics on port 15020 after traffic.txt. Label sets are written one to a paragraph, with the " +
 		"metrics that have them; of histograms, the\n" +
 		"number of observations. Other metrics that Istio's proxy has are listed by name, type and labels.\n\n")
 	writeIstioMetrics(&b, families)

@@ -97,9 +97,9 @@ func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, aut
 	t.Helper()
 	known := m.Waypoint.WorkloadCount()
 	m.Istiod.Delete("apiVersion: v1\nkind: Pod\nmetadata: {name: " + from.Name + "}\n")
-	testutil.Eventually(t, "the pod is forgotten", func() error {
+	testutil.Eventually(t, "the pod to be removed", func() error {
 		if n := m.Waypoint.WorkloadCount(); n != known-1 {
-			return fmt.Errorf("%d workloads are known, of %d", n, known)
+			return fmt.Errorf("got %d workloads, want %d", n, known-1)
 		}
 		return nil
 	})

@@ -162,7 +162,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	request("10.96.0.35:80", "http://silent/")
 
 	var families map[string]*dto.MetricFamily
-	testutil.Eventually(t, "both requests are counted", func() error {
+	testutil.Eventually(t, "both requests to be counted", func() error {
 		families = parseMetrics(t, scrapeRegistry(t, m))
 		if n := len(families["istio_requests_total"].GetMetric()); n != 2 {
 			return fmt.Errorf("%d series", n)
@@ -201,7 +201,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	}
 
 	m.Istiod.Delete("apiVersion: telemetry.istio.io/v1\nkind: Telemetry\nmetadata: {name: v1}\n")
-	testutil.Eventually(t, "the overrides are gone", func() error {
+	testutil.Eventually(t, "the overrides to be removed", func() error {
 		request("10.96.0.11:80", "http://shop.example/a/b?c=d")
 		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
 			text := formatLabels(s)
@@ -210,7 +210,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 				return nil
 			}
 		}
-		return fmt.Errorf("no series without them")
+		return fmt.Errorf("every series still has the overrides")
 	})
 }
 

@@ -77,7 +77,7 @@ func replaceTable(page, table string) (string, error) {
 	before, rest, ok := strings.Cut(page, tableBeginMarker)
 	_, after, ended := strings.Cut(rest, tableEndMarker)
 	if !ok || !ended {
-		return "", fmt.Errorf("it lacks one of the markers %q and %q", tableBeginMarker, tableEndMarker)
+		return "", fmt.Errorf("the page lacks one of the markers %q and %q", tableBeginMarker, tableEndMarker)
 	}
 	return before + tableBeginMarker + table + tableEndMarker + after, nil
 }
@@ -165,7 +165,7 @@ func checkParity(tests []string, ours, envoy map[string]string) error {
 		}
 	}
 	if len(names) > 0 {
-		return fmt.Errorf("this waypoint does not pass what Envoy passes: %s", strings.Join(names, ", "))
+		return fmt.Errorf("gowaypoint does not pass these tests, which Envoy passes: %s", strings.Join(names, ", "))
 	}
 	return nil
 }

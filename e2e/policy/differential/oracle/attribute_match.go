@@ -37,7 +37,7 @@ func matchString(m *matcherv3.StringMatcher, v string) bool {
 	case *matcherv3.StringMatcher_SafeRegex:
 		return matchRegex(match.SafeRegex, v)
 	}
-	panic("the oracle does not know this string matcher")
+	panic("the oracle does not support this string matcher")
 }
 
 func asciiLower(s string) string {
@@ -217,7 +217,7 @@ func matchValue(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 			return matchValue(one, v)
 		})
 	}
-	panic("the oracle does not know this value matcher")
+	panic("the oracle does not support this value matcher")
 }
 
 // matchTemplate reports whether the request's path matches the URI template in

@@ -122,7 +122,7 @@ func matchHeaderValue(m *routev3.HeaderMatcher, v string) bool {
 		n, err := strconv.ParseInt(strings.Trim(v, " \t\n\v\f\r"), 10, 64)
 		return err == nil && match.RangeMatch.GetStart() <= n && n < match.RangeMatch.GetEnd()
 	}
-	panic("the oracle does not know this header matcher")
+	panic("the oracle does not support this header matcher")
 }
 
 // caseInsensitiveMatcher returns a copy of the host matcher m that ignores

@@ -157,11 +157,11 @@ func (c *CompiledPolicySet) Decide(r *authz.Request, explain bool) (ChainResult,
 	a.ClearUnobservable(lastFilterIndex, c.isNetworkFilter)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.ResponseCodeDetails {
-		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)
+		return a, fmt.Errorf("the chain's decision is %+v, want that of its stages, %+v", v.Decision, a)
 	}
 	if explain {
 		if x := c.chain.Explain(r); x.Verdict.Decision != v.Decision {
-			return a, fmt.Errorf("the chain decides %+v and explains %+v", v.Decision, x.Verdict.Decision)
+			return a, fmt.Errorf("the chain's decision is %+v, but its explanation has %+v", v.Decision, x.Verdict.Decision)
 		}
 	}
 	return a, nil

@@ -147,7 +147,7 @@ func (e *Envoy) RunQueries(
 		buf = q.Request.AppendHTTP1(buf[:0], strconv.Itoa(q.PolicySet))
 		reply, err := conn.roundTrip(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
-			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))
+			return fmt.Errorf("sending %q to envoy on %v: %w", buf, c, errors.Join(err, ctx.Err()))
 		}
 		onReply(q, reply)
 		if reply.closesConn {

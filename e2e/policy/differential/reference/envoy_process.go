@@ -110,7 +110,7 @@ func (e *Envoy) writeRoutes(sets []*pair.ChainPolicies) error {
 // holds Envoy's log output.
 type ConfigRejectedError struct{ Reason string }
 
-func (e *ConfigRejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
+func (e *ConfigRejectedError) Error() string { return "envoy rejected the policy sets:\n" + e.Reason }
 
 // LoadPolicySets replaces Envoy's policy sets with sets and returns when they
 // are active. If Envoy rejects them, it returns a [*ConfigRejectedError].
@@ -162,7 +162,7 @@ func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListen
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.routeConfigVersion, ctx.Err(),
+			return fmt.Errorf("envoy did not apply generation %d: %w\n%s", e.routeConfigVersion, ctx.Err(),
 				logTail(e.process.Log()))
 		}
 	}
@@ -172,7 +172,7 @@ func (e *Envoy) awaitRouteConfigVersion(ctx context.Context, l *pair.EnvoyListen
 func (e *Envoy) Log() string {
 	select {
 	case <-e.process.Exited():
-		return "Envoy has ended " + fmt.Sprint(e.process.Stop()) + logTail(e.process.Log())
+		return "Envoy exited " + fmt.Sprint(e.process.Stop()) + logTail(e.process.Log())
 	default:
 		return logTail(e.process.Log())
 	}

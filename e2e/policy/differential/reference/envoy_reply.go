@@ -120,7 +120,7 @@ func (r *Reply) DiffRequestAttributes(v *authz.Request) string {
 	var diffs []string
 	check := func(name, got, want string) {
 		if got != want {
-			diffs = append(diffs, fmt.Sprintf("%s: envoy has %q, we have %q", name, got, want))
+			diffs = append(diffs, fmt.Sprintf("%s: envoy has %q, authz has %q", name, got, want))
 		}
 	}
 	check("path", r.headers[echoPathHeader], ">"+v.Path)

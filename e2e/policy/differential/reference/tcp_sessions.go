@@ -212,7 +212,7 @@ func fillOutcomesFromAccessLog(path string, outcomes []pair.ChainResult) error {
 		}
 		i, err := strconv.Atoi(line.Session)
 		if err != nil || i >= len(outcomes) || seen[i] {
-			return fmt.Errorf("access log %q: not one of the sessions, or twice", lines.Bytes())
+			return fmt.Errorf("access log %q: unknown or duplicate session", lines.Bytes())
 		}
 		seen[i] = true
 		outcomes[i].ResponseCodeDetails = line.Details

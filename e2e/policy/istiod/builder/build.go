@@ -122,7 +122,7 @@ func parseAndValidate(text string, unvalidated bool) (config.Config, error) {
 	gvk := object.GroupVersionKind()
 	schema, known := collections.Pilot.FindByGroupVersionAliasesKind(resource.FromKubernetesGVK(&gvk))
 	if !known {
-		return config.Config{}, fmt.Errorf("%s is not a kind of Istio", gvk)
+		return config.Config{}, fmt.Errorf("%s is not an Istio resource kind", gvk)
 	}
 	c, err := crd.ConvertObject(schema, &object, "cluster.local")
 	if err != nil {
@@ -132,7 +132,7 @@ func parseAndValidate(text string, unvalidated bool) (config.Config, error) {
 		spec := proto.Clone(c.Spec.(proto.Message))
 		proto.Reset(spec)
 		if err := config.ApplyJSONStrict(spec, string(object.Spec)); err != nil {
-			return config.Config{}, fmt.Errorf("a field that this line of Istio does not have: %w", err)
+			return config.Config{}, fmt.Errorf("this Istio release does not support a field: %w", err)
 		}
 	}
 	if _, err := schema.ValidateConfig(*c); err != nil && !unvalidated {
@@ -224,7 +224,7 @@ func newPushContext(
 	push.InitContext(env, before, &model.PushRequest{ConfigsUpdated: sets.New(
 		model.ConfigKey{Kind: kind.AuthorizationPolicy}, model.ConfigKey{Kind: kind.RequestAuthentication})})
 	if !push.InitDone.Load() {
-		return nil, errors.New("istiod has not initialised the push context")
+		return nil, errors.New("istiod has not initialized the push context")
 	}
 	return push, nil
 }

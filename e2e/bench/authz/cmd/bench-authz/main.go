@@ -60,7 +60,7 @@ func runWithTimeout(o *commandFlags) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout,
-		fmt.Errorf("it took longer than %v; see -timeout", o.timeout))
+		fmt.Errorf("the benchmarks took longer than %v; see -timeout", o.timeout))
 	defer cancel()
 	return run(ctx, o)
 }

@@ -1,4 +1,4 @@
-# To which host, in any case.
+# The host, compared case-insensitively.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

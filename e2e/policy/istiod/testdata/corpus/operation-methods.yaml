@@ -1,4 +1,4 @@
-# With which method.
+# The request method.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1

@@ -1,4 +1,4 @@
-# To which path, with wildcards at the ends or with templates.
+# The request path, with wildcards at the ends or with templates.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1

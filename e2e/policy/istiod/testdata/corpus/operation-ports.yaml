@@ -1,4 +1,4 @@
-# To which port.
+# The destination port.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1

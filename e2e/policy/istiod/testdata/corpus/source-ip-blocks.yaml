@@ -1,4 +1,4 @@
-# From which address, as the connection says.
+# The source address of the connection.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

@@ -1,4 +1,4 @@
-# From which namespace, by identity.
+# The namespace in the client's identity.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

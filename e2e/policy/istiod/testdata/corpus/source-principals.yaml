@@ -1,4 +1,4 @@
-# Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.
+# The client's identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

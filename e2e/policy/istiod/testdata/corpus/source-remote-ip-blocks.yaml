@@ -1,4 +1,4 @@
-# From which address, as X-Forwarded-For or the PROXY protocol says.
+# The client address from X-Forwarded-For or the PROXY protocol.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

@@ -1,4 +1,4 @@
-# Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.
+# The principal of a verified token: ISSUER/SUBJECT, split at the last slash.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

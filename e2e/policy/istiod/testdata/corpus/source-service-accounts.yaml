@@ -1,4 +1,4 @@
-# Which service account, of the policy's own namespace if none is named. Since 1.25.
+# The client's service account, by default in the policy's namespace. Since 1.25.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

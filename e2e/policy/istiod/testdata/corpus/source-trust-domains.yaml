@@ -1,4 +1,4 @@
-# From which trust domain. Not in 1.27.
+# The client's trust domain. Not in 1.27.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1

@@ -1,4 +1,4 @@
-# Header fields. The value is compared in its own case.
+# Header fields. Values are case-sensitive.
 # Written by TestGeneratedPolicyCorpusIsUpToDate: change its tables, not this file.
 ---
 apiVersion: security.istio.io/v1beta1
