@@ -1,6 +1,10 @@
 package authz
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
 
 // TestAbsentAttributesNeverMatchAllow covers requests that lack the attribute
 // that a policy tests, such as a client certificate. An ALLOW policy must not
@@ -35,9 +39,7 @@ func TestAbsentAttributesNeverMatchAllow(t *testing.T) {
 			set, err := Compile(action, []Policy{
 				{Name: "p", Permissions: []Clause{Always{}}, Principals: []Clause{c.clause}},
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			if got := set.Decide(&c.request).Allowed; got != want {
 				t.Errorf("%s with a %v policy: allowed = %v, want %v", name, action, got, want)
 			}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDecideDoesNotAllocate verifies that Decide allocates no memory. This file
@@ -46,9 +47,7 @@ func TestCertificateClausesDoNotAllocate(t *testing.T) {
 	set, err := authz.Compile(authz.Allow, []authz.Policy{
 		{"all", []authz.Clause{authz.And(clauses)}, []authz.Clause{authz.Always{}}},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r := &authz.Request{
 		SourceIP:    netip.MustParseAddr("10.1.1.1"),
 		Destination: netip.MustParseAddrPort("10.2.2.2:80"),

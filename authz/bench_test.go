@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // fakeClientIdentityState is an [authz.FilterState] that contains only the
@@ -40,9 +41,7 @@ func (c claimsMetadata) Metadata(authz.MetadataSource, string) *structpb.Struct 
 func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *authz.PolicySet {
 	tb.Helper()
 	s, err := authz.Compile(action, policies)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	return s
 }
 
@@ -89,9 +88,7 @@ var sampleRequest = &authz.Request{
 
 func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	p, err := authz.Regex(expr)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	return p
 }
 
@@ -100,9 +97,7 @@ func mustRegex(tb testing.TB, expr string) authz.Pattern {
 // set has to evaluate every clause.
 func policySetWithEveryClauseType(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	suffix := authz.Suffix("/x")
 	return mustCompile(tb, authz.Deny, authz.Policy{
 		Name: "all",
@@ -129,9 +124,7 @@ func policySetWithEveryClauseType(tb testing.TB) *authz.PolicySet {
 
 func requestForEveryClauseType(tb testing.TB) *authz.Request {
 	s, err := structpb.NewStruct(map[string]any{"iss": "i"})
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	r := *sampleRequest
 	r.Headers = &fakeMultiValueHeader{"x-role", []string{"guest", "admin"}}
 	r.Metadata = claimsMetadata{s}

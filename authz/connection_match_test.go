@@ -3,6 +3,8 @@ package authz
 import (
 	"net/netip"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestHostMatchesDNSName verifies that a certificate's DNS name may contain one
@@ -113,9 +115,7 @@ func TestIPv4MappedAddressMatchedInBothForms(t *testing.T) {
 func TestLogRuleDoesNotAllowUnknownSourceIP(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if d := set.Decide(&Request{}); d.Allowed {
 		t.Errorf("Decide() with an unknown source IP = %+v, want denied", d)
 	}

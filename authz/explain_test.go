@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // newHeaderEqualsOneClause returns a clause that requires the named header to
@@ -216,9 +218,7 @@ func TestExplanationValues(t *testing.T) {
 func TestExplanationString(t *testing.T) {
 	p, q := policyWithClauses("p", newHeaderEqualsOneClause("a")), policyWithClauses("q", newHeaderEqualsOneClause("b"))
 	nameless, err := CompileOrdered([]Rule{{Deny, policyWithClauses("", Always{})}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, c := range []struct {
 		explanation fmt.Stringer
 		want        string

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // formatConditions extracts the lookup keys for the policy index from the
@@ -14,9 +16,7 @@ import (
 func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
 	c, err := simplifyClause(c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	kinds := [...]string{
 		attrPath:                "path",
 		attrHeader:              "header",
@@ -183,9 +183,7 @@ func TestIndexIsBuiltOnlyForEnoughPoliciesOrOperands(t *testing.T) {
 			&Not{newOrOfHeaderClauses(n)},
 		} {
 			ordered, err := CompileOrdered([]Rule{{Allow, policyWithClauses("p", c)}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWithClauses("p", c)), ordered} {
 				if got := s.attributes != nil; got != (n == 10) {
 					t.Errorf("%d alternatives in %T: indexed = %v, want %v", n, c, got, n == 10)

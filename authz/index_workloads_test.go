@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // An indexBenchmarkScenario is a test and benchmark scenario for the policy
@@ -488,11 +489,11 @@ func BenchmarkMemory(b *testing.B) {
 		b.Run(s.name, func(b *testing.B) {
 			for b.Loop() {
 				policies := s.generatePolicies(b, n)
-				before := liveHeapBytes()
+				before := testutil.LiveHeap()
 				set := mustCompile(b, s.policyAction, policies...)
-				whole := liveHeapBytes() - before
+				whole := testutil.LiveHeap() - before
 				authz.ForceLinearPolicyEvaluation(set)
-				plain := liveHeapBytes() - before
+				plain := testutil.LiveHeap() - before
 				b.ReportMetric(float64(whole)/n, "B/policy")
 				b.ReportMetric(float64(whole-plain)/n, "index-B/policy")
 				runtime.KeepAlive(policies)
@@ -500,11 +501,4 @@ func BenchmarkMemory(b *testing.B) {
 			}
 		})
 	}
-}
-
-func liveHeapBytes() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }

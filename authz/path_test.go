@@ -3,6 +3,8 @@ package authz
 import (
 	"fmt"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestPoliciesMatchNormalizedPath verifies that policies match the normalized
@@ -140,9 +142,7 @@ func TestIgnoredPathParameters(t *testing.T) {
 // such as notPaths. An ALLOW policy must consider only Request.Path.
 func TestDenyMatchesAlternativePaths(t *testing.T) {
 	template, err := ParseTemplate("/admin/*")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r := &Request{
 		HTTP:           true,
 		Method:         "GET",

@@ -266,9 +266,7 @@ func FuzzParseInt64(f *testing.F) {
 func mustRegex(t testing.TB, expr string) Pattern {
 	t.Helper()
 	p, err := Regex(expr)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return p
 }
 

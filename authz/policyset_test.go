@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDecisionsForEachAction verifies the decision of each action for a
@@ -74,9 +76,7 @@ func TestPolicyEvaluationOrder(t *testing.T) {
 		{Allow, policyWithClauses("z", newHeaderEqualsOneClause("b"))},
 		{Deny, policyWithClauses("a", newHeaderEqualsOneClause("b"))},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for want, headers := range map[string]fakeHeaders{
 		// a deny only needs a possible match.
 		"denied by z":                     {"a": {"0", "1"}, "b": {"1"}},

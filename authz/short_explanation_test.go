@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDenialExplanationNamesClosestPolicy verifies that Why explains a denial
@@ -117,9 +119,7 @@ func TestReasonFormatting(t *testing.T) {
 		},
 	} {
 		s, err := structpb.NewStruct(map[string]any{"k": c.value})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{
 			HTTP:     true,
 			Path:     "/",

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestChartImageAndBinaryVersionsMatch verifies that the chart, the image that
@@ -18,9 +20,7 @@ func TestChartImageAndBinaryVersionsMatch(t *testing.T) {
 		"Makefile":                   `(?m)^VERSION \?= (.*)$`,
 	} {
 		raw, err := os.ReadFile(filepath.Join("..", file))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		m := regexp.MustCompile(pattern).FindSubmatch(raw)
 		if m == nil {
 			t.Fatalf("%s does not match %s", file, pattern)

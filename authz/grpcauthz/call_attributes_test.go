@@ -23,6 +23,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const cartAddMethod = "/shop.Cart/Add"
@@ -63,9 +64,7 @@ func TestAttributesAreDerivedFromCall(t *testing.T) {
 	}.
 		Request(incomingContext(tcpPeer(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team",
 			"dev", "x-bin", "\x00\xff"), cartAddMethod)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	client := netip.MustParseAddr("10.0.0.1")
 	if !r.HTTP {
 		t.Error("HTTP = false, want true")

@@ -38,9 +38,7 @@ func loadPolicy(t *testing.T, spec string) authz.Chain {
 			},
 		},
 	}.Load("p.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return chain
 }
 
@@ -49,9 +47,7 @@ func loadPolicy(t *testing.T, spec string) authz.Chain {
 func startServer(t *testing.T, creds credentials.TransportCredentials, source grpcauthz.Source, log io.Writer) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	o := grpcauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}
 	s := grpc.NewServer(grpc.Creds(creds), grpc.UnaryInterceptor(o.UnaryServerInterceptor(source)),
 		grpc.StreamInterceptor(o.StreamServerInterceptor(source)),
@@ -67,9 +63,7 @@ func startServer(t *testing.T, creds credentials.TransportCredentials, source gr
 func dial(t *testing.T, address string, creds credentials.TransportCredentials) *grpc.ClientConn {
 	t.Helper()
 	conn, err := grpc.NewClient(address, grpc.WithTransportCredentials(creds))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2/h2c" //nolint:staticcheck // deprecated, but servers still use it
 
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestDenyMatchesEveryPathInterpretation verifies that a DENY applies to every
@@ -126,9 +127,7 @@ func TestEachPercentEncodingOfPathIsListedOnce(t *testing.T) {
 		"/%25%2561%256": {"/%%61%6", "/%a%6", "/%25a%256"},
 	} {
 		r, err := httpauthz.Options{}.Request(httptest.NewRequest(http.MethodGet, target, nil))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if !slices.Equal(slices.Sorted(slices.Values(r.OtherPaths)), slices.Sorted(slices.Values(want))) {
 			t.Errorf("OtherPaths of %s = %q, want %q", target, r.OtherPaths, want)
 		}
@@ -147,9 +146,7 @@ func TestBadRequestBodyRevealsNoReason(t *testing.T) {
 func serveRequestTarget(t *testing.T, source httpauthz.Source, target string) (int, string) {
 	t.Helper()
 	u, err := url.ParseRequestURI(target)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r := httptest.NewRequest("GET", "/", nil)
 	r.URL = u
 	r.RequestURI = target

@@ -6,22 +6,19 @@ import (
 	"testing"
 
 	httpextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func parseProviders(t *testing.T, providers ...string) []*extensionProvider {
 	t.Helper()
 	var out []*extensionProvider
 	for _, text := range providers {
-		p := &extensionProvider{}
-		if err := protojson.Unmarshal([]byte(text), p); err != nil {
-			t.Fatal(err)
-		}
+		p := testutil.FromJSON(t, &extensionProvider{}, text)
 		out = append(out, p)
 	}
 	return out
@@ -125,9 +122,7 @@ func TestUnusableProviderDeniesRequests(t *testing.T) {
 		target.Providers = parseProviders(t, c.providers...)
 		target.Hosts = map[string][]string{"a.b": {"default"}, "twice.b": {"x", "y"}}
 		rules, err := Compile([]Policy{customPolicy("p")}, target)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		got := rules.Custom[0]
 		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) {
 			t.Errorf("providers %s: Bad = %q, want %q", c.providers, got.Bad, c.want)
@@ -174,9 +169,7 @@ func TestProviderNameValidation(t *testing.T) {
 			target.Providers = parseProviders(t,
 				`{"name": "`+name+`", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 			rules, err := Compile([]Policy{customPolicy(name)}, target)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			if called := rules.Custom[0].Bad == ""; called != (ok || v == V127) {
 				t.Errorf("provider %s in %s: usable = %v, want %v", name, v, called, !called)
 			}
@@ -212,13 +205,9 @@ func TestChainReportsCustomActionProvider(t *testing.T) {
 		for _, tcp := range []bool{false, true} {
 			target.TCP = tcp
 			rules, err := Compile([]Policy{customPolicy(c.provider)}, target)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			chain, err := rules.Chain()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			v := chain.Decide(&authz.Request{
 				HTTP:        !tcp,
 				Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port),

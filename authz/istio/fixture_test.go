@@ -13,6 +13,7 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -33,9 +34,7 @@ type fixtureProxySettings struct {
 func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 	t.Helper()
 	v, err := ParseVersion(s.Version)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out := Target{
 		Version:           v,
 		Gateway:           Object{Namespace: "default", Name: "waypoint"},
@@ -51,9 +50,7 @@ func (s fixtureProxySettings) toTarget(t *testing.T) Target {
 	}
 	for _, raw := range s.Providers {
 		p := &extensionProvider{}
-		if err := protojson.Unmarshal(raw, p); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, protojson.Unmarshal(raw, p))
 		out.Providers = append(out.Providers, p)
 	}
 	if s.Workload != nil {
@@ -81,9 +78,7 @@ func TestFixtures(t *testing.T) {
 	golden.RunFiles(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		in := golden.Parse(text)
 		var s fixtureProxySettings
-		if err := yaml.UnmarshalStrict([]byte(in.Text("target")), &s); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, yaml.UnmarshalStrict([]byte(in.Text("target")), &s))
 		tgt := s.toTarget(t)
 		policies, authentications := parsePolicies(t, in.Text("policies"))
 		var out strings.Builder
@@ -159,13 +154,9 @@ func renderJWT(t *testing.T, objects []RequestAuthentication, tgt Target) string
 func writeFilter(t *testing.T, out *strings.Builder, name string, config *anypb.Any) {
 	t.Helper()
 	m, err := config.UnmarshalNew()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var pretty bytes.Buffer
 	if err := json.Indent(&pretty, raw, "", " "); err != nil { // protojson randomizes its spacing
 		t.Fatal(err)
@@ -184,9 +175,7 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 			}
 			Spec json.RawMessage
 		}
-		if err := yaml.Unmarshal([]byte(doc), &o); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, yaml.Unmarshal([]byte(doc), &o))
 		ns := o.Metadata.Namespace
 		if ns == "" {
 			ns = "default"
@@ -211,9 +200,7 @@ func parsePolicies(t testing.TB, text string) (policies []Policy, authentication
 			spec = p.Spec
 		}
 		if len(o.Spec) > 0 {
-			if err := protojson.Unmarshal(o.Spec, spec); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, protojson.Unmarshal(o.Spec, spec))
 		}
 	}
 	return policies, authentications

@@ -20,9 +20,7 @@ func FuzzCompile(f *testing.F) {
 		policies, _ := parsePolicies(f, golden.Read(f, file).Text("policies"))
 		for i := range policies {
 			wire, err := proto.Marshal(policies[i].Spec)
-			if err != nil {
-				f.Fatal(err)
-			}
+			testutil.NoError(f, err)
 			f.Add(wire, uint8(i), i%2 == 0)
 		}
 	}

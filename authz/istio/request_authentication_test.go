@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestNoJWTFilterOnTCPPorts(t *testing.T) {
@@ -28,9 +30,7 @@ func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 			Objects: []Object{{Kind: "Service", Namespace: "default", Name: "db"}},
 			TCP:     tcp,
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if filter, skipped := a.HTTPFilter() != nil, len(a.Skipped) == 1; filter == tcp || skipped != tcp {
 			t.Errorf("TCP %v: has a filter = %v, skipped = %v, want a filter only for HTTP", tcp, filter, a.Skipped)
 		}
@@ -132,9 +132,7 @@ func TestJWTRuleOrder(t *testing.T) {
 			`targetRefs: [{group: gateway.networking.k8s.io, kind: GatewayClass, name: istio-waypoint}]`),
 		object("infra", waypointTargetRefs),
 	}, target)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for i, want := range []string{"infra", "istio-system", "default"} {
 		got := a.Config.GetProviders()[fmt.Sprint("origins-", i)].GetAudiences()
 		if !slices.Equal(got, []string{want}) {

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // These YAML fragments attach a policy spec to a target.
@@ -35,18 +36,14 @@ func asDryRun(p Policy) Policy {
 func mustCompile(t *testing.T, target Target, policies ...Policy) *Rules {
 	t.Helper()
 	rules, err := Compile(policies, target)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return rules
 }
 
 func mustCompileChain(t *testing.T, target Target, policies ...Policy) authz.Chain {
 	t.Helper()
 	chain, err := mustCompile(t, target, policies...).Chain()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return chain
 }
 
@@ -177,9 +174,7 @@ func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 		"*b":          {regexMatcher(".+"), suffixMatcher("b")},
 	} {
 		p, err := jwtPrincipal([]string{value})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for i, claim := range []string{"iss", "sub"} {
 			got := p.GetAndIds().GetIds()[i]
 			if !proto.Equal(got, metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {

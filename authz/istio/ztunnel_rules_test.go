@@ -6,6 +6,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestMayMatchGateway verifies which policy rules can match a connection from a
@@ -57,13 +59,9 @@ func TestMayMatchGateway(t *testing.T) {
 		{`when: [{key: destination.port, values: ["80"]}]`, true, true},
 	} {
 		text, err := yaml.YAMLToJSON([]byte(c.rule))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		rule := &securityv1beta1.Rule{}
-		if err := protojson.Unmarshal(text, rule); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, protojson.Unmarshal(text, rule))
 		allow, deny := mayMatchGateway(rule, "shop", waypoint, true), mayMatchGateway(rule, "shop", waypoint, false)
 		if allow != c.allow || deny != c.deny {
 			t.Errorf("%s: may match in an ALLOW = %t and in a DENY = %t, want %v and %v",

@@ -337,8 +337,8 @@ func TestDamagedConfigMapKeepsDeny(t *testing.T) {
 	dir := t.TempDir()
 	mount := func(deny string) {
 		version := testutil.Must(os.MkdirTemp(dir, "..2026"))
-		writeFile(t, filepath.Join(version, "allow.yaml"), allowAllYAML)
-		writeFile(t, filepath.Join(version, "deny.yaml"), deny)
+		testutil.WriteFile(t, filepath.Join(version, "allow.yaml"), allowAllYAML)
+		testutil.WriteFile(t, filepath.Join(version, "deny.yaml"), deny)
 		testutil.NoError(t, os.Symlink(filepath.Base(version), filepath.Join(dir, "..data_tmp")))
 		testutil.NoError(t, os.Rename(filepath.Join(dir, "..data_tmp"), filepath.Join(dir, "..data")))
 	}

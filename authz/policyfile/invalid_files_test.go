@@ -6,6 +6,7 @@ import (
 	"testing/fstest"
 
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestTemplatesAndInvalidFilesAreErrors verifies that Load fails on files that
@@ -27,9 +28,7 @@ func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 	deny := func(path string) string {
 		return policy("b", "{action: DENY, rules: [{to: [{operation: {paths: ["+path+"]}}]}]}")
 	}
-	if err := load(deny("/admin")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, load(deny("/admin")))
 	for name, other := range map[string]string{
 		"a variable in a DENY":     deny(`/admin, "${PREFIX}/admin"`),
 		"a Helm template of one":   "{{- if .Values.deny }}\n" + deny("/admin") + "{{- end }}\n",

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var discardLogger = slog.New(slog.DiscardHandler)
@@ -89,9 +90,7 @@ func TestPolicySelection(t *testing.T) {
 				}
 				return
 			}
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			var allowed []string
 			for _, path := range []string{"/cart", "/reviews", "/wide", "/both", "/wide/x", "/cart/x"} {
 				if chain.Decide(newGetRequest(path)).Allowed {
@@ -109,13 +108,11 @@ func TestPolicySelection(t *testing.T) {
 // files in a directory, and returns an error for a path that it cannot read.
 func TestLoadFilesAndDirectories(t *testing.T) {
 	dir := t.TempDir()
-	writeFile(t, filepath.Join(dir, "a", "p.yaml"), policyYAML("shop", "p", "{rules: [{}]}"))
-	writeFile(t, filepath.Join(dir, "README.md"), "text")
-	writeFile(t, filepath.Join(dir, "tool.yaml"), "settings: {of: another tool}")
-	writeFile(t, filepath.Join(dir, ".hidden.yaml"), "{{")
-	if err := os.Symlink(dir, filepath.Join(dir, "a", "round")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, filepath.Join(dir, "a", "p.yaml"), policyYAML("shop", "p", "{rules: [{}]}"))
+	testutil.WriteFile(t, filepath.Join(dir, "README.md"), "text")
+	testutil.WriteFile(t, filepath.Join(dir, "tool.yaml"), "settings: {of: another tool}")
+	testutil.WriteFile(t, filepath.Join(dir, ".hidden.yaml"), "{{")
+	testutil.NoError(t, os.Symlink(dir, filepath.Join(dir, "a", "round")))
 	if _, err := policyfile.Load(dir); err != nil {
 		t.Error(err)
 	}
@@ -140,30 +137,22 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 		t.Helper()
 		version++
 		versionDir := fmt.Sprintf("..2026_%d", version)
-		writeFile(t, filepath.Join(dir, versionDir, "p.yaml"), text)
-		if err := os.Symlink(versionDir, filepath.Join(dir, "..data_tmp")); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(filepath.Join(dir, "..data_tmp"), filepath.Join(dir, "..data")); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, filepath.Join(dir, versionDir, "p.yaml"), text)
+		testutil.NoError(t, os.Symlink(versionDir, filepath.Join(dir, "..data_tmp")))
+		testutil.NoError(t, os.Rename(filepath.Join(dir, "..data_tmp"), filepath.Join(dir, "..data")))
 	}
 	allow := func(path string) string {
 		return policyYAML("shop", "p", "{rules: [{to: [{operation: {paths: ["+path+"]}}]}]}")
 	}
 	mount(allow("/one"))
-	if err := os.Symlink(filepath.Join("..data", "p.yaml"), filepath.Join(dir, "p.yaml")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.Symlink(filepath.Join("..data", "p.yaml"), filepath.Join(dir, "p.yaml")))
 	changes := make(chan error)
 	w, err := policyfile.Options{
 		Every:   5 * time.Millisecond,
 		Log:     discardLogger,
 		Changed: func(err error) { changes <- err },
 	}.Watch(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer w.Close()
 	checkOnlyAllowed := func(path string) {
 		t.Helper()
@@ -187,9 +176,7 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 		t.Fatal("after an invalid update, Err() = nil, want an error")
 	}
 	checkOnlyAllowed("/two")
-	if err := os.Rename(filepath.Join(dir, "..data"), filepath.Join(dir, "..gone")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.Rename(filepath.Join(dir, "..data"), filepath.Join(dir, "..gone")))
 	if err := <-changes; !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
@@ -199,14 +186,4 @@ func TestWatchFollowsConfigMapUpdates(t *testing.T) {
 		t.Fatalf("after a valid update, reported error = %v and Err() = %v, want nil for both", err, w.Err())
 	}
 	checkOnlyAllowed("/three")
-}
-
-func writeFile(t *testing.T, file, text string) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
 }

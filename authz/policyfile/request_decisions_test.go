@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // parseSpecs returns a chain with one policy for each spec. The prefix "dry "
@@ -26,9 +27,7 @@ func parseSpecs(t *testing.T, specs ...string) authz.Chain {
 			"metadata: {name: p%d, namespace: shop, annotations: {istio.io/dry-run: '%t'}}\nspec: {%s}\n", i, dry, spec)
 	}
 	chain, err := policyfile.Parse(text.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return chain
 }
 
@@ -158,9 +157,7 @@ func TestRequestWithoutHTTPGetsTCPRules(t *testing.T) {
 		"{rules: [{to: [{operation: {ports: ['80']}}]}]}":                                true,
 	} {
 		chain, err := policyfile.Parse(header + spec)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		r := &authz.Request{Method: "GET", Path: "/admin", Destination: netip.MustParseAddrPort("10.0.0.1:80")}
 		for name, got := range map[string]bool{
 			"Decide":           chain.Decide(r).Allowed,

@@ -1,7 +1,6 @@
 package policyfile_test
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -23,7 +22,7 @@ func TestWatchSkipsPartiallyWrittenFile(t *testing.T) {
 		`{`+cartTargetRefs+`, action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}`)
 	firstHalf := allow("/admin, /new")
 	file := filepath.Join(t.TempDir(), "policies.yaml")
-	testutil.NoError(t, os.WriteFile(file, []byte(allow("/admin")+deny), 0o600))
+	testutil.WriteFile(t, file, allow("/admin")+deny)
 
 	synctest.Test(t, func(t *testing.T) {
 		reloads := make(chan error, 10)
@@ -43,7 +42,7 @@ func TestWatchSkipsPartiallyWrittenFile(t *testing.T) {
 			{"stable", firstHalf + deny, 1},
 			{"still stable", firstHalf + deny, 1},
 		} {
-			testutil.NoError(t, os.WriteFile(file, []byte(step.contents), 0o600))
+			testutil.WriteFile(t, file, step.contents)
 			time.Sleep(time.Second)
 			synctest.Wait()
 			if len(reloads) != step.wantReloads || w.Err() != nil {

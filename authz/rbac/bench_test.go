@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // BenchmarkCompile measures the compilation of 100,000 RBAC policies, as istiod
@@ -24,7 +25,7 @@ func BenchmarkCompile(b *testing.B) {
 	} {
 		b.Run(name, func(b *testing.B) {
 			rules := benchmarkRules(b, c.path, c.principal)
-			before := liveHeapBytes()
+			before := testutil.LiveHeap()
 			var set *authz.PolicySet
 			b.ReportAllocs()
 			for b.Loop() {
@@ -33,7 +34,7 @@ func BenchmarkCompile(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64(liveHeapBytes()-before), "retained-B")
+			b.ReportMetric(float64(testutil.LiveHeap()-before), "retained-B")
 			runtime.KeepAlive(rules)
 			runtime.KeepAlive(set)
 		})
@@ -52,7 +53,7 @@ func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 10_000 {
 		for rule := range 10 {
-			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = parseJSON(b,
+			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = testutil.FromJSON(b,
 				&rbacv3.Policy{}, fmt.Sprintf(`{
 				"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"url_path": {"path": `+
 					path+`}}]}}]}}],
@@ -70,11 +71,4 @@ func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
 	}
 	benchmarkRulesCache[path] = rules
 	return rules
-}
-
-func liveHeapBytes() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }

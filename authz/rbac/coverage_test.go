@@ -1,8 +1,6 @@
 package rbac
 
 import (
-	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -22,6 +20,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // protoTypesEmbeddedInAny lists the protobuf types that the RBAC test fixtures
@@ -140,17 +140,10 @@ func TestEveryFieldIsTranslatedOrRejected(t *testing.T) {
 
 func fixtureMessages(t *testing.T) []proto.Message {
 	t.Helper()
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatal(err)
-	}
+	files := testutil.Glob(t, "testdata/*.txt")
 	var all []proto.Message
 	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, s := range splitFixtureSections(string(text)) {
+		for _, s := range splitFixtureSections(testutil.ReadFile(t, file)) {
 			if s.isConfig() {
 				all = append(all, parseConfigSection(t, s))
 			}

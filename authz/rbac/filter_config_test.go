@@ -10,33 +10,22 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
-
-func parseJSON[M proto.Message](t testing.TB, m M, json string) M {
-	t.Helper()
-	if err := protojson.Unmarshal([]byte(json), m); err != nil {
-		t.Fatal(err)
-	}
-	return m
-}
 
 // TestFromHTTP verifies a typical filter from istiod, which sends the shadow
 // stat prefix even if there are no shadow rules.
 func TestFromHTTP(t *testing.T) {
-	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
+	f, err := FromHTTP(testutil.FromJSON(t, &httpv3.RBAC{}, `{
 		"rules": {"policies": {"ns[default]-policy[allow-get]-rule[0]": {
 			"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"header": {"name": ":method", "string_match": {"exact": "GET"}}}]}}]}}],
 			"principals": [{"and_ids": {"ids": [{"any": true}]}}]}}},
 		"shadow_rules_stat_prefix": "istio_dry_run_allow_"}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if f.Shadow != nil {
 		t.Error("FromHTTP() without shadow rules returned a shadow set, want nil")
 	}
@@ -57,13 +46,11 @@ func TestFromHTTP(t *testing.T) {
 // TestCustomPolicyCompilesToShadowRules verifies the filter for a CUSTOM
 // policy, which is a shadow set whose result enables ext_authz.
 func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
-	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
+	f, err := FromHTTP(testutil.FromJSON(t, &httpv3.RBAC{}, `{
 		"shadow_rules": {"action": "DENY", "policies": {"istio-ext-authz-opa-ns[a]-policy[b]-rule[1]": {
 			"permissions": [{"url_path": {"path": {"prefix": "/checked"}}}], "principals": [{"any": true}]}}},
 		"shadow_rules_stat_prefix": "istio_ext_authz_", "rules_stat_prefix": "r_", "track_per_rule_stats": true}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if f.Enforced != nil {
 		t.Errorf("Enforced = %v, want nil", f.Enforced)
 	}
@@ -99,23 +86,17 @@ func TestCustomPolicyCompilesToShadowRules(t *testing.T) {
 }
 
 func TestFromHTTPPerRoute(t *testing.T) {
-	filter, err := FromHTTP(parseJSON(t, &httpv3.RBAC{},
+	filter, err := FromHTTP(testutil.FromJSON(t, &httpv3.RBAC{},
 		`{"rules": {}, "rules_stat_prefix": "r_", "shadow_rules_stat_prefix": "s_"}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	off, err := FromHTTPPerRoute(filter, &httpv3.RBACPerRoute{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if off.Enforced != nil || off.Shadow != nil {
 		t.Error("an override without rbac must enforce nothing")
 	}
 	own, err := FromHTTPPerRoute(filter,
-		parseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+		testutil.FromJSON(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
+	testutil.NoError(t, err)
 	if got := own.Enforced.Action(); got != authz.Deny {
 		t.Errorf("override with rules: action = %v, want %v", got, authz.Deny)
 	}
@@ -137,18 +118,16 @@ func TestFromHTTPPerRoute(t *testing.T) {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
 	want := "rbac.matcher.matcher_tree.input: not supported (extension " +
 		"type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput)"
-	_, err = FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports))
+	_, err = FromHTTPPerRoute(filter, testutil.FromJSON(t, &httpv3.RBACPerRoute{}, ports))
 	if err == nil || err.Error() != want {
 		t.Error(err)
 	}
 }
 
 func TestFromNetwork(t *testing.T) {
-	f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{},
+	f, err := FromNetwork(testutil.FromJSON(t, &networkv3.RBAC{},
 		`{"rules": {}, "stat_prefix": "tcp.", "shadow_rules_stat_prefix": "istio_dry_run_allow_", "delay_deny": "1.5s"}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	d := f.Enforced.Decide(&authz.Request{})
 	if d.Allowed || d.Details != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("Decide() with empty rules = %+v, want denied by policy none", d)
@@ -162,7 +141,7 @@ func TestFromNetwork(t *testing.T) {
 	if want := "istio_dry_run_allow_shadow_effective_policy_id"; f.ShadowKeys.Policy != want {
 		t.Errorf("ShadowKeys.Policy = %q, want %q", f.ShadowKeys.Policy, want)
 	}
-	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
+	if f, err := FromNetwork(testutil.FromJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil ||
 		!f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("FromNetwork() without rules: error = %v, want a filter that allows", err)
 	}
@@ -172,15 +151,15 @@ func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	const anyone = `"principals": [{"any": true}]`
 	const header = `{"policies": {"p": {"permissions": [{"not_rule": {"header": {"name": "a"}}}], ` + anyone + `}}}`
 	for name, err := range map[string]error{
-		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
-		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
-		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorOnlyIfFilterIsNil(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
+		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorOnlyIfFilterIsNil(FromNetwork(testutil.FromJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
+		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorOnlyIfFilterIsNil(FromNetwork(testutil.FromJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
+		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorOnlyIfFilterIsNil(FromNetwork(testutil.FromJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
 			t.Errorf("compile error = %v, want %s", err, name)
 		}
 	}
-	if _, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
+	if _, err := FromHTTP(testutil.FromJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
 		t.Errorf("FromHTTP() with header rules failed: %v", err)
 	}
 }
@@ -198,7 +177,7 @@ func errorOnlyIfFilterIsNil(f *Filter, err error) error {
 // rejected at any depth, including inside extensions, because a field from a
 // newer API may be a condition.
 func TestUnknownProtoFieldsAreRejectedAtAnyDepth(t *testing.T) {
-	rules := parseJSON(t, &rbacv3.RBAC{},
+	rules := testutil.FromJSON(t, &rbacv3.RBAC{},
 		`{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
 		{"filter_state": {"key": "k", "string_match": {"exact": "x"}}}]}}]}}}`)
 	if _, err := Compile(rules); err != nil {
@@ -211,7 +190,7 @@ func TestUnknownProtoFieldsAreRejectedAtAnyDepth(t *testing.T) {
 		t.Error(err)
 	}
 
-	rules = parseJSON(t, &rbacv3.RBAC{},
+	rules = testutil.FromJSON(t, &rbacv3.RBAC{},
 		`{"policies": {"p": {"principals": [{"any": true}], "permissions": [{"uri_template": {"name": "t", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "/a"}}}]}}}`)
 	config := rules.Policies["p"].Permissions[0].GetUriTemplate().GetTypedConfig()
@@ -237,7 +216,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	if _, err := Compile(rules); err != nil {
 		t.Fatal(err)
 	}
-	rules.Policies["p2"] = parseJSON(t, &rbacv3.Policy{},
+	rules.Policies["p2"] = testutil.FromJSON(t, &rbacv3.Policy{},
 		`{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
 	if set, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `"p2"`) {
 		t.Errorf(`Compile() = %v, %v, want an error that names "p2"`, set, err)
@@ -246,9 +225,7 @@ func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 
 func TestAbsentRulesAllowRequests(t *testing.T) {
 	set, err := Compile(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if set != nil {
 		t.Errorf("Compile(nil) = %v, want nil", set)
 	}
@@ -297,9 +274,7 @@ func TestMatcherTreePolicyNames(t *testing.T) {
 	f, err := compileMatcherTreeFilter(t,
 		matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
 			`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if want := []string{"one", "two"}; !slices.Equal(f.EnforcedPolicies, want) {
 		t.Errorf("EnforcedPolicies = %q, want %q", f.EnforcedPolicies, want)
 	}

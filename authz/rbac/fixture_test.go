@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -102,9 +103,7 @@ func parseConfigSection(t testing.TB, s fixtureSection) proto.Message {
 	t.Helper()
 	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(s.body,
 		`"@type": type.googleapis.com/$1.`)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var m proto.Message
 	switch s.heading {
 	case "rules:\n":
@@ -235,9 +234,7 @@ type requestYAML struct {
 func parseRequest(t testing.TB, text string) *authz.Request {
 	t.Helper()
 	var y requestYAML
-	if err := yaml.UnmarshalStrict([]byte(text), &y); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, yaml.UnmarshalStrict([]byte(text), &y))
 	state := testFilterState(y.FilterState)
 	if y.Principal != "" {
 		state = testFilterState{authz.PeerPrincipal: y.Principal}
@@ -271,9 +268,7 @@ func parseOptionalAddr(t testing.TB, s string) netip.Addr {
 		return netip.Addr{}
 	}
 	a, err := netip.ParseAddr(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return a
 }
 
@@ -281,9 +276,7 @@ func toProtobufStructs(t testing.TB, all map[string]map[string]any) map[string]*
 	m := map[string]*structpb.Struct{}
 	for filter, fields := range all {
 		s, err := structpb.NewStruct(fields)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		m[filter] = s
 	}
 	return m

@@ -1,7 +1,6 @@
 package rbac
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // FuzzCompile fuzzes serialized RBAC rules and filter configurations together
@@ -21,23 +21,15 @@ import (
 // have response code details, and that these contain no white space.
 func FuzzCompile(f *testing.F) {
 	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil {
-		f.Fatal(err)
-	}
+	testutil.NoError(f, err)
 	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			f.Fatal(err)
-		}
-		for _, s := range splitFixtureSections(string(text)) {
+		for _, s := range splitFixtureSections(testutil.ReadFile(f, file)) {
 			if !s.isConfig() {
 				continue
 			}
 			m := parseConfigSection(f, s)
 			wire, err := proto.Marshal(m)
-			if err != nil {
-				f.Fatal(err)
-			}
+			testutil.NoError(f, err)
 			f.Add(fuzzMessageKinds[m.ProtoReflect().Descriptor().FullName()], wire, "GET", "/admin?x", "admin",
 				"spiffe://cluster.local/ns/shop/sa/web")
 		}

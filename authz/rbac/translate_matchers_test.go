@@ -10,6 +10,7 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestInvalidHeaderMatchersAreRejected verifies that an invalid header matcher
@@ -22,7 +23,7 @@ func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
 		`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`: "header.string_match.ignore_case: " +
 			"cannot be used with safe_regex",
 	} {
-		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`),
+		_, err := translatePermission(testutil.FromJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`),
 			httpLayer)
 		if err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("translating %s: error = %v, want %s", matcher, err, want)
@@ -36,7 +37,7 @@ func TestPortRangeValidation(t *testing.T) {
 	for r, ok := range map[[2]int32]bool{
 		{0, 65536}: true, {80, 81}: true, {-1, 80}: false, {80, 65537}: false, {80, 80}: false, {81, 80}: false,
 	} {
-		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{},
+		_, err := translatePermission(testutil.FromJSON(t, &rbacv3.Permission{},
 			fmt.Sprintf(`{"destination_port_range": {"start": %d, "end": %d}}`, r[0], r[1])), httpLayer)
 		if (err == nil) != ok {
 			t.Errorf("translatePermission() with port range %v: error = %v, want valid = %v", r, err, ok)
@@ -52,7 +53,7 @@ func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 		`{"action": 77}`: "action: unknown value 77",
 		`{"policies": {"p": {"permissions": [{"any": false}]}}}`: `policy "p": permissions[0].any: must be true`,
 	} {
-		if _, err := translateRules(parseJSON(t, &rbacv3.RBAC{}, rules), httpLayer); err == nil || err.Error() != want {
+		if _, err := translateRules(testutil.FromJSON(t, &rbacv3.RBAC{}, rules), httpLayer); err == nil || err.Error() != want {
 			t.Errorf("translateRules(%s) error = %v, want %s", rules, err, want)
 		}
 	}
@@ -80,7 +81,7 @@ func TestTunnelPeerAddressTranslation(t *testing.T) {
 		},
 		notID(notID(`{"any": true}`)): &authz.Not{Clause: &authz.Not{Clause: authz.Always{}}},
 	} {
-		got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer)
+		got, err := translatePrincipal(testutil.FromJSON(t, &rbacv3.Principal{}, id), httpLayer)
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("translatePrincipal(%s) = %#v, %v, want %#v", id, got, err, want)
 		}

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // unknownFieldBytes is the wire encoding of a field that only a newer API would
@@ -84,7 +86,7 @@ func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
 func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 100 {
-		rules.Policies[fmt.Sprint("p", i)] = parseJSON(t, &rbacv3.Policy{},
+		rules.Policies[fmt.Sprint("p", i)] = testutil.FromJSON(t, &rbacv3.Policy{},
 			`{"permissions": [{"any": true}], "principals": [{"any": true}]}`)
 	}
 	rules.Policies["p50"].ProtoReflect().SetUnknown(unknownFieldBytes)
@@ -98,10 +100,10 @@ func TestUnknownFieldFoundAmongManyPolicies(t *testing.T) {
 // expression, after a map field with integer values. The other is in the custom
 // extension of a string matcher.
 func TestUnknownFieldsFoundInUnsupportedMessages(t *testing.T) {
-	cel := parseJSON(t, &rbacv3.Policy{},
+	cel := testutil.FromJSON(t, &rbacv3.Policy{},
 		`{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)
 	cel.GetCheckedCondition().GetSourceInfo().GetMacroCalls()[1].ProtoReflect().SetUnknown(unknownFieldBytes)
-	custom := parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"custom": {"name": "c"}}}}]}`)
+	custom := testutil.FromJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"custom": {"name": "c"}}}}]}`)
 	custom.GetPermissions()[0].GetUrlPath().GetPath().GetCustom().ProtoReflect().SetUnknown(unknownFieldBytes)
 	for _, p := range []*rbacv3.Policy{cel, custom} {
 		if err := rejectUnknownFields(&rbacv3.RBAC{

@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestUnknownFieldCheckCoversAllNestedRBACMessages fails if an RBAC protobuf
@@ -50,7 +52,7 @@ func TestUnknownFieldCheckCoversAllNestedRBACMessages(t *testing.T) {
 // field is detected in every message that passesFastUnknownFieldCheck
 // traverses.
 func TestValidationFastPathDetectsUnknownProtoFields(t *testing.T) {
-	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
+	rules := testutil.FromJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {
 		"permissions": [{"and_rules": {"rules": [
 			{"or_rules": {"rules": [{"header": {"name": ":method", "string_match": {"exact": "GET"}}}, {"header": {"name": "x"}}]}},
 			{"not_rule": {"url_path": {"path": {"safe_regex": {"regex": "a"}}}}}, {"destination_port": 80}]}}],

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestMultiArchIndex verifies that two binaries yield one OCI image with two
@@ -17,9 +19,7 @@ func TestMultiArchIndex(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "image.tar")
 	arm64, amd64 := writeELFStub(t, elf.EM_AARCH64, elf.PT_LOAD), writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD)
 	err := runImageCommand([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	files, _ := readTarArchive(t, readFile(t, out))
 	top := decodeJSON[ociIndex](t, files["index.json"].data)
 	if len(top.Manifests) != 1 || top.Manifests[0].Annotations["io.containerd.image.name"] != "docker.io/a/b:1" {
@@ -55,9 +55,7 @@ func TestChartArtifact(t *testing.T) {
 	dir := t.TempDir()
 	out, packed := filepath.Join(dir, "chart.tar"), filepath.Join(dir, "waypoint-9.8.7.tgz")
 	err := runImageCommand([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out}, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	files, _ := readTarArchive(t, readFile(t, out))
 	m := decodeJSON[ociManifest](t,
 		resolveBlob(t, files, decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0], manifestMediaType))
@@ -69,13 +67,9 @@ func TestChartArtifact(t *testing.T) {
 		t.Errorf("chart config = %s, want version and appVersion 9.8.7", got)
 	}
 	zip, err := gzip.NewReader(bytes.NewReader(readFile(t, packed)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	raw, err := io.ReadAll(zip)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	content, _ := readTarArchive(t, raw)
 	if !strings.Contains(string(content["waypoint/Chart.yaml"].data), "\nversion: 9.8.7\nappVersion: 9.8.7\n") ||
 		len(content["waypoint/templates/deployment.yaml"].data) == 0 {

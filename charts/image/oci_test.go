@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // writeELFStub writes a Linux executable that consists only of ELF headers,
@@ -37,13 +39,9 @@ func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) strin
 	var b bytes.Buffer
 	err := errors.Join(binary.Write(&b, binary.LittleEndian, head),
 		binary.Write(&b, binary.LittleEndian, elf.Prog64{Type: uint32(segment)}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out := filepath.Join(t.TempDir(), "program")
-	if err := os.WriteFile(out, b.Bytes(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.WriteFile(out, b.Bytes(), 0o600))
 	return out
 }
 
@@ -61,13 +59,9 @@ func readTarArchive(t *testing.T, raw []byte) (files map[string]tarFile, names [
 		if errors.Is(err, io.EOF) {
 			return files, names
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		data, err := io.ReadAll(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if _, ok := files[h.Name]; ok {
 			t.Errorf("the archive has two entries for %s", h.Name)
 		}
@@ -119,9 +113,7 @@ func TestImageContents(t *testing.T) {
 		t.Run(arch, func(t *testing.T) {
 			binary, dir := writeELFStub(t, machine, elf.PT_LOAD), t.TempDir()
 			ca := filepath.Join(dir, "ca.pem")
-			if err := os.WriteFile(ca, []byte("certificates"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testutil.WriteFile(t, ca, "certificates")
 			args := func(out string) []string {
 				return []string{
 					"-binary", binary, "-tag", "gowaypoint/waypoint:1.2.3", "-platform", "linux/" + arch, "-ca",
@@ -129,16 +121,12 @@ func TestImageContents(t *testing.T) {
 				}
 			}
 			first, second := filepath.Join(dir, "1.tar"), filepath.Join(dir, "2.tar")
-			if err := runImageCommand(args(first), "1700000000"); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, runImageCommand(args(first), "1700000000"))
 			// The input file's timestamps and mode must not affect the image.
 			later := time.Now().Add(time.Hour)
 			err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700),
 				runImageCommand(args(second), "1700000000"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			raw, again := readFile(t, first), readFile(t, second)
 			if !bytes.Equal(raw, again) {
 				t.Error("two builds of the image differ, want identical bytes")
@@ -197,13 +185,9 @@ func TestImageContents(t *testing.T) {
 			content := readFile(t, binary)
 			checkImageConfig(t, c, arch, content)
 			zip, err := gzip.NewReader(bytes.NewReader(packed))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			layer, err := io.ReadAll(zip)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			want := []string{"sha256:" + sha256Hex(layer)}
 			if c.RootFS.Type != "layers" || !slices.Equal(c.RootFS.DiffIDs, want) {
 				t.Errorf("rootfs %+v, want diff ids %v", c.RootFS, want)
@@ -216,9 +200,7 @@ func TestImageContents(t *testing.T) {
 func readFile(t *testing.T, file string) []byte {
 	t.Helper()
 	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return raw
 }
 
@@ -332,9 +314,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		filepath.Join(dir, "waypoint.exe")
 	err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600),
 		os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out := filepath.Join(dir, "image.tar")
 	good := map[string]string{"-binary": amd64, "-tag": "a/b:1", "-out": out, "-ca": ""}
 	for name, tc := range map[string]struct {
@@ -373,9 +353,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 		t.Error("the image was written despite invalid flags, want no file")
 	}
 	err = runImageCommand([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""}, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	files, _ := readTarArchive(t, readFile(t, out))
 	at := decodeJSON[ociIndex](t, files["index.json"].data).Manifests[0]
 	name := at.Annotations["io.containerd.image.name"]
@@ -389,9 +367,7 @@ func TestInvalidFlagsAreRejected(t *testing.T) {
 // rejected, because the image has no dynamic loader.
 func TestDynamicBinaryIsRejected(t *testing.T) {
 	binary, err := os.ReadFile(writeELFStub(t, elf.EM_X86_64, elf.PT_INTERP))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_, err = checkStaticBinary(binary, "linux/amd64")
 	if err == nil || !strings.Contains(err.Error(), "CGO_ENABLED=0") {
 		t.Errorf("checkStaticBinary() = %v, want an error that suggests CGO_ENABLED=0", err)

@@ -42,9 +42,7 @@ func startDemo(t *testing.T, flags ...string) demoURLs {
 	if err == nil {
 		err = cmd.Start()
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	stop := sync.OnceFunc(func() {
 		_ = cmd.Process.Signal(os.Interrupt) // the process may have exited
 		_ = cmd.Wait()                       // the exit status is irrelevant
@@ -107,9 +105,7 @@ func startBrowser(t *testing.T) (ctx context.Context, scriptErrors func() []stri
 // runActions runs steps in the browser window and fails the test on an error.
 func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chromedp.Void]) {
 	t.Helper()
-	if err := chromedp.Do(ctx, steps...); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, chromedp.Do(ctx, steps...))
 }
 
 // readElementText returns the text content of the element that matches
@@ -117,9 +113,7 @@ func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chro
 func readElementText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	t.Helper()
 	text, err := chromedp.Run(ctx, chromedp.TextContent(selector))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return text
 }
 
@@ -138,18 +132,12 @@ func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text 
 func sendRequest(t *testing.T, method, address string, headers http.Header) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, address, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r.Header = headers
 	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	if err := errors.Join(err, resp.Body.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, errors.Join(err, resp.Body.Close()))
 }
 
 // TestAdminUIShowsRequestsAndServices verifies that the admin UI shows a denied
@@ -196,9 +184,7 @@ func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (address string) {
 	t.Helper()
 	to, err := url.Parse(d.adminURL)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(to)
 	proxy.FlushInterval = -1
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -88,17 +87,12 @@ func sendRequestsUntilTestEnds(t *testing.T, d demoURLs, services ...string) {
 // map of the admin UI. It uses a real waypoint with three Services: one works,
 // one denies every request, and one starts to fail after a configuration push.
 func TestUIShowsChartsAndServiceMap(t *testing.T) {
-	manifests, err := os.ReadFile("testdata/shop.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	manifests := testutil.ReadFile(t, "testdata/shop.yaml")
 	file := filepath.Join(t.TempDir(), "shop.yaml")
 	write := func(text string) {
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, file, text)
 	}
-	write(string(manifests))
+	write(manifests)
 	d := startDemo(t, file)
 	sendRequestsUntilTestEnds(t, d, "catalog", "cart", "orders")
 	ctx, scriptErrors := startBrowser(t)
@@ -110,7 +104,7 @@ func TestUIShowsChartsAndServiceMap(t *testing.T) {
 	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
 	waitForText(ctx, t, "#services tr.open", "has not changed")
 
-	write(strings.Replace(string(manifests), "replicas: 2", "replicas: 0", 1))
+	write(strings.Replace(manifests, "replicas: 2", "replicas: 0", 1))
 	waitForScript(ctx, t, svgPathIsDrawnScript(".chart svg.errors .change"))
 	waitForText(ctx, t, `#services tr[data-key^="orders."]`, "failing")
 	waitForScript(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
@@ -189,9 +183,7 @@ func largeMeshResponses(t *testing.T) map[string]string {
 		},
 	} {
 		text, err := json.Marshal(value)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		responses[path] = string(text)
 	}
 	return responses

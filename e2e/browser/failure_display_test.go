@@ -44,9 +44,7 @@ func fakeAdminResponsesWithFailures(t *testing.T) map[string]string {
 	})
 	text := func(v any) string {
 		b, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return string(b)
 	}
 	return map[string]string{
@@ -156,9 +154,7 @@ func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
 func evaluateScript[T any](ctx context.Context, t *testing.T, script string) T {
 	t.Helper()
 	v, err := chromedp.Run(ctx, chromedp.Evaluate[T](script))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return v
 }
 
@@ -186,9 +182,7 @@ func saveScreenshot(ctx context.Context, t *testing.T, name string) {
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, name), b, 0o644)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 }
 
 // TestWaypointProblemsAreShownSeparately verifies that the admin UI shows a

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // waitForVisibleText waits until the element at selector shows text. Unlike
@@ -34,9 +36,7 @@ func openTab(ctx context.Context, t *testing.T, name string) {
 // denial without a click, and the command that it offers must work.
 func TestQuickStart(t *testing.T) {
 	readme, err := os.ReadFile("../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	d := startDemo(t)
 	curls := regexp.MustCompile(`(?m)^curl (?:-X (\w+) )?http://127\.0\.0\.1:8080(\S+)`).FindAllSubmatch(readme, -1)
 	if len(curls) != 2 {

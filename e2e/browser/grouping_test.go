@@ -3,12 +3,13 @@ package browser
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestUIGroupsDenialsAndShowsRules denies two clients for the same reason, and
@@ -91,9 +92,7 @@ spec:
 `, i, i%8, map[bool]string{true: "DENY", false: "ALLOW"}[i == 79])
 	}
 	file := filepath.Join(t.TempDir(), "policies.yaml")
-	if err := os.WriteFile(file, []byte(manifests.String()), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, file, manifests.String())
 	d := startDemo(t, file)
 	sendRequest(t, http.MethodGet, d.trafficURL+"/api/79/x",
 		http.Header{"X-Demo-As": {"team-7/web"}, "X-Demo-To": {"service-7"}})

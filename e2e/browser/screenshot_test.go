@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var screenshotFile = flag.String("screenshot", "", "file to write the README's screenshot to")
@@ -34,10 +36,6 @@ func TestScreenshot(t *testing.T) {
 		return
 	}
 	image, err := chromedp.Run(ctx, chromedp.CaptureScreenshot())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(*screenshotFile, image, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
+	testutil.NoError(t, os.WriteFile(*screenshotFile, image, 0o600))
 }

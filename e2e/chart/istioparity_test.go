@@ -15,6 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	kdiff "k8s.io/apimachinery/pkg/util/diff"
 	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // istioSourceDir returns the directory of the pinned Istio source in the module
@@ -40,9 +42,7 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istio,
 		"pilot/pkg/config/kube/gatewaycommon/testdata/deployment/waypoint.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	text := string(raw)
 	for _, r := range [][2]string{
 		{"$(POD_NAMESPACE).svc.<no value>", "$(POD_NAMESPACE).svc.cluster.local"},
@@ -71,9 +71,7 @@ func istioTemplateObjects(t *testing.T, istio string) Objects {
 		}
 	}
 	objects, err := Decode(manifests)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return objects
 }
 
@@ -155,11 +153,8 @@ func TestPodMatchesIstioTemplate(t *testing.T) {
 // chart's Gateways rely on that logic to stop istiod from doing so, and may
 // need to change with it.
 func TestIstiodGatewayDeploymentLogicUnchanged(t *testing.T) {
-	raw, err := os.ReadFile(filepath.Join(istioSourceDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	rule := regexp.MustCompile(`(?s)\nfunc IsManaged\(.*?\n}\n`).FindString(string(raw))
+	raw := testutil.ReadFile(t, filepath.Join(istioSourceDir(t), "pilot/pkg/config/kube/gatewaycommon/gateway_utils.go"))
+	rule := regexp.MustCompile(`(?s)\nfunc IsManaged\(.*?\n}\n`).FindString(raw)
 	if strings.Join(strings.Fields(rule),
 		" ") != `func IsManaged(gw *gatewayv1.GatewaySpec) bool { if !features.EnableGatewayAPIManualDeployment { return true } `+
 		`if len(gw.Addresses) == 0 { return true } if len(gw.Addresses) > 1 { return false } `+
@@ -212,9 +207,7 @@ func istioAmbientProxyMetadata(t *testing.T, istio string) map[string]string {
 func readYAML(t *testing.T, file string, into any) {
 	t.Helper()
 	raw, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if err := yaml.Unmarshal(raw, into); err != nil {
 		t.Fatalf("parsing %v: %v", file, err)
 	}

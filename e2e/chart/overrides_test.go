@@ -10,26 +10,19 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/charts"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestAllValuesCanBeOverridden verifies that testdata/every.yaml changes every
 // value of the chart, and that the chart renders with those values.
 func TestAllValuesCanBeOverridden(t *testing.T) {
 	values, err := os.ReadFile("testdata/every.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "values.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var defaults, overrides map[string]any
-	if err := yaml.Unmarshal(raw, &defaults); err != nil {
-		t.Fatal(err)
-	}
-	if err := yaml.Unmarshal(values, &overrides); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, yaml.Unmarshal(raw, &defaults))
+	testutil.NoError(t, yaml.Unmarshal(values, &overrides))
 	for _, path := range unchangedValuePaths("", defaults, overrides) {
 		t.Errorf("testdata/every.yaml does not override %v", path)
 	}

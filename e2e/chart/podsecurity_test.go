@@ -1,12 +1,13 @@
 package chart
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 
 	podsecurity "k8s.io/pod-security-admission/api"
 	"k8s.io/pod-security-admission/policy"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestTypicalValuesMeetRestrictedStandard renders the Helm chart with each
@@ -20,19 +21,13 @@ func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
 		t.Fatalf("found %d value files (error: %v), want at least 20", len(files), err)
 	}
 	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	restricted := podsecurity.LevelVersion{Level: podsecurity.LevelRestricted, Version: podsecurity.LatestVersion()}
 	for _, file := range append(files, "") {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			values := ""
 			if file != "" { // an empty name tests the defaults
-				text, err := os.ReadFile(file)
-				if err != nil {
-					t.Fatal(err)
-				}
-				values = string(text)
+				values = testutil.ReadFile(t, file)
 			}
 			_, objects := mustRender(t, values)
 			checkObjectsConsistent(t, objects)

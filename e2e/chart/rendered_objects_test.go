@@ -21,6 +21,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/charts"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -40,9 +41,7 @@ func exampleValues(t *testing.T) map[string]string {
 	out := map[string]string{"default": ""}
 	for _, file := range files {
 		raw, err := fs.ReadFile(charts.WaypointChartFS(), file)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		out[strings.TrimSuffix(filepath.Base(file), ".yaml")] = string(raw)
 	}
 	return out
@@ -51,13 +50,9 @@ func exampleValues(t *testing.T) map[string]string {
 func mustRender(t *testing.T, values string) (Rendered, Objects) {
 	t.Helper()
 	r, err := Render(t.Context(), charts.WaypointChartFS(), releaseName, releaseNamespace, values)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	objects, err := Decode(r.Manifests)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return r, objects
 }
 
@@ -372,9 +367,7 @@ func TestAlertsRenderAsPrometheusRule(t *testing.T) {
 		t.Fatalf("PrometheusRules = %v, want one labeled release=prometheus", o.PrometheusRules)
 	}
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "alerts.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var file struct{ Groups []any }
 	if err := yaml.Unmarshal(raw, &file); err != nil || !reflect.DeepEqual(r.Spec.Groups, file.Groups) {
 		t.Errorf("the rule groups differ from the alerts file (error: %v)", err)
@@ -394,13 +387,9 @@ func TestHelmLoadsReleasePackage(t *testing.T) {
 		t.Fatalf("packaging the chart failed: %v\n%s", err, out)
 	}
 	got, err := loader.LoadFile(packed)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	want, err := loadChart(charts.WaypointChartFS())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got.Metadata.Version != "9.8.7" {
 		t.Errorf(`Version = %q, want "9.8.7"`, got.Metadata.Version)
 	}

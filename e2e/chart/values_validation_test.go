@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/charts"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestInvalidValuesAreRejected verifies that invalid values make rendering fail
@@ -185,13 +186,9 @@ func TestDecodeRejectsInvalidManifests(t *testing.T) {
 // be allowed in an entry of the "waypoints" list.
 func TestSchemaIsStrict(t *testing.T) {
 	raw, err := fs.ReadFile(charts.WaypointChartFS(), "values.schema.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var schema map[string]any
-	if err := json.Unmarshal(raw, &schema); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(raw, &schema))
 	var walk func(path string, v any)
 	walk = func(path string, v any) {
 		switch v := v.(type) {

@@ -5,7 +5,6 @@ package fake
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -74,7 +73,7 @@ func TestConformanceMatrix(t *testing.T) {
 	for name, text := range map[string]string{
 		"mesh.yaml": baseManifests + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key),
 	} {
-		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		testutil.WriteFile(t, filepath.Join(dir, name), text)
 	}
 	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {

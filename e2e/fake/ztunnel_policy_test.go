@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
@@ -67,18 +68,12 @@ func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 			Workload: &istio.Workload{Namespace: "shop", Labels: map[string]string{"app": "cart"}, Mode: istio.Ambient},
 		}
 		rules, err := istio.Compile(policies[k:k+1], target)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		chain, err := rules.Chain()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, q := range buildSampleConnections() {
 			r, err := q.ToAuthzRequest(pathnorm.None)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			want := ztunnelMatches(a, &q)
 			if want {
 				matched++

@@ -76,7 +76,7 @@ func runCertFileScenario(t *testing.T, tm *faultTestMesh, fault string) clientOu
 	good, err := os.ReadFile(file)
 	testutil.NoError(t, err)
 	if fault == faultGarbageData {
-		testutil.NoError(t, os.WriteFile(file, []byte(strings.Repeat("garbage\n", 100)), 0o600))
+		testutil.WriteFile(t, file, strings.Repeat("garbage\n", 100))
 	} else {
 		testutil.NoError(t, os.Remove(file))
 	}

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -152,8 +151,7 @@ func (tm *faultTestMesh) xdsResourcesForPush(t *testing.T, n int) []*discoveryv3
 	for _, o := range append(slices.Clone(tm.resources.Clusters), tm.resources.Listeners...) {
 		text, err := json.Marshal(o)
 		testutil.NoError(t, err)
-		a := &anypb.Any{}
-		testutil.NoError(t, protojson.Unmarshal([]byte(strings.ReplaceAll(string(text), was, is)), a))
+		a := testutil.FromJSON(t, &anypb.Any{}, strings.ReplaceAll(string(text), was, is))
 		name, _ := o["name"].(string)
 		out = append(out, &discoveryv3.Resource{Name: name, Resource: a})
 	}

@@ -57,9 +57,7 @@ func (mt *meshTest) testDirectHBONE(ctx context.Context, t *testing.T) {
 			t.Errorf("pod %s is not marked as an HBONE endpoint", pod.Name)
 		}
 		pool, err := mt.DirectClient(ctx, testNamespace, mt.clientPod, pod.Status.PodIP)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		defer pool.Close()
 		r := mustSendHello(t, pool.HTTPClient(pod.Status.PodIP+":5000", true), http.MethodGet)
 		if r.status != http.StatusOK || r.backendVersion != pod.Labels["version"] {
@@ -115,9 +113,7 @@ func (mt *meshTest) applyWaypoint(ctx context.Context, t *testing.T) {
 		args = append(args, "--revision", mt.revision)
 	}
 	out, err := mt.Istioctl(ctx, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Log(out)
 	testutil.Within(t, time.Minute, func() error {
 		d, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
@@ -253,9 +249,7 @@ func (mt *meshTest) testGatewayPolicy(ctx context.Context, t *testing.T) {
 func (mt *meshTest) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	old, err := mt.PodLog(testNamespace, pod)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	mt.applyManifestsWithCleanup(ctx, t, policy)
 	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
 	mt.retryRequestUntilStatus(t, client, http.MethodPost, http.StatusForbidden)
@@ -300,9 +294,7 @@ func (mt *meshTest) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
 	mt.applyManifestsWithCleanup(ctx, t, policy)
 	other, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.secondClientPod, waypointName)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer other.Close()
 	mt.retryRequestUntilStatus(t, other.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusForbidden)
 	r := mustSendHello(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodGet)

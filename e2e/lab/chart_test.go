@@ -12,26 +12,22 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // testChartIsAccepted renders the chart with the defaults, with every value
 // set, and with each example. It verifies with a server-side dry run that the
 // API server accepts the result without warnings.
 func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
-	every, err := os.ReadFile("../chart/testdata/every.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	all := map[string]string{"defaults": "", "every value": string(every)}
+	every := testutil.ReadFile(t, "../chart/testdata/every.yaml")
+	all := map[string]string{"defaults": "", "every value": every}
 	examples, err := fs.Glob(charts.WaypointChartFS(), "examples/*.yaml")
 	if err != nil || len(examples) == 0 {
 		t.Fatalf("found no example values, want at least one (Glob error: %v)", err)
 	}
 	for _, name := range examples {
 		values, err := fs.ReadFile(charts.WaypointChartFS(), name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		all[name] = string(values)
 	}
 	userValueFiles, err := filepath.Glob("../chart/testdata/people/*.yaml")
@@ -43,9 +39,7 @@ func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 			continue // the single-stack cluster would reject it
 		}
 		values, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		all[name] = string(values)
 	}
 	// The namespaces that the values refer to.
@@ -62,9 +56,7 @@ func (mt *meshTest) testChartIsAccepted(ctx context.Context, t *testing.T) {
 		if err != nil {
 			t.Fatalf("rendering %s: %v", name, err)
 		}
-		if err := os.WriteFile(file, []byte(strings.Join(rendered.Manifests, "\n---\n")), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(file, []byte(strings.Join(rendered.Manifests, "\n---\n")), 0o600))
 		out, err := mt.RunShellCommand(ctx, "kubectl apply --server-side --dry-run=server --validate=strict -f "+file)
 		if err != nil {
 			t.Errorf("%s: kubectl apply failed: %v\n%s", name, err, out)

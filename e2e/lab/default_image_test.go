@@ -5,7 +5,6 @@ package lab
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -17,11 +16,8 @@ import (
 
 // testDefaultImage applies the ConfigMap of docs/getting-started/install.md.
 func (mt *meshTest) testDefaultImage(ctx context.Context, t *testing.T) {
-	page, err := os.ReadFile("../../docs/getting-started/install.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	example := docManifestPattern.FindStringSubmatch(string(page))
+	page := testutil.ReadFile(t, "../../docs/getting-started/install.md")
+	example := docManifestPattern.FindStringSubmatch(page)
 	if example == nil {
 		t.Fatal("the page has no manifest")
 	}

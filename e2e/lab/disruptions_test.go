@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -124,9 +123,7 @@ func (mt *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 		t.Errorf("the waypoint pod is %s, want %s still running", now.Name, pod.Name)
 	}
 	restarted = true
-	if err := mt.StartIstiod(ctx); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, mt.StartIstiod(ctx))
 	// Verify that configuration reaches the waypoint again.
 	client := mt.waypointClient.HTTPClient(mt.httpVIP, true)
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
@@ -144,9 +141,7 @@ func (mt *meshTest) testIstiodOutage(ctx context.Context, t *testing.T) {
 
 func (mt *meshTest) testWaypointCrash(ctx context.Context, t *testing.T) {
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0]
-	if err := mt.PodRunner.CrashPodContainer(testNamespace, pod.Name); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, mt.PodRunner.CrashPodContainer(testNamespace, pod.Name))
 	testutil.Within(t, time.Minute, func() error {
 		pods, err := mt.WaitForReadyPods(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && restartCount(&pods[0]) != restartCount(&pod)+1 {
@@ -182,9 +177,7 @@ func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 	_, err := mt.KubeClient.AppsV1().Deployments(testNamespace).Patch(ctx, waypointName,
 		types.StrategicMergePatchType,
 		[]byte(patch), metav1.PatchOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	mt.waitForWaypointReplacement(ctx, t, old.Name)
 	time.Sleep(time.Second)
 	load.stopAndCheck(t)
@@ -219,9 +212,7 @@ func (mt *meshTest) testRollingRestart(ctx context.Context, t *testing.T) {
 func (mt *meshTest) newWaypointTunnelPool(ctx context.Context, t *testing.T) *ztun.Pool {
 	t.Helper()
 	o, err := mt.NewWaypointTunnelPool(ctx, testNamespace, "client", waypointName)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(o.Close)
 	if r := mustSendHello(t, o.HTTPClient(mt.httpVIP, false), http.MethodGet); r.status != http.StatusOK {
 		t.Fatalf("GET response = %s, want 200", r)
@@ -283,11 +274,7 @@ func (mt *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) 
 	requests, errors := 0, 0
 	logLine := regexp.MustCompile(`^\[[^]]+\] "[^"]*" (\d+) (\S+) `)
 	for _, file := range files {
-		log, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for line := range strings.Lines(string(log)) {
+		for line := range strings.Lines(testutil.ReadFile(t, file)) {
 			found := logLine.FindStringSubmatch(line)
 			if found == nil {
 				continue

@@ -75,21 +75,16 @@ var (
 // docs/getting-started/kubernetes.md in order. If a command has a # comment,
 // its output must contain the text of that comment.
 func (mt *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
-	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := testutil.ReadFile(t, "../../docs/getting-started/kubernetes.md")
 	dir := filepath.Join(stateDir, "page")
-	if err := os.CopyFS(filepath.Join(dir, "docs/examples"), os.DirFS("../../docs/examples")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.CopyFS(filepath.Join(dir, "docs/examples"), os.DirFS("../../docs/examples")))
 	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
-	for _, line := range extractDocCommands(string(page)) {
+	for _, line := range extractDocCommands(page) {
 		// This command switches back to Envoy, which the lab does not have, so
 		// run the other pages first.
 		if strings.HasSuffix(line, "proxyImage-") {
-			ran += mt.runRemainingDocExamples(ctx, t, dir, extractDocCommands(string(page)))
+			ran += mt.runRemainingDocExamples(ctx, t, dir, extractDocCommands(page))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
 		ran += mt.checkDocCommand(ctx, t, dir, command, want)
@@ -109,9 +104,7 @@ func (mt *meshTest) runRemainingDocExamples(
 	ctx context.Context, t *testing.T, dir string, guideCommands []string,
 ) (ran int) {
 	pages, err := filepath.Glob("../../docs/*/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	// The documents assume that the current namespace has the waypoint, as in
 	// `kubectl logs deploy/waypoint`, and that the directory policies/ holds
 	// the reader's policies.
@@ -125,16 +118,13 @@ func (mt *meshTest) runRemainingDocExamples(
 		if filepath.Base(page) == "kubernetes.md" {
 			continue
 		}
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := testutil.ReadFile(t, page)
 		// The policy guides contain invalid policies on purpose, and
 		// TestConsoleExamples in internal/cli runs their examples.
 		if !strings.Contains(filepath.Base(page), "polic") {
-			mt.validateManifests(ctx, t, dir, string(text))
+			mt.validateManifests(ctx, t, dir, text)
 		}
-		for _, line := range extractDocCommands(string(text)) {
+		for _, line := range extractDocCommands(text) {
 			// Here a comment is not expected output.
 			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(guideCommands, line) {
 				ran += mt.checkDocCommand(ctx, t, dir, command, "")
@@ -148,9 +138,7 @@ func (mt *meshTest) runRemainingDocExamples(
 // example manifests without storing them.
 func (mt *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
 	for _, manifest := range docManifestPattern.FindAllStringSubmatch(page, -1) {
-		if err := os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600))
 		mt.checkDocCommand(ctx, t, dir, "kubectl apply --dry-run=server -f example.yaml", "(server dry run)")
 	}
 }

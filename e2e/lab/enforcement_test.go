@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // ordersNamespaceYAML defines a Service, a client, and two policies that
@@ -73,9 +75,7 @@ func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *tes
 		t.Fatal(err)
 	}
 	clients, err := mt.WaitForReadyPods(ctx, "orders", "app=client", 1, 90*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if out, err := mt.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
 		t.Fatalf("istioctl waypoint apply failed: %v\n%v", err, out)
 	}
@@ -84,14 +84,10 @@ func (mt *meshTest) testNoCommandOrderBypassesPolicy(ctx context.Context, t *tes
 		t.Fatalf("kubectl annotate failed: %v\n%v", err, out)
 	}
 	meshClient, err := mt.MeshRoutedClient(ctx, "orders", clients[0].Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer meshClient.Close()
 	vip, err := mt.VIP(ctx, "orders", "orders", 80)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, method := range []string{http.MethodPost, http.MethodDelete} {
 		mt.retryRequestUntilStatus(t, meshClient.HTTPClient(vip, false), method, http.StatusForbidden)
 	}

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // versionedFilterYAML requires a password for /private, but only on proxies
@@ -49,9 +51,7 @@ const envoyVersion = "1.27.0"
 // may fail, and an EnvoyFilter for Envoy's version must stay active.
 func (mt *meshTest) testSwitchFromEnvoy(ctx context.Context, t *testing.T) {
 	image, err := EnvoyImage(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	image.Env = []string{"ISTIO_META_ISTIO_VERSION=" + envoyVersion}
 	defer mt.PodRunner.AddImage(mt.defaultProxyImage, image)()
 	cli := &waypointCLIRunner{meshTest: mt}

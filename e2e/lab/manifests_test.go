@@ -2,6 +2,8 @@ package lab
 
 import (
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestParseManifests(t *testing.T) {
@@ -17,9 +19,7 @@ apiVersion: v1
 kind: Service
 metadata: {name: b, namespace: a}
 `))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if len(objects) != 2 {
 		t.Fatalf("parseManifests() = %v, want two objects", objects)
 	}

@@ -89,9 +89,7 @@ const allowGETRule = `{to: [{operation: {methods: [GET]}}]}`
 
 func (mt *meshTest) applyManifests(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
-	if err := mt.Apply(ctx, yaml); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, mt.Apply(ctx, yaml))
 }
 
 // applyManifestsWithCleanup applies yaml and deletes its objects when the step
@@ -112,9 +110,7 @@ func (mt *meshTest) deleteManifests(ctx context.Context, t *testing.T, yaml stri
 func (mt *meshTest) waitForReadyPods(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
 	t.Helper()
 	pods, err := mt.WaitForReadyPods(ctx, testNamespace, selector, n, 90*time.Second)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return pods
 }
 
@@ -145,9 +141,7 @@ func (mt *meshTest) connectWaypointClient(ctx context.Context, t *testing.T) {
 func (mt *meshTest) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
 	t.Helper()
 	resource, err := mt.manifests.resourceClientFor(ctx, objectRef("Gateway", waypointName))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	patch := fmt.Appendf(nil, annotationPatchFormat, key, value)
 	if _, err := resource.Patch(ctx, waypointName, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)

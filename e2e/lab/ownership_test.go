@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // findHelm returns the directory with helm3 and helm4. It needs the network the
@@ -54,9 +56,7 @@ spec:
 // working after "waypoint switch", and that "waypoint apply" respects them.
 func (mt *meshTest) testOwnership(ctx context.Context, t *testing.T) {
 	helm, err := findHelm()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	// Which proxy the default image runs does not matter here.
 	t.Cleanup(mt.PodRunner.AddImage(mt.defaultProxyImage, defaultImages()[WaypointImage]))
 	for _, tool := range []struct{ namespace, command, owner string }{
@@ -87,9 +87,7 @@ func (mt *meshTest) testOwner(ctx context.Context, t *testing.T, namespace, comm
 		if image != "" {
 			image = `, annotations: {sidecar.istio.io/proxyImage: "` + image + `"}`
 		}
-		if err := os.WriteFile(dir+"/templates/all.yaml", fmt.Appendf(nil, ownedYAML, image, targets), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(dir+"/templates/all.yaml", fmt.Appendf(nil, ownedYAML, image, targets), 0o600))
 		cli.run(ctx, t, "cd "+dir+" && "+command+in+" && kubectl get gateway.gateway.networking.k8s.io waypoint"+in+
 			` -o 'jsonpath=image: "{.metadata.annotations.sidecar\.istio\.io/proxyImage}"'`, "0", `image: "`+want+`"`)
 	}

@@ -80,9 +80,7 @@ func (mt *meshTest) testPolicyToolsOnCluster(ctx context.Context, t *testing.T) 
 		{unlabeled, "", http.StatusForbidden},
 		{strings.Replace(mesh, "use-waypoint: waypoint", "use-waypoint: none", 1), "DENIED -> ALLOWED", http.StatusOK},
 	} {
-		if err := os.WriteFile(file, []byte(change.manifest), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(file, []byte(change.manifest), 0o600))
 		if change.diff == "" {
 			r.run(ctx, t, "waypoint authz diff --cluster "+file, "0")
 		} else {
@@ -109,13 +107,9 @@ func (mt *meshTest) toolsClient(ctx context.Context, t *testing.T) *http.Client 
 		t.Fatalf("found no client pod: %v", err)
 	}
 	address, err := mt.VIP(ctx, "tools", "cart", 80)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	dialer, err := mt.MeshRoutedClient(ctx, "tools", pods.Items[0].Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(dialer.Close)
 	client := dialer.HTTPClient(address, false)
 	client.Timeout = 2 * time.Second

@@ -111,18 +111,12 @@ func (p *printedCommandsTest) expectWaypoint(ctx context.Context, t *testing.T, 
 	p.run(ctx, t, "waypoint status -n hints --wait 1m "+name, "0", "Service hints uses the waypoint")
 	// A plan for pod addresses replaces the client's pod too.
 	clients, err := p.WaitForReadyPods(ctx, "hints", "app=client", 1, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	dialer, err := p.MeshRoutedClient(ctx, "hints", clients[0].Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer dialer.Close()
 	vip, err := p.VIP(ctx, "hints", "hints", 80)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	client := dialer.HTTPClient(vip, false)
 	client.Transport = hostOverride{client.Transport, "hints"} // replay reads the host from the log
 	p.retryRequestUntilStatus(t, client, http.MethodGet, http.StatusOK)
@@ -187,9 +181,7 @@ func (p *printedCommandsTest) testHelpExamples(ctx context.Context, t *testing.T
 		{"suggest", "- /hello"},
 	} {
 		help, err := p.RunShellCommand(ctx, "waypoint authz "+c.command+" --help")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		example := regexp.MustCompile(`(?m)^  (kubectl .*)`).FindStringSubmatch(help)
 		if example == nil {
 			t.Fatalf("the help has no example with kubectl:\n%s", help)
@@ -237,9 +229,7 @@ func (p *printedCommandsTest) testPlans(ctx context.Context, t *testing.T) {
 // testMigration runs the steps that "waypoint authz migrate" prints.
 func (p *printedCommandsTest) testMigration(ctx context.Context, t *testing.T) {
 	envoy, err := EnvoyImage(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer p.PodRunner.AddImage(p.defaultProxyImage, envoy)()
 	p.applyManifests(ctx, t, sidecarsYAML)
 	t.Cleanup(func() { _, _ = p.RunShellCommand(ctx, "kubectl delete namespace sidecars --wait=false") })

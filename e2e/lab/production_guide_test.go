@@ -4,20 +4,18 @@ package lab
 
 import (
 	"context"
-	"os"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // testProductionExample applies the first example of docs/guides/production.md
 // and checks the effect of each of its settings.
 func (mt *meshTest) testProductionExample(ctx context.Context, t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/production.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	example := docManifestPattern.FindStringSubmatch(string(page))
+	page := testutil.ReadFile(t, "../../docs/guides/production.md")
+	example := docManifestPattern.FindStringSubmatch(page)
 	if example == nil {
 		t.Fatal("the page has no manifest")
 	}
@@ -30,9 +28,7 @@ func (mt *meshTest) testProductionExample(ctx context.Context, t *testing.T) {
 	).Replace(example[1]))
 
 	pods, err := mt.WaitForReadyPods(ctx, "production", waypointPodSelector, 2, 2*time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	spec := pods[0].Spec
 	if got := spec.Containers[0].Resources.Limits.Memory().String(); got != "2Gi" {
 		t.Errorf("memory limit = %s, want 2Gi", got)
@@ -42,9 +38,7 @@ func (mt *meshTest) testProductionExample(ctx context.Context, t *testing.T) {
 	}
 	r.run(ctx, t, "kubectl get pdb waypoint -n production -o 'jsonpath=at most {.spec.maxUnavailable}'", "0", "at most 1")
 	levels, err := mt.Exec(ctx, "production", pods[0].Name, "pilot-agent", "request", "POST", "logging")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if !strings.Contains(levels, "main: warn") {
 		t.Errorf("the log level is not warn:\n%s", lastBytes(levels, 500))
 	}

@@ -26,23 +26,15 @@ import (
 
 func (mt *meshTest) testWebSocket(ctx context.Context, t *testing.T) {
 	conn, err := mt.waypointClient.Connect(ctx, mt.httpVIP)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }() // best-effort cleanup
 	config, err := websocket.NewConfig("ws://helloworld.default.svc.cluster.local:5000/websocket", "http://client.test")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	ws, err := websocket.NewClient(config, conn)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for i := range 100 {
 		sent, got := fmt.Sprintf("message %d", i), ""
-		if err := websocket.Message.Send(ws, sent); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, websocket.Message.Send(ws, sent))
 		if err := websocket.Message.Receive(ws, &got); err != nil || got != sent {
 			t.Fatalf("echo = %q, %v, want %q", got, err, sent)
 		}
@@ -55,9 +47,7 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			return mt.waypointClient.Connect(ctx, mt.grpcVIP)
 		}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }() // best-effort cleanup
 	client := healthv1.NewHealthClient(conn)
 	call := func() error {
@@ -69,18 +59,14 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 		}
 		return err
 	}
-	if err := call(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, call())
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	stream, err := client.Watch(watching, &healthv1.HealthCheckRequest{})
 	if err == nil {
 		_, err = stream.Recv() // first message of a long-lived stream
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy) // gRPC uses POST
 	testutil.Within(t, 30*time.Second, func() error {
 		err := call()
@@ -98,18 +84,14 @@ func (mt *meshTest) testGRPC(ctx context.Context, t *testing.T) {
 // connection is closed and that it cannot open a new one.
 func (mt *meshTest) testTCP(ctx context.Context, t *testing.T) {
 	other, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.secondClientPod, waypointName)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer other.Close()
 	open := func(from PodMeshDialer) net.Conn {
 		conn, err := from.Connect(ctx, mt.tcpVIP)
 		if err == nil {
 			err = checkEcho(conn)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // releaseSteps returns the steps for an Istio release that is installed with a
@@ -89,17 +90,13 @@ metadata: {name: istio-revision-tag-prod, labels: {istio.io/tag: prod, istio.io/
 waypoints: [{name: tagged}]
 istio: {revision: `+mt.revision+`, revisionTag: prod, namespace: `+mt.istioNamespace+`}
 defaults: {image: {repository: gowaypoint.lab/waypoint, tag: test}}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	mt.applyManifests(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
 	cli := &waypointCLIRunner{meshTest: mt}
 	cli.run(ctx, t, "kubectl label service helloworld -n default istio.io/use-waypoint=tagged", "0")
 	cli.run(ctx, t, "waypoint status -n default tagged --wait 1m", "0", "is programmed", "is connected to istiod")
 	client, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.clientPod, "tagged")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer client.Close()
 	mt.retryRequestUntilStatus(t, client.HTTPClient(mt.httpVIP, false), http.MethodGet, http.StatusOK)
 }

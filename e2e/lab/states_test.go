@@ -627,13 +627,9 @@ func (mt *meshTest) checkState(ctx context.Context, t *testing.T, state *meshSta
 func (mt *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *meshState) func() string {
 	pods := map[string]string{}
 	list, err := mt.KubeClient.CoreV1().Pods("states").List(ctx, metav1.ListOptions{LabelSelector: "app"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	address, err := mt.VIP(ctx, "states", "cart", 80)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, p := range list.Items {
 		pods[p.Labels["app"]] = p.Name
 		if p.Labels["app"] == "cart" && (state.headless || state.outsideMesh) {
@@ -641,15 +637,11 @@ func (mt *meshTest) newStateProbe(ctx context.Context, t *testing.T, state *mesh
 		}
 	}
 	dialer, err := mt.MeshRoutedClient(ctx, "states", pods["client"])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(dialer.Close)
 	if state.outsideMesh {
 		sandbox, err := mt.PodRunner.Sandbox("states", pods["client"])
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		dialer = realZtunnelClient{sandbox} // a plain connection
 	}
 	client := dialer.HTTPClient(address, false)

@@ -141,9 +141,7 @@ func (mt *meshTest) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
 func (mt *meshTest) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
 	pod := mt.waitForReadyPods(ctx, t, waypointPodSelector, 1)[0].Name
 	out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var census struct {
 		Counts                    map[string]int
 		Fields                    []struct{ Class, Path, Why, Resource, Example string }
@@ -345,9 +343,7 @@ func (mt *meshTest) testRolloutToDedicatedWaypoint(ctx context.Context, t *testi
 
 	mt.waitForReadyPods(ctx, t, "gateway.networking.k8s.io/gateway-name=helloworld-v1-waypoint", 1)
 	dedicated, err := mt.ClientViaWaypoint(ctx, testNamespace, mt.clientPod, "helloworld-v1-waypoint")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer dedicated.Close()
 	mt.retryRequestUntilStatus(t, dedicated.HTTPClient(mt.httpVIP, true), http.MethodGet, http.StatusOK)
 	mt.retryRequestUntilStatus(t, dedicated.HTTPClient(mt.httpVIP, true), http.MethodDelete, http.StatusForbidden)

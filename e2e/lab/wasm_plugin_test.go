@@ -71,16 +71,12 @@ func (mt *meshTest) testWasmPlugins(ctx context.Context, t *testing.T) {
 	mt.waitForServiceConfig(ctx, t, "productpage")
 	mt.waitForServiceConfig(ctx, t, "reviews")
 	from, err := mt.MeshRoutedClient(ctx, testNamespace, mt.clientPod)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer from.Close()
 	expectStatus := func(service, path, credentials string, want int) {
 		t.Helper()
 		vip, err := mt.VIP(ctx, testNamespace, service, 9080)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		headers := []string{"Authorization", "Basic " + credentials}
 		if credentials == "" {
 			headers = nil
@@ -153,9 +149,7 @@ func (mt *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, serv
 func (mt *meshTest) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
 	t.Helper()
 	vip, err := mt.VIP(ctx, testNamespace, service, 9080)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	testutil.Within(t, time.Minute, func() error {
 		hop, err := mt.ztunnelConfig.NextHop(netip.MustParseAddrPort(vip))
 		if err == nil && hop.PeerIdentity != FormatSPIFFEID(testNamespace, gateway) {
@@ -177,13 +171,9 @@ func (mt *meshTest) publishWasmPlugin(t *testing.T) string {
 		t.Fatalf("go build failed: %v\n%s", err, out)
 	}
 	module, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	listener, err := net.Listen("tcp", nodeIP+":0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := &http.Server{
 		Handler:           registry.New(registry.Logger(log.New(io.Discard, "", 0))),
 		ReadHeaderTimeout: time.Minute,
@@ -192,17 +182,13 @@ func (mt *meshTest) publishWasmPlugin(t *testing.T) string {
 	t.Cleanup(func() { _ = server.Close() })
 	image := listener.Addr().String() + "/istio-ecosystem/wasm-extensions/basic_auth:1.12.0"
 	ref, err := name.ParseReference(image)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	plugin, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1),
 		static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"),
 		static.NewLayer(module, "application/vnd.module.wasm.content.layer.v1+wasm"))
 	if err == nil {
 		err = remote.Write(ref, plugin)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return image
 }

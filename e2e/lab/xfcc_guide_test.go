@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -18,11 +17,7 @@ import (
 // testXFCCExample runs the command in docs/guides/security.md that passes the
 // client's identity to applications. The pods must keep their other annotations.
 func (mt *meshTest) testXFCCExample(ctx context.Context, t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/security.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	commands := extractDocCommands(string(page))
+	commands := extractDocCommands(testutil.ReadFile(t, "../../docs/guides/security.md"))
 	at := slices.IndexFunc(commands, func(command string) bool { return strings.Contains(command, "xfcc") })
 	if at < 0 {
 		t.Fatal("the page has no command for XFCC")
@@ -69,18 +64,12 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 5000}]}
 	r.run(ctx, t, "waypoint top deploy/helloworld -n xfcc --once", "255", "not an application", "pods: waypoint")
 
 	pods, err := mt.WaitForReadyPods(ctx, "xfcc", "app=helloworld", 1, time.Minute)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	tunnels, err := mt.ClientViaWaypoint(ctx, "xfcc", pods[0].Name, waypointName)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer tunnels.Close()
 	address, err := mt.VIP(ctx, "xfcc", "helloworld", 5000)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	client := tunnels.HTTPClient(address, false)
 	mt.retryRequestUntilStatus(t, client, http.MethodGet, http.StatusOK)
 	response := sendHello(client, http.MethodGet, "x-forwarded-client-cert", "URI=forged")

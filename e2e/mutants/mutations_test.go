@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // loadSingleFilePackage returns a package whose only file has the source text.
@@ -18,9 +20,7 @@ func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
 	writeModule(t, dir, map[string][]byte{"p.go": []byte(text)})
 	s, err := loadSourcePackage(&listedPackage{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet,
 		importer.ForCompiler(fileSet, "source", nil))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return s
 }
 
@@ -28,9 +28,7 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 	t.Helper()
 	files["go.mod"] = []byte("module p\n\ngo 1.26\n")
 	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, filepath.Base(name)), text, 0o600))
 	}
 }
 
@@ -39,11 +37,7 @@ func writeModule(t *testing.T, dir string, files map[string][]byte) {
 // in testdata/faults.txt. The rest of that file lists each mutation's kind, the
 // mutated line, and the output that the program must print.
 func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
-	text, err := os.ReadFile("testdata/faults.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	program, want, _ := strings.Cut(string(text), "\n---\n")
+	program, want, _ := strings.Cut(testutil.ReadFile(t, "testdata/faults.txt"), "\n---\n")
 	s := loadSingleFilePackage(t, program)
 	all := listMutations(s.files[0])
 	var mutations []mutation
@@ -53,9 +47,7 @@ func TestEachMutationCanBeEnabledAtRunTime(t *testing.T) {
 		}
 	}
 	files, numbers, err := s.instrumentFilesWithMutations(mutations)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	dir := t.TempDir()
 	writeModule(t, dir, files)
 	build := exec.Command("go", "build", "-o", "p")

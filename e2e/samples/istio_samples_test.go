@@ -99,7 +99,7 @@ spec:
 	} {
 		t.Run(name, func(t *testing.T) {
 			policies := filepath.Join(t.TempDir(), "policies.yaml")
-			testutil.NoError(t, os.WriteFile(policies, []byte(c.policies), 0o600))
+			testutil.WriteFile(t, policies, c.policies)
 			startDemo(t, policies)
 			url := startDemo(t, "-f", bookinfo+"/platform/kube/bookinfo.yaml",
 				bookinfo+"/gateway-api/bookinfo-gateway.yaml", policies)

@@ -33,9 +33,7 @@ func TestDemoScenarioSucceeds(t *testing.T) {
 		AccessLogPath:       log,
 	})
 	t.Log(out.String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	checkSuggestedPolicies(t, log)
 }
 
@@ -58,17 +56,13 @@ func checkSuggestedPolicies(t *testing.T, log string) {
 		}
 		return out.String()
 	}
-	if err := os.WriteFile(seen, []byte(run(0, "suggest", log)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, seen, run(0, "suggest", log))
 	run(0, "lint", seen)
 	var replayed struct {
 		Allowed, Denied, Unknown int
 		Groups                   []struct{ Client, Method, Path string }
 	}
-	if err := json.Unmarshal([]byte(run(1, "replay", "-f", seen, "-o", "json", log)), &replayed); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(run(1, "replay", "-f", seen, "-o", "json", log)), &replayed))
 	if replayed.Allowed < 20 {
 		t.Errorf("replay allowed %d requests, want at least 20", replayed.Allowed)
 	}
@@ -93,12 +87,8 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {
 		b, err := os.ReadFile(filepath.Join("../demo/default", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	out := &testutil.Buffer{}
@@ -124,9 +114,7 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	post := func() int {
 		t.Helper()
 		resp, err := http.Post(url, "text/plain", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		defer func() { _ = resp.Body.Close() }()
 		_, _ = io.Copy(io.Discard, resp.Body)
 		return resp.StatusCode
@@ -137,26 +125,21 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	out.WaitFor(t, `default/allow-get rules[0]: method is "POST", expected "GET"`)
 
 	policy := filepath.Join(dir, "policy.yaml")
-	b, err := os.ReadFile(policy)
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := testutil.ReadFile(t, policy)
 	draft := filepath.Join(t.TempDir(), "draft")
 	// Write by renaming, so that the demo never sees an empty file.
 	write := func(text string) {
 		t.Helper()
-		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, policy)); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, policy)))
 	}
-	write(strings.Replace(string(b), "methods:", "method:", 1))
+	write(strings.Replace(b, "methods:", "method:", 1))
 	out.WaitFor(t,
 		"document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; "+
 			"did you mean methods?")
 	if got := post(); got != 403 {
 		t.Errorf("POST under a broken file: %d, want 403 as before", got)
 	}
-	write(strings.Replace(string(b), `["GET"]`, `["GET", "POST"]`, 1))
+	write(strings.Replace(b, `["GET"]`, `["GET", "POST"]`, 1))
 	out.WaitFor(t, "applied manifests: 3 services, 1 policies")
 	if got := post(); got != 200 {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
@@ -165,16 +148,12 @@ func TestDemoReloadsChangedManifests(t *testing.T) {
 	// An invalid route leaves the previous configuration in effect.
 	route := filepath.Join(dir, "route.yaml")
 	broken := strings.Replace(testRouteYAML, "VALUE", "'/('", 1)
-	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, route, broken)
 	out.WaitFor(t, "spec.rules[0].matches[0].path.value: error parsing regexp")
 	if got := post(); got != 200 {
 		t.Errorf("POST status after a rejected configuration = %d, want 200 as before", got)
 	}
-	if err := os.WriteFile(route, []byte(strings.Replace(testRouteYAML, "VALUE", "/nothing", 1)), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, route, strings.Replace(testRouteYAML, "VALUE", "/nothing", 1))
 	out.WaitFor(t, "1 policies, 1 routes")
 	if got := post(); got != 404 {
 		t.Errorf("POST without a route: %d, want 404", got)
@@ -194,7 +173,7 @@ spec:
 
 func TestDemoRejectsInvalidInput(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken.yaml")
-	testutil.NoError(t, os.WriteFile(broken, []byte("kind: ["), 0o600))
+	testutil.WriteFile(t, broken, "kind: [")
 	for want, args := range map[string][]string{
 		"missing.yaml: no such file": {"-f", "missing.yaml"},
 		"invalid YAML":               {"-f", broken},

@@ -106,7 +106,7 @@ func TestDemoConformanceCommand(t *testing.T) {
 			if c.code == 0 && len(lines) > 24 {
 				t.Errorf("a passing run does not fit on a screen:\n%s", &out)
 			}
-			if c.page != "" && !strings.Contains(readPage(t, repoRoot+c.page), lines[len(lines)-1]) {
+			if c.page != "" && !strings.Contains(testutil.ReadFile(t, repoRoot+c.page), lines[len(lines)-1]) {
 				t.Errorf("%s does not show this result:\n%s", c.page, &out)
 			}
 		})

@@ -63,23 +63,17 @@ var (
 // page shows for it.
 func TestDocumentedCommandsAreTested(t *testing.T) {
 	policy, err := os.ReadFile("../demo/default/policy.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	texts := map[string]string{}
 	for _, page := range listMarkdownDocFiles(t) {
 		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		texts[page] = string(text)
 	}
 	for page, text := range texts {
 		t.Run(strings.TrimPrefix(page, "../../"), func(t *testing.T) {
 			t.Chdir(t.TempDir())
-			if err := os.WriteFile("policy.yaml", policy, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, os.WriteFile("policy.yaml", policy, 0o600))
 			var address string // the running demo's address, if any
 			for _, line := range commandsInPage(text) {
 				command, _, _ := strings.Cut(line, "  # ")
@@ -153,13 +147,9 @@ func startCommand(t *testing.T, args ...string) *testutil.Buffer {
 func checkHTTPStatus(t *testing.T, method, url, want string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), method, url, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_ = response.Body.Close()
 	if !strings.HasPrefix(response.Status, want) {
 		t.Errorf("%s %s = %s, want %s", method, url, response.Status, want)

@@ -57,7 +57,7 @@ func TestDocsContainSearchTerms(t *testing.T) {
 		"docs/reference/limits.md":   {"header size", "denial-of-service", "cardinality", "clock skew"},
 		"docs/reference/settings.md": {"environment variable"},
 	} {
-		text := readPage(t, repoRoot+page)
+		text := testutil.ReadFile(t, repoRoot+page)
 		for _, term := range terms {
 			if !regexp.MustCompile(`(?i)\b` + regexp.QuoteMeta(term)).MatchString(text) {
 				t.Errorf("a search for %q does not find %s", term, page)
@@ -70,9 +70,9 @@ func TestDocsContainSearchTerms(t *testing.T) {
 // is an excerpt of the table at the top of BENCHMARKS.md. It may omit rows, and
 // columns on the right.
 func TestReadmeMatchesBenchmarks(t *testing.T) {
-	_, section, _ := strings.Cut(readPage(t, repoRoot+"README.md"), "\n## Performance\n")
+	_, section, _ := strings.Cut(testutil.ReadFile(t, repoRoot+"README.md"), "\n## Performance\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	headlines, _, _ := strings.Cut(readPage(t, repoRoot+"BENCHMARKS.md"), "\n## ")
+	headlines, _, _ := strings.Cut(testutil.ReadFile(t, repoRoot+"BENCHMARKS.md"), "\n## ")
 	rows := regexp.MustCompile(`(?m)^\| .* \|$`).FindAllString(section, -1)
 	if len(rows) < 2 {
 		t.Fatal("README.md has no table in its Performance section")
@@ -85,9 +85,9 @@ func TestReadmeMatchesBenchmarks(t *testing.T) {
 }
 
 func TestReadmeCountsIstioTestsLikeReport(t *testing.T) {
-	report := readPage(t, repoRoot+"e2e/gatewayapi/reports/istio.md")
+	report := testutil.ReadFile(t, repoRoot+"e2e/gatewayapi/reports/istio.md")
 	want := regexp.MustCompile(`passes \d+ `).FindString(report) + "of [Istio's"
-	if !strings.Contains(readPage(t, repoRoot+"README.md"), want) {
+	if !strings.Contains(testutil.ReadFile(t, repoRoot+"README.md"), want) {
 		t.Errorf("README.md does not say %q, as the report of Istio's tests does", want)
 	}
 }
@@ -95,7 +95,7 @@ func TestReadmeCountsIstioTestsLikeReport(t *testing.T) {
 // TestSecurityPolicyListsUnsafe verifies that SECURITY.md names every package of
 // the product that imports unsafe.
 func TestSecurityPolicyListsUnsafe(t *testing.T) {
-	_, section, _ := strings.Cut(readPage(t, repoRoot+"SECURITY.md"), "\n## Uses of unsafe\n")
+	_, section, _ := strings.Cut(testutil.ReadFile(t, repoRoot+"SECURITY.md"), "\n## Uses of unsafe\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	root := os.DirFS(repoRoot)
 	for _, dir := range []string{"authz", "cmd", "extend", "internal", "telemetry", "waypoint", "xdsclient"} {

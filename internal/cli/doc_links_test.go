@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // repoRoot is the relative path from this package to the root of the
@@ -40,24 +42,13 @@ func manualPages(t *testing.T) (pages []string) {
 func listMarkdownDocFiles(t *testing.T) []string {
 	t.Helper()
 	top, err := filepath.Glob(repoRoot + "*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return slices.Concat(manualPages(t), top, []string{
 		repoRoot + "charts/waypoint/README.md",
 		repoRoot + "e2e/parity/differences.md",
 		repoRoot + "e2e/gatewayapi/reports/gateway-api.md",
 		repoRoot + "e2e/gatewayapi/reports/istio.md",
 	})
-}
-
-func readPage(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
 }
 
 // hasAnchor reports whether GitHub generates anchor for a heading of the page.
@@ -71,7 +62,7 @@ func hasAnchor(page, anchor string) bool {
 // documentation resolves.
 func TestDocLinksResolve(t *testing.T) {
 	for _, page := range listMarkdownDocFiles(t) {
-		for _, m := range linkPattern.FindAllStringSubmatch(readPage(t, page), -1) {
+		for _, m := range linkPattern.FindAllStringSubmatch(testutil.ReadFile(t, page), -1) {
 			if strings.Contains(m[1], "://") || strings.HasPrefix(m[1], "mailto:") {
 				continue
 			}
@@ -84,7 +75,7 @@ func TestDocLinksResolve(t *testing.T) {
 				t.Errorf("%s links to %s, which does not exist", page, m[1])
 				continue
 			}
-			if anchor != "" && strings.HasSuffix(target, ".md") && !hasAnchor(readPage(t, target), anchor) {
+			if anchor != "" && strings.HasSuffix(target, ".md") && !hasAnchor(testutil.ReadFile(t, target), anchor) {
 				t.Errorf("%s links to %s, which has no such heading", page, m[1])
 			}
 		}
@@ -94,7 +85,7 @@ func TestDocLinksResolve(t *testing.T) {
 // TestDocIndexLinksEveryPage verifies that docs/README.md links to every page
 // under docs.
 func TestDocIndexLinksEveryPage(t *testing.T) {
-	index := readPage(t, repoRoot+"docs/README.md")
+	index := testutil.ReadFile(t, repoRoot+"docs/README.md")
 	for _, page := range manualPages(t) {
 		name := strings.TrimPrefix(filepath.ToSlash(page), repoRoot+"docs/")
 		if name != "README.md" && !strings.Contains(index, "]("+name+")") {

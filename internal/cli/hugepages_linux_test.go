@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -22,7 +21,7 @@ func TestDisableHugePages(t *testing.T) {
 		testutil.NoError(t, unix.Prctl(unix.PR_SET_THP_DISABLE, 0, 0, 0, 0))
 		file := filepath.Join(t.TempDir(), "enabled")
 		if mode != "" {
-			testutil.NoError(t, os.WriteFile(file, []byte(mode), 0o600))
+			testutil.WriteFile(t, file, mode)
 		}
 		testutil.NoError(t, disableHugePages(file))
 		if got := testutil.Must(unix.PrctlRetInt(unix.PR_GET_THP_DISABLE, 0, 0, 0, 0)); got != want {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestLoggingDoesNotBlockOnStalledReader verifies that logging does not block
@@ -14,9 +16,7 @@ import (
 // once the reader resumes.
 func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _, _ = reader.Close(), writer.Close() }()
 	log, files := newProcessLogger(writer, false, new(slog.LevelVar))
 
@@ -58,9 +58,7 @@ func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 // even if its log is not being read.
 func TestLogCloseDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	log, files := newProcessLogger(writer, false, new(slog.LevelVar))
 	for range 10_000 {
 		log.Info(strings.Repeat("x", 1000))

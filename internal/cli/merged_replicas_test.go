@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -41,7 +40,7 @@ func startReplicas(t *testing.T) (traffic []string, kubectl string) {
 	}
 	script += `*) echo '{"items": [` + strings.Join(pods, ",") + "]}' ;; esac"
 	path := filepath.Join(t.TempDir(), "kubectl")
-	testutil.NoError(t, os.WriteFile(path, []byte(script), 0o600))
+	testutil.WriteFile(t, path, script)
 	return traffic, "--kubectl=sh," + path
 }
 

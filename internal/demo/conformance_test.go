@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // conformanceManifests is the correct mesh configuration, from which the
@@ -97,9 +98,7 @@ func startConformanceDemo(t *testing.T) *runningDemo {
 	t.Helper()
 	d, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}),
 		[]manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(d.Close)
 	return d
 }
@@ -108,16 +107,12 @@ func planConformanceRequests(t *testing.T, o conformance.Options) *conformance.T
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}},
 		manifest.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	o.Gateway = "default/waypoint"
 	o.SendAllRequests = true
 	o.SourceIP = testSourceIP
 	plan, err := conformance.NewPlan(set, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return plan
 }
 
@@ -135,13 +130,9 @@ func (d *runningDemo) runConformance(
 	}
 	defer client.Close()
 	decisions, err := conformance.WatchDecisions(t.Context(), d.admin.AdminAddr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	results, err := conformance.Run(t.Context(), plan, client, perSecond)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	decisions.UpdateResults(results)
 	return results
 }
@@ -199,14 +190,10 @@ func TestConformanceFindsFaults(t *testing.T) {
 		t.Run(fault.name, func(t *testing.T) {
 			faulty := strings.Replace(conformanceManifests, fault.old, fault.new, 1)
 			err := d.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			results := d.runConformance(t, plan, 10_000)
 			var report strings.Builder
-			if err := conformance.WriteText(&report, plan, results); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, conformance.WriteText(&report, plan, results))
 			differ := conformance.Count(results, conformance.OutcomeMismatch)
 			if want := fault.name != "none"; (differ != 0) != want {
 				t.Errorf("got %d mismatches, want mismatches = %t; report:\n%s", differ, want, report.String())

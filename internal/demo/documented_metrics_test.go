@@ -6,10 +6,11 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const repoRoot = "../../"
@@ -19,15 +20,10 @@ const repoRoot = "../../"
 func readAllDocs(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
-	pages, err := filepath.Glob(repoRoot + "docs/*/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatalf("found no pages, want at least one (Glob error: %v)", err)
-	}
+	pages := testutil.Glob(t, repoRoot+"docs/*/*.md")
 	for _, p := range pages {
 		b, err := os.ReadFile(p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		all.Write(b)
 	}
 	return all.String()
@@ -46,14 +42,10 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 		sendRequest(t, d, method, "/hello", nil)
 	}
 	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", d.admin.PrometheusAddr()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	page, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), readAllDocs(t)
 	if len(names) < 20 {
 		t.Errorf("the scrape has %d waypoint metrics, want at least 20", len(names))
@@ -70,19 +62,14 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 // only after a failure.
 func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 	source, err := os.ReadFile(repoRoot + "waypoint/metrics.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	page, err := os.ReadFile(repoRoot + "docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
+	page := testutil.ReadFile(t, repoRoot+"docs/reference/metrics.md")
 	names := regexp.MustCompile(`(?:Counter\(|Gauge\(|{Name: )"(\w+)"`).FindAllSubmatch(source, -1)
 	if len(names) < 40 {
 		t.Errorf("found %d metrics in the source, want at least 40", len(names))
 	}
 	for _, m := range names {
-		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
+		if !strings.Contains(page, "| `waypoint_"+string(m[1])+"` |") {
 			t.Errorf("docs/reference/metrics.md has no row for waypoint_%s", m[1])
 		}
 	}
@@ -93,9 +80,7 @@ func TestMetricsReferenceListsEveryMetric(t *testing.T) {
 func TestSettingsAreDocumented(t *testing.T) {
 	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
 	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/envvars.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, m := range setting.FindAllSubmatch(b, -1) {
 		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
 			t.Errorf("GOWAYPOINT_%s is not documented under docs/", m[1])

@@ -3,7 +3,6 @@ package demo
 import (
 	"bytes"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 
@@ -37,15 +36,11 @@ spec:
 	for tenant, want := range map[string]int{"": http.StatusPaymentRequired, "a": http.StatusOK} {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet,
 			"http://"+d.requestFrontend.addr()+"/", http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		r.Header.Set("X-Demo-To", "cart.shop")
 		r.Header.Set("X-Tenant", tenant)
 		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if resp.StatusCode != want {
 			t.Errorf("tenant %q: %d, want %d", tenant, resp.StatusCode, want)
@@ -56,25 +51,18 @@ spec:
 // TestRateLimitGuideExampleWorks verifies that the example in the rate limiting
 // guide works as written.
 func TestRateLimitGuideExampleWorks(t *testing.T) {
-	page, err := os.ReadFile(repoRoot + "docs/guides/rate-limiting.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	page := testutil.ReadFile(t, repoRoot+"docs/guides/rate-limiting.md")
+	_, example, _ := strings.Cut(page, "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
 	d, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost,
 			"http://"+d.requestFrontend.addr()+"/checkout", http.NoBody)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		r.Header.Set("X-Demo-To", "cart.shop")
 		r.Header.Set("X-User", user)
 		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		return resp.StatusCode, resp.Header.Get("Retry-After")
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // sendRequest sends an HTTP request to the demo's listener and returns the
@@ -20,22 +21,16 @@ func sendRequest(
 ) (status int, body string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+d.requestFrontend.addr()+path, http.NoBody)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for name, value := range header {
 		r.Header.Set(name, value)
 	}
 	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	resp, err := client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return resp.StatusCode, string(b)
 }
 
@@ -45,20 +40,13 @@ func startWithManifests(t *testing.T, o Options, files map[string]string) (d *ru
 	o.ManifestPaths = []string{dir}
 	for name, text := range files {
 		name = filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, name, text)
 	}
 	if len(files) == 0 {
 		o.ManifestPaths = nil
 	}
 	all, notes, err := readManifests(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if d, err = startEnvironment(t.Context(), o, all); err != nil {
 		t.Fatal(err)
 	}
@@ -152,28 +140,20 @@ spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 8
 // unrelated to the demo.
 func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	dir := t.TempDir()
-	if err := WriteDefaultManifests(dir); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, WriteDefaultManifests(dir))
 	if err := WriteDefaultManifests(dir); err == nil {
 		t.Error("WriteDefaultManifests() over existing files succeeded, want an error")
 	}
-	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.Mkdir(filepath.Join(dir, "old"), 0o750))
 	// Written by WriteDefaultManifests above.
 	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), bytes.ReplaceAll(text, []byte("5000"), []byte("80")),
 		0o600); err != nil {
 		t.Fatal(err)
 	}
 	files, notes, err := readManifests(Options{ManifestPaths: []string{dir}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if len(files) != 2 {
 		t.Errorf("readManifests() returned %d files, want 2", len(files))
 	}
@@ -257,20 +237,14 @@ func TestMultipleManifestPaths(t *testing.T) {
 	for i, name := range []string{"first", "second"} {
 		policy := "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\n" +
 			"spec: {targetRefs: [{kind: Service, group: \"\", name: helloworld}], rules: [{}]}\n"
-		if err := os.WriteFile(filepath.Join(dirs[i], "policy.yaml"), []byte(policy), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, filepath.Join(dirs[i], "policy.yaml"), policy)
 	}
 	files, _, err := readManifests(Options{
 		ManifestPaths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	mesh, err := manifests.Load(files)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var names []string
 	for _, p := range mesh.Policies {
 		names = append(names, p.Name)

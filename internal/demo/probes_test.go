@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
@@ -103,9 +104,7 @@ func TestTCPPolicyEnforcement(t *testing.T) {
 			defer cancel()
 			d, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}),
 				[]manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			defer d.Close()
 			for _, port := range []uint16{9000, 7000} {
 				if got, err := d.sendTCPLine(ctx, t, "good", port); err != nil || got != "hello me\n" {
@@ -123,9 +122,7 @@ func (d *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account str
 	t.Helper()
 	mesh := d.mesh.Load()
 	clientPod, err := findClientPod(mesh, account)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
 	identity := manifests.ServiceAccount(mesh.Waypoint).Principal()
 	c, err := d.clientNode.OpenTunnel(ctx, clientPod, netip.AddrPortFrom(d.waypointPodIP, 15008), identity,
@@ -142,9 +139,7 @@ func (d *runningDemo) sendTCPLine(ctx context.Context, t *testing.T, account str
 
 func TestFindDestination(t *testing.T) {
 	mesh, err := manifests.Load([]manifests.File{{Name: "tcp.yaml", Data: []byte(tcpMeshYAML)}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for to, want := range map[string]string{
 		"": "echo:9000", "echo": "echo:9000", "echo:7000": "echo:7000", "echo.default": "echo:9000",
 		"echo.default.svc:7000":          "echo:7000",

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"strings"
 	"testing"
 
@@ -16,9 +15,8 @@ import (
 
 func readReasonsManifest(t *testing.T, name string) map[string]string {
 	t.Helper()
-	text, err := os.ReadFile("testdata/reasons/" + name + ".yaml")
-	testutil.NoError(t, err)
-	return map[string]string{name + ".yaml": string(text)}
+	text := testutil.ReadFile(t, "testdata/reasons/"+name+".yaml")
+	return map[string]string{name + ".yaml": text}
 }
 
 // TestDemoPrintsUsefulReasons verifies the line for a request, and that the

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"net/http"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -20,9 +19,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 	o := testOptions(&bytes.Buffer{})
 	o.ListenAddr = testutil.UnusedAddress(t)
 	files, _, err := readManifests(Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for range testutil.Scaled(5) {
 		responded := make(chan error, 1)
 		go func() {
@@ -43,9 +40,7 @@ func TestRequestDuringStartupWaits(t *testing.T) {
 			}
 		}()
 		d, err := startEnvironment(t.Context(), o, files)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		seen := d.requestLog.subscribeToCompletedRequests()
 		if err := <-responded; err != nil {
 			t.Error(err)
@@ -65,11 +60,7 @@ func TestBannerExamplesForClusterManifests(t *testing.T) {
 	// The tutorial binds its waypoint with kubectl, so the demo supplies its own.
 	started := map[string]string{}
 	for _, name := range []string{"shop.yaml", "policy.yaml"} {
-		text, err := os.ReadFile(repoRoot + "docs/examples/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		started[name] = string(text)
+		started[name] = testutil.ReadFile(t, repoRoot+"docs/examples/"+name)
 	}
 	for name, c := range map[string]struct {
 		files map[string]string
@@ -175,9 +166,7 @@ func TestDefaultDestinationPrefersUserService(t *testing.T) {
 		},
 	}, mustDefaultManifests(t), manifests.Waypoint{})
 	mesh, err := manifests.Load(files)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if s, _, err := findDestination(mesh, ""); err != nil || s.Name != "zoo" {
 		t.Errorf("findDestination() = %v, %v, want Service zoo", s, err)
 	}
@@ -186,8 +175,6 @@ func TestDefaultDestinationPrefersUserService(t *testing.T) {
 func mustDefaultManifests(t *testing.T) []manifests.File {
 	t.Helper()
 	files, err := embeddedFiles("default")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return files
 }

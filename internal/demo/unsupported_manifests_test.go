@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -199,8 +198,7 @@ func TestSubdirectoriesKeepTheirPolicies(t *testing.T) {
 			c.files["sec/deny.yaml"] = deny
 			for name, text := range c.files {
 				name = filepath.Join(dir, name)
-				testutil.NoError(t, os.MkdirAll(filepath.Dir(name), 0o750))
-				testutil.NoError(t, os.WriteFile(name, []byte(text), 0o600))
+				testutil.WriteFile(t, name, text)
 			}
 			for _, paths := range [][]string{{dir}, {filepath.Join(dir, "allow.yaml"), dir}} {
 				files, _, err := readManifests(Options{ManifestPaths: paths})

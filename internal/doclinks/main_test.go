@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"testing/fstest"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -14,7 +16,6 @@ func (s *Store[K]) Get() {}
 `
 	cacheSource = `package cache
 import (
-	"net/http"
 	"example.com/yaml/v3"
 	"` + modulePath + `/store"
 )
@@ -56,9 +57,7 @@ func TestCheck(t *testing.T) {
 			"cache/cache.go": {Data: []byte(cacheSource)},
 			"cache/doc.go":   {Data: []byte("//" + comment + "\npackage cache\n")},
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if broken, err := check(root); err != nil || len(broken) != want {
 			t.Errorf("check of comment %q = %q, %v; want %d broken links", comment, broken, err, want)
 		}
@@ -67,9 +66,7 @@ func TestCheck(t *testing.T) {
 
 func TestCheckReportsSyntaxError(t *testing.T) {
 	root := t.TempDir()
-	if err := os.WriteFile(filepath.Join(root, "bad.go"), []byte("package"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, filepath.Join(root, "bad.go"), "package")
 	if _, err := check(root); err == nil {
 		t.Error("check of a file with a syntax error succeeded, want an error")
 	}

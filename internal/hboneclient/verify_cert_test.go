@@ -6,27 +6,20 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestVerifyWaypointCert verifies that only a certificate with the expected
 // identity and root is accepted.
 func TestVerifyWaypointCert(t *testing.T) {
 	mesh, err := ca.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	other, err := ca.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	shown, err := mesh.Issue("spiffe://cluster.local/ns/shop/sa/waypoint")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	leaf, err := x509.ParseCertificate(shown.Certificate[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
 	for identity, good := range map[string]bool{
 		"": true, "spiffe://cluster.local/ns/shop/sa/waypoint": true, "ns/shop/sa/waypoint": true,

@@ -8,8 +8,8 @@ import (
 
 // NoError stops the test if err is not nil.
 func NoError(t testing.TB, err error) {
-	t.Helper()
 	if err != nil {
+		t.Helper() // only here, because it is too slow for loops that are measured
 		t.Fatal(err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -61,4 +62,13 @@ func runPattern(name, selected string) string {
 		levels = append(levels, given[len(levels):]...)
 	}
 	return strings.Join(levels, "/")
+}
+
+// LiveHeap collects garbage and returns the size of the heap in bytes. The result
+// includes the memory of concurrent tests, unless the caller uses [Isolate].
+func LiveHeap() int64 {
+	runtime.GC()
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.HeapAlloc)
 }

@@ -16,7 +16,6 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/fluentd/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stream/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -25,11 +24,7 @@ import (
 
 func parseAccessLog(t *testing.T, src string) *accesslogv3.AccessLog {
 	t.Helper()
-	l := &accesslogv3.AccessLog{}
-	if err := protojson.Unmarshal([]byte(src), l); err != nil {
-		t.Fatal(err)
-	}
-	return l
+	return testutil.FromJSON(t, &accesslogv3.AccessLog{}, src)
 }
 
 func fileLoggerJSON(path, fields string) string {
@@ -267,9 +262,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 		return string(b) == "200 /1 -\n"
 	})
 	gone := filepath.Join(t.TempDir(), "directory")
-	if err := errors.Join(os.Rename(path, path+".1"), os.Mkdir(gone, 0o700)); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, errors.Join(os.Rename(path, path+".1"), os.Mkdir(gone, 0o700)))
 	// A file that cannot be reopened must not prevent the others from being
 	// reopened, regardless of the order.
 	for i := range 8 {
@@ -277,9 +270,7 @@ func TestSharedFileSurvivesRotation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := os.RemoveAll(gone); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.RemoveAll(gone))
 	if err := files.Reopen(); err == nil {
 		t.Error("Reopen() in a deleted directory succeeded, want an error")
 	}

@@ -5,24 +5,19 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
 func TestDenialReasonIsAppended(t *testing.T) {
 	text, err := format.Compile("%RESPONSE_CODE%\n", format.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	compileJSON := func(m map[string]any) format.Line {
 		s, err := structpb.NewStruct(m)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		j, err := format.CompileJSON(s, format.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return format.NewlineJSON(j)
 	}
 	object, empty := compileJSON(map[string]any{"code": "%RESPONSE_CODE%"}), compileJSON(nil)

@@ -16,14 +16,10 @@ import (
 // enlarged if the stream is a pipe, and that a regular file works unchanged.
 func TestStdoutPipeBufferGrows(t *testing.T) {
 	r, w, err := os.Pipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _, _ = r.Close(), w.Close() }()
 	plain, err := os.Create(t.TempDir() + "/log")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = plain.Close() }()
 	files := NewFiles(FileOptions{Stdout: w, Stderr: plain})
 	defer files.Close()
@@ -45,21 +41,15 @@ func TestStdoutPipeBufferGrows(t *testing.T) {
 // named pipe without a reader simulates an unreachable network disk.
 func TestBlockedOpenBuffersLines(t *testing.T) {
 	path := t.TempDir() + "/log"
-	if err := unix.Mkfifo(path, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, unix.Mkfifo(path, 0o600))
 	files := NewFiles(FileOptions{FlushInterval: 10 * time.Millisecond})
 	defer files.Close()
 	file, err := files.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	file.write([]byte("a line\n"))
 	time.Sleep(50 * time.Millisecond) // let the flush block
 	r, err := os.Open(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = r.Close() }()
 	b := make([]byte, 100)
 	if n, err := r.Read(b); string(b[:n]) != "a line\n" {

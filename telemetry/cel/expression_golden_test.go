@@ -16,6 +16,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -68,9 +69,7 @@ func (m fakeMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 func mustNewStruct(t testing.TB, m map[string]any) *structpb.Struct {
 	t.Helper()
 	s, err := structpb.NewStruct(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return s
 }
 
@@ -172,9 +171,7 @@ func sampleNode(t testing.TB) *corev3.Node {
 func TestExpressionsMatchGolden(t *testing.T) {
 	const file = "testdata/cel.txt"
 	f, err := os.Open(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = f.Close() }() // opened read-only
 	env, recs := NewEnv(sampleNode(t)), sampleRecords(t)
 	var out strings.Builder
@@ -230,9 +227,7 @@ func describeResult(env *Env, expression string, r *telemetry.Record) string {
 
 func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 	p, err := NewEnv(nil).Compile(`request.path + "!" + string(response.code)`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {

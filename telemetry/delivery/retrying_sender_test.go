@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var errCollectorBusy = errors.New("busy")
@@ -54,9 +56,7 @@ func TestBatchWaitsForCollector(t *testing.T) {
 		return nil
 	}, func(t *testing.T, c *scriptedCollector, err error) {
 		last := c.attemptTimes[len(c.attemptTimes)-1]
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if limit := downtime + 2*LongestPause; last > limit {
 			t.Errorf("delivered after %v, want within %v", last, limit)
 		}

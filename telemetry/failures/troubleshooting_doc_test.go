@@ -1,22 +1,20 @@
 package failures
 
 import (
-	"os"
 	"regexp"
 	"slices"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestTroubleshootingGuideExplainsEachCause verifies that the guide has exactly
 // one section for each cause, with the title that the proxy shows.
 func TestTroubleshootingGuideExplainsEachCause(t *testing.T) {
-	text, err := os.ReadFile("../../docs/guides/troubleshooting.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := testutil.ReadFile(t, "../../docs/guides/troubleshooting.md")
 	section := regexp.MustCompile("\n### `(\\w+)`: ([^\n]*)\n\n[^#\n]")
 	var explained []string
-	for _, m := range section.FindAllStringSubmatch(string(text), -1) {
+	for _, m := range section.FindAllStringSubmatch(text, -1) {
 		name, title := m[1], m[2]
 		explained = append(explained, name)
 		var cause Cause

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
@@ -131,9 +132,7 @@ var testOptions = Options{
 // TestTextFixtures runs every case in testdata/text.txt.
 func TestTextFixtures(t *testing.T) {
 	f, err := os.Open("testdata/text.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = f.Close() }()
 	var record, format string
 	line, cases := 0, 0
@@ -191,16 +190,12 @@ const istioDefaultJSONFormat = `{
 func mustCompileJSON(t *testing.T, src string, omit bool) *JSON {
 	t.Helper()
 	s := &structpb.Struct{}
-	if err := s.UnmarshalJSON([]byte(src)); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.UnmarshalJSON([]byte(src)))
 	o := testOptions
 	o.OmitEmpty = omit
 	o.Report = func(string) {}
 	j, err := CompileJSON(s, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return j
 }
 
@@ -251,9 +246,7 @@ func TestJSONFormatOutput(t *testing.T) {
 		}
 	}
 	s, err := structpb.NewStruct(map[string]any{"outer": map[string]any{"key": "%NOPE%"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_, err = CompileJSON(s, testOptions)
 	if err == nil {
 		t.Fatal("CompileJSON() with an unknown operator succeeded, want an error")
@@ -277,9 +270,7 @@ func TestFormatValueReturnsFalseForMissingValue(t *testing.T) {
 		{"%REQ(x-empty)%", "", true}, {"a-%REQ(NONE)%-%REQ(:METHOD)%", "a---GET", true},
 	} {
 		f, err := Compile(c.format, testOptions)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if got, ok := f.Value(sampleRecords["get"]); got != c.want || ok != c.ok {
 			t.Errorf("format %q: Value() = %q, %v; want %q, %v", c.format, got, ok, c.want, c.ok)
 		}
@@ -291,9 +282,7 @@ func TestFormatValueReturnsFalseForMissingValue(t *testing.T) {
 func TestAppendDoesNotAllocate(t *testing.T) {
 	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% "+
 		"%DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", testOptions)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	j := mustCompileJSON(t, istioDefaultJSONFormat, false)
 	buf, r := make([]byte, 0, 4096), sampleRecords["get"]
 	if n := testing.AllocsPerRun(100, func() { buf = f.Append(buf[:0], r) }); n != 0 {
@@ -336,9 +325,7 @@ func FuzzRequest(f *testing.F) {
 		"%REQ(USER-AGENT)%", "%REQUESTED_SERVER_NAME(HOST_FIRST)%",
 	} {
 		c, err := Compile(s, testOptions)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testutil.NoError(f, err)
 		formats = append(formats, c)
 	}
 	f.Fuzz(func(t *testing.T, path, agent, forwarded string) {
@@ -382,9 +369,7 @@ func TestInvalidOperatorAffectsOnlyItsLogField(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`,
 		Options{Partial: true, Report: func(n string) { notes = append(notes, n) }})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r := telemetry.Record{Method: "GET", Protocol: telemetry.HTTP2}
 	if got := string(f.Append(nil, &r)); got != `100% of GET [-] %req(:path)% - HTTP/2%%` || len(notes) != 6 {
 		t.Errorf("Append() = %s with %d warnings %q, want only the invalid operators affected and 6 warnings",

@@ -10,6 +10,8 @@ import (
 
 	logspb "go.opentelemetry.io/proto/otlp/collector/logs/v1"
 	"google.golang.org/grpc"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestGRPCReconnectBackoffIsCapped verifies that the client redials about every
@@ -21,9 +23,7 @@ func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 			tries = append(tries, time.Now())
 			return nil, errors.New("it is away")
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		const downtime = 10 * time.Minute
 		ctx, cancel := context.WithTimeout(t.Context(), downtime)
 		defer cancel()

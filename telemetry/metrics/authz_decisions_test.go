@@ -5,14 +5,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func renderDecisions(t *testing.T, d *Decisions) string {
 	t.Helper()
 	var b strings.Builder
-	if err := d.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, d.WritePrometheus(&b))
 	return b.String()
 }
 

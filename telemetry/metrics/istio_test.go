@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
@@ -78,9 +79,7 @@ func mustCompileStatsFilter(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain
 func renderMetrics(t *testing.T, m *Mesh) string {
 	t.Helper()
 	var b strings.Builder
-	if err := m.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.WritePrometheus(&b))
 	return b.String()
 }
 
@@ -172,9 +171,7 @@ func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 	}
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(renderSampleTraffic(t)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for name, labels := range want {
 		f := families[name]
 		if f == nil {
@@ -601,9 +598,7 @@ func TestLabelValuesAreEscaped(t *testing.T) {
 	c.ObserveHTTP(&r)
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(renderMetrics(t, m)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, l := range families["istio_requests_total"].GetMetric()[0].GetLabel() {
 		if l.GetName() == "destination_service" && l.GetValue() != "a\"b\\c\nd\uFFFD}" {
 			t.Errorf("destination_service = %q, want the value with invalid UTF-8 replaced", l.GetValue())

@@ -13,6 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 	"github.com/prometheus/common/model"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestStatsOutputFormats(t *testing.T) {
@@ -29,9 +31,7 @@ func TestStatsOutputFormats(t *testing.T) {
 		s.WriteText(&text, nil), s.WritePrometheus(&prom),
 		s.WriteJSON(&js, func(n string) bool { return n == "server.uptime" }),
 	} {
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 	}
 	got, want := text.String(), `cluster.inbound-vip|80|http|a.b.svc.upstream_cx_active: 0
 cluster.xds-grpc.upstream_cx_active: 2
@@ -84,14 +84,10 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 	srv := httptest.NewServer(h)
 	defer srv.Close()
 	req, err := http.NewRequest(http.MethodGet, srv.URL+"/stats/prometheus", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	req.Header.Set("Accept-Encoding", encoding)
 	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK ||
 		!strings.HasPrefix(resp.Header.Get("Content-Type"), "text/plain; version=0.0.4") {
@@ -107,9 +103,7 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 		t.Error("the response is not compressed, want gzip")
 	}
 	out, err := io.ReadAll(body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(out)
 }
 

@@ -63,9 +63,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 	filled := anonymousRSS(t)
 	// Compression would add a megabyte and take seconds.
 	text := &countingWriter{w: io.Discard}
-	if err := m.WritePrometheus(text); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.WritePrometheus(text))
 	scraped := anonymousRSS(t)
 	runtime.GC()
 	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before),
@@ -90,9 +88,7 @@ func scrapeFirst4KiB(t *testing.T, m *Mesh) string {
 	}()
 	b := make([]byte, 4096)
 	n, err := io.ReadFull(r, b)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_ = r.Close()
 	// Wait for the writer. Otherwise its allocations would be attributed to
 	// later tests, some of which count allocations.
@@ -124,8 +120,6 @@ func anonymousRSS(t *testing.T) int {
 	}
 	_, rest, _ := strings.Cut(string(b), "RssAnon:")
 	kb, err := strconv.Atoi(strings.Fields(rest)[0])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return kb << 10
 }

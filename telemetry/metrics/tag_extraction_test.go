@@ -3,6 +3,8 @@ package metrics
 import (
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestTagExtractionMatchesEnvoy compares the output with that of a real Envoy
@@ -43,9 +45,7 @@ envoy_tcp{authz_enforce_result="allowed",tcp_prefix="rbac"} 1
 envoy_tcp{authz_enforce_result="denied",tcp_prefix="rbac"} 1
 `
 	var b strings.Builder
-	if err := s.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WritePrometheus(&b))
 	if b.String() != want {
 		t.Errorf("metrics:\n%s\nwant:\n%v", b.String(), want)
 	}

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/delivery"
 	"github.com/gowaypoint/gowaypoint/telemetry/httpservice"
 )
@@ -95,18 +96,14 @@ func (t traceService) Export(
 func newGRPCTransport(t *testing.T, c *fakeCollector) Transport {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := grpc.NewServer()
 	logspb.RegisterLogsServiceServer(s, logsService{c})
 	tracepb.RegisterTraceServiceServer(s, traceService{c})
 	go func() { _ = s.Serve(l) }() // returns on Stop
 	t.Cleanup(s.Stop)
 	conn, err := httpservice.NewGRPC("collector", dialerTo(l.Addr().String()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return GRPC{Conn: conn, Headers: metadata.MD{}}
 }
@@ -118,9 +115,7 @@ func newHTTPTransport(t *testing.T, c *fakeCollector, path string) Transport {
 	client, err := httpservice.NewFor("collector", path, "", httpservice.Options{
 		Dial: func(string) (httpservice.Dialer, error) { return dialerTo(s.Listener.Addr().String()), nil },
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return HTTP{client}
 }
 

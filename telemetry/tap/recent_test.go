@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,13 +21,6 @@ func deniedRecord(change func(*telemetry.Record)) *telemetry.Record {
 	return r
 }
 
-func liveHeap() int64 {
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // TestRecentFloodStaysWithinFixedMemory denies requests that differ in every
 // field and exceed every length limit.
 func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
@@ -37,7 +29,7 @@ func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
 	}
 	const limit = 1 << 20
 	long := strings.Repeat("x", 2000)
-	before := liveHeap()
+	before := testutil.LiveHeap()
 	recent := &tap.Recent{}
 	for i := range 10_000 {
 		unique := strconv.Itoa(i) + long
@@ -51,7 +43,7 @@ func TestRecentFloodStaysWithinFixedMemory(t *testing.T) {
 			r.Authz.Detail = unique
 		}))
 	}
-	used := liveHeap() - before
+	used := testutil.LiveHeap() - before
 	t.Logf("the flood left %d bytes", used)
 	if n := len(recent.List(tap.Filter{})); n != tap.MaxRecent || used > limit {
 		t.Errorf("after a flood, Recent has %d requests in %d bytes, want %d in at most %d", n, used, tap.MaxRecent,
@@ -126,15 +118,11 @@ func TestRequestsHaveNoCredentials(t *testing.T) {
 		recent.Add(deniedRecord(c.change))
 		var live tap.Tap
 		watcher, err := live.Watch(tap.Filter{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		live.Observe(deniedRecord(c.change))
 		for _, request := range []*tap.Request{recent.List(tap.Filter{})[0], <-watcher.Requests} {
 			got, err := json.Marshal(request)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			if strings.Contains(string(got), "SECRET") || !strings.Contains(string(got), c.want) {
 				t.Errorf("request = %s, want %s and no secret", got, c.want)
 			}

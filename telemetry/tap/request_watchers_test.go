@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
@@ -66,9 +67,7 @@ func TestFilterMatch(t *testing.T) {
 		"no failure": {tap.Filter{Status: "failed"}, newTelemetryRecord(nil), false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if err := tc.filter.Check(); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, tc.filter.Check())
 			if got := tc.filter.Match(tc.record); got != tc.want {
 				t.Errorf("Match() = %v, want %v", got, tc.want)
 			}
@@ -124,9 +123,7 @@ func TestDenialIsShownWithReason(t *testing.T) {
 func TestWatcherResourceUseIsBounded(t *testing.T) {
 	var all tap.Tap
 	w, err := all.Watch(tap.Filter{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	long := newTelemetryRecord(func(r *telemetry.Record) { r.Path = "/" + strings.Repeat("x", 10_000) })
 	const sent = 3 * tap.PerSecond
 	for range sent {

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A restartingCollector fails the first export as unavailable and accepts later
@@ -47,9 +49,7 @@ func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
 	}
 	overGRPC := func(t *testing.T) (*restartingCollector, string) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		r, s := &restartingCollector{}, grpc.NewServer()
 		coltracepb.RegisterTraceServiceServer(s, r)
 		go func() { _ = s.Serve(l) }() // returns on Stop

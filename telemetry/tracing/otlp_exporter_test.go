@@ -64,9 +64,7 @@ func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 		}, `"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces?key=a%20b&c","cluster":"c","timeout":"3s"}}`},
 		"grpc": {func(p *partialSuccessCollector) string {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				p.t.Fatal(err)
-			}
+			testutil.NoError(p.t, err)
 			s := grpc.NewServer()
 			coltracepb.RegisterTraceServiceServer(s, p)
 			go func() { _ = s.Serve(l) }() // returns on Stop
@@ -105,9 +103,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 			web, rpc := httptest.NewServer(collector), grpc.NewServer()
 			defer web.Close()
 			l, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			coltracepb.RegisterTraceServiceServer(rpc, collector)
 			go func() { _ = rpc.Serve(l) }() // returns on Stop
 			defer rpc.Stop()
@@ -137,9 +133,7 @@ func TestSpansDeliveredToLateCollector(t *testing.T) {
 // connection if it gets no response on the current one.
 func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	collector, rpc := &restartingCollector{}, grpc.NewServer()
 	collector.requestCount.Store(1)
 	coltracepb.RegisterTraceServiceServer(rpc, collector)
@@ -203,13 +197,9 @@ func TestResourceDetectors(t *testing.T) {
 		[]byte(`{"service_name":"waypoint","set_telemetry_sdk_resource_attributes":false,"resource_detectors":[
 		`+kind+`StaticConfigResourceDetectorConfig","attributes":{"team":"static","static":"yes"}}},
 		`+kind+`DynatraceResourceDetectorConfig"}},`+kind+`EnvironmentResourceDetectorConfig"}}]}`), c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	res, err := buildOTelResource(c, &o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	got := map[string]string{}
 	for _, a := range res.Attributes {
 		got[a.Key] = a.Value.GetStringValue()

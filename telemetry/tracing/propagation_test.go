@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestSamplingDecision verifies that sampling works as in Envoy's connection
@@ -61,17 +63,13 @@ func TestSamplingDecision(t *testing.T) {
 		}
 	}
 	tr, _, err := p.Tracer(parseTracingConfig(t, `{}`), RequestIDConfig{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got, reason := tr.Decide(headerMap{}, low); got != low || reason != Sampled {
 		t.Errorf("Decide() without reason packing = %s %v, want %v Sampled", got, reason, low)
 	}
 	tr, _, err = p.Tracer(parseTracingConfig(t, `{"random_sampling":{"value":0}}`),
 		RequestIDConfig{UseForSampling: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if _, reason := tr.Decide(headerMap{}, WithReason(high, Sampled)); reason != NotTraced {
 		t.Errorf("Decide() without reason packing = %v, want NotTraced", reason)
 	}

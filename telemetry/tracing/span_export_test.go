@@ -260,9 +260,7 @@ func emitChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	srv := grpc.NewServer()
 	s = &otlpServer{
 		requests:        make(chan *coltracepb.ExportTraceServiceRequest, 4),

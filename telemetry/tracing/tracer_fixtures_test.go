@@ -17,7 +17,6 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"github.com/openzipkin/zipkin-go/model"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -69,11 +68,7 @@ func testOptions(dial func(string) (Dialer, error)) Options {
 
 func parseTracingConfig(t *testing.T, src string) *hcmv3.HttpConnectionManager_Tracing {
 	t.Helper()
-	c := &hcmv3.HttpConnectionManager_Tracing{}
-	if err := protojson.Unmarshal([]byte(src), c); err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return testutil.FromJSON(t, &hcmv3.HttpConnectionManager_Tracing{}, src)
 }
 
 func newTracer(t *testing.T, p *Provider, src string) *Tracer {

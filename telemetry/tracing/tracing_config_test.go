@@ -76,9 +76,7 @@ func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
 	_, unsupported, err := p.Tracer(parseTracingConfig(t,
 		`{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":{"name":"dynatrace"},"resource_detectors":[{"name":"custom"}]}}}`), DefaultRequestID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	all := strings.Join(unsupported, "\n")
 	for _, want := range []string{
 		"tracing.spawn_upstream_span", "tracing.provider otel.sampler dynatrace", "resource_detectors custom",
@@ -124,9 +122,7 @@ func TestExportersAreShared(t *testing.T) {
 // a real istiod compiles without any unsupported settings.
 func TestIstiodConfigIsFullySupported(t *testing.T) {
 	b, err := os.ReadFile("testdata/istiod.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, string(bytes.TrimSpace(b)))
 	if tr.randomSampling != 100 {

@@ -42,9 +42,7 @@ func TestWarningsIncludeProviderAndCluster(t *testing.T) {
 	}
 	_, _, err := p.Tracer(parseTracingConfig(t, strings.Replace(zipkinTracingJSON(""), `"client_sampling"`,
 		`"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got, want := log.Take(),
 		`level=WARN msg="tracing is enabled, but some of its settings are not supported" `+
 			zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(

@@ -65,14 +65,10 @@ func loadAndFormatBootstrap(t *testing.T, o Options) string {
 		return "-- error --\n" + strings.ReplaceAll(err.Error(), "\u00a0", " ") + "\n"
 	}
 	js, err := protojson.Marshal(b.Node)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var out strings.Builder
 	var pretty bytes.Buffer
-	if err := json.Indent(&pretty, canonicalJSON(t, js), "", "  "); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Indent(&pretty, canonicalJSON(t, js), "", "  "))
 	fmt.Fprintf(&out, "-- node --\n%s\n-- settings --\n", pretty.String())
 	id := b.Identity
 	fmt.Fprintf(&out, "discovery %s as %s plaintext=%v cluster=%s headers=%v keepalive=%v/%v root=%q\n",
@@ -101,13 +97,9 @@ func loadAndFormatBootstrap(t *testing.T, o Options) string {
 // spacing.
 func canonicalJSON(t *testing.T, js []byte) []byte {
 	var v any
-	if err := json.Unmarshal(js, &v); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(js, &v))
 	out, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return out
 }
 
@@ -286,9 +278,7 @@ func loadWithEnv(t *testing.T, env string) *Bootstrap {
 			"WAYPOINT_ALLOW_NO_GATEWAY_NAME=true",
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return b
 }
 

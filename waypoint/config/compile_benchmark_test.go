@@ -27,9 +27,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	res := loadSampleResources(tb)
 	const host = "helloworld.default.svc.cluster.local"
 	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Serialized)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	var chain *listenerv3.FilterChain
 	for _, raw := range chains {
 		if string(chainName(raw)) == helloworldClusterName {
@@ -41,9 +39,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 	}
 	ips := &matcherv3.IPMatcher{}
 	custom := rest.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
-	if err := custom.GetTypedConfig().UnmarshalTo(ips); err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, custom.GetTypedConfig().UnmarshalTo(ips))
 	one := ips.RangeMatchers[0]
 	ips.RangeMatchers = nil
 	cluster, cla := res.Clusters[helloworldClusterName].Serialized, res.Endpoints[helloworldClusterName].Serialized
@@ -57,9 +53,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 		swap := func(b []byte) []byte { return []byte(strings.ReplaceAll(string(b), host, other)) }
 		name := strings.ReplaceAll(helloworldClusterName, host, other)
 		c, err := proto.Marshal(chain)
-		if err != nil {
-			tb.Fatal(err)
-		}
+		testutil.NoError(tb, err)
 		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsFieldNumber, protowire.BytesType), swap(c))
 		res.Clusters[name] = Resource{Serialized: swap(cluster)}
 		res.Endpoints[name] = Resource{Serialized: swap(cla)}
@@ -78,9 +72,7 @@ func generateMeshResources(tb testing.TB, n int) Resources {
 		tb.Fatal(err)
 	}
 	head, err := proto.Marshal(rest)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	res.Listeners["main_internal"] = Resource{Serialized: append(head, out...)}
 	return res
 }

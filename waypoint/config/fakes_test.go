@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
@@ -120,13 +121,9 @@ func loadSampleResources(t testing.TB) Resources {
 	var res Resources
 	for _, f := range []string{"lds", "cds", "eds"} {
 		b, err := os.ReadFile("testdata/" + f + ".json")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		var doc struct{ Resources []json.RawMessage }
-		if err := json.Unmarshal(b, &doc); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, json.Unmarshal(b, &doc))
 		for _, r := range doc.Resources {
 			if err := addJSONResource(&res, r); err != nil {
 				t.Fatalf("parsing %s: %v", f, err)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
@@ -23,14 +24,10 @@ const helloworldClusterName = "inbound-vip|5000|http|helloworld.default.svc.clus
 // the result in set.
 func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, into T, change func(T)) {
 	t.Helper()
-	if err := proto.Unmarshal(set[name].Serialized, into); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, proto.Unmarshal(set[name].Serialized, into))
 	change(into)
 	raw, err := proto.Marshal(into)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	set[name] = Resource{Serialized: raw}
 }
 

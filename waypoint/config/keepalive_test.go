@@ -6,7 +6,6 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -28,8 +27,7 @@ func TestCompileTCPKeepalive(t *testing.T) {
 		},
 		`{"keepalive_time":0,"keepalive_probes":3}`: {},
 	} {
-		k := &corev3.TcpKeepalive{}
-		testutil.NoError(t, protojson.Unmarshal([]byte(text), k))
+		k := testutil.FromJSON(t, &corev3.TcpKeepalive{}, text)
 		if got := *compileTCPKeepalive(k); got != want {
 			t.Errorf("compiling %s: got %+v, want %+v", text, got, want)
 		}

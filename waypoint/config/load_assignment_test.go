@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
@@ -23,9 +24,7 @@ import (
 func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	tb.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{}
-	if err := proto.Unmarshal(loadSampleResources(tb).Endpoints[helloworldClusterName].Serialized, cla); err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, proto.Unmarshal(loadSampleResources(tb).Endpoints[helloworldClusterName].Serialized, cla))
 	one := cla.Endpoints[0].LbEndpoints[0]
 	other := proto.Clone(cla.Endpoints[0]).(*endpointv3.LocalityLbEndpoints)
 	other.Locality = &corev3.Locality{Region: "elsewhere"}
@@ -52,9 +51,7 @@ func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment 
 func marshalResource(tb testing.TB, m proto.Message) Resource {
 	tb.Helper()
 	raw, err := proto.Marshal(m)
-	if err != nil {
-		tb.Fatal(err)
-	}
+	testutil.NoError(tb, err)
 	return Resource{Serialized: raw}
 }
 

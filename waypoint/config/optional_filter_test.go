@@ -52,9 +52,7 @@ func compileFiltersAndReturnError(t *testing.T, fs ...*hcmv3.HttpFilter) error {
 // filter makes its chain fail closed even with is_optional, because the filter
 // might deny requests.
 func TestOptionalUnsupportedFilterFailsClosed(t *testing.T) {
-	if err := compileFiltersAndReturnError(t); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, compileFiltersAndReturnError(t))
 	types := []string{"example.com.unknown.Filter"}
 	for name, r := range xdsfields.Load().ExtensionTypeRules {
 		if r.SupportLevel == xdsfields.FailClosed && strings.HasPrefix(name, "envoy.extensions.filters.http.") {

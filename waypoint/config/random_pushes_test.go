@@ -107,9 +107,7 @@ func TestRandomPushesMatchFreshCompile(t *testing.T) {
 func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	t.Helper()
 	head, chains, err := splitRawListener(all.Listeners["main_internal"].Serialized)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	i, k := r.IntN(len(chains)), r.IntN(len(chains))
 	desc := ""
 	switch n := r.IntN(9); n {
@@ -125,9 +123,7 @@ func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	case 3:
 		desc = "a chain asks for what is not supported"
 		fc, err := decodeChain(chains[i])
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		fc.UseProxyProto = nil
 		fc.FilterChainMatch = &listenerv3.FilterChainMatch{ServerNames: []string{"x"}}
 		fc.Filters = append(fc.Filters, fc.Filters[0])
@@ -156,9 +152,7 @@ func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 		return "bytes are damaged"
 	}
 	raw, err := proto.Marshal(head)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, c := range chains {
 		raw = protowire.AppendBytes(protowire.AppendTag(raw, filterChainsFieldNumber, protowire.BytesType), c)
 	}
@@ -170,14 +164,10 @@ func editIPMatcher(t *testing.T, l *listenerv3.Listener, f func(*matcherv3.IPMat
 	t.Helper()
 	m := &matcherv3.IPMatcher{}
 	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
-	if err := packed.UnmarshalTo(m); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, packed.UnmarshalTo(m))
 	if len(m.GetRangeMatchers()) == 0 {
 		return
 	}
 	f(m)
-	if err := packed.MarshalFrom(m); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, packed.MarshalFrom(m))
 }

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/runtime/protoimpl"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
 )
 
@@ -172,9 +173,7 @@ func loadPackages(t *testing.T) *goSourceIndex {
 		modulePath+"waypoint/...", modulePath+"telemetry/...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	all := map[string]*goListPackage{}
 	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
 		p := &goListPackage{}
@@ -224,9 +223,7 @@ func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *
 	var files []*ast.File
 	for _, name := range p.GoFiles {
 		f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		files = append(files, f)
 	}
 	info := &types.Info{

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/limits/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -69,9 +70,7 @@ func newExchangeWithBody(body string) *exchange {
 func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
 	up := &writeRecordingUpstream{}
-	if err := e.fwd.body.send(up); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, e.fwd.body.send(up))
 	if r := e.fwd.body.relay; r != nil {
 		<-e.fwd.body.pumpDone
 		r.mu.Lock()

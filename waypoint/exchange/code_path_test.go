@@ -4,13 +4,14 @@ package exchange
 
 import (
 	"maps"
-	"os"
 	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestSimpleGETRunsCodeInFewSourceFiles fails if a plain GET request executes
@@ -26,12 +27,9 @@ func TestSimpleGETRunsCodeInFewSourceFiles(t *testing.T) {
 		if err != nil {
 			t.Fatalf("go test failed: %v\n%s", err, out)
 		}
-		text, err := os.ReadFile(profile)
-		if err != nil {
-			t.Fatal(err)
-		}
+		text := testutil.ReadFile(t, profile)
 		places := map[string]bool{}
-		for line := range strings.Lines(string(text)) {
+		for line := range strings.Lines(text) {
 			if f := strings.Fields(line); len(f) == 3 && f[2] != "0" {
 				places[f[0]] = true
 			}

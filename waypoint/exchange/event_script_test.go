@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
@@ -225,9 +226,7 @@ func (sr *testScriptRunner) startProxy() {
 	if err == nil {
 		sr.clientTunnel, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
 	}
-	if err != nil {
-		sr.t.Fatal(err)
-	}
+	testutil.NoError(sr.t, err)
 	if sr.clientUsesHTTP2 {
 		sr.clientConn = h2.NewClient(sr.clientTunnel, h2.Options{})
 		sr.serveInBackground(sr.clientConn)

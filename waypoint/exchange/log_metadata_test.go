@@ -12,8 +12,8 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
-	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -28,11 +28,7 @@ func (f accessLogFunc) Log(r *telemetry.Record) { f(r) }
 // "mine" is set to origin.
 func newTestMetadata(t *testing.T, origin string) *corev3.Metadata {
 	t.Helper()
-	m := &corev3.Metadata{}
-	if err := protojson.Unmarshal([]byte(`{"filter_metadata":{"mine":{"from":"`+origin+`"}}}`), m); err != nil {
-		t.Fatal(err)
-	}
-	return m
+	return testutil.FromJSON(t, &corev3.Metadata{}, `{"filter_metadata":{"mine":{"from":"`+origin+`"}}}`)
 }
 
 // TestAccessLogSeesAllMetadataSourcesAndHeaders verifies that an access log can
@@ -164,9 +160,7 @@ func sendHTTP2Request(t *testing.T, c net.Conn, method, authority, path string) 
 		{":method", method}, {":scheme", "http"}, {":authority", authority}, {":path", path},
 	} {
 		if p[1] != "" {
-			if err := e.WriteField(hpack.HeaderField{Name: p[0], Value: p[1]}); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, e.WriteField(hpack.HeaderField{Name: p[0], Value: p[1]}))
 		}
 	}
 	go func() { // the pipe is unbuffered

@@ -61,9 +61,7 @@ func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	tracer, _, err := p.Tracer(&hcmv3.HttpConnectionManager_Tracing{
 		Provider: &tracev3.Tracing_Http{ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: config}},
 	}, tracing.DefaultRequestID)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return tracer, func() []string {
 		p.Close(context.Background())
 		// Otherwise the garbage collector would close the tracer outside of

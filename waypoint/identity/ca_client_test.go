@@ -126,9 +126,7 @@ func TestMountedRootIsNotUsedForCA(t *testing.T) {
 func TestOptionalTokenIsOmitted(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	if err := os.Remove(filepath.Join(cfg.RootDir, defaultTokenFile)); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.Remove(filepath.Join(cfg.RootDir, defaultTokenFile)))
 	ca.withLock(func() { ca.expectedToken = "" })
 	cfg.CSR.TokenOptional = true
 	store := runSource(t, cfg)

@@ -506,9 +506,7 @@ func TestNewSourceChoosesFilesSDSOrCA(t *testing.T) {
 	dir := testutil.Must(os.MkdirTemp("/tmp", "sds"))
 	defer func() { _ = os.RemoveAll(dir) }()
 	c.RootDir = dir
-	if err := os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755))
 	ln := testutil.Must(net.Listen("unix", filepath.Join(dir, sdsSocketDir, "socket")))
 	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at ") {
 		t.Errorf("source = %q, want an SDS server", got)

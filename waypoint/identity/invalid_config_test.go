@@ -10,7 +10,6 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -100,10 +99,7 @@ func TestInvalidClientContextsAreRejected(t *testing.T) {
 func TestWrongSecretTypeFailsHandshake(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkloadStore(t, ca, waypointID)
-	empty := &tlsv3.Secret{}
-	if err := protojson.Unmarshal([]byte(`{"name": "names", "validation_context": {}}`), empty); err != nil {
-		t.Fatal(err)
-	}
+	empty := testutil.FromJSON(t, &tlsv3.Secret{}, `{"name": "names", "validation_context": {}}`)
 	wantError(t, s.SetXDSSecret("names", "1", empty), "")
 	for _, c := range []struct{ common, err string }{
 		{`"tls_certificate_sds_secret_configs": [{"name": "ROOTCA"}]`, `secret "ROOTCA" is not a certificate`},
@@ -200,11 +196,7 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 	ca, next := newTestCA(t, "mesh", nil), newTestCA(t, "next", nil)
 	s := newWorkloadStore(t, ca, waypointID)
 	validation := func(text string) *tlsv3.Secret {
-		out := &tlsv3.Secret{}
-		if err := protojson.Unmarshal([]byte(`{"name": "ROOTCA", "validation_context": `+text+`}`), out); err != nil {
-			t.Fatal(err)
-		}
-		return out
+		return testutil.FromJSON(t, &tlsv3.Secret{}, `{"name": "ROOTCA", "validation_context": `+text+`}`)
 	}
 	const spiffe = `{"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig", "trust_domains": [`
 	for _, c := range []struct{ context, err string }{
@@ -239,10 +231,7 @@ func TestInvalidSDSSecretsAreRejected(t *testing.T) {
 		`{"certificate_chain": {"filename": "none.pem"}}`,
 		`{"certificate_chain": {"inline_string": "x"}, "private_key": {"filename": "none.pem"}}`,
 	} {
-		in := &tlsv3.Secret{}
-		if err := protojson.Unmarshal([]byte(`{"tls_certificate": `+text+`}`), in); err != nil {
-			t.Fatal(err)
-		}
+		in := testutil.FromJSON(t, &tlsv3.Secret{}, `{"tls_certificate": `+text+`}`)
 		wantError(t, applyCertificateSecret(s, in), "none.pem")
 	}
 	taken := func(*tlsv3.Secret) error {

@@ -159,9 +159,7 @@ func TestPeerVerifierEnforcesValidationContext(t *testing.T) {
 			ctx := trusted()
 			tc.ctx(ctx)
 			v, err := newVerifier(".", "v", ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			certs := chain
 			now := time.Now()
 			// The default leaf would have expired by then, so issue one with a

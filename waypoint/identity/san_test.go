@@ -5,8 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protojson"
-
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -46,14 +44,9 @@ func TestSANMatcher(t *testing.T) {
 		{"IP_ADDRESS", `"exact":"10.0.0.1"`, true}, {"IP_ADDRESS", `"exact":"10.0.0.2"`, false},
 		{"IP_ADDRESS", `"exact":"api.example.com"`, false},
 	} {
-		p := &tlsv3.SubjectAltNameMatcher{}
-		if err := protojson.Unmarshal([]byte(`{"san_type":"`+m.kind+`","matcher":{`+m.pattern+`}}`), p); err != nil {
-			t.Fatal(err)
-		}
+		p := testutil.FromJSON(t, &tlsv3.SubjectAltNameMatcher{}, `{"san_type":"`+m.kind+`","matcher":{`+m.pattern+`}}`)
 		matcher, err := newSANMatcher("m", p)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if got := matcher.matches(c); got != m.want {
 			t.Errorf("%s %s: matches() = %v, want %v", m.kind, m.pattern, got, m.want)
 		}
@@ -76,10 +69,7 @@ func TestSANMatcher(t *testing.T) {
 			`"}}}`: "is too long",
 		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`: "",
 	} {
-		p := &tlsv3.SubjectAltNameMatcher{}
-		if err := protojson.Unmarshal([]byte(text), p); err != nil {
-			t.Fatal(err)
-		}
+		p := testutil.FromJSON(t, &tlsv3.SubjectAltNameMatcher{}, text)
 		_, err := newSANMatcher("m", p)
 		wantError(t, err, want)
 	}

@@ -143,9 +143,7 @@ func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_St
 // is called.
 func (a *fakeSPIREAgent) listen(t *testing.T, socket string) (end func()) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.MkdirAll(filepath.Dir(socket), 0o750))
 	server := grpc.NewServer()
 	secretv3.RegisterSecretDiscoveryServiceServer(server, a)
 	l := testutil.Must(net.Listen("unix", socket))
@@ -194,9 +192,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	issue := func() (*tlsv3.Secret, string) {
 		chain, key := ca.issue(t, leafSpec{uris: []string{"spiffe://mesh.example/ns/shop/sa/waypoint"}})
 		pair, _, err := parseKeyPair(chain, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return newCertificateSecret(WorkloadSecret, chain, key), pair.Leaf.SerialNumber.String()
 	}
 	serves := func(serial string) {
@@ -249,9 +245,7 @@ func TestSPIRECertificateRotation(t *testing.T) {
 	} {
 		chain, key := c.by.issue(t, leafSpec{uris: []string{c.id}})
 		_, certs, err := parseKeyPair(chain, key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if err := v.verifyPeer(certs, x509.ExtKeyUsageClientAuth, time.Now(), nil, nil); (err == nil) != c.good {
 			t.Errorf("verifyPeer() of %s issued by %s = %v, want valid = %v", c.id, c.by.cert.Subject, err, c.good)
 		}

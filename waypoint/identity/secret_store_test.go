@@ -130,9 +130,7 @@ func TestFileSecretsReload(t *testing.T) {
 	dir := t.TempDir()
 	s := NewStore(StoreOptions{RootDir: dir, FileReloadDebounce: 20 * time.Millisecond})
 	defer s.Close()
-	if err := os.MkdirAll(filepath.Join(dir, "tls"), 0o755); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.MkdirAll(filepath.Join(dir, "tls"), 0o755))
 	const name = "file-cert:tls/cert.pem~tls/key.pem"
 	s.MarkSecretRequired(name)
 	wantError(t, s.SecretError(name), "no such file")
@@ -188,18 +186,12 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 		writeFile(t, key, mount, version, keyFile)
 		writeFile(t, ca.pem, mount, version, rootCertFile)
 		tmp := filepath.Join(mount, "..data_tmp")
-		if err := os.Symlink(version, tmp); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Rename(tmp, filepath.Join(mount, "..data")); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.Symlink(version, tmp))
+		testutil.NoError(t, os.Rename(tmp, filepath.Join(mount, "..data")))
 	}
 	fill("..v1")
 	for _, f := range []string{certChainFile, keyFile, rootCertFile} {
-		if err := os.Symlink(filepath.Join("..data", f), filepath.Join(mount, f)); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.Symlink(filepath.Join("..data", f), filepath.Join(mount, f)))
 	}
 	store := runSource(t, SourceConfig{RootDir: dir})
 	testutil.WaitFor(t, "mounted certificate", func() bool {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -18,11 +17,7 @@ import (
 
 func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 	t.Helper()
-	m := &tlsv3.Secret{}
-	if err := protojson.Unmarshal([]byte(text), m); err != nil {
-		t.Fatal(err)
-	}
-	return m
+	return testutil.FromJSON(t, &tlsv3.Secret{}, text)
 }
 
 // recordNotifications subscribes to changes of the secrets in s. It returns a

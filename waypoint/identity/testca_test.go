@@ -20,7 +20,6 @@ import (
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
@@ -169,9 +168,7 @@ func (ca *testCA) issueChain(t testing.TB, l leafSpec) []*x509.Certificate {
 
 func removeFile(t testing.TB, path ...string) {
 	t.Helper()
-	if err := os.RemoveAll(filepath.Join(path...)); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.RemoveAll(filepath.Join(path...)))
 }
 
 // parseCertificates parses all certificates in the PEM data. It returns an
@@ -187,12 +184,8 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 func writeFile(t testing.TB, data []byte, path ...string) {
 	t.Helper()
 	p := filepath.Join(path...)
-	if err := os.MkdirAll(filepath.Dir(p), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(p, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.MkdirAll(filepath.Dir(p), 0o755))
+	testutil.NoError(t, os.WriteFile(p, data, 0o600))
 }
 
 // hboneCommonContextJSON is the common_tls_context that a real istiod sends for
@@ -209,20 +202,12 @@ const hboneCommonContextJSON = `"common_tls_context": {
 
 func parseDownstreamContext(t testing.TB, text string) *tlsv3.DownstreamTlsContext {
 	t.Helper()
-	m := &tlsv3.DownstreamTlsContext{}
-	if err := protojson.Unmarshal([]byte(text), m); err != nil {
-		t.Fatal(err)
-	}
-	return m
+	return testutil.FromJSON(t, &tlsv3.DownstreamTlsContext{}, text)
 }
 
 func parseUpstreamContext(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 	t.Helper()
-	m := &tlsv3.UpstreamTlsContext{}
-	if err := protojson.Unmarshal([]byte(text), m); err != nil {
-		t.Fatal(err)
-	}
-	return m
+	return testutil.FromJSON(t, &tlsv3.UpstreamTlsContext{}, text)
 }
 
 // newWorkloadStore returns a store that holds a certificate for id and trusts
@@ -232,12 +217,8 @@ func newWorkloadStore(t testing.TB, ca *testCA, id string) *SecretStore {
 	s := NewStore(StoreOptions{RootDir: t.TempDir()})
 	t.Cleanup(s.Close)
 	chain, key := ca.issue(t, leafSpec{uris: []string{id}})
-	if err := s.SetWorkloadCert(chain, key); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.SetTrustAnchors(ca.pem); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.SetWorkloadCert(chain, key))
+	testutil.NoError(t, s.SetTrustAnchors(ca.pem))
 	return s
 }
 

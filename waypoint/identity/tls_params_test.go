@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protojson"
-
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestCompileTLSParams verifies the versions, curves and cipher suites, or the
@@ -62,10 +62,7 @@ func TestCompileTLSParams(t *testing.T) {
 			`{"tls_minimum_protocol_version":"TLSv1_0","tls_maximum_protocol_version":"TLSv1_1","compliance_policies":["FIPS_202205"]}`, "requires TLS 1.2", "requires TLS 1.2",
 		},
 	} {
-		p := &tlsv3.TlsParameters{}
-		if err := protojson.Unmarshal([]byte(c.params), p); err != nil {
-			t.Fatal(err)
-		}
+		p := testutil.FromJSON(t, &tlsv3.TlsParameters{}, c.params)
 		for server, want := range map[bool]string{true: c.server, false: c.client} {
 			out, err := compileTLSParams(p, server)
 			got := fmt.Sprint(err)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -115,9 +116,7 @@ func TestMostSpecificMirrorsApply(t *testing.T) {
 		{name: v, domains: ["*"], request_mirror_policies: [{cluster: of-host}], routes: [
 			{match: {path: /a}, route: {cluster: c}},
 			{match: {path: /b}, route: {cluster: c, request_mirror_policies: [{cluster_header: x-m}, {cluster: own}]}}]}]}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for i, want := range []string{"of-host", "own"} {
 		if got := cfg.VirtualHosts[0].Routes[i].Forward.Mirrors; len(got) != 1 || got[0].Cluster != want {
 			t.Errorf("route %d: %+v, want %s", i, got, want)
@@ -131,9 +130,7 @@ func TestUnknownFractionDenominatorDefaultsTo100(t *testing.T) {
 			`{request_mirror_policies: [{cluster: m, runtime_fraction: {default_value: {numerator: 5, denominator: `+
 				denominator+`}}}],
 			virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: c}}]}]}`)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if got := cfg.VirtualHosts[0].Routes[0].Forward.Mirrors[0].Part; got != (Fraction{5, 100}) {
 			t.Errorf("denominator %s: mirrored fraction = %+v, want 5/100", denominator, got)
 		}
@@ -159,9 +156,7 @@ func TestConvertSubstitutionToGoSyntax(t *testing.T) {
 func TestFileBodySizeLimit(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "body")
 	for size, accepted := range map[int]bool{1 << 20: true, 1<<20 + 1: false} {
-		if err := os.WriteFile(name, make([]byte, size), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, os.WriteFile(name, make([]byte, size), 0o600))
 		cfg, _, err := compileYAML(t, fmt.Sprintf(`{virtual_hosts: [{name: v, domains: ["*"], routes: [
 			{match: {prefix: /}, direct_response: {status: 200, body: {filename: %q}}}]}]}`, name))
 		if (err == nil) != accepted || (accepted && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size) {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -45,9 +46,7 @@ func TestNameMatcher(t *testing.T) {
 func TestCompileFilterMatch(t *testing.T) {
 	m, _, err := CompileFilterMatch(filtertest.ParseJSON(t, &routev3.RouteMatch{},
 		`{"path": "/a", "case_sensitive": false, "headers": [{"name": "x-a"}], "query_parameters": [{"name": "q"}], "grpc": {}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for h, want := range map[*message.Head]bool{
 		newRequest("h", "/A?q", "x-a", "1"): true, newRequest("h", "/b?q", "x-a", "1"): false,
 		newRequest("h", "/a", "x-a", "1"): false, newRequest("h", "/a?q"): false,
@@ -85,9 +84,7 @@ func TestFilterConfigsOfAllScopes(t *testing.T) {
 	rc := parseYAML(t, `{`+cors("CONFIG")+`, virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+
 		cors("ROUTE")+`, route: {cluster: c}}]}]}`)
 	cfg, _, err := Compile(rc, testOptions())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	of := func(name string, choice *WeightedCluster) []any {
 		r, x := cfg.VirtualHosts[0].Routes[0], filtertest.New("GET", "/")
 		filtertest.GetFakeCallbacks(x).MatchedRoute = r

@@ -83,9 +83,7 @@ func TestIndexNarrowsCandidates(t *testing.T) {
 			fmt.Fprintf(&b, `{match: {%s}, route: {cluster: c}},`, fmt.Sprintf(match, i))
 		}
 		cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		f := cfg.VirtualHosts[0].routeIndex
 		if f == nil {
 			t.Fatalf("%s: the virtual host has no route index", match)
@@ -111,9 +109,7 @@ func TestIndexWithTooManyHeaders(t *testing.T) {
 			`{name: r%d, match: {prefix: /, headers: [{name: x-%[1]d, string_match: {exact: wanted}}]}, route: {cluster: c}},`, i)
 	}
 	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	f := cfg.VirtualHosts[0].routeIndex
 	if f == nil {
 		t.Fatal("the virtual host has no route index")
@@ -159,9 +155,7 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 			m.MatchPattern = &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: re}}
 		}
 		compiled, err := compileStringMatcher(m)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return compiled
 	}
 	names := []string{"x-a", "x-b", "accept", ":method", ":authority"}
@@ -169,9 +163,7 @@ func TestIndexMatchesLinearSearch(t *testing.T) {
 		var routes []*Route
 		for i := range minRoutesForIndexing + random.IntN(20) {
 			re, err := compileRegexMatcher(pick("/a.*", "/(a|b)", "/ab", ".*b"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			m := Match{
 				Kind:       PathKind(random.IntN(int(PathConnect) + 1)),
 				Path:       "/" + pick(texts...),

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -104,9 +105,7 @@ func TestFindRouteByPath(t *testing.T) {
 		{match: {safe_regex: {regex: "/b+"}}, route: {cluster: c}},
 		{match: {connect_matcher: {}}, route: {cluster: c}}]},
 		{name: refused, domains: [refused], matcher: {}}]}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for h, want := range map[*message.Head]string{
 		newRequest("h", "/a;v=1?q"): "/a", newRequest("h", "/a/b"): "/a/*", newRequest("h", "/ab"): "/a*",
 		newRequest("h", "/bb"):              "regex /b+",
@@ -158,9 +157,7 @@ func FuzzMatch(f *testing.F) {
 				continue
 			}
 			cfg, _, err := compileYAML(f, s.Text)
-			if err != nil {
-				f.Fatal(err)
-			}
+			testutil.NoError(f, err)
 			configs = append(configs, cfg)
 		}
 	}

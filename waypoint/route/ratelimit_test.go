@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -47,9 +48,7 @@ func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 		"x-free: 0", "x-debt: -1", "x-dear: 1000000001", ":authority: shop")
 	x.Metadata.SetString("jwt", "sub", "joe")
 	limit, err := structpb.NewStruct(map[string]any{"requests_per_unit": 42, "unit": "HOUR"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x.Metadata.Set("limits", "of", structpb.NewStructValue(limit))
 	life := filtertest.GetFakeCallbacks(x)
 	life.MatchedRoute = r
@@ -315,9 +314,7 @@ func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 		{name: v, domains: ["a"], routes: [{match: {path: /a}, route: {cluster: c, `+extension+
 		`}}, {match: {prefix: /}, route: {cluster: c}}]},
 		{name: w, domains: ["b"], `+extension+`, routes: [{match: {prefix: /}, route: {cluster: c}}]}]}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for i, want := range []bool{true, false} {
 		if r := cfg.VirtualHosts[0].Routes[i]; errors.Is(r.ConfigErr, errUnsupported) != want {
 			t.Errorf("route %d: ConfigErr = %v, want unsupported = %v", i, r.ConfigErr, want)

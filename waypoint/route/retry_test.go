@@ -8,19 +8,16 @@ import (
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 func compileRetryJSON(t *testing.T, json string) *RetryPolicy {
 	t.Helper()
 	var p routev3.RetryPolicy
-	if err := protojson.Unmarshal([]byte(json), &p); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal([]byte(json), &p))
 	r, err := newCompiler(Options{}).compileRetry(&p, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return r
 }
 

@@ -79,9 +79,7 @@ func runFixture(t *testing.T, in golden.Archive) golden.Archive {
 
 func parseYAML(t testing.TB, text string) *routev3.RouteConfiguration {
 	j, err := yaml.YAMLToJSON([]byte(text))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	rc := &routev3.RouteConfiguration{}
 	if err := protojson.Unmarshal(j, rc); err != nil {
 		t.Fatalf("parsing the routes: %v\n%s", err, text)
@@ -143,15 +141,11 @@ func simulateRequest(t testing.TB, cfg *Config, text string) string {
 		case word == "@metadata":
 			namespace, text, _ := strings.Cut(rest, " ")
 			var v structpb.Value
-			if err := protojson.Unmarshal([]byte(text), &v); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, protojson.Unmarshal([]byte(text), &v))
 			metadata[namespace] = &v
 		case word == "@random":
 			n, err := strconv.ParseUint(rest, 10, 64)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			// Zero would generate a new number. Every denominator divides a
 			// million, so the offset is harmless.
 			r.Random = n + 1_000_000
@@ -233,19 +227,13 @@ func formatHeaders(h *message.Head) (out []string) {
 // from a real istiod, and routes a request through each.
 func TestRecordedIstiodRoutesServeRequests(t *testing.T) {
 	data, err := os.ReadFile("testdata/istiod.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var all []json.RawMessage
-	if err := json.Unmarshal(data, &all); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(data, &all))
 	var names []string
 	for _, one := range all {
 		rc := &routev3.RouteConfiguration{}
-		if err := protojson.Unmarshal(one, rc); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, protojson.Unmarshal(one, rc))
 		cfg, notes, err := Compile(rc, Options{})
 		if err != nil || len(notes) > 0 {
 			t.Errorf("compiling %s: error = %v, warnings = %q, want neither", rc.GetName(), err, notes)

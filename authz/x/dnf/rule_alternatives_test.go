@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A rule with two from entries and one to entry expands into two alternatives.
@@ -78,9 +79,7 @@ func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 		From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{IpBlocks: []string{"10.0.0.0/8"}}}},
 	}}}
 	r, err := (&query.Query{Method: "GET", Path: "/"}).ToAuthzRequest(pathnorm.Base)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for action, want := range map[securityv1beta1.AuthorizationPolicy_Action]bool{
 		securityv1beta1.AuthorizationPolicy_ALLOW: false, securityv1beta1.AuthorizationPolicy_DENY: true,
 	} {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // FuzzToken verifies that any token payload is either rejected with a status or
@@ -29,9 +30,7 @@ func FuzzToken(f *testing.F) {
 	head := "eyJ" + base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))[3:]
 	f.Fuzz(func(t *testing.T, payload string) {
 		tok, err := jwtsim.ReadToken(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, known := range [][]jwtsim.JWTRuleSettings{nil, rules} {
 			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
 			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden

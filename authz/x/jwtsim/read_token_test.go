@@ -2,10 +2,11 @@ package jwtsim
 
 import (
 	"encoding/binary"
-	"os"
 	"path/filepath"
 	"testing"
 	"unicode/utf16"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestReadAcceptsPastedTokens verifies that ReadToken accepts a token as users
@@ -22,9 +23,7 @@ func TestReadAcceptsPastedTokens(t *testing.T) {
 		`"Bearer ` + plain + `"`, "\ufeff" + plain + "\n", "\ufeffBearer " + plain, string(utf16le),
 	} {
 		file := filepath.Join(t.TempDir(), "token")
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, file, text)
 		for _, from := range []string{text, file} {
 			if from == string(utf16le) {
 				continue // a shell cannot pass UTF-16

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestReportedRulesAreInCatalog checks each literal that the package passes for a
@@ -17,9 +19,7 @@ import (
 // does those of a disabled one.
 func TestReportedRulesAreInCatalog(t *testing.T) {
 	names, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	fset := token.NewFileSet()
 	ruleParam := map[string]int{} // by function name
 	var calls []*ast.CallExpr
@@ -28,9 +28,7 @@ func TestReportedRulesAreInCatalog(t *testing.T) {
 			continue
 		}
 		file, err := parser.ParseFile(fset, name, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for node := range ast.Preorder(file) {
 			switch n := node.(type) {
 			case *ast.CallExpr:

@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -28,9 +29,7 @@ func TestRuleFixtures(t *testing.T) {
 			continue // package istio has the fixtures
 		}
 		t.Run(rule.ID, func(t *testing.T) {
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			files++
 			runRuleFixture(t, rule.ID, file, string(raw))
 		})
@@ -59,13 +58,10 @@ func runRuleFixture(t *testing.T, id, file, raw string) {
 }
 
 func TestAllRulesAreDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../../../docs/reference/policy-lint-rules.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	raw := testutil.ReadFile(t, "../../../docs/reference/policy-lint-rules.md")
 	for _, r := range lint.AllRuleDefinitions() {
 		line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity, r.Summary)
-		if !strings.Contains(string(raw), line) {
+		if !strings.Contains(raw, line) {
 			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
 		}
 	}
@@ -102,9 +98,7 @@ func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
 	set, err := manifest.Read([]manifest.SourceFile{{Name: name, Data: []byte(text), FoundByDirectoryWalk: inFolder}},
 		manifest.Options{SkipUnreadable: true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return lint.Check(set, lint.Options{})
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const shadowingTestMeshYAML = `
@@ -46,9 +47,7 @@ func TestRulesInIndependentDirectoriesAreNotRedundant(t *testing.T) {
 	set, err := manifest.Read([]manifest.SourceFile{
 		{Name: "a/p.yaml", Data: []byte(policy("a"))}, {Name: "b/p.yaml", Data: []byte(policy("b"))},
 	}, manifest.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
 		found := lint.Check(set, lint.Options{DirsAreDeployedSeparately: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.RuleID == "shadowed-rule" })
@@ -103,9 +102,7 @@ func TestShadowingPolicyMustApplyToAllTargets(t *testing.T) {
 			policy("narrow", "shop", c.narrow, "from: [{source: {principals: [cluster.local/ns/web/sa/front]}}]") +
 			policy("wide", c.namespace, c.wide, "from: [{source: {namespaces: [web]}}]")
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "in.yaml", Data: []byte(text)}}, manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		shadowed := slices.ContainsFunc(lint.Check(set, lint.Options{}), func(f lint.Finding) bool {
 			return f.RuleID == "shadowed-rule" && f.Object == "AuthorizationPolicy shop/narrow"
 		})

@@ -95,9 +95,7 @@ func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 			replaceAtPath(t, object, splitFieldPath(f.Edit.FieldPath), f.Edit.ReplacementValues)
 			edited = true
 			b, err := yaml.Marshal(object)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			d = b
 		}
 		out = append(out, string(d))
@@ -129,9 +127,7 @@ func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 			return append(in, with...)
 		}
 		i, err := strconv.Atoi(at[0])
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if len(at) == 1 {
 			return slices.Concat(in[:i], with, in[i+1:])
 		}
@@ -149,9 +145,7 @@ func diffDecisions(t *testing.T, before, after string) []policydiff.DecisionChan
 	var sides [2]policydiff.PolicyRevision
 	for i, text := range []string{before, after} {
 		s, err := manifest.Read([]manifest.SourceFile{{Name: "p.yaml", Data: []byte(text)}}, manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		sides[i] = policydiff.PolicyRevision{Manifests: s, PathOptions: pathnorm.Base}
 	}
 	var out []policydiff.DecisionChange

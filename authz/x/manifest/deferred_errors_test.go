@@ -1,10 +1,11 @@
 package manifest
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestUnreadableInputSkippedOnlyWithOption covers unreadable manifests that
@@ -19,9 +20,7 @@ func TestUnreadableInputSkippedOnlyWithOption(t *testing.T) {
 		"a Service with a mistake": "apiVersion: v1\nkind: Service\nmetadata: {name: b}\nspec: {typo: 1}\n",
 	} {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, "b.yaml"), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, filepath.Join(dir, "b.yaml"), text)
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
 			t.Errorf("%s: Load() error = %v, want one that names b.yaml", name, err)
 		}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestWorkloadsWithLabelsUsesIndex verifies that workloads are matched on all
@@ -17,9 +19,7 @@ func TestWorkloadsWithLabelsUsesIndex(t *testing.T) {
 			i, i/2, i%2)
 	}
 	set, err := Read([]SourceFile{{Name: "pods.yaml", Data: []byte(text.String())}}, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for want, selector := range map[string]labels{
 		"p6 p7 ": {"team": "a", "app": "a3"}, "p7 ": {"app": "a3", "version": "v1"}, "": {"team": "a", "app": "none"},
 	} {

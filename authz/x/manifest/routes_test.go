@@ -5,6 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestRouteRewriteMatchesEnvoy verifies that routes rewrite requests as Envoy
@@ -80,9 +81,7 @@ func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 		},
 	} {
 		set, err := Read([]SourceFile{{Name: "r.yaml", Data: []byte(c.manifest)}}, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		got := c.path
 		q := query.Query{Host: "api.example.com", Path: c.path, Headers: []query.Header{{Name: "X-Team", Value: "a"}}}
 		for _, v := range set.GatewayHosts(istio.Object{Kind: "Service", Namespace: "a", Name: "b"}) {

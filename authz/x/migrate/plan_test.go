@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func pick(r *rand.Rand, choices ...string) string { return choices[r.IntN(len(choices))] }
@@ -107,9 +108,7 @@ func decide(t *testing.T, e *proxypath.Evaluator, target string, q query.Query) 
 		TargetOptions: manifest.TargetOptions{TargetName: target},
 		SkipNameCheck: true,
 	}, &q)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	decision, _ := result.OverallDecision()
 	return decision
 }
@@ -137,13 +136,9 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 44))
 		text := randomMesh(r)
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		plan, err := New(set, "shop", "waypoint")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		differences, err := plan.FindChangedAuthzDecisions()
 		if err != nil {
 			t.Fatalf("seed %d: FindChangedAuthzDecisions() failed: %v", seed, err)
@@ -151,9 +146,7 @@ func TestMigrationPreservesDecisions(t *testing.T) {
 		var judges []*proxypath.Evaluator
 		for n := range len(plan.Steps) + 1 {
 			set, err := plan.meshAfter(n)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			judges = append(judges, &proxypath.Evaluator{Manifests: set})
 		}
 		meshWideDeny := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {

@@ -7,6 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -19,7 +20,7 @@ func TestRunFixtures(t *testing.T) {
 		got := in.Description + "-- policies --\n" + in.Text("policies") + "-- cases --\n" + in.Text("cases")
 		result, junit := runTable(t, in.Text("policies"), in.Text("cases"))
 		got += "-- result --\n" + result
-		if _, ok := in.Text("junit"); ok {
+		if strings.Contains(text, "\n-- junit --\n") {
 			got += "-- junit --\n" + junit
 		}
 		return got
@@ -34,9 +35,7 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	}
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "policies.yaml", Data: []byte(policies)}},
 		manifest.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	against := policytest.MeshUnderTest{Manifests: set, PathOptions: pathnorm.Base}
 	result, err := against.Run(cases)
 	if err != nil {
@@ -48,8 +47,6 @@ func runTable(t *testing.T, policies, table string) (text, junit string) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if err := result.WriteJUnit(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, result.WriteJUnit(&b))
 	return a.String(), b.String()
 }

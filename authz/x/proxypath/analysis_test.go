@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -20,9 +21,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 	for seed := range uint64(1200) {
 		text, _ := meshgen.RandomMesh(seed)
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		mesh := set.Mesh
 		mesh.Policies = set.IstioPolicies()
 		enforcementOf := mesh.Enforcements()
@@ -41,9 +40,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 					TargetOptions: manifest.TargetOptions{TargetName: "Workload/" + w.Namespace + "/" + w.Name},
 					SkipNameCheck: true,
 				})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
 				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
@@ -69,9 +66,7 @@ func TestProxiesOnPathAgreeWithPolicyEnforcementAnalysis(t *testing.T) {
 					TargetOptions: manifest.TargetOptions{TargetName: manifest.ObjectName(s.Object)},
 					SkipNameCheck: true,
 				})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				decides := slices.ContainsFunc(plan.Paths, func(path ProxySequence) bool {
 					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
 						return x.Enforcer == istio.ByWaypoint && x.Target.IsSelectedBy(p.Namespace, p.Spec)

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var queryWithAllFields = query.Query{
@@ -32,9 +33,7 @@ var queryWithAllFields = query.Query{
 func TestRequestHasAllAttributes(t *testing.T) {
 	q := queryWithAllFields
 	r, err := q.ToAuthzRequest(pathnorm.Base)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if r.Path != "/cart?x=it's" {
 		t.Errorf(`Path = %q, want "/cart?x=it's"`, r.Path)
 	}
@@ -74,9 +73,7 @@ func TestRequestHasAllAttributes(t *testing.T) {
 	}
 	q.IsTCPConnection = true
 	r, err = q.ToAuthzRequest(pathnorm.Base)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if r.HTTP {
 		t.Error("TCP connection: HTTP = true, want false")
 	}
@@ -92,13 +89,9 @@ func TestRequestHasAllAttributes(t *testing.T) {
 // back into CheckCommandArgs.
 func TestShellArgsRoundTrip(t *testing.T) {
 	sh, err := exec.LookPath("sh")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out, err := exec.Command(sh, "-c", `printf '%s\n' `+queryWithAllFields.ShellArgs()).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if want := strings.Join(queryWithAllFields.CheckCommandArgs(), "\n") + "\n"; string(out) != want {
 		t.Errorf("arguments after the shell = %q\nwant %q", out, want)
 	}

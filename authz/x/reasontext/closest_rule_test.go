@@ -17,6 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 type (
@@ -61,22 +62,16 @@ func compileRules(t *testing.T, rules []*rule) *authz.PolicySet {
 	}
 	compiled, err := istio.Compile([]istio.Policy{{Namespace: "library", Name: "p", Spec: spec}},
 		istio.Target{Gateway: istio.Object{Namespace: "library", Name: "waypoint"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	chain, err := compiled.Chain()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return chain[0].Enforced
 }
 
 func toRequest(t *testing.T, q *query.Query) *authz.Request {
 	t.Helper()
 	r, err := q.ToAuthzRequest(pathnorm.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return r
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 type fakeHeaders map[string]string
@@ -113,9 +114,7 @@ func TestExplainDeniedRequests(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			set, err := authz.Compile(c.action, c.policies)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			w := set.Why(request, c.clauses)
 			if got := reasontext.Explain(w); got != c.want {
 				t.Errorf("Explain() = %s\nwant %s", got, c.want)
@@ -142,9 +141,7 @@ func TestExplanationLengthIsLimited(t *testing.T) {
 		policies = append(policies, newPolicy("p", i, all...))
 	}
 	set, err := authz.Compile(authz.Allow, policies)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	h := fakeHeaders{}
 	for j := range 20 {
 		h[fmt.Sprint("x-", j)] = strings.Repeat("ü", 4000)

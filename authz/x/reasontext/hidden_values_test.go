@@ -6,6 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestExplainOmitsValues(t *testing.T) {
@@ -50,9 +51,7 @@ func TestExplainOmitsValues(t *testing.T) {
 		},
 	} {
 		set, err := authz.Compile(c.action, []authz.Policy{newPolicy("p", 0, c.clause)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		why := set.Why(request, 100)
 		if got := reasontext.Explain(why); !strings.HasSuffix(got, ": "+c.want) {
 			t.Errorf("Explain() = %s\nwant it to end with %s", got, c.want)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // csvQuote quotes line for use as a CSV column.
@@ -17,9 +18,7 @@ func csvQuote(line string) string { return `"` + strings.ReplaceAll(line, `"`, `
 func toJSON(t *testing.T, v any) string {
 	t.Helper()
 	out, err := json.Marshal(v)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(out)
 }
 
@@ -28,9 +27,7 @@ func gzipString(t *testing.T, log string) string {
 	var b strings.Builder
 	z := gzip.NewWriter(&b)
 	_, err := z.Write([]byte(log))
-	if err := errors.Join(err, z.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, errors.Join(err, z.Close()))
 	return b.String()
 }
 
@@ -391,9 +388,7 @@ func TestMalformedFieldsAreUnparsed(t *testing.T) {
 // consume the rest of the file.
 func TestUnclosedCSVQuoteIsAnError(t *testing.T) {
 	r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	log := "time,message\n1," + csvQuote(istioLogLine) + "\n2,\"open" + strings.Repeat("\nx", 4<<20)
 	err = r.Read("log.csv", strings.NewReader(log), func(*traffic.LogEntry) {})
 	if err == nil || !strings.Contains(err.Error(), "unclosed quote") {

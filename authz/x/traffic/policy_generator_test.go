@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestGeneratorSkipsPathsOverLimit feeds the policy generator a log with more
@@ -25,13 +26,9 @@ func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 			`{"method":"GET","path":"/%s","response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", strings.Map(func(c rune) rune { return c - '0' + 'g' }, strconv.Itoa(i)))
 	}
 	r, err := traffic.NewLogReader(traffic.LogReaderOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	pg := &traffic.PolicyGenerator{}
-	if err := r.Read("access.log", strings.NewReader(log.String()), pg.Add); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, r.Read("access.log", strings.NewReader(log.String()), pg.Add))
 	left := 0
 	for _, n := range pg.SkippedByReason {
 		left += n
@@ -57,9 +54,7 @@ func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 	} {
 		set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}},
 			manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		all, _ := readLog(t, traffic.LogReaderOptions{},
 			strings.Repeat(
 				`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
@@ -69,9 +64,7 @@ func TestGeneratedPolicyTargetsEnforcingProxyNotLoggingProxy(t *testing.T) {
 		}
 		policies := pg.Policies()
 		var text strings.Builder
-		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, traffic.WriteYAML(&text, policies, nil))
 		if !strings.Contains(text.String()+"$", want) {
 			t.Errorf("with labels %s, the policy is\n%s\nwant it to contain %q", labels, text.String(), want)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var cartTarget = istio.Target{Objects: []istio.Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}}
@@ -41,13 +42,9 @@ func parsePolicies(t testing.TB, specs ...string) []istio.Policy {
 func compileChain(t testing.TB, p []istio.Policy) authz.Chain {
 	t.Helper()
 	rules, err := istio.Compile(p, cartTarget)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	c, err := rules.Chain()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return c
 }
 
@@ -55,9 +52,7 @@ func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.Ge
 	t.Helper()
 	o.Settings.Objects = cartTarget.Objects
 	found, err := witness.Generate(p, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return found
 }
 
@@ -106,9 +101,7 @@ func TestGeneratedRequestsCoverEveryPolicyField(t *testing.T) {
 	set := compileChain(t, p)
 	for _, q := range found.Queries {
 		r, err := q.ToAuthzRequest(pathnorm.Base)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if set.Decide(r).Allowed {
 			allowed++
 		}
@@ -243,9 +236,7 @@ func TestGeneratedRequestsDetectPolicyChanges(t *testing.T) {
 			was, is := compileChain(t, before), compileChain(t, after)
 			for _, q := range found.Queries {
 				r, err := q.ToAuthzRequest(pathnorm.Base)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				if was.Decide(r).Allowed != is.Decide(r).Allowed {
 					t.Logf("%v", &q)
 					return

@@ -5,7 +5,8 @@ import (
 	"testing"
 
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
-	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestString(t *testing.T) {
@@ -23,10 +24,7 @@ func TestString(t *testing.T) {
 		{`{"safeRegex": {"regex": "a"}, "ignoreCase": true}`, "A", false},
 		{`{"safeRegex": {"regex": "caf."}}`, "café", false}, // Envoy matches bytes
 	} {
-		m := &matcherv3.StringMatcher{}
-		if err := protojson.Unmarshal([]byte(c.matcher), m); err != nil {
-			t.Fatal(err)
-		}
+		m := testutil.FromJSON(t, &matcherv3.StringMatcher{}, c.matcher)
 		if p, err := String(m); err != nil || p.Match(c.value) != c.want {
 			t.Errorf("String(%s) matches %q: %v, %v; want %v", c.matcher, c.value, !c.want, err, c.want)
 		}

@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"golang.org/x/exp/apidiff"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
@@ -26,10 +28,7 @@ const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 // release that can no longer be reverted. Any other incompatible change fails
 // the test.
 func TestStableAPIIsBackwardCompatible(t *testing.T) {
-	releases, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(releases) == 0 {
-		t.Fatalf("no releases in testdata: %v", err)
-	}
+	releases := testutil.Glob(t, "testdata/*.txt")
 	current := loadStablePackages(t, "../../..")
 	for _, file := range releases {
 		commit := strings.TrimSuffix(filepath.Base(file), ".txt")
@@ -102,9 +101,7 @@ func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
 			continue
 		}
 		p, err := reader.Import(path)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		packages[dir] = p
 	}
 	if packages["authz"] == nil {
@@ -124,12 +121,9 @@ func checkOutCommit(t *testing.T, commit string) string {
 
 func readKnownIncompatibilities(t *testing.T, file string) []string {
 	t.Helper()
-	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := testutil.ReadFile(t, file)
 	var changes []string
-	for line := range strings.Lines(string(text)) {
+	for line := range strings.Lines(text) {
 		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 			changes = append(changes, line)
 		}

@@ -26,12 +26,7 @@ import (
 
 func writeFile(t *testing.T, dir, name, text string) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, filepath.Join(dir, name), text)
 }
 
 func runCommand(t *testing.T, dir string, args ...string) string {
@@ -55,9 +50,7 @@ func startServer(t *testing.T, dir, program string) string {
 	server.Dir = dir
 	server.Stdout = &log
 	server.Stderr = &log
-	if err := server.Start(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, server.Start())
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
 		_ = server.Wait()
@@ -78,13 +71,9 @@ func startServer(t *testing.T, dir, program string) string {
 func responseStatus(t *testing.T, method, address string) int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(context.Background(), method, "http://"+address+"/cart/1", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_ = response.Body.Close()
 	return response.StatusCode
 }
@@ -97,9 +86,7 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 	t.Run("interceptor", func(t *testing.T) {
 		conn, err := grpc.NewClient(startServer(t, dir, "interceptor"),
 			grpc.WithTransportCredentials(insecure.NewCredentials()))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		client := healthpb.NewHealthClient(conn)
 		if _, err := client.Check(context.Background(), &healthpb.HealthCheckRequest{}); err != nil {
@@ -126,13 +113,10 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 		if get, post := responseStatus(t, "GET", at), responseStatus(t, "POST", at); get != 204 || post != 403 {
 			t.Errorf("GET and POST status = %d, %d, want 204, 403", get, post)
 		}
-		policy, err := os.ReadFile(filepath.Join(dir, "policies/cart.yaml"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		writeFile(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
+		policy := testutil.ReadFile(t, filepath.Join(dir, "policies/cart.yaml"))
+		writeFile(t, dir, "policies/cart.yaml", strings.Replace(policy, "[GET]", "[POST]", 1))
 		testutil.WaitFor(t, "the new policies to take effect", func() bool { return responseStatus(t, "POST", at) == 204 })
-		writeFile(t, dir, "policies/cart.yaml", string(policy))
+		writeFile(t, dir, "policies/cart.yaml", policy)
 	})
 }
 

@@ -9,15 +9,14 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // chi does not decode %7E, so it passes over a route with "~".
 func TestEscapedTildeRunsNoOtherHandler(t *testing.T) {
 	chain, err := policyfile.Parse(`{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: a},
   spec: {rules: [{to: [{operation: {paths: ["/~ann/*", "/pub/*"]}}]}]}}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	guarded := httpauthz.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), chain)
 	router := chi.NewRouter()
 	for _, pattern := range []string{"/~ann/*", "/pub/*", "/{user}/settings", "/*"} {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/fake/networks/on"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) {
@@ -27,10 +28,7 @@ func TestFixtures(t *testing.T) {
 	if on.ErrEnablingMultiNetwork != nil || !features.EnableAmbientMultiNetwork {
 		t.Fatalf("istiod was initialized without multi-network support: %v", on.ErrEnablingMultiNetwork)
 	}
-	files, err := filepath.Glob("testdata/*.txt")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("Glob() = %v, %v, want at least one fixture", files, err)
-	}
+	files := testutil.Glob(t, "testdata/*.txt")
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			t.Parallel()

@@ -81,9 +81,7 @@ func (m *mesh) testDisruptions(t *testing.T) {
 func (m *mesh) gatewayPool(t *testing.T) *ztun.Pool {
 	t.Helper()
 	identity, err := m.East.FetchIdentity(t.Context(), "web", "other")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	address := externalIP(t, m.West, "istio-system", gatewayName) + ":15008"
 	pool := &ztun.Pool{
 		Identity:       identity,
@@ -163,9 +161,7 @@ func (m *mesh) testUnauthenticatedClients(t *testing.T) {
 	address := externalIP(t, m.West, "istio-system", gatewayName) + ":15008"
 	dial := func() net.Conn {
 		conn, err := outsider.dial(t.Context(), address)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })            // the gateway may have closed it
 		_ = conn.SetDeadline(time.Now().Add(time.Minute)) // the connection is open
 		return conn
@@ -217,9 +213,7 @@ spec:
   selector: {matchLabels: {gateway.networking.k8s.io/gateway-name: istio-eastwestgateway}}
   environmentVariables: {SECRET_TTL: 30s, ECC_SIGNATURE_ALGORITHM: ECDSA} # RSA keys take too long on a busy machine
 `
-	if err := m.West.Apply(t.Context(), shortLived); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.West.Apply(t.Context(), shortLived))
 	// istiod reads a ProxyConfig only when it renders the Gateway.
 	testutil.Within(t, applyTimeout, func() error {
 		run(t, m.West, fmt.Sprint(annotateGateway, "--overwrite gowaypoint.lab/changed=", time.Now().Unix()))
@@ -266,9 +260,7 @@ spec:
 	gateway := gatewayIn(m.East)
 	run(t, m.East, patch+`'[{"op": "add", "path": "/spec/listeners/-", "value": {"name": "api", "port": 15443,
 "protocol": "TLS", "tls": {"mode": "Passthrough"}, "allowedRoutes": {"namespaces": {"from": "All"}}}}]'`)
-	if err := m.East.Apply(t.Context(), route); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.East.Apply(t.Context(), route))
 	testutil.Within(t, applyTimeout, func() error { return containsAll(gateway.admin(t, "census"), reason) })
 	gateway.replace(t, annotateGateway+"sidecar.istio.io/proxyImage-")
 	t.Cleanup(func() {

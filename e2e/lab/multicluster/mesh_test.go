@@ -89,16 +89,12 @@ func TestTwoClusters(t *testing.T) {
 
 func startMesh(t *testing.T) *mesh {
 	image, err := lab.EnvoyImage(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	clusters, err := lab.StartMesh(t.Context(), lab.Options{
 		ExtraImages:        map[string]runner.Image{envoyImage: image},
 		IstioInstallValues: []string{"values.global.proxy.image=" + envoyImage},
 	}, t.Logf)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(clusters.Stop)
 	m := &mesh{Mesh: clusters, gateway: "envoy", lost: map[string]map[string]string{}}
 	m.apply(t, readManifest(t, "shop.yaml"))
@@ -116,20 +112,14 @@ func startMesh(t *testing.T) *mesh {
 
 func readManifest(t *testing.T, name string) string {
 	t.Helper()
-	text, err := os.ReadFile("testdata/" + name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
+	return testutil.ReadFile(t, "testdata/"+name)
 }
 
 // apply applies manifests to both clusters, with CLUSTER replaced.
 func (m *mesh) apply(t *testing.T, manifests string) {
 	t.Helper()
 	for _, c := range m.Clusters() {
-		if err := c.Apply(context.Background(), strings.ReplaceAll(manifests, "CLUSTER", c.Name)); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, c.Apply(context.Background(), strings.ReplaceAll(manifests, "CLUSTER", c.Name)))
 	}
 }
 
@@ -182,9 +172,7 @@ func readyPod(t *testing.T, c *lab.Cluster, namespace, selector string) *corev1.
 func podNetwork(t *testing.T, c *lab.Cluster, namespace, selector string) *netns.Namespace {
 	t.Helper()
 	network, err := c.PodNetwork(namespace, readyPod(t, c, namespace, selector).Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = network.Close() }) // nothing was written
 	return network
 }
@@ -244,9 +232,7 @@ func (w workload) pod(t *testing.T) *corev1.Pod {
 func (w workload) admin(t *testing.T, path string) string {
 	t.Helper()
 	body, err := podClient(t, w.cluster, w.namespace, w.selector).fetch(request{url: "http://127.0.0.1:15000/" + path})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return body
 }
 
@@ -290,9 +276,7 @@ func setRules(t *testing.T, network *netns.Namespace, table string, rules ...str
 		} else {
 			err = network.Do(restore)
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 	}
 	set(rules)
 	undo = func() { set(nil) }

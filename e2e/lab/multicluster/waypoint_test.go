@@ -125,9 +125,7 @@ func (m *mesh) testStalls(t *testing.T) {
 func (m *mesh) testDistance(t *testing.T) {
 	gateway := externalIP(t, m.West, "istio-system", gatewayName)
 	link, err := benchload.NewDelayedLink("0.0.0.0:15008", gateway+":15008", 125*time.Millisecond, 1e8)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer link.Close()
 	setRules(t, nil, "nat", "-A PREROUTING -p tcp -d "+gateway+" -j REDIRECT")
 	waypoint := waypointIn(m.East)
@@ -137,9 +135,7 @@ func (m *mesh) testDistance(t *testing.T) {
 	}
 	m.front.expect(t, m.get(80), "200 east", "200 west")
 	log, err := m.East.PodLog("shop", waypoint.pod(t).Name)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for line := range strings.Lines(log) {
 		if strings.Contains(line, "unresponsive") && strings.Contains(line, gateway) {
 			t.Errorf("the waypoint skipped the healthy cluster: %s", line)
@@ -162,9 +158,7 @@ func (m *mesh) testDiagnosis(t *testing.T) {
 		t.Cleanup(func() { m.apply(t, readManifest(t, "shop.yaml")) })
 		err := m.West.Apply(t.Context(), strings.NewReplacer("CLUSTER", "west",
 			"port: 82, targetPort: 5000", "port: 82, targetPort: 8099").Replace(readManifest(t, "shop.yaml")))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		testutil.Within(t, applyTimeout, func() error {
 			if got := m.front.once(m.get(82)); got != "503" {
 				waypointIn(m.East).restart(t)
@@ -234,9 +228,7 @@ spec:
 }
 
 func (m *mesh) testIngressAndSidecars(t *testing.T) {
-	if err := m.East.Apply(t.Context(), readManifest(t, "mixed.yaml")); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.East.Apply(t.Context(), readManifest(t, "mixed.yaml")))
 	t.Cleanup(func() {
 		run(t, m.East, "kubectl delete -n shop httproute/edge service/stock deployment/stock && "+
 			"kubectl delete -n edge gateway edge")

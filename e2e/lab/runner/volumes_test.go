@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestWriteVolumeAtomically verifies that an update switches a volume's files
@@ -17,16 +19,10 @@ func TestWriteVolumeAtomically(t *testing.T) {
 	dir := t.TempDir()
 	read := func(name string) string {
 		t.Helper()
-		data, err := os.ReadFile(filepath.Join(dir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(data)
+		return testutil.ReadFile(t, filepath.Join(dir, name))
 	}
 	err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
 		t.Errorf(`initial file contents = %q, want "onet"`, got)
 	}
@@ -38,16 +34,12 @@ func TestWriteVolumeAtomically(t *testing.T) {
 	// Writing the same contents again keeps the version, and different contents
 	// change it.
 	err = writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if link, _ := os.Readlink(filepath.Join(dir, volumeDataSymlink)); link != "..1" {
 		t.Errorf("version after an identical update = %s, want ..1", link)
 	}
 	err = writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")}, 3)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got := read("root.pem"); got != "two" {
 		t.Errorf(`root.pem after the update = %q, want "two"`, got)
 	}

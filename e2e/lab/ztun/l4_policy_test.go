@@ -10,6 +10,7 @@ import (
 	"istio.io/istio/pkg/workloadapi"
 	"istio.io/istio/pkg/workloadapi/security"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
@@ -121,9 +122,7 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	s, app, hbone := startServer(t, c, func(http.ResponseWriter, *http.Request) {})
 	p := newTestPool(t, c.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	conn, err := p.Connect(t.Context(), app)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s.MeshConfig.mu.Lock()
 	s.MeshConfig.policies = map[string]*security.Authorization{
 		"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL,

@@ -15,6 +15,7 @@ import (
 	"istio.io/istio/pkg/workloadapi"
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // podIP is the address of the pod that backs the services of newTestMeshConfig,
@@ -119,13 +120,9 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 		}
 		t.Skip("creating network namespaces requires root")
 	}
-	if err := netns.RequireIptables(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, netns.RequireIptables())
 	pod, err := netns.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = pod.Close() }()
 	if err := pod.Do(func() error {
 		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), CaptureTraffic(nodeIP),
@@ -135,9 +132,7 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	}
 	listen := func(address string) net.Listener {
 		l, err := pod.Listen(address)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return l
 	}
 	m := newTestCA(t)
@@ -180,18 +175,14 @@ func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	defer func() { _ = application.Close() }()
 
 	c, err := pod.Dial(t.Context(), "10.96.0.1:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = c.Close() }()
 	_ = c.SetDeadline(time.Now().Add(10 * time.Second)) // cannot fail on an open connection
 	if _, err := c.Write([]byte("GET / HTTP/1.1\r\nHost: with\r\nConnection: close\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_ = resp.Body.Close() // the body is empty
 	if resp.StatusCode != http.StatusTeapot {
 		t.Errorf("status = %s, want 418", resp.Status)

@@ -47,9 +47,7 @@ func startServer(t *testing.T, c *testCA, handler http.HandlerFunc) (s *Server, 
 	app := httptest.NewServer(handler)
 	t.Cleanup(app.Close)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s = &Server{
 		IP:       "127.0.0.1",
 		Identity: c.issue(serverSPIFFEID),
@@ -95,9 +93,7 @@ func TestHTTPRequestSucceedsOverHBONETunnel(t *testing.T) {
 		client := p.HTTPClient(app, keep)
 		for range 3 {
 			resp, err := client.Post("http://any.host/x", "text/plain", strings.NewReader("hello"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			body, err := io.ReadAll(resp.Body)
 			if err != nil || string(body) != "POST hello" {
 				t.Fatalf(`response body = %q, %v, want "POST hello"`, body, err)
@@ -173,9 +169,7 @@ func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 	p := newTestPool(t, c.issue(clientSPIFFEID), serverSPIFFEID, hbone)
 	for i := range 2*hbonepeer.MaxTunnelsPerConn + 1 {
 		conn, err := p.Connect(t.Context(), app)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		if _, all := p.ConnCounts(); all != i/hbonepeer.MaxTunnelsPerConn+1 {
 			t.Fatalf("got %d connections for %d tunnels, want %v", all, i+1, i/hbonepeer.MaxTunnelsPerConn+1)
@@ -188,9 +182,7 @@ func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
 func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 	m := newTestCA(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
 	id := m.issue(serverSPIFFEID)
 	// The server echoes the tunnel's data and sends GOAWAY after its first
@@ -221,17 +213,13 @@ func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
 
 	p := newTestPool(t, m.issue(clientSPIFFEID), serverSPIFFEID, listener.Addr().String())
 	held, err := p.Connect(context.Background(), "10.0.0.1:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	testutil.WaitFor(t, "the pool to handle the GOAWAY", func() bool {
 		gone, all := p.ConnCounts()
 		return gone == 1 && all == 1
 	})
 	other, err := p.Connect(context.Background(), "10.0.0.1:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if _, all := p.ConnCounts(); all != 2 {
 		t.Errorf("%d connections, want 2", all)
 	}

@@ -547,9 +547,7 @@ func compareFaultLogs(
 
 func readLogLines(t *testing.T, file string) []string {
 	t.Helper()
-	content, err := os.ReadFile(file)
-	testutil.NoError(t, err)
-	return strings.Split(strings.TrimSpace(string(content)), "\n")
+	return strings.Split(strings.TrimSpace(testutil.ReadFile(t, file)), "\n")
 }
 
 func formatLoggedValue(v any) string {

@@ -5,7 +5,6 @@ package accesslog
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -33,9 +32,8 @@ var logFilters []logFilter
 
 func readLogFilters(t *testing.T) (all []logFilter) {
 	t.Helper()
-	text, err := os.ReadFile("testdata/filters.txt")
-	testutil.NoError(t, err)
-	for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
+	text := testutil.ReadFile(t, "testdata/filters.txt")
+	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
 		name, filter, ok := strings.Cut(line, " | ")
 		if !ok || strings.HasPrefix(line, "#") {
 			continue

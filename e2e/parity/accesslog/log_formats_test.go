@@ -4,7 +4,6 @@ package accesslog
 
 import (
 	"encoding/json"
-	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -21,9 +20,7 @@ var logLineFormats []string
 
 func readLogFormats(t *testing.T) (all []string) {
 	t.Helper()
-	text, err := os.ReadFile("testdata/shapes.txt")
-	testutil.NoError(t, err)
-	for line := range strings.SplitSeq(string(text), "\n") {
+	for line := range strings.SplitSeq(testutil.ReadFile(t, "testdata/shapes.txt"), "\n") {
 		if line != "" && !strings.HasPrefix(line, "#") {
 			all = append(all, line)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
@@ -69,13 +70,10 @@ const goldenFileDefaultEntryKey = "others"
 
 func readFixtures(t *testing.T) []*formatOperatorFixture {
 	t.Helper()
-	text, err := os.ReadFile(operatorFixtureFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := testutil.ReadFile(t, operatorFixtureFile)
 	var all []*formatOperatorFixture
 	var above []string
-	for i, line := range strings.Split(strings.TrimSuffix(string(text), "\n"), "\n") {
+	for i, line := range strings.Split(strings.TrimSuffix(text, "\n"), "\n") {
 		inner, isInner := strings.CutPrefix(line, "\t")
 		switch {
 		case isInner && len(all) == 0:
@@ -160,9 +158,7 @@ func writeFixtures(t *testing.T, all []*formatOperatorFixture, requests []string
 		}
 	}
 	// The file is checked in.
-	if err := os.WriteFile(operatorFixtureFile, b.Bytes(), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.WriteFile(operatorFixtureFile, b.Bytes(), 0o644))
 }
 
 // writeRequestsGroupedByValue writes the golden file lines for one access log

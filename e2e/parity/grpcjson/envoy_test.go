@@ -30,6 +30,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -46,29 +47,21 @@ type shopService struct {
 func newShopService(t *testing.T) *shopService {
 	t.Helper()
 	text, err := os.ReadFile("testdata/shop.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if text, err = yaml.YAMLToJSON(text); err != nil {
 		t.Fatal(err)
 	}
 	file := &descriptorpb.FileDescriptorProto{}
-	if err := protojson.Unmarshal(text, file); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal(text, file))
 	set := &descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
 		protodesc.ToFileDescriptorProto(descriptorpb.File_google_protobuf_descriptor_proto),
 		protodesc.ToFileDescriptorProto(annotations.File_google_api_http_proto),
 		protodesc.ToFileDescriptorProto(annotations.File_google_api_annotations_proto), file,
 	}}
 	files, err := protodesc.NewFiles(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	d, err := files.FindDescriptorByName("shop.Item")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := &shopService{itemDescriptor: d.(protoreflect.MessageDescriptor)}
 	if s.descriptorSet, err = proto.Marshal(set); err != nil {
 		t.Fatal(err)
@@ -147,10 +140,7 @@ func (s *shopService) serve(_ *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 
 func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 	s := newShopService(t)
-	text, err := os.ReadFile("testdata/requests.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := testutil.ReadFile(t, "testdata/requests.txt")
 	options := map[string]jsonObject{
 		"plain": {},
 		"options": {
@@ -186,7 +176,7 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 			got := map[*sidebyside.ProxyUnderTest][]sidebyside.RequestOutcome{}
 			lab.ForEachSide(func(side *sidebyside.ProxyUnderTest) {
 				client := side.Client().NewHTTPClient(sidebyside.ServiceAuthority, false)
-				for line := range strings.Lines(string(text)) {
+				for line := range strings.Lines(text) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
 					got[side] = append(got[side], sidebyside.RequestOutcome{
@@ -204,9 +194,7 @@ func TestGRPCJSONTranscodingMatchesEnvoy(t *testing.T) {
 func sendRequest(t *testing.T, client *http.Client, method, path, body string) map[string]string {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://a"+path, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	// Envoy writes "[]" after a zero-length response, which would corrupt the
 	// next response on the connection.
 	r.Close = true

@@ -197,9 +197,7 @@ func addAccessLogValues(t *testing.T, path string, outcomes map[string]sidebysid
 			var m any
 			if json.Unmarshal([]byte(f[3]), &m) == nil {
 				sorted, err := json.Marshal(m)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				v["metadata"] = string(sorted)
 			}
 		}

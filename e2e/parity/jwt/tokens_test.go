@@ -19,6 +19,8 @@ import (
 	"testing"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A tokenSpec describes a token in testdata/cases.yaml.
@@ -46,9 +48,7 @@ type tokenIssuer map[string]any
 func newIssuer(t *testing.T) tokenIssuer {
 	t.Helper()
 	key := func(k crypto.PrivateKey, err error) crypto.PrivateKey {
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return k
 	}
 	_, ed, err := ed25519.GenerateKey(rand.Reader)
@@ -80,9 +80,7 @@ func (i tokenIssuer) jwks(t *testing.T, names string) string {
 		set.Keys = append(set.Keys, k)
 	}
 	text, err := json.Marshal(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(text)
 }
 
@@ -108,17 +106,11 @@ func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 		o = nil
 	}
 	s, err := jose.NewSigner(signingKey, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	jws, err := s.Sign([]byte(k.Claims))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	text, err := jws.CompactSerialize()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return text
 }
 
@@ -130,9 +122,7 @@ func (i tokenIssuer) issueWithWrongAlg(t *testing.T, k tokenSpec) string {
 	text := encode([]byte(`{"alg":"`+k.HeaderAlgOverride+`"}`)) + "." + encode([]byte(k.Claims))
 	sum := sha256.Sum256([]byte(text))
 	r, s, err := ecdsa.Sign(rand.Reader, i["ES256"].(*ecdsa.PrivateKey), sum[:])
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	signature := make([]byte, 64)
 	r.FillBytes(signature[:32])
 	s.FillBytes(signature[32:])

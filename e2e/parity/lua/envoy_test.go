@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -93,11 +92,7 @@ func serveScriptHTTPCall(w http.ResponseWriter, r *http.Request) {
 func loadLuaExpressionTestCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
-		text, err := os.ReadFile("../../../waypoint/filters/lua/testdata/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+		return testutil.ReadFile(t, "../../../waypoint/filters/lua/testdata/"+name)
 	}
 	frame := read("language.lua")
 	for line := range strings.Lines(read("language.txt")) {

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -170,9 +171,7 @@ func (b *backendSet) cluster(name string, settings jsonObject, groups ...string)
 func sendRequest(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://service/"+path, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r.Header.Set("Traceparent", unsampledTraceparent)
 	for pair := range slices.Chunk(headers, 2) {
 		if r.Header.Set(pair[0], pair[1]); pair[1] == "" {
@@ -180,9 +179,7 @@ func sendRequest(t *testing.T, client *http.Client, path string, headers ...stri
 		}
 	}
 	response, err := client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return response
 }
 

@@ -4,7 +4,6 @@ package proportions
 
 import (
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -83,13 +83,10 @@ func TestHTTPTrafficHasConfiguredDistribution(t *testing.T) {
 	t.Run("access log", func(t *testing.T) {
 		lab.ForEachSide(func(s *sidebyside.ProxyUnderTest) {
 			s.Stop() // Envoy flushes its log when it exits.
-			text, err := os.ReadFile(filepath.Join(s.TempDir, "access.log"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			checkRequestPercentage(t, s, loggedRequestPercent, strings.Count(string(text), "sampled /round-robin\n"))
+			text := testutil.ReadFile(t, filepath.Join(s.TempDir, "access.log"))
+			checkRequestPercentage(t, s, loggedRequestPercent, strings.Count(text, "sampled /round-robin\n"))
 			checkRequestPercentage(t, s, delayedRequestPercent,
-				strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
+				strings.Count(text, "delayed /fault-delay-and-abort\n"))
 		})
 	})
 }

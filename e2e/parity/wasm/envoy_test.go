@@ -23,6 +23,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -36,9 +37,7 @@ const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
 func configurePlugin(t testing.TB, r *testmesh.XDSResources, service, health, module string) {
 	t.Helper()
 	module, err := filepath.Abs(module)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false),
 		sidebyside.StaticCluster("health", health, true))
 	hcm := sidebyside.QuietHCM(r)

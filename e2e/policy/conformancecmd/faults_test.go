@@ -99,7 +99,7 @@ var injectedPolicyErrors = []struct{ name, old, new string }{
 
 func TestHTTPPolicyFaultsAreFound(t *testing.T) {
 	dir := t.TempDir()
-	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(intendedPolicyManifests), 0o600))
+	testutil.WriteFile(t, filepath.Join(dir, "mesh.yaml"), intendedPolicyManifests)
 	for _, fault := range injectedPolicyErrors {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
@@ -144,7 +144,7 @@ spec:
 `
 	declared := strings.Replace(baseManifests, "{name: http,", "{name: tcp,", 1)
 	dir := t.TempDir()
-	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(declared+policy), 0o600))
+	testutil.WriteFile(t, filepath.Join(dir, "mesh.yaml"), declared+policy)
 	const conforms, differs, unknown = 0, 1, 2
 	for _, fault := range []struct {
 		name, old, new string

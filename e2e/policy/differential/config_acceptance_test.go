@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // configRejectedBy identifies the implementations that reject a configuration.
@@ -97,8 +98,6 @@ func envoyAccepts(t *testing.T, p *pair.ChainPolicies) (bool, string) {
 		t.Fatal(err)
 	}
 	// Envoy must still accept other sets.
-	if err := e.LoadPolicySets(context.Background(), nil); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, e.LoadPolicySets(context.Background(), nil))
 	return false, err.Error()
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // nonInlineHeaders lists request headers whose repeated lines Envoy does not
@@ -58,9 +59,7 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 		})
 	}
 	e, ctx := sharedEnvoy(t), context.Background()
-	if err := e.LoadPolicySets(ctx, sets); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, e.LoadPolicySets(ctx, sets))
 	err := e.RunQueries(ctx, newPlaintextConnSettings("base"), queries,
 		func(q reference.Query, reply *reference.Reply) {
 			name := names[q.PolicySet]
@@ -78,7 +77,5 @@ func TestInlineHeadersMatchEnvoy(t *testing.T) {
 					name, outcome.Allowed, authz.OneLine(name), want)
 			}
 		})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 }

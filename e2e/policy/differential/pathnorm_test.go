@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // normalizationModes maps listener names to Istio's four pathNormalization
@@ -27,9 +28,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 	ctx := context.Background()
 	e := sharedEnvoy(t)
 	nothing := &pair.ChainPolicies{Filters: []pair.RBACFilter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
-	if err := e.LoadPolicySets(ctx, []*pair.ChainPolicies{nothing}); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, e.LoadPolicySets(ctx, []*pair.ChainPolicies{nothing}))
 	loopback := netip.MustParseAddr("127.0.0.1")
 	for i := range pair.EnvoyListeners {
 		l := &pair.EnvoyListeners[i]
@@ -67,9 +66,7 @@ func TestPathNormalizationMatchesEnvoy(t *testing.T) {
 					rejected[reason]++
 				}
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			t.Logf("%d paths were normalized identically; rejected: %v", seen, rejected)
 			if seen < 2000 {
 				t.Errorf("%d paths reached the filters, want at least 2000", seen)

@@ -10,6 +10,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestNonASCIIRegexMatchesEnvoy verifies that authz agrees with Envoy where
@@ -42,9 +43,7 @@ func TestNonASCIIRegexMatchesEnvoy(t *testing.T) {
 			Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Header{Header: header}}},
 		}}}}}}
 		compiled, err := p.Compile()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, v := range values {
 			request := &pair.Request{
 				IsHTTP:        true,

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/reference"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // startSharedEnvoy starts the Envoy that all tests share, on the first call.
@@ -23,9 +24,7 @@ var startSharedEnvoy = sync.OnceValues(func() (*reference.Envoy, error) {
 func sharedEnvoy(t *testing.T) *reference.Envoy {
 	t.Helper()
 	e, err := startSharedEnvoy()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	runningEnvoy = e
 	return e
 }

@@ -125,7 +125,7 @@ func clearFlags(c *cobra.Command) {
 func writeMesh(t *testing.T, m Mesh) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "mesh.yaml")
-	testutil.NoError(t, os.WriteFile(path, []byte(m.YAML()), 0o600))
+	testutil.WriteFile(t, path, m.YAML())
 	return path
 }
 

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/istiod/builder"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 )
 
@@ -18,10 +19,7 @@ import (
 // are translated to Envoy filters. The first has Istio's default settings.
 func testMeshes(t testing.TB) []*MeshSettings {
 	t.Helper()
-	raw, err := os.ReadFile("testdata/mesh.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
+	raw := testutil.ReadFile(t, "testdata/mesh.yaml")
 	var out []*MeshSettings
 	for _, m := range []MeshSettings{
 		{Name: "default"},
@@ -29,14 +27,12 @@ func testMeshes(t testing.TB) []*MeshSettings {
 		{Name: "aliases", TrustDomainAliases: []string{"old-td", "*-td", "example.org"}},
 		{Name: "other root namespace, no providers", RootNamespace: "mesh-root", TrustDomain: "old-td"},
 	} {
-		providers := string(raw)
+		providers := raw
 		if m.RootNamespace != "" {
 			providers = ""
 		}
 		complete, err := newMeshSettings(m, providers)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		out = append(out, complete)
 	}
 	return out
@@ -109,9 +105,7 @@ func TestMain(m *testing.M) {
 func loadPolicyCorpus(t testing.TB) []*SamplePolicy {
 	t.Helper()
 	entries, err := ReadSamplePolicies("testdata/corpus")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return entries
 }
 

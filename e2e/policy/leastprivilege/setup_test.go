@@ -48,14 +48,12 @@ func (e *cliTestEnv) writeFile(name, text string) {
 	e.t.Helper()
 	path := filepath.Join(e.dir, name)
 	testutil.NoError(e.t, os.MkdirAll(filepath.Dir(path), 0o750))
-	testutil.NoError(e.t, os.WriteFile(path, []byte(text), 0o600))
+	testutil.WriteFile(e.t, path, text)
 }
 
 func (e *cliTestEnv) readFile(name string) string {
 	e.t.Helper()
-	text, err := os.ReadFile(filepath.Join(e.dir, name))
-	testutil.NoError(e.t, err)
-	return string(text)
+	return testutil.ReadFile(e.t, filepath.Join(e.dir, name))
 }
 
 // runShellCommand runs a shell command in which "waypoint" is the binary under
@@ -128,10 +126,9 @@ func (e *cliTestEnv) startPrometheus(config string, args ...string) {
 // lines as they appear in the least-privilege guide.
 func leastPrivilegeGuideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/guides/least-privilege.md")
-	testutil.NoError(t, err)
+	page := testutil.ReadFile(t, "../../../docs/guides/least-privilege.md")
 	var commands []string
-	for line := range strings.Lines(string(page)) {
+	for line := range strings.Lines(page) {
 		if strings.HasPrefix(line, "waypoint ") {
 			commands = append(commands, strings.TrimSpace(line))
 		}

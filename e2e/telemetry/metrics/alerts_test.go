@@ -2,7 +2,6 @@ package metrics
 
 import (
 	"log/slog"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -40,8 +39,7 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 	m.ReplayRequests(script)
 	p.waitForScrapes(2, time.Now())
 
-	page, err := os.ReadFile("../../../docs/guides/alerts.md")
-	testutil.NoError(t, err)
+	page := testutil.ReadFile(t, "../../../docs/guides/alerts.md")
 	groups, errs := rulefmt.ParseFile("../../../charts/waypoint/alerts.yaml", false, model.LegacyValidation,
 		parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
@@ -56,7 +54,7 @@ func TestAlertRulesMatchMetrics(t *testing.T) {
 		if got := p.queryLabelSets(rule.Expr); len(got) > 0 != expectedFiringAlerts[rule.Alert] {
 			t.Errorf("query of alert %s = %v, want firing = %v", rule.Alert, got, expectedFiringAlerts[rule.Alert])
 		}
-		if !strings.Contains(string(page), "`"+rule.Alert+"`") {
+		if !strings.Contains(page, "`"+rule.Alert+"`") {
 			t.Errorf("docs/guides/alerts.md does not mention %s", rule.Alert)
 		}
 	}

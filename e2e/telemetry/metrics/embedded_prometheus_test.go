@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"math"
 	"net"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -116,10 +115,9 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer 
 // service discovery, because the test supplies the targets.
 func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	t.Helper()
-	raw, err := os.ReadFile(filepath.Join(istioDir(t), "samples/addons/prometheus.yaml"))
-	testutil.NoError(t, err)
+	raw := testutil.ReadFile(t, filepath.Join(istioDir(t), "samples/addons/prometheus.yaml"))
 	var addon map[string]any
-	for _, doc := range strings.Split(string(raw), "\n---") {
+	for _, doc := range strings.Split(raw, "\n---") {
 		var c corev1.ConfigMap
 		if yaml.Unmarshal([]byte(doc), &c) == nil && c.Kind == "ConfigMap" && c.Data["prometheus.yml"] != "" {
 			testutil.NoError(t, yaml.Unmarshal([]byte(c.Data["prometheus.yml"]), &addon))

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -101,12 +100,11 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	writeNonStandardMetricNames(&b, families)
 	const file = "testdata/metrics.txt"
 	if golden.Updating() {
-		testutil.NoError(t, os.WriteFile(file, []byte(b.String()), 0o600))
+		testutil.WriteFile(t, file, b.String())
 	}
-	want, err := os.ReadFile(file)
-	testutil.NoError(t, err)
-	if got := b.String(); got != string(want) {
-		t.Errorf("not as %s (-want +got):\n%s", file, lineDiff(string(want), got))
+	want := testutil.ReadFile(t, file)
+	if got := b.String(); got != want {
+		t.Errorf("not as %s (-want +got):\n%s", file, lineDiff(want, got))
 	}
 }
 

@@ -3,6 +3,8 @@ package authzcmd
 import (
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -115,7 +117,7 @@ func TestMigrateSummarizesStrict(t *testing.T) {
 	for _, name := range []string{"cart", "mail"} {
 		text += serviceYAML(name, "") + deploymentYAML("shop/"+name, name)
 	}
-	writeFile(t, "m.yaml", text)
+	testutil.WriteFile(t, "m.yaml", text)
 	out, _ := runForStdout(t, "migrate", "m.yaml", "-n", "shop")
 	if n := strings.Count(out, "STRICT") + strings.Count(out, "requires mutual TLS"); n != 1 {
 		t.Errorf("the report mentions STRICT %d times, want once:\n%s", n, out)
@@ -143,7 +145,7 @@ func TestNextStepWorks(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
-			writeFile(t, "m.yaml", text)
+			testutil.WriteFile(t, "m.yaml", text)
 			const check = "check m.yaml --for Service/shop/cart --source shop/front "
 			out, _ := runForStdout(t, strings.Fields(check)...)
 			if !strings.HasPrefix(out, "DEPENDS") || strings.Count(out, "\n  if ") > 3 {

@@ -4,6 +4,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // These tests cover repositories whose workloads are in Helm charts, so that the
@@ -78,7 +80,7 @@ func TestNextStepForSeveralCharts(t *testing.T) {
 
 	t.Chdir(t.TempDir())
 	for name, text := range files {
-		writeFile(t, name, text)
+		testutil.WriteFile(t, name, text)
 	}
 	var out strings.Builder
 	c := Command()
@@ -122,7 +124,7 @@ func TestMissingServiceNamesItsChart(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
 			for name, text := range c.files {
-				writeFile(t, name, text)
+				testutil.WriteFile(t, name, text)
 			}
 			cmd := Command()
 			cmd.SetArgs(strings.Fields("check ." + checkAdmin))

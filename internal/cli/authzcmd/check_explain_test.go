@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -28,9 +28,7 @@ func TestCheckAndExplainAgree(t *testing.T) {
 	for seed := range uint64(meshes) {
 		file := filepath.Join(dir, "mesh.yaml")
 		text, q := meshgen.RandomMesh(seed)
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, file, text)
 		args := checkArgsForQuery(file, q)
 		check, checked := runCommandAndDecodeCheckResult(t, append([]string{"authz", "check", "-o", "json"}, args...))
 		explain, explained := runCommandAndDecodeCheckResult(t, append([]string{"authz", "explain", "-o", "json"}, args...))

@@ -45,9 +45,8 @@ esac
 func editKubectl(t *testing.T, flags, from, to string) string {
 	t.Helper()
 	_, name, _ := strings.Cut(flags, "--kubectl ")
-	script, err := os.ReadFile(name)
-	testutil.NoError(t, err)
-	testutil.NoError(t, os.WriteFile(name, []byte(strings.Replace(string(script), from, to, 1)), 0o600))
+	script := testutil.ReadFile(t, name)
+	testutil.WriteFile(t, name, strings.Replace(script, from, to, 1))
 	return flags
 }
 

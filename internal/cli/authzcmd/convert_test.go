@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // mustRunAuthz runs "waypoint authz" with args and returns its standard output.
@@ -38,9 +39,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 	const dir = "../../../waypoint/"
 	for _, file := range []string{dir + "admin/testdata/lds.json", dir + "config/testdata/lds.json"} {
 		set, err := manifest.Load([]string{file}, manifest.Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		policies := 0
 		for i := range set.FilterChains {
 			for _, p := range decompile.RecoverPolicies(rbacFilters(&set.FilterChains[i])) {
@@ -66,9 +65,7 @@ func TestConvertRoundTripsIstiodConfig(t *testing.T) {
 func parseManifests(t *testing.T, text string) *manifest.Set {
 	t.Helper()
 	set, err := manifest.Read([]manifest.SourceFile{{Name: "policy.yaml", Data: []byte(text)}}, manifest.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return set
 }
 
@@ -95,9 +92,7 @@ spec:
   selector: {matchLabels: {app: cart}}
   rules: [{to: [{operation: {methods: [GET]}}]}]
 `), 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	filters := mustRunAuthz(t, nil, "convert", "-f", file)
 	recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-"))
 	if !strings.Contains(recoveredYAML,

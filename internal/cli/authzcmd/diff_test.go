@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // sampleSize returns short if the tests run with -short, and full otherwise.
@@ -48,12 +50,7 @@ func runForStdout(t *testing.T, args ...string) (string, int) {
 func TestDiffAgreesWithCheck(t *testing.T) {
 	t.Chdir(t.TempDir())
 	write := func(name, text string) {
-		if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, name, text)
 	}
 	const head = `
 apiVersion: v1
@@ -120,9 +117,7 @@ spec:
 			}
 		}
 	}
-	if err := json.Unmarshal([]byte(out), &report); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(out), &report))
 	protocols, changes := []string{}, 0
 	for _, d := range report.Differences {
 		protocols = append(protocols, d.Protocol)
@@ -163,9 +158,7 @@ func TestDiffComparesEachOverlay(t *testing.T) {
 	} {
 		file = filepath.Join(dir, file)
 		err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, []byte(text), 0o600))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 	}
 	out, code := runForStdout(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
 	if code != exitDenied {
@@ -244,9 +237,7 @@ func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")
 	err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600),
 		os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out, code := runForStdout(t, "diff", before, after)
 	if code != exitDenied {
 		t.Errorf("exit code = %d, want %d", code, exitDenied)

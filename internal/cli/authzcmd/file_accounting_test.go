@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // commit returns the directories a and b, which hold a repository before and
@@ -189,11 +191,9 @@ func TestRouteWithSeveralDefinitions(t *testing.T) {
 
 func TestSizeLimitAppliesBeforeKustomizeRuns(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "kustomization.yaml", "namePrefix: a-\nresources: [large.yaml]\n")
-	writeFile(t, "large.yaml", "")
-	if err := os.Truncate("large.yaml", 257<<20); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, "kustomization.yaml", "namePrefix: a-\nresources: [large.yaml]\n")
+	testutil.WriteFile(t, "large.yaml", "")
+	testutil.NoError(t, os.Truncate("large.yaml", 257<<20))
 	c := Command()
 	c.SetArgs([]string{"lint", "."})
 	c.SilenceErrors = true
@@ -205,10 +205,10 @@ func TestSizeLimitAppliesBeforeKustomizeRuns(t *testing.T) {
 
 func TestCheckNamesUncheckedVariants(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "full/kustomization.yaml", "resources: [m.yaml]")
-	writeFile(t, "full/m.yaml", sidecarMesh()+denyPathYAML("deny", "/other"))
-	writeFile(t, "policies/kustomization.yaml", "resources: [p.yaml]")
-	writeFile(t, "policies/p.yaml", denyPathYAML("deny", "/admin"))
+	testutil.WriteFile(t, "full/kustomization.yaml", "resources: [m.yaml]")
+	testutil.WriteFile(t, "full/m.yaml", sidecarMesh()+denyPathYAML("deny", "/other"))
+	testutil.WriteFile(t, "policies/kustomization.yaml", "resources: [p.yaml]")
+	testutil.WriteFile(t, "policies/p.yaml", denyPathYAML("deny", "/admin"))
 	var notes strings.Builder
 	c := Command()
 	c.SetArgs(strings.Fields("check ." + checkAdmin))

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A generatedRepository spreads a mesh over directories that are deployed in
@@ -180,9 +182,9 @@ func TestGeneratedRepositories(t *testing.T) {
 			}
 			t.Chdir(t.TempDir())
 			for side, r := range map[string]*generatedRepository{"a": &before, "b": &after} {
-				writeFile(t, side+".yaml", r.stream())
+				testutil.WriteFile(t, side+".yaml", r.stream())
 				for name, text := range r.files() {
-					writeFile(t, side+"/"+name, text)
+					testutil.WriteFile(t, side+"/"+name, text)
 				}
 			}
 			if out, code := runForStdout(t, "diff", "a.yaml", "b.yaml"); (code == exitDenied) != changed {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func lfsPointer(id int) string {
@@ -23,19 +25,13 @@ func tarball(t *testing.T, text string, modified int64, names ...string) string 
 	archive := tar.NewWriter(compressed)
 	for _, name := range names {
 		header := &tar.Header{Name: name, Size: int64(len(text)), ModTime: time.Unix(modified, 0)}
-		if err := archive.WriteHeader(header); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, archive.WriteHeader(header))
 		if _, err := archive.Write([]byte(text)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := archive.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if err := compressed.Close(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, archive.Close())
+	testutil.NoError(t, compressed.Close())
 	return b.String()
 }
 
@@ -95,13 +91,11 @@ func TestDiffWithHiddenLinks(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
-			writeFile(t, "1/p.yaml", policyYAML("deny", cartSelector+denyAdminSpec))
-			writeFile(t, "2/p.yaml", policyYAML("deny", cartSelector+denyAllSpec))
+			testutil.WriteFile(t, "1/p.yaml", policyYAML("deny", cartSelector+denyAdminSpec))
+			testutil.WriteFile(t, "2/p.yaml", policyYAML("deny", cartSelector+denyAllSpec))
 			for side, target := range map[string]string{"a/": tt.before, "b/": tt.after} {
-				writeFile(t, side+"m.yaml", sidecarMesh())
-				if err := os.Symlink(target, side+tt.name); err != nil {
-					t.Fatal(err)
-				}
+				testutil.WriteFile(t, side+"m.yaml", sidecarMesh())
+				testutil.NoError(t, os.Symlink(target, side+tt.name))
 			}
 			out, code := runForStdout(t, "diff", "a", "b")
 			if code != tt.wantCode {

@@ -3,6 +3,8 @@ package authzcmd
 import (
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestLintReportsOverlyBroadPolicies(t *testing.T) {
@@ -99,8 +101,8 @@ func TestLintEscapesPolicyValues(t *testing.T) {
 
 func TestReplayNotesMatchCSVLogFormat(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "p.yaml", allowGetPolicy())
-	writeFile(t, "access.csv", "method,path,status\nGET,/,200\n")
+	testutil.WriteFile(t, "p.yaml", allowGetPolicy())
+	testutil.WriteFile(t, "access.csv", "method,path,status\nGET,/,200\n")
 	var out strings.Builder
 	c := Command()
 	c.SetArgs([]string{"replay", "-f", "p.yaml", "access.csv"})

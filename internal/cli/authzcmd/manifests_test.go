@@ -5,6 +5,8 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func mergeFiles(files, more map[string]string) map[string]string {
@@ -97,8 +99,8 @@ func runForStderr(args ...string) string {
 
 func TestBrokenMeshConfigIsNamed(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "policy.yaml", policyYAML("d", cartTargetRef+", rules: [{from: [{source: {remoteIpBlocks: [10.0.0.1]}}]}]"))
-	writeFile(t, "mesh.yaml", "trustDomain: corp\npathNormalization: {normalization: [\n")
+	testutil.WriteFile(t, "policy.yaml", policyYAML("d", cartTargetRef+", rules: [{from: [{source: {remoteIpBlocks: [10.0.0.1]}}]}]"))
+	testutil.WriteFile(t, "mesh.yaml", "trustDomain: corp\npathNormalization: {normalization: [\n")
 	for _, command := range []string{"check .", "check . --source-ip 10.0.0.1", "lint .", "diff . ."} {
 		if out := runForStderr(strings.Fields(command)...); !strings.Contains(out, `"mesh.yaml" looks like a MeshConfig`) {
 			t.Errorf("%s does not name the file:\n%s", command, out)

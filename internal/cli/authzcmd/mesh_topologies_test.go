@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // These YAML fragments are used to build small test meshes.
@@ -87,12 +89,10 @@ func runCommandCases(t *testing.T, all []commandCase) {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())
 			for name, text := range c.files {
-				writeFile(t, name, text)
+				testutil.WriteFile(t, name, text)
 			}
 			here, err := os.Getwd()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			args := strings.Fields(c.command)
 			for i := range args {
 				args[i] = strings.ReplaceAll(args[i], "$PWD", here)

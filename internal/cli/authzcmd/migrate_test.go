@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const sidecarService = `apiVersion: v1
@@ -37,9 +39,7 @@ spec: {selector: {matchLabels: {app: cart}}, action: ` + action + `, rules: [` +
 func runMigrate(t *testing.T, mesh, outputDir string, args ...string) (string, int) {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "mesh.yaml")
-	if err := os.WriteFile(file, []byte(mesh), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, file, mesh)
 	return runAuthz(t, append([]string{"migrate", file, "-n", "shop", "--output-dir", outputDir}, args...)...)
 }
 
@@ -97,14 +97,10 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 		t.Fatalf("number of steps = %d, want 5; output:\n%s", len(report.Steps), out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")
-	if err := os.WriteFile(file, []byte("edited"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.WriteFile(t, file, "edited")
 	out, code = runMigrate(t, mesh, dir)
 	text, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if code != 2 {
 		t.Errorf("exit code after an edit = %d, want 2; output:\n%s", code, out)
 	}

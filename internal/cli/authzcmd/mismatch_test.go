@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestExpectedValueUsesPolicyNotation verifies that when a request does not
@@ -66,9 +67,7 @@ func TestExpectedValueUsesPolicyNotation(t *testing.T) {
 			t.Fatalf("Compile(%s) failed: %v", c.rule, err)
 		}
 		chain, err := rules.Chain()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		reasons := chain.Explain(&authz.Request{
 			HTTP:      true,
 			Method:    "GET",

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // policyWithFluxVariable returns a policy for the given Service that contains
@@ -74,8 +76,8 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 // partial result is unsafe.
 func TestReadyAndMigrateCommandsFailIfManifestsWereSkipped(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())
-	writeFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
+	testutil.WriteFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())
+	testutil.WriteFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
 	prometheus := httptest.NewServer(http.NotFoundHandler())
 	defer prometheus.Close()
 	for _, command := range []string{"migrate p -n shop", "ready -f p --prometheus " + prometheus.URL} {
@@ -91,9 +93,9 @@ func TestReadyAndMigrateCommandsFailIfManifestsWereSkipped(t *testing.T) {
 
 func TestJUnitReportsSkippedInput(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "p/read.yaml", allowGetPolicy())
-	writeFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
-	writeFile(t, "cases.yaml", "cases: [{name: a, from: [nobody], to: [GET /], expect: allow}]\n")
+	testutil.WriteFile(t, "p/read.yaml", allowGetPolicy())
+	testutil.WriteFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
+	testutil.WriteFile(t, "cases.yaml", "cases: [{name: a, from: [nobody], to: [GET /], expect: allow}]\n")
 	runForStdout(t, "test", "-f", "p", "cases.yaml", "--junit", "report.xml")
 	report, err := os.ReadFile("report.xml")
 	if err != nil || !strings.Contains(string(report), `<error message="the results depend on p/hidden.yaml`) {

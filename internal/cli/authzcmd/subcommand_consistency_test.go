@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -94,9 +94,7 @@ type subcommandConsistencyCase struct {
 
 func (cc *subcommandConsistencyCase) writeInputFile(name, text string) string {
 	file := filepath.Join(cc.dir, name)
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		cc.t.Fatal(err)
-	}
+	testutil.WriteFile(cc.t, file, text)
 	return file
 }
 
@@ -107,9 +105,7 @@ func (cc *subcommandConsistencyCase) failWithDecisionMismatch(format string, arg
 
 func (cc *subcommandConsistencyCase) checkEvaluatorLibraryAgrees() {
 	set, err := manifest.Load([]string{cc.meshFile}, manifest.Options{})
-	if err != nil {
-		cc.t.Fatal(err)
-	}
+	testutil.NoError(cc.t, err)
 	if s := set.Service(istio.Object{
 		Kind:      "Service",
 		Namespace: "shop",
@@ -159,9 +155,7 @@ func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRe
 		return false
 	}
 	set, err := manifest.Load([]string{cc.meshFile}, manifest.Options{})
-	if err != nil {
-		cc.t.Fatal(err)
-	}
+	testutil.NoError(cc.t, err)
 	options := policyfile.Options{
 		For:    cc.generatedRequest.TargetResource,
 		Labels: map[string]string{"app": name},
@@ -180,9 +174,7 @@ func (cc *subcommandConsistencyCase) checkPolicyfilePackageAgrees(check *checkRe
 		q.Port = check.Request.Port
 		q.IsTCPConnection = check.Target.Protocol == "TCP"
 		r, err := q.ToAuthzRequest(pathnorm.Base)
-		if err != nil {
-			cc.t.Fatal(err)
-		}
+		testutil.NoError(cc.t, err)
 		allowed = chain.Decide(r).Allowed
 	case strings.Contains(err.Error(), "istio.io/dry-run requires action"):
 		return false // istiod's webhook rejects this policy too
@@ -213,9 +205,7 @@ func (cc *subcommandConsistencyCase) checkTestSubcommandAgrees() {
 		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
 			"name": "it", "for": cc.generatedRequest.TargetResource, "from": from, "to": to, "expect": expect,
 		}}})
-		if err != nil {
-			cc.t.Fatal(err)
-		}
+		testutil.NoError(cc.t, err)
 		out, code := runForStdout(cc.t, "test", "-f", cc.meshFile, cc.writeInputFile("cases.yaml", string(cases)))
 		if passed := code == exitOK; passed != (strings.EqualFold(expect, cc.wantDecision)) || code == exitError {
 			cc.failWithDecisionMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
@@ -246,9 +236,7 @@ func (cc *subcommandConsistencyCase) checkReplaySubcommandAgrees() bool {
 		line["downstream_remote_address"] = cc.generatedRequest.SourceIP.String() + ":4000"
 	}
 	log, err := json.Marshal(line)
-	if err != nil {
-		cc.t.Fatal(err)
-	}
+	testutil.NoError(cc.t, err)
 	out, code := runForStdout(cc.t, "replay", "-o", "json", "-f", cc.meshFile,
 		cc.writeInputFile("access.log", string(log)))
 	var got struct{ Allowed, Denied, Unknown int }

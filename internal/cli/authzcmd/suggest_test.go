@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A trafficGenerator generates random requests from a few clients to a few
@@ -62,9 +64,7 @@ func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
 		dir := t.TempDir()
 		file := func(name, text string) string {
 			name = filepath.Join(dir, name)
-			if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			testutil.WriteFile(t, name, text)
 			return name
 		}
 		access := file("access.log", log.String())
@@ -153,9 +153,7 @@ func TestReplayInfersWaypointIdentity(t *testing.T) {
 	const line = `[2026-12-20T09:00:01.154Z] "GET /cart HTTP/1.1" 200 - via_upstream - "-" 0 12 3 2 "-" "curl/8.0" "9d0c1c1e" "cart:80" "10.244.1.9:8080" inbound-vip|80|http|cart.shop.svc.cluster.local; envoy://connect_originate/ 10.96.0.5:80 10.244.2.3:51034 - default`
 	err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600),
 		os.WriteFile(log, []byte(line), 0o600))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	out, code := runAuthz(t, "replay", "-f", mesh, log)
 	if code != exitOK || !strings.Contains(out, "1 request: 1 allowed") {
 		t.Errorf("exit code = %d, want 0 and one allowed request; output: %s", code, out)

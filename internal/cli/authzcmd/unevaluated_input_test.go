@@ -2,7 +2,6 @@ package authzcmd
 
 import (
 	"encoding/json"
-	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -74,9 +73,8 @@ func TestDiffOfNewNamespaceBehindUnevaluatedRoute(t *testing.T) {
 // TestHelmRecipe runs the script of the CI guide, and the step that the commands print.
 // A shell script stands in for Helm. Like Helm, it prints no namespace of its own.
 func TestHelmRecipe(t *testing.T) {
-	guide, err := os.ReadFile("../../../docs/guides/review-policies-in-ci.md")
-	testutil.NoError(t, err)
-	_, recipe, _ := strings.Cut(string(guide), "```sh\n# render.sh")
+	guide := testutil.ReadFile(t, "../../../docs/guides/review-policies-in-ci.md")
+	_, recipe, _ := strings.Cut(guide, "```sh\n# render.sh")
 	recipe, _, _ = strings.Cut("#"+recipe, "```")
 	t.Chdir(t.TempDir())
 	shell := func(dir, script string) {
@@ -94,10 +92,10 @@ func TestHelmRecipe(t *testing.T) {
 	template += policyYAML("web/nothing", "")
 	for side, path := range map[string]string{"a": "admin", "b": "other"} {
 		for name, text := range chartFiles("charts/cart", template) {
-			writeFile(t, side+"/"+name, text)
+			testutil.WriteFile(t, side+"/"+name, text)
 		}
-		writeFile(t, side+"/charts/cart/path", path)
-		writeFile(t, side+"/manifests/ns.yaml", shopNamespaceYAML(sidecarInjectionLabel))
+		testutil.WriteFile(t, side+"/charts/cart/path", path)
+		testutil.WriteFile(t, side+"/manifests/ns.yaml", shopNamespaceYAML(sidecarInjectionLabel))
 		shell(side, recipe)
 	}
 	if out, code := runForStdout(t, "diff", "a-out", "b-out"); code != exitDenied || !strings.Contains(out, "DENIED -> ALLOWED") {

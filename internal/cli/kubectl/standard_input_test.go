@@ -14,7 +14,7 @@ import (
 func TestRunPassesOnStandardInputOnlyIfItIsADevice(t *testing.T) {
 	installFakeKubectl(t, `head -c 1`)
 	file := filepath.Join(t.TempDir(), "answers")
-	testutil.NoError(t, os.WriteFile(file, []byte("yes\n"), 0o600))
+	testutil.WriteFile(t, file, "yes\n")
 	saved := os.Stdin
 	defer func() { os.Stdin = saved }()
 	for path, want := range map[string]string{"/dev/zero": "\x00", file: ""} {

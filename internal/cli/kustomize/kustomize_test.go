@@ -2,10 +2,11 @@ package kustomize
 
 import (
 	"log"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func writeTempFiles(t *testing.T, files map[string]string) string {
@@ -13,12 +14,7 @@ func writeTempFiles(t *testing.T, files map[string]string) string {
 	dir := t.TempDir()
 	for name, text := range files {
 		name = filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		testutil.WriteFile(t, name, text)
 	}
 	return dir
 }
@@ -36,9 +32,7 @@ func TestBuild(t *testing.T) {
 		"prod/kustomization.yaml": "namespace: shop\nnamePrefix: prod-\nresources: [../base]",
 	})
 	out, err := Build(filepath.Join(dir, "prod"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, want := range []string{"name: prod-read", "namespace: shop"} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("built manifest does not contain %q:\n%s", want, string(out))

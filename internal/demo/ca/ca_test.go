@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	securityv1 "istio.io/api/security/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -25,17 +27,11 @@ const (
 func newCSRRequest(t *testing.T, identity string) *securityv1.IstioCertificateRequest {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	u, err := url.Parse(identity)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{u}}, key)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return &securityv1.IstioCertificateRequest{
 		Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})),
 		ValidityDuration: 3600,
@@ -50,21 +46,15 @@ func withToken(token string) context.Context {
 // determines the certificate's identity.
 func TestCertificateIdentityComesFromToken(t *testing.T) {
 	c, err := New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	resp, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)), newCSRRequest(t, otherIdentity))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if len(resp.GetCertChain()) != 2 || resp.GetCertChain()[1] != string(c.RootPEM()) {
 		t.Fatalf("the chain has %d certificates, want the leaf and the root", len(resp.GetCertChain()))
 	}
 	block, _ := pem.Decode([]byte(resp.GetCertChain()[0]))
 	leaf, err := x509.ParseCertificate(block.Bytes)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != waypointIdentity {
 		t.Errorf("issued to %v, want %s", leaf.URIs, waypointIdentity)
 	}
@@ -79,9 +69,7 @@ func TestCertificateIdentityComesFromToken(t *testing.T) {
 
 func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	c, err := New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	good := newCSRRequest(t, waypointIdentity)
 	if _, err := c.CreateCertificate(context.Background(), good); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("CreateCertificate() without a token = %v, want Unauthenticated", err)

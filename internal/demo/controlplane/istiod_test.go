@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -22,25 +23,17 @@ import (
 func readIstiodResources(t *testing.T, file string) map[string]proto.Message {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("../../../waypoint/config/testdata", file))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var dump struct {
 		Resources []json.RawMessage `json:"resources"`
 	}
-	if err := json.Unmarshal(b, &dump); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(b, &dump))
 	out := map[string]proto.Message{}
 	for _, raw := range dump.Resources {
 		var a anypb.Any
-		if err := protojson.Unmarshal(raw, &a); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, protojson.Unmarshal(raw, &a))
 		m, err := a.UnmarshalNew()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		switch r := m.(type) {
 		case interface{ GetClusterName() string }:
 			out[r.GetClusterName()] = m
@@ -54,13 +47,9 @@ func readIstiodResources(t *testing.T, file string) map[string]proto.Message {
 func loadMesh(t *testing.T, file string) *manifests.Mesh {
 	t.Helper()
 	b, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	m, err := manifests.Load([]manifests.File{{Name: filepath.Base(file), Data: b}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return m
 }
 
@@ -74,9 +63,7 @@ func TestXDSResourcesMatchIstiod(t *testing.T) {
 		first = first.Next()
 	}
 	got, err := Build(mesh, Options{IstioVersion: istio.V131}) // the version that was recorded
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for typeURL, file := range map[string]string{
 		xdsclient.TypeListener: "lds.json", xdsclient.TypeCluster: "cds.json", xdsclient.TypeEndpoint: "eds.json",
 	} {
@@ -112,13 +99,9 @@ func equalAsJSON(t *testing.T, a, b proto.Message) bool {
 func canonicalJSON(t *testing.T, m proto.Message) string {
 	t.Helper()
 	raw, err := protojson.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var tree map[string]any
-	if err := json.Unmarshal(raw, &tree); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(raw, &tree))
 	if chains, ok := tree["filterChains"].([]any); ok {
 		slices.SortFunc(chains, func(a, b any) int {
 			x, _ := a.(map[string]any)["name"].(string)
@@ -127,8 +110,6 @@ func canonicalJSON(t *testing.T, m proto.Message) string {
 		})
 	}
 	out, err := json.MarshalIndent(tree, "", " ") // sorted keys and stable whitespace
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(out)
 }

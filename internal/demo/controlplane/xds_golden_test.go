@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
@@ -34,9 +35,7 @@ func TestBuildMatchesGoldenFiles(t *testing.T) {
 func dumpResources(t *testing.T, file string) string {
 	t.Helper()
 	res, err := Build(loadMesh(t, file), Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var out strings.Builder
 	section := func(name string, m proto.Message) {
 		out.WriteString("-- " + name + " --\n" + canonicalJSON(t, m) + "\n")
@@ -47,9 +46,7 @@ func dumpResources(t *testing.T, file string) string {
 		for _, f := range c.GetFilters() {
 			var m hcmv3.HttpConnectionManager
 			if f.GetTypedConfig().MessageIs(&m) {
-				if err := f.GetTypedConfig().UnmarshalTo(&m); err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, f.GetTypedConfig().UnmarshalTo(&m))
 				section(c.GetName()+" routes", m.GetRouteConfig())
 				for _, hf := range m.GetHttpFilters() {
 					if strings.HasSuffix(hf.GetName(), ".rbac") {
@@ -79,13 +76,9 @@ func TestWorkloadResourceDecodes(t *testing.T) {
 	mesh := loadMesh(t, "testdata/istiod.yaml")
 	for _, p := range mesh.Pods {
 		raw, err := proto.Marshal(workloadResource(p))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		w, err := wds.Decode(raw)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		canonical, revision := p.CanonicalService()
 		if want := workloadUID(p); w.UID != want {
 			t.Errorf("pod %s: UID = %q, want %q", p.Name, w.UID, want)

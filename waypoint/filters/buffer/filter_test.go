@@ -5,6 +5,7 @@ import (
 
 	bufferv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
@@ -37,9 +38,7 @@ func TestBuffersBodyUpToLimit(t *testing.T) {
 			}
 			if c.route != nil {
 				config, err := NewHTTPCompiler().NewPerRouteConfig(c.route)
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				filtertest.SetPerRouteConfig(x, config)
 			}
 			action := f.Request(x)

@@ -3,11 +3,11 @@ package builtin_test
 import (
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsfields"
@@ -21,11 +21,7 @@ const (
 // TestFilterReferenceIsCurrent verifies that the reference page lists exactly
 // the filters in the registry and the filters that the compiler skips.
 func TestFilterReferenceIsCurrent(t *testing.T) {
-	page, err := os.ReadFile(filterReferencePath)
-	if err != nil {
-		t.Fatal(err)
-	}
-	intro, _, ok := strings.Cut(string(page), generatedSectionMarker)
+	intro, _, ok := strings.Cut(testutil.ReadFile(t, filterReferencePath), generatedSectionMarker)
 	if !ok {
 		t.Fatalf("%s does not contain %q", filterReferencePath, generatedSectionMarker)
 	}

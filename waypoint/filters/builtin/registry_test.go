@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -43,22 +44,14 @@ func loadIstiodSamples(t testing.TB) (res config.Resources) {
 	t.Helper()
 	for _, f := range []string{"lds", "cds", "eds"} {
 		b, err := os.ReadFile("../../config/testdata/" + f + ".json")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		var doc struct{ Resources []json.RawMessage }
-		if err := json.Unmarshal(b, &doc); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, json.Unmarshal(b, &doc))
 		for _, j := range doc.Resources {
 			var a anypb.Any
-			if err := protojson.Unmarshal(j, &a); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, protojson.Unmarshal(j, &a))
 			m, err := a.UnmarshalNew()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			fields := m.ProtoReflect().Descriptor().Fields()
 			name := fields.ByName("name")
 			if name == nil {
@@ -183,9 +176,7 @@ func TestIstiodChainsEnforcePolicy(t *testing.T) {
 	}
 
 	var text strings.Builder
-	if err := m.WriteProxy(&text); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.WriteProxy(&text))
 	for _, want := range []string{`source_workload="web"`, `response_code="403"`,
 		`source_principal="` + Principal + `"`,
 		`envoy_http_rbac{authz_enforce_result="allowed",http_conn_manager_prefix="inbound_0.0.0.0_5000"} 1` + "\n",

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -34,9 +35,7 @@ func compile(r *RateLimiterStore, config string) (filter.HTTPFilter, error) {
 func mustCompile(t testing.TB, r *RateLimiterStore, config string) filter.HTTPFilter {
 	t.Helper()
 	f, err := compile(r, config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return f
 }
 

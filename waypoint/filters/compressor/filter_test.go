@@ -10,6 +10,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -231,9 +232,7 @@ func TestBodyStaysUncompressed(t *testing.T) {
 	callFinishOnFilters([]filter.HTTPFilter{f}, x)
 
 	off, err := c.NewPerRouteConfig(ParseJSON(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x = New("GET", "/", "accept-encoding: gzip")
 	SetPerRouteConfig(x, off)
 	f.Request(x)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -25,9 +26,7 @@ func roundTrip(
 	x := New(method, "/", headers...)
 	if policy != "" {
 		p, err := c.NewPerRouteConfig(ParseJSON(t, &corsv3.CorsPolicy{}, policy))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		SetPerRouteConfig(x, p)
 	}
 	x.Response = &message.Head{Status: 200}
@@ -196,9 +195,7 @@ func TestOriginMatchers(t *testing.T) {
 		{`{"safe_regex":{"regex":".*"}}`, []string{"https://a.example"}, nil},
 	} {
 		p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+c.matcher+`]}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, o := range c.allowed {
 			if !p.allowsOrigin(o) {
 				t.Errorf("%s does not allow %s", c.matcher, o)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -273,9 +274,7 @@ func TestPerClusterCounters(t *testing.T) {
 func (e *testEnv) listCountersEqualToOne() string {
 	e.t.Helper()
 	var all strings.Builder
-	if err := e.stats.WriteText(&all, nil); err != nil {
-		e.t.Fatal(err)
-	}
+	testutil.NoError(e.t, e.stats.WriteText(&all, nil))
 	var names []string
 	for line := range strings.Lines(all.String()) {
 		if name, ok := strings.CutSuffix(line, ": 1\n"); ok {

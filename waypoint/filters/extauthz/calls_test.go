@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -342,9 +343,7 @@ func TestContextExtensionsAreSentWithoutRoute(t *testing.T) {
 	e.setResponse(`{}`)
 	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"context_extensions":{"a":"b"}}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if e.grpcFilter("grpc", "").Request(x) != filter.Continue {

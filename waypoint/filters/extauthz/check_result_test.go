@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -202,9 +203,7 @@ func TestRouteDisablesRequestBody(t *testing.T) {
 	f := e.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
 	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{},
 		`{"check_settings":{"disable_request_body_buffering":true}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for want, config := range map[string]any{"body": nil, "": config} {
 		x := New("POST", "/")
 		GetFakeCallbacks(x).Body = []byte("body")
@@ -224,9 +223,7 @@ func TestRouteDisablesFilter(t *testing.T) {
 	e.setResponse(`{"status":{"code":7}}`)
 	f := e.grpcFilter("grpc", "")
 	config, err := NewHTTPCompiler(e.deps).NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	if f.Request(x) != filter.Continue || len(e.requests()) != 0 {

@@ -27,6 +27,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"sigs.k8s.io/yaml"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -160,13 +161,9 @@ func TestEnvoyParityCasesMatchGoldenFile(t *testing.T) { synctest.Test(t, runPar
 
 func runParityCases(t *testing.T) {
 	text, err := os.ReadFile(parityCasesFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := &scriptedAuthzService{}
-	if err := yaml.Unmarshal(text, s); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, yaml.Unmarshal(text, s))
 	at := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port} }
 	overGRPC, overHTTP := bufconn.Listen(1<<16), bufconn.Listen(1<<16)
 	t.Cleanup(func() { _ = overHTTP.Close() })
@@ -195,9 +192,7 @@ func runParityCases(t *testing.T) {
 				return nil
 			}
 			config, err := compiler.NewPerRouteConfig(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			return map[string]any{"authz": config}
 		}
 		plan := &structpb.Struct{Fields: map[string]*structpb.Value{"plan": structpb.NewStringValue("gold")}}
@@ -226,9 +221,7 @@ func runParityCases(t *testing.T) {
 func asJSON(t *testing.T, o jsonObject) string {
 	t.Helper()
 	text, err := json.Marshal(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(text)
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -70,9 +71,7 @@ func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
 	e := &testEnv{t: t, service: &fakeAuthorizer{}, stats: metrics.NewStats()}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, e.service)
 	go func() { _ = server.Serve(l) }() // returns after Stop
@@ -282,9 +281,7 @@ func TestShadowMode(t *testing.T) {
 
 	ended, stop := context.WithCancel(t.Context())
 	stop()
-	if err := events.Run(ended); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, events.Run(ended))
 	got := log.String()
 	if strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 ||
 		strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {

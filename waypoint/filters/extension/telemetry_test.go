@@ -9,6 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
@@ -23,9 +24,7 @@ func TestMiddlewareGetsSpanFromContext(t *testing.T) {
 			})
 		}
 	}), nil, slog.New(slog.DiscardHandler))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for traceID, want := range map[string]string{
 		"0af7651916cd43dd8448eb211c80319c": "0af7651916cd43dd8448eb211c80319c",
 		"8448eb211c80319c":                 "00000000000000008448eb211c80319c",

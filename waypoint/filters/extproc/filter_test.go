@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -81,9 +82,7 @@ func (p *fakeProcessor) startFilter(t *testing.T, config string) filter.HTTPFilt
 	t.Helper()
 	p.streamEnded = make(chan struct{}, 10)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := grpc.NewServer()
 	servicev3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }() // returns after Stop
@@ -299,9 +298,7 @@ func TestPerRouteMetadataIsLowercased(t *testing.T) {
 	config, err := NewHTTPCompiler(deps.Deps{}).NewPerRouteConfig(ParseJSON(t,
 		&extprocv3.ExtProcPerRoute{},
 		`{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x := New("GET", "/")
 	SetPerRouteConfig(x, config)
 	defer GetFakeCallbacks(x).EndRequest()

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -44,9 +45,7 @@ func (f *faultFixture) sendRequest(
 ) (*filter.Exchange, filter.Action) {
 	t.Helper()
 	route, err := f.compiler.NewPerRouteConfig(ParseJSON(t, &faultv3.HTTPFault{}, config))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x := New("GET", "/", headers...)
 	SetPerRouteConfig(x, route)
 	GetFakeCallbacks(x).ClientAborted = f.clientDisconnected

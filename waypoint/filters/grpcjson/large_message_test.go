@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
@@ -53,16 +54,12 @@ func newTranscodedTestCall(t *testing.T, options, query string, partSize int) *t
 	set, err := proto.Marshal(&descriptorpb.FileDescriptorSet{File: []*descriptorpb.FileDescriptorProto{
 		protodesc.ToFileDescriptorProto(structpb.File_google_protobuf_struct_proto), file,
 	}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	config := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{},
 		`{"auto_mapping": true, "services": ["a.Forest"]`+options+`}`)
 	config.DescriptorSet = &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set}
 	transcoder, err := compile(config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	transcoder.largeMessageBytes = partSize
 	c, _ := transcoder.matchRequest(New("POST", "/a.Forest/Put"+query).Request)
 	return c
@@ -190,9 +187,7 @@ func TestLargeMessageMemoryUseIsBounded(t *testing.T) {
 		return filter.NewReservation(h2.NewBudget(int64(2 * size)))
 	}
 	frame, err := c.appendMessage(nil, body, "", true, memory(5*len(body)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if text, _, err := c.decodeFrame(frame, memory(5*len(body))); err != nil || !bytes.Equal(text, body) {
 		t.Errorf("decoded %d bytes, want %d; error %v", len(text), len(body), err)
 	}

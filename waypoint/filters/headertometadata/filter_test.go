@@ -6,6 +6,7 @@ import (
 
 	configv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_to_metadata/v3"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -172,9 +173,7 @@ func TestRulesOnlyOnRoute(t *testing.T) {
 	}
 	routeConfig, err := NewHTTPCompiler().NewPerRouteConfig(filtertest.ParseJSON(t, &configv3.Config{},
 		`{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x := filtertest.New("GET", "/", "a: b")
 	filtertest.SetPerRouteConfig(x, routeConfig)
 	f.Request(x)

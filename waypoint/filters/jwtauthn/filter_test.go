@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
@@ -93,9 +94,7 @@ func TestEveryAlgorithmVerifiesSignatures(t *testing.T) {
 func TestAlgorithmConfusionIsRejected(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	var plain map[string][]map[string]any
-	if err := json.Unmarshal([]byte(w.jwksJSON(t, "RS256", "ES256", "EdDSA")), &plain); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(w.jwksJSON(t, "RS256", "ES256", "EdDSA")), &plain))
 	for _, k := range plain["keys"] {
 		delete(k, "alg") // so that only the key type restricts the key
 		delete(k, "kid")
@@ -317,9 +316,7 @@ func TestConfigSelectsRequiredTokens(t *testing.T) {
 			"of [both,q]",
 	} {
 		perRoute, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, config))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, path := range []string{"/any", "/else"} { // the route overrides the rules
 			x := New("GET", path)
 			SetPerRouteConfig(x, perRoute)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -63,17 +64,11 @@ func (i testIssuer) sign(t testing.TB, alg, payload string, headers ...string) s
 func signCompactJWS(t testing.TB, k jose.SigningKey, payload string, o *jose.SignerOptions) string {
 	t.Helper()
 	s, err := jose.NewSigner(k, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	jws, err := s.Sign([]byte(payload))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	text, err := jws.CompactSerialize()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return text
 }
 
@@ -89,9 +84,7 @@ func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
 		set.Keys = append(set.Keys, k)
 	}
 	b, err := json.Marshal(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(b)
 }
 
@@ -115,9 +108,7 @@ func newJWTFilterFixture(clusters *cluster.Manager) *jwtFilterFixture {
 func (f *jwtFilterFixture) providerJSON(t testing.TB, fields string) string {
 	t.Helper()
 	keys, err := json.Marshal(f.jwksJSON(t, "RS256"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return `{"issuer":"me","payload_in_metadata":"payload","local_jwks":{"inline_string":` + string(keys) +
 		`}` + fields + `}`
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -21,9 +22,7 @@ import (
 func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
 	t.Helper()
 	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, i[alg].(crypto.Signer)).PEM()))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return string(text)
 }
 
@@ -79,9 +78,7 @@ func TestPublishedJWKSFormatsAreAccepted(t *testing.T) {
 	// A certificate's key verifies the tokens that have its ID as their kid.
 	w := newJWTFilterFixture(nil)
 	keys, err := json.Marshal(`{"a":` + i.certificateJSON(t, "RS256") + `}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
 		got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id))))
@@ -157,9 +154,7 @@ func TestQueryAndCookieExtraction(t *testing.T) {
 func TestOptionalTokenProviderSelection(t *testing.T) {
 	w := newJWTFilterFixture(nil)
 	keys, err := json.Marshal(w.jwksJSON(t, "ES256"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	anybody := `{"payload_in_metadata":"any","local_jwks":{"inline_string":` + string(keys) + `}}`
 	second := `{"issuer":"second","payload_in_metadata":"second","local_jwks":{"inline_string":` + string(keys) + `}}`
 	mine, others, unknown := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"you"}`),
@@ -290,9 +285,7 @@ func TestWWWAuthenticateChallenge(t *testing.T) {
 		t.Errorf("reply = %q, want 401 without a body", got)
 	}
 	route, err := w.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, `{"requirement_name":"none"}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	x = New("GET", "/")
 	SetPerRouteConfig(x, route)
 	if got := runFilter(silent, x); got != "403 " {

@@ -275,9 +275,7 @@ func TestTokenCacheSizeLimit(t *testing.T) {
 
 func TestUnsupportedKeysAreSkipped(t *testing.T) {
 	var set struct{ Keys []map[string]any }
-	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, "RS256", "ES256")), &set); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, "RS256", "ES256")), &set))
 	set.Keys = append(set.Keys, map[string]any{"kty": "AKP"},
 		map[string]any{"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA"},
 		map[string]any{"kty": "RSA", "alg": "ES256", "n": "AQAB", "e": "AQAB"})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
@@ -26,9 +27,7 @@ func TestOldIstiodPlaceholderKeyIsRecognized(t *testing.T) {
 	} {
 		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` +
 			base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if set.describeIstiodFetchFailure() != want {
 			t.Errorf("modulus %s: describeIstiodFetchFailure() = %q, want %q",
 				modulus, set.describeIstiodFetchFailure(), want)
@@ -44,9 +43,7 @@ func TestDetectsFakeJWKSFromNewerIstiod(t *testing.T) {
 		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +
 		"l9wk2GyOShN4_PNUF9-vwfnvOXMbCDX-w4PTef4geeb_GiT40YCKHTKMSPVanGRn5GExIWmki-mmqh94-mPTJyBR74ShspL3BxPZitDL574T1w"
 	set, err := parseJWKS([]byte(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + modulus + `"}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if set.describeIstiodFetchFailure() != "istiod could not fetch the JWKS" {
 		t.Errorf(`describeIstiodFetchFailure() = %q, want "istiod could not fetch the JWKS"`,
 			set.describeIstiodFetchFailure())
@@ -67,9 +64,7 @@ func TestNonRSAKeysAreNotMistakenForIstiodFakeJWKS(t *testing.T) {
 func TestPlaceholderOfIstio124IsRecognized(t *testing.T) {
 	const modulus = "vqS7RN4b34i3_5YyhygtBe33gI6GK_0ldW8WMZaunS28T-WAzJOAoZ7E9Y0mHS8vcDES0eZIUpp6Ft9sRPhOlzQfo_7l-3DnaD9LxJVKdXjE1jugxfI9YX1qJpD9S9wRZxQIhPky9UzZDkpFh_KpL6pZUt4cbPtW0VCctjqvpI11yHNk4CEbzw-RRFLMJkLFJqgPa2JPzGZ-TqJdkSDQ7UtRiKzjRcWGnAdLsTq6WabDA1Fn1JVI9TWu-YDbLufDUDco46qyPgpxAqcRQG39cWZAQzMwNEZ-Yec_WiqDYqGTU6K8BBWeEIuMhiWfxGmtqX35rb9Qk_qeYDsqqT95Pw"
 	set, err := parseJWKS([]byte(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + modulus + `"}]}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if set.describeIstiodFetchFailure() == "" {
 		t.Error("the placeholder is used as the issuer's key, want it recognized")
 	}

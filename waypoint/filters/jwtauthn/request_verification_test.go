@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -74,9 +75,7 @@ func TestEachRequestIsCountedOnce(t *testing.T) {
 		f, x := newJWTFilterFixture(nil), New(c.method, "/", c.headers...)
 		if c.route != "" {
 			route, err := f.NewPerRouteConfig(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			SetPerRouteConfig(x, route)
 		}
 		got := runFilter(f.buildFilter(t, f.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`), x)

@@ -10,6 +10,8 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestMalformedSegmentsHaveDistinctStatuses verifies that each malformed
@@ -52,18 +54,14 @@ func TestJSONDepth(t *testing.T) {
 func jwksWithKeyFieldOverrides(t *testing.T, alg string, members map[string]any) []byte {
 	t.Helper()
 	var set map[string][]map[string]any
-	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, alg)), &set); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, alg)), &set))
 	for name, v := range members {
 		if set["keys"][0][name] = v; v == nil {
 			delete(set["keys"][0], name)
 		}
 	}
 	text, err := json.Marshal(set)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return text
 }
 
@@ -103,9 +101,7 @@ func TestKidRestrictsVerificationKey(t *testing.T) {
 	i := sharedTestIssuer()
 	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` +
 		strings.TrimPrefix(i.jwksJSON(t, "HS256"), `{"keys":[`)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for text, want := range map[string]verifyStatus{
 		i.sign(t, "HS256", `{}`):             statusValid,
 		i.sign(t, "HS256", `{}`, "kid", "a"): statusVerificationFailed,

@@ -62,9 +62,7 @@ func (f *rateLimitFixture) buildRouteConfig(place, config string) any {
 	f.t.Helper()
 	r, err := f.compiler.NewPerRouteAt(place,
 		ParseJSON(f.t, &localv3.LocalRateLimit{}, `{"stat_prefix":"limit",`+config+`}`))
-	if err != nil {
-		f.t.Fatal(err)
-	}
+	testutil.NoError(f.t, err)
 	return r
 }
 

@@ -44,11 +44,11 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 	}
 	w := newFixture(t)
 	f := w.buildFilter(perConnectionConfig(1000))
-	before := heapAlloc()
+	before := testutil.LiveHeap()
 	for id := range uint64(20_000) {
 		sendRequests(1, f, requestFromConn(id+1, "x-path", "/7"))
 	}
-	if used := heapAlloc() - before; used > 20_000*1000 {
+	if used := testutil.LiveHeap() - before; used > 20_000*1000 {
 		t.Errorf("20,000 connections that use one of 1,001 limits hold %d bytes each, want at most 1000", used/20_000)
 	}
 	for id := range uint64(300) {
@@ -57,7 +57,7 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		}
 		w.expectEqual(sendRequests(1, f, requestFromConn(id+1, "x-user", "499")), "429")
 	}
-	used, counted := heapAlloc()-before, f.rateLimitSettings.limiters.perConnBytes.Load()
+	used, counted := testutil.LiveHeap()-before, f.rateLimitSettings.limiters.perConnBytes.Load()
 	if used > 2*maxConnLimiterBytes {
 		t.Errorf("300 connections with 500 users each hold %d bytes, want at most %d", used, 2*maxConnLimiterBytes)
 	}
@@ -65,13 +65,6 @@ func TestPerConnectionMemoryIsBounded(t *testing.T) {
 		t.Errorf("counted bytes = %d, want %d to %d", counted, maxConnLimiterBytes/2, maxConnLimiterBytes)
 	}
 	runtime.KeepAlive(f)
-}
-
-func heapAlloc() int64 {
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
 }
 
 // BenchmarkNewConnection measures the cost of per-connection rate limiting for

@@ -1,11 +1,11 @@
 package lua
 
 import (
-	"os"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
@@ -13,15 +13,9 @@ import (
 // TestExpressionsMatchLuaJIT verifies the results of the expressions in
 // testdata/language.txt, which were recorded from Envoy's LuaJIT.
 func TestExpressionsMatchLuaJIT(t *testing.T) {
-	table, err := os.ReadFile("testdata/language.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	frame, err := os.ReadFile("testdata/language.lua")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(table)) {
+	table := testutil.ReadFile(t, "testdata/language.txt")
+	frame := testutil.ReadFile(t, "testdata/language.lua")
+	for line := range strings.Lines(table) {
 		expression, quoted, ok := strings.Cut(strings.TrimSpace(line), "  =>  ")
 		if !ok {
 			continue
@@ -30,7 +24,7 @@ func TestExpressionsMatchLuaJIT(t *testing.T) {
 		if err != nil {
 			t.Fatalf("unquoting the result in %q: %v", line, err)
 		}
-		f, log := buildFilter(t, scriptConfig(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
+		f, log := buildFilter(t, scriptConfig(strings.Replace(frame, "EXPRESSION", expression, 1)))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		if got := x.TakeReply().Body; got != want {

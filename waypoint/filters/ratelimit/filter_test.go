@@ -126,9 +126,7 @@ func newFixture(t *testing.T) *rateLimitFixture {
 		stats:   metrics.NewStats(),
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := grpc.NewServer()
 	servicev3.RegisterRateLimitServiceServer(server, f.service)
 	go func() { _ = server.Serve(l) }() // returns when Stop is called
@@ -429,9 +427,7 @@ func TestPrecedenceOfFilterAndRouteLimits(t *testing.T) {
 		x := f.newRequest(c.limits)
 		if c.route != "" {
 			r, err := f.compiler.NewPerRouteConfig(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			SetPerRouteConfig(x, r)
 		}
 		_, _ = runFilter(f.buildFilter(serviceCluster, c.filter), x)

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -59,18 +60,14 @@ func (r *denialRecorder) flushLines(t *testing.T) []string {
 	t.Helper()
 	ended, stop := context.WithCancel(context.Background())
 	stop()
-	if err := r.events.Run(ended); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, r.events.Run(ended))
 	return strings.Split(strings.TrimSuffix(r.logOutput.String(), "\n"), "\n")
 }
 
 func (r *denialRecorder) checkDecisionMetrics(t *testing.T, want ...string) {
 	t.Helper()
 	var b strings.Builder
-	if err := r.DecisionMetrics.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, r.DecisionMetrics.WritePrometheus(&b))
 	for _, w := range want {
 		if !strings.Contains(b.String(), "waypoint_authz_decisions_total{"+w+"\n") {
 			t.Errorf("output does not contain %s:\n%s", w, b.String())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	rules "github.com/gowaypoint/gowaypoint/authz/rbac"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
@@ -26,9 +27,7 @@ func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	f, err := rules.FromHTTP(filtertest.ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":{"action":"DENY","policies":{"p":{"permissions":[`+strings.Join(permissions, ",")+
 			`],"principals":[{"any":true}]}}}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return f.Enforced
 }
 

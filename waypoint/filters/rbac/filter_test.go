@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -238,9 +239,7 @@ func TestLogActionSetsAccessLogHintWithoutDenying(t *testing.T) {
 // request, and nil means no modification.
 func TestRulesMatchEachRequestAttribute(t *testing.T) {
 	jwt, err := structpb.NewStruct(map[string]any{"payload": map[string]any{"iss": "me"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for name, c := range map[string]struct {
 		permission, principal string
 		change                func(x *filter.Exchange)
@@ -352,9 +351,7 @@ func TestPerRouteRulesReplaceFilterRules(t *testing.T) {
 		singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
 		r, err := c.NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{}, config))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return r
 	}
 	x := New("PUT", "/")
@@ -524,9 +521,7 @@ func TestPerPolicyCountersUseEnvoyNames(t *testing.T) {
 	r, err := rbac.NewHTTPCompiler(rbac.Options{Stats: stats}).NewPerRouteConfig(ParseJSON(t,
 		&httpv3.RBACPerRoute{},
 		`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	SetPerRouteConfig(x, r)
 	f.Request(x)
 	if _, ok := stats.Lookup("http.rbac.r_.policy.route.allowed"); ok {
@@ -559,9 +554,7 @@ func TestAuditLogFollowsAuditCondition(t *testing.T) {
 		var l struct {
 			Line map[string]any `json:"rbac_audit_log"`
 		}
-		if err := json.Unmarshal([]byte(line), &l); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, json.Unmarshal([]byte(line), &l))
 		got = append(got, fmt.Sprint(l.Line["policy_name"], " ", l.Line["matched_rule"], " ", l.Line["authorized"],
 			" shadow ", l.Line["shadow"], " ", l.Line["principal"], " ", l.Line["rpc_method"]))
 	}
@@ -588,26 +581,18 @@ func TestDelayDenyPostponesConnectionClose(t *testing.T) {
 // for a GET-only policy on a Service with HTTP and TCP ports.
 func TestRecordedIstiodPolicyIsEnforced(t *testing.T) {
 	text, err := os.ReadFile("testdata/istiod.json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var list []struct {
 		Chain  string
 		Config json.RawMessage
 	}
-	if err := json.Unmarshal(text, &list); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(text, &list))
 	seen := map[string]int{}
 	for _, e := range list {
 		var a anypb.Any
-		if err := protojson.Unmarshal(e.Config, &a); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, protojson.Unmarshal(e.Config, &a))
 		m, err := a.UnmarshalNew()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		switch m := m.(type) {
 		case *httpv3.RBAC:
 			seen["http"]++

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -276,9 +277,7 @@ func TestRBACUsesStatPrefixAndMeasuresEvaluationTime(t *testing.T) {
 		ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]",
 			methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+
 			singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if got := f.(filter.PolicyHolder).AuthzPolicyNames(); !slices.Equal(got, []string{"shop/get", "try"}) {
 		t.Errorf("AuthzPolicyNames() = %q, want shop/get and try", got)
 	}
@@ -344,9 +343,7 @@ func TestPerRouteShadowStatPrefix(t *testing.T) {
 	} {
 		r, err := rbac.NewHTTPCompiler(rbac.Options{}).NewPerRouteConfig(ParseJSON(t, &httpv3.RBACPerRoute{},
 			`{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		x := New("GET", "/")
 		SetPerRouteConfig(x, r)
 		if f.Request(x) != filter.Continue || metadataString(x, key) != "denied" {

@@ -9,6 +9,7 @@ import (
 
 	statsv1 "istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -28,9 +29,7 @@ func pluginConfig() *statsv1.PluginConfig {
 func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 	t.Helper()
 	var b strings.Builder
-	if err := m.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.WritePrometheus(&b))
 	for _, w := range want {
 		name, value, _ := strings.Cut(w, " ")
 		found := ""

@@ -148,9 +148,7 @@ func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	}
 	wg.Wait()
 	var b strings.Builder
-	if err := m.WritePrometheus(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, m.WritePrometheus(&b))
 	sum := 0
 	for line := range strings.Lines(b.String()) {
 		if strings.HasPrefix(line, "istio_request_messages_total{") {

@@ -17,9 +17,7 @@ import (
 func clusterWithNoGRPCMethods(t *testing.T) *cluster.Manager {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := grpc.NewServer()
 	go func() { _ = server.Serve(l) }() // returns after Stop
 	t.Cleanup(server.Stop)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -54,9 +55,7 @@ func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
 		InlineBytes: []byte(module),
 	}
 	f, err := compilePlugin(t, NewHTTPCompiler(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return f.(*httpFilter)
 }
 

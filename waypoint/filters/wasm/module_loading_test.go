@@ -48,9 +48,7 @@ func requestGreetingHeader(f filter.HTTPFilter) string {
 // pull secret is tried immediately.
 func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var unavailable, stalled atomic.Bool
 	testEnded := make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -68,9 +66,7 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 	secrets := &Secrets{}
 	c := NewHTTPCompiler(Options{PullSecrets: secrets})
 	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	unavailable.Store(true)
 	for range 3 { // collect anything unreferenced
 		runtime.GC()
@@ -107,9 +103,7 @@ func TestPluginConfigChangeDoesNotRefetchModule(t *testing.T) {
 // retried.
 func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	open := make(chan struct{})
 	var available atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -246,9 +240,7 @@ func TestAgentVariablesDoNotRestartPlugin(t *testing.T) {
 				pullSecretEnv: secrets.store(secret),
 			}}
 			f, err := compilePlugin(t, c, "ext", p)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			runtime.GC()
 			return f
 		}

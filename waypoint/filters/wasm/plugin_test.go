@@ -80,9 +80,7 @@ func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64)
 		Log:         slog.New(slog.NewTextHandler(log, nil)),
 		MemoryLimit: memoryLimit,
 	}), "wasm", filePluginConfig(t, "plugin.wasm", config))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return f.(*httpFilter), log
 }
 

@@ -49,9 +49,7 @@ func TestRedactRemovesPullSecret(t *testing.T) {
 				Name:        "ext",
 				TypedConfig: typed,
 			})
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			return b
 		}
 		got := secrets.Redact(extension(map[string]string{
@@ -94,12 +92,8 @@ func areExtensionConfigsEqual(t *testing.T, a, b *corev3.TypedExtensionConfig) b
 func asStruct(t *testing.T, m proto.Message) *structpb.Struct {
 	t.Helper()
 	text, err := protojson.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := &structpb.Struct{}
-	if err := protojson.Unmarshal(text, s); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal(text, s))
 	return s
 }

@@ -67,9 +67,7 @@ func TestPluginOverResourceLimitFailsRequestDespiteFailOpen(t *testing.T) {
 		config := filePluginConfig(t, module, "")
 		config.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 		f, err := compilePlugin(t, pm.httpFilterCompiler(), "wasm", config)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		idle := pm.memory.usedBytes
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
@@ -159,9 +157,7 @@ func TestStopIterationDelaysHeadersForBody(t *testing.T) {
 	config := filePluginConfig(t, "wat/stop-iteration.wasm", "")
 	config.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
 	f, err := compilePlugin(t, NewHTTPCompiler(Options{}), "wasm", config)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for body, want := range map[string]int{"hello": 0, "denied": 403, strings.Repeat("x", 100_000): 0} {
 		x := filtertest.New("POST", "/")
 		filtertest.GetFakeCallbacks(x).Body = []byte(body)

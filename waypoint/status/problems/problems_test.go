@@ -3,11 +3,12 @@ package problems
 import (
 	"bytes"
 	"log/slog"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestListLogsEachReasonOnce covers one error that affects many parts of the
@@ -61,12 +62,9 @@ func TestListLogsEachReasonOnce(t *testing.T) {
 }
 
 func TestKindsAreDocumented(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/guides/troubleshooting.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := testutil.ReadFile(t, "../../../docs/guides/troubleshooting.md")
 	for _, k := range AllKinds {
-		if logMessagesByKind[k] == "" || !strings.Contains(string(page), "| `"+string(k)+"` |") {
+		if logMessagesByKind[k] == "" || !strings.Contains(page, "| `"+string(k)+"` |") {
 			t.Errorf("problem kind %s lacks a log message or a row in troubleshooting.md", k)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -57,9 +58,7 @@ func newProxyBenchmark() *proxyBenchmark {
 
 func (b *proxyBenchmark) runExchange(t testing.TB) {
 	fail := func(err error) {
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 	}
 	b.downstreamConn.unreadInput = b.requestBytes
 	s, err := b.server.WaitForNextRequest()

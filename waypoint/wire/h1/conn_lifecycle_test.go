@@ -68,9 +68,7 @@ func waitForServer(t *testing.T, ended <-chan error) error {
 func readResponseFrom(t *testing.T, r *bufio.Reader, method string) http.Response {
 	t.Helper()
 	resp, err := http.ReadResponse(r, &http.Request{Method: method})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		t.Fatal(err)
 	}
@@ -178,9 +176,7 @@ func TestCloseAfterClosesConnection(t *testing.T) {
 	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	h := &message.Head{}
 	if _, err = s.ReadHead(h); err != nil {
 		t.Fatal(err)
@@ -212,9 +208,7 @@ func TestResponseDuringUploadClosesConnection(t *testing.T) {
 		}
 		_, _ = fmt.Fprintf(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nhello", length)
 		s, err := sc.WaitForNextRequest()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		h := &message.Head{}
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
@@ -342,9 +336,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if _, err = s.ReadHead(&message.Head{}); err != nil {
 		t.Fatal(err)
 	}
@@ -393,9 +385,7 @@ func TestOnResetReportsOnlyPeerResets(t *testing.T) {
 func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 	exchange := func(c *ClientConn, peer net.Conn) {
 		s := c.NewStream()
-		if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true))
 		_, _ = peer.Read(make([]byte, 100))
 		_, _ = io.WriteString(peer, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		h := &message.Head{}
@@ -435,9 +425,7 @@ func TestOnlyHealthyIdleConnectionIsReusable(t *testing.T) {
 	c := NewClientConn(struct{ message.TransportConn }{&memConn{unreadInput: []byte("HTTP/1.1 204 No Content\r\n\r\n")}},
 		Options{})
 	s := c.NewStream()
-	if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true))
 	if end, err := s.ReadHead(&message.Head{}); !end || err != nil {
 		t.Errorf("ReadHead() = %v, %v, want a complete response on a connection that cannot be reused, since it cannot be polled",
 			end, err)
@@ -452,9 +440,7 @@ func TestEarlyResponsePreventsReuse(t *testing.T) {
 	local, peer := newTCPPair(t)
 	c := NewClientConn(local, Options{})
 	s := c.NewStream()
-	if err := s.WriteHead(&message.Head{Method: "POST", Path: "/", Authority: "a"}, false); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Method: "POST", Path: "/", Authority: "a"}, false))
 	if _, err := s.Write([]byte("part")); err != nil {
 		t.Fatal(err)
 	}
@@ -499,9 +485,7 @@ func TestPartialHeadersHoldNoBuffer(t *testing.T) {
 		t.Fatal("complete headers were not reported as ready")
 	}
 	s, err := c.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	end, err := s.ReadHead(&h)
 	if err != nil {

@@ -94,9 +94,7 @@ func FuzzRequests(f *testing.F) {
 			t.Fatal(err)
 		}
 		s, err = newServerConn(&memConn{unreadInput: wire.writtenOutput}, Options{}).WaitForNextRequest()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if _, err = s.ReadHead(&again); err != nil {
 			t.Fatalf("ReadHead() of the forwarded request failed: %v\n%q", err, wire.writtenOutput)
 		}
@@ -207,9 +205,7 @@ func FuzzResponses(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		parse := func(step int) (message.Head, string, error) {
 			s := NewClientConn(&memConn{unreadInput: in, maxReadBytes: step}, Options{}).NewStream()
-			if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true))
 			var h message.Head
 			for {
 				end, err := s.ReadHead(&h)

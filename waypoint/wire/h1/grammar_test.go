@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -27,9 +28,7 @@ func TestValidAuthority(t *testing.T) {
 func describeRequest(t *testing.T, head string) string {
 	t.Helper()
 	s, err := newServerConn(&memConn{unreadInput: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return formatError(err)

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -105,9 +106,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 	defer backend.Close()
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = l.Close() }()
 	var o Options
 	all := make(chan struct{}) // closed when the proxy has shut down
@@ -153,9 +152,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 			size = 0
 		}
 		req, err := http.NewRequestWithContext(context.Background(), method, "http://"+l.Addr().String()+path, body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		req.Host = "service.ns:80"
 		if i%2 == 0 && body != nil {
 			req.Trailer = http.Header{"X-Sum": {"42"}}
@@ -165,9 +162,7 @@ func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 			t.Fatalf("request %v (%v %v, %v bytes) failed: %v", i, method, path, size, err)
 		}
 		got, err := io.ReadAll(resp.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if saw := resp.Header.Get("X-Saw"); saw != fmt.Sprintf("%s service.ns:80 %s %d", method, path, size) {
 			t.Errorf("%v %v: the server received %v, want the same request with %v bytes", method, path, saw, size)

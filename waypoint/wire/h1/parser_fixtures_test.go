@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -166,9 +167,7 @@ func readResponse(t *testing.T, in []byte, options string, bytesPerRead int) str
 	if _, p, ok := strings.Cut(options, "upgrade "); ok {
 		req.Upgrade = p
 	}
-	if err := s.WriteHead(&req, req.Method != "CONNECT" && req.Upgrade == ""); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&req, req.Method != "CONNECT" && req.Upgrade == ""))
 	if _, err := peer.Read(make([]byte, 1000)); err != nil {
 		t.Fatal(err)
 	}

@@ -15,9 +15,7 @@ func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
 	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		t.Fatal(err)
@@ -54,9 +52,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 		Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n"),
 	})
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		t.Fatal(err)
@@ -82,9 +78,7 @@ func TestResetClearsPreviousConnection(t *testing.T) {
 	if _, err := s.ReadHead(&h); err != nil || h.Path != "/second" {
 		t.Fatalf("ReadHead() = path %q, %v, want /second", h.Path, err)
 	}
-	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Status: 200}, true))
 	if !sc.FinishRequest() || string(second.writtenOutput) != "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n" {
 		t.Errorf("response = %q, want an empty 200", second.writtenOutput)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -15,9 +16,7 @@ func TestNothingIsReadAfterAReset(t *testing.T) {
 		Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody"),
 	})
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		t.Fatal(err)

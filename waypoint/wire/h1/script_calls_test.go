@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -19,9 +20,7 @@ func (sc *scriptRunner) startMethodCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {
 		d, err := time.ParseDuration(arg)
-		if err != nil {
-			sc.t.Fatal(err)
-		}
+		testutil.NoError(sc.t, err)
 		time.Sleep(d)
 		return
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -13,9 +14,7 @@ func readRequestHeaders(t testing.TB, in string, o Options) error {
 	t.Helper()
 	sc := newServerConn(&memConn{unreadInput: []byte(in)}, o)
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	_, err = s.ReadHead(&message.Head{})
 	return err
 }
@@ -188,9 +187,7 @@ func TestLargeHeadersCountAgainstMemoryBudget(t *testing.T) {
 			err := readRequestHeaders(t, long, Options{Budget: b})
 			checkStatus(t, "no room", err, 503, detailOverload)
 		}
-		if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, s.WriteHead(&message.Head{Status: 200}, true))
 		if !sc.FinishRequest() {
 			t.Fatal("the connection was closed")
 		}

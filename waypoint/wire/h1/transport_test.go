@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -55,18 +56,12 @@ func (t *tcpConn) CanReadWithoutBlocking() bool { return IsSocketReadable(t.TCPC
 func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = l.Close() }()
 	peer, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	local, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		_ = peer.Close()
 		_ = local.Close()

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -24,9 +25,7 @@ func startExchange(t testing.TB, c *memConn, o Options) (*ServerConn, message.St
 	t.Helper()
 	sc := newServerConn(c, o)
 	s, err := sc.WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	h := &message.Head{}
 	if _, err = s.ReadHead(h); err != nil {
 		t.Fatal(err)
@@ -172,9 +171,7 @@ func TestResponseWireFormat(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			wire := &memConn{unreadInput: []byte(c.request)}
 			sc, s, _ := startExchange(t, wire, c.o)
-			if err := s.WriteHead(&c.head, c.end); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, s.WriteHead(&c.head, c.end))
 			for _, b := range c.body {
 				if n, err := s.Write([]byte(b)); err != nil || n != len(b) {
 					t.Fatalf("Write() = %v, %v, want %v, nil", n, err, len(b))
@@ -185,9 +182,7 @@ func TestResponseWireFormat(t *testing.T) {
 				if tr.Len() == 0 {
 					tr = nil
 				}
-				if err := s.CloseWrite(tr); err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, s.CloseWrite(tr))
 			}
 			if got := string(wire.writtenOutput); got != c.want || wire.writeCount != c.writes {
 				t.Errorf("%d writes:\n%q, want %d:\n%q", wire.writeCount, got, c.writes, c.want)
@@ -275,16 +270,12 @@ func TestRequestWireFormat(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			wire := &memConn{}
 			s := NewClientConn(wire, Options{}).NewStream()
-			if err := s.WriteHead(&c.head, c.end); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, s.WriteHead(&c.head, c.end))
 			if c.body != "" {
 				if _, err := s.Write([]byte(c.body)); err != nil {
 					t.Fatal(err)
 				}
-				if err := s.CloseWrite(nil); err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, s.CloseWrite(nil))
 			}
 			if got := string(wire.writtenOutput); got != c.want {
 				t.Errorf("wrote %q, want\n%q", got, c.want)
@@ -368,9 +359,7 @@ func TestContentLengthIsEnforced(t *testing.T) {
 	start := func() (*memConn, *ServerConn, message.Stream) {
 		wire := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 		sc, s, _ := startExchange(t, wire, Options{})
-		if err := s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")}, false); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, s.WriteHead(&message.Head{Status: 200, Fields: parseFields("content-length: 5")}, false))
 		return wire, sc, s
 	}
 	wire, sc, s := start()
@@ -409,15 +398,11 @@ func TestLargeWritesAreNotCopied(t *testing.T) {
 	wire := &memConn{unreadInput: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")}
 	_, s, _ := startExchange(t, wire, Options{})
 	big := strings.Repeat("x", maxCoalescedWriteBytes+1)
-	if err := s.WriteHead(&message.Head{Status: 200}, false); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Status: 200}, false))
 	if n, err := s.Write([]byte(big)); n != len(big) || err != nil {
 		t.Fatalf("Write() = %v, %v, want %v, nil", n, err, len(big))
 	}
-	if err := s.CloseWrite(nil); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.CloseWrite(nil))
 	want := "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1001\r\n" + big + "\r\n0\r\n\r\n"
 	if string(wire.writtenOutput) != want || wire.writeCount != 4 {
 		t.Errorf("got %d writes, %d bytes, want 4 writes and %v bytes",
@@ -431,18 +416,14 @@ func TestInformationalResponses(t *testing.T) {
 	}
 	sc, s, _ := startExchange(t, wire, Options{})
 	for _, status := range []int{100, 103} {
-		if err := s.WriteHead(&message.Head{Status: status, Fields: parseFields("link: x")}, false); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, s.WriteHead(&message.Head{Status: status, Fields: parseFields("link: x")}, false))
 	}
 	got := string(wire.writtenOutput)
 	if got != "HTTP/1.1 100 Continue\r\nlink: x\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: x\r\n\r\n" {
 		t.Errorf("wrote %q, want 100 Continue and 103 Early Hints, each with a link header",
 			got) // both were flushed immediately
 	}
-	if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Status: 200}, true))
 	if err := s.WriteHead(&message.Head{Status: 200}, true); !errors.Is(err, errHeadersAlreadySent) {
 		t.Errorf("second final WriteHead() = %v, want errHeadersAlreadySent", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -36,16 +37,12 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 		},
 	}
 	s, err := newServerConn(f, Options{}).WaitForNextRequest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.WriteHead(&message.Head{Status: 200}, false); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&message.Head{Status: 200}, false))
 	long := strings.Repeat("x", 0x4000)
 	if _, err := s.Write([]byte(long)); err != nil {
 		t.Fatal(err)
@@ -58,9 +55,7 @@ func TestChunkIsWrittenAsOneFrame(t *testing.T) {
 	if _, err := s.Write([]byte("short")); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.CloseWrite(nil); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.CloseWrite(nil))
 	chunk := "4000\r\n" + long + "\r\n"
 	want := []string{
 		"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunk, chunk, "5\r\nshort\r\n", "0\r\n\r\n",

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -74,27 +75,19 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 			down := &fakeZeroCopyConn{memConn: memConn{unreadInput: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).NewStream()
 			ss, err := newServerConn(down, Options{}).WaitForNextRequest()
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			var h message.Head
 			if _, err := ss.ReadHead(&h); err != nil {
 				t.Fatal(err)
 			}
-			if err := cs.WriteHead(&h, true); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, cs.WriteHead(&h, true))
 			if _, err := cs.ReadHead(&h); err != nil {
 				t.Fatal(err)
 			}
-			if err := ss.WriteHead(&h, false); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, ss.WriteHead(&h, false))
 			down.writtenOutput = nil
 			copyBodyZeroCopy(t, ss, cs)
-			if err := ss.CloseWrite(nil); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, ss.CloseWrite(nil))
 			if up.zeroCopyReadCount < 5 {
 				t.Errorf("zero-copy reads = %d, want at least 5", up.zeroCopyReadCount)
 			}
@@ -106,9 +99,7 @@ func TestZeroCopyBodyIsUnchanged(t *testing.T) {
 			}
 			// Parse the output to verify its framing.
 			again := NewClientConn(&memConn{unreadInput: down.writtenOutput}, Options{}).NewStream()
-			if err := again.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, again.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true))
 			if _, err := again.ReadHead(&h); err != nil {
 				t.Fatal(err)
 			}
@@ -124,13 +115,9 @@ func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 	buf := make([]byte, 700)
 	for {
 		b, err := src.(message.ZeroCopyReader).ReadBlock(math.MaxInt64)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if b != nil {
-			if err := message.WriteBlock(dst, b); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, message.WriteBlock(dst, b))
 			continue
 		}
 		n, err := src.Read(buf)
@@ -140,9 +127,7 @@ func copyBodyZeroCopy(t *testing.T, dst, src message.Stream) {
 		if err == io.EOF {
 			return
 		}
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 	}
 }
 
@@ -153,9 +138,7 @@ func TestZeroCopyWriteBeyondContentLengthFails(t *testing.T) {
 	s := NewClientConn(c, Options{}).NewStream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
 	h.Fields.Append("content-length", "10000")
-	if err := s.WriteHead(&h, false); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.WriteHead(&h, false))
 	c.unfreedBufferCount = 1
 	err := message.WriteBlock(s, &testZeroCopyBuffer{make([]byte, 10_001), c})
 	if err == nil {

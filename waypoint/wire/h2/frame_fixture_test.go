@@ -112,7 +112,7 @@ func newFrameFixture(t *testing.T, title, role, options string) *frameFixture {
 	accepted := make(chan net.Conn)
 	go func() { accepted <- testutil.Must(l.Accept()) }()
 	ours, theirs := testutil.Must(l.Dial()), <-accepted
-	f := &frameFixture{t: t, file: title, peerConn: theirs, clientOrServerRole: role}
+	f := &frameFixture{t: t, title: title, peerConn: theirs, clientOrServerRole: role}
 	f.enc = hpack.NewEncoder(&f.headerBlockBuf)
 	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
 	f.framer.AllowIllegalWrites = true

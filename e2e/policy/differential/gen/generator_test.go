@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const generatedSetCount = 400
@@ -97,9 +98,7 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 		g := New(9, i)
 		p := g.RandomRBACPolicySet(false)
 		compiled, err := p.Compile()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for _, r := range g.RandomRequests(p, 10) {
 			c := g.RandomConn(&pair.EnvoyListeners[g.IntN(len(pair.EnvoyListeners))])
 			view, ok := r.ToAuthzRequest(c, 8080)
@@ -108,9 +107,7 @@ func TestRequestsOftenMatchPolicies(t *testing.T) {
 			}
 			total++
 			a, err := compiled.Decide(view, true)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			for _, f := range a.OutcomePerFilter {
 				if f.MatchedPolicy != "" || f.ShadowPolicy != "" {
 					matched++

@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/gen"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/oracle"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestReferenceEvaluatorMatchesAuthz verifies that this package's reference
@@ -27,9 +28,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 			}
 		}
 		compiled, err := p.Compile()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		var c *pair.ConnSettings
 		if network {
 			c = g.RandomConn(nil)
@@ -42,9 +41,7 @@ func TestReferenceEvaluatorMatchesAuthz(t *testing.T) {
 				continue
 			}
 			ours, err := compiled.Decide(view, false)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			all := oracle.Decide(p, view, oracle.AllDeviations)
 			if ours != all {
 				t.Fatalf("stream %d: Decide() = %+v, want the oracle's %+v\n%s\n%v",

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/gen"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/pair"
 	"github.com/gowaypoint/gowaypoint/e2e/policy/differential/shrink"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestShrink verifies the test case minimizer with a simulated bug. The bug
@@ -43,9 +44,7 @@ func TestShrink(t *testing.T) {
 			}
 			return -1, nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if !faulty(got) {
 			t.Fatal("the shrunk case passes, want it to fail like the original")
 		}

@@ -20,9 +20,7 @@ import (
 // the stream ends, and that a Writer can be reused for another stream.
 func TestWriterFlushAndReset(t *testing.T) {
 	s, err := compileBrotliConfig(ParseJSON(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var b bytes.Buffer
 	w := s.NewWriter(&b)
 	for range 2 {
@@ -33,9 +31,7 @@ func TestWriterFlushAndReset(t *testing.T) {
 			t.Errorf(`output after Flush = %q, %v, want "hello " and an unfinished stream`, got, err)
 		}
 		writeAndFlush(t, w, "world")
-		if err := w.Close(); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, w.Close())
 		if got, err := io.ReadAll(brotli.NewReader(&b)); string(got) != "hello world" || err != nil {
 			t.Errorf(`decompressed body = %q (%v), want "hello world"`, got, err)
 		}
@@ -47,9 +43,7 @@ func writeAndFlush(t *testing.T, w compressor.Writer, text string) {
 	if _, err := w.Write([]byte(text)); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.Flush(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, w.Flush())
 }
 
 // TestMemoryEstimateCoversWriter verifies that Settings.Memory, which is
@@ -62,9 +56,7 @@ func TestMemoryEstimateCoversWriter(t *testing.T) {
 	text := strings.Repeat("some text or other, ", 100_000)
 	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {
 		s, err := compileBrotliConfig(ParseJSON(t, &brotliv3.Brotli{}, config))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)

@@ -60,9 +60,7 @@ func newState() *State { return New(&fixedBudget{limit: 64 << 20}) }
 func runGeneratedProgram(t *testing.T, source string) string {
 	t.Helper()
 	driver, err := os.ReadFile("testdata/driver.lua")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	const main = `local driver, source = ...
 		local result
 		string.gsub("x", "x", function() result = loadstring(driver)()(source) end)

@@ -14,6 +14,8 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestLayerDigestIsVerified verifies that a registry cannot replace the layer
@@ -82,22 +84,16 @@ func TestCredentialsAreChosenDeterministically(t *testing.T) {
 		"registry.example": {"username": "host"}, "registry.example/team": {"username": "team"},
 		"https://legacy.example/v2/": {"username": "v2"}, "https://legacy.example/v1/": {"username": "v1"},
 		"https://index.docker.io/v1/": {"auth": "aHViOm1hZGUtdXA="}}}`)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for image, want := range map[string]string{
 		"registry.example/plugin": "host", "registry.example/team/plugin": "team", "registry.example/teams": "host",
 		"legacy.example/plugin": "v1", "docker.io/a/plugin": "hub", "other.example/plugin": "",
 	} {
 		repository, err := name.NewRepository(image)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		for range 20 {
 			auth, err := keys.Resolve(repository)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			if got, _ := auth.Authorization(); got.Username != want {
 				t.Fatalf("%s: got user %q, want %q", image, got.Username, want)
 			}

@@ -28,6 +28,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var emptyModule = []byte("\x00asm\x01\x00\x00\x00")
@@ -38,9 +40,7 @@ func tarGzip(t *testing.T, names ...string) []byte {
 	z := gzip.NewWriter(&out)
 	w := tar.NewWriter(z)
 	for _, n := range names {
-		if err := w.WriteHeader(&tar.Header{Name: n, Size: int64(len(emptyModule)), Mode: 0o644}); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, w.WriteHeader(&tar.Header{Name: n, Size: int64(len(emptyModule)), Mode: 0o644}))
 		if _, err := w.Write(emptyModule); err != nil {
 			t.Fatal(err)
 		}
@@ -112,9 +112,7 @@ func TestFetchOverHTTP(t *testing.T) {
 		}
 	}
 	local := filepath.Join(t.TempDir(), "plugin.wasm")
-	if err := os.WriteFile(local, emptyModule, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, os.WriteFile(local, emptyModule, 0o600))
 	_, err := fetchModule(ModuleSource{URL: "file://" + local})
 	if err == nil || !strings.Contains(err.Error(), "scheme") {
 		t.Errorf("fetchModule() of a file: error = %v, want an unsupported scheme", err)
@@ -140,21 +138,15 @@ func TestFetchFromRegistry(t *testing.T) {
 	host := strings.TrimPrefix(server.URL, "http://")
 	push := func(to string, form types.MediaType, layers ...v1.Layer) string {
 		img, err := mutate.AppendLayers(mutate.MediaType(empty.Image, form), layers...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		ref, err := name.ParseReference(host + "/" + to)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if err := remote.Write(ref, img,
 			remote.WithAuth(&authn.Basic{Username: user, Password: password})); err != nil {
 			t.Fatal(err)
 		}
 		d, err := img.Digest()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return d.Hex
 	}
 	secret := `{"auths": {"https://` + host + `/v1/": {"username": "reader", "password": "open"}}}`

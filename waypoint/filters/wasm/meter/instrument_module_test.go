@@ -38,9 +38,7 @@ func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigCompiler().WithMemoryLimitPages(16))
 	defer func() { _ = r.Close(ctx) }()
 	m, err := r.Instantiate(ctx, wasm)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if g, ok := m.ExportedGlobal(CPUBudgetGlobalName).(api.MutableGlobal); ok {
 		g.Set(slices)
 	}
@@ -54,9 +52,7 @@ func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 func mustInstrument(t testing.TB, wasm []byte) []byte {
 	t.Helper()
 	out, err := Instrument(wasm)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return out
 }
 
