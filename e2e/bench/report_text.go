@@ -60,6 +60,7 @@ func textTableCells(s Summary) []plainTextTableCell {
 		millis("p50 ms", p50Millis(m)), millis("p99 ms", p99Millis(m)), number("ratio", 3, s.P99LatencyRatio),
 		millis("p99.9 ms", p999Millis(m)), number("allocs", 2, m.AllocsPerReq),
 		number("Gb/s", 2, m.GigabitsPerSecond), number("µs/MB", 0, m.CPUMicrosPerMegabyte),
+		number("transfer s", 2, transferSeconds(m)),
 		number("RSS MB", 1, float64(m.Memory.ResidentBytes)/1e6), number("anon MB", 1, anonymousMemoryMB(m)),
 		number("working set MB", 1, memoryMB(m)), number("ratio", 3, s.MemoryRatioToReference),
 		number("proxy %", 0, m.ProxyCPUPercent), number("load %", 0, m.LoadGeneratorCPUPercent),
