@@ -26,10 +26,12 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 )
 
 // A testADSServer is go-control-plane's delta ADS server with TLS and a token
-// check.
+// check. These tests do not use [adstest.Server], because they verify that the
+// client works with an independent implementation of the protocol.
 type testADSServer struct {
 	cache  cache.SnapshotCache
 	nodeID string
@@ -48,15 +50,15 @@ func newControlPlane() *testADSServer {
 	}
 }
 
-// serve starts the control plane on addr. The results are those of [serveADS].
+// serve starts the control plane on addr. It returns the address, and a
+// function that stops the server abruptly.
 func (s *testADSServer) serve(t *testing.T, p *testPKI, addr string) (string, func()) {
-	return serveADS(t, p, addr, s.newADSServer(t))
+	l := testutil.Must(net.Listen("tcp", addr))
+	return l.Addr().String(), adstest.ServeScriptOn(t, l, s.script(t), p.serverTLS())
 }
 
-func (s *testADSServer) newADSServer(t *testing.T) serverv3.Server {
-	ctx, cancel := context.WithCancel(context.Background())
-	t.Cleanup(cancel)
-	return serverv3.NewServer(ctx, s.cache, serverv3.CallbackFuncs{
+func (s *testADSServer) script(t *testing.T) adstest.Script {
+	return serverv3.NewServer(t.Context(), s.cache, serverv3.CallbackFuncs{
 		DeltaStreamOpenFunc: func(ctx context.Context, _ int64, _ string) error {
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -78,7 +80,7 @@ func (s *testADSServer) newADSServer(t *testing.T) serverv3.Server {
 			s.requests = append(s.requests, line)
 			return nil
 		},
-	})
+	}).DeltaAggregatedResources
 }
 
 // setSnapshot publishes the given clusters, a ClusterLoadAssignment for each of
@@ -258,7 +260,7 @@ func TestRecycledConnectionIsNotAFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, cp := newTestPKI(), newControlPlane()
 		l := bufconn.Listen(1 << 16)
-		serveADSOn(t, p, l, cp.newADSServer(t), grpc.KeepaliveParams(keepalive.ServerParameters{
+		adstest.ServeScriptOn(t, l, cp.script(t), p.serverTLS(), grpc.KeepaliveParams(keepalive.ServerParameters{
 			MaxConnectionAge:      200 * time.Millisecond,
 			MaxConnectionAgeGrace: 50 * time.Millisecond,
 		}))

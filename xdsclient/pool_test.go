@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 )
 
 // TestFramePoolBuffersDoNotOverlap verifies that buffers of any size that are
@@ -162,7 +163,7 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 	for i := range values {
 		values[i] = bytes.Repeat([]byte{byte('a' + i)}, 5<<20)
 	}
-	served := func(stream deltaADSServerStream) error {
+	served := func(stream adstest.Stream) error {
 		if _, err := stream.Recv(); err != nil {
 			return err
 		}
@@ -173,7 +174,7 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 			for name, value := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {
 				l := newListener(name + string(rune('a'+i)))
 				l.StatPrefix = string(value)
-				r.Resources = append(r.Resources, packResource(t, l.GetName(), l))
+				r.Resources = append(r.Resources, adstest.Pack(l))
 			}
 			if err := stream.Send(r); err != nil {
 				return err
@@ -183,7 +184,7 @@ func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
 		return nil
 	}
 	p := newTestPKI()
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: served})
+	addr := adstest.ServeScript(t, served, p.serverTLS())
 	c, _, _ := startClient(t, p, addr, func(c *Config) { c.Wildcard = []string{TypeListener} })
 	testutil.WaitFor(t, "four responses", func() bool { return c.Stats(TypeListener).Accepted == 4 })
 	runtime.GC()

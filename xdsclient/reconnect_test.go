@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -12,11 +11,11 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 )
 
 // A reconnectTestStep describes one connection attempt and the wait after it.
@@ -67,20 +66,13 @@ func TestReconnectBackoff(t *testing.T) {
 // specifies. It must run outside the synctest bubble, where a goroutine blocked
 // in Accept would stop the clock.
 func startScriptedADSServer(t *testing.T, attempts []reconnectTestStep) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(t, err)
 	var streams atomic.Int32
-	server := grpc.NewServer()
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server,
-		&scriptedADSServer{script: func(s deltaADSServerStream) error {
-			if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
-				return status.Error(code, "rejected by the script")
-			}
-			return s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: "1"})
-		}})
-	go func() { _ = server.Serve(l) }() // the result after Stop is irrelevant
-	t.Cleanup(server.Stop)
-	return l.Addr().String()
+	return adstest.ServeScript(t, func(s adstest.Stream) error {
+		if code := attempts[int(streams.Add(1)-1)%len(attempts)].code; code != codes.OK {
+			return status.Error(code, "rejected by the script")
+		}
+		return s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: "1"})
+	})
 }
 
 // measureReconnectDelays runs an xDS client against the server at target, and

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 )
 
 func newThreadSafeRootCAGetter(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
@@ -34,7 +35,7 @@ func newThreadSafeRootCAGetter(mu *sync.Mutex, roots **x509.CertPool) func() (*x
 // recvUntil reads from stream until it receives a request for typeURL that
 // satisfies ok, and returns that request.
 func recvUntil(
-	stream deltaADSServerStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
+	stream adstest.Stream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool,
 ) (*discoveryv3.DeltaDiscoveryRequest, error) {
 	for {
 		r, err := stream.Recv()
@@ -58,20 +59,20 @@ func isInitialRequest(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetR
 // are applied.
 func TestMalformedResourcesAreRejected(t *testing.T) {
 	p := newTestPKI()
-	truncated := packResource(t, "truncated", edsCluster("truncated"))
+	truncated := adstest.Pack(edsCluster("truncated"))
 	truncated.Resource.Value = truncated.Resource.Value[:len(truncated.Resource.Value)-3]
 	response := &discoveryv3.DeltaDiscoveryResponse{
 		TypeUrl: TypeCluster,
 		Nonce:   "n1",
 		Resources: []*discoveryv3.Resource{
 			{Name: "garbage", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte("\xff\xff\xff garbage")}},
-			packResource(t, "good", edsCluster("good")),
+			adstest.Pack(edsCluster("good")),
 			truncated,
 			{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
 		},
 	}
 	nackMessage := make(chan string, 1)
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -85,7 +86,7 @@ func TestMalformedResourcesAreRejected(t *testing.T) {
 		nackMessage <- r.GetErrorDetail().GetMessage()
 		<-s.Context().Done()
 		return nil
-	}})
+	}, p.serverTLS())
 	c, h, _ := startClient(t, p, addr, nil)
 	got := <-nackMessage
 	for _, want := range []string{
@@ -117,7 +118,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 		status.Error(codes.Unknown, "server is not ready to serve discovery information"),
 	}
 	var attempt atomic.Int32
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		if n := int(attempt.Add(1)); n <= len(streamErrors) {
 			return streamErrors[n-1]
 		}
@@ -130,7 +131,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 		}
 		<-s.Context().Done()
 		return nil
-	}})
+	}, p.serverTLS())
 	c, _, lines := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "connected", func() bool { return c.Status().Connected })
 	s := c.Status()
@@ -161,7 +162,7 @@ func TestClientRetriesRejectedStreams(t *testing.T) {
 func TestClientWaitsForSilentServer(t *testing.T) {
 	p := newTestPKI()
 	subscribed := make(chan struct{})
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		_, err := recvUntil(s, TypeSecret, func(r *discoveryv3.DeltaDiscoveryRequest) bool {
 			return len(r.GetResourceNamesSubscribe()) == 1 && r.GetResourceNamesSubscribe()[0] == "kubernetes://tls"
 		})
@@ -171,7 +172,7 @@ func TestClientWaitsForSilentServer(t *testing.T) {
 		close(subscribed)
 		<-s.Context().Done()
 		return nil
-	}})
+	}, p.serverTLS())
 	c, h, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "the stream opens", func() bool { return c.Status().Streams == 1 })
 	c.Subscribe(TypeSecret, "kubernetes://tls")
@@ -210,7 +211,7 @@ func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 	p := newTestPKI()
 	const responses = 3000
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -222,7 +223,7 @@ func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
 		}
 		<-s.Context().Done()
 		return nil
-	}}, grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(64<<10))
+	}, p.serverTLS(), grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(64<<10))
 	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "all responses are read", func() bool { return c.Status().Responses == responses })
 	s := c.Status()
@@ -243,7 +244,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
@@ -258,7 +259,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 		}
 		<-s.Context().Done()
 		return nil
-	}})
+	}, p.serverTLS())
 	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "it arrives", func() bool {
 		_, ok := c.Get(TypeCluster, "large")
@@ -280,14 +281,14 @@ func TestSubscribeConcurrently(t *testing.T) {
 	p := newTestPKI()
 	const goroutines, names = 8, 20
 	var known sync.Map
-	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedADSServer{script: func(s deltaADSServerStream) error {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		go func() {
 			for i := 0; s.Context().Err() == nil; i++ {
 				if s.Send(&discoveryv3.DeltaDiscoveryResponse{
 					TypeUrl: TypeListener,
 					Nonce:   fmt.Sprint(i),
 					Resources: []*discoveryv3.Resource{
-						packResource(t, "l", newListener("l")),
+						adstest.Pack(newListener("l")),
 					},
 				}) != nil {
 					return
@@ -312,7 +313,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 				known.Delete(n)
 			}
 		}
-	}})
+	}, p.serverTLS())
 	c, _, _ := startClient(t, p, addr, nil)
 	var workers sync.WaitGroup
 	for g := range goroutines {
@@ -341,21 +342,13 @@ func TestSubscribeConcurrently(t *testing.T) {
 // TestTokenIsNotSentOverPlaintext verifies that the token is not sent without
 // TLS, and that the client logs this.
 func TestTokenIsNotSentOverPlaintext(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := grpc.NewServer()
 	token := make(chan string, 1)
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server,
-		&scriptedADSServer{script: func(s deltaADSServerStream) error {
-			token <- callerMetadata(s.Context(), "authorization")
-			<-s.Context().Done()
-			return nil
-		}})
-	go func() { _ = server.Serve(l) }() // returns on Stop
-	defer server.Stop()
-	_, _, lines := startClient(t, &testPKI{}, l.Addr().String(), func(cfg *Config) {
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
+		token <- callerMetadata(s.Context(), "authorization")
+		<-s.Context().Done()
+		return nil
+	})
+	_, _, lines := startClient(t, &testPKI{}, addr, func(cfg *Config) {
 		cfg.Plaintext = true
 		cfg.RootCAs = nil
 		cfg.Token = func() (string, error) { return "secret", nil }

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +15,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
@@ -42,47 +40,9 @@ func newTestPKI() *testPKI {
 	return &testPKI{roots: ca.Pool(), serverCert: ca.Issue(template).TLS()}
 }
 
-type deltaADSServerStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
-
-// A scriptedADSServer is an ADS server that handles each delta stream by
-// calling script.
-type scriptedADSServer struct {
-	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	script func(deltaADSServerStream) error
-}
-
-func (s *scriptedADSServer) DeltaAggregatedResources(stream deltaADSServerStream) error {
-	return s.script(stream)
-}
-
-// serveADS starts an ADS server with TLS on a real socket. It returns the
-// server's address and a function that stops the server abruptly. addr is
-// "127.0.0.1:0" or the address of a server that has been stopped.
-func serveADS(
-	t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption,
-) (string, func()) {
-	t.Helper()
-	return serveADSOn(t, p, testutil.Must(net.Listen("tcp", addr)), ads, opts...)
-}
-
-// serveADSOn is like [serveADS], but accepts connections from l.
-func serveADSOn(
-	t *testing.T, p *testPKI, l net.Listener, ads discoveryv3.AggregatedDiscoveryServiceServer,
-	opts ...grpc.ServerOption,
-) (string, func()) {
-	server := grpc.NewServer(append(opts, grpc.Creds(credentials.NewServerTLSFromCert(&p.serverCert)))...)
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, ads)
-	served := make(chan struct{})
-	go func() {
-		defer close(served)
-		_ = server.Serve(l) // the result after Stop is irrelevant
-	}()
-	stop := func() {
-		server.Stop()
-		<-served
-	}
-	t.Cleanup(stop)
-	return l.Addr().String(), stop
+// serverTLS makes a gRPC server present the certificate.
+func (p *testPKI) serverTLS() grpc.ServerOption {
+	return grpc.Creds(credentials.NewServerTLSFromCert(&p.serverCert))
 }
 
 // callerMetadata returns the comma-separated values of the gRPC metadata key
@@ -212,12 +172,6 @@ func startClient(
 		}
 	})
 	return c, h, lines
-}
-
-func packResource(t *testing.T, name string, m proto.Message) *discoveryv3.Resource {
-	t.Helper()
-	a := testutil.Any(m)
-	return &discoveryv3.Resource{Name: name, Resource: a}
 }
 
 func edsCluster(name string) *clusterv3.Cluster {

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -78,13 +79,13 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if want := e.sentResources[url][name]; !proto.Equal(m, want) {
+		if want := testutil.Must(e.ads.Get(url, name).UnmarshalNew()); !proto.Equal(m, want) {
 			t.Errorf("%s is dumped as\n%v\nwant\n%v", name, m, want)
 		}
 	}
 	clusters := decodeDumpSection(t, sections, &adminv3.ClustersConfigDump{})
 	active, warming := clusters.GetDynamicActiveClusters(), clusters.GetDynamicWarmingClusters()
-	if len(active) != len(e.sentResources[xdsclient.TypeCluster])-1 || len(warming) != 1 {
+	if len(active) != len(e.ads.List(xdsclient.TypeCluster))-1 || len(warming) != 1 {
 		t.Errorf("the dump has %d active clusters and the warming %v, want all but one active", len(active), warming)
 	} else {
 		echoed(xdsclient.TypeCluster, "cold", warming[0].GetCluster())
@@ -101,7 +102,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	}
 
 	endpoints := decodeDumpSection(t, sections, &adminv3.EndpointsConfigDump{})
-	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(e.sentResources[xdsclient.TypeEndpoint]) {
+	if n := len(endpoints.GetDynamicEndpointConfigs()); n < len(e.ads.List(xdsclient.TypeEndpoint)) {
 		t.Errorf("the dump has %d endpoint configs, want all that were sent", n)
 	}
 
@@ -127,7 +128,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 			echoed(xdsclient.TypeListener, l.GetName(), l.GetActiveState().GetListener())
 		}
 	}
-	if names != len(e.sentResources[xdsclient.TypeListener])-2 {
+	if names != len(e.ads.List(xdsclient.TypeListener))-2 {
 		t.Errorf("the dump has %d listeners, want two fewer than were sent", names)
 	}
 	for _, want := range []string{

@@ -4,94 +4,59 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
-
-// A fakeIstiod serves workloads as istiod does. On the first stream it sends
-// all of them. On the second it expects the client to report the current
-// versions, and sends only a removal.
-type fakeIstiod struct {
-	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	streamCount    int
-	workloads      []*discoveryv3.Resource // the last is removed on the second stream
-	protocolErrors chan string
-}
-
-func (fi *fakeIstiod) DeltaAggregatedResources(
-	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
-) error {
-	first, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n", Resources: fi.workloads}
-	fi.streamCount++
-	if fi.streamCount == 2 {
-		resp.Resources = nil
-		for _, r := range fi.workloads {
-			if first.GetInitialResourceVersions()[r.GetName()] != r.GetVersion() {
-				fi.protocolErrors <- "the client does not hold " + r.GetName()
-			}
-		}
-		resp.RemovedResources = []string{fi.workloads[len(fi.workloads)-1].GetName()}
-	}
-	if err := stream.Send(resp); err != nil {
-		return err
-	}
-	ack, err := stream.Recv()
-	if err != nil {
-		return err
-	}
-	if fi.streamCount == 2 {
-		<-stream.Context().Done()
-	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got,
-		"Error adding/updating workload(s) bad: ") {
-		fi.protocolErrors <- "the first answer says " + got
-	}
-	return nil
-}
 
 // TestTableFollowsXDSStream runs a Table as the handler of a real client,
 // connected to a gRPC server.
 func TestTableFollowsXDSStream(t *testing.T) {
-	resource := func(name, version string, value []byte) *discoveryv3.Resource {
-		return &discoveryv3.Resource{
-			Name:     name,
-			Version:  version,
-			Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value},
-		}
-	}
-	server := &fakeIstiod{protocolErrors: make(chan string, 10)}
+	workloads := []*discoveryv3.Resource{adstest.PackBytes(xdsclient.TypeWorkload, "bad", []byte{0x0a, 99})}
 	for i, uid := range []string{"a", "b"} {
-		server.workloads = append(server.workloads, resource(uid, "v1",
-			encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
+		value := encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})
+		r := adstest.PackBytes(xdsclient.TypeWorkload, uid, value)
+		r.Version = "v1"
+		workloads = append(workloads, r)
 	}
-	wanted := server.workloads
-	server.workloads = append([]*discoveryv3.Resource{resource("bad", "", []byte{0x0a, 99})}, server.workloads...)
-
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	rpc := grpc.NewServer()
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(rpc, server)
-	go func() { _ = rpc.Serve(l) }() // returns on Stop
-	defer rpc.Stop()
+	// Like istiod, send all workloads on the first stream, and only the changes
+	// on the second. A failed Send or Recv fails the checks below.
+	var streams atomic.Int32
+	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
+		first, _ := s.Recv()
+		resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n"}
+		if streams.Add(1) == 1 {
+			resp.Resources = workloads
+			_ = s.Send(resp)
+			nack, _ := s.Recv()
+			const want = "Error adding/updating workload(s) bad: "
+			if got := nack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got, want) {
+				t.Errorf("NACK = %q, want the prefix %q", got, want)
+			}
+			return nil
+		}
+		for _, r := range workloads {
+			if got := first.GetInitialResourceVersions()[r.GetName()]; got != r.GetVersion() {
+				t.Errorf("initial version of %s = %q, want %q", r.GetName(), got, r.GetVersion())
+			}
+		}
+		resp.RemovedResources = []string{"b"}
+		_ = s.Send(resp)
+		<-s.Context().Done()
+		return nil
+	})
 
 	table := NewTable("")
 	client, err := xdsclient.New(xdsclient.Config{
-		Target:     l.Addr().String(),
+		Target:     addr,
 		Plaintext:  true,
 		Node:       &corev3.Node{Id: "n"},
 		Wildcard:   []string{xdsclient.TypeWorkload},
@@ -110,8 +75,8 @@ func TestTableFollowsXDSStream(t *testing.T) {
 		}
 		return nil
 	})
-	if w := table.ByAddr(mustAddr("10.0.0.0")); w == nil || w.UID != wanted[0].GetName() {
-		t.Errorf("ByAddr(10.0.0.0) = %v, want %v", w, wanted[0].GetName())
+	if w := table.ByAddr(mustAddr("10.0.0.0")); w == nil || w.UID != "a" {
+		t.Errorf("ByAddr(10.0.0.0) = %v, want a", w)
 	}
 	if w := table.ByAddr(mustAddr("10.0.0.1")); w != nil {
 		t.Errorf("ByAddr(10.0.0.1) = %v, want nil", w)
@@ -119,9 +84,5 @@ func TestTableFollowsXDSStream(t *testing.T) {
 	cancel()
 	if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
 		t.Error(err)
-	}
-	close(server.protocolErrors)
-	for p := range server.protocolErrors {
-		t.Errorf("the server detected a protocol error: %v", p)
 	}
 }

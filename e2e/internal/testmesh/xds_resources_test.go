@@ -27,7 +27,7 @@ func TestControlPlaneLoadsEveryResource(t *testing.T) {
 	}
 	defer p.Close()
 	for url, want := range map[string]int{typeListener: 3, typeCluster: 4, typeEndpoint: 1} {
-		if got := len(p.resourcesByType[url].resources); got != want {
+		if got := len(p.List(url)); got != want {
 			t.Errorf("%d resources of %s, want %d", got, url, want)
 		}
 	}
