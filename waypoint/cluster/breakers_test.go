@@ -260,9 +260,7 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 		"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2,
 	} {
 		t.Run(name, func(t *testing.T) {
-			release := make(chan struct{})
-			close(release)
-			addr, _, _ := startHTTP2Backend(t, release)
+			addr := startHTTP2Backend(t)
 			if protocol == compiled.UpstreamHTTP1 {
 				addr, _ = startHTTP1Backend(t)
 			}

@@ -218,7 +218,7 @@ func TestTunnelSurvivesDeadPooledConnection(t *testing.T) {
 		_ = f.openTunnel(h).Close()
 		synctest.Wait()
 		dead := f.clientConns[0]
-		dead.dropsWrites.Store(true)
+		dead.dropsAll.Store(true)
 		time.AfterFunc(time.Millisecond, func() { _ = dead.Close() })
 		f.openTunnel(h)
 		f.checkHBONEConnCounts(2, 1, 1)

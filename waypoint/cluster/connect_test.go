@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -497,4 +498,16 @@ func TestQueuedRequestsDoNotCountAgainstMaxRequests(t *testing.T) {
 			f.t.Errorf("%d of 6 requests failed, want 1: one is active and four are queued", failed)
 		}
 	})
+}
+
+func TestConnectErrorReportsFailedStep(t *testing.T) {
+	addr := testutil.ClosedAddress(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{
+		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+	})
+	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
+	var ce *ConnectError
+	if !errors.As(err, &ce) || ce.Step != "dial "+addr {
+		t.Errorf(`AcquireStream() error = %v, want a ConnectError in the step "dial %v"`, err, addr)
+	}
 }

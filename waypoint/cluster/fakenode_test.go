@@ -14,14 +14,15 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -34,20 +35,22 @@ type fakeKubernetesNode struct {
 	cluster   *Cluster
 	startTime time.Time
 	done      chan struct{}
+	// podMaxStreams, if set before the first request, is the pods' HTTP/2 limit.
+	podMaxStreams uint32
 
 	mu                   sync.Mutex
-	connectResponseDelay time.Duration    // before responding to CONNECT
-	rejectTunnels        bool             // respond to CONNECT with 503
-	serverConns          []*h2.Conn       // the node's ends of HBONE connections
-	clientConns          []*blackholeConn // the proxy's ends of HBONE connections
+	connectResponseDelay time.Duration     // before responding to CONNECT
+	rejectTunnels        bool              // respond to CONNECT with 503
+	serverConns          []*hbonepeer.Conn // the node's ends of HBONE connections
+	clientConns          []*blackholeConn  // the proxy's ends of HBONE connections
 	tunnels              []*fakeTunnelToPod
 }
 
 // A fakeTunnelToPod is a tunnel to a pod, as seen by the fakeKubernetesNode.
 type fakeTunnelToPod struct {
-	message.TransportConn
-	connectRequest   message.Head // the CONNECT request
-	closeDescription string       // how and when; empty while open
+	hbonepeer.Tunnel
+	authority        string // of the CONNECT request
+	closeDescription string // how and when; empty while open
 }
 
 var unlimitedCircuitBreakers = compiled.CircuitBreakers{
@@ -144,37 +147,39 @@ func (f *fakeKubernetesNode) DialContext(_ context.Context, _, address string) (
 		return nil, errors.New("connection refused")
 	}
 	ours, theirs := net.Pipe()
-	c, p := h2.NewServer(theirs, h2.Options{MaxConcurrentStreams: 1000}, f.acceptTunnel), &blackholeConn{Conn: ours}
+	go func() {
+		if c, err := hbonepeer.NewServerConn(theirs, f.acceptTunnel); err == nil {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			f.serverConns = append(f.serverConns, c)
+		}
+	}()
+	p := &blackholeConn{Conn: ours, closed: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.serverConns = append(f.serverConns, c)
 	f.clientConns = append(f.clientConns, p)
-	go func() { _ = c.Serve() }()
 	return p, nil
 }
 
-func (f *fakeKubernetesNode) acceptTunnel(s *h2.Stream) {
-	v := &fakeTunnelToPod{TransportConn: s.AsTunnelConn()}
-	if _, err := s.ReadHead(&v.connectRequest); err != nil {
-		return
-	}
+func (f *fakeKubernetesNode) acceptTunnel(s *hbonepeer.Stream, authority string) {
 	f.mu.Lock()
-	delay, response := f.connectResponseDelay,
-		message.Head{Status: map[bool]int{false: 200, true: 503}[f.rejectTunnels]}
+	delay := f.connectResponseDelay
+	reject := f.rejectTunnels
 	f.mu.Unlock()
 	time.Sleep(delay)
-	response.Fields.AppendByID(header.Baggage, "pod at "+v.connectRequest.Authority)
-	if response.Status != 200 {
-		_, _ = s.WriteHead(&response, true), s.Flush() // the client may have timed out
+	baggage := [2]string{"baggage", "pod at " + authority}
+	if reject {
+		_ = s.Respond(http.StatusServiceUnavailable, baggage) // the client may have timed out
 		return
 	}
+	v := &fakeTunnelToPod{Tunnel: hbonepeer.Tunnel{Stream: s}, authority: authority}
 	f.mu.Lock()
 	f.tunnels = append(f.tunnels, v)
 	number := len(f.tunnels) // read before the next tunnel can open
 	f.mu.Unlock()
-	_, _ = s.WriteHead(&response, false), s.Flush() // a reset shows up in the next read
+	_ = s.Respond(http.StatusOK, baggage) // a reset shows up in the next read
 	how := "closed"
-	if err := f.servePod(v, number); errors.As(err, new(*message.ResetError)) {
+	if err := f.servePod(v, number); errors.As(err, new(*hbonepeer.ResetError)) {
 		how = "reset"
 	}
 	f.mu.Lock()
@@ -199,7 +204,7 @@ func (f *fakeKubernetesNode) servePod(v *fakeTunnelToPod, number int) error {
 		_ = h2.NewServer(struct {
 			io.Reader
 			io.WriteCloser
-		}{in, v}, h2.Options{MaxConcurrentStreams: 1000}, func(s *h2.Stream) {
+		}{in, v}, h2.Options{MaxConcurrentStreams: cmp.Or(f.podMaxStreams, 1000)}, func(s *h2.Stream) {
 			var q message.Head
 			if _, err := s.ReadHead(&q); err != nil {
 				return
@@ -312,4 +317,34 @@ func withBothHTTPVersions(t *testing.T, cfg compiled.Cluster, do func(f *fakeKub
 		cfg.Protocol = protocol
 		t.Run(name, func(t *testing.T) { runWithFakeKubernetesNode(t, cfg, do) })
 	}
+}
+
+// A blackholeConn is a connection that can be made to silently drop everything
+// in both directions, including ztunnel's PINGs and its close.
+type blackholeConn struct {
+	net.Conn
+	dropsAll  atomic.Bool
+	closeOnce sync.Once
+	closed    chan struct{}
+}
+
+func (c *blackholeConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.dropsAll.Load() {
+		<-c.closed
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+func (c *blackholeConn) Write(b []byte) (int, error) {
+	if c.dropsAll.Load() {
+		return len(b), nil
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *blackholeConn) Close() error {
+	c.closeOnce.Do(func() { close(c.closed) })
+	return c.Conn.Close()
 }

@@ -3,7 +3,10 @@ package cluster
 import (
 	"context"
 	"errors"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -38,7 +41,7 @@ func (f *fakeKubernetesNode) checkHBONEConnCounts(made, open, pooled int) {
 			n++
 		}
 	}
-	if got := len(f.serverConns); got != made {
+	if got := len(f.clientConns); got != made {
 		f.t.Errorf("connections made = %d, want %d", got, made)
 	}
 	if n != open {
@@ -96,7 +99,8 @@ func TestConnClosesOnTunnelLimitIdleTimeoutOrGoAway(t *testing.T) {
 		})
 	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
 		old := f.openTunnel(h)
-		go f.serverConns[0].Shutdown(0)
+		synctest.Wait()
+		f.serverConns[0].Drain()
 		time.Sleep(time.Minute)
 		f.checkHBONEConnCounts(1, 1, 0)
 		f.openTunnel(h)
@@ -276,7 +280,8 @@ func TestPingDetectsStalledConnection(t *testing.T) {
 					p.closeConnsOnPingTimeout()
 				}
 			}
-			f.clientConns[0].dropsWrites.Store(!responds)
+			synctest.Wait() // ztunnel's own PING is due now
+			f.clientConns[0].dropsAll.Store(!responds)
 			if p.pingConnGroup("other") {
 				f.t.Error(`before the timeout: pingConnGroup("other") = true, want false`)
 			}
@@ -360,4 +365,59 @@ func TestStreamOutlivesItsEndpoint(t *testing.T) {
 			default:
 			}
 		})
+}
+
+// TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
+// about three connections of 100 streams, not one connection each.
+func TestHTTP2PoolSharesConnections(t *testing.T) {
+	if n := countConnsOpenedUnderLoad(t, noCircuitBreakerLimit); n < 3 || n > 5 {
+		t.Errorf("got %d connections for 250 streams, want 3 to 5", n)
+	}
+}
+
+// TestHTTP2MaxConnections verifies that requests wait for a free stream when
+// max_connections allows only one connection.
+func TestHTTP2MaxConnections(t *testing.T) {
+	if n := countConnsOpenedUnderLoad(t, 1); n != 1 {
+		t.Errorf("%d connections, want max_connections 1", n)
+	}
+}
+
+// countConnsOpenedUnderLoad sends 250 concurrent slow requests to a pod, and
+// returns the number of HTTP/2 connections that the pod has accepted.
+func countConnsOpenedUnderLoad(t *testing.T, maxConnections uint32) (conns int) {
+	t.Helper()
+	cfg := compiled.Cluster{Protocol: compiled.UpstreamHTTP2, CircuitBreakers: unlimitedCircuitBreakers}
+	cfg.CircuitBreakers.MaxConnections = maxConnections
+	runWithFakeKubernetesNode(t, cfg, func(f *fakeKubernetesNode, h *Host) {
+		f.podMaxStreams = 100
+		var wg sync.WaitGroup
+		for range 250 {
+			wg.Go(func() {
+				got := sendRequestAndReleaseStream(f.acquireUpstreamStream(h, nil), "/slow")
+				if _, err := strconv.Atoi(got); err != nil {
+					f.t.Errorf("the request failed: %s", got)
+				}
+			})
+		}
+		synctest.Wait()
+		want := 250 - min(250, 100*int64(maxConnections))
+		if got := f.cluster.Stats.PendingActive.Load(); got != want {
+			f.t.Errorf("%d requests are waiting for a stream, want %d", got, want)
+		}
+		wg.Wait()
+		conns = len(f.tunnels)
+	})
+	return conns
+}
+
+// startHTTP2Backend starts an h2c server that responds with 200, and returns its
+// address.
+func startHTTP2Backend(t *testing.T) string {
+	s := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	s.Config.Protocols = new(http.Protocols)
+	s.Config.Protocols.SetUnencryptedHTTP2(true)
+	s.Start()
+	t.Cleanup(s.Close)
+	return s.Listener.Addr().String()
 }

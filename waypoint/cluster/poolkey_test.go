@@ -168,9 +168,7 @@ func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 // request.
 func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 	one, _ := startHTTP1Backend(t)
-	release := make(chan struct{})
-	close(release)
-	two, _, _ := startHTTP2Backend(t, release)
+	two := startHTTP2Backend(t)
 	for _, e := range []struct {
 		address  string
 		protocol compiled.Protocol

@@ -235,7 +235,7 @@ func TestSettingsChangeDuringDialDiscardsConnection(t *testing.T) {
 		f.checkRequestUsesConn(h, nil, "2")
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if to := f.tunnels[1].connectRequest.Authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
+		if to := f.tunnels[1].authority; to != "new:80" || h.Stats.ConnectActive.Load() != 1 {
 			f.t.Errorf("CONNECT to %s with %d connections, want new:80 and 1", to, h.Stats.ConnectActive.Load())
 		}
 	})

@@ -1,21 +1,12 @@
 package cluster
 
 import (
-	"context"
 	"errors"
-	"fmt"
 	"math"
-	"net"
 	"net/netip"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 func newTestEndpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
@@ -36,12 +27,7 @@ func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) 
 	t.Cleanup(m.Close)
 	cfg.Name = "c"
 	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
-		cfg.CircuitBreakers = compiled.CircuitBreakers{
-			MaxConnections: noCircuitBreakerLimit,
-			MaxPending:     noCircuitBreakerLimit,
-			MaxRequests:    noCircuitBreakerLimit,
-			MaxRetries:     noCircuitBreakerLimit,
-		}
+		cfg.CircuitBreakers = unlimitedCircuitBreakers
 	}
 	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 	return m, m.Get("c")
@@ -211,137 +197,5 @@ func TestOriginalDestination(t *testing.T) {
 	}
 	if _, err := c.PickHost(&PickContext{}); err == nil {
 		t.Error("PickHost() without an original destination succeeded, want an error")
-	}
-}
-
-// startHTTP2Backend starts an HTTP/2 server that counts its connections and
-// delays its responses until release is closed.
-func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns *int, mu *sync.Mutex) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	conns = new(int)
-	mu = &sync.Mutex{}
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			*conns++
-			mu.Unlock()
-			go func() {
-				_ = h2.NewServer(c, h2.Options{}, func(s *h2.Stream) {
-					var h message.Head
-					if _, err := s.ReadHead(&h); err != nil {
-						return
-					}
-					<-release
-					h.Reset()
-					h.Status = 200
-					_ = s.WriteHead(&h, true)
-				}).Serve()
-			}()
-		}
-	}()
-	return l.Addr().String(), conns, mu
-}
-
-// TestHTTP2PoolSharesConnections verifies that 250 concurrent requests use
-// about three connections of 100 streams, not one connection each.
-func TestHTTP2PoolSharesConnections(t *testing.T) {
-	if n := countConnsOpenedUnderLoad(t, noCircuitBreakerLimit); n < 3 || n > 5 {
-		t.Errorf("got %d connections for 250 streams, want 3 to 5", n)
-	}
-}
-
-// TestHTTP2MaxConnections verifies that requests wait for a free stream when
-// max_connections allows only one connection.
-func TestHTTP2MaxConnections(t *testing.T) {
-	if n := countConnsOpenedUnderLoad(t, 1); n != 1 {
-		t.Errorf("%d connections, want max_connections 1", n)
-	}
-}
-
-func countConnsOpenedUnderLoad(t *testing.T, limit uint32) int {
-	t.Helper()
-	release := make(chan struct{})
-	addr, conns, mu := startHTTP2Backend(t, release)
-	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2,
-		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
-		CircuitBreakers: compiled.CircuitBreakers{
-			MaxConnections: limit,
-			MaxPending:     noCircuitBreakerLimit,
-			MaxRequests:    noCircuitBreakerLimit,
-		}})
-	h := c.Hosts()[0]
-	var wg sync.WaitGroup
-	var placed atomic.Int64 // requests that got a stream or failed
-	failed := make(chan error, 250)
-	for range 250 {
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			failed <- func() error {
-				l, ok := h.TryAcquireStream(message.HTTP11, nil)
-				var err error
-				if !ok {
-					l, err = h.AcquireStream(context.Background(), message.HTTP11, nil)
-				}
-				placed.Add(1)
-				if err != nil {
-					return err
-				}
-				defer l.Release()
-				err = l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true)
-				if err != nil {
-					return err
-				}
-				if err := l.Stream.Flush(); err != nil {
-					return err
-				}
-				var resp message.Head
-				if _, err := l.Stream.ReadHead(&resp); err != nil {
-					return err
-				}
-				if resp.Status != 200 {
-					return fmt.Errorf("status %d", resp.Status)
-				}
-				return nil
-			}()
-		}()
-	}
-	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250,
-		100*int64(limit)); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Errorf("timed out with %d requests on a stream", placed.Load())
-			break
-		}
-	}
-	time.Sleep(300 * time.Millisecond) // give unwanted dials time to happen
-	close(release)
-	wg.Wait()
-	for range 250 {
-		if err := <-failed; err != nil {
-			t.Error(err)
-		}
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	return *conns
-}
-
-func TestConnectErrorReportsFailedStep(t *testing.T) {
-	addr := testutil.ClosedAddress(t)
-	_, c := newSingleCluster(t, &compiled.Cluster{
-		Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
-	})
-	_, err := c.Hosts()[0].AcquireStream(context.Background(), message.HTTP11, nil)
-	var ce *ConnectError
-	if !errors.As(err, &ce) || ce.Step != "dial "+addr {
-		t.Errorf(`AcquireStream() error = %v, want a ConnectError in the step "dial %v"`, err, addr)
 	}
 }

@@ -10,7 +10,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+
+	"golang.org/x/net/http2"
 )
 
 // newFixedDecisionPolicy returns a policy that makes the same decision for
@@ -173,7 +174,7 @@ func TestDelayedClientHelloIsCheckedAgainstNewSNIPolicy(t *testing.T) {
 					m.checkTranscriptsAndAccessLog("first"+resetTranscriptText, resetTranscriptText, c.log)
 				} else {
 					m.checkTranscriptsAndAccessLog("first", c.input, "")
-					m.client.Reset(message.Cancel)
+					m.client.Reset(http2.ErrCodeCancel)
 				}
 				synctest.Wait()
 				if m.accessLogRecords[0].RequestedServerName != c.named ||

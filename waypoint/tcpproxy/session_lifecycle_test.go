@@ -14,6 +14,7 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -57,29 +58,29 @@ func TestCloseAndResetPropagate(t *testing.T) {
 			}
 		},
 		"the client resets": func(m *testMesh) {
-			m.client.Reset(message.Cancel)
+			m.client.Reset(http2.ErrCodeCancel)
 			m.checkTranscriptsAndAccessLog("", resetTranscriptText, "after 0s -")
 		},
 		"it resets after its end": func(m *testMesh) {
 			_ = m.client.CloseWrite()
 			m.checkTranscriptsAndAccessLog("", "<end>", "")
-			m.client.Reset(message.Cancel)
+			m.client.Reset(http2.ErrCodeCancel)
 			m.checkTranscriptsAndAccessLog("", resetTranscriptText, "after 0s -")
 		},
 		"the server resets": func(m *testMesh) {
-			m.server.Reset(message.Cancel)
+			m.server.Reset(http2.ErrCodeCancel)
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after its end, while the client has more to say": func(m *testMesh) {
 			_ = m.server.CloseWrite()
 			m.checkTranscriptsAndAccessLog("<end>", "", "")
-			m.server.Reset(message.Cancel)
+			m.server.Reset(http2.ErrCodeCancel)
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, "", "after 0s UR, endpoint_reset")
 		},
 		"it resets after the client's end, which is no failure": func(m *testMesh) {
 			_ = m.client.CloseWrite()
 			m.checkTranscriptsAndAccessLog("", "<end>", "")
-			m.server.Reset(message.Cancel)
+			m.server.Reset(http2.ErrCodeCancel)
 			m.checkTranscriptsAndAccessLog(resetTranscriptText, "<end>", "after 0s UR")
 		},
 		"the chain goes": func(m *testMesh) {
@@ -266,7 +267,7 @@ func TestUpstreamConnectOutcomes(t *testing.T) {
 			m.enableOutlierDetection(1)
 			m.tunnelDelays[one] = time.Second
 			m.startSession()
-			m.client.Reset(message.Cancel)
+			m.client.Reset(http2.ErrCodeCancel)
 			synctest.Wait()
 			if len(m.accessLogRecords) != 1 {
 				m.t.Errorf("got %v access log records, want 1 for the ended session", len(m.accessLogRecords))

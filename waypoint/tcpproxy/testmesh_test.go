@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"strings"
 	"sync"
@@ -15,8 +16,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/net/http2"
-
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
@@ -24,7 +25,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
@@ -56,40 +56,14 @@ type testMesh struct {
 
 // A testPeer is a client or a server that records the data that it receives.
 type testPeer struct {
-	message.TransportConn
-	mu              sync.Mutex
-	received        []byte
-	closeReasonText string
+	*hbonepeer.Stream
+	received testutil.Buffer
 }
 
-func newTestPeer(c message.TransportConn) *testPeer {
-	p := &testPeer{TransportConn: c}
-	c.OnReset(func(resetErr *message.ResetError) { p.recordCloseReason(http2.ErrCode(resetErr.Code).String()) })
-	go func() {
-		if _, err := io.Copy(writerFunc(p.recordData), c); err == nil {
-			p.recordCloseReason("end")
-		}
-	}()
+func newTestPeer(s *hbonepeer.Stream) *testPeer {
+	p := &testPeer{Stream: s}
+	go func() { _, _ = io.Copy(&p.received, s) }() // transcript reports how it ended
 	return p
-}
-
-type writerFunc func([]byte)
-
-func (w writerFunc) Write(b []byte) (int, error) {
-	w(b)
-	return len(b), nil
-}
-
-func (p *testPeer) recordData(b []byte) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.received = append(p.received, b...)
-}
-
-func (p *testPeer) recordCloseReason(how string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.closeReasonText = "<" + how + ">"
 }
 
 func (p *testPeer) send(text string) {
@@ -103,9 +77,13 @@ func (p *testPeer) transcript() string {
 	if p == nil {
 		return "<no connection>"
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return string(p.received) + p.closeReasonText
+	if reset, ok := errors.AsType[*hbonepeer.ResetError](p.Err()); ok {
+		return p.received.String() + "<" + reset.Code.String() + ">"
+	}
+	if p.RemoteClosed() {
+		return p.received.String() + "<end>"
+	}
+	return p.received.String()
 }
 
 // newPodEndpoint returns an endpoint that is reached through a tunnel.
@@ -176,34 +154,13 @@ func withTestMesh(t *testing.T, do func(m *testMesh)) {
 	})
 }
 
-// newTunnelServer starts an HTTP/2 server that accepts CONNECT requests, and
-// returns a connection to it. delay returns how long to wait before accepting a
-// tunnel, or a negative value to reject it.
-func (m *testMesh) newTunnelServer(
-	delay func(authority string) time.Duration, handle func(message.TransportConn),
-) net.Conn {
-	local, remote := net.Pipe()
+// pipe returns the ends of a connection that is closed when the test ends.
+func (m *testMesh) pipe() (local, remote net.Conn) {
+	local, remote = net.Pipe()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.pipes = append(m.pipes, remote)
-	go func() {
-		_ = h2.NewServer(remote, h2.Options{}, func(s *h2.Stream) {
-			var h message.Head
-			if _, err := s.ReadHead(&h); err != nil {
-				return
-			}
-			d := delay(h.Authority)
-			time.Sleep(d)
-			h = message.Head{Status: map[bool]int{false: 200, true: 503}[d < 0]}
-			h.Fields.AppendByID(header.Baggage, "told")
-			_, _ = s.WriteHead(&h, d < 0), s.Flush() // an early reset surfaces in the tunnel
-			if d >= 0 {
-				handle(s.AsTunnelConn())
-				<-m.done // only the session may end the tunnel
-			}
-		}).Serve()
-	}()
-	return local
+	return local, remote
 }
 
 // DialContext connects to the simulated node that hosts the pods.
@@ -211,16 +168,26 @@ func (m *testMesh) DialContext(_ context.Context, _, address string) (net.Conn, 
 	if address != "node" {
 		return nil, errors.New("no way to " + address)
 	}
-	return m.newTunnelServer(func(authority string) time.Duration {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.dialedPods = append(m.dialedPods, authority)
-		return m.tunnelDelays[authority]
-	}, func(c message.TransportConn) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.server = newTestPeer(c)
-	}), nil
+	local, remote := m.pipe()
+	go func() { _, _ = hbonepeer.NewServerConn(remote, m.acceptTunnel) }() // the proxy reports a failure
+	return local, nil
+}
+
+// acceptTunnel serves a tunnel from the proxy to a pod.
+func (m *testMesh) acceptTunnel(s *hbonepeer.Stream, authority string) {
+	m.mu.Lock()
+	m.dialedPods = append(m.dialedPods, authority)
+	delay := m.tunnelDelays[authority]
+	m.mu.Unlock()
+	if delay < 0 {
+		_ = s.Respond(http.StatusServiceUnavailable, [2]string{"baggage", "told"})
+		return
+	}
+	time.Sleep(delay)
+	_ = s.Respond(http.StatusOK, [2]string{"baggage", "told"}) // the transcript shows an early reset
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.server = newTestPeer(s)
 }
 
 func (m *testMesh) Log(r *telemetry.Record) {
@@ -250,27 +217,29 @@ func (m *testMesh) setFilters(list ...filter.NetworkFilter) *compiled.Chain {
 // blocked.
 func (m *testMesh) startSession() {
 	m.pushCluster()
-	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.TransportConn) {
-		m.session = m.env.NewSession(down, &m.connInfo, filterChainResolverFunc(m.chain.Load))
-		var in *sniff.Inspector
-		if m.clientHelloTimeout != nil {
-			in = sniff.NewInspector(down, time.Millisecond)
-			m.session.InspectTLS(*m.clientHelloTimeout)
-		}
-		m.session.Serve(in)
-	}), h2.Options{})
-	go func() { _ = c.Serve() }()
-	s, err := c.Open()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	// Ignore errors, because a reset may overtake these calls. The peer records
-	// it below.
-	_ = s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:80"}, false)
-	_ = s.Flush()
-	_, _ = s.ReadHead(&message.Head{})
-	m.client = newTestPeer(s.AsTunnelConn())
+	local, remote := m.pipe()
+	go func() { _ = h2.NewServer(remote, h2.Options{}, m.serveSession).Serve() }()
+	client := testutil.Must(hbonepeer.NewClientConn(local))
+	m.client = newTestPeer(testutil.Must(client.Open("a:80")))
 	synctest.Wait()
+}
+
+// serveSession accepts the client's tunnel, as the proxy's HBONE port does.
+func (m *testMesh) serveSession(s *h2.Stream) {
+	if _, err := s.ReadHead(&message.Head{}); err != nil {
+		return
+	}
+	_ = s.WriteHead(&message.Head{Status: http.StatusOK}, false) // the session sees any error
+	_ = s.Flush()
+	down := s.AsTunnelConn()
+	m.session = m.env.NewSession(down, &m.connInfo, filterChainResolverFunc(m.chain.Load))
+	var in *sniff.Inspector
+	if m.clientHelloTimeout != nil {
+		in = sniff.NewInspector(down, time.Millisecond)
+		m.session.InspectTLS(*m.clientHelloTimeout)
+	}
+	m.session.Serve(in)
+	<-m.done // only the session may end the tunnel
 }
 
 // checkTranscriptsAndAccessLog verifies the data that the client and the server

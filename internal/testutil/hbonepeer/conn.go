@@ -1,6 +1,6 @@
 // Package hbonepeer simulates ztunnel's end of an HBONE connection. It acts as
 // the client's ztunnel, which opens tunnels ([NewClientConn], [Pool]), or as
-// the destination's ztunnel, which accepts them ([NewServerConn]).
+// the destination's ztunnel, which accepts them ([Serve], [NewServerConn]).
 //
 // The package is for testing how connections affect each other. It reproduces
 // these behaviors of a real ztunnel, which a more lenient HTTP/2 implementation
@@ -66,6 +66,7 @@ type Conn struct {
 	HeadersFrameDelay time.Duration
 
 	netConn       net.Conn
+	streamWindow  uint32
 	framer        *http2.Framer
 	tunnelHandler func(*Stream, string) // nil on a client connection
 	hpackEncoder  *hpack.Encoder
@@ -106,10 +107,17 @@ func (w *receiveWindow) recordBytesRead(n int64) uint32 {
 	return uint32(n) // at most the window size
 }
 
+// An Option makes a connection differ from ztunnel's defaults.
+type Option func(*Conn)
+
+// WithStreamWindow replaces [StreamWindowBytes] with n, for a test that cannot
+// afford to buffer that much for each stalled tunnel.
+func WithStreamWindow(n uint32) Option { return func(c *Conn) { c.streamWindow = n } }
+
 // NewClientConn starts the client end of an HBONE connection on nc, whose TLS
 // handshake must be complete.
-func NewClientConn(nc net.Conn) (*Conn, error) {
-	c := newConn(nc)
+func NewClientConn(nc net.Conn, opts ...Option) (*Conn, error) {
+	c := newConn(nc, opts)
 	c.nextStreamID = 1
 	c.outBuf = append(c.outBuf, http2.ClientPreface...)
 	return c, c.start(http2.Setting{ID: http2.SettingEnablePush},
@@ -119,8 +127,8 @@ func NewClientConn(nc net.Conn) (*Conn, error) {
 // NewServerConn starts the destination end of an HBONE connection on nc. It
 // calls handler for each tunnel with the authority of the CONNECT request. The
 // handler must call [Stream.Respond].
-func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
-	c := newConn(nc)
+func NewServerConn(nc net.Conn, handler func(*Stream, string), opts ...Option) (*Conn, error) {
+	c := newConn(nc, opts)
 	c.tunnelHandler = handler
 	if _, err := io.ReadFull(nc, make([]byte, len(http2.ClientPreface))); err != nil {
 		return nil, err
@@ -129,15 +137,19 @@ func NewServerConn(nc net.Conn, handler func(*Stream, string)) (*Conn, error) {
 		http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 64 << 10})
 }
 
-func newConn(nc net.Conn) *Conn {
+func newConn(nc net.Conn, opts []Option) *Conn {
 	c := &Conn{
 		netConn:           nc,
+		streamWindow:      StreamWindowBytes,
 		streams:           map[uint32]*Stream{},
 		done:              make(chan struct{}),
 		recvWindow:        receiveWindow{availableBytes: ConnWindowBytes},
 		sendWindow:        defaultWindowBytes,
 		initialSendWindow: defaultWindowBytes,
 		peerMaxFrameSize:  16 << 10,
+	}
+	for _, apply := range opts {
+		apply(c)
 	}
 	c.sendStateChanged.L = &c.mu
 	c.hpackEncoder = hpack.NewEncoder(&c.headerBlock)
@@ -148,7 +160,7 @@ func newConn(nc net.Conn) *Conn {
 }
 
 func (c *Conn) start(more ...http2.Setting) error {
-	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: StreamWindowBytes},
+	more = append(more, http2.Setting{ID: http2.SettingInitialWindowSize, Val: c.streamWindow},
 		http2.Setting{ID: http2.SettingMaxFrameSize, Val: MaxFrameSize})
 	c.mu.Lock()
 	err := errors.Join(c.framer.WriteSettings(more...),
@@ -284,6 +296,13 @@ func (c *Conn) GoAwayReceived() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.goAwayReceived
+}
+
+// TunnelCount returns the number of tunnels that are open in either direction.
+func (c *Conn) TunnelCount() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.streams)
 }
 
 // Err returns the error that terminated the connection. It returns nil while

@@ -53,7 +53,7 @@ func (c *Conn) newStream(id uint32) *Stream {
 	s := &Stream{
 		conn:       c,
 		id:         id,
-		recvWindow: receiveWindow{availableBytes: StreamWindowBytes},
+		recvWindow: receiveWindow{availableBytes: int64(c.streamWindow)},
 		sendWindow: c.initialSendWindow,
 	}
 	s.readableCond.L = &c.mu
@@ -76,16 +76,34 @@ func (c *Conn) Connect(authority string, headers ...[2]string) (*Stream, error) 
 	return s, s.AwaitResponse()
 }
 
+// OpenTunnel is like [Conn.Connect], but waits for a free stream if necessary,
+// and gives up after timeout. A tunnel occupies its stream until both sides
+// have closed it.
+func (c *Conn) OpenTunnel(authority string, timeout time.Duration) (Tunnel, error) {
+	deadline := time.Now().Add(timeout)
+	s, err := c.Open(authority)
+	for errors.Is(err, ErrConnFull) && !c.GoAwayReceived() && time.Now().Before(deadline) {
+		time.Sleep(5 * time.Millisecond)
+		s, err = c.Open(authority)
+	}
+	if err != nil {
+		return Tunnel{}, err
+	}
+	late := time.AfterFunc(time.Until(deadline), func() { s.Reset(http2.ErrCodeCancel) })
+	defer late.Stop()
+	return Tunnel{s}, s.AwaitResponse()
+}
+
 // Open sends a CONNECT request for authority with the given headers. It does
 // not wait for the response.
 func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case c.err != nil:
-		return nil, c.err
 	case c.goAwayReceived || len(c.streams) >= MaxTunnelsPerConn:
 		return nil, ErrConnFull
+	case c.err != nil:
+		return nil, c.err
 	}
 	s := c.newStream(c.nextStreamID)
 	c.nextStreamID += 2
@@ -184,6 +202,14 @@ func (s *Stream) RemoteClosed() bool {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.remoteClosed
+}
+
+// Err returns the error that aborted the tunnel, or nil. Unlike Read, it also
+// reports a reset that follows the peer's END_STREAM.
+func (s *Stream) Err() error {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	return s.err
 }
 
 // UnreadBytes returns the number of bytes that have been received but not yet

@@ -45,7 +45,7 @@ func (t Tunnel) Relay(app net.Conn) {
 	appEnded := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		_, _ = io.Copy(struct{ io.Writer }{app}, t.Stream)
+		t.copy(app, t.Stream)
 		if half, ok := app.(interface{ CloseWrite() error }); ok {
 			_ = half.CloseWrite()
 		}
@@ -57,12 +57,20 @@ func (t Tunnel) Relay(app net.Conn) {
 			_ = app.Close()
 		}
 	})
-	_, _ = io.Copy(t.Stream, struct{ io.Reader }{app})
+	t.copy(t.Stream, app)
 	_ = t.CloseWrite()
 	close(appEnded)
 	wg.Wait()
 	t.Reset(t.conn.dropCode())
 	_ = app.Close()
+}
+
+// copy copies until either side ends or fails. Its buffer shrinks with the
+// window, for tests that measure the heap.
+func (t Tunnel) copy(dst io.Writer, src io.Reader) {
+	buf := make([]byte, min(32<<10, t.conn.streamWindow/2))
+	// The wrappers hide ReadFrom and WriteTo, which allocate their own buffers.
+	_, _ = io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, buf)
 }
 
 // LocalAddr returns an empty address, because a tunnel has no socket address.
