@@ -17,8 +17,6 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // TestAgedProxyServesLikeFreshOne gives a proxy a random history, and leaves its
@@ -78,15 +76,7 @@ func startHistory(t *testing.T, seed uint64) *trafficHistory {
 	pod := m.loopbackAddrByPodAddr[podV1IP+":15008"]
 	m.mapPodAddrToLoopback(podV1IP+":15008", acceptAll(t, func(c net.Conn) { relayWithDelay(c, pod) }))
 	m.mapPodAddrToLoopback(podV2IP+":5000", acceptAll(t, app))
-	t.Cleanup(func() {
-		testutil.Eventually(t, "all borrowed memory to be returned", func() error {
-			if u := m.server.BufferBudget().Usage(); u != (h2.BudgetUsage{}) || m.server.RetryBytes() != 0 {
-				return fmt.Errorf("the buffer budget has %+v, and the retry budget %d bytes", u, m.server.RetryBytes())
-			}
-			return nil
-		})
-	})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	return &trafficHistory{fakeMeshEnvironment: m, random: rand.New(rand.NewPCG(seed, 0))}
 }
 
@@ -216,7 +206,7 @@ func (h *trafficHistory) pause(protocol int) {
 func (h *trafficHistory) cancel(protocol int) {
 	pod := h.newHBONEClient("canceled")
 	h.receive(h.connect(pod, protocol).download(1<<30), newPattern(), h.random.IntN(1<<20))
-	pod.conn.Close(nil)
+	pod.conn.Close()
 }
 
 func (h *trafficHistory) update(int) {
@@ -229,7 +219,7 @@ func (h *trafficHistory) moveEndpoints(inMesh bool) {
 		if inMesh {
 			h.setEndpoints(name, podV1IP+":5000")
 		} else {
-			h.ads.setResource(name, newLoadAssignment(name, podV2IP, 5000))
+			h.ads.Set(newLoadAssignment(name, podV2IP, 5000))
 		}
 	}
 	h.waitForConfigAfter(h.t, 0)
@@ -262,7 +252,7 @@ func (h *trafficHistory) measureWindows() (w offeredWindows) {
 
 	h.moveEndpoints(true)
 	pod := h.newHBONEClient("new")
-	defer pod.conn.Close(nil)
+	defer pod.conn.Close()
 	body := h.connect(pod, overTCP).download(1 << 30)
 	for read := int64(0); read < 32<<20 && w.growth < 256<<10; read += 64 << 10 {
 		testutil.Must(io.CopyN(io.Discard, body, 64<<10))
@@ -281,7 +271,7 @@ func (h *trafficHistory) measureEndpointWindow() uint32 {
 		windows <- readInitialWindow(c)
 	}))
 	h.pushConfigAndWait(h.t, func() {
-		h.ads.setResource(grpcClusterName, newLoadAssignment(grpcClusterName, ip, 5000))
+		h.ads.Set(newLoadAssignment(grpcClusterName, ip, 5000))
 	})
 	h.connect(h.newHBONEClient("new"), overHTTP2).download(0)
 	return <-windows

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -71,7 +70,7 @@ func TestGRPCInterop(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, grpcInteropApp(t))
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	cc := m.newHBONEClient("sleep").grpcConn(grpcServiceAddr)
 	tc := testgrpc.NewTestServiceClient(cc)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -102,7 +101,7 @@ func TestGRPCLocalReplies(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t) // the sample policy denies POST
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	tc := testgrpc.NewTestServiceClient(m.newHBONEClient("sleep").grpcConn(grpcServiceAddr))
 	_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "RBAC: access denied") {
@@ -142,7 +141,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 	}
 	m.startHBONEPod(podV1IP, echo)
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn,
@@ -169,7 +168,7 @@ func TestWebSocketUpgrade(t *testing.T) {
 			t.Fatalf("echo = %q, %v, want %q", got, err, line)
 		}
 	}
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.CloseWrite())
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
 		t.Errorf("ReadByte() after the close = %v, want EOF", err)
 	}
@@ -187,28 +186,26 @@ func TestServerHalfClosesWebSocket(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	last := make(chan string, 1)
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		r := bufio.NewReader(c)
 		if _, err := http.ReadRequest(r); err != nil {
-			last <- err.Error()
-			return
+			return // on a busy machine, the proxy probes the pod with an empty tunnel
 		}
 		fmt.Fprint(c, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\nclose")
 		_ = c.(interface{ CloseWrite() error }).CloseWrite() // an error shows at the client
 		b, err := io.ReadAll(r)
 		last <- fmt.Sprintf("%s %v", b, err)
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if b, err := io.ReadAll(conn); err != nil || !strings.HasSuffix(string(b), "\r\n\r\nclose") {
-		t.Errorf(`ReadAll() = %q, %v, want the response headers followed by "close"`, b, err)
+		t.Fatalf(`ReadAll() = %q, %v, want the response headers followed by "close"`, b, err)
 	}
 	_, err = io.WriteString(conn, "closed")
 	testutil.NoError(t, err)
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.CloseWrite())
 	if got, want := <-last, "closed <nil>"; got != want {
 		t.Errorf("the server got %q, want %q", got, want)
 	}
@@ -218,7 +215,7 @@ func TestUnknownUpgradeIsRejected(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: irc\r\n\r\n")
@@ -244,7 +241,7 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 			}
 		}
 	}))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	for name, c := range map[string]*http.Client{
 		"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
@@ -275,7 +272,7 @@ func TestPipelinedResponsesArriveInOrder(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	const n = 20
@@ -305,7 +302,7 @@ func TestUpstreamConnectionsAreReused(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	p := m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep")
 	c := client.singleTunnelClient(t)
 	for range 50 {
@@ -343,14 +340,13 @@ func TestResponseHeadersDoNotWaitForBody(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	release := make(chan struct{})
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 		_ = http.NewResponseController(w).Flush() // an error shows at the client
 		<-release
 		fmt.Fprint(w, "an event")
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 	// The client has a timeout.
 	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Get("http://helloworld:5000/hello")
 	testutil.NoError(t, err)

@@ -6,11 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
@@ -26,11 +23,8 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 	for _, propagate := range []bool{true, false} {
 		m := newSampleMesh(t)
 		m.podBaggageHeader = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=told,service.name=told,service.version=v9"
-		m.ads.mu.Lock()
 		var l listenerv3.Listener
-		err := m.ads.resources[xdsclient.TypeListener]["connect_originate"].UnmarshalTo(&l)
-		m.ads.mu.Unlock()
-		testutil.NoError(t, err)
+		m.getResource("connect_originate", &l)
 		filters := l.GetFilterChains()[0].GetFilters()
 		last := filters[len(filters)-1]
 		var tcp tcpv3.TcpProxy
@@ -38,10 +32,9 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 		tcp.TunnelingConfig.PropagateResponseHeaders = propagate
 		a := testutil.Any(&tcp)
 		last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
-		m.ads.setResource("connect_originate", &l)
-		m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-		m.setEndpoints(httpClusterName, podV1IP+":5000")
-		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+		m.ads.Set(&l)
+		m.startHTTPBackend(helloHandler("v1"))
+		m.startWaypoint()
 		for _, c := range []*http.Client{
 			m.newHBONEClient("sleep").http1Client(httpServiceAddr),
 			m.newHBONEClient("sleep").http2Client(httpServiceAddr),

@@ -13,13 +13,14 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -42,9 +43,7 @@ const (
 // to the main_internal listener.
 func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
 	m := newTestMesh(t)
-	for _, f := range []string{"cds", "eds", "lds"} {
-		m.ads.publishResourcesFromFile("config/testdata/" + f + ".json")
-	}
+	m.ads.Set(adstest.ReadFiles(t, "config/testdata/cds.json", "config/testdata/eds.json", "config/testdata/lds.json")...)
 	if len(edit) > 0 {
 		m.editMainListener(edit...)
 	}
@@ -60,15 +59,12 @@ func (m *fakeMeshEnvironment) editMainListener(edit ...func(*listenerv3.Listener
 
 func (m *fakeMeshEnvironment) editListener(name string, edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
-	m.ads.mu.Lock()
 	var l listenerv3.Listener
-	err := m.ads.resources[xdsclient.TypeListener][name].UnmarshalTo(&l)
-	m.ads.mu.Unlock()
-	testutil.NoError(m.t, err)
+	m.getResource(name, &l)
 	for _, e := range edit {
 		e(&l)
 	}
-	m.ads.setResource(name, &l)
+	m.ads.Set(&l)
 }
 
 // disableRouteTimeouts disables the timeouts of all routes in l. Transferring
@@ -121,15 +117,15 @@ func removeRBACFilters(l *listenerv3.Listener) {
 	}
 }
 
-func helloHandler(version string) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func helloHandler(version string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		for _, h := range []string{
 			"X-Request-Id", "X-Forwarded-Proto", "X-Forwarded-For", "X-Forwarded-Client-Cert", "X-Envoy-Original-Path",
 		} {
 			w.Header().Set("Seen-"+h, r.Header.Get(h))
 		}
 		fmt.Fprintf(w, "Hello version: %s, %s %s\n", version, r.Method, r.URL)
-	})
+	}
 }
 
 func (m *fakeMeshEnvironment) startHelloPods() {
@@ -144,7 +140,7 @@ func TestPolicyAllowsOnlyGETRequests(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	seen := map[string]bool{}
 	for range 40 {
@@ -181,7 +177,7 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello/./a/../b?q=1", nil)
 	testutil.NoError(t, err)
@@ -216,14 +212,13 @@ func TestHeaderAndPathSanitizing(t *testing.T) {
 func TestConnectToUnknownDestinationFails(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	for _, authority := range []string{
 		"10.1.2.3:5000", "helloworld.default.svc:5000", "10.1.2.3", "10.1.2.3:http", "[::ffff:10.96.244.186]:5000",
 	} {
 		_, err := c.openTunnel(authority)
-		var status *hbone.StatusError
-		if !errors.As(err, &status) || status.Status != 503 {
+		if !errors.Is(err, hbonepeer.StatusError(503)) {
 			t.Errorf("CONNECT %s error = %v, want status 503", authority, err)
 		}
 	}
@@ -237,12 +232,16 @@ func TestConnectToUnknownDestinationFails(t *testing.T) {
 		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 		testutil.NoError(t, err)
 		_, err = conn.Read(make([]byte, 1))
-		var reset *message.ResetError
-		if !errors.As(err, &reset) || reset.Code != message.ConnectError {
+		var reset *hbonepeer.ResetError
+		if !errors.As(err, &reset) || reset.Code != http2.ErrCodeConnect {
 			t.Errorf("Read() from %s: error = %v, want a reset with CONNECT_ERROR", authority, err)
 		}
 	}
-	s, err := c.conn.Open()
+	// ztunnel sends only CONNECT, so this request needs another client.
+	plain := h2.NewClient(m.dialTLS("sleep", *m.hboneAddr.Load()), h2.Options{})
+	go func() { _ = plain.Serve() }()
+	defer plain.Close(nil)
+	s, err := plain.Open()
 	testutil.NoError(t, err)
 	testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "https", Authority: "a", Path: "/"}, true))
 	var h message.Head
@@ -260,20 +259,8 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(t, err)
-	t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go serveServerFirstProtocol(c)
-		}
-	}()
-	m.mapPodAddrToLoopback(podV2IP+":9000", l.Addr().String())
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.mapPodAddrToLoopback(podV2IP+":9000", acceptAll(t, serveServerFirstProtocol))
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	for range 8 {
 		conn, err := c.openTunnel(tcpServiceAddr)
@@ -286,7 +273,7 @@ func TestServerFirstProtocolIsProxied(t *testing.T) {
 		}
 		_, err = io.WriteString(conn, "me\n")
 		testutil.NoError(t, err)
-		testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+		testutil.NoError(t, conn.CloseWrite())
 		rest, err := io.ReadAll(r)
 		testutil.NoError(t, err)
 		if string(rest) != "hello me\nbye\n" {
@@ -319,7 +306,7 @@ func TestDeniedTCPNeverReachesBackend(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
 	p := m.startHBONEPod(podV1IP, serveServerFirstProtocol)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	// The reset follows the 200 so closely that the client may see either one.
 	if conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr); err == nil {
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
@@ -352,7 +339,7 @@ func TestProtocolSniffingSelectsHTTPOrTCP(t *testing.T) {
 	for _, p := range []string{"http", "tcp"} {
 		m.setEndpoints("inbound-vip|7000|"+p+"|helloworld.default.svc.cluster.local", podV1IP+":7000")
 	}
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	status, body := doRequest(t, c.http1Client(protocolSniffingServiceAddr), "GET", "http://helloworld:7000/x",
 		"")
@@ -388,7 +375,7 @@ func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").singleTunnelClient(t)
 	post := func() int {
 		s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "")
@@ -422,7 +409,7 @@ func TestLargeBodiesArriveIntact(t *testing.T) {
 	})
 	m.startHBONEPod(podV1IP, httpConnHandler(h))
 	m.startNonHBONEPod(podV2IP+":5000", h)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	c.Timeout = time.Minute
 	sum := sha256.New()
@@ -472,14 +459,14 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf(`greeting = %q, %v, want "220 who are you?"`, line, err)
 	}
-	m.ads.publishResourcesFromFile("config/testdata/lds.json") // restores the policy
+	m.ads.Set(adstest.ReadFiles(t, "config/testdata/lds.json")...) // restores the policy
 	ended := make(chan error, 1)
 	go func() {
 		_, err := r.ReadByte()
@@ -487,7 +474,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	}()
 	select {
 	case err := <-ended:
-		var reset *message.ResetError
+		var reset *hbonepeer.ResetError
 		if !errors.As(err, &reset) {
 			t.Errorf("the session ended with %v, want a reset", err)
 		}

@@ -17,9 +17,8 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	bufferv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
@@ -202,10 +201,10 @@ func (c bodyBufferingCase) startMesh(t *testing.T) *stallingMesh {
 	m := &stallingMesh{fakeMeshEnvironment: newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)}
 	m.maxTotalRecvWindowBytes = bufferBudget
 	m.disableFailureLog = true
-	// The pod shares the proxy's heap. With growing windows, it would queue
+	// The pod shares the proxy's heap. With ztunnel's windows, it would queue
 	// megabytes whenever its application is not scheduled.
-	m.podOptions = h2.Options{InitialWindow: 16 << 10, MaxWindow: 16 << 10}
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.hboneOptions = []hbonepeer.Option{hbonepeer.WithStreamWindow(16 << 10)}
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		if _, _ = io.Copy(io.Discard, r.Body); c.buffersResponse {
 			w.Header().Set("Content-Type", "application/grpc")
 			_, _ = w.Write(download)
@@ -213,8 +212,7 @@ func (c bodyBufferingCase) startMesh(t *testing.T) *stallingMesh {
 			m.sent.Add(1)
 			<-r.Context().Done()
 		}
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 			host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
@@ -223,7 +221,7 @@ func (c bodyBufferingCase) startMesh(t *testing.T) *stallingMesh {
 		}
 	}))
 	c.configureMesh(m.fakeMeshEnvironment)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	return m
 }
 
@@ -282,13 +280,12 @@ func (c bodyBufferingCase) stallBodies(t *testing.T, m *stallingMesh, count int3
 	for _, conn := range conns {
 		_ = conn.Close()
 	}
-	client.conn.Close(nil)
+	client.conn.Close()
 	running.Wait()
 	testutil.Eventually(t, "the release of memory and goroutines", func() error {
 		// Lua states are kept for the next request.
-		const luaStates = 2 << 20
 		held := m.server.BufferBudget().HeldBytes()
-		if (held > 0 && !strings.HasPrefix(c.name, "Lua")) || held > luaStates {
+		if (held > 0 && !strings.HasPrefix(c.name, "Lua")) || held > luaStateBytes {
 			return fmt.Errorf("%d bytes are reserved", held)
 		}
 		if kept := m.server.RetryBytes(); kept > 0 {

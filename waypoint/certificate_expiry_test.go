@@ -9,7 +9,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
 // TestExpiringCertificateFailsReadiness verifies that the proxy reports a
@@ -20,7 +19,7 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	replace := func(age, remaining time.Duration) {
 		t.Helper()
 		template := testpki.WorkloadTemplate("spiffe://cluster.local/ns/default/sa/waypoint")

@@ -3,7 +3,6 @@ package waypoint_test
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -15,9 +14,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+
+	"golang.org/x/net/http2"
 )
 
 // TestAbortedRequestsDoNotAffectOthers verifies that a well-behaved client
@@ -72,7 +70,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(backend))
 	m.startHBONEPod(podV2IP, httpConnHandler(backend))
 	m.setEndpoints(httpClusterName, podV1IP+":5000", podV2IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	pushed := make(chan bool)
 	defer func() { <-pushed }()
 	go func() {
@@ -146,10 +144,6 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 		defer wg.Done()
 		for time.Now().Before(end) {
 			conn, err := c.openTunnel(httpServiceAddr)
-			if errors.Is(err, h2.ErrOutputBlocked) || errors.Is(err, h2.ErrTooManyStreams) {
-				time.Sleep(time.Millisecond)
-				continue
-			}
 			if err != nil {
 				t.Error(err)
 				return
@@ -174,12 +168,12 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 			go func() {
 				_, _ = conn.Write(bytes.Repeat([]byte("r"), rand.IntN(100000)))
 				if rand.IntN(2) == 0 {
-					_ = conn.(interface{ CloseWrite() error }).CloseWrite()
+					_ = conn.CloseWrite()
 				}
 			}()
 			done := time.AfterFunc(time.Duration(rand.IntN(5000))*time.Microsecond, func() {
 				if rand.IntN(2) == 0 {
-					conn.(message.TransportConn).Reset(message.Cancel)
+					conn.Reset(http2.ErrCodeCancel)
 				} else {
 					_ = conn.Close()
 				}
@@ -208,25 +202,7 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 		t.Error("no request succeeded, want at least one")
 	}
 	for _, c := range clients {
-		c.conn.Close(nil)
+		c.conn.Close()
 	}
 	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
-}
-
-// checkInFlightGaugesZero returns an error if any gauge of in-flight requests,
-// connections or buffered bytes is not zero.
-func (m *fakeMeshEnvironment) checkInFlightGaugesZero() error {
-	var b strings.Builder
-	if err := m.server.MetricsRegistry().WriteProxy(&b); err != nil {
-		return err
-	}
-	for _, name := range []string{"requests_active", "hbone_streams_active", "hbone_connections_active",
-		"window_grown_bytes", "window_queued_bytes",
-		"upstream_requests_active", "upstream_requests_waiting", "upstream_retries_active"} {
-		_, rest, found := strings.Cut(b.String(), "\nwaypoint_"+name+" ")
-		if value, _, _ := strings.Cut(rest, "\n"); !found || value != "0" {
-			return fmt.Errorf("%s is %q", name, value)
-		}
-	}
-	return nil
 }

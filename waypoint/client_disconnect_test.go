@@ -2,7 +2,6 @@ package waypoint_test
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -13,9 +12,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
+
+	"golang.org/x/net/http2"
 )
 
 // TestClientDisconnectEndsTunnelCleanly verifies that a client can disconnect
@@ -60,14 +59,14 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 			}
 			_, _ = io.Copy(io.Discard, r.Body)
 			_, _ = io.WriteString(w, "done")
-		}))(&bufferedConn{Conn: c, reader: in})
+		}))(&peekedConn{c, in})
 		<-t.Context().Done() // the server closes c
 	})
 	for port, kind := range map[string]string{"5000": "http", "6000": "http", "7000": "http", "9000": "tcp"} {
 		m.setEndpoints("inbound-vip|"+port+"|"+kind+"|helloworld.default.svc.cluster.local", podV1IP+":"+port)
 	}
 	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1IP+":7000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 
 	const (
 		get     = "GET /hello%s HTTP/1.1\r\nHost: helloworld\r\n\r\n"
@@ -119,27 +118,15 @@ func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
 	}
 }
 
-// A bufferedConn is a net.Conn that reads through a bufio.Reader, which already
-// holds the connection's first bytes.
-type bufferedConn struct {
-	net.Conn
-	reader *bufio.Reader
-}
-
-func (c *bufferedConn) Read(p []byte) (int, error) { return c.reader.Read(p) }
-
 // sendAndDisconnect opens a tunnel to targetAddr, writes payload to it, and
 // then closes the tunnel with the frames that ztunnel sends when its client
 // disconnects. If the argument response is not empty, it first waits for that
 // response. It returns an error if the waypoint ends the tunnel in a way that
 // ztunnel logs as an error.
 func (m *fakeMeshEnvironment) sendAndDisconnect(t *testing.T, targetAddr, payload, response string) error {
-	s, err := m.newHBONEClient("sleep").conn.Open()
+	tunnel, err := m.newHBONEClient("sleep").openTunnel(targetAddr)
 	testutil.NoError(t, err)
-	tunnel, err := hbone.Connect(context.Background(), s, targetAddr, nil, false)
-	testutil.NoError(t, err)
-	late := time.AfterFunc(testutil.WaitLimit, func() { tunnel.Reset(message.InternalError) })
-	defer late.Stop()
+	_ = tunnel.SetDeadline(time.Now().Add(testutil.WaitLimit))
 	_, err = io.WriteString(tunnel, payload)
 	testutil.NoError(t, err)
 	var got strings.Builder
@@ -155,13 +142,13 @@ func (m *fakeMeshEnvironment) sendAndDisconnect(t *testing.T, targetAddr, payloa
 	for n := 0; err == nil; n, err = tunnel.Read(b) {
 		// The client has disconnected and cannot receive this data.
 		if n > 0 && response != "" {
-			tunnel.Reset(message.Cancel)
+			tunnel.Reset(http2.ErrCodeCancel)
 			return nil
 		}
 	}
-	var reset *message.ResetError
+	var reset *hbonepeer.ResetError
 	switch {
-	case err == io.EOF, errors.As(err, &reset) && (reset.Code == message.NoError || reset.Code == message.Cancel):
+	case err == io.EOF, errors.As(err, &reset) && (reset.Code == http2.ErrCodeNo || reset.Code == http2.ErrCodeCancel):
 		return nil
 	}
 	return err

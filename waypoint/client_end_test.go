@@ -13,14 +13,14 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // endStream sends END_STREAM on a tunnel, which is all that ztunnel does when
 // its application closes or resets the socket.
-func endStream(t *testing.T, tunnel net.Conn) {
+func endStream(t *testing.T, tunnel hbonepeer.Tunnel) {
 	t.Helper()
-	testutil.NoError(t, tunnel.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, tunnel.CloseWrite())
 }
 
 // awaitRequestCount waits until istio_requests_total has counted one request
@@ -88,7 +88,7 @@ func TestEndOfClientStreamCancelsRequest(t *testing.T) {
 			started := make(chan struct{})
 			canceled := make(chan struct{})
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-			m.startHBONEPod(podV1IP, func(app net.Conn) {
+			m.startBackend(func(app net.Conn) {
 				defer func() { _ = app.Close() }()
 				in := bufio.NewReader(app)
 				if _, err := http.ReadRequest(in); err != nil {
@@ -105,8 +105,7 @@ func TestEndOfClientStreamCancelsRequest(t *testing.T) {
 				_, _ = io.Copy(io.Discard, in)
 				close(canceled)
 			})
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			_, err = io.WriteString(tunnel, c.request)
@@ -131,13 +130,12 @@ func TestEndOfClientStreamCancelsHTTP2Requests(t *testing.T) {
 	started := make(chan struct{})
 	canceled := make(chan struct{})
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 		close(started)
 		<-r.Context().Done()
 		close(canceled)
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 	hbone := m.newHBONEClient("sleep")
 	tunnel, err := hbone.openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
@@ -178,11 +176,13 @@ func TestRequestBeforeCloseIsForwarded(t *testing.T) {
 					close(received)
 				}
 			}))
-			m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, podV1IP, 5000))
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.ads.Set(newLoadAssignment(httpClusterName, podV1IP, 5000))
+			m.startWaypoint()
 			client := m.newHBONEClient("sleep")
 			doRequest(t, client.http1Client(httpServiceAddr), http.MethodGet, "http://helloworld/hello", "")
-			testutil.Eventually(t, "the connection is back in the pool", m.checkNoActiveRequests)
+			testutil.Eventually(t, "the connection is back in the pool", func() error {
+				return m.checkGaugesZero("requests_active")
+			})
 			tunnel, err := client.openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			if late {
@@ -199,21 +199,12 @@ func TestRequestBeforeCloseIsForwarded(t *testing.T) {
 	}
 }
 
-func (m *fakeMeshEnvironment) checkNoActiveRequests() error {
-	var b strings.Builder
-	testutil.NoError(m.t, m.server.MetricsRegistry().WriteProxy(&b))
-	if !strings.Contains(b.String(), "\nwaypoint_requests_active 0\n") {
-		return errConditionNotMet
-	}
-	return nil
-}
-
 // TestWebSocketKeepsHalfClose verifies that a client still receives data after
 // it has half-closed an upgraded connection.
 func TestWebSocketKeepsHalfClose(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.startHBONEPod(podV1IP, func(app net.Conn) {
+	m.startBackend(func(app net.Conn) {
 		defer func() { _ = app.Close() }()
 		in := bufio.NewReader(app)
 		if _, err := http.ReadRequest(in); err != nil {
@@ -223,8 +214,7 @@ func TestWebSocketKeepsHalfClose(t *testing.T) {
 		all, _ := io.ReadAll(in)
 		fmt.Fprintf(app, "after the end of %s", all)
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(tunnel, "GET /hello HTTP/1.1\r\nHost: helloworld\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -247,7 +237,7 @@ func TestWebSocketKeepsHalfClose(t *testing.T) {
 func TestCloseAfterResponseIsNotADisconnect(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	hbone := m.newHBONEClient("sleep")
 	client := hbone.http1Client(httpServiceAddr)
 	client.Transport.(*http.Transport).DisableKeepAlives = true
@@ -256,7 +246,7 @@ func TestCloseAfterResponseIsNotADisconnect(t *testing.T) {
 			t.Fatalf("status = %d, want 200", status)
 		}
 	}
-	hbone.conn.Close(nil)
+	hbone.conn.Close()
 	testutil.Eventually(t, "all requests have ended", m.checkInFlightGaugesZero)
 	var b strings.Builder
 	testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))

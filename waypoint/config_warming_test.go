@@ -6,10 +6,9 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -35,7 +34,7 @@ func TestPendingWasmModuleDelaysOnlyItsService(t *testing.T) {
 	m.startHBONEPod(podV2IP, serveServerFirstProtocol)
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	m.setEndpoints(tcpServiceCluster, podV2IP+":9000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	_, session, _ := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 
 	m.pushWasmPluginConfig(modules.URL, "one")
@@ -63,28 +62,19 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.startHBONEPod(podV2IP, httpConnHandler(helloHandler("v2")))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	m.ads.mu.Lock()
-	cluster := m.ads.resources[xdsclient.TypeCluster][httpClusterName]
-	m.ads.mu.Unlock()
-	m.pushConfigAndWait(t, func() { m.ads.removeResource(xdsclient.TypeCluster, httpClusterName) })
-	m.ads.withholdResource(httpClusterName)
+	m.startWaypoint()
+	cluster := m.ads.Get(xdsclient.TypeCluster, httpClusterName)
+	m.pushConfigAndWait(t, func() { m.ads.Remove(xdsclient.TypeCluster, httpClusterName) })
+	m.ads.Remove(xdsclient.TypeEndpoint, httpClusterName)
 	m.pushConfigAndWait(t, func() {
-		m.ads.setEncodedResource(httpClusterName, cluster.GetTypeUrl(), cluster.GetValue())
+		m.ads.SetResources(adstest.PackBytes(cluster.GetTypeUrl(), httpClusterName, cluster.GetValue()))
 	})
 	if c := m.server.CompiledConfig().Clusters[httpClusterName]; c == nil || c.Warm {
 		t.Fatalf("the cluster is %+v, want it active and warming", c)
 	}
 
 	go func() {
-		testutil.Eventually(t, "a waiting request", func() error {
-			if m.server.ActiveRequests() == 0 {
-				return errConditionNotMet
-			}
-			return nil
-		})
-		m.setEndpoints(httpClusterName, podV2IP+":5000")
-		m.ads.withholdResource("")
+		testutil.WaitFor(t, "a waiting request", func() bool { return m.server.ActiveRequests() != 0 })
 		m.setEndpoints(httpClusterName, podV2IP+":5000")
 	}()
 	status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
@@ -115,12 +105,11 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, withScript)
 	respond := func(status string) {
 		script := luaScript(`function envoy_on_request(h) h:respond({[":status"] = "` + status + `"}, "") end`)
-		m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(script)})
+		m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(script)})
 	}
 	respond("403")
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	h := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	get := func() int {
 		status, _ := doRequest(t, h, "GET", "http://helloworld/hello", "")
@@ -132,18 +121,11 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 			h.HttpFilters = h.HttpFilters[1:]
 		}))
 	})
-	m.ads.withholdResource("ext")
+	m.ads.Remove(xdsclient.TypeExtensionConfig, "ext") // not sent, because the proxy has unsubscribed
 	m.pushConfigAndWait(t, func() { m.editMainListener(withScript) })
 	if status := get(); status != 200 {
 		t.Errorf("got %d before the new script arrived, want 200", status)
 	}
 	respond("418")
-	m.ads.withholdResource("")
-	respond("418")
-	testutil.Eventually(t, "the new script", func() error {
-		if get() != 418 {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "the new script", func() bool { return get() == 418 })
 }

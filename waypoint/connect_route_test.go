@@ -4,7 +4,6 @@ import (
 	"errors"
 	"slices"
 	"testing"
-	"time"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -12,8 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // TestConnectRouteMatchesClientCertificate verifies that a CONNECT request,
@@ -46,9 +44,9 @@ func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 		host.Routes = slices.Insert(host.GetRoutes(), 0, directResponse(false, 401), directResponse(true, 403))
 		testutil.NoError(t, config.MarshalFrom(&h))
 	})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	_, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
-	if status := (*hbone.StatusError)(nil); !errors.As(err, &status) || status.Status != 403 {
+	if !errors.Is(err, hbonepeer.StatusError(403)) {
 		t.Errorf("CONNECT error = %v, want status 403", err)
 	}
 }

@@ -13,9 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -39,7 +38,7 @@ type fakeZtunnel struct {
 func (z *fakeZtunnel) currentClient() *hboneClient {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	if z.activeClient == nil || !z.activeClient.conn.CanOpenStream() {
+	if z.activeClient == nil || z.activeClient.conn.GoAwayReceived() {
 		z.activeClient = z.waypointReplicas[z.dialCount%len(z.waypointReplicas)].newHBONEClient("sleep")
 		z.dialCount++
 	}
@@ -52,7 +51,7 @@ func (z *fakeZtunnel) currentClient() *hboneClient {
 func (z *fakeZtunnel) openTunnel() (net.Conn, error) {
 	for {
 		c, err := z.currentClient().openTunnel(httpServiceAddr)
-		if !errors.Is(err, h2.ErrGoAway) && !errors.Is(err, h2.ErrClosed) {
+		if !errors.Is(err, hbonepeer.ErrConnFull) {
 			return c, err
 		}
 	}
@@ -84,7 +83,7 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 			for i := range served {
 				m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 				m.connLifetime = life
-				m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 					served[i].Add(1)
 					if r.URL.Path == "/hello/long" {
 						w.WriteHeader(http.StatusOK)
@@ -92,9 +91,8 @@ func TestConnectionRotationSpreadsLoad(t *testing.T) {
 						<-release
 					}
 					fmt.Fprint(w, "done")
-				})))
-				m.setEndpoints(httpClusterName, podV1IP+":5000")
-				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				})
+				m.startWaypoint()
 				z.waypointReplicas = append(z.waypointReplicas, m)
 			}
 			patient := z.newTunneledHTTPClient()
@@ -186,7 +184,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	m.editMainListener(options(func(o *corev3.HttpProtocolOptions) {
 		o.MaxRequestsPerConnection = wrapperspb.UInt32(3)
 	}))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 
 	get := func(c *http.Client) (closed bool, err error) {
 		resp, err := c.Get("http://helloworld:5000/hello")
@@ -207,16 +205,11 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 			}
 		}
 	}
-	if !cl.conn.CanOpenStream() {
+	if cl.conn.GoAwayReceived() {
 		t.Fatal("the connection has ended before its fifth tunnel")
 	}
 	doRequest(t, cl.http1Client(httpServiceAddr), "GET", "http://helloworld:5000/hello", "")
-	testutil.Eventually(t, "GOAWAY after the fifth tunnel", func() error {
-		if cl.conn.CanOpenStream() {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "GOAWAY after the fifth tunnel", func() bool { return cl.conn.GoAwayReceived() })
 
 	// Now limit the age, with jitter, of both the HBONE connection and the
 	// connections inside its tunnels.
@@ -237,7 +230,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 		}
 		time.Sleep(60 * time.Millisecond)
 		closed, err := get(c)
-		if err == nil && (!closed || cl.conn.CanOpenStream()) {
+		if err == nil && (!closed || !cl.conn.GoAwayReceived()) {
 			return errConditionNotMet
 		}
 		return err

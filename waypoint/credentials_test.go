@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -21,13 +19,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	csrfv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/csrf/v3"
@@ -149,9 +145,8 @@ func TestNoOutputRevealsCredentials(t *testing.T) {
 	m.logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	m.startSpanReasonCollector(&spans)
 	m.startQuotingAuthorizer()
-	m.startHBONEPod(podV1IP, httpConnHandler(quotingApplication()))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startBackend(httpConnHandler(quotingApplication()))
+	m.startWaypoint()
 	adminURL := m.startAdmin()
 	tap, err := http.Get(adminURL + "/tap")
 	testutil.NoError(t, err)
@@ -250,8 +245,7 @@ func TestNoOutputRevealsCredentials(t *testing.T) {
 // startSpanReasonCollector serves the cluster "zipkin", and writes the span tags
 // that Envoy does not have to out.
 func (m *fakeMeshEnvironment) startSpanReasonCollector(out io.Writer) {
-	m.ads.setResource("zipkin",
-		&clusterv3.Cluster{Name: "zipkin", LoadAssignment: newLoadAssignment("zipkin", "10.9.9.9", 9411)})
+	m.ads.Set(&clusterv3.Cluster{Name: "zipkin", LoadAssignment: newLoadAssignment("zipkin", "10.9.9.9", 9411)})
 	m.startNonHBONEPod("10.9.9.9:9411", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		var spans []struct{ Tags map[string]string }
 		_ = json.NewDecoder(r.Body).Decode(&spans) // the test waits for the tags
@@ -267,18 +261,9 @@ func (m *fakeMeshEnvironment) startSpanReasonCollector(out io.Writer) {
 
 // startQuotingAuthorizer serves the cluster "authorizer".
 func (m *fakeMeshEnvironment) startQuotingAuthorizer() {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
 	authv3.RegisterAuthorizationServer(server, quotingAuthorizer{})
-	go func() { _ = server.Serve(l) }()
-	m.t.Cleanup(server.Stop)
-	m.mapPodAddrToLoopback("10.244.0.79:9000", l.Addr().String())
-	m.ads.setResource("authorizer", &clusterv3.Cluster{
-		Name:                 "authorizer",
-		LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.79", 9000),
-		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
-	})
+	m.startGRPCCluster("authorizer", "10.244.0.79", server)
 }
 
 // startAdmin serves the waypoint's admin port and returns its URL.

@@ -11,10 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -103,9 +101,8 @@ func TestDenialReportsPolicyAndReason(t *testing.T) {
 	}))
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	web := c.singleTunnelClient(t)
 	if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello", ""); s != 200 {
@@ -180,7 +177,7 @@ func TestDenialReasonAppendedToAccessLog(t *testing.T) {
 	}))
 	m.logDenialReasons = true
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	web := m.newHBONEClient("sleep").singleTunnelClient(t)
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")

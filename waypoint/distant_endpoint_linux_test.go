@@ -19,7 +19,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
 // rerunInNetworkNamespace runs the calling test in a new network namespace. It
@@ -97,8 +96,8 @@ func TestDownloadsFromDistantEndpointStayFast(t *testing.T) {
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
 	m.mapPodAddrToLoopback("10.244.0.50:5000", "192.0.2.2:5000")
-	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, "10.244.0.50", 5000))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.ads.Set(newLoadAssignment(httpClusterName, "10.244.0.50", 5000))
+	m.startWaypoint()
 
 	download := func(mib int) time.Duration {
 		c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)

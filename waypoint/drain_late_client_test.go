@@ -14,16 +14,17 @@ import (
 func TestLateClientWithoutMinimumDrain(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{ExitOnZeroStreams: true})
+	m.drain = waypoint.DrainOptions{ExitOnZeroStreams: true}
+	m.startWaypoint()
 	first := m.newHBONEClient("sleep")
 	open, err := first.openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	defer func() { _ = open.Close() }()
 	m.stopWaypoint()
-	testutil.WaitFor(t, "GOAWAY", func() bool { return !first.conn.CanOpenStream() })
+	testutil.WaitFor(t, "GOAWAY", func() bool { return first.conn.GoAwayReceived() })
 
 	late := m.newHBONEClient("late")
-	defer late.conn.Close(nil)
+	defer late.conn.Close()
 	time.Sleep(200 * time.Millisecond) // make the race certain
 	if status, _ := doRequest(t, late.http1Client(httpServiceAddr), "GET", "http://helloworld/hello", ""); status != 200 {
 		t.Errorf("status = %d, want 200", status)

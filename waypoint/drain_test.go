@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 )
 
 // TestDrainCompletesInFlightRequests verifies the shutdown sequence after
@@ -37,7 +37,6 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 				t.Errorf("Run() returned %v before the period ended", err)
 			default:
 			}
-			m.waypointExitErr <- nil // the cleanup must not wait for Run
 		})
 	}
 	t.Run("until the last stream", func(t *testing.T) {
@@ -51,15 +50,15 @@ func TestDrainCompletesInFlightRequests(t *testing.T) {
 func checkDrain(t *testing.T, drain waypoint.DrainOptions) *fakeMeshEnvironment {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, release := make(chan struct{}), make(chan struct{})
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/slow" {
 			close(arrived)
 			<-release
 		}
 		fmt.Fprint(w, "done")
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(drain)
+	})
+	m.drain = drain
+	m.startWaypoint()
 	cl := m.newHBONEClient("sleep")
 	c := cl.http1Client(httpServiceAddr)
 	type result struct {
@@ -85,17 +84,12 @@ func checkDrain(t *testing.T, drain waypoint.DrainOptions) *fakeMeshEnvironment 
 	}
 
 	m.stopWaypoint()
-	testutil.Eventually(t, "GOAWAY", func() error {
-		if cl.conn.CanOpenStream() {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "GOAWAY", func() bool { return cl.conn.GoAwayReceived() })
 	if m.server.Ready() == nil {
 		t.Error("Ready() during the drain = nil, want an error")
 	}
-	if _, err := cl.conn.Open(); !errors.Is(err, h2.ErrGoAway) {
-		t.Errorf("Open() during the drain = %v, want ErrGoAway", err)
+	if _, err := cl.openTunnel(httpServiceAddr); !errors.Is(err, hbonepeer.ErrConnFull) {
+		t.Errorf("openTunnel() during the drain = %v, want ErrConnFull", err)
 	}
 	close(release)
 	a := <-slow
@@ -119,17 +113,14 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.beforeCertIssuedHook = func() {
-		testutil.Eventually(t, "the configuration is in force", func() error {
-			if m.findMetricLine("waypoint_config_age_seconds") == "" {
-				return errConditionNotMet
-			}
-			return nil
+		testutil.WaitFor(t, "the configuration is in force", func() bool {
+			return m.findMetricLine("waypoint_config_age_seconds") != ""
 		})
 		if m.hboneAddr.Load() != nil {
 			t.Error("the port is open without a certificate")
 		}
 	}
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	s, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld:5000/hello", "")
 	if s != 200 {
@@ -144,9 +135,9 @@ func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
-	m.ads.stop()
+	m.ads.Close()
 	for range 20 {
 		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 			t.Fatalf("GET status during the istiod outage = %d, want 200", s)
@@ -156,7 +147,7 @@ func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 		t.Errorf("Ready() during the istiod outage = %v, want nil", err)
 	}
 	m.editMainListener(removeRBACFilters)
-	m.ads.restart()
+	testutil.NoError(t, m.ads.Restart())
 	testutil.Eventually(t, "the change that came with its return", func() error {
 		if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {
 			return fmt.Errorf("POST: %d", s)

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+
+	"golang.org/x/net/http2"
 )
 
 // TestInvalidResponseDuringStalledUpload verifies that the client does not hang
@@ -23,7 +23,7 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	responseBegan := make(chan struct{})
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReaderSize(c, 100)); err == nil {
 			time.Sleep(300 * time.Millisecond) // let the upload stall
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
@@ -33,8 +33,7 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 		<-t.Context().Done()
 		_ = c.Close()
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000000\r\n\r\n")
@@ -60,7 +59,7 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Error("the client is still reading an invalid response, want an error")
-		conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)
+		conn.Reset(http2.ErrCodeCancel)
 	}
 }
 
@@ -71,14 +70,13 @@ func TestInvalidResponseDuringStalledUpload(t *testing.T) {
 func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 413 Payload Too Large\r\nConnection: close\r\nContent-Length: 8\r\n\r\ntoo much")
 		}
 		_ = c.Close()
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	for name, protocol := range map[string]func(*hboneClient, string) *http.Client{
 		"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client,
 	} {
@@ -91,7 +89,7 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 			if status != http.StatusRequestEntityTooLarge || body != "too much" {
 				t.Errorf(`%s, %d bytes: response = %d %q, want 413 "too much"`, name, size, status, body)
 			}
-			cl.conn.Close(nil)
+			cl.conn.Close()
 		}
 	}
 	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)

@@ -7,10 +7,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -28,9 +26,8 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
 			log := &testutil.Buffer{}
 			m.logger = slog.New(slog.NewTextHandler(log, nil))
-			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startHTTPBackend(helloHandler("v1"))
+			m.startWaypoint()
 			serves := func() error {
 				client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 				defer client.CloseIdleConnections()
@@ -46,38 +43,24 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			}
 			testutil.NoError(t, serves())
 
-			was := m.ads.removeAllOfType(typeURL)
+			was := m.ads.List(typeURL)
+			m.ads.Remove(typeURL, "*")
 			series := `waypoint_config_behind_seconds{part="` + what + `",serves="last_good"}`
-			testutil.Eventually(t, "the metric", func() error {
-				if m.findMetricLine(series) == "" {
-					return errConditionNotMet
-				}
-				return nil
-			})
+			testutil.WaitFor(t, "the metric", func() bool { return m.findMetricLine(series) != "" })
 			testutil.NoError(t, serves())
 			m.server.Problems().LogChanges()
 			if !strings.Contains(log.String(), "istiod removed "+what) {
 				t.Errorf("the log does not contain \"istiod removed %v\":\n%s", what, log)
 			}
 
-			m.ads.restoreAllOfType(typeURL, was)
-			testutil.Eventually(t, "nothing behind", func() error {
-				if m.findMetricLine(series) != "" {
-					return errConditionNotMet
-				}
-				return nil
-			})
+			m.ads.SetResources(was...)
+			testutil.WaitFor(t, "nothing behind", func() bool { return m.findMetricLine(series) == "" })
 			testutil.NoError(t, serves())
 
-			m.ads.removeAllOfType(typeURL)
-			testutil.Eventually(t, "the metric", func() error {
-				if m.findMetricLine(series) == "" {
-					return errConditionNotMet
-				}
-				return nil
-			})
-			m.ads.stop()
-			m.ads.restart()
+			m.ads.Remove(typeURL, "*")
+			testutil.WaitFor(t, "the metric", func() bool { return m.findMetricLine(series) != "" })
+			m.ads.Close()
+			testutil.NoError(t, m.ads.Restart())
 			testutil.Eventually(t, "nobody is served", func() error {
 				if typeURL == xdsclient.TypeListener { // the port closes
 					conn, err := net.Dial("tcp", *m.hboneAddr.Load())

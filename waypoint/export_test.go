@@ -1,5 +1,7 @@
 package waypoint
 
+import "github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
+
 // RecheckActiveStreams reevaluates all open tunnels and requests against the
 // active configuration, and returns when it is done. The server normally does
 // this in the background after an xDS push. Tests call this method so that they
@@ -11,3 +13,7 @@ func (s *Server) ActiveRequests() int64 { return s.httpProxyDeps.Stats.Active.Lo
 
 // RetryBytes returns the memory of the bodies that are kept for retries.
 func (s *Server) RetryBytes() int64 { return s.httpProxyDeps.RetryBudget.UsedBytes() }
+
+// BufferBudget returns the object that tracks and limits the memory that the
+// server uses for buffered data. It is exported only for tests.
+func (s *Server) BufferBudget() *h2.MemoryBudget { return s.h2Options.Budget }

@@ -10,13 +10,11 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -139,15 +137,14 @@ func logOfRequest(t *testing.T, f extensionFailure, r *rand.Rand) string {
 		m.extensions = append(m.extensions, *f.extension)
 	}
 	cookie, secret, sum := randomSecret(r), randomSecret(r), randomSecret(r)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		w.Header().Set("Set-Cookie", "session="+cookie)
 		w.Header().Set("X-Secret", secret)
 		w.Header().Set("Trailer", "X-Sum")
 		fmt.Fprint(w, "body")
 		w.Header().Set("X-Sum", sum)
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	m.editClusterHTTP1Options(func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 		// Only HTTP/2 carries trailers.
 		o.UpstreamProtocolOptions = &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{
@@ -155,7 +152,7 @@ func logOfRequest(t *testing.T, f extensionFailure, r *rand.Rand) string {
 		}
 	})
 	m.setInline(f.filters...)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 
 	req, err := http.NewRequest(http.MethodPost, "http://helloworld/hello?code="+randomSecret(r), strings.NewReader("body"))
 	testutil.NoError(t, err)

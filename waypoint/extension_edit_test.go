@@ -6,14 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -41,10 +39,9 @@ func startEditedMesh(t *testing.T, configure func(editedMesh)) editedMesh {
 				})
 			}
 		}))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHTTPBackend(helloHandler("v1"))
 	configure(m)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	return m
 }
 
@@ -61,7 +58,7 @@ func (m editedMesh) setInline(configs ...proto.Message) {
 // setDiscovered publishes the filter "ext" through ECDS.
 func (m editedMesh) setDiscovered(config proto.Message) {
 	packed := testutil.Any(config)
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: packed})
+	m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: packed})
 	if m.server != nil {
 		return
 	}

@@ -18,7 +18,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -35,10 +34,9 @@ func startWithExtension(t *testing.T, e extend.Extension, config string) (*fakeM
 	t.Helper()
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.extensions = append(m.extensions, e)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHTTPBackend(helloHandler("v1"))
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/"+e.Name(), config)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	return m, func() int {
 		status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "body")
@@ -48,12 +46,7 @@ func startWithExtension(t *testing.T, e extend.Extension, config string) (*fakeM
 
 func waitForStatus(t *testing.T, request func() int, want int) {
 	t.Helper()
-	testutil.Eventually(t, http.StatusText(want), func() error {
-		if request() != want {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, http.StatusText(want), func() bool { return request() == want })
 }
 
 func TestExtensionConfigPanicKeepsPreviousVersion(t *testing.T) {
@@ -243,9 +236,8 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 		}
 	}
 	m := newSampleMesh(t, removeRBACFilters, setPlugin(httpClusterName, "guard", "/first"))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	m.pushConfigAndWait(t, func() { m.editMainListener(setPlugin(grpcClusterName, "other", "/first")) })
 	m.pushConfigAndWait(t, func() { m.editMainListener(setPlugin(httpClusterName, "guard", "/stalled")) })
 	<-requested
@@ -266,14 +258,13 @@ func TestWasmPluginRunsOnlyForItsService(t *testing.T) {
 func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 	url, requested, release := startWasmModuleServer(t)
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHTTPBackend(helloHandler("v1"))
 	m.pushWasmPluginConfig(url+"/stalled", "")
 	go func() {
 		<-requested
 		time.AfterFunc(6*time.Second, func() { close(release) })
 	}()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://helloworld/hello",
 		"")
@@ -288,29 +279,23 @@ func TestNotReadyWhileWasmModuleLoads(t *testing.T) {
 func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHTTPBackend(helloHandler("v1"))
 	var called atomic.Bool
 	m.startNonHBONEPod("10.244.0.79:80",
 		http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
-	m.ads.setResource("service", &clusterv3.Cluster{
+	m.ads.Set(&clusterv3.Cluster{
 		Name:           "service",
 		LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80),
 	})
 	m.prependHTTPFilter("wasm", wasmFilter("xds", wasmModuleFileSource("wat/xds.wasm")))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://helloworld/hello",
 		"")
 	if status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
-	testutil.Eventually(t, "the plugin's call", func() error {
-		if !called.Load() {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "the plugin's call", func() bool { return called.Load() })
 }
 
 // TestRequestDeniedByWasmBodyCheckNeverReachesUpstream verifies that, with
@@ -320,15 +305,14 @@ func TestRequestDeniedByWasmBodyCheckNeverReachesUpstream(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	var arrived atomic.Int32
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		arrived.Add(1)
 		respondWithBodySize(w, r)
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	plugin := wasmFilter("stop", wasmModuleFileSource("wat/stop-iteration.wasm"))
 	plugin.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
 	m.prependHTTPFilter("wasm", plugin)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "denied"); status != 403 {
 		t.Errorf("got status %d, want 403", status)

@@ -4,12 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"runtime/pprof"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/experimental"
@@ -17,11 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	procv3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
@@ -63,21 +58,12 @@ func (m *fakeMeshEnvironment) addExtProcFilter(fields string, responses ...strin
 	for _, r := range responses {
 		p.responses = append(p.responses, filtertest.ParseJSON(m.t, &procv3.ProcessingResponse{}, r))
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
 	// A fixed window makes the proxy's writes block when the processor stops
 	// reading. Pooled buffers are rounded up, which would inflate the heap that
 	// memory tests measure.
 	server := grpc.NewServer(grpc.StaticStreamWindowSize(64<<10), experimental.BufferPool(mem.NopBufferPool{}))
 	procv3.RegisterExternalProcessorServer(server, p)
-	go func() { _ = server.Serve(l) }()
-	m.t.Cleanup(server.Stop)
-	m.mapPodAddrToLoopback("10.244.0.78:9000", l.Addr().String())
-	m.ads.setResource("processor", &clusterv3.Cluster{
-		Name:                 "processor",
-		LoadAssignment:       newLoadAssignment("processor", "10.244.0.78", 9000),
-		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
-	})
+	m.startGRPCCluster("processor", "10.244.0.78", server)
 	m.prependHTTPFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
 }
@@ -147,11 +133,10 @@ func TestExternalProcessor(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(respondWithBodySize)))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startHTTPBackend(respondWithBodySize)
 			mode := `"processing_mode": {"response_header_mode": "SKIP", "request_body_mode": "` + c.bodyMode + `"}`
 			m.addExtProcFilter(mode+c.fields, c.responses...)
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 			resp, err := client.Post("http://helloworld/hello", "text/plain", bytes.NewReader(make([]byte, 900_000)))
 			testutil.NoError(t, err)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -35,9 +34,8 @@ func TestFailureReasonIsReported(t *testing.T) {
 			log := &testutil.Buffer{}
 			m.logger = slog.New(slog.NewTextHandler(log, nil))
 			m.disableFailureLog = quiet
-			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startHTTPBackend(helloHandler("v1"))
+			m.startWaypoint()
 			web := m.newHBONEClient("sleep").singleTunnelClient(t)
 			for _, method := range []string{http.MethodGet, http.MethodPost} {
 				_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -24,6 +24,7 @@ import (
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -59,9 +60,10 @@ func editHTTPConnManager(edit func(*hcmv3.HttpConnectionManager)) func(*listener
 func (m *fakeMeshEnvironment) waitForNACK(t *testing.T, words ...string) {
 	t.Helper()
 	testutil.Eventually(t, "a NACK with "+strings.Join(words, ", "), func() error {
-		m.ads.mu.Lock()
-		defer m.ads.mu.Unlock()
-		for _, n := range m.ads.nacks {
+		for len(m.ads.NACKs) > 0 {
+			m.nacks = append(m.nacks, <-m.ads.NACKs)
+		}
+		for _, n := range m.nacks {
 			all := true
 			for _, w := range words {
 				all = all && strings.Contains(n, w)
@@ -70,7 +72,7 @@ func (m *fakeMeshEnvironment) waitForNACK(t *testing.T, words ...string) {
 				return nil
 			}
 		}
-		return fmt.Errorf("nacks: %q", m.ads.nacks)
+		return fmt.Errorf("nacks: %q", m.nacks)
 	})
 }
 
@@ -92,7 +94,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 		m := newSampleMesh(t, append(edit, removeRBACFilters)...)
 		m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 		m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
-		m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+		m.startWaypoint()
 		return m
 	}
 	get := func(t *testing.T, m *fakeMeshEnvironment) (int, string) {
@@ -134,7 +136,7 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 
 	t.Run("invalid address", func(t *testing.T) {
 		m := start(t)
-		m.ads.setResource("bad", &clusterv3.Cluster{Name: "bad",
+		m.ads.Set(&clusterv3.Cluster{Name: "bad",
 			ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 			LoadAssignment:       newLoadAssignment("bad", "300.1.2.3", 80)})
 		m.waitForNACK(t, "bad", "address")
@@ -143,10 +145,8 @@ func TestInvalidResourceAffectsOnlyItsService(t *testing.T) {
 
 	t.Run("truncated protobuf", func(t *testing.T) {
 		m := start(t)
-		m.ads.mu.Lock()
-		whole := m.ads.resources[xdsclient.TypeCluster][httpClusterName].GetValue()
-		m.ads.mu.Unlock()
-		m.ads.setEncodedResource(httpClusterName, xdsclient.TypeCluster, whole[:len(whole)-3])
+		whole := m.ads.Get(xdsclient.TypeCluster, httpClusterName).GetValue()
+		m.ads.SetResources(adstest.PackBytes(xdsclient.TypeCluster, httpClusterName, whole[:len(whole)-3]))
 		m.waitForNACK(t, httpClusterName)
 		healthy(t, m)
 		// The previous cluster is still active. Its pod responds, but not with
@@ -166,7 +166,7 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 	m.startHBONEPod(podV1IP,
 		httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) })))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	for name, tc := range map[string]struct {
 		raw  string
@@ -214,15 +214,14 @@ func TestMalformedRequestsNeverReachBackend(t *testing.T) {
 // startChunkedUpload starts the waypoint and a pod, and sends the first chunk
 // of a request body. It returns the tunnel once the pod has received the
 // request.
-func (m *fakeMeshEnvironment) startChunkedUpload(t *testing.T) net.Conn {
+func (m *fakeMeshEnvironment) startChunkedUpload(t *testing.T) hbonepeer.Tunnel {
 	t.Helper()
 	var forwarded atomic.Bool
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 		forwarded.Store(true)
 		_, _ = io.Copy(io.Discard, r.Body)
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
@@ -255,7 +254,7 @@ func TestTruncatedRequestCountsAsClientDisconnect(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	conn := m.startChunkedUpload(t)
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
 		t.Errorf("the client received %q, want no response", b)
 	}
@@ -272,7 +271,7 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 		route.RetryPolicy.HostSelectionRetryMaxAttempts = 64
 	}))
 	m.setEndpoints(httpClusterName, podV1IP+":5000") // no pod listens there yet
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
 	if s != 503 ||
@@ -319,14 +318,13 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 func TestTruncatedResponseIsVisibleToClient(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
 			_ = c.Close()
 		}
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Get("http://helloworld:5000/hello")
 	if err != nil {
 		return // the reset arrived before the headers
@@ -354,7 +352,7 @@ func TestRouteTimeout(t *testing.T) {
 	m.startHBONEPod(podV1IP,
 		httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Envoy-Upstream-Rq-Timeout-Ms", "3600000")
@@ -373,18 +371,17 @@ func TestClientResetCancelsUpstream(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
 	began, ended := make(chan struct{}), make(chan struct{})
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 		close(began)
 		<-r.Context().Done()
 		close(ended)
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 	<-began
-	conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)
+	conn.Reset(http2.ErrCodeCancel)
 	select {
 	case <-ended:
 	case <-time.After(testutil.WaitLimit):

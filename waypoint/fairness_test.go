@@ -11,12 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
 	bufferv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
@@ -30,15 +28,14 @@ func startSlowBackendMesh(t *testing.T, podMiB int64, configure func(*fakeMeshEn
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.maxTotalRecvWindowBytes = podMiB << 20 / 4
 	m.disableFailureLog = true
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		if _, _ = io.Copy(io.Discard, r.Body); r.URL.Path == "/hello/slow" {
 			_ = http.NewResponseController(w).Flush()
 			<-r.Context().Done()
 		}
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	configure(m)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	return m
 }
 

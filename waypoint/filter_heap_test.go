@@ -12,10 +12,8 @@ import (
 	"runtime/metrics"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
 	jsonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/json_to_metadata/v3"
@@ -79,11 +77,10 @@ func TestJSONToMetadataParsesWithinBudget(t *testing.T) {
 			m.maxTotalRecvWindowBytes = 16 << 20
 			m.prependHTTPFilter("json", filtertest.ParseJSON(t, &jsonv3.JsonToMetadata{},
 				`{"request_rules": {"rules": [{"selectors": [{"key": "op"}], "on_present": {"key": "op"}}]}}`))
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
-			})))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			})
+			m.startWaypoint()
 			client, upload := m.newHBONEClient("sleep").http1Client(httpServiceAddr), bytes.NewReader([]byte(body))
 
 			runtime.GC()

@@ -8,10 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
@@ -45,7 +43,7 @@ func TestGRPCChannelHoldsManyCalls(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, func(c net.Conn) { conns.conns <- c })
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep")
 	channel, err := grpc.NewClient("passthrough:///helloworld",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -89,7 +87,7 @@ func TestRapidResetIsLogged(t *testing.T) {
 	var log testutil.Buffer
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.logger = slog.New(slog.NewTextHandler(&log, nil))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	tunnel, err := m.newHBONEClient("sleep").openTunnel(grpcServiceAddr)
 	testutil.NoError(t, err)
 	go func() { _, _ = io.Copy(io.Discard, tunnel) }()

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -57,7 +56,7 @@ func checkSlowStreamSurvives(t *testing.T, serve func(net.Conn)) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHBONEPod(podV1IP, func(c net.Conn) { serve(newDelayedConn(c, 15*time.Millisecond)) })
 	m.setEndpoints(grpcClusterName, podV1IP+":6000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	watch := func(account string, n int64) grpc.ClientStream {
 		c := m.newHBONEClient(account)
 		conn, err := grpc.NewClient("passthrough:///helloworld",

@@ -3,13 +3,11 @@ package waypoint_test
 import (
 	"io"
 	"testing"
-	"time"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -27,9 +25,8 @@ func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 			InitialConnectionWindowSize: wrapperspb.UInt32(connectionWindow),
 		}
 	}))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(tunnel, http2.ClientPreface)

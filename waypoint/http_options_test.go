@@ -12,8 +12,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -34,11 +32,8 @@ func (m *fakeMeshEnvironment) editClusterHTTP1Options(
 	m.t.Helper()
 	const name = httpClusterName
 	const key = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-	m.ads.mu.Lock()
 	var c clusterv3.Cluster
-	err := m.ads.resources[xdsclient.TypeCluster][name].UnmarshalTo(&c)
-	m.ads.mu.Unlock()
-	testutil.NoError(m.t, err)
+	m.getResource(name, &c)
 	o, h1 := &upstreamv3.HttpProtocolOptions{}, &corev3.Http1ProtocolOptions{}
 	if a := c.GetTypedExtensionProtocolOptions()[key]; a != nil {
 		testutil.NoError(m.t, a.UnmarshalTo(o))
@@ -55,7 +50,7 @@ func (m *fakeMeshEnvironment) editClusterHTTP1Options(
 	edit(o, h1)
 	a := testutil.Any(o)
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{key: a}
-	m.ads.setResource(name, &c)
+	m.ads.Set(&c)
 }
 
 // startRawResponsePod starts a pod that replies to each request with the
@@ -63,7 +58,7 @@ func (m *fakeMeshEnvironment) editClusterHTTP1Options(
 // request header blocks.
 func (m *fakeMeshEnvironment) startRawResponsePod(response string) <-chan string {
 	heads := make(chan string, 10)
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		defer func() { _ = c.Close() }()
 		r := bufio.NewReader(c)
 		for {
@@ -80,7 +75,6 @@ func (m *fakeMeshEnvironment) startRawResponsePod(response string) <-chan string
 			}
 		}
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
 	return heads
 }
 
@@ -112,7 +106,7 @@ func TestPreserveCaseKeepsHeaderSpelling(t *testing.T) {
 	m.editClusterHTTP1Options(
 		func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
 	heads := m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
@@ -139,7 +133,7 @@ func TestResponseHeaderLimits(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startRawResponsePod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) +
 		strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
 		t.Errorf("status with 75 KiB of response headers = %d, want 200", status)
@@ -170,7 +164,7 @@ func TestSlowRequestGets408(t *testing.T) {
 		h.RequestTimeout = durationpb.New(200 * time.Millisecond)
 	}))
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	for name, request := range map[string]string{
 		"head":         "GET /hello HTTP/1.1\r\nHost: a\r\nX-Fo",
 		"body":         "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
@@ -214,7 +208,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 	closed := make(chan struct{})
 	// A late second request gets a new connection, so this may be called twice.
 	signalClosed := sync.OnceFunc(func() { close(closed) })
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		r := bufio.NewReader(c)
 		for {
 			if _, err := readRawHeaders(r); err != nil {
@@ -226,8 +220,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		_ = c.Close()
 		signalClosed()
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(c)
@@ -279,7 +272,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 		b, err := io.ReadAll(r.Body)
 		copies <- fmt.Sprint(r.Host, " ", string(b), " ", err)
 	}))
-	m.ads.setResource("mirror", &clusterv3.Cluster{Name: "mirror",
+	m.ads.Set(&clusterv3.Cluster{Name: "mirror",
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("mirror", "10.244.0.9", 80)})
 	m.startHBONEPod(podV1IP,
@@ -287,7 +280,7 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 			_, _ = io.Copy(io.Discard, r.Body)
 		})))
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 
 	body, send := io.Pipe()

@@ -3,19 +3,18 @@ package waypoint_test
 import (
 	"bufio"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
@@ -27,9 +26,8 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 		return
 	}
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	const n = 50
 	var clients []*http.Client
@@ -80,7 +78,7 @@ func TestIdleTunnelsKeepConnectionState(t *testing.T) {
 			MaxHeadersCount:          wrapperspb.UInt32(5),
 		}
 	}))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	const begun = "GET /hello HTTP/1.1\r\nHost: a\r\n"
 	cases := []struct {
@@ -147,13 +145,13 @@ func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	}
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
-	leave := []func(io.Closer){
-		func(conn io.Closer) { _ = conn.(interface{ CloseWrite() error }).CloseWrite() },
-		func(conn io.Closer) { _ = conn.Close() },
+	leave := []func(hbonepeer.Tunnel){
+		func(conn hbonepeer.Tunnel) { _ = conn.Close() },
+		func(conn hbonepeer.Tunnel) { conn.Reset(http2.ErrCodeCancel) },
 	}
-	var conns []net.Conn
+	var conns []hbonepeer.Tunnel
 	for range leave {
 		conn, err := c.openTunnel(httpServiceAddr)
 		testutil.NoError(t, err)
@@ -166,7 +164,7 @@ func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	for i, conn := range conns {
 		leave[i](conn)
 		testutil.Eventually(t, "the stream's end", func() error {
-			if n := c.conn.ActiveStreams(); n != len(conns)-1-i {
+			if n := c.conn.TunnelCount(); n != len(conns)-1-i {
 				return fmt.Errorf("%d streams are open", n)
 			}
 			return nil

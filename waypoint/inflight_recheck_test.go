@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -12,9 +11,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -45,18 +42,9 @@ func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*aut
 // startExtAuthzServer runs an authorization service behind the cluster
 // "authorizer".
 func (m *fakeMeshEnvironment) startExtAuthzServer(check authzCheckFunc) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
 	authv3.RegisterAuthorizationServer(server, check)
-	go func() { _ = server.Serve(l) }()
-	m.t.Cleanup(server.Stop)
-	m.mapPodAddrToLoopback("10.244.0.77:9000", l.Addr().String())
-	m.ads.setResource("authorizer", &clusterv3.Cluster{
-		Name:                 "authorizer",
-		LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
-		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
-	})
+	m.startGRPCCluster("authorizer", "10.244.0.77", server)
 }
 
 // extAuthzFilter returns an ext_authz filter configuration that calls the
@@ -141,7 +129,7 @@ func TestConfigPushDoesNotReplaceUpstreamResponse(t *testing.T) {
 				fmt.Fprint(w, "ordered")
 			})))
 			m.setEndpoints(httpClusterName, podV2IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			go func() {
 				defer close(release)
 				<-arrived
@@ -172,15 +160,14 @@ func TestPushDuringExtAuthzCheckApplies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
 				editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
-			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startHTTPBackend(helloHandler("v1"))
 			var calls atomic.Int64
 			m.startExtAuthzServer(func(context.Context, *authv3.AttributeContext_HttpRequest) {
 				if calls.Add(1) == 1 {
 					m.pushConfigAndWait(t, func() { m.editMainListener(c.edit) })
 				}
 			})
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "POST",
 				"http://helloworld/hello/pay", "signed")
 			if status != c.want || calls.Load() != 1 {
@@ -210,7 +197,7 @@ func TestNewDenyPolicyAppliesDespiteHungExternalService(t *testing.T) {
 			<-ctx.Done()
 		}
 	})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	var c *hboneClient
 	sockets := make([]echoStream, streams)
 	for i := range sockets {
@@ -251,10 +238,9 @@ func TestPerRouteAuthzChangeDrainsStreams(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts,
 		editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startHTTPBackend(serveEndlessEcho)
 	m.startExtAuthzServer(func(context.Context, *authv3.AttributeContext_HttpRequest) {})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	socket, sentinel := c.openWebSocket(t, "/hello/socket"), c.openWebSocket(t, "/hello/sentinel")
 
@@ -293,9 +279,8 @@ func TestFilterMatcherChangeDrainsStreams(t *testing.T) {
 	}
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, skipping("/"))
 	m.drainTime = time.Nanosecond
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(serveEndlessEcho)
+	m.startWaypoint()
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 
 	m.pushConfigAndWait(t, func() { m.editMainListener(withUnrelatedRouteAdded()) })
@@ -314,9 +299,8 @@ func TestNewConnectAuthzFilterDrainsTunnels(t *testing.T) {
 		t.Run(drainTime.String(), func(t *testing.T) {
 			m := newSampleMesh(t, removeRBACFilters)
 			m.drainTime = drainTime
-			m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startHTTPBackend(helloHandler("v1"))
+			m.startWaypoint()
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			guard := listenerSettings{
@@ -340,9 +324,8 @@ func TestTLSChangeDrainsRejectedClient(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.drainTime = 100 * time.Millisecond
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(serveEndlessEcho)
+	m.startWaypoint()
 	accepted, rejected := m.newHBONEClient("sleep"), m.newHBONEClient("other")
 	kept, drained := accepted.openWebSocket(t, "/hello/socket"), rejected.openWebSocket(t, "/hello/socket")
 	m.pushConfigAndWait(t, func() {

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint"
-
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -21,21 +19,20 @@ func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived, pushed := make(chan bool), make(chan bool)
 	m.drainTime = time.Nanosecond
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 		arrived <- true
 		select {
 		case <-pushed:
 		case <-r.Context().Done():
 		}
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	m.editMainListener(editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
 		script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{
 			InlineString: `function envoy_on_request(h) if not h:body() then h:respond({[":status"] = "401"}, "no signature") end end`}}
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})},
 			h.HttpFilters...)
 	}))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	post := func(path string) <-chan int {
 		status, c := make(chan int, 1), m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 		go func() {

@@ -5,9 +5,6 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-	"time"
-
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
@@ -21,14 +18,13 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	arrived := make(chan bool)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		first := make([]byte, 2)
 		_, _ = io.ReadFull(r.Body, first) // missing bytes show in the response
 		arrived <- true
 		rest, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(append(first, rest...))
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	// The script numbers the chunks and transforms each one with the named
 	// function of Lua's string library.
 	use := func(change string) {
@@ -49,7 +45,7 @@ func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
 		}))
 	}
 	use("upper")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	// post returns when the endpoint has received the first chunk.
 	post := func(path, first string) (rest *io.PipeWriter, response <-chan string) {
 		r, w := io.Pipe()

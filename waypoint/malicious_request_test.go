@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
@@ -38,7 +37,7 @@ func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
 		vh.Routes = append([]*routev3.Route{ws}, vh.GetRoutes()...)
 	}))
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /ws/../hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -71,7 +70,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.setEndpoints("inbound-vip|6000|http|helloworld.default.svc.cluster.local", podV1IP+":6000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 
 	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
@@ -125,7 +124,7 @@ func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.setEndpoints("inbound-vip|7000|http|helloworld.default.svc.cluster.local", podV1IP+":7000")
 	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1IP+":7000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(protocolSniffingServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
@@ -150,7 +149,7 @@ func TestRequestHeadersTimeout(t *testing.T) {
 		h.RequestHeadersTimeout = durationpb.New(timeout)
 	}))
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)

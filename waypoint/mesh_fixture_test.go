@@ -4,15 +4,12 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,35 +17,30 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
-	_ "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
-	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 )
 
 // A fakeMeshEnvironment is the environment of a waypoint in these tests. It
-// provides a scripted control plane with a real ADS stream, a CA, clients with
+// provides a fake control plane with a real ADS stream, a CA, clients with
 // certificates, and pods behind HBONE terminators. Pod addresses are virtual,
 // and Config.Dialer maps them to loopback sockets.
 type fakeMeshEnvironment struct {
 	t                 *testing.T
 	ca                *testpki.Certificate
-	ads               *fakeADS
+	ads               *adstest.Server
 	server            *waypoint.Server
 	logger            *slog.Logger // if nil, logs go to the test log
 	logDenialReasons  bool         // see Config.LogDenialReasons
@@ -56,7 +48,8 @@ type fakeMeshEnvironment struct {
 
 	extensions              []extend.Extension // see Config.Extensions
 	podBaggageHeader        string             // baggage header in pods' CONNECT responses
-	podOptions              h2.Options         // for the pods' HBONE connections
+	hboneOptions            []hbonepeer.Option // for clients and pods
+	drain                   waypoint.DrainOptions
 	connLifetime            compiled.ConnectionLifetime
 	drainTime               time.Duration // see Config.DrainTime
 	maxTotalRecvWindowBytes int64         // see Config.ReceiveWindowBudgetBytes
@@ -66,26 +59,33 @@ type fakeMeshEnvironment struct {
 	beforeCertIssuedHook func()
 	stopWaypoint         context.CancelFunc
 	waypointExitErr      chan error
+	nacks                []string // that waitForNACK has received
 
 	hboneAddr             atomic.Pointer[string] // address of the waypoint's HBONE port
 	mu                    sync.Mutex
 	loopbackAddrByPodAddr map[string]string // "10.244.0.2:15008" → loopback address
 }
 
+// defaultGracePeriod is the drain period of tests that are not about draining.
+const defaultGracePeriod = 100 * time.Millisecond
+
 func newTestMesh(t *testing.T) *fakeMeshEnvironment {
 	m := &fakeMeshEnvironment{
 		t:                     t,
 		ca:                    testpki.NewCA("test"),
+		drain:                 waypoint.DrainOptions{GracePeriod: defaultGracePeriod},
 		loopbackAddrByPodAddr: map[string]string{},
 		waypointExitErr:       make(chan error, 1),
 	}
-	m.ads = newFakeADS(t)
+	// The port must still be free when a test restarts the control plane.
+	m.ads = testutil.Must(adstest.Start(testutil.UnusedAddress(t)))
+	t.Cleanup(m.ads.Close)
 	return m
 }
 
 // startWaypoint runs a waypoint against the control plane and waits until it is
-// ready.
-func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
+// ready. When the test ends, it stops the waypoint and checks for leaks.
+func (m *fakeMeshEnvironment) startWaypoint() {
 	m.t.Helper()
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
@@ -102,11 +102,11 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 	if m.logger == nil {
 		m.logger = slog.New(slog.NewTextHandler(testLogWriter{m.t}, &slog.HandlerOptions{Level: level}))
 	}
-	s, err := waypoint.New(waypoint.Config{
+	config := waypoint.Config{
 		Node: &corev3.Node{Id: "waypoint~10.244.0.9~waypoint-1.default~default.svc.cluster.local",
 			Metadata: &structpb.Struct{
 				Fields: map[string]*structpb.Value{"ISTIO_VERSION": structpb.NewStringValue("1.31.0")}}},
-		XDS:     xdsclient.Config{Target: m.ads.addr, Plaintext: true},
+		XDS:     xdsclient.Config{Target: m.ads.Address(), Plaintext: true},
 		Secrets: store,
 		Listen: func(netip.AddrPort) (net.Listener, error) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -117,7 +117,7 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 			return l, err
 		},
 		Dialer:                   m,
-		Drain:                    drain,
+		Drain:                    m.drain,
 		DrainTime:                m.drainTime,
 		ReceiveWindowBudgetBytes: m.maxTotalRecvWindowBytes,
 		Logger:                   m.logger,
@@ -125,12 +125,13 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 		DisableFailureLog:        m.disableFailureLog,
 		ConnectionLifetime:       m.connLifetime,
 		Extensions:               m.extensions,
-	})
-	testutil.NoError(m.t, err)
-	m.server = s
+	}
 	ctx, stop := context.WithCancel(context.Background())
 	m.stopWaypoint = stop
-	go func() { m.waypointExitErr <- s.Run(ctx) }()
+	checkGoroutinesExited := testutil.TrackGoroutines(func() {
+		m.server = testutil.Must(waypoint.New(config))
+		go func() { m.waypointExitErr <- m.server.Run(ctx) }()
+	}, endsWithConfig)
 	if m.beforeCertIssuedHook != nil {
 		go func() {
 			m.beforeCertIssuedHook()
@@ -139,18 +140,8 @@ func (m *fakeMeshEnvironment) startWaypoint(drain waypoint.DrainOptions) {
 			}
 		}()
 	}
-	m.t.Cleanup(func() {
-		stop()
-		select {
-		case err := <-m.waypointExitErr:
-			if err != nil {
-				m.t.Errorf("the server failed: %v", err)
-			}
-		case <-time.After(testutil.WaitLimit):
-			m.t.Error("the server did not exit after being stopped")
-		}
-	})
-	testutil.Eventually(m.t, "ready", func() error { return s.Ready() })
+	m.t.Cleanup(func() { m.stopAndCheckForLeaks(checkGoroutinesExited) })
+	testutil.Eventually(m.t, "readiness", m.server.Ready)
 }
 
 // DialContext connects to the loopback socket that the virtual pod address is
@@ -166,60 +157,71 @@ func (m *fakeMeshEnvironment) DialContext(ctx context.Context, network, address 
 	return d.DialContext(ctx, network, real)
 }
 
-// startHBONEPod starts an HBONE terminator at ip:15008 and calls app for each
-// tunnel. Like ztunnel, the terminator connects to the application over a
-// socket.
+// listen returns a listener for the virtual pod address addr.
+func (m *fakeMeshEnvironment) listen(addr string) net.Listener {
+	l := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))
+	m.t.Cleanup(func() { _ = l.Close() })
+	m.mapPodAddrToLoopback(addr, l.Addr().String())
+	return l
+}
+
+// startHBONEPod starts a pod's ztunnel at ip:15008, which relays each tunnel to
+// app over a socket.
 func (m *fakeMeshEnvironment) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
-	m.t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
-	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/helloworld", tls.RequireAndVerifyClientCert)
-	p := &hbonePod{}
-	a := &hbone.Acceptor{
-		TLSConfig: func() (*tls.Config, error) { return cfg, nil },
-		H2Options: func() h2.Options { return m.podOptions },
-		OnOpen:    func(*hbone.Conn) { p.connectionCount.Add(1) },
-		Logger:    slog.Default(),
-		Handler: func(s *h2.Stream, _ *hbone.Conn) {
-			var h message.Head
-			if _, err := s.ReadHead(&h); err != nil {
-				return
-			}
-			p.tunnelCount.Add(1)
-			ok := message.Head{Status: 200}
-			if m.podBaggageHeader != "" {
-				ok.Fields.Set(header.Baggage, m.podBaggageHeader)
-			}
-			if s.WriteHead(&ok, false) != nil || s.Flush() != nil {
-				return
-			}
-			connectTunnelToApp(s.AsTunnelConn(), app)
-		},
+	config := m.tlsConfig("spiffe://cluster.local/ns/default/sa/helloworld", tls.RequireAndVerifyClientCert)
+	var headers [][2]string
+	if m.podBaggageHeader != "" {
+		headers = [][2]string{{"baggage", m.podBaggageHeader}}
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	m.t.Cleanup(cancel)
-	go func() { _ = a.Serve(ctx, podListener{l, p}) }()
-	p.acceptor = a
-	m.mapPodAddrToLoopback(ip+":15008", l.Addr().String())
+	p := &hbonePod{Listener: m.listen(ip + ":15008")}
+	go hbonepeer.Serve(tls.NewListener(p, config), func(s *hbonepeer.Stream, _ string) {
+		p.tunnelCount.Add(1)
+		if s.Respond(http.StatusOK, headers...) != nil {
+			return
+		}
+		if socket, err := (hbonepeer.Tunnel{Stream: s}).Socket(); err == nil {
+			app(socket)
+		}
+	}, m.hboneOptions...)
 	return p
 }
 
+// startBackend starts a pod that is the only endpoint of the Service's HTTP port.
+func (m *fakeMeshEnvironment) startBackend(app func(net.Conn)) *hbonePod {
+	p := m.startHBONEPod(podV1IP, app)
+	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	return p
+}
+
+// startHTTPBackend is like startBackend for an HTTP handler.
+func (m *fakeMeshEnvironment) startHTTPBackend(h http.HandlerFunc) *hbonePod {
+	return m.startBackend(httpConnHandler(h))
+}
+
+// startGRPCCluster runs server at ip, and adds a cluster for it.
+func (m *fakeMeshEnvironment) startGRPCCluster(name, ip string, server *grpc.Server) {
+	l := m.listen(ip + ":9000")
+	go func() { _ = server.Serve(l) }()
+	m.t.Cleanup(server.Stop)
+	m.ads.Set(&clusterv3.Cluster{
+		Name:                 name,
+		LoadAssignment:       newLoadAssignment(name, ip, 9000),
+		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
+	})
+}
+
+// An hbonePod is a pod's HBONE listener, which records what it accepts.
 type hbonePod struct {
-	acceptor                     *hbone.Acceptor
+	net.Listener
 	connectionCount, tunnelCount atomic.Int64
 	lastSocket                   atomic.Pointer[net.TCPConn]
 }
 
-// A podListener records the socket that its pod accepted last.
-type podListener struct {
-	net.Listener
-	pod *hbonePod
-}
-
-func (l podListener) Accept() (net.Conn, error) {
-	c, err := l.Listener.Accept()
+func (p *hbonePod) Accept() (net.Conn, error) {
+	c, err := p.Listener.Accept()
 	if socket, ok := c.(*net.TCPConn); ok {
-		l.pod.lastSocket.Store(socket)
+		p.connectionCount.Add(1)
+		p.lastSocket.Store(socket)
 	}
 	return c, err
 }
@@ -232,55 +234,14 @@ func (m *fakeMeshEnvironment) mapPodAddrToLoopback(virtual, real string) {
 
 // startNonHBONEPod serves h at the virtual pod address addr, without HBONE.
 func (m *fakeMeshEnvironment) startNonHBONEPod(addr string, h http.Handler) {
-	m.t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
+	l := m.listen(addr)
 	s := &http.Server{Handler: h}
 	go func() { _ = s.Serve(l) }()
 	m.t.Cleanup(func() { _ = s.Close() })
-	m.mapPodAddrToLoopback(addr, l.Addr().String())
-}
-
-// connectTunnelToApp connects the tunnel t to app over a TCP connection, and
-// propagates half-closes.
-func connectTunnelToApp(t message.TransportConn, app func(net.Conn)) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return
-	}
-	defer func() { _ = l.Close() }()
-	go func() {
-		if c, err := l.Accept(); err == nil {
-			app(c)
-		}
-	}()
-	c, err := net.Dial("tcp", l.Addr().String())
-	if err != nil {
-		return
-	}
-	tcp := c.(*net.TCPConn)
-	t.OnReset(func(*message.ResetError) {
-		_ = tcp.SetLinger(0)
-		_ = tcp.Close()
-	})
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		if _, err := copyWithSmallBuffer(tcp, t); err == nil {
-			_ = tcp.CloseWrite()
-		}
-	}()
-	if _, err := copyWithSmallBuffer(t, tcp); err != nil {
-		t.Reset(message.Cancel)
-	} else {
-		_ = t.CloseWrite()
-	}
-	<-done
-	_ = tcp.Close()
 }
 
 // httpConnHandler returns a function that serves HTTP/1.1 and h2c on a
-// connection, using net/http and the handler h.
+// connection in the background, using net/http and the handler h.
 func httpConnHandler(h http.Handler) func(net.Conn) {
 	p := new(http.Protocols)
 	p.SetHTTP1(true)
@@ -288,18 +249,24 @@ func httpConnHandler(h http.Handler) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &singleConnListener{conns: make(chan net.Conn, 1)}
 		l.conns <- c
+		close(l.conns)
 		_ = (&http.Server{Handler: h, Protocols: p}).Serve(l)
 	}
 }
 
-// A singleConnListener is a net.Listener that hands one existing connection to
-// an HTTP server. Accept never returns an error, because the server owns the
-// goroutine that serves the connection.
+// A singleConnListener is a net.Listener that hands existing connections to a
+// server, until conns is closed.
 type singleConnListener struct{ conns chan net.Conn }
 
-func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }
-func (l *singleConnListener) Close() error              { return nil }
-func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} }
+func (l *singleConnListener) Accept() (net.Conn, error) {
+	if c, ok := <-l.conns; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+func (l *singleConnListener) Close() error   { return nil }
+func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // Certificates.
 
@@ -326,76 +293,10 @@ func (m *fakeMeshEnvironment) tlsConfig(id string, auth tls.ClientAuthType) *tls
 
 // Control plane.
 
-// A fakeADS is a control plane that serves resources over delta ADS. It sends
-// all matching resources of a type on subscription, and then sends changes.
-type fakeADS struct {
-	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	t    *testing.T
-	addr string
-
-	server *grpc.Server
-
-	mu                   sync.Mutex
-	resources            map[string]map[string]*anypb.Any // type → name → resource
-	resourcesChanged     chan struct{}                    // closed when resources changes
-	sentUpTo             chan struct{}                    // the value of resourcesChanged for the last responses
-	unanswered           map[string]bool                  // nonces without an ACK or NACK
-	ackCounts            map[string]int
-	nacks                []string
-	withheldResourceName string // resource that is not sent to subscribers
-}
-
-func newFakeADS(t *testing.T) *fakeADS {
-	// The port must still be free when restart is called.
-	l, err := net.Listen("tcp", testutil.UnusedAddress(t))
-	testutil.NoError(t, err)
-	a := &fakeADS{
-		t:                t,
-		addr:             l.Addr().String(),
-		resources:        map[string]map[string]*anypb.Any{},
-		resourcesChanged: make(chan struct{}),
-		ackCounts:        map[string]int{},
-	}
-	a.serve(l)
-	t.Cleanup(func() { a.server.Stop() })
-	return a
-}
-
-func (a *fakeADS) serve(l net.Listener) {
-	s := grpc.NewServer()
-	a.server = s
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(s, a)
-	go func() { _ = s.Serve(l) }()
-}
-
-// stop shuts down the control plane. A later call to restart serves again at
-// the same address.
-func (a *fakeADS) stop() { a.server.Stop() }
-
-func (a *fakeADS) restart() {
-	a.t.Helper()
-	l, err := net.Listen("tcp", a.addr)
-	testutil.NoError(a.t, err)
-	a.serve(l)
-}
-
-// publishResourcesFromFile publishes the resources in the JSON file at path.
-func (a *fakeADS) publishResourcesFromFile(path string) {
-	a.t.Helper()
-	b, err := os.ReadFile(path)
-	testutil.NoError(a.t, err)
-	var file struct {
-		TypeURL   string            `json:"type_url"`
-		Resources []json.RawMessage `json:"resources"`
-	}
-	testutil.NoError(a.t, json.Unmarshal(b, &file))
-	for _, raw := range file.Resources {
-		var r anypb.Any
-		testutil.NoError(a.t, protojson.Unmarshal(raw, &r))
-		m, err := r.UnmarshalNew()
-		testutil.NoError(a.t, err)
-		a.setResource(resourceName(m), m)
-	}
+// getResource decodes the named resource of the control plane into msg.
+func (m *fakeMeshEnvironment) getResource(name string, msg proto.Message) {
+	m.t.Helper()
+	testutil.NoError(m.t, m.ads.Get(testutil.Any(msg).GetTypeUrl(), name).UnmarshalTo(msg))
 }
 
 // setEndpoints makes the given HBONE pods the only endpoints of cluster.
@@ -418,206 +319,7 @@ func (m *fakeMeshEnvironment) setEndpoints(cluster string, pods ...string) {
 				}}}}},
 		})
 	}
-	m.ads.setResource(cluster, cla)
-}
-
-func resourceName(m proto.Message) string {
-	switch r := m.(type) {
-	case interface{ GetClusterName() string }:
-		return r.GetClusterName()
-	case interface{ GetName() string }:
-		return r.GetName()
-	}
-	return ""
-}
-
-// setResource publishes m under the given resource name.
-func (a *fakeADS) setResource(name string, m proto.Message) {
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	testutil.NoError(a.t, err)
-	a.setEncodedResource(name, "type.googleapis.com/"+string(m.ProtoReflect().Descriptor().FullName()), b)
-}
-
-func (a *fakeADS) setEncodedResource(name, typeURL string, b []byte) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.resources[typeURL] == nil {
-		a.resources[typeURL] = map[string]*anypb.Any{}
-	}
-	a.resources[typeURL][name] = &anypb.Any{TypeUrl: typeURL, Value: b}
-	close(a.resourcesChanged)
-	a.resourcesChanged = make(chan struct{})
-}
-
-// removeAllOfType removes all resources of a type and returns them.
-func (a *fakeADS) removeAllOfType(typeURL string) map[string]*anypb.Any {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	was := a.resources[typeURL]
-	a.resources[typeURL] = nil
-	close(a.resourcesChanged)
-	a.resourcesChanged = make(chan struct{})
-	return was
-}
-
-// restoreAllOfType publishes the result of removeAllOfType again in one update,
-// so that the proxy never applies only a part of it.
-func (a *fakeADS) restoreAllOfType(typeURL string, resources map[string]*anypb.Any) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.resources[typeURL] = resources
-	close(a.resourcesChanged)
-	a.resourcesChanged = make(chan struct{})
-}
-
-// removeResource deletes the named resource and notifies subscribers.
-func (a *fakeADS) removeResource(typeURL, name string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	delete(a.resources[typeURL], name)
-	close(a.resourcesChanged)
-	a.resourcesChanged = make(chan struct{})
-}
-
-// withholdResource makes the fake control plane stop sending the named
-// resource, which is either a cluster's endpoints or an extension
-// configuration.
-func (a *fakeADS) withholdResource(cluster string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.withheldResourceName = cluster
-}
-
-// ackCount returns the number of responses of the given type that the proxy has
-// acknowledged.
-func (a *fakeADS) ackCount(typeURL string) int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.ackCounts[typeURL]
-}
-
-// synced reports whether the proxy has received and answered every change.
-func (a *fakeADS) synced() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.sentUpTo == a.resourcesChanged && len(a.unanswered) == 0
-}
-
-func (a *fakeADS) DeltaAggregatedResources(
-	stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
-) error {
-	type watch struct {
-		wildcard bool
-		names    map[string]bool
-		sent     map[string]string
-		first    bool
-	}
-	watches := map[string]*watch{}
-	requests := make(chan *discoveryv3.DeltaDiscoveryRequest)
-	go func() {
-		defer close(requests)
-		for {
-			r, err := stream.Recv()
-			if err != nil {
-				return
-			}
-			requests <- r
-		}
-	}()
-	nonce := 0
-	unanswered := map[string]bool{}
-	for {
-		a.mu.Lock()
-		changed := a.resourcesChanged
-		a.sentUpTo = changed
-		a.unanswered = unanswered
-		order := []string{
-			xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeRoute,
-			xdsclient.TypeSecret, xdsclient.TypeExtensionConfig, xdsclient.TypeWorkload,
-		}
-		var out []*discoveryv3.DeltaDiscoveryResponse
-		for _, typ := range order {
-			w := watches[typ]
-			if w == nil {
-				continue
-			}
-			resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: typ}
-			for name, r := range a.resources[typ] {
-				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) &&
-					(w.wildcard || name != a.withheldResourceName) {
-					w.sent[name] = string(r.GetValue())
-					resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: r})
-				}
-			}
-			// For an unknown service, istiod sends an empty assignment.
-			if typ == xdsclient.TypeEndpoint {
-				for name := range w.names {
-					if _, ok := w.sent[name]; !ok && a.resources[typ][name] == nil {
-						w.sent[name] = ""
-						empty := testutil.Any(&endpointv3.ClusterLoadAssignment{ClusterName: name})
-						resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: empty})
-					}
-				}
-			}
-			for name, v := range w.sent {
-				if v != "" && a.resources[typ][name] == nil {
-					delete(w.sent, name)
-					resp.RemovedResources = append(resp.RemovedResources, name)
-				}
-			}
-			if w.first || len(resp.Resources)+len(resp.RemovedResources) > 0 {
-				w.first = false
-				nonce++
-				resp.Nonce = fmt.Sprint(nonce)
-				unanswered[resp.Nonce] = true
-				out = append(out, resp)
-			}
-		}
-		a.mu.Unlock()
-		for _, r := range out {
-			if err := stream.Send(r); err != nil {
-				return err
-			}
-		}
-		select {
-		case <-stream.Context().Done():
-			return nil
-		case <-changed:
-		case r, ok := <-requests:
-			if !ok {
-				return nil
-			}
-			w := watches[r.GetTypeUrl()]
-			if w == nil {
-				w = &watch{
-					names:    map[string]bool{},
-					sent:     map[string]string{},
-					first:    true,
-					wildcard: len(r.GetResourceNamesSubscribe()) == 0,
-				}
-				watches[r.GetTypeUrl()] = w
-			}
-			for _, n := range r.GetResourceNamesSubscribe() {
-				if n == "*" {
-					w.wildcard = true
-				}
-				w.names[n] = true
-			}
-			for _, n := range r.GetResourceNamesUnsubscribe() {
-				delete(w.names, n)
-				delete(w.sent, n)
-			}
-			a.mu.Lock()
-			a.sentUpTo = nil // the request may subscribe to more
-			delete(unanswered, r.GetResponseNonce())
-			if e := r.GetErrorDetail(); e != nil {
-				a.nacks = append(a.nacks, e.GetMessage())
-			} else if r.GetResponseNonce() != "" {
-				a.ackCounts[r.GetTypeUrl()]++
-			}
-			a.mu.Unlock()
-		}
-	}
+	m.ads.Set(cla)
 }
 
 // General helpers.
@@ -632,10 +334,3 @@ func (w testLogWriter) Write(p []byte) (int, error) {
 }
 
 var errConditionNotMet = errors.New("not yet")
-
-// copyWithSmallBuffer is like [io.Copy] with an 8 KiB buffer. Test pods share
-// the heap with the proxy, so their buffers count against memory limits.
-func copyWithSmallBuffer(dst io.Writer, src io.Reader) (int64, error) {
-	// The wrappers hide ReadFrom and WriteTo, which allocate their own buffers.
-	return io.CopyBuffer(struct{ io.Writer }{dst}, struct{ io.Reader }{src}, make([]byte, 8<<10))
-}

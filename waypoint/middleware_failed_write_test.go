@@ -8,10 +8,8 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
@@ -56,9 +54,8 @@ func TestFailedWriteAbortsResponse(t *testing.T) {
 
 	m := editedMesh{newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)}
 	m.extensions = append(m.extensions, newMiddlewareExtension("limit", limit))
-	m.startHBONEPod(podV1IP, httpConnHandler(app))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startBackend(httpConnHandler(app))
 	m.setInline(pluginFilter("oci://gowaypoint.invalid/limit", "{}", wasmv3.FailurePolicy_FAIL_CLOSED))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	check("waypoint", m.newHBONEClient("sleep").http1Client(httpServiceAddr), "http://helloworld/hello")
 }

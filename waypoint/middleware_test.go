@@ -7,11 +7,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
 // A countingWriter is a middleware's wrapper around an http.ResponseWriter. It
@@ -53,10 +51,9 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 						})
 					}
 				}))
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			m.startHTTPBackend(serveEndlessEcho)
 			m.pushWasmPluginConfig("oci://gowaypoint.invalid/gate", `{}`)
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			c := m.newHBONEClient("sleep")
 			begin := func(path string) []echoStream {
 				all := []echoStream{
@@ -107,7 +104,7 @@ func TestCustomRateLimitFilterOverridesBuiltIn(t *testing.T) {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}))
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	status, _ := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET",
 		"http://helloworld/hello",
 		"")
@@ -157,13 +154,12 @@ func TestMiddlewareCannotHideBrokenUpload(t *testing.T) {
 				}))
 			m.pushWasmPluginConfig("oci://gowaypoint.invalid/log", "")
 			completed := make(chan string, 2)
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 				if _, err := io.ReadAll(r.Body); err == nil {
 					completed <- r.URL.Path
 				}
-			})))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			})
+			m.startWaypoint()
 			client := m.newHBONEClient("sleep")
 			conn, err := client.openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
@@ -191,13 +187,12 @@ func TestMiddlewareCannotHideLostUpstream(t *testing.T) {
 			next.ServeHTTP(countingWriter{w, new(atomic.Int64)}, r)
 		}))
 	m.pushWasmPluginConfig("oci://gowaypoint.invalid/wrap", "")
-	pod := m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	pod := m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, "half")
 		_ = http.NewResponseController(w).Flush()
 		<-r.Context().Done()
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 
 	resp, err := m.newHBONEClient("sleep").http1Client(httpServiceAddr).Get("http://helloworld/hello")
 	testutil.NoError(t, err)

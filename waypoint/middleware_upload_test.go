@@ -4,15 +4,12 @@ import (
 	"bufio"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
@@ -32,37 +29,32 @@ func TestUploadRejectedByMiddlewareReceivesResponse(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := editedMesh{newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)}
 			m.extensions = append(m.extensions, newMiddlewareExtension("limit", handle))
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			m.startHTTPBackend(func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
-			})))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
+			})
 			m.setInline(pluginFilter("oci://gowaypoint.invalid/limit", "{}", wasmv3.FailurePolicy_FAIL_CLOSED))
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 
 			tunnel, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			const size = 8 << 20
 			request := fmt.Sprintf("POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", size, strings.Repeat("x", size))
-			done := make(chan struct{})
-			connectTunnelToApp(tunnel.(message.TransportConn), func(c net.Conn) {
-				defer close(done)
-				defer func() { _ = c.Close() }()
-				_ = c.SetDeadline(time.Now().Add(testutil.WaitLimit))
-				if _, err := io.WriteString(c, request); err != nil {
-					t.Errorf("writing the request: %v", err)
-					return
-				}
-				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-				if err != nil {
-					t.Errorf("reading the response: %v", err)
-					return
-				}
-				defer func() { _ = resp.Body.Close() }()
-				if resp.StatusCode != http.StatusRequestEntityTooLarge {
-					t.Errorf("status = %d, want 413", resp.StatusCode)
-				}
-			})
-			<-done
+			c := testutil.Must(tunnel.Socket())
+			defer func() { _ = c.Close() }()
+			_ = c.SetDeadline(time.Now().Add(testutil.WaitLimit))
+			if _, err := io.WriteString(c, request); err != nil {
+				t.Errorf("writing the request: %v", err)
+				return
+			}
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				t.Errorf("reading the response: %v", err)
+				return
+			}
+			defer func() { _ = resp.Body.Close() }()
+			if resp.StatusCode != http.StatusRequestEntityTooLarge {
+				t.Errorf("status = %d, want 413", resp.StatusCode)
+			}
 		})
 	}
 }

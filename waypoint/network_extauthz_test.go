@@ -2,15 +2,12 @@ package waypoint_test
 
 import (
 	"context"
-	"net"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	networkauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -52,20 +49,12 @@ func TestExtAuthzAddedByPushAppliesToOpenTunnels(t *testing.T) {
 		for _, denies := range []bool{false, true} {
 			t.Run(name+map[bool]string{true: ", denied"}[denies], func(t *testing.T) {
 				m := newSampleMesh(t, removeRBACFilters)
-				m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-				m.setEndpoints(httpClusterName, podV1IP+":5000")
-				l, err := net.Listen("tcp", "127.0.0.1:0")
-				testutil.NoError(t, err)
+				m.startHTTPBackend(helloHandler("v1"))
 				a, server := &fakeAuthorizer{}, grpc.NewServer()
 				a.shouldDeny.Store(denies)
 				authv3.RegisterAuthorizationServer(server, a)
-				go func() { _ = server.Serve(l) }()
-				t.Cleanup(server.Stop)
-				m.mapPodAddrToLoopback("10.244.0.77:9000", l.Addr().String())
-				m.ads.setResource("authorizer", &clusterv3.Cluster{Name: "authorizer",
-					LoadAssignment:       newLoadAssignment("authorizer", "10.244.0.77", 9000),
-					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // The deprecated form is shorter.
-				m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				m.startGRPCCluster("authorizer", "10.244.0.77", server)
+				m.startWaypoint()
 				h := m.newHBONEClient("sleep").singleTunnelClient(t)
 				get := func() int {
 					resp, err := h.Get("http://helloworld/hello")

@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -49,7 +47,7 @@ func (m *fakeMeshEnvironment) pushConfigAndWait(t *testing.T, edit func()) {
 func (m *fakeMeshEnvironment) waitForConfigAfter(t *testing.T, version uint64) (active uint64) {
 	t.Helper()
 	testutil.Eventually(t, "the new configuration", func() error {
-		if !m.ads.synced() {
+		if !m.ads.AllResponsesAcknowledged() {
 			return errors.New("the proxy has not answered every response")
 		}
 		if !m.server.ConfigSettled() {
@@ -212,9 +210,8 @@ func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
 func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(serveEndlessEcho)
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	kinds := map[string]func(path string) echoStream{
 		"WebSocket": func(path string) echoStream { return c.openWebSocket(t, path) },
@@ -253,9 +250,8 @@ func TestNewPolicyResetsDeniedRequests(t *testing.T) {
 func TestDryRunPolicyMeasuresOpenRequests(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(serveEndlessEcho)
+	m.startWaypoint()
 	streams := []echoStream{
 		m.newHBONEClient("watcher").openWebSocket(t, "/hello/watch"),
 		openEchoStream(t, m.newHBONEClient("reader").http2Client(httpServiceAddr), "/hello/read"),
@@ -307,7 +303,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 			m.startHBONEPod(podV1IP,
 				httpConnHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
 			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startWaypoint()
 			c := m.newHBONEClient("sleep")
 			clients := map[string]*http.Client{
 				"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
@@ -349,7 +345,7 @@ func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
 func TestHeadersWithUnderscoresAction(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		for _, h := range []http.Header{r.Header, r.Trailer} {
 			for name, values := range h {
@@ -359,9 +355,8 @@ func TestHeadersWithUnderscoresAction(t *testing.T) {
 				}
 			}
 		}
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	clients := map[string]*http.Client{
 		"HTTP/1.1": c.http1Client(httpServiceAddr), "HTTP/2": c.http2Client(httpServiceAddr),
@@ -427,14 +422,11 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	m := newSampleMesh(t, removeRBACFilters)
 	m.setEndpoints(tcpCluster, podV1IP+":9000")
-	m.ads.mu.Lock()
 	var c clusterv3.Cluster
-	err := m.ads.resources[xdsclient.TypeCluster][tcpCluster].UnmarshalTo(&c)
-	m.ads.mu.Unlock()
-	testutil.NoError(t, err)
+	m.getResource(tcpCluster, &c)
 	c.CircuitBreakers.Thresholds[0].MaxConnections = wrapperspb.UInt32(1)
-	m.ads.setResource(tcpCluster, &c)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.ads.Set(&c)
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep")
 	for range 3 { // there is no route to the pod
 		if conn, err := client.openTunnel(tcpServiceAddr); err == nil {
@@ -448,9 +440,9 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("greeting = %q, want 220", line)
 	}
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
-	_, err = io.ReadAll(r)
+	testutil.NoError(t, conn.CloseWrite())
+	_, err := io.ReadAll(r)
 	testutil.NoError(t, err)
-	client.conn.Close(nil)
+	client.conn.Close()
 	testutil.Eventually(t, "nothing is left", m.checkInFlightGaugesZero)
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -54,10 +53,9 @@ func startPluginMesh(t *testing.T, app http.Handler) *pluginMesh {
 	m.url = server.URL
 	m.fakeMeshEnvironment = newSampleMesh(t, removeRBACFilters, disableRouteTimeouts, addWasmPluginFilter)
 	m.drainTime = 100 * time.Millisecond
-	m.startHBONEPod(podV1IP, httpConnHandler(app))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	m.startBackend(httpConnHandler(app))
 	m.pushPlugin("/v1", "1", "first")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	return m
 }
 
@@ -72,7 +70,7 @@ func (m *pluginMesh) pushPlugin(path, resourceVersion, password string) {
 		"ISTIO_META_WASM_IMAGE_PULL_POLICY":       "IfNotPresent",
 		"ISTIO_META_WASM_IMAGE_PULL_SECRET":       `{"auths":{"example.com":{"username":"u","password":"` + password + `"}}}`,
 	}}
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
+	m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
 }
 
 // pushPluginAndSettle publishes the plugin, and returns when the proxy has
@@ -154,12 +152,7 @@ func TestPluginUpdateKeepsStreams(t *testing.T) {
 	m := startPluginMesh(t, http.HandlerFunc(serveEndlessEcho))
 	socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 	m.pushWasmPluginConfig(m.url+"/v2", "two")
-	testutil.Eventually(t, "the next version", func() error {
-		if m.greeting() != "two" {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "the next version", func() bool { return m.greeting() == "two" })
 	m.outlastDrainTime()
 	socket.checkEcho(t)
 	m.editMainListener(withDenyPolicyForPath(t, "/hello/socket"))
@@ -220,14 +213,14 @@ func TestRouteChangeAppliesWhileNextModuleLoads(t *testing.T) {
 	m.pushPlugin("/slow", "2", "first")
 	<-m.slowRequested
 	m.pushConfigAndWait(t, func() {
-		m.ads.setResource("v2", &clusterv3.Cluster{Name: "v2", LoadAssignment: newLoadAssignment("v2", "10.244.0.50", 5000)})
+		m.ads.Set(&clusterv3.Cluster{Name: "v2", LoadAssignment: newLoadAssignment("v2", "10.244.0.50", 5000)})
 	})
 	m.pushConfigAndWait(t, func() {
 		m.editMainListener(editHTTPConnManager(newRoutePrepender("/", &routev3.Route{Action: &routev3.Route_Route{
 			Route: &routev3.RouteAction{ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: "v2"}},
 		}})))
 	})
-	m.pushConfigAndWait(t, func() { m.ads.removeResource(xdsclient.TypeCluster, httpClusterName) })
+	m.pushConfigAndWait(t, func() { m.ads.Remove(xdsclient.TypeCluster, httpClusterName) })
 	status, body := doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), http.MethodGet,
 		"http://helloworld/hello", "")
 	if status != 200 || !strings.Contains(body, "v2") {
@@ -248,12 +241,11 @@ func TestRateLimitEditKeepsStreams(t *testing.T) {
 				}})
 				f.Config.Name = "default.limits"
 				f.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
-				m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
+				m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: testutil.Any(f)})
 			}
 			push("100/s")
-			m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(serveEndlessEcho)))
-			m.setEndpoints(httpClusterName, podV1IP+":5000")
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			m.startHTTPBackend(serveEndlessEcho)
+			m.startWaypoint()
 			socket := m.newHBONEClient("sleep").openWebSocket(t, "/hello/socket")
 			m.pushConfigAndWait(t, func() { push(rate) })
 			m.outlastDrainTime()

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/status/problems"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -54,7 +53,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	m, stranger := newSampleMesh(t, removeRBACFilters), newTestMesh(t) // each has a different CA
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	if all := m.server.Problems().ListActiveProblems(); len(all) > 0 {
 		t.Errorf("ListActiveProblems() = %+v, want none", all)
 	}
@@ -77,7 +76,7 @@ func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
 	dial(ours)
 	m.waitForReportedProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
 
-	m.ads.stop()
+	m.ads.Close()
 	m.waitForReportedProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
 }
 
@@ -94,19 +93,16 @@ func TestMissingCertificateIsReported(t *testing.T) {
 			return strings.Contains(log.String(), "no workload certificate has been issued")
 		})
 	}
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
-	testutil.Eventually(t, "over", func() error {
-		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
-			return errConditionNotMet
-		}
-		return nil
+	m.startWaypoint()
+	testutil.WaitFor(t, "over", func() bool {
+		return strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed")
 	})
 }
 
 func TestOutageEndsWhenNoFilterCallsTheService(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters, editHTTPConnManager(withHTTPFilterPrepended(extAuthzFilter())))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	doRequest(t, m.newHBONEClient("sleep").http1Client(httpServiceAddr), "GET", "http://helloworld/hello", "")
 	isDown := func() bool {
 		return slices.ContainsFunc(m.server.Problems().ListActiveProblems(), func(p problems.Problem) bool {

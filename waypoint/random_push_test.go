@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -125,7 +125,8 @@ func (ps *configPushSimulation) run() {
 		ps.services = append(ps.services, &serviceUnderTest{configFeatures: ps.pickRandomServiceFeatures()})
 	}
 	ps.pushConfig(m, false)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+	m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
+	m.startWaypoint()
 	h1, h2, long := m.newHBONEClient("sleep"), m.newHBONEClient("sleep"), map[string]*hboneClient{}
 	for kind := range sessionOpenFuncsByKind {
 		long[kind] = m.newHBONEClient("sleep")
@@ -164,7 +165,8 @@ func (ps *configPushSimulation) run() {
 func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
 	ps.pushConfig(fresh, true)
-	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+	fresh.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
+	fresh.startWaypoint()
 	c := fresh.newHBONEClient("sleep")
 	for i, s := range ps.services {
 		fresh := &serviceUnderTest{
@@ -206,12 +208,12 @@ func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long m
 // Envoy would reject.
 func (ps *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid bool) {
 	ps.t.Helper()
-	put := func(name string, l *listenerv3.Listener) {
+	put := func(l *listenerv3.Listener) {
 		if m.server == nil {
-			m.ads.setResource(name, l)
+			m.ads.Set(l)
 			return
 		}
-		m.pushConfigAndWait(ps.t, func() { m.ads.setResource(name, l) })
+		m.pushConfigAndWait(ps.t, func() { m.ads.Set(l) })
 		// A chain keeps its previous version while a new Go filter starts.
 		testutil.WaitFor(ps.t, "the new filters to start", func() bool {
 			return len(m.server.CompiledConfig().WarmingChains) == 0
@@ -220,9 +222,9 @@ func (ps *configPushSimulation) pushConfig(m *fakeMeshEnvironment, skipInvalid b
 	if m.server == nil || ps.connectTerminateFeatures.String() != ps.prevConnectTerminateFeatures.String() {
 		l := m.sampleListener("connect_terminate")
 		l.FilterChains[0] = ps.connectTerminateFeatures.buildHTTPFilterChain(ps.t, l.FilterChains[0], false)
-		put("connect_terminate", l)
+		put(l)
 	}
-	put("main_internal", ps.buildMainListener(m, skipInvalid))
+	put(ps.buildMainListener(m, skipInvalid))
 }
 
 // probeRequests lists the HTTP requests that the test sends after each
@@ -264,11 +266,13 @@ func (s *serviceUnderTest) sendTestRequests(t *testing.T) map[string]string {
 // sample configuration.
 func (m *fakeMeshEnvironment) sampleListener(name string) *listenerv3.Listener {
 	m.t.Helper()
-	samples := newFakeADS(m.t)
-	samples.publishResourcesFromFile("config/testdata/lds.json")
-	var l listenerv3.Listener
-	testutil.NoError(m.t, samples.resources[xdsclient.TypeListener][name].UnmarshalTo(&l))
-	return &l
+	for _, sample := range adstest.ReadFiles(m.t, "config/testdata/lds.json") {
+		if l := sample.(*listenerv3.Listener); l.GetName() == name {
+			return l
+		}
+	}
+	m.t.Fatalf("the sample configuration has no listener %q", name)
+	return nil
 }
 
 // newMeshWithEchoBackends returns a test mesh with the sample clusters, whose
@@ -278,7 +282,7 @@ func (ps *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
 	m.logger = slog.New(slog.DiscardHandler)
 	m.disableFailureLog = true
 	ps.filterCalls = m.countFilterCalls()
-	m.startHBONEPod(podV1IP, httpConnHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHTTPBackend(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Header.Get("Upgrade") != "":
 			c, rw, err := http.NewResponseController(w).Hijack()
@@ -308,8 +312,7 @@ func (ps *configPushSimulation) newMeshWithEchoBackends() *fakeMeshEnvironment {
 		default:
 			fmt.Fprintf(w, "%s %s who=%q", r.Method, r.URL, r.Header.Values("X-Who"))
 		}
-	})))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
+	})
 	m.startHBONEPod(podV2IP, func(c net.Conn) {
 		_, _ = io.Copy(c, c)
 		_ = c.Close()

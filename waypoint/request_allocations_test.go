@@ -11,10 +11,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
 const (
@@ -98,9 +96,8 @@ func TestAllocationsPerRequest(t *testing.T) {
 		return
 	}
 	m := newSampleMesh(t, disableRouteTimeouts)
-	m.startHBONEPod(podV1IP, serveSimpleResponses)
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startBackend(serveSimpleResponses)
+	m.startWaypoint()
 
 	for _, row := range []struct {
 		tunnels int

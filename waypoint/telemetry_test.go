@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/adstest"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -89,18 +89,17 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}},
 		}
 	}))
-	m.ads.setResource("zipkin", &clusterv3.Cluster{Name: "zipkin",
+	m.ads.Set(&clusterv3.Cluster{Name: "zipkin",
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
 		LoadAssignment:       newLoadAssignment("zipkin", "10.9.9.9", 9411)})
 	m.startNonHBONEPod("10.9.9.9:9411", collector)
-	m.ads.setEncodedResource("c//Pod/default/sleep", workloadTypeURL,
-		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setEncodedResource("c//Pod/default/hw", workloadTypeURL,
+	m.ads.SetResources(adstest.PackBytes(workloadTypeURL, "c//Pod/default/sleep",
+		encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1)))
+	m.ads.SetResources(adstest.PackBytes(workloadTypeURL, "c//Pod/default/hw",
 		encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default",
-			"helloworld", "helloworld", "v1", 10, 244, 0, 2))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			"helloworld", "helloworld", "v1", 10, 244, 0, 2)))
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep").singleTunnelClient(t)
 	if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
 		t.Fatalf("GET status = %v, want 200", s)
@@ -247,12 +246,12 @@ func TestTCPMetrics(t *testing.T) {
 		_ = c.Close()
 	})
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1IP+":9000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(tcpServiceAddr)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "twelve bytes")
 	testutil.NoError(t, err)
-	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.CloseWrite())
 	if b, _ := io.ReadAll(conn); string(b) != "twelve bytes" {
 		t.Fatalf(`echo = %q, want "twelve bytes"`, b)
 	}

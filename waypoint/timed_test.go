@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // TestStartsWhileWasmRegistryIsDown verifies that a Wasm registry that is down
@@ -30,7 +28,7 @@ func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addWasmPluginFilter)
 	m.pushWasmPluginConfig(modules.URL, "")
 	began := time.Now()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	if took := time.Since(began); took > 25*time.Second {
 		t.Errorf("ready after %s, want at most 25s", took)
 	}
@@ -46,15 +44,14 @@ func TestStartsWhileWasmRegistryIsDown(t *testing.T) {
 // finished sending a body that is no longer needed.
 func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		}
 		<-t.Context().Done()
 		_ = c.Close()
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nhalf")
@@ -88,7 +85,7 @@ func TestDurationMetricStopsAtEarlyResponse(t *testing.T) {
 func TestDeniedUploadReceivesResponse(t *testing.T) {
 	m := newSampleMesh(t)
 	m.startHelloPods()
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	const size = 8 << 20
 	body := strings.Repeat("x", size)
@@ -100,31 +97,24 @@ func TestDeniedUploadReceivesResponse(t *testing.T) {
 		"with Connection: close": fmt.Sprintf("Connection: close\r\nContent-Length: %d\r\n\r\n%s", size, body),
 	} {
 		t.Run(name, func(t *testing.T) {
-			var conn net.Conn
-			testutil.Eventually(t, "what the client has sent before leaves room for more", func() (err error) {
-				conn, err = c.openTunnel(httpServiceAddr)
-				return err
-			})
-			done := make(chan struct{})
-			connectTunnelToApp(conn.(message.TransportConn), func(c net.Conn) {
-				defer close(done)
-				defer func() { _ = c.Close() }()
-				_ = c.SetDeadline(time.Now().Add(testutil.WaitLimit))
-				if _, err := io.WriteString(c, "POST /hello HTTP/1.1\r\nHost: a\r\n"+request); err != nil {
-					t.Errorf("writing the request: %v", err)
-				}
-				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-				if err != nil {
-					t.Errorf("ReadResponse() failed: %v", err)
-					return
-				}
-				_, err = io.Copy(io.Discard, resp.Body)
-				_ = resp.Body.Close() // already read to the end
-				if err != nil || resp.StatusCode/100 != 4 {
-					t.Errorf("response = %v, %v, want a complete 4xx", resp.Status, err)
-				}
-			})
-			<-done
+			conn, err := c.openTunnel(httpServiceAddr)
+			testutil.NoError(t, err)
+			c := testutil.Must(conn.Socket())
+			defer func() { _ = c.Close() }()
+			_ = c.SetDeadline(time.Now().Add(testutil.WaitLimit))
+			if _, err := io.WriteString(c, "POST /hello HTTP/1.1\r\nHost: a\r\n"+request); err != nil {
+				t.Errorf("writing the request: %v", err)
+			}
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				t.Errorf("ReadResponse() failed: %v", err)
+				return
+			}
+			_, err = io.Copy(io.Discard, resp.Body)
+			_ = resp.Body.Close() // already read to the end
+			if err != nil || resp.StatusCode/100 != 4 {
+				t.Errorf("response = %v, %v, want a complete 4xx", resp.Status, err)
+			}
 		})
 	}
 }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -99,11 +99,13 @@ const protocolSniffingTCPCluster, explicitTCPPortCluster = "inbound-vip|7000|tcp
 // sends a greeting line first, and reads that line. It returns the connection,
 // a reader for the connection and the line. The line is empty if no greeting
 // arrives.
-func dialAndReadServerGreeting(t *testing.T, c *hboneClient, targetAddr string) (net.Conn, *bufio.Reader, string) {
+func dialAndReadServerGreeting(
+	t *testing.T, c *hboneClient, targetAddr string,
+) (hbonepeer.Tunnel, *bufio.Reader, string) {
 	t.Helper()
 	conn, err := c.openTunnel(targetAddr)
 	if err != nil { // the reset arrived before the 200 was read
-		return nil, nil, ""
+		return conn, nil, ""
 	}
 	r := bufio.NewReader(conn)
 	line, _ := r.ReadString('\n') // fails on a reset
@@ -123,7 +125,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, addTLSInspector, logged)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(explicitTCPPortCluster, podV1IP+":9000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	sendHello := func(conn net.Conn, r *bufio.Reader, name string) error {
 		if _, err := io.WriteString(conn, clientHelloFor(name)); err != nil {
@@ -182,7 +184,7 @@ func TestListenerFiltersTimeout(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, withListenerFiltersTimeout(200*time.Millisecond, false))
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(protocolSniffingTCPCluster, podV1IP+":7000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	if _, _, line := dialAndReadServerGreeting(t, c, protocolSniffingServiceAddr); line != "" {
 		t.Errorf("greeting after the timeout = %q, want none", line)

@@ -5,10 +5,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -56,9 +54,8 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	log := &testutil.Buffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	get := func(path string, want int) {
 		t.Helper()
@@ -146,9 +143,8 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 func TestChainWaitsForExtensionConfig(t *testing.T) {
 	t.Parallel()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	discovered := func(name string) func(*listenerv3.Listener) {
 		return editHTTPConnManager(func(h *hcmv3.HttpConnectionManager) {
@@ -185,7 +181,7 @@ func TestChainWaitsForExtensionConfig(t *testing.T) {
 		}
 		return nil
 	}
-	m.ads.setResource("comes", &corev3.TypedExtensionConfig{
+	m.ads.Set(&corev3.TypedExtensionConfig{
 		Name:        "comes",
 		TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig(),
 	})

@@ -11,10 +11,8 @@ import (
 	"strconv"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -38,7 +36,7 @@ func TestRetryWhileBodyIsArriving(t *testing.T) {
 	// A request's query says how much of the body precedes the 503.
 	retried := make(chan struct{})
 	var rejected sync.Map
-	m.startHBONEPod(podV1IP, func(c net.Conn) {
+	m.startBackend(func(c net.Conn) {
 		defer func() { _ = c.Close() }()
 		r, err := http.ReadRequest(bufio.NewReader(c))
 		if err != nil {
@@ -55,8 +53,7 @@ func TestRetryWhileBodyIsArriving(t *testing.T) {
 		got, _ := io.ReadAll(r.Body)
 		fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: %d\r\n\r\n%s", len(got), got)
 	})
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	for i := range clients {
 		sent := i * i * i * 2500
 		conn, err := m.newHBONEClient("sleep").openTunnel(httpServiceAddr)

@@ -22,7 +22,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -44,7 +43,7 @@ var editableSettings = []string{
 func (v meshVersion) publish(m *fakeMeshEnvironment) {
 	mark := func(setting string) string { return fmt.Sprint(setting, v[setting]) }
 	discovered := testutil.Any(luaFilter(mark("discovered script")))
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: discovered})
+	m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: discovered})
 
 	l := m.sampleListener("main_internal")
 	l.PerConnectionBufferLimitBytes = wrapperspb.UInt32(1000 + 50_000*v["buffer limit"])
@@ -70,11 +69,11 @@ func (v meshVersion) publish(m *fakeMeshEnvironment) {
 		}})(h)
 	})(l)
 	withDenyPolicyForPath(m.t, "/hello/"+mark("policy"))(l)
-	m.ads.setResource(l.GetName(), l)
+	m.ads.Set(l)
 
 	l = m.sampleListener("connect_terminate")
 	withDenyPolicyForPath(m.t, mark("CONNECT policy"))(l)
-	m.ads.setResource(l.GetName(), l)
+	m.ads.Set(l)
 
 	protocol := &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
 		ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions{},
@@ -83,10 +82,7 @@ func (v meshVersion) publish(m *fakeMeshEnvironment) {
 		protocol.ProtocolConfig = &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{}
 	}
 	var c clusterv3.Cluster
-	m.ads.mu.Lock()
-	err := m.ads.resources[xdsclient.TypeCluster][httpClusterName].UnmarshalTo(&c)
-	m.ads.mu.Unlock()
-	testutil.NoError(m.t, err)
+	m.getResource(httpClusterName, &c)
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{
 		"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": testutil.Any(&upstreamv3.HttpProtocolOptions{
 			CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{
@@ -95,7 +91,7 @@ func (v meshVersion) publish(m *fakeMeshEnvironment) {
 			UpstreamProtocolOptions: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{ExplicitHttpConfig: protocol},
 		}),
 	}
-	m.ads.setResource(httpClusterName, &c)
+	m.ads.Set(&c)
 	m.setEndpoints(httpClusterName, fmt.Sprintf("10.244.1.%d:5000", v["endpoint"]))
 }
 
@@ -125,7 +121,8 @@ func (v meshVersion) start(t *testing.T) *fakeMeshEnvironment {
 	m.startHBONEPod(podV2IP, func(c net.Conn) { _, _ = io.Copy(c, c) })
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV2IP+":9000")
 	v.publish(m)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+	m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
+	m.startWaypoint()
 	return m
 }
 
@@ -304,7 +301,8 @@ func TestUnknownFieldFailsClosedOnlyIfItCanAffectAccess(t *testing.T) {
 				}
 			}))
 			m.startHelloPods()
-			m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
+			m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
+			m.startWaypoint()
 			testutil.WaitFor(t, "the report", func() bool {
 				return strings.Contains(fmt.Sprint(m.server.Problems().ListActiveProblems()), "newer API")
 			})

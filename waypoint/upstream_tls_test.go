@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -22,7 +21,6 @@ import (
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
-	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // The tests in this file change the TLS settings for endpoints while upstream
@@ -67,24 +65,11 @@ func (m *fakeMeshEnvironment) startTLSPod(id string, behindHBONE bool, h http.Ha
 		}))(c)
 	}
 	if behindHBONE {
-		m.startHBONEPod(podV1IP, app)
-		m.setEndpoints(httpClusterName, podV1IP+":5000")
+		m.startBackend(app)
 		return plain
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	testutil.NoError(m.t, err)
-	m.t.Cleanup(func() { _ = l.Close() })
-	go func() {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			go app(c)
-		}
-	}()
-	m.mapPodAddrToLoopback(podV2IP+":5000", l.Addr().String())
-	m.ads.setResource(httpClusterName, newLoadAssignment(httpClusterName, podV2IP, 5000))
+	m.mapPodAddrToLoopback(podV2IP+":5000", acceptAll(m.t, app))
+	m.ads.Set(newLoadAssignment(httpClusterName, podV2IP, 5000))
 	return plain
 }
 
@@ -92,11 +77,8 @@ func (m *fakeMeshEnvironment) startTLSPod(id string, behindHBONE bool, h http.Ha
 // their tunnels. If edit is non-nil, it modifies the TLS context.
 func (m *fakeMeshEnvironment) enableUpstreamTLS(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	m.t.Helper()
-	m.ads.mu.Lock()
 	var c clusterv3.Cluster
-	err := m.ads.resources[xdsclient.TypeCluster][cluster].UnmarshalTo(&c)
-	m.ads.mu.Unlock()
-	testutil.NoError(m.t, err)
+	m.getResource(cluster, &c)
 	var outer internalv3.InternalUpstreamTransport
 	testutil.NoError(m.t, c.GetTransportSocket().GetTypedConfig().UnmarshalTo(&outer))
 	o := &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
@@ -112,10 +94,9 @@ func (m *fakeMeshEnvironment) enableUpstreamTLS(cluster string, edit func(*tlsv3
 		Name:       "tls",
 		ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
 	}
-	a, err = anypb.New(&outer)
-	testutil.NoError(m.t, err)
+	a = testutil.Any(&outer)
 	c.TransportSocket.ConfigType = &corev3.TransportSocket_TypedConfig{TypedConfig: a}
-	m.ads.setResource(cluster, &c)
+	m.ads.Set(&c)
 }
 
 // startRequestLoad sends requests continuously from several clients, so that
@@ -149,12 +130,7 @@ func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (sto
 			}
 		})
 	}
-	testutil.Eventually(t, "the load", func() error {
-		if done.Load() < 100 {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "the load", func() bool { return done.Load() >= 100 })
 	return func() int64 {
 		cancel()
 		wg.Wait()
@@ -176,7 +152,7 @@ func TestEnablingTLSUnderLoadStopsPlaintext(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}))
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	ws := c.openWebSocket(t, "/hello")
 	var afterPush atomic.Bool
@@ -208,7 +184,7 @@ func TestEnablingTLSEndsPlaintextSessions(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHBONEPod(podV1IP, serveServerFirstProtocol)
 	m.setEndpoints(tcpCluster, podV1IP+":9000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	_, r, line := dialAndReadServerGreeting(t, m.newHBONEClient("sleep"), tcpServiceAddr)
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("greeting = %q, want 220", line)
@@ -232,7 +208,7 @@ func TestNewSANCheckDiscardsConnections(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}))
 	m.enableUpstreamTLS(httpClusterName, nil)
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 	var afterPush atomic.Bool
 	stop := startRequestLoad(t, c, &afterPush)
@@ -275,7 +251,7 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
-	m.ads.setResource(name, &tlsv3.Secret{
+	m.ads.Set(&tlsv3.Secret{
 		Name: name,
 		Type: &tlsv3.Secret_TlsCertificate{
 			TlsCertificate: &tlsv3.TlsCertificate{CertificateChain: inline(cert), PrivateKey: inline(key)},
@@ -290,7 +266,7 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 			},
 		}
 	})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	h := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	testutil.Eventually(t, "the secret", func() error {
 		if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
@@ -298,14 +274,14 @@ func TestRemovedSecretStaysInUse(t *testing.T) {
 		}
 		return nil
 	})
-	before := m.ads.ackCount(xdsclient.TypeSecret)
-	m.ads.removeAllOfType(xdsclient.TypeSecret)
-	testutil.Eventually(t, "istiod takes it back", func() error {
-		if m.ads.ackCount(xdsclient.TypeSecret) == before {
-			return errConditionNotMet
-		}
-		return nil
+	before := m.server.XDSClient().Status().Responses
+	m.ads.Remove(xdsclient.TypeSecret, "*")
+	testutil.WaitFor(t, "the proxy to acknowledge the removal", func() bool {
+		return m.server.XDSClient().Status().Responses > before && m.ads.AllResponsesAcknowledged()
 	})
+	if len(m.ads.NACKs) > 0 {
+		t.Errorf("the proxy rejected an update: %s", <-m.ads.NACKs)
+	}
 	if s, body := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 		t.Errorf("GET response = %d %s, want 200", s, body)
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -58,7 +57,7 @@ func (m *fakeMeshEnvironment) pushWasmPluginConfig(url, greeting string) {
 			}},
 		},
 	})
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
+	m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
 // TestPluginUpdateWithoutDowntime verifies that a pushed plugin also applies to
@@ -79,7 +78,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
 	m.pushWasmPluginConfig(modules.URL+"/first", "one")
 	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	fetchGreeting := func() string {
 		req, err := http.NewRequest(http.MethodGet, "http://"+httpServiceAddr+"/hello/world", nil)
@@ -104,12 +103,7 @@ func TestPluginUpdateWithoutDowntime(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 	}
 	close(fetched)
-	testutil.Eventually(t, "the next version", func() error {
-		if fetchGreeting() != "two" {
-			return errConditionNotMet
-		}
-		return nil
-	})
+	testutil.WaitFor(t, "the next version", func() bool { return fetchGreeting() == "two" })
 }
 
 // TestSlowPluginDownloadKeepsServing adds a plugin to a live service, with a
@@ -124,9 +118,8 @@ func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 	}))
 	defer modules.Close()
 	m := newSampleMesh(t, removeRBACFilters)
-	m.startHBONEPod(podV1IP, httpConnHandler(helloHandler("v1")))
-	m.setEndpoints(httpClusterName, podV1IP+":5000")
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.startHTTPBackend(helloHandler("v1"))
+	m.startWaypoint()
 	client := m.newHBONEClient("sleep").http1Client(httpServiceAddr)
 	m.pushWasmPluginConfig(modules.URL, "one")
 	m.editMainListener(addWasmPluginFilter)
@@ -165,8 +158,8 @@ func TestPullSecretIsRedacted(t *testing.T) {
 				}},
 		},
 	})
-	m.ads.setResource("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
-	m.startWaypoint(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.ads.Set(&corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
+	m.startWaypoint()
 	testutil.Eventually(t, "the plugin", func() error {
 		r, ok := m.server.XDSClient().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {

@@ -13,15 +13,14 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/hbone"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
-// An hboneClient imitates the ztunnel of a client pod. It has one HBONE
+// An hboneClient is the ztunnel of a client pod. It has one HBONE
 // connection.
 type hboneClient struct {
 	mesh *fakeMeshEnvironment
-	conn *h2.Conn
+	conn *hbonepeer.Conn
 }
 
 func (m *fakeMeshEnvironment) newHBONEClient(sa string) *hboneClient {
@@ -29,55 +28,45 @@ func (m *fakeMeshEnvironment) newHBONEClient(sa string) *hboneClient {
 	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
+// dialHBONE connects to addr. The test fails if the proxy exceeds a flow control
+// window.
 func (m *fakeMeshEnvironment) dialHBONE(sa, addr string) *hboneClient {
 	m.t.Helper()
-	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
-	cfg.InsecureSkipVerify = true
-	raw, err := tls.Dial("tcp", addr, cfg)
+	conn, err := hbonepeer.NewClientConn(m.dialTLS(sa, addr), m.hboneOptions...)
 	testutil.NoError(m.t, err)
-	c := &hboneClient{mesh: m, conn: h2.NewClient(raw, h2.Options{})}
-	go func() { _ = c.conn.Serve() }()
-	m.t.Cleanup(func() { c.conn.Close(nil) })
-	return c
+	m.t.Cleanup(func() {
+		conn.Close()
+		if err := conn.Err(); errors.Is(err, hbonepeer.ErrFlowControl) {
+			m.t.Error(err)
+		}
+	})
+	return &hboneClient{mesh: m, conn: conn}
+}
+
+// dialTLS connects to addr with a certificate for the service account sa.
+func (m *fakeMeshEnvironment) dialTLS(sa, addr string) net.Conn {
+	m.t.Helper()
+	config := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
+	config.InsecureSkipVerify = true
+	conn, err := tls.Dial("tcp", addr, config)
+	testutil.NoError(m.t, err)
+	return conn
 }
 
 // openTunnel sends a CONNECT request for authority and returns the tunnel.
-func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), testutil.WaitLimit)
-	defer cancel()
-	s, err := c.conn.Open()
-	// An earlier tunnel's upload may still fill the client's own output buffer.
-	for errors.Is(err, h2.ErrOutputBlocked) && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-		s, err = c.conn.Open()
-	}
-	if err != nil {
-		return nil, err
-	}
-	conn, err := hbone.Connect(ctx, s, authority, nil, false)
-	if err != nil {
-		return nil, err
-	}
-	return hbone.ToNetConn(conn), nil
+func (c *hboneClient) openTunnel(authority string) (hbonepeer.Tunnel, error) {
+	return c.conn.OpenTunnel(authority, testutil.WaitLimit)
 }
 
 // http1Client returns an HTTP/1.1 client whose connections are tunnels to
 // authority.
 func (c *hboneClient) http1Client(authority string) *http.Client {
-	dial := func(context.Context, string, string) (net.Conn, error) {
+	client := hbonepeer.NewHTTPClient(func(context.Context) (net.Conn, error) {
 		conn, err := c.openTunnel(authority)
-		if err != nil {
-			return nil, err
-		}
-		return writeErrorIgnoringConn{conn}, nil
-	}
-	tr := &http.Transport{DialContext: dial, DisableCompression: true}
-	c.mesh.t.Cleanup(tr.CloseIdleConnections)
-	return &http.Client{
-		Transport:     tr,
-		Timeout:       testutil.WaitLimit,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
+		return writeErrorIgnoringConn{conn}, err
+	}, false)
+	c.mesh.t.Cleanup(client.CloseIdleConnections)
+	return client
 }
 
 // singleTunnelClient returns an HTTP/1.1 client that sends all of its requests on
