@@ -261,7 +261,7 @@ func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error)
 	_, _ = io.Copy(io.Discard, resp.Body)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusForbidden {
-		return false, fmt.Errorf("status %d", resp.StatusCode)
+		return false, fmt.Errorf("unexpected status %d", resp.StatusCode)
 	}
 	return resp.StatusCode == http.StatusOK, nil
 }

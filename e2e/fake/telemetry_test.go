@@ -158,7 +158,7 @@ func TestStandardMetricLabels(t *testing.T) {
 	m := Start(t, Options{Manifests: getOnlyPolicy})
 	testutil.Eventually(t, "the peer metadata", func() error {
 		if n := m.Waypoint.WorkloadCount(); n < 5 {
-			return fmt.Errorf("%d workloads", n)
+			return fmt.Errorf("got %d workloads, want at least 5", n)
 		}
 		return nil
 	})
@@ -280,7 +280,7 @@ spec:
 		_, one := by("istio_requests_total", "echo-v1")
 		_, two := by("istio_requests_total", "echo-v2")
 		if !one || !two {
-			return fmt.Errorf("%v %v", one, two)
+			return fmt.Errorf("echo-v1 has a series: %v, echo-v2: %v; want both", one, two)
 		}
 		return nil
 	})

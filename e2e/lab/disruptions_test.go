@@ -92,7 +92,7 @@ func (mt *meshTest) waitForBackendVersions(t *testing.T, want ...string) {
 		for range 20 {
 			r := sendHello(client, http.MethodGet)
 			if r.err != nil || r.status != http.StatusOK {
-				return fmt.Errorf("GET: %s", r)
+				return fmt.Errorf("GET response = %s, want 200", r)
 			}
 			seen[r.backendVersion] = true
 		}

@@ -133,7 +133,7 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))
 	testutil.Eventually(t, "the unknown caller to be denied", func() error {
 		if status := callEcho(t, m, "sleep.other"); status != http.StatusForbidden {
-			return fmt.Errorf("status %d", status)
+			return fmt.Errorf("status = %d, want 403", status)
 		}
 		return nil
 	})

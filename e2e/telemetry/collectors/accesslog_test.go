@@ -88,7 +88,7 @@ spec:
 			}
 			got := r.Attributes().AsRaw()
 			if got["user"] != "alice" || got["code"] != "200" {
-				return fmt.Errorf("attributes %v", got)
+				return fmt.Errorf("attributes = %v, want user alice and code 200", got)
 			}
 			return nil
 		}

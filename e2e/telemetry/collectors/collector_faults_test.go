@@ -152,7 +152,7 @@ func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequ
 		}
 		testutil.Eventually(t, p.protocol+" to retry the export", func() error {
 			if n := p.rejectionCount(); n < 2 {
-				return fmt.Errorf("%d times", n)
+				return fmt.Errorf("the collector rejected %d exports, want at least 2", n)
 			}
 			return nil
 		})

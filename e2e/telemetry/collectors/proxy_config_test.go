@@ -60,6 +60,6 @@ defaultConfig:
 				}
 			}
 		}
-		return errors.New("missing")
+		return errors.New("no entry matches")
 	})
 }

@@ -73,7 +73,7 @@ func (w *meshWithDiagnostics) checkServiceAttribution(t *testing.T, r *failureCa
 			return c.Service == host(r.calledService) && c.Backend == host(r.wantTapBackend) &&
 				(r.wantCause == "" || c.Errors > 0) && (r.wantDenyingPolicy == "" || c.Denied > 0)
 		}) {
-			return fmt.Errorf("routes: %+v", top.RouteCounts)
+			return fmt.Errorf("no route has the expected counts: %+v", top.RouteCounts)
 		}
 		return nil
 	})

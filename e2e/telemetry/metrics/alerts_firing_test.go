@@ -125,11 +125,8 @@ extensionProviders:
 			go func() { _ = s.Run(t.Context()) }() // runs until the test ends
 		}
 	}
-	testutil.Eventually(t, "the waypoint without file descriptors to listen", func() error {
-		if len(pods["without-files"].ListenAddrs()) == 0 {
-			return errors.New("not yet")
-		}
-		return nil
+	testutil.WaitFor(t, "the waypoint without file descriptors to listen", func() bool {
+		return len(pods["without-files"].ListenAddrs()) != 0
 	})
 
 	before := scrapeAllPods(t, pods)
@@ -162,11 +159,8 @@ extensionProviders:
 		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
 	})
 	// the log is flushed once per second.
-	testutil.Eventually(t, "the access log to report the full disk", func() error {
-		if checkMetricLine(t, m.Waypoint, "waypoint_access_log_errors_total 0") == nil {
-			return errors.New("not yet")
-		}
-		return nil
+	testutil.WaitFor(t, "the access log to report the full disk", func() bool {
+		return checkMetricLine(t, m.Waypoint, "waypoint_access_log_errors_total 0") != nil
 	})
 	// Four waypoints and an istiod need far more than this limit. The tests of
 	// e2e/memory check the alert with a real overload.
@@ -214,7 +208,7 @@ func withLowFileDescriptorLimit(t *testing.T, f func()) {
 func checkMetricLine(t *testing.T, s *waypoint.Server, line string) error {
 	t.Helper()
 	if text := scrapeMetricsText(t, s); !strings.Contains(text, line+"\n") {
-		return fmt.Errorf("no %s", line)
+		return fmt.Errorf("the metrics lack the line %s", line)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	testutil.Eventually(t, "the request to be counted", func() error {
 		labels, _ := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_requests_total", "echo-v1")
 		if labels == nil {
-			return fmt.Errorf("no series")
+			return fmt.Errorf("the metric has no series yet")
 		}
 		checkLabels(t, "istio_requests_total", labels, map[string]string{
 			"source_workload": "caller", "source_app": "caller", "source_version": "v3",

@@ -45,7 +45,7 @@ func TestCustomMetricDefinitionIsExported(t *testing.T) {
 	testutil.Eventually(t, "the custom metric", func() error {
 		text := scrapeRegistry(t, m)
 		if !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
-			return fmt.Errorf("not in\n%s", text)
+			return fmt.Errorf("the metric is missing from:\n%s", text)
 		}
 		return nil
 	})

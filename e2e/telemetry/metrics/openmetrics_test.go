@@ -182,7 +182,7 @@ func TestLatencyBucketHasTraceExemplar(t *testing.T) {
 	for port, url := range statsURLs(startAdmin(t, m)) {
 		testutil.Eventually(t, port+" to have an exemplar of the trace", func() error {
 			if _, got := scrapeAndParse(t, url, openMetricsAcceptHeader); !slices.Equal(got, want) {
-				return fmt.Errorf("exemplars %q", got)
+				return fmt.Errorf("exemplars = %q, want %q", got, want)
 			}
 			return nil
 		})

@@ -88,7 +88,7 @@ func TestMergedTelemetryResourcesSetLabels(t *testing.T) {
 	testutil.NoError(t, resp.Body.Close())
 	testutil.Eventually(t, "the request to be counted", func() error {
 		if len(parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric()) == 0 {
-			return fmt.Errorf("no series")
+			return fmt.Errorf("the metric has no series yet")
 		}
 		return nil
 	})

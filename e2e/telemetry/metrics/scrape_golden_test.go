@@ -25,7 +25,7 @@ func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 	sendFromUnknownPod(t, m, m.ClientPod("curl"), "echo-v2", "10.96.0.12:80")
 	testutil.Eventually(t, "the last request to be counted", func() error {
 		if n := recordedRequestCount(t, m); n <= before {
-			return fmt.Errorf("%d are", n)
+			return fmt.Errorf("counted %d requests, want more than %d", n, before)
 		}
 		return nil
 	})
@@ -35,7 +35,7 @@ func startMeshAndSendTraffic(t *testing.T) *fake.Mesh {
 			closed += s.GetCounter().GetValue()
 		}
 		if closed < 3 {
-			return fmt.Errorf("%v are", closed)
+			return fmt.Errorf("counted %v sessions, want at least 3", closed)
 		}
 		return nil
 	})

@@ -165,7 +165,7 @@ func TestTelemetryResourceOverridesMetrics(t *testing.T) {
 	testutil.Eventually(t, "both requests to be counted", func() error {
 		families = parseMetrics(t, scrapeRegistry(t, m))
 		if n := len(families["istio_requests_total"].GetMetric()); n != 2 {
-			return fmt.Errorf("%d series", n)
+			return fmt.Errorf("got %d series, want 2", n)
 		}
 		return nil
 	})
@@ -231,7 +231,7 @@ func testTCPOverrides(t *testing.T, m *fake.Mesh) {
 		families = parseMetrics(t, scrapeRegistry(t, m))
 		_, s := findSeries(t, families, "istio_tcp_received_bytes_total", "echo-v2")
 		if got := s.GetCounter().GetValue(); got != 10 {
-			return fmt.Errorf("%v", got)
+			return fmt.Errorf("counted %v bytes, want 10", got)
 		}
 		return nil
 	})

@@ -232,7 +232,7 @@ func (c *Conn) pingLoop() {
 			c.pingSentAt = time.Now()
 			_ = c.framer.WritePing(false, [8]byte{}) // writes to a buffer and cannot fail
 		case time.Since(c.pingSentAt) > pingTimeout:
-			c.closeWithErrorLocked(errors.New("peer: no answer to PING"))
+			c.closeWithErrorLocked(errors.New("peer: PING was not acknowledged"))
 		}
 		c.mu.Unlock()
 	}
@@ -263,7 +263,7 @@ var errClosed = errors.New("peer: closed")
 
 // ErrFlowControl is the error of a connection whose peer exceeded a flow
 // control window.
-var ErrFlowControl = errors.New("peer: more has come than the window allows")
+var ErrFlowControl = errors.New("peer: received more data than the window allows")
 
 // Close closes the connection and all of its tunnels.
 func (c *Conn) Close() {
@@ -323,7 +323,7 @@ func (c *Conn) readLoop() error {
 		var streamErr http2.StreamError
 		switch {
 		case errors.As(err, &streamErr):
-			return fmt.Errorf("peer: a malformed head: %w", err)
+			return fmt.Errorf("peer: malformed headers: %w", err)
 		case err != nil:
 			return err
 		}
@@ -366,7 +366,7 @@ func (c *Conn) handleFrame(f http2.Frame) error {
 		c.goAwayReceived = true
 		for id, s := range c.streams {
 			if id > f.LastStreamID {
-				s.abortLocked(fmt.Errorf("peer: GOAWAY before the tunnel was taken: %v", f.ErrCode))
+				s.abortLocked(fmt.Errorf("peer: GOAWAY before the tunnel was accepted: %v", f.ErrCode))
 			}
 		}
 	}

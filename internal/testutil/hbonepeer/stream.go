@@ -45,7 +45,7 @@ func (e *ResetError) Error() string { return "reset by the other side: " + e.Cod
 
 // ErrConnFull is returned by [Conn.Connect] and [Conn.Open] if the connection
 // already has [MaxTunnelsPerConn] tunnels or has received a GOAWAY frame.
-var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
+var ErrConnFull = errors.New("peer: the connection accepts no more tunnels")
 
 // newStream creates a stream with the given ID and registers it. The caller
 // must hold c.mu.
@@ -64,7 +64,7 @@ func (c *Conn) newStream(id uint32) *Stream {
 // A StatusError is the status code of a CONNECT response other than 200.
 type StatusError int
 
-func (e StatusError) Error() string { return fmt.Sprintf("CONNECT was answered with %d", int(e)) }
+func (e StatusError) Error() string { return fmt.Sprintf("CONNECT failed with status %d", int(e)) }
 
 // Connect opens a tunnel to authority and waits for the response. It has no
 // timeout.
