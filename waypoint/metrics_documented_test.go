@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -23,13 +23,10 @@ import (
 // exactly the waypoint_* metrics, each with its type and labels.
 func TestMetricsReferenceIsComplete(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile("../docs/reference/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	page := testutil.ReadFile(t, "../docs/reference/metrics.md")
 	documented := map[string]string{}
 	row := regexp.MustCompile("(?m)^\\| `(waypoint_\\w+)` \\| (\\w+) \\|([^|]*)\\|")
-	for _, m := range row.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range row.FindAllStringSubmatch(page, -1) {
 		documented[m[1]] = formatMetricTypeAndLabels(m[2], regexp.MustCompile(`\w+`).FindAllString(m[3], -1))
 	}
 	for name, want := range exportedMetrics(t) {
@@ -53,16 +50,12 @@ func exportedMetrics(t *testing.T) map[string]string {
 		Listen:  func(netip.AddrPort) (net.Listener, error) { return nil, net.ErrClosed },
 		Logger:  slog.New(slog.DiscardHandler),
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	// The decision counter has no series, and so no labels, without a policy.
 	_, release := s.MetricsRegistry().Decisions.Use([]metrics.DecisionLabels{{Policy: "shop/read", Action: "ALLOW"}})
 	defer release()
 	var scrape strings.Builder
-	if err := s.MetricsRegistry().WriteProxy(&scrape); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.MetricsRegistry().WriteProxy(&scrape))
 
 	all := map[string]string{}
 	family := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+) (\w+)\n\w+(\{.*\})?`)

@@ -138,9 +138,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	if line != "220 who are you?\n" {
 		t.Fatalf("greeting without a policy = %q, want 220", line)
 	}
-	if err := sendHello(conn, r, "Open.example"); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, sendHello(conn, r, "Open.example"))
 
 	// A new policy that denies the SNI of an open session ends that session.
 	// Sessions with other names are not affected.

@@ -6,6 +6,8 @@ import (
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // FuzzDecodeResponse verifies that decodeResponse accepts the same inputs as
@@ -15,9 +17,7 @@ func FuzzDecodeResponse(f *testing.F) {
 		responseWithResourceSizes(), responseWithResourceSizes(5), responseWithResourceSizes(0, 20, 3),
 	} {
 		raw, err := proto.Marshal(r)
-		if err != nil {
-			f.Fatal(err)
-		}
+		testutil.NoError(f, err)
 		f.Add(raw)
 	}
 	f.Fuzz(func(t *testing.T, raw []byte) {

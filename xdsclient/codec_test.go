@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func responseWithResourceSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
@@ -48,9 +50,7 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		},
 	} {
 		raw, err := proto.Marshal(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		cases = append(cases, raw)
 		random := rand.New(rand.NewPCG(1, uint64(len(raw))))
 		for range 400 {
@@ -75,13 +75,9 @@ func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 		Name:     "m",
 		Resource: &anypb.Any{TypeUrl: "t", Value: bytes.Repeat([]byte("v"), 999)},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	other, err := proto.Marshal(&discoveryv3.Resource{Resource: &anypb.Any{TypeUrl: "u"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	cases = append(cases,
 		protowire.AppendBytes(protowire.AppendTag(nil, responseResourcesField, protowire.BytesType),
 			append(one, other...)))

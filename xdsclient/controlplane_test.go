@@ -101,12 +101,8 @@ func (s *testADSServer) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster,
 		all[resource.ListenerType] = append(all[resource.ListenerType], l)
 	}
 	snapshot, err := cache.NewSnapshot(version, all)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.cache.SetSnapshot(context.Background(), s.nodeID, snapshot); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
+	testutil.NoError(t, s.cache.SetSnapshot(context.Background(), s.nodeID, snapshot))
 }
 
 func (s *testADSServer) sawRequest(line string) bool {

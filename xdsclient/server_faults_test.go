@@ -194,9 +194,7 @@ func TestClientWaitsForSilentServer(t *testing.T) {
 func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = l.Close() }() // the error is irrelevant during cleanup
 	c, _, _ := startClient(t, newTestPKI(), l.Addr().String(), nil)
 	testutil.WaitFor(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
@@ -241,9 +239,7 @@ func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
 	p := newTestPKI()
 	large := &clusterv3.Cluster{Name: "large", AltStatName: strings.Repeat("x", 6<<20)}
 	want, err := proto.Marshal(large)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	addr := adstest.ServeScript(t, func(s adstest.Stream) error {
 		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err

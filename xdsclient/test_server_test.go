@@ -153,9 +153,7 @@ func startClient(
 	}
 	h := &recordingHandler{}
 	c, err := New(cfg, h)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	h.client = c
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -174,9 +173,8 @@ func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 // proxyPeakMemoryBytes returns the proxy's peak resident memory in bytes.
 func proxyPeakMemoryBytes(t *testing.T, e *proxyTestEnv) int64 {
 	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", e.proxy.PID()))
-	testutil.NoError(t, err)
-	_, rest, _ := strings.Cut(string(text), "VmHWM:")
+	text := testutil.ReadFile(t, fmt.Sprintf("/proc/%d/status", e.proxy.PID()))
+	_, rest, _ := strings.Cut(text, "VmHWM:")
 	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 	testutil.NoError(t, err)
 	return kib << 10

@@ -107,7 +107,7 @@ func (f *caseFile) writeCases(t *testing.T, intro string, cases []*rawHTTPCase) 
 			fmt.Fprintf(&b, "envoy: %s\n", l)
 		}
 	}
-	testutil.NoError(t, os.WriteFile(f.path, []byte(b.String()), 0o600))
+	testutil.WriteFile(t, f.path, b.String())
 }
 
 // TestRequestSmugglingIsPrevented verifies that each request smuggling attempt

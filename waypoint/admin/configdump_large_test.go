@@ -57,16 +57,10 @@ func TestDumpStreamsLargeListener(t *testing.T) {
 			}}}
 	}
 	var got, want bytes.Buffer
-	if err := writeConfigDump(&got, []proto.Message{section(redactResource(a))}); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, writeConfigDump(&got, []proto.Message{section(redactResource(a))}))
 	whole, err := marshalProtoJSON(&adminv3.ConfigDump{Configs: []*anypb.Any{testutil.Any(section(testutil.Any(l)))}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Indent(&want, whole, "", jsonIndent); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
+	testutil.NoError(t, json.Indent(&want, whole, "", jsonIndent))
 	if got, want := got.String(), want.String()+"\n"; got != want {
 		at := 0
 		for at < min(len(got), len(want)) && got[at] == want[at] {
@@ -125,9 +119,7 @@ func TestDumpHandlesLargeExtension(t *testing.T) {
 	section := &adminv3.ListenersConfigDump{
 		StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: testutil.Any(l)}},
 	}
-	if err := writeConfigDump(&got, []proto.Message{section}); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, writeConfigDump(&got, []proto.Message{section}))
 	if !json.Valid(got.Bytes()) || !strings.Contains(got.String(), `"stat_prefix": "`+name+`"`) {
 		t.Errorf("dump = %.600s, want valid JSON with the whole stat_prefix", got.String())
 	}

@@ -55,9 +55,7 @@ func decodeDumpSection[T proto.Message](t *testing.T, sections map[string]*anypb
 	if sections[name] == nil {
 		t.Fatalf("no section %s among %v", name, slices.Collect(maps.Keys(sections)))
 	}
-	if err := sections[name].UnmarshalTo(into); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, sections[name].UnmarshalTo(into))
 	return into
 }
 
@@ -76,9 +74,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	echoed := func(url, name string, a *anypb.Any) {
 		t.Helper()
 		m, err := a.UnmarshalNew()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if want := testutil.Must(e.ads.Get(url, name).UnmarshalNew()); !proto.Equal(m, want) {
 			t.Errorf("%s is dumped as\n%v\nwant\n%v", name, m, want)
 		}
@@ -92,9 +88,7 @@ func TestConfigDumpContainsReceivedResources(t *testing.T) {
 	}
 	for _, c := range clusters.GetDynamicActiveClusters() {
 		m, err := c.GetCluster().UnmarshalNew()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		echoed(xdsclient.TypeCluster, m.(interface{ GetName() string }).GetName(), c.GetCluster())
 		if c.GetLastUpdated() == nil {
 			t.Error("the dumped cluster lacks last_updated")
@@ -167,9 +161,7 @@ func TestDumpIsReadableByKiali(t *testing.T) {
 			} `json:"dynamic_listeners"`
 		} `json:"configs"`
 	}
-	if err := json.Unmarshal([]byte(e.getAdminBody("/config_dump")), &d); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(e.getAdminBody("/config_dump")), &d))
 	found := false
 	for _, c := range d.Configs {
 		if strings.HasSuffix(c.Type, "EndpointsConfigDump") {
@@ -195,9 +187,7 @@ func TestInlineRoutesAreDumpedAsStatic(t *testing.T) {
 	found := map[string]int{}
 	for _, r := range routes.GetStaticRouteConfigs() {
 		var rc routev3.RouteConfiguration
-		if err := r.GetRouteConfig().UnmarshalTo(&rc); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, r.GetRouteConfig().UnmarshalTo(&rc))
 		found[rc.GetName()]++
 		if len(rc.GetVirtualHosts()) == 0 {
 			t.Errorf("%s has no virtual hosts", rc.GetName())
@@ -222,9 +212,7 @@ func TestDumpRedactsSecrets(t *testing.T) {
 	got := map[string]*tlsv3.Secret{}
 	for _, s := range secrets.GetDynamicActiveSecrets() {
 		var sec tlsv3.Secret
-		if err := s.GetSecret().UnmarshalTo(&sec); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, s.GetSecret().UnmarshalTo(&sec))
 		got[s.GetName()] = &sec
 	}
 	c := got["default"].GetTlsCertificate()
@@ -279,9 +267,7 @@ func TestConfigDumpQueryParameters(t *testing.T) {
 	one := e.getAdminBody(
 		"/config_dump?resource=dynamic_active_clusters&name_regex=main_intern.l&mask=cluster.name,cluster.type")
 	var d adminv3.ConfigDump
-	if err := protojson.Unmarshal([]byte(one), &d); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal([]byte(one), &d))
 	var c adminv3.ClustersConfigDump_DynamicCluster
 	if len(d.GetConfigs()) != 1 || d.GetConfigs()[0].UnmarshalTo(&c) != nil {
 		t.Fatalf("filtered dump = %v, want one cluster", one)

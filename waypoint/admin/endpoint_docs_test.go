@@ -5,15 +5,15 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestEndpointsAreDocumented checks that the reference page lists exactly the
 // endpoints of the admin port, each with the right method.
 func TestEndpointsAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../docs/reference/admin-endpoints.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var got []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `((?:GET|POST) /[^`]*)` \\|").FindAllSubmatch(text, -1) {
 		got = append(got, string(m[1]))

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	statsv1 "istio.io/api/envoy/extensions/stats"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -397,9 +398,7 @@ func TestAdminEndpointListsUnsupportedConfig(t *testing.T) {
 			Loud    bool
 		}
 	}
-	if err := json.Unmarshal([]byte(e.getAdminBody("/census?format=json")), &c); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal([]byte(e.getAdminBody("/census?format=json")), &c))
 	if c.Counts["honoured"] == 0 {
 		t.Errorf("counts = %v, want some supported fields", c.Counts)
 	}

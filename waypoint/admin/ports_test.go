@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 )
 
@@ -118,9 +119,7 @@ func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	observe(500*time.Microsecond, nil)
 	observe(time.Millisecond, nil)
 	var b strings.Builder
-	if err := r.WriteAgent(&b); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, r.WriteAgent(&b))
 	for _, want := range []string{
 		"num_outgoing_requests", "num_failed_outgoing_requests", "num_outgoing_retries", "outgoing_latency",
 	} {

@@ -42,9 +42,7 @@ func FuzzQueries(f *testing.F) {
 		Logger:    logger,
 		Wildcard:  []string{xdsclient.TypeCluster},
 	}, &testEnv{})
-	if err != nil {
-		f.Fatal(err)
-	}
+	testutil.NoError(f, err)
 	empty := &testEnv{
 		xdsClient: client,
 		secrets:   identity.NewStore(identity.StoreOptions{}),
@@ -82,9 +80,7 @@ func FuzzQueries(f *testing.F) {
 			t.Errorf("mask %v kept the cluster, want it cleared", m)
 		} else if named && len(inner) > 0 {
 			var left clusterv3.Cluster
-			if err := c.GetCluster().UnmarshalTo(&left); err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, c.GetCluster().UnmarshalTo(&left))
 			if _, named := inner["name"]; !named && left.GetName() != "" {
 				t.Errorf("mask %v kept the cluster's name, want it cleared", m)
 			}

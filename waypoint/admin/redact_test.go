@@ -46,13 +46,9 @@ func clusterWithTransportSocket(a *anypb.Any) *clusterv3.Cluster {
 // both in a message and in a TypedStruct.
 func TestRedactNestedSecrets(t *testing.T) {
 	js, err := protojson.Marshal(upstreamTLSWithSecrets())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	st := &structpb.Struct{}
-	if err := protojson.Unmarshal(js, st); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal(js, st))
 	for name, socket := range map[string]*anypb.Any{
 		"message": testutil.Any(upstreamTLSWithSecrets()),
 		"typed struct": testutil.Any(&udpav1.TypedStruct{
@@ -63,9 +59,7 @@ func TestRedactNestedSecrets(t *testing.T) {
 		original := testutil.Any(clusterWithTransportSocket(socket))
 		before := proto.Clone(original)
 		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(original)})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		got := string(js)
 		if strings.Contains(got, "hidden") || strings.Contains(got, "aGlkZGVu") {
 			t.Errorf("%s: a secret is dumped: %s", name, got)
@@ -100,9 +94,7 @@ func TestDumpToleratesMalformedExtension(t *testing.T) {
 		Value:   []byte{0xff},
 	}))
 	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redactResource(broken)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	got := string(js)
 	if !strings.Contains(got, `"undecoded_sha256"`) ||
 		!strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {

@@ -116,12 +116,8 @@ func fillWithSecret(m protoreflect.Message, fd protoreflect.FieldDescriptor, dep
 func protoToStructpb(t *testing.T, m proto.Message) *structpb.Struct {
 	t.Helper()
 	text, err := protojson.Marshal(m)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	s := &structpb.Struct{}
-	if err := protojson.Unmarshal(text, s); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, protojson.Unmarshal(text, s))
 	return s
 }

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
@@ -32,9 +33,7 @@ func TestStatsFromIstioDocsAreExported(t *testing.T) {
 	}
 	s := New(src, Options{})
 	var text strings.Builder
-	if err := s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil))
 	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3",
 		"upstream_rq_retry_overflow: 4", "upstream_rq_timeout: 5",
 		"circuit_breakers.default.rq_open: 0", "circuit_breakers.default.remaining_rq: 4294967292",
@@ -67,12 +66,8 @@ func TestStatsInclusionPatterns(t *testing.T) {
 	}
 	s := New(src, Options{})
 	var text, prom strings.Builder
-	if err := s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.dataSources.MetricsRegistry().Stats.WritePrometheus(&prom); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, s.dataSources.MetricsRegistry().Stats.WriteText(&text, nil))
+	testutil.NoError(t, s.dataSources.MetricsRegistry().Stats.WritePrometheus(&prom))
 	const cluster = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 	for _, want := range []string{
 		"cluster." + cluster + ".upstream_rq_total: 0\n", "cluster." + cluster + ".membership_total: ",

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
@@ -18,13 +19,9 @@ func TestTapWatcherLimit(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet,
 			"http://"+e.adminServer.AdminAddr().String()+"/tap", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		resp, err := http.DefaultClient.Do(r) //nolint:bodyclose // leave closes the body
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		// Wait until the watch has started.
 		if _, err := bufio.NewReader(resp.Body).ReadString('\n'); err != nil {
 			t.Fatal(err)

@@ -103,9 +103,7 @@ func TestRetryBudget(t *testing.T) {
 func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	peakConns = &atomic.Int64{}
 	var open atomic.Int64
 	var wg sync.WaitGroup
@@ -212,9 +210,7 @@ func TestMaxPendingRequests(t *testing.T) {
 		}})
 	h := c.Hosts()[0]
 	l, err := h.AcquireStream(context.Background(), message.HTTP11, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	ctx, cancel := context.WithCancelCause(context.Background())
 	waiting := make(chan error)
 	go func() {

@@ -135,9 +135,7 @@ func TestProxyProtocolHeaderIsSent(t *testing.T) {
 		c.TCPPoolKey(netip.AddrPort{}, local):  "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), k)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		_ = conn.Close()
 		if got := <-received; got != want || k.ServerName != "" {
 			t.Errorf("backend %+v received %q, want %q and no server name", k, got, want)

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -99,9 +100,7 @@ func TestDNSCacheEviction(t *testing.T) {
 				t.Errorf("%s: cached names = %s, want %s", when, got, names)
 			}
 		}
-		if err := use(1, 2, 3, 1, 4); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, use(1, 2, 3, 1, 4))
 		want("a fourth", "[1 3 4]")
 		e := hosts[4].Endpoint()
 		if !hosts[2].closed {
@@ -126,9 +125,7 @@ func TestDNSCacheEviction(t *testing.T) {
 		hosts[4].EndRequest()
 		time.Sleep(time.Minute - time.Second)
 		want("before their time", "[1 3 4]")
-		if err := use(1); err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, use(1))
 		time.Sleep(10 * time.Second)
 		want("after it", "[1 3]")
 	})
@@ -281,9 +278,7 @@ func TestShortestAddressTTLIsRecorded(t *testing.T) {
 			},
 		}
 		b, err := m.Pack()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		return append([]byte{0, byte(len(b))}, b...)
 	}
 	good, four, six := dnsmessage.Header{Response: true}, &dnsmessage.AResource{}, &dnsmessage.AAAAResource{}

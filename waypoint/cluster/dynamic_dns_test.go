@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -190,9 +191,7 @@ func TestDNSCacheFullOfBogusNamesStillAdmitsRealOnes(t *testing.T) {
 	r := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
 	c := newWildcardCluster(t, r, Options{}, nil)
 	busy, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	busy.BeginRequest()
 	for i := range 50 {
 		if _, err := c.PickHost(&PickContext{DynamicDNSHost: fmt.Sprintf("x%d.example.com", i)}); err == nil {
@@ -288,9 +287,7 @@ func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
 		c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": strings.Fields(e.addresses)}),
 			Options{Dialer: d, DialPolicy: own}, nil)
 		h, err := c.PickHost(&PickContext{DynamicDNSHost: "a.example.com"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		conn, err := h.Connect(t.Context(), nil)
 		got := strings.Join(d.dialedAddrs, " ")
 		if got != e.seen || (err == nil) != strings.HasSuffix(e.seen, d.reachableAddr) {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -16,9 +17,7 @@ import (
 // it would log as an error.
 func TestConnectionCloseHeaderClosesGracefully(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = l.Close() }()
 	ended := make(chan error, 1)
 	go func() {
@@ -38,9 +37,7 @@ func TestConnectionCloseHeaderClosesGracefully(t *testing.T) {
 	_, c := newSingleCluster(t, &compiled.Cluster{
 		Endpoints: []*compiled.Endpoint{newTestEndpoint(l.Addr().String(), 1, 0, 0)},
 	})
-	if err := sendGet(c.Hosts()[0]); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, sendGet(c.Hosts()[0]))
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}

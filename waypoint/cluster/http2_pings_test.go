@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -64,9 +65,7 @@ func TestDeadDrainingConnectionIsClosed(t *testing.T) {
 				open := func() (message.TransportConn, chan time.Time) {
 					beginRequest(h)
 					conn, err := h.Connect(t.Context(), nil)
-					if err != nil {
-						t.Fatal(err)
-					}
+					testutil.NoError(t, err)
 					ended := make(chan time.Time, 1)
 					conn.OnReset(func(*message.ResetError) { ended <- time.Now() })
 					return conn, ended

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -24,9 +25,7 @@ func pickHostForEachHash(t *testing.T, c *Cluster, n int) map[uint64]string {
 	for i := range n {
 		hash := uint64(i) * 0x9e3779b97f4a7c15 // spread over all 64 bits
 		h, err := c.PickHost(&PickContext{Hash: hash, HasHash: true})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		out[hash] = h.EndpointKey
 	}
 	return out
@@ -107,9 +106,7 @@ func TestRetriesAndUnhashedRequestsVaryHost(t *testing.T) {
 		for i := range 200 {
 			p := PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true}
 			first, err := c.PickHost(&p)
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 			p.TriedHosts = []*Host{first}
 			p.MaxRepicks = 5
 			if second, _ := c.PickHost(&p); second == first {

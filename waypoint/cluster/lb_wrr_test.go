@@ -9,6 +9,7 @@ import (
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/header"
 )
@@ -25,9 +26,7 @@ func makeHeaders(pairs ...string) *header.Fields {
 // load report. A weight of 0 means that the report is ignored.
 func TestLoadReportFormats(t *testing.T) {
 	raw, err := proto.Marshal(&orcav3.OrcaLoadReport{CpuUtilization: 0.5, RpsFractional: 100})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	binary := base64.RawStdEncoding.EncodeToString(raw)
 	cfg := &compiled.LoadReportConfig{ErrorPenalty: 2, Metrics: []string{"named_metrics.queue", "mem_utilization"}}
 	for _, c := range []struct {
@@ -141,9 +140,7 @@ func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
 	last := map[*Host]int{}
 	for i := range 6000 {
 		h, err := c.PickHost(&PickContext{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if before, ok := last[h]; ok && i-before > 9 {
 			t.Fatalf("pick %d: %s was skipped for %d picks, want at most 9", i, h.EndpointKey, i-before)
 		}

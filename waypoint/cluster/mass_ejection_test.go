@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -32,9 +33,7 @@ func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 			served := map[string]float64{}
 			for i := range 20000 {
 				got, err := c.PickHost(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
-				if err != nil {
-					t.Fatal(err)
-				}
+				testutil.NoError(t, err)
 				served[got.EndpointKey]++
 			}
 			if len(served) != 100 {

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
@@ -183,9 +184,7 @@ func TestIdlePerSNIOrPerClientConnectionsAreLimited(t *testing.T) {
 			err := sendGETWithPoolKey(h,
 				c.TCPPoolKey(netip.AddrPortFrom(netip.IPv4Unspecified(), port),
 					netip.AddrPort{}))
-			if err != nil {
-				t.Fatal(err)
-			}
+			testutil.NoError(t, err)
 		}
 		h.mu.Lock()
 		idle := len(h.idleConns)
@@ -217,9 +216,7 @@ func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority st
 	if err == nil {
 		_, err = l.Stream.ReadHead(&a)
 	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if _, err := io.Copy(io.Discard, l.Stream); err != nil {
 		t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
@@ -283,9 +284,7 @@ func TestLongLivedStreamsSurviveUnlessTLSGetsStricter(t *testing.T) {
 						DynamicDNSHost: "192.0.2.1",
 						OriginalDst:    netip.MustParseAddrPort("192.0.2.1:80"),
 					})
-					if err != nil {
-						f.t.Fatal(err)
-					}
+					testutil.NoError(f.t, err)
 					return h
 				}
 				old := pick()

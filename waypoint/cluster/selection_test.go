@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
@@ -40,9 +41,7 @@ func measurePickDistribution(t *testing.T, c *Cluster, n int) map[string]float64
 	got := map[string]float64{}
 	for range n {
 		h, err := c.PickHost(&PickContext{})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		got[h.EndpointKey] += 1 / float64(n)
 	}
 	return got
@@ -136,9 +135,7 @@ func TestRetrySkipsPreviouslyTriedHosts(t *testing.T) {
 	same := 0
 	for range 1000 {
 		h, err := c.PickHost(&PickContext{TriedHosts: []*Host{first}, MaxRepicks: 5})
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if h == first {
 			same++
 		}
@@ -188,9 +185,7 @@ func TestOriginalDestination(t *testing.T) {
 		}}})
 	dst := netip.MustParseAddrPort("10.244.0.7:8080")
 	h1, err := c.PickHost(&PickContext{OriginalDst: dst})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	h2, _ := c.PickHost(&PickContext{OriginalDst: dst})
 	if h1 != h2 || h1.Endpoint().Hops[0].Dial != "10.244.0.7:15008" {
 		t.Errorf("PickHost() = %v, then %v, want the same host at 10.244.0.7:15008", h1.Endpoint(), h2.Endpoint())

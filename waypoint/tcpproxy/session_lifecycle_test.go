@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -402,9 +403,7 @@ func TestTCPSessionTelemetryIsCompleteAndReported(t *testing.T) {
 		m.env.LiveTrafficTap = &tap.Tap{}
 		m.env.RouteMetrics.Snapshot()
 		watcher, err := m.env.LiveTrafficTap.Watch(tap.Filter{})
-		if err != nil {
-			m.t.Fatal(err)
-		}
+		testutil.NoError(m.t, err)
 		m.startSession()
 		time.Sleep(time.Second)
 		synctest.Wait()

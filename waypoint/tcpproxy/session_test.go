@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
@@ -362,9 +363,7 @@ func TestInspectedBytesReachServer(t *testing.T) {
 	}()
 	down := hbone.FromNetConn(local)
 	in := sniff.NewInspector(down, 0)
-	if err := in.WaitForData(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, in.WaitForData())
 	s := env.NewSession(down, &filter.Conn{}, filterChainResolverFunc(func() *compiled.Chain {
 		return &compiled.Chain{TCP: &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))

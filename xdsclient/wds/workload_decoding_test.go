@@ -10,6 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var allWorkloadFields = map[string]any{
@@ -29,9 +31,7 @@ var allWorkloadFields = map[string]any{
 
 func TestDecodeAllFields(t *testing.T) {
 	got, err := Decode(encodeWorkload(t, allWorkloadFields))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	want := &Workload{
 		UID:               "Kubernetes//Pod/shop/cart-1",
 		Name:              "cart-1",
@@ -65,9 +65,7 @@ func TestDecodeAllFields(t *testing.T) {
 
 func TestDecodeAppliesDefaults(t *testing.T) {
 	got, err := Decode(encodeWorkload(t, map[string]any{"uid": "u"}))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if id := got.Identity(); id != "spiffe://cluster.local/ns/default/sa/default" {
 		t.Errorf("Identity() = %s, want spiffe://cluster.local/ns/default/sa/default", id)
 	}

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // workloadDescriptor returns a descriptor for istio.workload.Workload in a
@@ -67,9 +69,7 @@ func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 			},
 		},
 	}, new(protoregistry.Files))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return file.Messages().ByName("Workload")
 }
 
@@ -104,8 +104,6 @@ func newWorkloadMessage(t testing.TB, fields map[string]any) *dynamicpb.Message 
 func encodeWorkload(t testing.TB, fields map[string]any) []byte {
 	t.Helper()
 	b, err := proto.Marshal(newWorkloadMessage(t, fields))
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return b
 }

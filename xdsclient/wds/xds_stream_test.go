@@ -63,9 +63,7 @@ func TestTableFollowsXDSStream(t *testing.T) {
 		DigestOnly: []string{xdsclient.TypeWorkload},
 		Backoff:    xdsclient.Backoff{Initial: time.Millisecond},
 	}, table)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- client.Run(ctx) }()

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const helloBootstrap = `{"static_resources": {"listeners": [{
@@ -32,17 +33,11 @@ func TestEnvoyStartsServesAndStops(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(helloBootstrap)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	addr, err := p.ListenerAddress(ctx, "hello")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	resp, err := http.Get("http://" + addr + "/")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close()
 	if err != nil || string(body) != "hello" {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestPortsAreDistinct allocates 500 ports. If they were merely picked at
@@ -14,9 +16,7 @@ func TestPortsAreDistinct(t *testing.T) {
 	var all []int
 	for range 100 {
 		ports, err := ClaimPorts(5)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		all = append(all, ports...)
 	}
 	slices.Sort(all)
@@ -40,9 +40,7 @@ func TestPortsAreFreeWhileProcessesStart(t *testing.T) {
 	})
 	for range 400 {
 		l, err := net.Listen("tcp", ClaimLoopbackAddress(t))
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		_ = l.Close()
 	}
 }
@@ -50,9 +48,7 @@ func TestPortsAreFreeWhileProcessesStart(t *testing.T) {
 func TestNetworksCanBindSamePort(t *testing.T) {
 	for range 30 {
 		l, err := net.Listen("tcp", ClaimLoopbackNetwork(t)+".3:15008")
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
 	}
 }

@@ -1,7 +1,6 @@
 package proxyproc
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 
@@ -13,7 +12,7 @@ func TestWorkingSetExcludesInactiveFilePages(t *testing.T) {
 	for name, text := range map[string]string{
 		"usage": "1000\n", "memory.stat": "cache 500\ninactive_file 100\nactive_file 50\ntotal_inactive_file 300\n",
 	} {
-		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		testutil.WriteFile(t, filepath.Join(dir, name), text)
 	}
 	for key, want := range map[string]int64{"inactive_file": 900, "total_inactive_file": 700, "missing": 0} {
 		c := Cgroup{dir: dir, usageFile: "usage", inactiveKey: key}

@@ -10,22 +10,19 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestCPUTimeIncreases(t *testing.T) {
 	before, err := proxyproc.CPUTime(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	n := 0
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); n++ {
 		if n%1000 != 0 {
 			continue
 		}
 		now, err := proxyproc.CPUTime(os.Getpid())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if now-before >= 50*time.Millisecond {
 			return
 		}
@@ -36,9 +33,7 @@ func TestCPUTimeIncreases(t *testing.T) {
 func TestCPUTimeIsFinerThanClockTicks(t *testing.T) {
 	for range 10 {
 		used, err := proxyproc.CPUTime(os.Getpid())
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		if used%time.Millisecond != 0 {
 			return
 		}
@@ -48,17 +43,13 @@ func TestCPUTimeIsFinerThanClockTicks(t *testing.T) {
 
 func TestContextSwitchesCountSleeps(t *testing.T) {
 	before, err := proxyproc.ContextSwitchesOf(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	const sleeps = 20
 	for range sleeps {
 		time.Sleep(time.Millisecond)
 	}
 	after, err := proxyproc.ContextSwitchesOf(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	// On a busy machine, a timer can expire before the thread goes to sleep.
 	if got := after.Voluntary - before.Voluntary; got < sleeps/4 {
 		t.Errorf("got %d voluntary context switches after %d sleeps, want at least a quarter as many", got, sleeps)
@@ -72,9 +63,7 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 		b[i] = 1
 	}
 	m, err := proxyproc.MemoryOf(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	if b[0] != 1 { // also keeps b alive during the measurement
 		t.Errorf("b[0] = %d, want 1", b[0])
 	}
@@ -95,9 +84,7 @@ func TestMemoryOfReflectsAllocation(t *testing.T) {
 
 func TestBusyTimeIncreases(t *testing.T) {
 	before, err := proxyproc.CPUBusyTime(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
 		if now, err := proxyproc.CPUBusyTime(nil); err != nil {
 			t.Fatal(err)
@@ -112,12 +99,8 @@ func TestStartOnCPUs(t *testing.T) {
 	cmd := exec.Command("grep", "Cpus_allowed_list", "/proc/self/status")
 	var out strings.Builder
 	cmd.Stdout = &out
-	if err := proxyproc.StartOnCPUs([]int{0}, cmd); err != nil {
-		t.Fatal(err)
-	}
-	if err := cmd.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, proxyproc.StartOnCPUs([]int{0}, cmd))
+	testutil.NoError(t, cmd.Wait())
 	if got := strings.TrimSpace(strings.TrimPrefix(out.String(), "Cpus_allowed_list:")); got != "0" {
 		t.Errorf("the child may run on %s, want 0", got)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func testConfig() Config {
@@ -18,13 +20,9 @@ func testConfig() Config {
 
 func TestControlPlaneLoadsEveryResource(t *testing.T) {
 	r, err := testConfig().GenerateXDSResources()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	p, err := NewControlPlane(r, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer p.Close()
 	for url, want := range map[string]int{typeListener: 3, typeCluster: 4, typeEndpoint: 1} {
 		if got := len(p.List(url)); got != want {
@@ -35,21 +33,13 @@ func TestControlPlaneLoadsEveryResource(t *testing.T) {
 
 func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 	ca, err := NewCA()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	id, err := ca.Issue("default", "waypoint")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	r, err := testConfig().GenerateXDSResources()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	text, err := EnvoyBootstrap(r, id)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for _, no := range []string{
 		"istio.stats", "TypedStruct", "istio.hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@",
 	} {
@@ -69,13 +59,9 @@ func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 
 func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
 	text, err := AllowPolicyOptions{PolicyCount: 3, MatchPrincipal: true}.httpRBACRules()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var rules struct{ Policies map[string]json.RawMessage }
-	if err := json.Unmarshal(text, &rules); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, json.Unmarshal(text, &rules))
 	if len(rules.Policies) != 3 {
 		t.Errorf("%d policies, want 3", len(rules.Policies))
 	}
@@ -96,18 +82,12 @@ func TestResourcesForEachPortProtocol(t *testing.T) {
 		c.PortProtocol = port
 		c.Policy.UsePathTemplates = true
 		r, err := c.GenerateXDSResources()
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		p, err := NewControlPlane(r, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		p.Close()
 		text, err := json.Marshal(r)
-		if err != nil {
-			t.Fatal(err)
-		}
+		testutil.NoError(t, err)
 		got := strings.Contains(string(text), "explicit_http_config\":{\"http2_protocol_options\":{}}")
 		if got != (port == HTTP2) {
 			t.Errorf("port %d: upstream uses HTTP/2 = %v, want %v", port, got, !got)
@@ -128,18 +108,12 @@ func TestResourcesIncludeTelemetryConfig(t *testing.T) {
 	c := testConfig()
 	c.Telemetry = TelemetryOptions{EnableAccessLog: true, ZipkinCollectorAddr: netip.MustParseAddr("127.0.0.4")}
 	r, err := c.GenerateXDSResources()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	p, err := NewControlPlane(r, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	p.Close()
 	text, err := json.Marshal(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	for part, want := range map[string]int{"envoy.access_loggers.file": 6, "envoy.tracers.zipkin": 1, "127.0.0.4": 1} {
 		if got := strings.Count(string(text), part); got != want {
 			t.Errorf("%s occurs %d times, want %d", part, got, want)

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestRedirectKeepsOriginalDestination verifies that a pod's connection to a
@@ -23,13 +24,9 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		}
 		t.Skip("creating network namespaces requires root")
 	}
-	if err := netns.RequireIptables(); err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, netns.RequireIptables())
 	pod, err := netns.New()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = pod.Close() }()
 	if err := pod.Do(func() error {
 		return errors.Join(netns.AddIsolatedLink(clientIP), redirectTraffic(istiodIP), redirectTraffic(istiodIP))
@@ -37,25 +34,17 @@ func TestRedirectKeepsOriginalDestination(t *testing.T) {
 		t.Fatal(err)
 	}
 	l, err := pod.Listen("0.0.0.0:15001")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = l.Close() }()
 	_ = l.(*net.TCPListener).SetDeadline(time.Now().Add(10 * time.Second)) // the listener is open
 	c, err := pod.Dial(t.Context(), "10.96.0.1:5000")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = c.Close() }()
 	accepted, err := l.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	defer func() { _ = accepted.Close() }()
 	raw, err := accepted.(*net.TCPConn).SyscallConn()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	var to *unix.IPv6Mreq // large enough for the returned address
 	if err := errors.Join(raw.Control(func(fd uintptr) {
 		to, err = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)

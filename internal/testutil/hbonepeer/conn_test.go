@@ -19,9 +19,7 @@ import (
 func connectClientToServer(t *testing.T, handler func(*Stream, string)) *Conn {
 	t.Helper()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	served := make(chan *Conn, 1)
 	go func() {
 		defer close(served)
@@ -39,13 +37,9 @@ func connectClientToServer(t *testing.T, handler func(*Stream, string)) *Conn {
 		}
 	}()
 	nc, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	c, err := NewClientConn(nc)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	server := <-served
 	_ = l.Close() // only one connection is needed
 	t.Cleanup(func() {
@@ -125,9 +119,7 @@ func TestWindowUpdateSentAfterThirdOfWindow(t *testing.T) {
 func TestResetReleasesUnreadData(t *testing.T) {
 	c := connectClientToServer(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindowBytes)) })
 	s, err := c.Connect("10.0.0.1:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	window := func(want int64) {
 		t.Helper()
 		testutil.Eventually(t, "the connection's window", func() error {
@@ -158,9 +150,7 @@ func TestReadReturnsDataBeforeResetError(t *testing.T) {
 		s.Reset(http2.ErrCodeNo)
 	})
 	s, err := c.Connect("10.0.0.1:80")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	testutil.WaitFor(t, "the reset", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -17,9 +18,7 @@ func compileGoogleGRPC(t *testing.T, uri, more string) (*GRPCService, error) {
 	t.Helper()
 	g := &corev3.GrpcService{}
 	err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more), g)
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	return NewService(g)
 }
 
@@ -79,9 +78,7 @@ func TestDirectCallNeedsNoCluster(t *testing.T) {
 	m := cluster.NewManager(cluster.Options{})
 	defer m.Close()
 	s, err := compileGoogleGRPC(t, address, "")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	response := &wrapperspb.StringValue{}
 	err = s.WithInitialMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil)
 	if err != nil || response.GetValue() != "a" {

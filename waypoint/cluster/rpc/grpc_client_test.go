@@ -28,9 +28,7 @@ type fakeService struct{ refusedStreams, calls atomic.Int32 }
 func (s *fakeService) serve(t *testing.T) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -163,9 +161,7 @@ func TestRefusedStreamIsRetriedOnce(t *testing.T) {
 // dead or hangs, calls with a 100 ms timeout soon all go to the other endpoint.
 func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 	hangs, err := net.Listen("tcp", "127.0.0.1:0") // only the kernel accepts connections
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = hangs.Close() })
 	for name, silent := range map[string]string{"dead": deadAddress, "hangs": hangs.Addr().String()} {
 		t.Run(name, func(t *testing.T) {
@@ -251,9 +247,7 @@ func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
 	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
 	s, err := acquireStreamFromCluster(t.Context(), m.Get("service"), message.HTTP2,
 		&message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	testutil.NoError(t, err)
 	w := &resetCountingStream{Stream: s.lease.Stream}
 	s.lease.Stream = w
 	s.release(nil)
