@@ -53,7 +53,8 @@ func TestTranslationRejectsMalformedRBAC(t *testing.T) {
 		`{"action": 77}`: "action: unknown value 77",
 		`{"policies": {"p": {"permissions": [{"any": false}]}}}`: `policy "p": permissions[0].any: must be true`,
 	} {
-		if _, err := translateRules(testutil.FromJSON(t, &rbacv3.RBAC{}, rules), httpLayer); err == nil || err.Error() != want {
+		_, err := translateRules(testutil.FromJSON(t, &rbacv3.RBAC{}, rules), httpLayer)
+		if err == nil || err.Error() != want {
 			t.Errorf("translateRules(%s) error = %v, want %s", rules, err, want)
 		}
 	}

@@ -47,6 +47,6 @@ func TestTapWatcherLimit(t *testing.T) {
 		for _, f := range leave {
 			f()
 		}
-		e.waitUntil("that nobody looks", func() bool { return !all.On() })
+		testutil.WaitFor(t, "the tap to stop", func() bool { return !all.On() })
 	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"golang.org/x/tools/txtar"
 
-
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
