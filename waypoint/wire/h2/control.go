@@ -2,6 +2,7 @@ package h2
 
 import (
 	"encoding/binary"
+	"math"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
@@ -36,6 +37,9 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 		c.reader.settingsReceived = true
 		c.mu.Lock()
 		c.lifecycle.settingsReceived = true
+		if !hasSetting(p, settingMaxConcurrentStreams) {
+			c.peerMaxStreams = math.MaxUint32 // RFC 9113, 6.5.2
+		}
 		c.scheduleTimer(time.Now())
 		c.mu.Unlock()
 	}
@@ -55,6 +59,16 @@ func (c *Conn) onSettings(h frameHeader, p []byte) error {
 		return errControlFlood
 	}
 	return nil
+}
+
+// hasSetting reports whether the payload of a SETTINGS frame has a value for id.
+func hasSetting(p []byte, id uint16) bool {
+	for ; len(p) > 0; p = p[6:] {
+		if binary.BigEndian.Uint16(p) == id {
+			return true
+		}
+	}
+	return false
 }
 
 // applySetting applies one of the peer's settings. The caller must hold
