@@ -102,7 +102,8 @@ func (mt *meshTest) testSwitchCommand(ctx context.Context, t *testing.T) {
 	t.Run("interrupt", func(t *testing.T) { s.interrupt(ctx, t, "INT") })
 	t.Run("success", func(t *testing.T) {
 		as := s.bindDocumentedRole(ctx, t)
-		out := s.run(ctx, t, toOurs+as, "0", "is managed by Flux", "must reconnect", "\nok   swap.swap.svc.cluster.local: ",
+		out := s.run(ctx, t, toOurs+" --verify 1s"+as, "0", "is managed by Flux", "must reconnect",
+			"\nok   swap.swap.svc.cluster.local: ", "its earlier denials did not recur",
 			"\nverified: waypoint swap/waypoint runs gowaypoint in 1 of 1 pods\n")
 		out += s.run(ctx, t, "waypoint status -n swap"+as, "0")
 		out += s.run(ctx, t, "waypoint status -A"+as+" || [ $? = 1 ]", "0", "\nWaypoint swap/waypoint ")

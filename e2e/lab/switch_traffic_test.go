@@ -78,6 +78,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 	envoy.Env = []string{"ISTIO_META_ISTIO_VERSION=" + envoyVersion}
 	t.Cleanup(mt.PodRunner.AddImage(mt.defaultProxyImage, envoy))
 	const toOurs = "waypoint switch --image " + WaypointImage + " -n "
+	passwordForEnvoy := "---" + strings.Replace(fmt.Sprintf(versionedFilterYAML, "^"+envoyVersion), "/private", "/hello?private", 1)
 
 	t.Run("small client is denied", func(t *testing.T) {
 		s := mt.startTrafficTest(ctx, t, "small", "")
@@ -115,8 +116,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		}
 	})
 	runLong(t, "denials become successes, and traffic stops during a revert", func(t *testing.T) {
-		onlyForEnvoy := fmt.Sprintf(versionedFilterYAML, "^"+envoyVersion)
-		s := mt.startTrafficTest(ctx, t, "open", "---"+strings.Replace(onlyForEnvoy, "/private", "/hello?private", 1))
+		s := mt.startTrafficTest(ctx, t, "open", passwordForEnvoy)
 		public := s.get(ctx, t, "web", "cart", "/hello", 200)
 		stopPublic := repeat(t, 50*time.Millisecond, public)
 		stopPrivate := repeat(t, 200*time.Millisecond, s.get(ctx, t, "web", "cart", "/hello?private", 401))
@@ -136,6 +136,19 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 			"\nnot verified: waypoint open/waypoint runs Envoy")
 		if strings.Contains(out, "lacks the metric") {
 			t.Error("an Envoy without requests is said to lack the metric")
+		}
+	})
+	runLong(t, "rare 401s become successes", func(t *testing.T) {
+		for namespace, doubt := range map[string]string{"rare": "from rare/web: ", "rare-plain": "lacks the metric"} {
+			t.Run(namespace, func(t *testing.T) {
+				s := mt.startTrafficTest(ctx, t, namespace, passwordForEnvoy)
+				repeat(t, 50*time.Millisecond, s.get(ctx, t, "web", "staff", "/hello", 200, "staff"))
+				repeat(t, 200*time.Millisecond, s.get(ctx, t, "web", "staff", "/hello", 403))
+				private := s.get(ctx, t, "web", "staff", "/hello?private", 401, "staff")
+				private()
+				repeat(t, 15*time.Second, private)
+				s.run(ctx, t, toOurs+namespace+" --force --verify 1s", "0", doubt, "may now be allowed", "\nnot verified: ")
+			})
 		}
 	})
 	runLong(t, "Envoy without the metric", func(t *testing.T) {

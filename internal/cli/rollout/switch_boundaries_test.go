@@ -62,7 +62,7 @@ func TestSummaryAtTheLimitsOfEvidence(t *testing.T) {
 		{"2% fail without a baseline", requests(0, 0), requests(100, 2), false, "2.0% of 100 unsuccessful after"},
 		{"no traffic", tally{}, tally{}, false, "no request or connection was seen in 10s"},
 	} {
-		change := trafficChange{round(c.before), round(c.after)}
+		change := trafficChange{before: round(c.before), after: round(c.after)}
 		passed, doubts, _ := change.summarize()
 		if (len(passed) > 0) != c.passes || len(passed)+len(doubts) != 1 ||
 			!strings.Contains(fmt.Sprint(passed, doubts), c.want) {
@@ -76,7 +76,7 @@ func TestRareServiceDoesNotDecideTheVerdict(t *testing.T) {
 		"busy": {clients: count{total: 1000}, complete: true},
 		"rare": {clients: count{total: 1}, complete: true},
 	}}}
-	change := trafficChange{round, round}
+	change := trafficChange{before: round, after: round}
 	if passed, doubts, _ := change.summarize(); len(passed) != 2 || len(doubts) != 0 {
 		t.Errorf("passed %q and doubted %q, want both to pass", passed, doubts)
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -49,7 +50,15 @@ type tally struct {
 	// responses, and takes 4xx for a success.
 	endpoints count
 	denied    float64 // by gowaypoint's policies
+	status401 float64 // part of clients.denied
 	open      float64 // streams and connections that have not ended
+}
+
+// hasDenialsUnlike reports whether t has a kind of denial that u lacks. Denials by
+// policies would otherwise hide that authentication has stopped.
+func (t *tally) hasDenialsUnlike(u *tally) bool {
+	return (t.status401 > 0 && u.status401 == 0) ||
+		(t.clients.denied-t.grpc.denied > t.status401 && u.clients.denied-u.grpc.denied == u.status401)
 }
 
 // resolve returns t.clients with the meaning that it has in other, the same traffic
@@ -99,6 +108,9 @@ func (ts tallies) of(host string) *tally {
 	return ts[host]
 }
 
+// get is like [tallies.of], but does not modify ts.
+func (ts tallies) get(host string) *tally { return cmp.Or(ts[host], &tally{}) }
+
 // add adds the counters of more, multiplied by sign, to ts, and returns ts.
 func (ts tallies) add(more tallies, sign float64) tallies {
 	for name, u := range more {
@@ -108,6 +120,7 @@ func (ts tallies) add(more tallies, sign float64) tallies {
 		t.ambiguous.add(u.ambiguous, sign)
 		t.endpoints.add(u.endpoints, sign)
 		t.denied = max(t.denied+sign*u.denied, 0)
+		t.status401 = max(t.status401+sign*u.status401, 0)
 		t.open += max(sign, 0) * u.open
 		t.complete = t.complete || u.complete
 	}
@@ -255,6 +268,8 @@ func (ts tallies) addIstioMetrics(text string, envoy bool) {
 		}
 		if grpcStatus != "" {
 			t.grpc = t.clients
+		} else if status == 401 {
+			t.status401 = n
 		}
 		host := labels["destination_service"]
 		if ts[host] == nil {
@@ -289,12 +304,15 @@ func (ts tallies) addTop(top *admin.TopResponse) {
 			t.clients.add(count{float64(r.Requests), float64(r.Errors + r.Denied), float64(r.Denied)}, 1)
 		}
 	}
-	for _, f := range top.AppClientErrors {
-		if t := find(cmp.Or(f.Backend, f.Service), "http"); !t.complete {
+	for i, f := range slices.Concat(top.AppClientErrors, top.FailureCounts) {
+		t := find(cmp.Or(f.Backend, f.Service), "http")
+		if !t.complete && i < len(top.AppClientErrors) { // the routes' errors have the others
 			t.clients.bad += float64(f.Count)
 		}
-	}
-	for _, f := range top.FailureCounts {
+		if !t.complete && f.Status == 401 {
+			t.clients.denied += float64(f.Count)
+			t.status401 += float64(f.Count)
+		}
 		if f.MethodAndPath == "" && f.Cause >= failures.TLSName && f.Cause <= failures.TLSHandshake {
 			find(f.Service, "tcp").endpoints.bad += float64(f.Count)
 		}

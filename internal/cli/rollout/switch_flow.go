@@ -44,8 +44,6 @@ func difference(a, b count) float64 {
 // while they were watched.
 type record struct{ all, watched count }
 
-func (r record) denials() record { return record{r.all.denials(), r.watched.denials()} }
-
 // isOutdated reports whether the watched requests contradict the totals, because
 // an incident has ended or begun.
 func (r record) isOutdated() bool {
@@ -65,6 +63,7 @@ func (r record) usual() count {
 type flow struct {
 	name    string
 	was, is record
+	recent  count // see [period]
 	// expected is what is.watched would be if the rates had not changed.
 	expected count
 	// mix is the share that a Service has if each of its clients keeps its own.
@@ -72,20 +71,22 @@ type flow struct {
 }
 
 // lostDenials reports whether requests that were denied seem to succeed now.
-func (f *flow) lostDenials() bool {
-	was := f.was.denials()
+func (c *trafficComparison) lostDenials(f *flow) bool {
+	was := record{f.was.all.denials(), f.was.watched.denials()}.usual()
 	is := f.is.all.denials()
 	switch {
 	case f.is.all.good() == 0:
 		return false
 	case f.was.all.good() == 0:
-		return was.all.bad > 0
-	case was.watched.bad == 0 && was.usual().share() < targetLoss:
-		return false // they may have ended long ago
-	case is.bad == 0:
+		return f.was.all.denied > 0
+	case c.isComplete(f.name) && c.before.recent.get(f.name).hasDenialsUnlike(c.after.all.get(f.name)):
 		return true
+	case is.bad == 0:
+		// If none is recent, they have ended, unless the client hardly called then.
+		wasIdle := f.recent.total < enoughRequests && was.share()*(is.total-f.recent.total) > 1
+		return f.recent.denied > 0 || was.share() >= targetLoss || wasIdle
 	}
-	return is.share() < was.usual().share()*(1-drift/2) && difference(was.usual(), is) > someEvidence &&
+	return is.share() < was.share()*(1-drift/2) && difference(was, is) > someEvidence &&
 		f.is.watched.denied <= f.expected.denied*(1-drift/2)
 }
 
@@ -127,10 +128,9 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 		out.pending = false
 	case worse && difference(was, is) > someEvidence:
 		out.text += "; it is not clear whether the switch is the cause"
-	case f.lostDenials():
+	case c.lostDenials(f):
 		out.text = fmt.Sprintf("%s: %s denied before, %s after; requests that were denied may now be allowed",
 			f.name, was.denials(), f.is.all.denials())
-		out.pending = is.denied > 0 || f.expected.denied < enoughRequests/2
 	case novel.bad > 2 && difference(count{total: f.was.all.total}, novel) > someEvidence:
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", novel.bad)
 	default:

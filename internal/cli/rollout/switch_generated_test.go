@@ -9,6 +9,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -88,6 +89,14 @@ func (g generatedTraffic) sample(random *rand.Rand, round int, switched bool) sa
 		add(0, "shop/small", 0.5, g.errorShare, when(g.fault == "a small client is denied", 1))
 		add(0, "shop/stranger", 0.5, 0, when(g.fault != "denials succeed", 1))
 		add(0, "shop/nightly", when(round < 0, 1), 0, 0)
+	case "rare denials", "rare 401s beside 403s":
+		add(0, "shop/main", 0.2, 0, when(g.fault != "rare denials succeed", 1))
+		if g.with == "rare 401s beside 403s" {
+			routes[len(routes)-1].status401 = true
+			add(0, "shop/main", g.rate/20, 0, 1)
+		}
+	case "a few old denials":
+		add(0, "shop/main", when(round < 0, 0.02), 0, 1)
 	case "pauses":
 		add(0, "shop/worker", when(round%20 < 5, 20), 0, 0)
 		add(1, "shop/worker", when(round%20 < 5, 20), 0, 0)
@@ -148,6 +157,8 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 			{services: 1}, {services: 1, noMetrics: true}, {services: 1, noise: 0.2}, {services: 5, noise: 0.2},
 			{services: 1, with: "small clients"}, {services: 1, with: "pauses"}, {services: 1, with: "refused gRPC calls"},
 			{services: 1, with: "old errors"}, {services: 1, with: "old denials"}, {services: 1, with: "errors that began recently"},
+			{services: 1, with: "a few old denials"}, {services: 1, with: "rare 401s beside 403s"},
+			{services: 1, with: "rare denials"}, {services: 1, with: "rare denials", noMetrics: true},
 		} {
 			g.errorShare = share
 			for _, g.rate = range []float64{0.3, 2, 10, 50, 2000} {
@@ -173,8 +184,11 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 					t.Errorf("%+v: of %d runs, %d restored and %d not verified", g, runs, v.restored, v.doubted)
 				}
 			}
-			if g.with == "small clients" || g.with == "refused gRPC calls" {
+			if rare := strings.HasPrefix(g.with, "rare "); rare || g.with == "small clients" || g.with == "refused gRPC calls" {
 				g.fault = "denials succeed"
+				if rare {
+					g.fault = "rare denials succeed"
+				}
 				if v := run(g, g.fault); v.restored+v.doubted < runs {
 					t.Errorf("%+v: verified in %d of %d runs, want none", g, runs-v.restored-v.doubted, runs)
 				}

@@ -21,7 +21,7 @@ func newSwitchRun(t *testing.T) *switchRun {
 		Switch:        annotatedWaypoint(t, "", "a/envoy").PlanSwitch("waypoint", "a/ours", true),
 		SwitchOptions: SwitchOptions{Watch: DefaultVerifyTime, Log: io.Discard},
 		oldStatus:     &StatusReport{},
-		baseline:      newSample([]routeTraffic{{service: "cart", ok: 100}}),
+		trafficChange: trafficChange{before: newSample([]routeTraffic{{service: "cart", ok: 100}})},
 	}
 }
 

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
+
+// regression returns the first reason to undo change.
+func regression(change *trafficChange, complete bool) error {
+	for _, f := range change.findings(complete) {
+		if f.result == Failed {
+			return errors.New(f.text)
+		}
+	}
+	return change.newFailure()
+}
 
 func TestTrafficRegression(t *testing.T) {
 	type routes = []routeTraffic
@@ -25,14 +36,15 @@ func TestTrafficRegression(t *testing.T) {
 	grpc := func(envoy bool, ok, denied uint64) routes {
 		return routes{{service: "cart", grpc: true, envoy: envoy, ok: ok, denied: denied}}
 	}
+	noToken := routeTraffic{service: "cart", denied: 2, status401: true}
 	const bareLF = "request line ends with LF instead of CRLF"
 	for _, c := range []struct {
 		name                   string
 		history, before, after routes
 		// noMetrics is the side that is an Envoy without Istio's metrics.
-		noMetrics string
-		draining  bool
-		want      CheckResult
+		noMetrics             string
+		draining, filtersDeny bool
+		want                  CheckResult
 	}{
 		{name: "healthy", before: cart(100, 0), after: cart(100, 0), want: Passed},
 		{name: "small client is denied", history: two(9000, 50, 0), before: two(600, 0, 0), after: two(600, 0, 2), want: Failed},
@@ -47,6 +59,11 @@ func TestTrafficRegression(t *testing.T) {
 		{name: "denials become successes", before: cart(40, 15), after: cart(55, 0), want: Warning},
 		{name: "half of the denials become successes", before: cart(400, 200), after: cart(500, 100), want: Warning},
 		{name: "denials become successes without metrics", before: cart(40, 15), after: cart(55, 0), noMetrics: "before", want: Warning},
+		{name: "401s succeed while 403s go on", before: append(cart(400, 200), noToken), after: cart(402, 200), want: Warning},
+		{name: "403s succeed while 401s go on", before: append(cart(400, 1), noToken), after: append(cart(401, 0), noToken), want: Warning},
+		{name: "401s succeed without metrics", before: append(cart(400, 0), noToken), after: cart(402, 0), noMetrics: "before", filtersDeny: true, want: Warning},
+		{name: "401s as before", before: append(cart(400, 0), noToken), after: append(cart(400, 0), noToken), filtersDeny: true, want: Passed},
+		{name: "rare denials of a client that was idle succeed", history: two(9000, 980, 20), before: two(600, 0, 0), after: two(600, 200, 0), want: Warning},
 		{name: "denials ended long ago", history: cart(9000, 9000), before: cart(100, 0), after: cart(100, 0), want: Passed},
 		{name: "old denials hide no new ones", history: cart(9000, 9000), before: cart(300, 0), after: cart(270, 30), want: Failed},
 		{name: "denials began before the switch", history: cart(90000, 50), before: cart(50, 50), after: cart(50, 50), want: Passed},
@@ -87,7 +104,7 @@ func TestTrafficRegression(t *testing.T) {
 		{name: "rejected tokens replace successes without metrics", before: cart(1000, 0), after: failing(500, 500, failures.TokenRefused, ""), noMetrics: "before", want: Failed},
 		{name: "failures without a baseline", after: failing(50, 50, failures.EndpointError, ""), want: Warning},
 	} {
-		change := trafficChange{newSample(c.before), newSample(c.after)}
+		change := trafficChange{newSample(c.before), newSample(c.after), c.filtersDeny}
 		change.before[0].earlier = newSample(c.history)[0].tallies
 		switch c.noMetrics {
 		case "before":
@@ -96,7 +113,7 @@ func TestTrafficRegression(t *testing.T) {
 			change.after = withoutIstioMetrics(change.after)
 		}
 		got := Passed
-		err := change.regression(!c.draining)
+		err := regression(&change, !c.draining)
 		passed, doubts, _ := change.summarize()
 		if err != nil {
 			got = Failed
@@ -181,6 +198,20 @@ func TestReadTallies(t *testing.T) {
 				t.Errorf("%s: tally of %q = %#v, want %#v", c.name, host, got[host], want)
 			}
 		}
+	}
+}
+
+func TestDenialBetweenSamplesIsRecent(t *testing.T) {
+	quiet := []routeTraffic{{service: "cart", ok: 100}}
+	change := trafficChange{before: newSample(quiet).extend(newSample(quiet)), after: newSample(quiet)}
+	denial := routeTraffic{service: "cart", denied: 1}
+	change.before[0].earlier = denial.tallies()
+	if _, doubts, unchecked := change.summarize(); len(doubts) != 0 || len(unchecked) != 1 {
+		t.Errorf("old denial: doubted %q and did not check %q, want only the latter", doubts, unchecked)
+	}
+	change.before[1].earlier = denial.tallies()
+	if _, doubts, _ := change.summarize(); len(doubts) != 1 {
+		t.Errorf("recent denial: doubted %q, want one doubt", doubts)
 	}
 }
 

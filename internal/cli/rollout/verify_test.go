@@ -29,6 +29,7 @@ type routeTraffic struct {
 	open                        int
 	client                      string
 	grpc, envoy                 bool
+	status401                   bool // for the denied requests, which RBAC does not count then
 }
 
 // tallies returns r as a proxy with Istio's metrics counts it.
@@ -44,6 +45,10 @@ func (r *routeTraffic) tallies() tallies {
 	if r.cause >= failures.PortClosed && r.cause <= failures.EndpointError {
 		t.endpoints.add(count{total: 1, bad: 1}, float64(r.failed))
 	}
+	if r.status401 {
+		t.status401 = denied
+		t.denied = 0
+	}
 	if r.grpc && r.envoy {
 		t.clients.add(count{bad: 1, denied: 1}, -denied)
 		t.ambiguous.total = denied
@@ -58,9 +63,9 @@ func (r *routeTraffic) tallies() tallies {
 	if r.cause == failures.NoRoute {
 		host = otherHosts
 	}
-	ts := tallies{host: t, allHosts: {endpoints: count{t.endpoints.total + denied, denied, denied}}}
+	ts := tallies{host: t, allHosts: {endpoints: count{t.endpoints.total + t.denied, t.denied, t.denied}}}
 	if r.client != "" {
-		ts[host+fromClient+r.client] = &tally{clients: t.clients, complete: true, grpc: t.grpc, ambiguous: t.ambiguous}
+		ts[host+fromClient+r.client] = &tally{clients: t.clients, complete: true, grpc: t.grpc, ambiguous: t.ambiguous, status401: t.status401}
 	}
 	return ts
 }
