@@ -100,6 +100,7 @@ func TestWaypoint(t *testing.T) {
 		{"the commands report what a client sees", mt.testStates},
 		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
 		{"the printed kubectl commands work", mt.testPrintedCommands},
+		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
 		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
 		{"the production example takes effect", mt.testProductionExample},
 		{"a ConfigMap sets the default image", mt.testDefaultImage},
