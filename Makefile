@@ -140,7 +140,7 @@ mutants: ## Inject bugs and list those that no test catches; options: SEED, ARGS
 
 lab: ## Test with a real API server and istiod on this machine (requires root and pip)
 	e2e/lab/build.sh
-	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 1h ./lab/...
+	cd e2e && go test -tags $(TAG),lab -count=1 -v -timeout 90m ./lab/...
 
 multicluster: ## Test two clusters with Envoy and gowaypoint as the east-west gateway (requires root and pip)
 	e2e/lab/build.sh

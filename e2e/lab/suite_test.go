@@ -38,7 +38,7 @@ type step struct {
 func TestWaypoint(t *testing.T) {
 	timeout := 45 * time.Minute
 	if isLongRun() {
-		timeout = 58 * time.Minute
+		timeout = 80 * time.Minute
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

@@ -139,7 +139,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		}
 	})
 	runLong(t, "rare 401s become successes", func(t *testing.T) {
-		for namespace, doubt := range map[string]string{"rare": "from rare/web: ", "rare-plain": "lacks the metric"} {
+		for namespace, doubt := range map[string]string{"rare": "from rare/web: status 401", "rare-plain": "lacks the metric"} {
 			t.Run(namespace, func(t *testing.T) {
 				s := mt.startTrafficTest(ctx, t, namespace, passwordForEnvoy)
 				repeat(t, 50*time.Millisecond, s.get(ctx, t, "web", "staff", "/hello", 200, "staff"))

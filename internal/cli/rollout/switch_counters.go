@@ -54,11 +54,17 @@ type tally struct {
 	open      float64 // streams and connections that have not ended
 }
 
-// hasDenialsUnlike reports whether t has a kind of denial that u lacks. Denials by
-// policies would otherwise hide that authentication has stopped.
-func (t *tally) hasDenialsUnlike(u *tally) bool {
-	return (t.status401 > 0 && u.status401 == 0) ||
-		(t.clients.denied-t.grpc.denied > t.status401 && u.clients.denied-u.grpc.denied == u.status401)
+// statusMissingIn returns 401 or 403 if t has responses with that status and u has
+// none, and otherwise 0. In a sum, 403s would hide that authentication has stopped.
+func (t *tally) statusMissingIn(u *tally) int {
+	has403 := func(t *tally) bool { return t.clients.denied > t.grpc.denied+t.status401 }
+	switch {
+	case t.status401 > 0 && u.status401 == 0:
+		return 401
+	case has403(t) && !has403(u):
+		return 403
+	}
+	return 0
 }
 
 // resolve returns t.clients with the meaning that it has in other, the same traffic

@@ -70,8 +70,10 @@ type flow struct {
 	mix float64
 }
 
+const mayBeAllowed = "requests that were denied may now be allowed"
+
 // lostDenials reports whether requests that were denied seem to succeed now.
-func (c *trafficComparison) lostDenials(f *flow) bool {
+func (f *flow) lostDenials() bool {
 	was := record{f.was.all.denials(), f.was.watched.denials()}.usual()
 	is := f.is.all.denials()
 	switch {
@@ -79,8 +81,6 @@ func (c *trafficComparison) lostDenials(f *flow) bool {
 		return false
 	case f.was.all.good() == 0:
 		return f.was.all.denied > 0
-	case c.isComplete(f.name) && c.before.recent.get(f.name).hasDenialsUnlike(c.after.all.get(f.name)):
-		return true
 	case is.bad == 0:
 		// If none is recent, they have ended, unless the client hardly called then.
 		wasIdle := f.recent.total < enoughRequests && was.share()*(is.total-f.recent.total) > 1
@@ -116,6 +116,7 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 		(is.share() > f.was.watched.share() && difference(f.was.watched, is) > someEvidence+1)
 	// A share also rises if the successful requests pause and the others go on.
 	paused := f.is.watched.total < f.expected.total*(1-drift) && f.is.watched.bad < f.expected.bad*(1+drift)
+	lostStatus := c.before.recent.get(f.name).statusMissingIn(c.after.all.get(f.name))
 	switch {
 	case was.total == 0:
 		out.text = fmt.Sprintf("%s: nothing counted before, %s unsuccessful after", f.name, f.is.all)
@@ -128,9 +129,11 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 		out.pending = false
 	case worse && difference(was, is) > someEvidence:
 		out.text += "; it is not clear whether the switch is the cause"
-	case c.lostDenials(f):
-		out.text = fmt.Sprintf("%s: %s denied before, %s after; requests that were denied may now be allowed",
-			f.name, was.denials(), f.is.all.denials())
+	case lostStatus != 0 && c.isComplete(f.name) && f.is.all.good() > 0:
+		out.text = fmt.Sprintf("%s: status %d occurred shortly before the switch, but in none of %.0f responses after; %s",
+			f.name, lostStatus, f.is.all.total, mayBeAllowed)
+	case f.lostDenials():
+		out.text = fmt.Sprintf("%s: %s denied before, %s after; %s", f.name, was.denials(), f.is.all.denials(), mayBeAllowed)
 	case novel.bad > 2 && difference(count{total: f.was.all.total}, novel) > someEvidence:
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", novel.bad)
 	default:

@@ -201,6 +201,16 @@ func TestReadTallies(t *testing.T) {
 	}
 }
 
+func TestFiltersThatCanDeny(t *testing.T) {
+	for name, want := range map[string]bool{
+		"jwt_authn": true, "ext_authz": true, "lua": true, "wasm": true, "rbac": false, "cors": false, "fault": false,
+	} {
+		if got := denyingFilterPattern().MatchString("envoy.extensions.filters.http." + name + ".v3.Config"); got != want {
+			t.Errorf("filter %s: can deny = %t, want %t", name, got, want)
+		}
+	}
+}
+
 func TestDenialBetweenSamplesIsRecent(t *testing.T) {
 	quiet := []routeTraffic{{service: "cart", ok: 100}}
 	change := trafficChange{before: newSample(quiet).extend(newSample(quiet)), after: newSample(quiet)}
