@@ -26,8 +26,8 @@ const (
 		`"spec":{"serviceAccountName":"waypoint","containers":[{"name":"istio-proxy","image":"a/ours"}]},"status":` + readyStatus + `}`
 	shopResourcesJSON = waypointPodJSON + `,
 {"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"waypoint","namespace":"shop","annotations":{` + requestsOurs + `}},"spec":{"gatewayClassName":"istio-waypoint"},"status":{"conditions":[{"type":"Programmed","status":"True"}]}},
-{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop","labels":{"svc":""}},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]},"status":{"conditions":[{"type":"istio.io/WaypointBound","status":"True","message":"attached to waypoint shop/waypoint"}]}},
 {"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"spec":{"nodeName":"n1","serviceAccountName":"cart","containers":[{"name":"a"}]},"status":{"phase":"Running"}}`
+	cartServiceJSON = `{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]},"status":{"conditions":[{"type":"istio.io/WaypointBound","status":"True","message":"attached to waypoint shop/waypoint"}]}}`
 
 	workloadCall = "deployments,pods -n shop -l " + gatewayNameLabel + "=waypoint"
 	ztunnelCall  = "in (ztunnel,istio-cni)"
@@ -37,9 +37,10 @@ const (
 
 // A fakeCluster is a healthy namespace shop, as kubectl shows it.
 type fakeCluster struct {
-	objects   []string // additional ones
-	edits     []string // pairs of old and new text in any output
-	forbidden []string // calls that are denied
+	objects    []string // additional ones
+	edits      []string // pairs of old and new text in any output
+	cartLabels string   // of the Service; see withLabels
+	forbidden  []string // calls that are denied
 	// top holds further members of the replica's /top. Each # in it is the number of
 	// the call.
 	top string
@@ -48,9 +49,13 @@ type fakeCluster struct {
 // kubectl returns the fake, and the file in which it lists its calls.
 func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 	items := func(objects ...string) string { return `{"items":[` + strings.Join(objects, ",") + `]}` }
+	cart := cartServiceJSON
+	if c.cartLabels != "" {
+		cart = applyEdits(t, cart, []edit{withLabels(cartService, c.cartLabels)})[0]
+	}
 	outputs := map[string]string{
 		"namespace shop": `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}`,
-		strings.Join(namespaceKinds, ",") + " --show-managed-fields -n shop": items(append([]string{shopResourcesJSON}, c.objects...)...),
+		strings.Join(namespaceKinds, ",") + " --show-managed-fields -n shop": items(append([]string{shopResourcesJSON, cart}, c.objects...)...),
 		"pods --show-managed-fields -n shop":                                 items(waypointPodJSON),
 		"pods -n shop":                                                       items(waypointPodJSON),
 		"-n istio-system":                                                    `{"items":[],"data":{"mesh":""}}`,
@@ -96,7 +101,7 @@ func traffic(requests, failed, cause string) string {
 func TestStatusOfCluster(t *testing.T) {
 	t.Parallel()
 	type list = []string
-	const svc, programmed = `"svc":""`, `"Programmed","status":"True"`
+	const programmed = `"Programmed","status":"True"`
 	problem := func(kind string) fakeCluster { return fakeCluster{top: `,"problems":[{"kind":"` + kind + `"}]`} }
 	service := func(spec string) string { return objectJSON("v1", "Service", "more", spec) }
 	loaded := `{"ns[shop]-policy[a]-rule[0]":{}}`
@@ -163,8 +168,8 @@ func TestStatusOfCluster(t *testing.T) {
 		{name: "all requests fail elsewhere", fakeCluster: fakeCluster{top: traffic("#0", "#0", "empty_subset")}, want: "failures=warning", failing: cartHost},
 		{name: "some requests fail", fakeCluster: fakeCluster{top: traffic("#00", "#0", "endpoint_error")}, want: "failures=warning"},
 		{name: "failures have stopped", fakeCluster: fakeCluster{top: traffic("#0", "5", "tls_name")}, want: "failures=warning"},
-		{name: "label with a typo", fakeCluster: fakeCluster{edits: list{svc, `"istio.io/use-waypoint":"typo"`}}, want: "binding=failed binding=warning", text: "shop/typo, which does not exist"},
-		{name: "canary with a typo", fakeCluster: fakeCluster{edits: list{svc, `"istio.io/use-waypoint-canary":"typo"`}}, want: "binding=warning"},
+		{name: "label with a typo", fakeCluster: fakeCluster{cartLabels: "istio.io/use-waypoint: typo"}, want: "binding=failed binding=warning", text: "shop/typo, which does not exist"},
+		{name: "canary with a typo", fakeCluster: fakeCluster{cartLabels: "istio.io/use-waypoint-canary: typo"}, want: "binding=warning"},
 		{name: "headless Service", fakeCluster: fakeCluster{objects: list{service(`"clusterIP":"None","selector":{"app":"db"}`)}}, want: "binding=warning", text: "is headless"},
 		{
 			name:        "headless Service that evades a policy",
@@ -196,17 +201,17 @@ func TestStatusOfCluster(t *testing.T) {
 			gateway:     "waypoint",
 			want:        "binding=warning",
 			text:        "shop/edge, which is not a waypoint",
-			fakeCluster: fakeCluster{objects: list{objectJSON(gatewayAPI, "Gateway", "edge", `"gatewayClassName":"istio"`)}, edits: list{svc, `"istio.io/use-waypoint-canary":"edge"`}},
+			fakeCluster: fakeCluster{objects: list{objectJSON(gatewayAPI, "Gateway", "edge", `"gatewayClassName":"istio"`)}, cartLabels: "istio.io/use-waypoint-canary: edge"},
 		},
 		{
 			name:    "rejected canary",
 			gateway: "waypoint",
 			want:    "binding=failed",
 			text:    "Canary waypoint not attached",
-			fakeCluster: fakeCluster{edits: list{
-				svc, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b","istio.io/use-waypoint-canary":"waypoint"`,
-				"attached to waypoint shop/waypoint", "Canary waypoint not attached", `,"istio.io/use-waypoint":"waypoint"`, "",
-			}},
+			fakeCluster: fakeCluster{
+				cartLabels: "istio.io/use-waypoint: a, istio.io/use-waypoint-namespace: b, istio.io/use-waypoint-canary: waypoint",
+				edits:      list{"attached to waypoint shop/waypoint", "Canary waypoint not attached", `,"istio.io/use-waypoint":"waypoint"`, ""},
+			},
 		},
 		{
 			name: "annotation on a chart's Gateway",
@@ -273,7 +278,7 @@ func TestRunVerifiesMove(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			c.edits = []string{`"svc":""`, `"istio.io/use-waypoint":"none"`}
+			c.cartLabels = "istio.io/use-waypoint: none"
 			k, log := c.kubectl(t)
 			sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
 			testutil.NoError(t, err)
@@ -332,35 +337,34 @@ func TestRevertWatchesCountersOfEnvoy(t *testing.T) {
 }
 
 func TestPlansAreRejected(t *testing.T) {
-	const second = `{"name":"second","namespace":"shop"},"spec":{`
-	type list = []string
-	ingress := list{second + `"gatewayClassName":"istio-waypoint"`, second + `"gatewayClassName":"istio"`}
+	type list = []edit
+	ingress := list{withSpec(secondGateway, "gatewayClassName: istio")}
 	for _, c := range []struct {
 		command, gateway, trafficType, image string
 		percent                              int
-		edits, objects                       list
+		edits                                list
 		unread, want                         string
 	}{
 		{command: "apply", trafficType: "pods", want: "invalid --for"},
 		{command: "apply", image: "waypoint", want: "must contain a slash"},
 		{command: "apply", unread: serviceKind, want: "forbidden"},
 		{command: "apply", edits: ingress, want: "is not a waypoint"},
-		{command: "apply", edits: list{second, second + `"addresses":[{"type":"Hostname"}],`}, want: "does not manage"},
-		{command: "apply", edits: list{`"selector":{"app":"cart"}`, `"selector":{"app":"web"}`}, want: "no Service selects"},
-		{command: "apply", percent: 10, edits: list{`"svc":""`, `"istio.io/use-waypoint-canary":"third"`}, want: "already sends canary traffic to shop/third"},
-		{command: "apply", percent: 100, edits: list{`"svc":""`, `"istio.io/use-waypoint":"a","istio.io/use-waypoint-namespace":"b"`}, want: "a rollback could not restore"},
+		{command: "apply", edits: list{withSpec(secondGateway, "addresses: [{type: Hostname}]")}, want: "does not manage"},
+		{command: "apply", edits: list{withSpec(cartService, "selector: {app: web}")}, want: "no Service selects"},
+		{command: "apply", percent: 10, edits: list{withLabels(cartService, "istio.io/use-waypoint-canary: third")}, want: "already sends canary traffic to shop/third"},
+		{command: "apply", percent: 100, edits: list{withLabels(cartService, "istio.io/use-waypoint: a, istio.io/use-waypoint-namespace: b")}, want: "a rollback could not restore"},
 		{command: "canary", gateway: "typo", percent: 100, want: "not found"},
-		{command: "canary", edits: list{`"serviceAccountName":"cart"`, `"serviceAccountName":"web"`}, want: "no pod in namespace shop"},
+		{command: "canary", edits: list{withSpec(cartPod, "serviceAccountName: web")}, want: "no pod in namespace shop"},
 		{
 			command: "canary",
 			percent: 10,
 			want:    "does not handle Services",
-			edits:   list{second, `{"name":"second","namespace":"shop","labels":{"istio.io/waypoint-for":"workload"}},"spec":{`},
+			edits:   list{withLabels(secondGateway, "istio.io/waypoint-for: workload")},
 		},
 		{command: "delete", unread: gatewayKind, want: "forbidden"},
 		{command: "delete", edits: ingress, want: "is not a waypoint"},
 	} {
-		sn := twoWaypoints(t, c.objects, c.edits...)
+		sn := twoWaypoints(t, nil, c.edits...)
 		sn.unread = map[string]error{c.unread: fmt.Errorf("forbidden: %s", c.unread)}
 		o := DedicatedWaypointOptions{
 			ServiceAccount: "cart",

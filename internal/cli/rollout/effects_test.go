@@ -254,7 +254,7 @@ func TestDeleteKeepsPodAddressesProtected(t *testing.T) {
 
 func TestFixNamesServiceAccountOfWaypoint(t *testing.T) {
 	policy := policyJSON("pods", `"selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{"source":{"serviceAccounts":["shop/waypoint"]}}]}]`)
-	sn := twoWaypoints(t, []string{policy}, `"serviceAccountName":"second"`, `"serviceAccountName":"edge"`)
+	sn := twoWaypoints(t, []string{policy}, withSpec("Pod/second-0", "serviceAccountName: edge"))
 	steps, _, err := PlanCanaryTrafficShift(sn,
 		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
 	if err != nil {

@@ -54,9 +54,9 @@ func TestSyncThatWouldBypassWaypointIsUnsafe(t *testing.T) {
 		{"waypoint", []string{"second"}, "helm", true},
 		{"waypoint", []string{"second", "waypoint"}, "helm", false},
 	} {
-		sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, c.targets...)}, `"svc":""`,
-			`"istio.io/use-waypoint":"`+c.label+`","app.kubernetes.io/managed-by":"Helm"},"managedFields":[{"manager":"`+c.owner+
-				`","fieldsV1":{"f:metadata":{"f:labels":{"f:istio.io/use-waypoint":{}}}}}],"annotations":{`)
+		sn := twoWaypoints(t, []string{gatewayPolicy("a", onlyGET, c.targets...)},
+			withWaypoint(cartService, c.label), withLabels(cartService, "app.kubernetes.io/managed-by: Helm"),
+			edit{cartService, "metadata: {managedFields: [{manager: " + c.owner + ", fieldsV1: {'f:metadata': {'f:labels': {'f:istio.io/use-waypoint': {}}}}}]}"})
 		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: 100})
 		testutil.NoError(t, err)
@@ -93,7 +93,7 @@ func TestPrintedCommandsKeepOwners(t *testing.T) {
 	const object = "gateway.gateway.networking.k8s.io waypoint -n shop "
 	for manager, kept := range map[string]bool{"helm": true, "kubectl": true, "istioctl": false} {
 		owners := strings.Replace(owners, "MANAGER", manager, 1)
-		sn := annotatedWaypoint(t, `},"managedFields":`+owners+`,"labels":{`, "a/envoy")
+		sn := twoWaypoints(t, nil, edit{firstGateway, "metadata: {managedFields: " + owners + "}"}, withImage("a/envoy"))
 		plan := sn.PlanSwitch("waypoint", "a/ours", true)
 		k := kubectl.Command{"sh", "-c", `if [ $1 = get ]; then echo '` + owners + `'; else echo "$*"; fi`, "kubectl"}
 		g := sn.findGateway("waypoint").podSettings()

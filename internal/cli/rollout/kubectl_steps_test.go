@@ -54,17 +54,16 @@ func outline(steps []KubectlStep) string {
 // a label. Without a wait, requests could bypass the waypoint or fail.
 func TestOrderOfSteps(t *testing.T) {
 	const (
-		svc        = `"svc":""`
-		second     = `{"name":"second","namespace":"shop"`
-		moved      = `"istio.io/use-waypoint":"second"},"annotations":{"gowaypoint.io/moved":"true"`
-		ready      = "all pods of second; second is programmed; "
-		prepare    = "weight=0; canary=second; sleep; "
-		goBack     = "any pod of waypoint; "
-		accepted   = "until waypoint.; while Canary waypoint not attached"
-		noWaypoint = `"istio.io/use-waypoint":"waypoint",`
-		deletion   = -1
+		ready    = "all pods of second; second is programmed; "
+		prepare  = "weight=0; canary=second; sleep; "
+		goBack   = "any pod of waypoint; "
+		accepted = "until waypoint.; while Canary waypoint not attached"
+		deletion = -1
 	)
-	type list = []string
+	noWaypoint := withWaypoint(shopNamespace, "null")
+	usesSecond := withWaypoint(cartService, "second")
+	moved := withAnnotations(cartService, "gowaypoint.io/moved: 'true'")
+	type list = []edit
 	for _, c := range []struct {
 		name    string
 		edits   list
@@ -73,47 +72,47 @@ func TestOrderOfSteps(t *testing.T) {
 	}{
 		{"nothing to roll back", nil, 0, ""},
 		{"start a canary", nil, 10, ready + prepare + "weight=10; " + accepted},
-		{"grow it", list{svc, half}, 60, ready + "weight=60; " + accepted},
-		{"keep it", list{svc, half}, 50, ready + "weight=50; " + accepted},
-		{"shrink it", list{svc, half}, 40, ready + goBack + "weight=40; " + accepted},
-		{"stop it", list{svc, half}, 0, goBack + "waypoint is programmed; weight=0; sleep; canary-; until waypoint.; weight-"},
-		{"complete it", list{svc, half}, 100, ready + "weight=100; sleep; moved=true; waypoint=second canary-; until second.; weight-"},
+		{"grow it", list{halfCanary}, 60, ready + "weight=60; " + accepted},
+		{"keep it", list{halfCanary}, 50, ready + "weight=50; " + accepted},
+		{"shrink it", list{halfCanary}, 40, ready + goBack + "weight=40; " + accepted},
+		{"stop it", list{halfCanary}, 0, goBack + "waypoint is programmed; weight=0; sleep; canary-; until waypoint.; weight-"},
+		{"complete it", list{halfCanary}, 100, ready + "weight=100; sleep; moved=true; waypoint=second canary-; until second.; weight-"},
 		{
-			"replace a label", list{svc, `"istio.io/use-waypoint":"waypoint"`}, 100,
+			"replace a label", list{withWaypoint(cartService, "waypoint")}, 100,
 			ready + prepare + "weight=100; sleep; waypoint-before=waypoint; waypoint=second canary-; until second.; weight-",
 		},
 		{
-			"roll back a move", list{svc, moved}, 0,
+			"roll back a move", list{usesSecond, moved}, 0,
 			goBack + "waypoint is programmed; weight=0; canary=waypoint; sleep; patch; sleep; canary-; until waypoint.; weight-; moved-",
 		},
-		{"repeat a move", list{svc, moved}, 100, ready + "until second."},
+		{"repeat a move", list{usesSecond, moved}, 100, ready + "until second."},
 		{
-			"requested image", list{svc, moved, second, second + `,"annotations":{` + requestsOurs + `}`}, 100,
+			"requested image", list{usesSecond, moved, withAnnotations(secondGateway, requestsOurs)}, 100,
 			"second runs a/ours; second is programmed; until second.",
 		},
-		{"first waypoint", list{noWaypoint, ""}, 100, ready + "waypoint=second; until second."},
-		{"leave the first waypoint", list{noWaypoint, "", svc, `"istio.io/use-waypoint":"second"`}, 0, "waypoint-; while second."},
+		{"first waypoint", list{noWaypoint}, 100, ready + "waypoint=second; until second."},
+		{"leave the first waypoint", list{noWaypoint, withWaypoint(cartService, "second")}, 0, "waypoint-; while second."},
 		{
-			"return to none", list{svc, `"istio.io/use-waypoint":"second"},"annotations":{"gowaypoint.io/waypoint-before":"none"`}, 0,
+			"return to none", list{usesSecond, withAnnotations(cartService, "gowaypoint.io/waypoint-before: none")}, 0,
 			"waypoint=none; while second.; waypoint-before-",
 		},
 		{
-			"leftover namespace of a canary", list{svc, `"istio.io/use-waypoint-canary-namespace":"infra"`}, 10,
+			"leftover namespace of a canary", list{withLabels(cartService, "istio.io/use-waypoint-canary-namespace: infra")}, 10,
 			ready + "weight=0; canary=second namespace-; sleep; weight=10; " + accepted,
 		},
 		{"delete an unused waypoint", nil, deletion, "delete; deleted"},
-		{"delete a canary", list{svc, half}, deletion, goBack + "weight=0; sleep; canary-; weight-; while second.; delete; deleted"},
+		{"delete a canary", list{halfCanary}, deletion, goBack + "weight=0; sleep; canary-; weight-; while second.; delete; deleted"},
 		{
-			"delete the first waypoint", list{noWaypoint, "", svc, moved}, deletion,
+			"delete the first waypoint", list{noWaypoint, usesSecond, moved}, deletion,
 			"waypoint-; moved-; while second.; delete; deleted",
 		},
 		{
-			"delete the namespace's waypoint", list{noWaypoint, `"istio.io/use-waypoint":"second",`}, deletion,
+			"delete the namespace's waypoint", list{withWaypoint(shopNamespace, "second")}, deletion,
 			"waypoint-; while second.; delete; deleted",
 		},
 		{
-			"delete while another canary runs", list{svc, `"istio.io/use-waypoint":"second","istio.io/use-waypoint-canary":"third"},` +
-				`"annotations":{"gowaypoint.io/waypoint-before":"waypoint"`}, deletion,
+			"delete while another canary runs", list{usesSecond, withLabels(cartService, "istio.io/use-waypoint-canary: third"),
+				withAnnotations(cartService, "gowaypoint.io/waypoint-before: waypoint")}, deletion,
 			goBack + "waypoint is programmed; waypoint=waypoint; waypoint-before-; while second.; delete; deleted",
 		},
 	} {
@@ -131,14 +130,13 @@ func TestOrderOfSteps(t *testing.T) {
 }
 
 func TestNotesOfPlans(t *testing.T) {
-	const old = `{"name":"waypoint","namespace":"shop"},"spec":{`
-	ours := []string{old, `{"name":"waypoint","namespace":"shop","annotations":{` + requestsOurs + `}},"spec":{`}
+	ours := []edit{withAnnotations(firstGateway, requestsOurs)}
 	plugin := func(target string) string {
 		return objectJSON("extensions.istio.io/v1alpha1", "WasmPlugin", "p", target)
 	}
 	for _, c := range []struct {
 		name, object string
-		edits        []string
+		edits        []edit
 		trafficType  string // empty for the deletion of "waypoint"
 		percent      int
 		want         string
@@ -152,9 +150,9 @@ func TestNotesOfPlans(t *testing.T) {
 		{name: "plugin of the Gateway", object: plugin(onWaypoint), want: "WasmPlugin p targets only Gateway waypoint"},
 		{name: "plugin of the Service", object: plugin(onCart), want: "WasmPlugin p will have no effect on Service cart"},
 		{name: "plugin of another Gateway", object: plugin(strings.Replace(onWaypoint, `"waypoint"`, `"second"`, 1))},
-		{name: "chart", edits: []string{old, old + `"addresses":[{"type":"Hostname"}],`}, want: "helm uninstall"},
-		{name: "only labels", edits: []string{old, `{"name":"a","namespace":"shop"},"spec":{`}, want: "labels still refer to it"},
-		{name: "labeled pod without an owner", edits: []string{`"labels":{"app":"cart"`, `"labels":{"istio.io/use-waypoint":"waypoint"`}},
+		{name: "chart", edits: []edit{withSpec(firstGateway, "addresses: [{type: Hostname}]")}, want: "helm uninstall"},
+		{name: "only labels", edits: []edit{{firstGateway, "metadata: {name: a}"}}, want: "labels still refer to it"},
+		{name: "labeled pod without an owner", edits: []edit{withLabels(cartPod, "app: null, istio.io/use-waypoint: waypoint")}},
 	} {
 		sn := twoWaypoints(t, []string{c.object}, c.edits...)
 		_, notes, err := DeleteSteps(sn, "waypoint")

@@ -45,14 +45,10 @@ func TestDeleteReportsLostRoutes(t *testing.T) {
 
 func TestMoveComparesWholeWaypoint(t *testing.T) {
 	const (
-		old        = `{"name":"waypoint","namespace":"shop"},"spec":{`
 		trusted    = `"proxy.istio.io/config":"proxyMetadata: {GOWAYPOINT_TRUSTED_GATEWAYS: none}"`
 		oldPods    = `{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}`
 		allWaypods = `{"matchLabels":{"gateway.istio.io/managed":"istio.io-mesh-controller"}}`
 	)
-	annotated := func(annotations string) string {
-		return `{"name":"waypoint","namespace":"shop","annotations":{` + annotations + `}},"spec":{`
-	}
 	server := func(principals string) string {
 		return objectJSON("v1", "Service", "authz", `"selector":{"app":"authz"},"ports":[{"name":"http","port":80}]`) + "\n" +
 			`{"kind":"Pod","apiVersion":"v1","metadata":{"name":"authz-0","namespace":"shop","labels":{"app":"authz"}},"spec":{"containers":[{"name":"a"}]}}` + "\n" +
@@ -64,48 +60,49 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 	}
 	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
-		name, gateway, objects string
-		toEnvoy                bool
-		existing               bool // move to the Gateway "second" with canary
-		manifest               string
-		want                   Effects
+		name, objects string
+		gateway       edit
+		toEnvoy       bool
+		existing      bool // move to the Gateway "second" with canary
+		manifest      string
+		want          Effects
 	}{
 		{name: "nothing"},
-		{name: "settings are inherited", gateway: annotated(requestsOurs + "," + trusted), manifest: "GOWAYPOINT_TRUSTED_GATEWAYS: none"},
+		{name: "settings are inherited", gateway: withAnnotations(firstGateway, requestsOurs+","+trusted), manifest: "GOWAYPOINT_TRUSTED_GATEWAYS: none"},
 		{
 			name:     "from the infrastructure too",
-			gateway:  old + `"infrastructure":{"annotations":{"team":"a",` + trusted + `}},`,
+			gateway:  withSpec(firstGateway, `"infrastructure":{"annotations":{"team":"a",`+trusted+`}}`),
 			manifest: "GOWAYPOINT_TRUSTED_GATEWAYS: none",
 			want:     Effects{Lost: []string{"lacks team in its infrastructure.annotations"}},
 		},
 		{
 			name:    "Envoy ignores them",
-			gateway: annotated(requestsOurs + "," + trusted),
+			gateway: withAnnotations(firstGateway, requestsOurs+","+trusted),
 			toEnvoy: true,
 			want:    Effects{Unsafe: []string{"the setting GOWAYPOINT_TRUSTED_GATEWAYS"}, Fixes: []string{"the same"}},
 		},
-		{name: "as the old Envoy did", gateway: annotated(trusted), existing: true},
+		{name: "as the old Envoy did", gateway: withAnnotations(firstGateway, trusted), existing: true},
 		{
 			name:     "an existing waypoint lacks them",
-			gateway:  annotated(`"proxy.istio.io/config":"gatewayTopology: {numTrustedProxies: 1}"`),
+			gateway:  withAnnotations(firstGateway, `"proxy.istio.io/config":"gatewayTopology: {numTrustedProxies: 1}"`),
 			existing: true,
 			want:     Effects{Unsafe: []string{"the setting gatewayTopology"}, Fixes: []string{"give waypoint shop/second the same"}},
 		},
 		{
 			name:     "a harmless setting",
-			gateway:  annotated(`"proxy.istio.io/config":"concurrency: 2"`),
+			gateway:  withAnnotations(firstGateway, `"proxy.istio.io/config":"concurrency: 2"`),
 			existing: true,
 			want:     Effects{Lost: []string{"the setting concurrency"}},
 		},
 		{
 			name:     "parameters",
-			gateway:  old + `"infrastructure":{"parametersRef":{"name":"big"}},`,
+			gateway:  withSpec(firstGateway, `"infrastructure":{"parametersRef":{"name":"big"}}`),
 			existing: true,
 			want:     Effects{Lost: []string{"ConfigMap shop/big"}},
 		},
 		{
 			name:    "Go filter on Envoy",
-			gateway: annotated(requestsOurs),
+			gateway: withAnnotations(firstGateway, requestsOurs),
 			toEnvoy: true,
 			objects: objectJSON("extensions.istio.io/v1alpha1", "WasmPlugin", "p", onCart+`,"url":"oci://gowaypoint.invalid/a"`),
 			want:    Effects{Unsafe: []string{"the Go filter of WasmPlugin p"}, Fixes: []string{"delete WasmPlugin p"}},
@@ -146,7 +143,7 @@ func TestMoveComparesWholeWaypoint(t *testing.T) {
 		},
 		{name: "a server in an unreadable namespace", objects: custom("far"), want: Effects{NotChecked: []string{"whether Service auth/authz admits"}}},
 	} {
-		sn := twoWaypoints(t, []string{c.objects}, old, cmp.Or(c.gateway, old))
+		sn := twoWaypoints(t, []string{c.objects}, edit{firstGateway, c.gateway.patch})
 		sn.istio.MeshConfigMap = []byte(`{"data":{"mesh":"extensionProviders: [` +
 			`{name: near, envoyExtAuthzHttp: {service: authz.shop.svc.cluster.local, port: 80}},` +
 			`{name: far, envoyExtAuthzHttp: {service: authz.auth.svc.cluster.local, port: 80}}]"}}`)

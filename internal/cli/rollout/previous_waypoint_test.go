@@ -89,13 +89,13 @@ func TestWaypointThatIsMeantToDiffer(t *testing.T) {
 	for _, c := range []struct{ name, annotation, policy, failure, warning string }{
 		{name: "labeled by hand", warning: "without AuthorizationPolicy a"},
 		{name: "own policy", policy: gatewayPolicy("b", denyPOST, "second")},
-		{name: "moved", annotation: `"gowaypoint.io/waypoint-before":"waypoint"`, failure: "was DENIED and is now ALLOWED"},
-		{name: "move declared complete", annotation: `"gowaypoint.io/waypoint-before":"waypoint","gowaypoint.io/moved":"false"`},
-		{name: "moved with a copy", annotation: `"gowaypoint.io/moved":"true"`, policy: gatewayPolicy("b", onlyGET, "second")},
-		{name: "the Service has the same rule", annotation: `"gowaypoint.io/moved":"true"`, policy: policyJSON("b", onCart+","+onlyGET)},
+		{name: "moved", annotation: "gowaypoint.io/waypoint-before: waypoint", failure: "was DENIED and is now ALLOWED"},
+		{name: "move declared complete", annotation: "gowaypoint.io/waypoint-before: waypoint, gowaypoint.io/moved: 'false'"},
+		{name: "moved with a copy", annotation: "gowaypoint.io/moved: 'true'", policy: gatewayPolicy("b", onlyGET, "second")},
+		{name: "the Service has the same rule", annotation: "gowaypoint.io/moved: 'true'", policy: policyJSON("b", onCart+","+onlyGET)},
 	} {
-		sn := twoWaypoints(t, []string{web, old, c.policy}, `"svc":""`,
-			`"istio.io/use-waypoint":"second"},"annotations":{`+c.annotation)
+		sn := twoWaypoints(t, []string{web, old, c.policy}, withWaypoint(cartService, "second"),
+			withAnnotations(cartService, c.annotation))
 		failed, warnings := policyStatus(sn, "second")
 		expectLine(t, c.name+": failures", failed, c.failure)
 		expectLine(t, c.name+": warnings", warnings, c.warning)
@@ -103,8 +103,8 @@ func TestWaypointThatIsMeantToDiffer(t *testing.T) {
 }
 
 func TestRollbackKeepsPolicyOfNewWaypoint(t *testing.T) {
-	sn := twoWaypoints(t, []string{gatewayPolicy("b", onlyGET, "second")}, `"svc":""`,
-		`"istio.io/use-waypoint":"second"},"annotations":{"gowaypoint.io/moved":"true"`)
+	sn := twoWaypoints(t, []string{gatewayPolicy("b", onlyGET, "second")}, withWaypoint(cartService, "second"),
+		withAnnotations(cartService, "gowaypoint.io/moved: 'true'"))
 	steps, _, err := PlanCanaryTrafficShift(sn, DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second"})
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,6 @@ import (
 const (
 	onlyGET  = `"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]`
 	denyPOST = `"action":"DENY","rules":[{"to":[{"operation":{"methods":["POST"]}}]}]`
-	half     = `"istio.io/use-waypoint-canary":"second"},"annotations":{"istio.io/use-waypoint-canary-weight":"50"`
 )
 
 // gatewayPolicy returns a policy that targets the given Gateways.
@@ -22,25 +21,25 @@ func gatewayPolicy(name, spec string, gateways ...string) string {
 }
 
 // twoWaypoints returns a namespace that uses "waypoint" and also has "second".
-// Its only Service is cart. edits holds pairs of old and new text.
-func twoWaypoints(t *testing.T, policies []string, edits ...string) *Snapshot {
+// Its only Service is cart.
+func twoWaypoints(t *testing.T, policies []string, edits ...edit) *Snapshot {
 	t.Helper()
-	text := `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint","ns":""}}}
-{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop","labels":{"svc":""}},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}}
+	text := `{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}}
 {"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"}},"spec":{"serviceAccountName":"cart","containers":[{"name":"a"}]}}
 `
 	for _, name := range []string{"waypoint", "second"} {
 		text += fmt.Sprintf(`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":%q,"namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}
-{"kind":"Pod","apiVersion":"v1","metadata":{"name":"%[1]s-0","namespace":"shop","labels":{"gateway.networking.k8s.io/gateway-name":%[1]q,"istio.io/dataplane-mode":"none"}},"spec":{"serviceAccountName":%[1]q,"containers":[{"name":"a"}]},"status":{"conditions":[{"type":"Ready","reason":%[1]q,"status":"True"}]}}
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"%[1]s-0","namespace":"shop","labels":{"gateway.networking.k8s.io/gateway-name":%[1]q,"istio.io/dataplane-mode":"none"}},"spec":{"serviceAccountName":%[1]q,"containers":[{"name":"a"}]},"status":{"conditions":[{"type":"Ready","status":"True"}]}}
 `, name)
 	}
-	return parseState(t, strings.NewReplacer(edits...).Replace(text)+strings.Join(policies, "\n"))
+	return parseState(t, strings.Join(append(applyEdits(t, text, edits), policies...), "\n"))
 }
 
 func TestStatusAgreesWithDecisions(t *testing.T) {
-	const svc, ns, port = `"svc":""`, `"ns":""`, `{"name":"http","port":80}`
-	canary, tcp := []string{svc, half}, []string{port, `{"name":"tcp","port":80}`}
-	both := []string{port, port + `,{"name":"tcp","port":90}`}
+	canary := []edit{halfCanary}
+	tcp := []edit{withSpec(cartService, "ports: [{name: tcp, port: 80}]")}
+	both := []edit{withSpec(cartService, "ports: [{name: http, port: 80}, {name: tcp, port: 90}]")}
 	old, second := gatewayPolicy("a", onlyGET, "waypoint"), gatewayPolicy("b", onlyGET, "second")
 	deny := func(source string) string {
 		return policyJSON("pods", `"action":"DENY","selector":{"matchLabels":{"app":"cart"}},"rules":[{"from":[{`+
@@ -51,11 +50,12 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 	type list = []string
 	outputs := golden.NewCases(t, "")
 	for _, c := range []struct {
-		name            string
-		edits, policies list
-		failure         string // part of its message
-		warns           bool
-		clusters        string // the replica's, if it lacks that of cart
+		name     string
+		edits    []edit
+		policies list
+		failure  string // part of its message
+		warns    bool
+		clusters string // the replica's, if it lacks that of cart
 	}{
 		{
 			name:     "canary, one policy for both",
@@ -67,31 +67,31 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		{name: "canary, policy on the canary", edits: canary, policies: list{second}, failure: "decide differently"},
 		{
 			name:     "canary with an own primary",
-			edits:    list{svc, `"istio.io/use-waypoint":"waypoint",` + half},
+			edits:    []edit{withLabels(cartService, "istio.io/use-waypoint: waypoint"), halfCanary},
 			policies: list{second},
 			failure:  "decide differently",
 		},
-		{name: "canary of the namespace", edits: list{ns, half}, policies: list{old}, failure: "decide differently"},
+		{name: "canary of the namespace", edits: []edit{withCanary(shopNamespace, "second", "50")}, policies: list{old}, failure: "decide differently"},
 		{
 			name:     "canary with the namespace's weight",
 			policies: list{old},
 			failure:  "decide differently",
-			edits: list{svc, `"istio.io/use-waypoint-canary":"second"`,
-				ns, ns + `},"annotations":{"istio.io/use-waypoint-canary-weight":"5"`},
+			edits: []edit{withLabels(cartService, "istio.io/use-waypoint-canary: second"),
+				withAnnotations(shopNamespace, "istio.io/use-waypoint-canary-weight: '5'")},
 		},
 		{
 			name:     "canary that is not inherited",
-			edits:    list{ns, half, svc, `"istio.io/use-waypoint":"waypoint"`},
+			edits:    []edit{withCanary(shopNamespace, "second", "50"), withWaypoint(cartService, "waypoint")},
 			policies: list{old},
 		},
 		{
 			name:     "canary with an invalid weight",
-			edits:    list{svc, strings.Replace(half, "50", "150", 1)},
+			edits:    []edit{withCanary(cartService, "second", "150")},
 			policies: list{old},
 		},
 		{
 			name:     "canary that does not exist",
-			edits:    list{svc, strings.Replace(half, "second", "gone", 1)},
+			edits:    []edit{withCanary(cartService, "gone", "50")},
 			policies: list{old},
 		},
 		{
@@ -108,19 +108,19 @@ func TestStatusAgreesWithDecisions(t *testing.T) {
 		},
 		{
 			name:    "canary without pods",
-			edits:   list{svc, half, `"second","status":"True"`, `"second","status":"False"`},
+			edits:   []edit{halfCanary, {"Pod/second-0", "status: {conditions: [{type: Ready, status: 'False'}]}"}},
 			failure: "has no ready pod",
 		},
 
 		{
 			name:     "DENY left on the old waypoint",
-			edits:    list{svc, `"istio.io/use-waypoint":"second"`},
+			edits:    []edit{withWaypoint(cartService, "second")},
 			policies: list{gatewayPolicy("a", denyPOST, "waypoint"), gatewayPolicy("b", from(web), "second")},
 			failure:  "allows POST",
 		},
 		{
 			name:     "copy left on the old waypoint",
-			edits:    list{svc, `"istio.io/use-waypoint":"second"`},
+			edits:    []edit{withWaypoint(cartService, "second")},
 			policies: list{old, second},
 			warns:    true,
 		},
@@ -204,7 +204,7 @@ func TestCanaryMayRestoreEnforcement(t *testing.T) {
 		{"policy on the primary", old, 10, false}, {"policy on the primary", old, 0, false},
 		{"policy on the canary", second, 100, true}, {"policy on the canary", second, 0, true},
 	} {
-		sn := twoWaypoints(t, []string{c.policy}, `"svc":""`, half)
+		sn := twoWaypoints(t, []string{c.policy}, halfCanary)
 		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: c.percent})
 		if err != nil {
@@ -229,7 +229,7 @@ func TestRetargetingMustNotAffectOtherServices(t *testing.T) {
 }
 
 func TestRollbackOfInheritedCanaryIsRejected(t *testing.T) {
-	_, _, err := PlanCanaryTrafficShift(twoWaypoints(t, nil, `"ns":""`, half),
+	_, _, err := PlanCanaryTrafficShift(twoWaypoints(t, nil, withCanary(shopNamespace, "second", "50")),
 		DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second"})
 	if want := "inherits its canary"; err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("canary 0%%: got error %v, want %q", err, want)

@@ -61,7 +61,7 @@ func TestChecksOfReplica(t *testing.T) {
 		r.checkGracePeriod([]*proxyStatus{p, p})
 		policy := strings.TrimSuffix(policyJSON("a", onCart+","+onlyGET), "}") +
 			`,"status":{"conditions":[{"type":"WaypointAccepted","message":"bound"}]}}`
-		r.checkPolicies(twoWaypoints(t, []string{policy}, `"svc":""`, half), []*proxyStatus{p})
+		r.checkPolicies(twoWaypoints(t, []string{policy}, halfCanary), []*proxyStatus{p})
 		outputs.Add(name, formatReport(r))
 	}
 }

@@ -190,20 +190,20 @@ func TestStatusKnowsWhenPodsAreReplaced(t *testing.T) {
 }
 
 func TestChooseWaypoint(t *testing.T) {
-	const shared = `"istio.io/use-waypoint":"shared","istio.io/use-waypoint-namespace":"infra"`
-	type list = []string
-	noGateways := list{`"istio-waypoint"`, `"istio"`}
+	shared := withLabels(cartService, "istio.io/use-waypoint: shared, istio.io/use-waypoint-namespace: infra")
+	type list = []edit
+	noGateways := list{withSpec(firstGateway, "gatewayClassName: istio"), withSpec(secondGateway, "gatewayClassName: istio")}
 	for _, c := range []struct {
 		name  string
 		edits list
 		want  string
 	}{
-		{"", list{`"svc":""`, shared}, "shop/waypoint"},
-		{"shared", list{`"svc":""`, shared}, "infra/shared"},
-		{"typo", list{`"svc":""`, shared}, "shop/typo"},
-		{"", append(noGateways, `"svc":""`, shared), "infra/shared"},
+		{"", list{shared}, "shop/waypoint"},
+		{"shared", list{shared}, "infra/shared"},
+		{"typo", list{shared}, "shop/typo"},
+		{"", append(noGateways, shared), "infra/shared"},
 		{"", noGateways, "shop/waypoint"},
-		{"", list{`{"name":"waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"`, `{},"spec":{`}, "shop/second"},
+		{"", list{withSpec(firstGateway, "gatewayClassName: istio")}, "shop/second"},
 	} {
 		if got := twoWaypoints(t, nil, c.edits...).chooseWaypoint(c.name); got.String() != c.want {
 			t.Errorf("chooseWaypoint(%q) with %q = %v, want %s", c.name, c.edits, got, c.want)

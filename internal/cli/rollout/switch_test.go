@@ -22,9 +22,11 @@ import (
 // "waypoint" has the given annotations and its pod runs image.
 func annotatedWaypoint(t *testing.T, annotations, image string, objects ...string) *Snapshot {
 	t.Helper()
-	const gateway = `{"name":"waypoint","namespace":"shop"`
-	return twoWaypoints(t, objects, gateway, gateway+`,"annotations":{`+annotations+`}`,
-		`"waypoint","containers":[{"name":"a"`, `"waypoint","containers":[{"name":"a","image":"`+image+`"`)
+	return twoWaypoints(t, objects, withAnnotations(firstGateway, annotations), withImage(image))
+}
+
+func withImage(image string) edit {
+	return withSpec("Pod/waypoint-0", "containers: [{name: a, image: '"+image+"'}]")
 }
 
 const (
@@ -33,20 +35,19 @@ const (
 )
 
 func TestSwitchTarget(t *testing.T) {
-	const class = `"gatewayClassName":"istio-waypoint"`
 	for _, c := range []struct {
 		name  string
-		edits []string
+		edits []edit
 		want  string
 	}{
 		{"", nil, "waypoint<nil>"},
 		{"second", nil, "second<nil>"},
-		{"", []string{`{"name":"waypoint"`, `{"name":"front"`, `"waypoint","ns":""`, `"second"`}, "second<nil>"},
+		{"", []edit{{firstGateway, "metadata: {name: front}"}, withWaypoint(shopNamespace, "second")}, "second<nil>"},
 		{"typo", nil, "waypoint typo not found in namespace shop; existing waypoints: waypoint, second"},
-		{"second", []string{class, `"gatewayClassName":"istio"`}, "cannot switch Gateway shop/second: its class is istio,"},
-		{"second", []string{class, class + `,"addresses":[{"type":"Hostname"}]`}, "waypoint shop/second: istiod does not manage"},
+		{"second", []edit{withSpec(secondGateway, "gatewayClassName: istio")}, "cannot switch Gateway shop/second: its class is istio,"},
+		{"second", []edit{withSpec(secondGateway, "addresses: [{type: Hostname}]")}, "waypoint shop/second: istiod does not manage"},
 		{
-			"shared", []string{`"waypoint","ns":""`, `"shared","istio.io/use-waypoint-namespace":"infra"`},
+			"shared", []edit{withLabels(shopNamespace, "istio.io/use-waypoint: shared, istio.io/use-waypoint-namespace: infra")},
 			"namespace shop uses the shared waypoint infra/shared",
 		},
 	} {

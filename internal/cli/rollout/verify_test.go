@@ -238,7 +238,7 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 
 func TestFindMove(t *testing.T) {
 	for percent, want := range map[int]string{0: "[] []", 40: "[] []", 50: "[] []", 51: "[cart.shop.svc] [shop/waypoint]"} {
-		sn := twoWaypoints(t, nil, `"svc":""`, half)
+		sn := twoWaypoints(t, nil, halfCanary)
 		steps, _, err := PlanCanaryTrafficShift(sn,
 			DedicatedWaypointOptions{ServiceAccount: "cart", WaypointName: "second", TrafficPercent: percent})
 		testutil.NoError(t, err)
