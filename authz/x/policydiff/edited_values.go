@@ -18,9 +18,12 @@ import (
 // One example cannot show everything that an edit changes. This file looks for a
 // changed decision for each value that only one version of a policy has.
 
-// EditedValues are values that were added to or removed from a field of a policy.
+// EditedValues are values that were added to or removed from a field of a policy,
+// a route or a RequestAuthentication.
 type EditedValues struct {
-	ChangeType string `json:"what"` // "added" or "removed"
+	// ChangeType is "added" or "removed". It is "activated" or "deactivated" if the
+	// policy exists on both sides, but its targets, its action or its dry run changed.
+	ChangeType string `json:"what"`
 	// Field is a field such as notPaths, or the key of a condition.
 	Field  string   `json:"field"`
 	Values []string `json:"values"`
@@ -38,6 +41,7 @@ type valueEdit struct {
 	// wholeField is true if the other version does not restrict the field. The edit
 	// then has all of its values, and concerns the requests that match none.
 	wholeField bool
+	changeType string // see [EditedValues]
 }
 
 func (e *valueEdit) field() string {
@@ -48,51 +52,6 @@ func (e *valueEdit) field() string {
 		return "notValues of " + e.in.Name
 	default:
 		return name
-	}
-}
-
-// onlyIn returns the indexes of the items of own that others lack.
-func onlyIn[T any](own, others []T, key func(T) string) (indexes []int) {
-	count := map[string]int{}
-	for _, item := range others {
-		count[key(item)]++
-	}
-	for i, item := range own {
-		k := key(item)
-		count[k]--
-		if count[k] < 0 {
-			indexes = append(indexes, i)
-		}
-	}
-	return indexes
-}
-
-// forEachEdited calls f with the index of each item of own that others lack, and
-// with that of its other version, which is -1 if it is not evident. An item may have
-// moved, so a subject that both versions have once counts more than the position.
-func forEachEdited[T any](own, others []T, key, subject func(T) string, f func(i, j int)) {
-	edited, versions := onlyIn(own, others, key), onlyIn(others, own, key)
-	group := func(items []T, indexes []int) map[string][]int {
-		bySubject := map[string][]int{}
-		for _, i := range indexes {
-			s := subject(items[i])
-			bySubject[s] = append(bySubject[s], i)
-		}
-		return bySubject
-	}
-	here, there := group(own, edited), group(others, versions)
-	isUnique := func(s string) bool { return s != "" && len(here[s]) == 1 && len(there[s]) == 1 }
-	rest := slices.DeleteFunc(slices.Clone(versions), func(j int) bool { return isUnique(subject(others[j])) })
-	for _, i := range edited {
-		switch s := subject(own[i]); {
-		case len(edited) != len(versions):
-			f(i, -1)
-		case isUnique(s):
-			f(i, there[s][0])
-		default:
-			f(i, rest[0])
-			rest = rest[1:]
-		}
 	}
 }
 
@@ -112,57 +71,58 @@ func ruleEntries(rules []*securityv1beta1.Rule, i int) (sections [3][][]dnf.Cons
 	return sections
 }
 
-// listValueEdits returns the values of the rules own that the rules others lack.
-// It takes rules and their entries to have moved, unless that implies more edits.
-func listValueEdits(own, others []*securityv1beta1.Rule) []valueEdit {
-	inPlace, moved := editsOfRules(own, others, 0), editsOfRules(own, others, 1)
-	if len(inPlace) < len(moved) {
-		return inPlace
+// fieldsOf returns the fields of all entries of rules.
+func fieldsOf(rules ...*securityv1beta1.Rule) (all []dnf.Constraint) {
+	for i := range rules {
+		for _, entries := range ruleEntries(rules, i) {
+			all = append(all, slices.Concat(entries...)...)
+		}
 	}
-	return moved
+	return all
 }
 
-// editsOfRules is like listValueEdits. It recognizes a rule or an entry that has
-// moved by its first n fields.
-func editsOfRules(own, others []*securityv1beta1.Rule, n int) (edits []valueEdit) {
-	entryKey := func(entry []dnf.Constraint) (key string) {
-		for _, c := range entry {
-			key += fmt.Sprintf("%s%q%q", c.Name, c.Values, c.NotValues)
+func entryKey(entry []dnf.Constraint) (key string) {
+	for _, c := range entry {
+		key += fmt.Sprintf("%s%q%q", c.Name, c.Values, c.NotValues)
+	}
+	return key
+}
+
+// listValueEdits returns the values of the rules own that the rules others lack.
+func listValueEdits(own, others []*securityv1beta1.Rule) (edits []valueEdit) {
+	ruleFields := func(r *securityv1beta1.Rule) []dnf.Constraint { return fieldsOf(r) }
+	versions := onlyIn(others, own, (*securityv1beta1.Rule).String)
+	withField := map[fieldValue]int{} // how many of versions have it
+	for _, j := range versions {
+		for v := range weigh(fieldsOf(others[j])) {
+			withField[v]++
 		}
-		return key
 	}
-	entrySubject := func(entry []dnf.Constraint) string { return entryKey(entry[:min(len(entry), n)]) }
-	ruleSubject := func(r *securityv1beta1.Rule) string {
-		sections := ruleEntries([]*securityv1beta1.Rule{r}, 0)
-		return entrySubject(slices.Concat(sections[:]...)[0]) // "when" always has an entry
-	}
-	otherIsEdited := onlyIn(others, own, (*securityv1beta1.Rule).String) != nil
-	forEachEdited(own, others, (*securityv1beta1.Rule).String, ruleSubject, func(rule, otherRule int) {
+	forEachEdited(own, others, (*securityv1beta1.Rule).String, ruleFields, func(rule, otherRule int) {
+		// A new rule may be a part of one that was split.
+		mayNarrow := func(field string) bool { return otherRule >= 0 || withField[fieldValue{field: field}] < len(versions) }
 		otherSections := ruleEntries(others, otherRule)
 		for s, entries := range ruleEntries(own, rule) {
-			forEachEdited(entries, otherSections[s], entryKey, entrySubject, func(i, j int) {
+			forEachEdited(entries, otherSections[s], entryKey, slices.Clone, func(i, j int) {
 				var other []dnf.Constraint
 				if j >= 0 {
 					other = otherSections[s][j]
 				}
-				edits = append(edits, editsOfEntry(entries[i], other, otherIsEdited)...)
+				edits = append(edits, editsOfEntry(entries[i], other, mayNarrow)...)
 			})
 		}
 	})
 	return edits
 }
 
-func editsOfEntry(entry, other []dnf.Constraint, mayHaveOther bool) (edits []valueEdit) {
-	byName := map[string][]dnf.Constraint{} // conditions can repeat a key
-	for _, o := range other {
-		byName[o.Name] = append(byName[o.Name], o)
-	}
-	for i := range entry {
+func editsOfEntry(entry, other []dnf.Constraint, mayNarrow func(field string) bool) (edits []valueEdit) {
+	// Conditions can repeat a key, so the name does not identify a field.
+	own, others := slices.Collect(slices.Chunk(entry, 1)), slices.Collect(slices.Chunk(other, 1))
+	forEachEdited(own, others, entryKey, slices.Clone, func(i, j int) {
 		c := &entry[i]
 		var was dnf.Constraint
-		if same := byName[c.Name]; len(same) > 0 {
-			was = same[0]
-			byName[c.Name] = same[1:]
+		if j >= 0 && other[j].Name == c.Name {
+			was = other[j]
 		}
 		for _, k := range onlyIn(c.Values, was.Values, strings.Clone) {
 			edits = append(edits, valueEdit{in: c, values: c.Values[k : k+1]})
@@ -170,10 +130,10 @@ func editsOfEntry(entry, other []dnf.Constraint, mayHaveOther bool) (edits []val
 		for _, k := range onlyIn(c.NotValues, was.NotValues, strings.Clone) {
 			edits = append(edits, valueEdit{in: c, values: c.NotValues[k : k+1], negated: true})
 		}
-		if mayHaveOther && len(c.Values) > 0 && len(was.Values) == 0 {
+		if mayNarrow(c.Name) && len(c.Values) > 0 && len(was.Values) == 0 {
 			edits = append(edits, valueEdit{in: c, values: c.Values, wholeField: true})
 		}
-	}
+	})
 	return edits
 }
 
@@ -189,20 +149,58 @@ type valueSearch struct {
 	// budget is the number of requests that may still be tried in vain.
 	budget int
 	named  map[string]bool
+
+	settings     [2]editedSettings // of was and is
+	constants    []string          // of the policies
+	onlyPolicies *evaluator        // was with the new policies
 }
+
+// otherVersions returns the rules that each of own's policies has in other, under
+// the same name or another one. The key is the result of policyKey.
+func otherVersions(own, other *evaluator) map[string][]*securityv1beta1.Rule {
+	rules := map[string][]*securityv1beta1.Rule{}
+	for _, p := range other.enforcedPolicies {
+		rules[policyKey(p)] = p.Spec.GetRules()
+	}
+	byEffect := func(ev, opposite *evaluator) map[string][]istio.Policy {
+		groups := map[string][]istio.Policy{}
+		for _, p := range ev.enforcedPolicies {
+			if opposite.Manifests.Policy(p.Namespace, p.Name) == nil {
+				groups[policyEffect(p)] = append(groups[policyEffect(p)], p)
+			}
+		}
+		return groups
+	}
+	fields := func(p istio.Policy) []dnf.Constraint { return fieldsOf(p.Spec.GetRules()...) }
+	deleted := byEffect(other, own)
+	for effect, added := range byEffect(own, other) {
+		forEachEdited(added, deleted[effect], policyKey, fields, func(i, j int) {
+			if j >= 0 {
+				key := policyKey(added[i])
+				rules[key] = append(rules[key], deleted[effect][j].Spec.GetRules()...)
+			}
+		})
+	}
+	return rules
+}
+
+func policyEffect(p istio.Policy) string {
+	return fmt.Sprint(p.Spec.GetAction(), p.Spec.GetProvider(), manifest.IsDryRun(&p))
+}
+
+func policyKey(p istio.Policy) string { return p.Namespace + "/" + p.Name + "/" + policyEffect(p) }
 
 // run names the values of own's policies that those of other lack. sign is 1 if own
 // is the new version, and -1 otherwise.
 func (s *valueSearch) run(own, other *evaluator, sign int) error {
-	key := func(p *istio.Policy) string {
-		return fmt.Sprint(p.Namespace, "/", p.Name, "/", p.Spec.GetAction(), p.Spec.GetProvider(), manifest.IsDryRun(p))
-	}
-	otherRules := map[string][]*securityv1beta1.Rule{}
-	for _, p := range other.enforcedPolicies {
-		otherRules[key(&p)] = p.Spec.GetRules()
-	}
+	otherRules := otherVersions(own, other)
 	for _, p := range own.enforcedPolicies {
-		edits := listValueEdits(p.Spec.GetRules(), otherRules[key(&p)])
+		rules, paired := otherRules[policyKey(p)]
+		changeTypes := map[int]string{1: "added", -1: "removed"}
+		if !paired && other.Manifests.Policy(p.Namespace, p.Name) != nil {
+			changeTypes = map[int]string{1: "activated", -1: "deactivated"}
+		}
+		edits := listValueEdits(p.Spec.GetRules(), rules)
 		if edits == nil || manifest.IsDryRun(&p) || p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_AUDIT {
 			continue
 		}
@@ -213,6 +211,7 @@ func (s *valueSearch) run(own, other *evaluator, sign int) error {
 			}
 		}
 		for _, e := range edits {
+			e.changeType = changeTypes[sign]
 			for _, rule := range byField[e.in.FieldPath] {
 				found, err := s.nameIfEffective(&e, rule, sign)
 				if err != nil {
@@ -259,7 +258,7 @@ func (s *valueSearch) nameIfEffective(e *valueEdit, rule *dnf.ExpandedRule, sign
 			pair := [2]AuthzOutcome{s.was.authorizeRequest(&q), s.is.authorizeRequest(&q)}
 			found = !pair[0].equivalent(pair[1]) && opens*(pair[1].permissiveness()-pair[0].permissiveness()) >= 0
 			if found {
-				s.name(e, sign, pair, &q)
+				s.name(EditedValues{e.changeType, e.field(), e.values}, pair, &q)
 				return true
 			}
 		}
@@ -280,15 +279,12 @@ func arrivesIn(region *witness.Region, q query.Query, routes []*mesh.Rule, hops 
 }
 
 // name adds the values of e to the change that q belongs to.
-func (s *valueSearch) name(e *valueEdit, sign int, pair [2]AuthzOutcome, q *query.Query) {
+func (s *valueSearch) name(e EditedValues, pair [2]AuthzOutcome, q *query.Query) {
 	if _, known := s.index[pair]; !known {
 		s.addChange(s.index, pair, false, q)
 	}
 	c := &s.Changes[s.index[pair]]
-	list := EditedValues{ChangeType: "added", Field: e.field()}
-	if sign < 0 {
-		list.ChangeType = "removed"
-	}
+	list := EditedValues{ChangeType: e.ChangeType, Field: e.Field}
 	i := slices.IndexFunc(c.Values, func(v EditedValues) bool {
 		return v.ChangeType == list.ChangeType && v.Field == list.Field
 	})
@@ -297,7 +293,7 @@ func (s *valueSearch) name(e *valueEdit, sign int, pair [2]AuthzOutcome, q *quer
 		c.Values = append(c.Values, list)
 		c.sampleRequests = append(c.sampleRequests, *q)
 	}
-	for _, value := range e.values {
+	for _, value := range e.Values {
 		if key := fmt.Sprintln(s.index[pair], i, value); !s.named[key] {
 			s.named[key] = true
 			c.Values[i].Values = append(c.Values[i].Values, value)

@@ -113,8 +113,13 @@ func TestEveryEffectiveValueIsNamed(t *testing.T) {
 				after = toggle(after, e)
 			}
 		}
+		text := modelYAML(after)
+		if seed%2 == 1 { // rename the policies, and insert a rule outside the model
+			text = strings.NewReplacer("metadata: {name: ", "metadata: {name: new-",
+				"rules: [", "rules: [{from: [{source: {namespaces: [extra]}}]}, ").Replace(text)
+		}
 		report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, modelYAML(before)),
-			parsePolicyRevisionFromYAML(t, modelYAML(after)), policydiff.Options{NameValues: true})
+			parsePolicyRevisionFromYAML(t, text), policydiff.Options{NameValues: true})
 		testutil.NoError(t, err)
 		var named []string
 		for _, c := range report.Changes {
@@ -122,6 +127,12 @@ func TestEveryEffectiveValueIsNamed(t *testing.T) {
 				for _, value := range v.Values {
 					named = append(named, v.Field+" "+value)
 				}
+			}
+		}
+		named = slices.DeleteFunc(named, func(v string) bool { return v == "namespaces extra" })
+		for _, value := range named {
+			if !slices.ContainsFunc(slices.Collect(maps.Keys(edits)), func(e edit) bool { return e.field+" "+e.value == value }) {
+				t.Errorf("seed %d: the report names %s, which was not edited\nbefore %v\nafter  %v", seed, value, before, after)
 			}
 		}
 		if len(named) > 2*len(edits) {
@@ -170,6 +181,16 @@ func TestValuesAreComparedWithTheirOwnVersion(t *testing.T) {
 			fmt.Sprintf(operations, "GET", "/a, /admin", "PUT", "/x"),
 			fmt.Sprintf(operations, "PUT", "/x, /a, /admin", "GET", "/a, /admin, /q"),
 			"/a /admin /q",
+		},
+		"deleted rule": {
+			fmt.Sprintf(rules, "ops", "/a, /b, /c", "web", "/x"),
+			"{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/x, /a, /b]}}]}",
+			"/a /a /b /b /c ops",
+		},
+		"added operation": {
+			"{to: [{operation: {methods: [GET], paths: [/a]}}]}",
+			fmt.Sprintf(operations, "PUT", "/x", "GET", "/a, /b"),
+			"/b /x PUT",
 		},
 		"repeated key": {fmt.Sprintf(conditions, "a"), fmt.Sprintf(conditions, "a, b, c"), "b c"},
 	} {

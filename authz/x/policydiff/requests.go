@@ -259,9 +259,18 @@ func (s *requestSet) varyPorts(o *Options) {
 // varyTokens adds a token for each rule, and one from an unknown issuer. A client
 // cannot send a header that a rule writes, so a request with such a header also
 // gets a token whose claim has the header's value.
-func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
+func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings, edited []setting) {
 	if len(rules) == 0 {
 		return
+	}
+	for _, r := range rules { // a token has only the first audience of its rule
+		for i := 1; i < len(r.Audiences); i++ {
+			if slices.Contains(edited, setting{r.Issuer, jwtAudiences, r.Audiences[i]}) {
+				variant := r
+				variant.Audiences = r.Audiences[i:]
+				rules = append(slices.Clip(rules), variant)
+			}
+		}
 	}
 	for _, q := range s.seeds(true) {
 		if q.IsTCPConnection {
@@ -286,9 +295,10 @@ func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 	}
 }
 
-// varyRoutes adds requests for each route rule. The policies may see a path only
-// after a rewrite, so it also undoes the rewrites, those of gateways last.
-func (s *requestSet) varyRoutes() {
+// varyRoutes adds requests for each route rule, and for each host at which it was
+// edited. The policies may see a path only after a rewrite, so it also undoes
+// the rewrites, those of gateways last.
+func (s *requestSet) varyRoutes(edited [2]editedSettings) {
 	for _, atGateway := range []bool{false, true} {
 		rules := slices.DeleteFunc(slices.Clone(s.rules), func(r *mesh.Rule) bool {
 			return atGateway != isAtGateway(r)
@@ -303,6 +313,12 @@ func (s *requestSet) varyRoutes() {
 				}
 				for _, example := range r.Examples(q) {
 					s.add(example)
+					for _, e := range slices.Concat(edited[0].routes[r], edited[1].routes[r]) {
+						if e.scope != "*" {
+							example.Host = strings.Replace(e.scope, "*", "any", 1)
+							s.add(example)
+						}
+					}
 				}
 			}
 		}
