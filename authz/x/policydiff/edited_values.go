@@ -100,7 +100,9 @@ func listValueEdits(own, others []*securityv1beta1.Rule) (edits []valueEdit) {
 	}
 	forEachEdited(own, others, (*securityv1beta1.Rule).String, ruleFields, func(rule, otherRule int) {
 		// A new rule may be a part of one that was split.
-		mayNarrow := func(field string) bool { return otherRule >= 0 || withField[fieldValue{field: field}] < len(versions) }
+		mayNarrow := func(field string) bool {
+			return otherRule >= 0 || withField[fieldValue{field: field}] < len(versions)
+		}
 		otherSections := ruleEntries(others, otherRule)
 		for s, entries := range ruleEntries(own, rule) {
 			forEachEdited(entries, otherSections[s], entryKey, slices.Clone, func(i, j int) {

@@ -65,7 +65,13 @@ func (r *routeTraffic) tallies() tallies {
 	}
 	ts := tallies{host: t, allHosts: {endpoints: count{t.endpoints.total + t.denied, t.denied, t.denied}}}
 	if r.client != "" {
-		ts[host+fromClient+r.client] = &tally{clients: t.clients, complete: true, grpc: t.grpc, ambiguous: t.ambiguous, status401: t.status401}
+		ts[host+fromClient+r.client] = &tally{
+			clients:   t.clients,
+			complete:  true,
+			grpc:      t.grpc,
+			ambiguous: t.ambiguous,
+			status401: t.status401,
+		}
 	}
 	return ts
 }
