@@ -1,93 +1,61 @@
 package protocol
 
 import (
-	"context"
+	"bufio"
 	"crypto/tls"
 	"errors"
+	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"sync/atomic"
 	"testing"
-	"time"
-
-	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
-
-// The helpers in this file implement both ends of HBONE with [hbonepeer.Conn],
-// which is as strict as ztunnel. Tests that need thousands of tunnels use the
-// leaner helpers in overload_test.go.
 
 // startStrictHBONEPod starts a pod on addr that accepts every CONNECT and
 // relays each tunnel to app over a TCP connection. It counts the accepted HBONE
 // connections in connections.
 func startStrictHBONEPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
 	t.Helper()
-	serveHBONE(t, addr, config, connections, func(s *hbonepeer.Stream, _ string) {
+	config = config.Clone()
+	config.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		connections.Add(1)
+		return nil, nil
+	}
+	go hbonepeer.Serve(listenHBONE(t, addr, config), func(s *hbonepeer.Stream, _ string) {
 		if s.Respond(http.StatusOK) == nil {
 			relayTunnelToBackend(s, app)
 		}
 	})
 }
 
-// serveHBONE listens on addr and calls handler for each incoming tunnel. It
-// counts the accepted HBONE connections in connections.
-func serveHBONE(
-	t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string),
-) {
+// listenHBONE returns a pod's TLS listener, which is closed when the test ends.
+func listenHBONE(t *testing.T, addr string, config *tls.Config) net.Listener {
 	t.Helper()
 	l, err := tls.Listen("tcp", addr, config)
 	testutil.NoError(t, err)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for {
-			nc, err := l.Accept()
-			if err != nil {
-				return // the listener is closed
-			}
-			connections.Add(1)
-			go func() {
-				c, err := hbonepeer.NewServerConn(nc, handler)
-				if err != nil {
-					return // the proxy disconnected
-				}
-				select {
-				case <-t.Context().Done():
-				case <-c.Done():
-				}
-				c.Close()
-			}()
-		}
-	}()
-	t.Cleanup(func() {
-		_ = l.Close()
-		<-done
-	})
+	t.Cleanup(func() { _ = l.Close() })
+	return l
 }
 
 // relayTunnelToBackend passes one end of a new TCP connection to app and relays
 // the other end to the tunnel s.
 func relayTunnelToBackend(s *hbonepeer.Stream, app func(net.Conn)) {
-	near, far, err := socketPair()
-	if err != nil {
-		s.Reset(http2.ErrCodeConnect)
-		return
+	if socket, err := (hbonepeer.Tunnel{Stream: s}).Socket(); err == nil {
+		app(socket)
 	}
-	go app(far)
-	hbonepeer.Tunnel{Stream: s}.Relay(near)
 }
 
 // dialHBONE opens the HBONE connection of a well-behaved client. The test fails
 // if the proxy exceeds a flow-control window.
-func (e *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
+func (e *proxyTestEnv) dialHBONE(opts ...hbonepeer.Option) *hbonepeer.Conn {
 	e.t.Helper()
 	raw, err := e.dialTLS()
 	testutil.NoError(e.t, err)
-	c, err := hbonepeer.NewClientConn(raw)
+	c, err := hbonepeer.NewClientConn(raw, opts...)
 	testutil.NoError(e.t, err)
 	e.t.Cleanup(func() {
 		if err := c.Err(); errors.Is(err, hbonepeer.ErrFlowControl) {
@@ -98,34 +66,10 @@ func (e *proxyTestEnv) dialHBONE() *hbonepeer.Conn {
 	return c
 }
 
-// A clientTunnel adapts a tunnel of the hbonepeer test client to
-// [message.TransportConn], so that the same helpers work on it and on the
-// tunnels from openLowMemoryTunnel.
-type clientTunnel struct{ hbonepeer.Tunnel }
-
-func (t clientTunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }
-
-// OnReset does nothing. A reset is reported as a read error.
-func (clientTunnel) OnReset(func(*message.ResetError)) {}
-
 // openTunnel opens a tunnel to the service on c, waiting for a free stream if
 // necessary.
-func (e *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (t clientTunnel, err error) {
-	ctx, cancel := context.WithTimeout(e.t.Context(), defaultTimeout)
-	defer cancel()
-	for {
-		s, err := c.Open(e.config.Authority())
-		if err == nil {
-			defer context.AfterFunc(ctx, func() { s.Reset(http2.ErrCodeCancel) })()
-			return clientTunnel{hbonepeer.Tunnel{Stream: s}}, s.AwaitResponse()
-		}
-		// A tunnel counts toward the stream limit until both sides have closed
-		// it.
-		if !errors.Is(err, hbonepeer.ErrConnFull) || c.GoAwayReceived() || ctx.Err() != nil {
-			return t, err
-		}
-		time.Sleep(5 * time.Millisecond)
-	}
+func (e *proxyTestEnv) openTunnel(c *hbonepeer.Conn) (hbonepeer.Tunnel, error) {
+	return c.OpenTunnel(e.config.Authority(), defaultTimeout)
 }
 
 // openTunnelSocket returns a TCP connection whose other end is relayed through
@@ -135,11 +79,44 @@ func (e *proxyTestEnv) openTunnelSocket(c *hbonepeer.Conn) (*net.TCPConn, error)
 	if err != nil {
 		return nil, err
 	}
-	near, far, err := socketPair()
-	if err != nil {
-		t.Reset(message.Cancel)
-		return nil, err
+	return t.Socket()
+}
+
+// newStartFuncForLightweightPod returns a function that starts a pod. To save
+// memory, the pod serves requests directly on its tunnels, without an HTTP
+// server or a socket per tunnel, and has small windows.
+func newStartFuncForLightweightPod(t *testing.T) func(string, *tls.Config) {
+	return func(addr string, config *tls.Config) {
+		go hbonepeer.Serve(listenHBONE(t, addr, config), func(s *hbonepeer.Stream, _ string) {
+			if s.Respond(http.StatusOK) == nil {
+				serveHTTP1OnTunnel(t, hbonepeer.Tunnel{Stream: s})
+			}
+		}, hbonepeer.WithStreamWindow(64<<10))
 	}
-	go t.Relay(near)
-	return far, nil
+}
+
+// serveHTTP1OnTunnel serves the HTTP/1.1 requests that arrive on tunnel.
+func serveHTTP1OnTunnel(t *testing.T, tunnel hbonepeer.Tunnel) {
+	defer func() { _ = tunnel.Close() }()
+	r := bufio.NewReaderSize(tunnel, 512)
+	for {
+		req, err := http.ReadRequest(r)
+		if err != nil {
+			return // the proxy closed the tunnel
+		}
+		switch req.URL.Path {
+		case "/download":
+			_, err := fmt.Fprintf(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n", largeBodySize)
+			if err == nil {
+				_ = writeLargePatternBody(tunnel) // fails when the test ends
+			}
+			return
+		case "/deaf":
+			<-t.Context().Done()
+			return
+		}
+		if _, err := io.WriteString(tunnel, "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nsmall"); err != nil {
+			return
+		}
+	}
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // These limits are in bytes. Each is at least a third above the measured value
@@ -41,7 +40,7 @@ func TestMemoryFootprint(t *testing.T) {
 	const conns, tunnels, requests = 100, 50, 500
 	idle := func() { time.Sleep(4 * time.Second) } // until idle goroutines are released
 	var hs []*hbonepeer.Conn
-	open := func(each int) (all []message.TransportConn) {
+	open := func(each int) (all []hbonepeer.Tunnel) {
 		for _, h := range hs {
 			for range each {
 				c, err := e.openTunnel(h)

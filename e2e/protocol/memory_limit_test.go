@@ -16,7 +16,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // These constants define the concurrent load of
@@ -100,10 +99,10 @@ func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
 
 // openIdleTunnels opens idleTunnelsPerConn tunnels on each of idleConnCount
 // connections, and completes one request on each tunnel.
-func (e *proxyTestEnv) openIdleTunnels(t *testing.T) []message.TransportConn {
+func (e *proxyTestEnv) openIdleTunnels(t *testing.T) []hbonepeer.Tunnel {
 	t.Helper()
 	var mu sync.Mutex
-	var all []message.TransportConn
+	var all []hbonepeer.Tunnel
 	var g errgroup.Group
 	g.SetLimit(8)
 	for range idleConnCount {
@@ -130,7 +129,7 @@ func (e *proxyTestEnv) openIdleTunnels(t *testing.T) []message.TransportConn {
 
 // A partialRequest is a request of which only the beginning has been sent.
 type partialRequest struct {
-	message.TransportConn
+	hbonepeer.Tunnel
 	unsentRemainder string
 }
 
@@ -138,7 +137,7 @@ func (r *partialRequest) sendRemainder() error {
 	if _, err := io.WriteString(r, r.unsentRemainder); err != nil {
 		return err
 	}
-	return readSmallResponse(r)
+	return readSmallResponse(r.Tunnel)
 }
 
 // sendPartialRequests sends the beginning of partialRequestCount requests. Half

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"sync"
 	"testing"
@@ -18,8 +17,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
 )
 
 // overloadMaxMemoryBytes is the maximum anonymous memory, in bytes, that the
@@ -153,20 +150,18 @@ func (e *proxyTestEnv) startClientWithOtherIdentity(
 // for each in a new goroutine. If startTogether is true, all calls start after
 // the last tunnel has opened; otherwise each starts as soon as its tunnel is
 // open. Rejected tunnels are not retried.
-func (e *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(message.TransportConn)) error {
+func (e *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel func(hbonepeer.Tunnel)) error {
 	const perConn = 90
 	var mu sync.Mutex
-	var all []message.TransportConn
+	var all []hbonepeer.Tunnel
 	var g errgroup.Group
 	g.SetLimit(8)
 	for from := 0; from < count; from += perConn {
-		h, err := e.dialHBONEWithSmallReceiveWindow()
-		if err != nil {
-			return err
-		}
+		// With ztunnel's windows, the test would have to buffer hundreds of megabytes.
+		h := e.dialHBONE(hbonepeer.WithStreamWindow(16 << 10))
 		g.Go(func() error {
 			for range min(perConn, count-from) {
-				if c, err := e.openLowMemoryTunnel(h); err == nil {
+				if c, err := e.openTunnel(h); err == nil {
 					if !startTogether {
 						go useTunnel(c)
 					}
@@ -188,35 +183,10 @@ func (e *proxyTestEnv) openManyTunnels(count int, startTogether bool, useTunnel 
 	return err
 }
 
-// dialHBONEWithSmallReceiveWindow opens an HBONE connection that uses little
-// memory in the test process. Its tunnels have a receive window of 16 KiB,
-// whereas ztunnel uses 4 MiB.
-func (e *proxyTestEnv) dialHBONEWithSmallReceiveWindow() (*h2.Conn, error) {
-	raw, err := e.dialTLS()
-	if err != nil {
-		return nil, err
-	}
-	c := h2.NewClient(raw, h2.Options{
-		InitialWindow: 16 << 10,
-		MaxWindow:     16 << 10,
-		Logger:        slog.New(slog.DiscardHandler),
-	})
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		_ = c.Serve()
-	}()
-	e.t.Cleanup(func() {
-		c.Close(nil)
-		<-done
-	})
-	return c, nil
-}
-
 // slowDownloader returns a function that requests a large body at path and
 // reads 1 KiB of it per second.
-func slowDownloader(path string) func(message.TransportConn) {
-	return func(c message.TransportConn) {
+func slowDownloader(path string) func(hbonepeer.Tunnel) {
+	return func(c hbonepeer.Tunnel) {
 		if beginLargeTransfer(c, path) != nil {
 			return // the proxy rejected the tunnel
 		}
@@ -229,7 +199,7 @@ func slowDownloader(path string) func(message.TransportConn) {
 }
 
 // uploadToStalledPod sends a large request body that the pod does not read.
-func uploadToStalledPod(c message.TransportConn) {
+func uploadToStalledPod(c hbonepeer.Tunnel) {
 	if beginLargeTransfer(c, "/deaf") == nil {
 		_ = writeLargePatternBody(c) // blocks until the test ends
 	}
@@ -237,10 +207,9 @@ func uploadToStalledPod(c message.TransportConn) {
 
 // sendRequestThatHangs sends a request to which the pod never responds and
 // whose body the pod does not read.
-func sendRequestThatHangs(c message.TransportConn) {
+func sendRequestThatHangs(c hbonepeer.Tunnel) {
 	// The proxy may reject the request.
 	_, _ = io.WriteString(c, "POST /deaf HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 1000\r\n\r\n0123456789")
-	_ = c.(interface{ WaitReadable() error }).WaitReadable()
 }
 
 // openStalledHandshakes opens count connections that send a TLS ClientHello and

@@ -127,21 +127,6 @@ func removeRBACFilters(r *testmesh.XDSResources) {
 	})
 }
 
-func socketPair() (near, far *net.TCPConn, err error) {
-	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	if err != nil {
-		return nil, nil, err
-	}
-	defer func() { _ = l.Close() }() // only one connection is accepted
-	if near, err = net.DialTCP("tcp", nil, l.Addr().(*net.TCPAddr)); err != nil {
-		return nil, nil, err
-	}
-	if far, err = l.AcceptTCP(); err != nil {
-		_ = near.Close() // the Accept error is returned instead
-	}
-	return near, far, err
-}
-
 // dialTLS opens a TLS connection to the HBONE port with the client's
 // certificate.
 func (e *proxyTestEnv) dialTLS() (*tls.Conn, error) {

@@ -12,12 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
+
+	"golang.org/x/net/http2"
 )
 
 // roundTripSmallRequest sends a request for /small on c and checks the
 // response.
-func roundTripSmallRequest(c message.TransportConn) error {
+func roundTripSmallRequest(c hbonepeer.Tunnel) error {
 	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
 		return err
 	}
@@ -26,8 +28,8 @@ func roundTripSmallRequest(c message.TransportConn) error {
 
 // readSmallResponse reads and checks the response to a request for /small. It
 // resets the tunnel if the response takes longer than a minute.
-func readSmallResponse(c message.TransportConn) error {
-	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(message.Cancel) })
+func readSmallResponse(c hbonepeer.Tunnel) error {
+	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(http2.ErrCodeCancel) })
 	defer late.Stop()
 	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 512), nil)
 	if err != nil {
@@ -78,7 +80,7 @@ func beginLargeTransfer(c io.Writer, path string) error {
 
 // transferLargeBody downloads, uploads or echoes a whole large body, depending
 // on path, and verifies the result.
-func transferLargeBody(c message.TransportConn, path string) error {
+func transferLargeBody(c hbonepeer.Tunnel, path string) error {
 	if err := beginLargeTransfer(c, path); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/machineload"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/waypoint/wire/message"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // largeTransferCount is the number of concurrent large downloads or uploads in
@@ -161,7 +161,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		startStrictHBONEPod(t, addr, config, &connections, backendFromHandler(t, mux))
 	}, removeRBACFilters)
 	uploads := e.dialHBONE()
-	var huge []message.TransportConn
+	var huge []hbonepeer.Tunnel
 	for range largeTransferCount {
 		c, err := e.openTunnel(uploads)
 		testutil.NoError(t, err)
@@ -188,7 +188,7 @@ func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
 		}()
 	}
 	sendUntilBackgroundDataStalls(&sent, func() {
-		for _, c := range []message.TransportConn{same, another} {
+		for _, c := range []hbonepeer.Tunnel{same, another} {
 			testutil.NoError(t, roundTripSmallRequest(c))
 		}
 	})

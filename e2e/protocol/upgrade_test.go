@@ -89,7 +89,7 @@ func TestEarlyDataWaitsForConnectResponse(t *testing.T) {
 	var early, tunnels atomic.Int64
 	app := newTransferBackend(t)
 	e := startEnvWithCustomPod(t, waypointUnderTest(t), func(addr string, config *tls.Config) {
-		serveHBONE(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
+		go hbonepeer.Serve(listenHBONE(t, addr, config), func(s *hbonepeer.Stream, _ string) {
 			time.Sleep(earlyDataObservationPeriod)
 			if s.UnreadBytes() > 0 {
 				early.Add(1)
