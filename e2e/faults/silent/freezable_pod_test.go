@@ -22,6 +22,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // A podProcess is a simulated upstream pod. It runs as a separate process, so
@@ -88,9 +89,9 @@ func runPodProcess() error {
 		NextProtos:   []string{"h2"},
 		ClientAuth:   tls.RequireAnyClientCert,
 	}
-	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		sidebyside.AcceptTunnel(w, r, serveOKResponses)
-	}))
+	hbonepeer.Serve(tls.NewListener(l, config), func(s *hbonepeer.Stream, _ string) {
+		sidebyside.AcceptTunnel(s, serveOKResponses)
+	})
 	return errors.New("the listener is closed")
 }
 

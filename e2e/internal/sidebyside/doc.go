@@ -13,6 +13,6 @@
 // have the same length, so that byte counts are equal, and
 // [ProxyUnderTest.NormalizeLoopbackIPsInText] replaces them in strings.
 //
-// The client is built on internal/testutil/hbonepeer and the pod on
-// golang.org/x/net/http2, so neither shares code with the proxy under test.
+// The client and the pod are built on internal/testutil/hbonepeer, so neither
+// shares code with the proxy under test.
 package sidebyside

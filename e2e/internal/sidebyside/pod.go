@@ -6,14 +6,13 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // A Pod is a destination workload. It terminates HBONE and passes each tunnel
@@ -33,93 +32,49 @@ func startPod(t testing.TB, ut *ProxyUnderTest, config *tls.Config, serve func(*
 	l, err := net.Listen("tcp", ut.loopbackAddr(2).String()+":15008")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
-	go ServeHBONE(l, config, http.HandlerFunc(p.handleConnect))
+	go hbonepeer.Serve(tls.NewListener(l, config), p.handleConnect)
 	return p
 }
 
-// ServeHBONE accepts HBONE connections on l and passes their CONNECT requests
-// to h. It returns when l is closed.
-func ServeHBONE(l net.Listener, config *tls.Config, h http.Handler) {
-	for {
-		raw, err := l.Accept()
-		if err != nil {
-			return
-		}
-		go func() {
-			c := tls.Server(raw, config)
-			if c.Handshake() != nil { // the proxy logs the failure
-				_ = c.Close()
-				return
-			}
-			(&http2.Server{}).ServeConn(c, &http2.ServeConnOpts{Handler: h})
-		}()
-	}
-}
-
-func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
-	if status := p.ConnectRejectStatus.Load(); status != 0 || r.Method != http.MethodConnect {
-		w.WriteHeader(max(int(status), http.StatusMethodNotAllowed))
+func (p *Pod) handleConnect(s *hbonepeer.Stream, _ string) {
+	if status := p.ConnectRejectStatus.Load(); status != 0 {
+		_ = s.Respond(int(status)) // the proxy may have given up
 		return
 	}
-	AcceptTunnel(w, r, func(c *Conn) { p.serveTunnel(p.proxySide, c) })
+	AcceptTunnel(s, func(c *Conn) { p.serveTunnel(p.proxySide, c) })
 }
 
 // A Conn is a tunnel from the proxy, as seen by the pod's application.
 type Conn struct {
 	*bufio.Reader
-	shouldResetTunnelOnClose bool
-
-	mu             sync.Mutex          // held during writes
-	responseWriter http.ResponseWriter // nil after the tunnel has closed
+	tunnel hbonepeer.Tunnel
 }
 
 // AcceptTunnel responds to a CONNECT request with 200 and passes the tunnel to
 // serve. The tunnel is closed when serve returns.
-func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
-	w.WriteHeader(http.StatusOK)
-	_ = http.NewResponseController(w).Flush() // an error surfaces in later I/O
-	c := &Conn{Reader: bufio.NewReader(r.Body), responseWriter: w}
+func AcceptTunnel(s *hbonepeer.Stream, serve func(*Conn)) {
+	_ = s.Respond(http.StatusOK) // an error surfaces in later I/O
+	c := &Conn{Reader: bufio.NewReader(s), tunnel: hbonepeer.Tunnel{Stream: s}}
 	serve(c)
-	c.mu.Lock()
-	c.responseWriter = nil
-	c.mu.Unlock()
-	if c.shouldResetTunnelOnClose {
-		panic(http.ErrAbortHandler) // makes net/http reset the stream
-	}
+	_ = c.tunnel.Close()
 }
 
-// Write writes b to the tunnel and flushes it. An http2.Server can still write
-// after ServeConn has returned. Such a write fails with net.ErrClosed.
-func (c *Conn) Write(b []byte) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.responseWriter == nil {
-		return 0, net.ErrClosed
-	}
-	n, err := c.responseWriter.Write(b)
-	if err == nil {
-		err = http.NewResponseController(c.responseWriter).Flush()
-	}
-	return n, err
-}
+// Write writes b to the tunnel.
+func (c *Conn) Write(b []byte) (int, error) { return c.tunnel.Write(b) }
 
-// ResetTunnelInsteadOfClosing makes the pod reset the tunnel, instead of
-// closing it normally, when the application returns.
-func (c *Conn) ResetTunnelInsteadOfClosing() { c.shouldResetTunnelOnClose = true }
+// ResetTunnel aborts the tunnel with INTERNAL_ERROR.
+func (c *Conn) ResetTunnel() { c.tunnel.Reset(http2.ErrCodeInternal) }
 
 // AsNetConn returns the tunnel as a net.Conn for use by net/http and http2
-// servers. Closing that connection has no effect. The tunnel is closed when the
-// application returns.
-func (c *Conn) AsNetConn() net.Conn { return netConnAdapter{c} }
+// servers.
+func (c *Conn) AsNetConn() net.Conn { return bufferedTunnel{c.tunnel, c.Reader} }
 
-type netConnAdapter struct{ *Conn }
+type bufferedTunnel struct {
+	net.Conn
+	in *bufio.Reader
+}
 
-func (netConnAdapter) Close() error                     { return nil }
-func (netConnAdapter) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (netConnAdapter) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (netConnAdapter) SetDeadline(time.Time) error      { return nil }
-func (netConnAdapter) SetReadDeadline(time.Time) error  { return nil }
-func (netConnAdapter) SetWriteDeadline(time.Time) error { return nil }
+func (t bufferedTunnel) Read(b []byte) (int, error) { return t.in.Read(b) }
 
 // ServeHTTP1 reads HTTP/1.1 requests from the tunnel and calls f for each,
 // until the peer closes the tunnel or f returns false. f writes the response

@@ -52,7 +52,7 @@ func servePod(ut *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 			_, _ = io.WriteString(c, "x") // the client may have disconnected
 			_, _ = c.Discard(c.Buffered())
 			_, _ = c.Peek(1) // wait until the client has received it
-			c.ResetTunnelInsteadOfClosing()
+			c.ResetTunnel()
 			return
 		}
 		_, _ = io.Copy(c, c.Reader) // the client may have disconnected
@@ -73,7 +73,7 @@ func servePod(ut *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		case "close":
 			return false
 		case "reset":
-			c.ResetTunnelInsteadOfClosing()
+			c.ResetTunnel()
 			return false
 		case "cut":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
@@ -81,7 +81,7 @@ func servePod(ut *sidebyside.ProxyUnderTest, c *sidebyside.Conn) {
 		case "cut-reset":
 			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			awaitResponseStarted(ut, r.URL.Path)
-			c.ResetTunnelInsteadOfClosing()
+			c.ResetTunnel()
 			return false
 		case "garbage":
 			return write("HELLO\r\n\r\n")

@@ -19,6 +19,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
 )
 
 // A backend is a server that counts what it receives. It acts as an application,
@@ -162,8 +163,8 @@ func (b *backend) readBody(body io.Reader) {
 // the tunnel by itself.
 func serveForwardProxy(w http.ResponseWriter, r *http.Request) {
 	const response = "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
-	serve := func(in *bufio.Reader, out io.Writer) {
-		for {
+	serve := func(in *bufio.Reader, out io.Writer, flush func() error) {
+		for flush() == nil {
 			if _, err := http.ReadRequest(in); err != nil {
 				return
 			}
@@ -171,7 +172,7 @@ func serveForwardProxy(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if r.ProtoMajor == 2 {
-		sidebyside.AcceptTunnel(w, r, func(c *sidebyside.Conn) { serve(c.Reader, c) })
+		serve(bufio.NewReader(r.Body), w, http.NewResponseController(w).Flush)
 		return
 	}
 	conn, buffered, err := http.NewResponseController(w).Hijack()
@@ -180,7 +181,7 @@ func serveForwardProxy(w http.ResponseWriter, r *http.Request) {
 	}
 	defer func() { _ = conn.Close() }()
 	_, _ = io.WriteString(conn, "HTTP/1.1 200 OK\r\n\r\n") // the next read fails too
-	serve(buffered.Reader, conn)
+	serve(buffered.Reader, buffered, buffered.Flush)
 }
 
 // A countingListener counts connections, and can skip their PROXY header.
@@ -225,23 +226,17 @@ func startZtunnel(t *testing.T, side *sidebyside.ProxyUnderTest, addr string, co
 	t.Cleanup(func() { _ = l.Close() })
 	config := side.PodTLSConfig()
 	config.NextProtos = []string{"h2"}
-	relay := func(w http.ResponseWriter, r *http.Request) {
-		_, port, _ := net.SplitHostPort(r.Host)
+	relay := func(s *hbonepeer.Stream, authority string) {
+		_, port, _ := net.SplitHostPort(authority)
 		app, err := net.Dial("tcp", net.JoinHostPort(podAddr(side), port))
 		if err != nil {
-			w.WriteHeader(http.StatusServiceUnavailable)
+			_ = s.Respond(http.StatusServiceUnavailable)
 			return
 		}
-		defer func() { _ = app.Close() }()
-		sidebyside.AcceptTunnel(w, r, func(c *sidebyside.Conn) {
-			go func() {
-				_, _ = io.Copy(app, c) // either error ends the tunnel
-				_ = app.(*net.TCPConn).CloseWrite()
-			}()
-			_, _ = io.Copy(c, app)
-		})
+		_ = s.Respond(http.StatusOK) // an error ends the relay
+		hbonepeer.Tunnel{Stream: s}.Relay(app)
 	}
-	go sidebyside.ServeHBONE(countingListener{Listener: l, count: conns}, config, http.HandlerFunc(relay))
+	go hbonepeer.Serve(tls.NewListener(countingListener{Listener: l, count: conns}, config), relay)
 }
 
 // podAddr returns the address at which the side's backends listen.
