@@ -35,6 +35,8 @@ const timeout = 2 * time.Minute
 // buffers then fill after less traffic.
 const smallWindow = 16 << 10
 
+// peerOptions configures the peers. They use the proxy's HTTP/2 engine instead of
+// hbonepeer, which needs more CPU, because these loads also run in an emulator.
 func peerOptions(window uint32) h2.Options {
 	return h2.Options{
 		InitialWindow:  window,

@@ -3,7 +3,8 @@
 // tunnel, and it tests HTTP/1.1 request smuggling and floods that are cheap to
 // send. The tests use real sockets. The waypoint runs as it does in a cluster,
 // with the configuration that a real istiod sends (package
-// e2e/internal/testmesh) and a pod behind HBONE.
+// e2e/internal/testmesh) and a pod behind HBONE. Well-behaved clients and pods
+// are as strict as ztunnel (package internal/testutil/hbonepeer).
 //
 //   - h2spec: h2spec_test.go lists the exceptions with their reasons. An
 //     exception that is no longer needed fails the test.
@@ -18,9 +19,7 @@
 //   - Fairness: ten large streams, stalled or flowing, do not block other
 //     streams on the same connection (tunnel_fairness_test.go).
 //   - Session close: a TCP session or a WebSocket closes right after its last
-//     byte (session_close_test.go; -full runs 50 sessions of 100 MB). In these
-//     tests and the fairness tests, the client and the pod are as strict as
-//     ztunnel (package internal/testutil/hbonepeer).
+//     byte (session_close_test.go; -full runs 50 sessions of 100 MB).
 //   - Memory: a connection, an idle tunnel and a request use no more memory
 //     than docs/concepts/memory.md states (memory_footprint_test.go). A process
 //     limited to 120 MiB carries 9,900 tunnels, 24 large bodies, slow peers and

@@ -32,7 +32,9 @@ import (
 
 // TestScriptedRequestEventOrder verifies the order and timing of events during
 // a request, by running the test scripts in testdata/scripts/*.txt. The
-// client and the endpoints are connected through tunnels, as in a mesh.
+// client and the endpoints are connected through tunnels, as in a mesh. They do
+// not use hbonepeer, because scripts also send what ztunnel would not, such as
+// ordinary requests on the HBONE port.
 //
 // Each test case starts with configuration lines, as described at
 // [TestScriptedHTTP1Connections]. Each following line is one action. WHO is

@@ -2,7 +2,7 @@
 // HBONE tunnels and serves HTTP/1.1 inside them, like a ztunnel with an
 // application behind it. It uses as little CPU as Go allows, because it shares
 // a CPU with the load generator, and the remaining capacity limits the load
-// that can be offered to the proxy.
+// that can be offered to the proxy. That is why it does not use hbonepeer.
 //
 // It serves these requests:
 //
