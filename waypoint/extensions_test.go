@@ -295,7 +295,7 @@ func TestWasmPluginReadsPropertiesAndCallsHTTP(t *testing.T) {
 	if status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
-	testutil.WaitFor(t, "the plugin's call", func() bool { return called.Load() })
+	testutil.WaitFor(t, "the plugin's call", called.Load)
 }
 
 // TestRequestDeniedByWasmBodyCheckNeverReachesUpstream verifies that, with
