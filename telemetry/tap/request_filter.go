@@ -38,6 +38,9 @@ func (f Filter) Check() error {
 	d, ok := istioname.ParseDestination(f.Service)
 	if prefix, name, found := strings.Cut(f.Service, "/"); found && (!ok || d.Kind != "Service") &&
 		(prefix == "" || name == "" || strings.Contains(name, "/") || prefix != strings.ToLower(prefix)) {
+		if d.Kind == "ServiceEntry" {
+			return fmt.Errorf("invalid service %q: a request does not show its ServiceEntry; name one of its spec.hosts", f.Service)
+		}
 		return fmt.Errorf("invalid service %q: must be NAMESPACE/NAME, Service/NAMESPACE/NAME or a part of a host name", f.Service)
 	}
 	if account, object := istioname.ParseClient(f.Client); object.Kind == "Workload" && account.Name == "" &&

@@ -1,6 +1,7 @@
 package tap_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
@@ -41,5 +42,12 @@ func TestFilterAcceptsNamesOfOtherCommands(t *testing.T) {
 		if f.Check() == nil {
 			t.Errorf("%+v can never match, but is valid", f)
 		}
+	}
+}
+
+func TestFilterAsksForTheHostOfAServiceEntry(t *testing.T) {
+	err := tap.Filter{Service: "ServiceEntry/shop/pay"}.Check()
+	if err == nil || !strings.Contains(err.Error(), "spec.hosts") {
+		t.Errorf("Check() = %v, want an error that mentions spec.hosts", err)
 	}
 }
