@@ -134,6 +134,8 @@ func (c *trafficComparison) compareOutcomes(f *flow) finding {
 			f.name, lostStatus, f.is.all.total, mayBeAllowed)
 	case f.lostDenials():
 		out.text = fmt.Sprintf("%s: %s denied before, %s after; %s", f.name, was.denials(), f.is.all.denials(), mayBeAllowed)
+	case c.lostGRPCDenials(f.name):
+		out.text = f.name + ": Envoy seems to have denied some of its gRPC calls, but none was denied after; " + mayBeAllowed
 	case novel.bad > 2 && difference(count{total: f.was.all.total}, novel) > someEvidence:
 		out.text += fmt.Sprintf("; %.0f failed in a way that none did before", novel.bad)
 	default:

@@ -95,6 +95,11 @@ func (g generatedTraffic) sample(random *rand.Rand, round int, switched bool) sa
 			routes[len(routes)-1].status401 = true
 			add(0, "shop/main", g.rate/20, 0, 1)
 		}
+	case "gRPC beside HTTP", "rare denials of gRPC beside HTTP":
+		add(0, "shop/main", vary(g.rate), g.errorShare, 0)
+		add(0, "shop/main", 0.2, 0, when(g.with != "gRPC beside HTTP" && g.fault != "rare denials succeed", 1))
+		routes[1].grpc = true
+		routes[2].grpc = true
 	case "a few old denials":
 		add(0, "shop/main", when(round < 0, 0.02), 0, 1)
 	case "pauses":
@@ -188,6 +193,22 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 				g.fault = "denials succeed"
 				if rare {
 					g.fault = "rare denials succeed"
+				}
+				if v := run(g, g.fault); v.restored+v.doubted < runs {
+					t.Errorf("%+v: verified in %d of %d runs, want none", g, runs-v.restored-v.doubted, runs)
+				}
+			}
+		}
+	}
+	for _, with := range []string{"gRPC beside HTTP", "rare denials of gRPC beside HTTP"} {
+		g := generatedTraffic{services: 1, noise: 0.2, with: with}
+		for _, g.errorShare = range []float64{0, 0.05} {
+			for _, g.rate = range []float64{2, 50, 2000} {
+				g.fault = ""
+				run(g, "healthy", "healthy, with "+with)
+				g.fault = "rare denials succeed"
+				if !strings.HasPrefix(with, "rare ") {
+					continue
 				}
 				if v := run(g, g.fault); v.restored+v.doubted < runs {
 					t.Errorf("%+v: verified in %d of %d runs, want none", g, runs-v.restored-v.doubted, runs)

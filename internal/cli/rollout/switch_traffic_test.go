@@ -36,6 +36,10 @@ func TestTrafficRegression(t *testing.T) {
 	grpc := func(envoy bool, ok, denied uint64) routes {
 		return routes{{service: "cart", grpc: true, envoy: envoy, ok: ok, denied: denied}}
 	}
+	mixed := func(envoy bool, ok, denied uint64) routes {
+		return append(grpc(envoy, ok, denied), routeTraffic{service: "cart", envoy: envoy, ok: 900})
+	}
+	many403s := routeTraffic{service: "staff", ok: 100, denied: 5000}
 	noToken := routeTraffic{service: "cart", denied: 2, status401: true}
 	const bareLF = "request line ends with LF instead of CRLF"
 	for _, c := range []struct {
@@ -72,6 +76,9 @@ func TestTrafficRegression(t *testing.T) {
 		{name: "refused gRPC calls succeed", before: grpc(true, 400, 100), after: grpc(false, 500, 0), want: Warning},
 		{name: "more gRPC calls are refused", before: grpc(true, 400, 100), after: grpc(false, 300, 200), want: Failed},
 		{name: "refused gRPC calls beside HTTP", before: append(grpc(true, 400, 100), routeTraffic{service: "cart", envoy: true, ok: 900}), after: append(grpc(false, 400, 100), cart(900, 0)...), want: Passed},
+		{name: "gRPC beside HTTP", before: append(mixed(true, 400, 0), many403s), after: append(mixed(false, 430, 0), many403s), want: Passed},
+		{name: "rare denied gRPC calls beside HTTP succeed", before: mixed(true, 400, 2), after: mixed(false, 402, 0), want: Warning},
+		{name: "denied gRPC calls succeed while 403s go on", before: append(mixed(true, 400, 100), many403s), after: append(mixed(false, 500, 0), many403s), want: Warning},
 		{name: "all gRPC calls beside HTTP are refused", before: append(grpc(true, 30, 0), routeTraffic{service: "cart", envoy: true, ok: 900}), after: append(grpc(false, 0, 30), cart(900, 0)...), want: Failed},
 		{name: "most requests hang", before: cart(500, 0), after: routes{{service: "cart", ok: 50, open: 450}}, want: Warning},
 		{name: "requests lose their route", before: cart(1000, 0), after: append(cart(500, 0), failing(0, 500, failures.NoRoute, "")...), want: Failed},
