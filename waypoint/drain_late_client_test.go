@@ -14,8 +14,7 @@ import (
 func TestLateClientWithoutMinimumDrain(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters, disableRouteTimeouts)
 	m.startHelloPods()
-	m.drain = waypoint.DrainOptions{ExitOnZeroStreams: true}
-	m.startWaypoint()
+	m.startWaypoint(waypoint.DrainOptions{ExitOnZeroStreams: true})
 	first := m.newHBONEClient("sleep")
 	open, err := first.openTunnel(httpServiceAddr)
 	testutil.NoError(t, err)

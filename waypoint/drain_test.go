@@ -57,8 +57,7 @@ func checkDrain(t *testing.T, drain waypoint.DrainOptions) *fakeMeshEnvironment 
 		}
 		fmt.Fprint(w, "done")
 	})
-	m.drain = drain
-	m.startWaypoint()
+	m.startWaypoint(drain)
 	cl := m.newHBONEClient("sleep")
 	c := cl.http1Client(httpServiceAddr)
 	type result struct {

@@ -40,7 +40,7 @@ import (
 type fakeMeshEnvironment struct {
 	t                 *testing.T
 	ca                *testpki.Certificate
-	ads               *adstest.Server
+	ads               fakeADS
 	server            *waypoint.Server
 	logger            *slog.Logger // if nil, logs go to the test log
 	logDenialReasons  bool         // see Config.LogDenialReasons
@@ -78,15 +78,19 @@ func newTestMesh(t *testing.T) *fakeMeshEnvironment {
 		waypointExitErr:       make(chan error, 1),
 	}
 	// The port must still be free when a test restarts the control plane.
-	m.ads = testutil.Must(adstest.Start(testutil.UnusedAddress(t)))
+	m.ads.Server = testutil.Must(adstest.Start(testutil.UnusedAddress(t)))
 	t.Cleanup(m.ads.Close)
 	return m
 }
 
 // startWaypoint runs a waypoint against the control plane and waits until it is
-// ready. When the test ends, it stops the waypoint and checks for leaks.
-func (m *fakeMeshEnvironment) startWaypoint() {
+// ready. When the test ends, it stops the waypoint and checks for leaks. The
+// optional argument replaces the default drain of [defaultGracePeriod].
+func (m *fakeMeshEnvironment) startWaypoint(drain ...waypoint.DrainOptions) {
 	m.t.Helper()
+	if len(drain) > 0 {
+		m.drain = drain[0]
+	}
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
 	certify := func() error {
@@ -293,6 +297,16 @@ func (m *fakeMeshEnvironment) tlsConfig(id string, auth tls.ClientAuthType) *tls
 
 // Control plane.
 
+// A fakeADS is the control plane of a [fakeMeshEnvironment].
+type fakeADS struct{ *adstest.Server }
+
+// setResource publishes msg under the given resource name.
+func (a fakeADS) setResource(name string, msg proto.Message) {
+	r := adstest.Pack(msg)
+	r.Name = name
+	a.SetResources(r)
+}
+
 // getResource decodes the named resource of the control plane into msg.
 func (m *fakeMeshEnvironment) getResource(name string, msg proto.Message) {
 	m.t.Helper()
@@ -319,7 +333,7 @@ func (m *fakeMeshEnvironment) setEndpoints(cluster string, pods ...string) {
 				}}}}},
 		})
 	}
-	m.ads.Set(cla)
+	m.ads.setResource(cluster, cla)
 }
 
 // General helpers.

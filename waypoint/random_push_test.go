@@ -125,8 +125,7 @@ func (ps *configPushSimulation) run() {
 		ps.services = append(ps.services, &serviceUnderTest{configFeatures: ps.pickRandomServiceFeatures()})
 	}
 	ps.pushConfig(m, false)
-	m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
-	m.startWaypoint()
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	h1, h2, long := m.newHBONEClient("sleep"), m.newHBONEClient("sleep"), map[string]*hboneClient{}
 	for kind := range sessionOpenFuncsByKind {
 		long[kind] = m.newHBONEClient("sleep")
@@ -165,8 +164,7 @@ func (ps *configPushSimulation) run() {
 func (ps *configPushSimulation) assertSameResultsAsNewProxy(t *testing.T, long map[string]*hboneClient) {
 	fresh := (&configPushSimulation{t: t}).newMeshWithEchoBackends()
 	ps.pushConfig(fresh, true)
-	fresh.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
-	fresh.startWaypoint()
+	fresh.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	c := fresh.newHBONEClient("sleep")
 	for i, s := range ps.services {
 		fresh := &serviceUnderTest{

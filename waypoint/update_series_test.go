@@ -121,8 +121,7 @@ func (v meshVersion) start(t *testing.T) *fakeMeshEnvironment {
 	m.startHBONEPod(podV2IP, func(c net.Conn) { _, _ = io.Copy(c, c) })
 	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV2IP+":9000")
 	v.publish(m)
-	m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
-	m.startWaypoint()
+	m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 	return m
 }
 
@@ -301,8 +300,7 @@ func TestUnknownFieldFailsClosedOnlyIfItCanAffectAccess(t *testing.T) {
 				}
 			}))
 			m.startHelloPods()
-			m.drain = waypoint.DrainOptions{GracePeriod: time.Millisecond}
-			m.startWaypoint()
+			m.startWaypoint(waypoint.DrainOptions{GracePeriod: time.Millisecond})
 			testutil.WaitFor(t, "the report", func() bool {
 				return strings.Contains(fmt.Sprint(m.server.Problems().ListActiveProblems()), "newer API")
 			})

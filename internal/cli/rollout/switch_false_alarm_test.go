@@ -30,7 +30,7 @@ func TestRefusedGRPCCallsAreNoRegression(t *testing.T) {
 		return sample{{tallies: ts, length: DefaultVerifyTime}}
 	}
 	change := trafficChange{before: read(true, ""), after: read(false, "16")}
-	testutil.NoError(t, regression(&change, true))
+	testutil.NoError(t, change.regression(true))
 }
 
 // A worker calls a Service for 15 seconds of every minute. No request fails. The

@@ -13,14 +13,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// regression returns the first reason to undo change.
-func regression(change *trafficChange, complete bool) error {
-	for _, f := range change.findings(complete) {
+// regression returns the first reason to undo the change.
+func (t *trafficChange) regression(complete bool) error {
+	for _, f := range t.findings(complete) {
 		if f.result == Failed {
 			return errors.New(f.text)
 		}
 	}
-	return change.newFailure()
+	return t.newFailure()
 }
 
 func TestTrafficRegression(t *testing.T) {
@@ -120,7 +120,7 @@ func TestTrafficRegression(t *testing.T) {
 			change.after = withoutIstioMetrics(change.after)
 		}
 		got := Passed
-		err := regression(&change, !c.draining)
+		err := change.regression(!c.draining)
 		passed, doubts, _ := change.summarize()
 		if err != nil {
 			got = Failed
