@@ -191,7 +191,7 @@ func (d *deniedRequestSender) start() (end func()) {
 func (d *deniedRequestSender) recordResponse(method string, r helloResponse) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	kind := "no answer"
+	kind := "no response"
 	if r.err == nil {
 		kind = fmt.Sprint(r.status)
 	}

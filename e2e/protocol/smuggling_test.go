@@ -213,7 +213,7 @@ func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 			case errors.Is(err, io.EOF), strings.Contains(err.Error(), "reset by peer"):
 				return append(lines, "closed")
 			}
-			return append(lines, "not an answer: "+err.Error())
+			return append(lines, "invalid response: "+err.Error())
 		}
 		_, err = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close() // the body has been read

@@ -37,7 +37,7 @@ func readSmallResponse(c hbonepeer.Tunnel) error {
 	}
 	body, err := io.ReadAll(resp.Body)
 	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "small") {
-		err = fmt.Errorf("answer %d %q", resp.StatusCode, body)
+		err = fmt.Errorf(`response = %d %q, want 200 "small"`, resp.StatusCode, body)
 	}
 	return errors.Join(err, resp.Body.Close())
 }

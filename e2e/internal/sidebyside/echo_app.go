@@ -72,7 +72,7 @@ func SendRequest(client *http.Client, host, request string) map[string]string {
 	req.Header = header
 	resp, err := client.Do(req)
 	if err != nil {
-		return map[string]string{"error": "no answer"}
+		return map[string]string{"error": "no response"}
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)

@@ -203,7 +203,7 @@ func sendRequest(t *testing.T, client *http.Client, method, path, body string) m
 	}
 	resp, err := client.Do(r)
 	if err != nil {
-		return map[string]string{"error": "no answer"}
+		return map[string]string{"error": "no response"}
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)

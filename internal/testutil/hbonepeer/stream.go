@@ -41,7 +41,7 @@ type Stream struct {
 // A ResetError reports that the peer reset a tunnel.
 type ResetError struct{ Code http2.ErrCode }
 
-func (e *ResetError) Error() string { return "reset by the other side: " + e.Code.String() }
+func (e *ResetError) Error() string { return "reset by the peer: " + e.Code.String() }
 
 // ErrConnFull is returned by [Conn.Connect] and [Conn.Open] if the connection
 // already has [MaxTunnelsPerConn] tunnels or has received a GOAWAY frame.
