@@ -282,7 +282,7 @@ func (c bodyBufferingCase) stallBodies(t *testing.T, m *stallingMesh, count int3
 	}
 	client.conn.Close()
 	running.Wait()
-	testutil.Eventually(t, "the release of memory and goroutines", func() error {
+	testutil.Within(t, testutil.WaitLimit, func() error {
 		// Lua states are kept for the next request.
 		held := m.server.BufferBudget().HeldBytes()
 		if (held > 0 && !strings.HasPrefix(c.name, "Lua")) || held > luaStateBytes {

@@ -204,5 +204,5 @@ func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
 	for _, c := range clients {
 		c.conn.Close()
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
+	testutil.Within(t, testutil.WaitLimit, m.checkInFlightGaugesZero)
 }

@@ -247,7 +247,7 @@ func TestCloseAfterResponseIsNotADisconnect(t *testing.T) {
 		}
 	}
 	hbone.conn.Close()
-	testutil.Eventually(t, "all requests have ended", m.checkInFlightGaugesZero)
+	testutil.Within(t, testutil.WaitLimit, m.checkInFlightGaugesZero)
 	var b strings.Builder
 	testutil.NoError(t, m.server.MetricsRegistry().WriteProxy(&b))
 	if strings.Contains(b.String(), `response_flags="DC"`) {

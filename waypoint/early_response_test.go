@@ -92,5 +92,5 @@ func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
 			cl.conn.Close()
 		}
 	}
-	testutil.Eventually(t, "nothing is left of it all", m.checkInFlightGaugesZero)
+	testutil.Within(t, testutil.WaitLimit, m.checkInFlightGaugesZero)
 }

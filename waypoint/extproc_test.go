@@ -145,7 +145,7 @@ func TestExternalProcessor(t *testing.T) {
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
 				t.Errorf("response = %q, want %q", got, c.want)
 			}
-			testutil.Eventually(t, "the end of the conversation", func() error {
+			testutil.Within(t, testutil.WaitLimit, func() error {
 				return checkNoGoroutineStackContains("filters/extproc.")
 			})
 		})

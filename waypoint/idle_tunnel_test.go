@@ -163,9 +163,9 @@ func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 	waitForIdleTunnelGoroutinesExit(t)
 	for i, conn := range conns {
 		leave[i](conn)
-		testutil.Eventually(t, "the stream's end", func() error {
+		testutil.Within(t, testutil.WaitLimit, func() error {
 			if n := c.conn.TunnelCount(); n != len(conns)-1-i {
-				return fmt.Errorf("%d streams are open", n)
+				return fmt.Errorf("%d streams are open, want %d", n, len(conns)-1-i)
 			}
 			return nil
 		})

@@ -19,7 +19,7 @@ func (m *fakeMeshEnvironment) stopAndCheckForLeaks(checkGoroutinesExited func() 
 	defer m.stopWaypoint()
 	// The clients have disconnected. Check this first, because a shutdown
 	// would end any stream that the proxy has forgotten.
-	testutil.Eventually(m.t, "all streams to end", m.checkStreamsEnded)
+	testutil.Within(m.t, testutil.WaitLimit, m.checkStreamsEnded)
 	if max(m.drain.GracePeriod, m.drain.MinDuration) > testutil.WaitLimit {
 		return // the drain is meant to outlast the test
 	}

@@ -85,7 +85,7 @@ func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) {
 				t.Errorf("the middleware saw %d bytes since the push, want 8", passed)
 			}
-			testutil.Eventually(t, "the calls of requests that have ended to return", func() error {
+			testutil.Within(t, testutil.WaitLimit, func() error {
 				if n := inside.Load(); n != int64(len(allowed)) {
 					return fmt.Errorf("%d calls for %d requests", n, len(allowed))
 				}

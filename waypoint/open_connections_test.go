@@ -444,5 +444,5 @@ func TestTCPSessionsReleaseResources(t *testing.T) {
 	_, err := io.ReadAll(r)
 	testutil.NoError(t, err)
 	client.conn.Close()
-	testutil.Eventually(t, "nothing is left", m.checkInFlightGaugesZero)
+	testutil.Within(t, testutil.WaitLimit, m.checkInFlightGaugesZero)
 }

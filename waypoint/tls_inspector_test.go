@@ -143,9 +143,9 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 	// A new policy that denies the SNI of an open session ends that session.
 	// Sessions with other names are not affected.
 	m.editMainListener(listenerEditDenyingSNI("open.example"))
-	testutil.Eventually(t, "the end of the session", func() error {
+	testutil.Within(t, testutil.WaitLimit, func() error {
 		if err := sendHello(conn, r, "x.example"); err == nil {
-			return errors.New("it goes on")
+			return errors.New("the session is still open, want it closed")
 		}
 		return nil
 	})

@@ -15,6 +15,9 @@ const WaitLimit = 30 * time.Second
 // Eventually calls check until it returns nil. After a minute, which allows for
 // a check that itself takes [WaitLimit], it stops the test with the last error.
 // The event completes the message "timed out waiting for".
+//
+// A minute outlasts some timers of the proxy, such as the drain time of 45
+// seconds. Use [Within] if such a timer could also make check succeed.
 func Eventually(t testing.TB, event string, check func() error) {
 	t.Helper()
 	// Not t.Context, which is already canceled when cleanup functions run.

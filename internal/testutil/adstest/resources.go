@@ -48,7 +48,7 @@ func ReadFiles(t testing.TB, paths ...string) []proto.Message {
 		text, err := os.ReadFile(path)
 		testutil.NoError(t, err)
 		var file discoveryv3.DiscoveryResponse
-		testutil.NoError(t, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, &file))
+		testutil.NoError(t, protojson.Unmarshal(text, &file))
 		for _, packed := range file.GetResources() {
 			m := testutil.Must(packed.UnmarshalNew())
 			all = append(all, m)
