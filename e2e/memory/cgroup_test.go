@@ -55,19 +55,23 @@ func TestSlowPeers(t *testing.T) {
 					c := newContainer(t, mib)
 					// Istio's pod template sets GOMEMLIMIT to the container's limit.
 					setup := proxyproc.ProxySetup{Cgroup: c.Cgroup, Env: []string{fmt.Sprintf("GOMEMLIMIT=%dMiB", mib)}}
-					runLoads(t, startMesh(t, setup, port.protocol, endpoint == "mesh"), c, mib)
+					tooMany := 16 * mib
+					if port.protocol == testmesh.TCP && endpoint == "mesh" {
+						tooMany = 20 * mib // these sessions need neither a socket nor headers
+					}
+					runLoads(t, startMesh(t, setup, port.protocol, endpoint == "mesh"), c, mib, tooMany)
 				})
 			}
 		}
 	}
 }
 
-func runLoads(t *testing.T, m *mesh, c container, mib int) {
+func runLoads(t *testing.T, m *mesh, c container, mib, tooMany int) {
 	for _, fits := range []bool{true, false} {
 		for _, direction := range []string{"download", "upload"} {
 			for _, shape := range []string{"steady", "burst"} {
 				l := &load{
-					count:  16 * mib,
+					count:  tooMany,
 					upload: direction == "upload",
 					burst:  shape == "burst",
 					size:   1 << 30,
