@@ -16,6 +16,7 @@ func (s *Store[K]) Get() {}
 `
 	cacheSource = `package cache
 import (
+	"net/http"
 	"example.com/yaml/v3"
 	"` + modulePath + `/store"
 )
