@@ -95,9 +95,9 @@ func (g generatedTraffic) sample(random *rand.Rand, round int, switched bool) sa
 			routes[len(routes)-1].status401 = true
 			add(0, "shop/main", g.rate/20, 0, 1)
 		}
-	case "gRPC beside HTTP", "rare denials of gRPC beside HTTP":
+	case "gRPC mixed with HTTP", "rare denials of gRPC mixed with HTTP":
 		add(0, "shop/main", vary(g.rate), g.errorShare, 0)
-		add(0, "shop/main", 0.2, 0, when(g.with != "gRPC beside HTTP" && g.fault != "rare denials succeed", 1))
+		add(0, "shop/main", 0.2, 0, when(g.with != "gRPC mixed with HTTP" && g.fault != "rare denials succeed", 1))
 		routes[1].grpc = true
 		routes[2].grpc = true
 	case "a few old denials":
@@ -200,7 +200,7 @@ func TestVerdictOnGeneratedTraffic(t *testing.T) {
 			}
 		}
 	}
-	for _, with := range []string{"gRPC beside HTTP", "rare denials of gRPC beside HTTP"} {
+	for _, with := range []string{"gRPC mixed with HTTP", "rare denials of gRPC mixed with HTTP"} {
 		g := generatedTraffic{services: 1, noise: 0.2, with: with}
 		for _, g.errorShare = range []float64{0, 0.05} {
 			for _, g.rate = range []float64{2, 50, 2000} {
