@@ -76,6 +76,11 @@ func (s *Server) Restart() error {
 	if err != nil {
 		return err
 	}
+	// The old streams can no longer acknowledge their responses.
+	s.mu.Lock()
+	clear(s.proxies)
+	s.unanswered = 0
+	s.mu.Unlock()
 	// istiod accepts a keepalive ping every 15 seconds. gRPC's default of five
 	// minutes would disconnect an idle waypoint, which sends one every 30 seconds.
 	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 15 * time.Second}))
@@ -93,7 +98,8 @@ func (s *Server) Address() string { return s.addr }
 func (s *Server) Close() { s.grpcServer.Stop() }
 
 // AllResponsesAcknowledged reports whether every response has been sent, and
-// then ACKed or NACKed. It stays false if a stream ends before that.
+// then ACKed or NACKed. If a stream ends before that, it returns false until
+// [Server.Restart].
 func (s *Server) AllResponsesAcknowledged() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,6 +155,9 @@ func (s *Server) serveStream(stream Stream) error {
 func (s *Server) handleRequest(p *proxy, req *discoveryv3.DeltaDiscoveryRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !s.proxies[p] {
+		return // the stream has ended
+	}
 	typeURL := req.GetTypeUrl()
 	if detail := req.GetErrorDetail(); detail != nil {
 		select {
