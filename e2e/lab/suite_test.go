@@ -100,13 +100,17 @@ func TestWaypoint(t *testing.T) {
 		{"the commands report what a client sees", mt.testStates},
 		{"the policy tools predict what a client gets", mt.testPolicyToolsOnCluster},
 		{"the printed kubectl commands work", mt.testPrintedCommands},
-		{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
+	}
+	if isLongRun() {
+		steps = append(steps, step{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough})
+	}
+	steps = append(steps, []step{
 		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},
 		{"the production example takes effect", mt.testProductionExample},
 		{"a ConfigMap sets the default image", mt.testDefaultImage},
 		{"the XFCC example keeps other annotations", mt.testXFCCExample},
 		{"the Kubernetes tutorial works", mt.testGettingStartedGuide},
-	}
+	}...)
 	if mt.release != "" {
 		steps = mt.releaseSteps()
 	}
