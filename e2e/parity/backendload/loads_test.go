@@ -193,12 +193,16 @@ func awaitMirror(s *service, sent int) error {
 }
 
 func awaitCollector(s *service) error {
-	return awaitRequests("collector", func() (n int64) {
+	return testutil.Poll(context.Background(), testutil.WaitLimit, func() error {
+		n := 0
 		for range s.helperBackend.reported.Range {
 			n++
 		}
-		return n
-	}, steadyRequests)
+		if n != steadyRequests {
+			return fmt.Errorf("the collector has %d requests, want %d", n, steadyRequests)
+		}
+		return nil
+	})
 }
 
 // updateConfiguration changes the endpoint's weight after every fifth request.
