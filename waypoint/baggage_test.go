@@ -46,13 +46,13 @@ func TestDestinationLabelsFromBaggage(t *testing.T) {
 			}
 		}
 		var b bytes.Buffer
-		testutil.Eventually(t, "four requests that are counted, which is after their answers", func() error {
+		testutil.Eventually(t, "four requests to be counted", func() error {
 			b.Reset()
 			err := m.server.MetricsRegistry().WriteProxy(&b)
 			if err != nil || strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
 				return err
 			}
-			return errors.New("they are not there")
+			return errors.New("the metrics lack the expected series")
 		})
 		want := `destination_workload="told",destination_workload_namespace="far",destination_principal="spiffe://cluster.local/ns/default/sa/helloworld",destination_app="told",destination_version="v9",`
 		if got := strings.Contains(b.String(), want); got != propagate {

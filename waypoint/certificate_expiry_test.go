@@ -45,5 +45,5 @@ func TestExpiringCertificateFailsReadiness(t *testing.T) {
 		t.Error("waypoint_certificate_end_timestamp_seconds is missing from the metrics")
 	}
 	replace(time.Minute, time.Hour)
-	testutil.Eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })
+	testutil.Eventually(t, "the waypoint to become ready again", func() error { return errors.Join(m.server.Ready()) })
 }

@@ -45,7 +45,7 @@ func awaitEvent(t *testing.T, event string, c <-chan struct{}) {
 	select {
 	case <-c:
 	case <-time.After(testutil.WaitLimit):
-		t.Fatalf("timed out waiting until %s", event)
+		t.Fatalf("timed out waiting for %s", event)
 	}
 }
 
@@ -110,14 +110,14 @@ func TestEndOfClientStreamCancelsRequest(t *testing.T) {
 			testutil.NoError(t, err)
 			_, err = io.WriteString(tunnel, c.request)
 			testutil.NoError(t, err)
-			awaitEvent(t, "the backend has the request", started)
+			awaitEvent(t, "the backend to receive the request", started)
 			if c.response != "" {
 				_, err = tunnel.Read(make([]byte, 1))
 				testutil.NoError(t, err)
 			}
 
 			endStream(t, tunnel)
-			awaitEvent(t, "the backend sees the disconnect", canceled)
+			awaitEvent(t, "the backend to see the disconnect", canceled)
 			m.awaitRequestCount(c.wantStatus, "DC")
 		})
 	}
@@ -149,10 +149,10 @@ func TestEndOfClientStreamCancelsHTTP2Requests(t *testing.T) {
 			_ = resp.Body.Close()
 		}
 	}()
-	awaitEvent(t, "the backend has the request", started)
+	awaitEvent(t, "the backend to receive the request", started)
 
 	endStream(t, tunnel)
-	awaitEvent(t, "the backend sees the disconnect", canceled)
+	awaitEvent(t, "the backend to see the disconnect", canceled)
 	m.awaitRequestCount("0", "DC")
 }
 
@@ -180,21 +180,21 @@ func TestRequestBeforeCloseIsForwarded(t *testing.T) {
 			m.startWaypoint()
 			client := m.newHBONEClient("sleep")
 			doRequest(t, client.http1Client(httpServiceAddr), http.MethodGet, "http://helloworld/hello", "")
-			testutil.Eventually(t, "the connection is back in the pool", func() error {
+			testutil.Eventually(t, "the connection to return to the pool", func() error {
 				return m.checkGaugesZero("requests_active")
 			})
 			tunnel, err := client.openTunnel(httpServiceAddr)
 			testutil.NoError(t, err)
 			if late {
 				fmt.Fprint(tunnel, head)
-				awaitEvent(t, "the backend has the headers", started)
+				awaitEvent(t, "the backend to receive the headers", started)
 				fmt.Fprint(tunnel, "hi")
 			} else {
 				fmt.Fprint(tunnel, head+"hi")
 			}
 
 			endStream(t, tunnel)
-			awaitEvent(t, "the backend has the body", received)
+			awaitEvent(t, "the backend to receive the body", received)
 		})
 	}
 }

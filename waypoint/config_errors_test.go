@@ -36,14 +36,14 @@ func TestConfigErrorsAreLoggedOnce(t *testing.T) {
 	m.startWaypoint()
 	before := m.server.ConfigReport()
 	m.setEndpoints(httpClusterName, podV2IP+":5000")
-	testutil.Eventually(t, "the push is in force", func() error {
+	testutil.Eventually(t, "the update to take effect", func() error {
 		if m.server.ConfigReport() == before {
-			return fmt.Errorf("it is not")
+			return fmt.Errorf("the configuration report has not changed")
 		}
 		return nil
 	})
 	for _, want := range []string{"operator %NO_SUCH% prints nothing", "grpc_service or http_service is required"} {
-		testutil.Eventually(t, "the log says it once", func() error {
+		testutil.Eventually(t, "the error to be logged once", func() error {
 			if n := strings.Count(log.String(), want); n != 1 {
 				return fmt.Errorf("%q is there %d times in\n%s", want, n, log.String())
 			}

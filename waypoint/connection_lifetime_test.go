@@ -221,7 +221,7 @@ func TestConnectionLifetimeFromXDS(t *testing.T) {
 	m.editListener("connect_terminate", aged)
 	m.editMainListener(aged)
 	// Retry until the new limits are active.
-	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error {
+	testutil.Eventually(t, "GOAWAY and Connection: close at the maximum age", func() error {
 		cl := m.newHBONEClient("sleep")
 		c := cl.http1Client(httpServiceAddr)
 		// The connection may expire before its first tunnel opens.

@@ -68,7 +68,7 @@ func waitForFileLines(t *testing.T, path string, n int) []string {
 		b, err := os.ReadFile(path)
 		lines = strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
 		if err == nil && bytes.Count(b, []byte("\n")) < n {
-			err = fmt.Errorf("%q", b)
+			err = fmt.Errorf("log = %q, want %d lines", b, n)
 		}
 		return err
 	})

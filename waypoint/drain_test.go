@@ -112,7 +112,7 @@ func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	m := newSampleMesh(t, removeRBACFilters)
 	m.startHelloPods()
 	m.beforeCertIssuedHook = func() {
-		testutil.WaitFor(t, "the configuration is in force", func() bool {
+		testutil.WaitFor(t, "the configuration to take effect", func() bool {
 			return m.findMetricLine("waypoint_config_age_seconds") != ""
 		})
 		if m.hboneAddr.Load() != nil {
@@ -147,9 +147,9 @@ func TestKeepsServingDuringControlPlaneOutage(t *testing.T) {
 	}
 	m.editMainListener(removeRBACFilters)
 	testutil.NoError(t, m.ads.Restart())
-	testutil.Eventually(t, "the change that came with its return", func() error {
+	testutil.Eventually(t, "the change made during the outage", func() error {
 		if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {
-			return fmt.Errorf("POST: %d", s)
+			return fmt.Errorf("POST status = %d, want 200", s)
 		}
 		return nil
 	})

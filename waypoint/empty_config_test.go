@@ -54,14 +54,14 @@ func TestEmptyConfigurationIsDeferred(t *testing.T) {
 			}
 
 			m.ads.SetResources(was...)
-			testutil.WaitFor(t, "nothing behind", func() bool { return m.findMetricLine(series) == "" })
+			testutil.WaitFor(t, "the stale configuration metric to clear", func() bool { return m.findMetricLine(series) == "" })
 			testutil.NoError(t, serves())
 
 			m.ads.Remove(typeURL, "*")
 			testutil.WaitFor(t, "the metric", func() bool { return m.findMetricLine(series) != "" })
 			m.ads.Close()
 			testutil.NoError(t, m.ads.Restart())
-			testutil.Eventually(t, "nobody is served", func() error {
+			testutil.Eventually(t, "the proxy to stop serving", func() error {
 				if typeURL == xdsclient.TypeListener { // the port closes
 					conn, err := net.Dial("tcp", *m.hboneAddr.Load())
 					if err != nil {

@@ -65,7 +65,7 @@ func TestFailureReasonIsReported(t *testing.T) {
 			if quiet {
 				time.Sleep(100 * time.Millisecond)
 			} else {
-				testutil.Eventually(t, "the line", func() error {
+				testutil.Eventually(t, "the log line", func() error {
 					if !strings.Contains(log.String(), line) {
 						return fmt.Errorf("no %s in\n%s", line, log.String())
 					}

@@ -300,9 +300,9 @@ func TestBackendFailureIsRetriedOrReported(t *testing.T) {
 	// If one of two endpoints is down, clients see no errors.
 	m.startHBONEPod(podV2IP, httpConnHandler(helloHandler("v2")))
 	m.setEndpoints(httpClusterName, "10.244.0.99:5000", podV2IP+":5000")
-	testutil.Eventually(t, "both endpoints are known", func() error {
+	testutil.Eventually(t, "both endpoints to be added", func() error {
 		if n := len(m.server.Clusters().Get(httpClusterName).Hosts()); n != 2 {
-			return fmt.Errorf("%d are", n)
+			return fmt.Errorf("got %d endpoints, want 2", n)
 		}
 		return nil
 	})

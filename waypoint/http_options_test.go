@@ -236,7 +236,7 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		_, err := r.ReadByte()
 		ended <- err
 	}()
-	awaitEvent(t, "the upstream connection is closed", closed)
+	awaitEvent(t, "the upstream connection to close", closed)
 	select {
 	case err := <-ended:
 		if err != io.EOF || time.Since(begin) < idle {

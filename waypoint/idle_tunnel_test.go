@@ -129,7 +129,7 @@ func waitForIdleTunnelGoroutinesExit(t *testing.T) {
 	t.Helper()
 	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
 		if got := countHTTP1Goroutines(); got != 0 {
-			return fmt.Errorf("%d are still there", got)
+			return fmt.Errorf("got %d goroutines, want 0", got)
 		}
 		return nil
 	})

@@ -73,7 +73,7 @@ func TestUnforwardableRequestGetsError(t *testing.T) {
 	m.startWaypoint()
 	c := m.newHBONEClient("sleep")
 
-	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
+	t.Run("a path that is invalid in HTTP/1.1", func(t *testing.T) {
 		s, err := c.dialHTTP2InsideTunnel(t, httpServiceAddr).Open()
 		testutil.NoError(t, err)
 		testutil.NoError(t, s.WriteHead(&message.Head{

@@ -31,14 +31,14 @@ func (m *fakeMeshEnvironment) waitForReportedProblem(
 			return p.Kind == kind && strings.Contains(p.Reason, reason)
 		})
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
-			return fmt.Errorf("%+v", all)
+			return fmt.Errorf("problems = %+v, want a recent %s", all, kind)
 		}
 		line := m.findMetricLine(`waypoint_problems{problem="` + string(kind) + `"}`)
 		if line == "" || strings.HasSuffix(line, " 0") {
-			return fmt.Errorf("metric %q", line)
+			return fmt.Errorf("metric = %q, want a positive value", line)
 		}
 		if !strings.Contains(log.String(), "problem="+string(kind)+` why="`) {
-			return fmt.Errorf("log %s", log)
+			return fmt.Errorf("the log does not report the problem:\n%s", log)
 		}
 		return nil
 	})

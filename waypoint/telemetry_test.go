@@ -110,13 +110,13 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 
 	t.Run("metrics", func(t *testing.T) {
 		var b bytes.Buffer
-		testutil.Eventually(t, "two requests that are counted, which is after their answers", func() error {
+		testutil.Eventually(t, "two requests to be counted", func() error {
 			b.Reset()
 			err := m.server.MetricsRegistry().WriteProxy(&b)
 			if err != nil || strings.Count(b.String(), "\nistio_requests_total{") == 2 {
 				return err
 			}
-			return errors.New("they are not there")
+			return errors.New("the metrics lack the expected series")
 		})
 		if !strings.Contains(b.String(), `istio_build{component="proxy",tag="1.31.0"} 1`) {
 			t.Error("istio_build lacks the node's version 1.31.0")
@@ -152,11 +152,11 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 
 	t.Run("access log", func(t *testing.T) {
 		var lines []string
-		testutil.Eventually(t, "two lines", func() error {
+		testutil.Eventually(t, "two access log entries", func() error {
 			b, err := os.ReadFile(logFile)
 			lines = strings.Split(strings.TrimSpace(string(b)), "\n")
 			if err == nil && len(lines) < 2 {
-				err = fmt.Errorf("%q", b)
+				err = fmt.Errorf("log = %q, want 2 lines", b)
 			}
 			return err
 		})
@@ -268,7 +268,7 @@ func TestTCPMetrics(t *testing.T) {
 		}
 		for _, line := range strings.Split(b.String(), "\n") {
 			if strings.HasPrefix(line, "istio_tcp_sent_bytes_total{") && !strings.HasSuffix(line, " 12") {
-				return fmt.Errorf("%s", line)
+				return fmt.Errorf("got %s, want 12", line)
 			}
 		}
 		return nil

@@ -166,7 +166,7 @@ func TestSNIPolicyInsideTunnel(t *testing.T) {
 		b, err := os.ReadFile(log)
 		got := string(b)
 		if err == nil && (strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
-			err = fmt.Errorf("%q", got)
+			err = fmt.Errorf("log = %q, want open.example 3 times and other.example once", got)
 		}
 		return err
 	})

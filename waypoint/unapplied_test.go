@@ -79,9 +79,9 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 	if line == "" {
 		t.Error("waypoint_config_behind_seconds has no series for the unapplied filter chain")
 	}
-	testutil.Eventually(t, "the log names it once", func() error {
+	testutil.Eventually(t, "the error to be logged once", func() error {
 		if n := strings.Count(log.String(), "the affected requests fail closed"); n != 1 {
-			return fmt.Errorf("%d times:\n%s", n, log.String())
+			return fmt.Errorf("logged %d times, want once:\n%s", n, log.String())
 		}
 		return nil
 	})
@@ -120,15 +120,15 @@ func TestUnappliedConfigIsReported(t *testing.T) {
 			PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"},
 		}
 	}))
-	testutil.Eventually(t, "the mistake is taken back", func() error {
+	testutil.Eventually(t, "the configuration error to clear", func() error {
 		if line := m.findMetricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
-			return fmt.Errorf("%q", line)
+			return fmt.Errorf("metric = %q, want 0", line)
 		}
 		return nil
 	})
-	testutil.Eventually(t, "the new routes are in force", func() error {
+	testutil.Eventually(t, "the new routes to take effect", func() error {
 		if s, _ := doRequest(t, client, "GET", "http://helloworld:5000/moved", ""); s != 200 {
-			return fmt.Errorf("%d", s)
+			return fmt.Errorf("status = %d, want 200", s)
 		}
 		return nil
 	})

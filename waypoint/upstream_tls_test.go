@@ -130,7 +130,7 @@ func startRequestLoad(t *testing.T, c *hboneClient, afterPush *atomic.Bool) (sto
 			}
 		})
 	}
-	testutil.WaitFor(t, "the load", func() bool { return done.Load() >= 100 })
+	testutil.WaitFor(t, "the first 100 requests", func() bool { return done.Load() >= 100 })
 	return func() int64 {
 		cancel()
 		wg.Wait()

@@ -163,7 +163,7 @@ func TestPullSecretIsRedacted(t *testing.T) {
 	testutil.Eventually(t, "the plugin", func() error {
 		r, ok := m.server.XDSClient().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {
-			return errors.New("has not come")
+			return errors.New("the plugin has not been received")
 		}
 		if text := string(r.Bytes()); strings.Contains(text, "sesame") {
 			t.Fatalf("stored resource = %q, want the pull secret redacted", text)

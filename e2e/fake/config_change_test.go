@@ -222,7 +222,7 @@ func TestWaypointSurvivesIstiodRestart(t *testing.T) {
 		now := []string{"/b", "/a"}[round]
 		testutil.Eventually(t, "the changes made during the outage", func() error {
 			if status, err := c.get(now); status != 200 {
-				return fmt.Errorf("%s: %d, %w", now, status, err)
+				return fmt.Errorf("GET %s = %d, %w, want 200", now, status, err)
 			}
 			return nil
 		})

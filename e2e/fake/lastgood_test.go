@@ -94,7 +94,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 		all := strings.Join(behind(), "")
 		for _, service := range []string{"|echo.default", "|echo-v2.default"} {
 			if !strings.Contains(all, service) || strings.Contains(all, `serves="nobody"`) {
-				return fmt.Errorf("it has %s", all)
+				return fmt.Errorf("got the series %q, want %s to serve its last good configuration", all, service)
 			}
 		}
 		return nil
@@ -103,7 +103,7 @@ func TestBadConfigCausesNoOutage(t *testing.T) {
 	m.Istiod.Delete(badConfigManifests)
 	testutil.Eventually(t, "the configuration errors to clear", func() error {
 		if left := behind(); len(left) > 0 {
-			return fmt.Errorf("it has %s", left)
+			return fmt.Errorf("got the series %q, want none", left)
 		}
 		return nil
 	})

@@ -212,7 +212,7 @@ spec:
 			for _, g := range services {
 				passed, err := checkTrafficReachesApp(from, fmt.Sprintf("%s:%d", g.serviceIP, kind.port), kind.name, kind.h2)
 				if err != nil || passed != g.shouldAllowTrafficKind(kind.name) {
-					t.Errorf("%s: passes: %v, want %v (%v)", g, passed, !passed, err)
+					t.Errorf("%s: allowed = %v, want %v (error: %v)", g, passed, !passed, err)
 				}
 			}
 		})
@@ -261,7 +261,7 @@ func checkTrafficReachesApp(from *Pod, addr, kind string, h2 bool) (bool, error)
 	_, _ = io.Copy(io.Discard, resp.Body)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusForbidden {
-		return false, fmt.Errorf("unexpected status %d", resp.StatusCode)
+		return false, fmt.Errorf("status = %d, want 200 or 403", resp.StatusCode)
 	}
 	return resp.StatusCode == http.StatusOK, nil
 }

@@ -30,7 +30,7 @@ func waitForLogLine(t *testing.T, match func(map[string]any) bool) map[string]an
 			}
 		}
 		seen += len(lines)
-		return fmt.Errorf("not among %d", seen)
+		return fmt.Errorf("none of the %d log entries matches the request", seen)
 	})
 	return found
 }
@@ -194,7 +194,7 @@ func TestStandardMetricLabels(t *testing.T) {
 	denied := maps.Clone(common)
 	maps.Copy(denied, map[string]string{"response_code": "403", "destination_workload": "unknown", "": "1"})
 	for name, want := range map[string]map[string]string{"served": served, "denied": denied} {
-		testutil.Eventually(t, name, func() error {
+		testutil.Eventually(t, "the "+name+" request to be counted", func() error {
 			samples := m.metricSamples("istio_requests_total")
 			var err error
 			for _, s := range samples {
@@ -218,7 +218,7 @@ func TestStandardMetricLabels(t *testing.T) {
 		} {
 			samples := m.metricSamples(name)
 			if len(samples) != 1 {
-				return fmt.Errorf("%s: %v", name, samples)
+				return fmt.Errorf("samples of %s = %v, want one", name, samples)
 			}
 			s := samples[0]
 			want := map[string]string{"reporter": "waypoint", "source_workload": "curl", "request_protocol": "tcp",

@@ -86,7 +86,7 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 	}
 	words := strings.Fields(text)
 	if len(words) < 3 || words[0] != "after" || words[len(words)-1] != "s" {
-		return 0, 0, fmt.Errorf("when is %q?", text)
+		return 0, 0, fmt.Errorf("invalid time %q, want a delay such as \"after 5 s\"", text)
 	}
 	var seconds []float64
 	for _, w := range slices.DeleteFunc(words[1:len(words)-1], func(w string) bool { return w == "to" }) {
@@ -105,7 +105,7 @@ func parseElapsedRange(text string) (from, to time.Duration, err error) {
 // tolerated because other processes may have slowed the machine.
 func (c faultCase) checkOutcome(o clientOutcome, loadDelay time.Duration) error {
 	if o.statusCodeOrFailure != c.wantClientResult || o.elapsed < c.minElapsed || o.elapsed > c.maxElapsed+loadDelay {
-		return fmt.Errorf("a client gets %s after %s; want %s after %s to %s", o.statusCodeOrFailure,
+		return fmt.Errorf("the client got %s after %s, want %s after %s to %s", o.statusCodeOrFailure,
 			o.elapsed.Round(time.Millisecond), c.wantClientResult, c.minElapsed, c.maxElapsed)
 	}
 	return nil

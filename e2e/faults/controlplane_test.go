@@ -113,7 +113,7 @@ func (tm *faultTestMesh) endpointResources(pod string) (without, with *discovery
 		testutil.NoError(tm.t, err)
 		return &discoveryv3.Resource{Name: name, Resource: none}, &discoveryv3.Resource{Name: name, Resource: full}
 	}
-	tm.t.Fatalf("no endpoints of %s", pod)
+	tm.t.Fatalf("the configuration has no endpoints for %s", pod)
 	return nil, nil
 }
 

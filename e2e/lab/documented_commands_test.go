@@ -175,7 +175,7 @@ func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comm
 			}
 		}
 		if err == nil && !has(out, want) {
-			err = fmt.Errorf("the output has no %s", want)
+			err = fmt.Errorf("the output does not contain %s", want)
 		}
 		return err
 	})

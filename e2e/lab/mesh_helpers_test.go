@@ -175,7 +175,7 @@ func (mt *meshTest) checkStatusCondition(ctx context.Context, kind, name, condit
 			return nil
 		}
 	}
-	return fmt.Errorf("%s %s is not %s: %v", kind, name, condition, conditions)
+	return fmt.Errorf("%s %s: want the condition %s to be True, got %v", kind, name, condition, conditions)
 }
 
 // A helloResponse is the result of one request to helloworld.

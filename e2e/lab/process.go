@@ -86,7 +86,7 @@ func (p *controlPlaneProcess) waitForHTTPOK(client *http.Client, url string, tim
 		}
 		select {
 		case <-p.done:
-			return fmt.Errorf("%s has ended: %s", p.name, p.logTail())
+			return fmt.Errorf("%s exited: %s", p.name, p.logTail())
 		case <-time.After(100 * time.Millisecond):
 		}
 	}

@@ -137,7 +137,7 @@ func checkEcho(conn net.Conn) error {
 		return err
 	}
 	if string(got) != line {
-		return fmt.Errorf("%q came back", got)
+		return fmt.Errorf("echo = %q, want %q", got, line)
 	}
 	return nil
 }

@@ -319,7 +319,7 @@ var statusStates = []meshState{
 		output: "can still connect",
 	},
 	{
-		name:   "the same beside a policy of the waypoint",
+		name:   "pods deny a hidden client, and the waypoint has a policy",
 		before: unenforced,
 		exit:   1,
 		output: "can still connect",
@@ -455,7 +455,7 @@ var commandStates = []meshState{
 	},
 	{
 		quick:   true,
-		name:    "the same with the printed fix",
+		name:    "move to a denied waypoint with the printed fix",
 		setup:   `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before:  enforced,
 		output:  "verified: waypoint",
@@ -463,7 +463,7 @@ var commandStates = []meshState{
 	},
 	{
 		quick:   true,
-		name:    "the same with force",
+		name:    "move to a denied waypoint with force",
 		setup:   `read_only; pods ALLOW "principals: [$SA/waypoint]"`,
 		before:  enforced,
 		command: "move canary 100% --name second --force",

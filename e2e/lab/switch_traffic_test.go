@@ -112,7 +112,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		})
 		out := s.run(ctx, t, toOurs+"same", "0", "\nverified: ", "ok   queue.", "ok   login.", "ok   other destinations: 100.0% of ")
 		if strings.Contains(out, "nothing counted before") {
-			t.Error("requests without a route count as new failures")
+			t.Error("switch reported requests without a route as new failures, want them compared with the baseline")
 		}
 	})
 	runLong(t, "denials become successes, and traffic stops during a revert", func(t *testing.T) {
@@ -135,7 +135,7 @@ func (mt *meshTest) testSwitchTraffic(ctx context.Context, t *testing.T) {
 		out := s.run(ctx, t, "waypoint switch --revert --verify 1s -n open", "0", "all traffic stopped",
 			"\nnot verified: waypoint open/waypoint runs Envoy")
 		if strings.Contains(out, "lacks the metric") {
-			t.Error("an Envoy without requests is said to lack the metric")
+			t.Error("switch reported that an idle Envoy lacks the metric, want no such warning")
 		}
 	})
 	runLong(t, "rare 401s become successes", func(t *testing.T) {

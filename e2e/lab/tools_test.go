@@ -35,13 +35,13 @@ func (mt *meshTest) testProxyStatus(ctx context.Context, t *testing.T) {
 		}
 		for _, kind := range []string{"CDS", "LDS", "EDS", "WDS"} {
 			if !strings.HasPrefix(row[kind], "SYNCED") {
-				return fmt.Errorf("%s is %q in:\n%s", kind, row[kind], table)
+				return fmt.Errorf("the state of %s is %q, want SYNCED:\n%s", kind, row[kind], table)
 			}
 		}
 		for kind, state := range row {
 			if strings.Contains(state, "STALE") || strings.Contains(state, "ERROR") ||
 				strings.Contains(state, "NOT SENT") {
-				return fmt.Errorf("%s is %q in:\n%s", kind, state, table)
+				return fmt.Errorf("the state of %s is %q, want SYNCED:\n%s", kind, state, table)
 			}
 		}
 		t.Log(row)

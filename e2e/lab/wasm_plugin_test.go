@@ -137,7 +137,7 @@ func (mt *meshTest) waitForServiceConfig(ctx context.Context, t *testing.T, serv
 		testutil.Within(t, time.Minute, func() error {
 			out, err := mt.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 			if err == nil && !regexp.MustCompile(want).MatchString(out) {
-				err = fmt.Errorf("%s has no %s", path, want)
+				err = fmt.Errorf("the response to GET %s does not match %s", path, want)
 			}
 			return err
 		})

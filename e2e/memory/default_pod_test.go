@@ -34,7 +34,7 @@ func startDefaultPod(t *testing.T, protocol testmesh.PortProtocol) (m *mesh, che
 		mib := peak() >> 20
 		t.Logf("the process and its sockets used at most %d MiB", mib)
 		if mib > 921 {
-			t.Error("want at most 921 MiB")
+			t.Errorf("peak memory = %d MiB, want at most 921 MiB", mib)
 		}
 	}
 }

@@ -85,7 +85,7 @@ func (b *mutantTestBinary) recordCoverage(ctx context.Context, t *unmutatedTestR
 	}
 	began := time.Now()
 	if out, err := b.runTests(ctx, []*unmutatedTestRun{t}, 5*time.Minute, "MUTANT_LOG="+log); err != nil {
-		return fmt.Errorf("%s of %s fails without a fault: %w\n%s", t.name, b.relDir, err, out)
+		return fmt.Errorf("%s of %s fails without a mutation: %w\n%s", t.name, b.relDir, err, out)
 	}
 	t.duration = time.Since(began)
 	reached, err := os.ReadFile(log)

@@ -92,7 +92,7 @@ func sendPost(client *http.Client) error {
 	body, err := io.ReadAll(resp.Body)
 	_ = resp.Body.Close() // the body has been read
 	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "got this") {
-		err = fmt.Errorf("%s: %q", resp.Status, body)
+		err = fmt.Errorf("response = %s %q, want 200 \"got this\"", resp.Status, body)
 	}
 	return err
 }

@@ -395,7 +395,7 @@ func startWellBehavedClient(t *testing.T, e *proxyTestEnv) (stop func(*testing.T
 				body, err := io.ReadAll(resp.Body)
 				_ = resp.Body.Close() // the body has been read
 				if err != nil || resp.StatusCode != http.StatusOK || string(body) != "hello\n" {
-					return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
+					return fmt.Errorf("response = %d %q, %w, want 200 and the body hello", resp.StatusCode, body, err)
 				}
 			}
 			return nil

@@ -118,7 +118,7 @@ func waitForCount(t *testing.T, what string, n *atomic.Int64, want int64) {
 	t.Helper()
 	for deadline := time.Now().Add(heavyTimeout); n.Load() < want; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%d of %d %s have arrived", n.Load(), want, what)
+			t.Fatalf("timed out with %d of %d %s received, want all", n.Load(), want, what)
 		}
 	}
 }

@@ -273,7 +273,7 @@ func clientHello(config *tls.Config) ([]byte, error) {
 	b := make([]byte, 16<<10)
 	k, err := near.Read(b)
 	if k == 0 {
-		return nil, errors.Join(err, errors.New("no hello"))
+		return nil, errors.Join(err, errors.New("the TLS client sent no ClientHello"))
 	}
 	return b[:k], nil
 }

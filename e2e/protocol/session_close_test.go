@@ -110,7 +110,7 @@ func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late 
 		}
 		//nolint:bodyclose // the response has no body
 		if a, err := http.ReadResponse(r, nil); err != nil || a.StatusCode != http.StatusSwitchingProtocols {
-			return 0, fmt.Errorf("no upgrade: %v, %w", a, err)
+			return 0, fmt.Errorf("response to the upgrade = %v, %w, want status 101", a, err)
 		}
 	}
 	sent := make(chan error, 1)

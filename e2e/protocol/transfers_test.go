@@ -99,7 +99,7 @@ func transferLargeBody(c hbonepeer.Tunnel, path string) error {
 	if path == "/upload" {
 		body, readErr := io.ReadAll(resp.Body)
 		if string(body) != strconv.Itoa(largeBodySize) {
-			err = fmt.Errorf("the pod got %q bytes", body)
+			err = fmt.Errorf("the pod received %q bytes, want %d", body, largeBodySize)
 		}
 		err = errors.Join(err, readErr)
 	} else {

@@ -58,7 +58,7 @@ func startServer(t *testing.T, dir, program string) string {
 			t.Log(log.String())
 		}
 	})
-	testutil.WaitFor(t, program+" listens", func() bool {
+	testutil.WaitFor(t, program+" to listen", func() bool {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			_ = conn.Close()

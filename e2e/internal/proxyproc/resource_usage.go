@@ -84,7 +84,7 @@ func CPUTimeWithChildren(pid int) (time.Duration, error) {
 	i := bytes.LastIndexByte(text, ')')
 	fields := strings.Fields(string(text[i+1:]))
 	if i < 0 || len(fields) < endIndex {
-		return 0, fmt.Errorf("/proc/%d/stat: %q", pid, text)
+		return 0, fmt.Errorf("/proc/%d/stat has too few fields: %q", pid, text)
 	}
 	sum := time.Duration(0)
 	for _, f := range fields[startIndex:endIndex] {

@@ -111,7 +111,7 @@ func (l *Lab) CompareOutcomes(
 			a := l.Envoy.NormalizeLoopbackIPsInText(envoyResult.ObservedValues[key])
 			b := l.Waypoint.NormalizeLoopbackIPsInText(waypointResult.ObservedValues[key])
 			if a != b && !known.MarkSeenIfExpected(envoyResult.CaseName, key, a, b) {
-				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.CaseName,
+				t.Errorf("%s, %s: %s differs:\nEnvoy      %.2000q\ngowaypoint %.2000q", envoyResult.CaseName,
 					envoyResult.Request, key, a, b)
 			}
 		}

@@ -150,7 +150,7 @@ func (m *mesh) testGatewayDispatch(t *testing.T) {
 		{pod + ":15008", trusted, "nothing"},
 	} {
 		if got, err := farEnd(t.Context(), pool, tt.authority, tt.sources...); got != tt.want {
-			t.Errorf("CONNECT %s from %q leads to %s (%v), want %s", tt.authority, tt.sources, got, err, tt.want)
+			t.Errorf("CONNECT %s from %q reached %s (%v), want %s", tt.authority, tt.sources, got, err, tt.want)
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (m *mesh) testUnauthenticatedClients(t *testing.T) {
 		silent = append(silent, dial())
 	}
 	if got, err := farEnd(t.Context(), m.gatewayPool(t), "cart.shop.svc.cluster.local:80"); got != "waypoint" {
-		t.Errorf("next to silent connections, a new tunnel leads to %s (%v), want waypoint", got, err)
+		t.Errorf("with silent connections open, a new tunnel reached %s (%v), want waypoint", got, err)
 	}
 	if m.gateway == "envoy" {
 		return // istiod sets no handshake timeout

@@ -106,7 +106,7 @@ func TestL4PoliciesAllowAndDenyClients(t *testing.T) {
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
 			err := cs.authorize(ConnInfoForAuthz{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {
-				t.Errorf("%s: %q: %v, want allowed: %v", name, client, err, want)
+				t.Errorf("%s: authorize(%q) = %v, want allowed = %v", name, client, err, want)
 			}
 		}
 	}
@@ -145,6 +145,6 @@ func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
 	}
 	if _, err := p.Connect(t.Context(),
 		app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // the error is not wrapped
-		t.Errorf("another tunnel: %v, want 401", err)
+		t.Errorf("Connect() for another tunnel = %v, want status 401", err)
 	}
 }

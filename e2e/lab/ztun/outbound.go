@@ -124,7 +124,7 @@ func (o *Outbound) Connect(ctx context.Context, to netip.AddrPort) (net.Conn, er
 	}
 	next, err := o.connect(ctx, hop)
 	if err != nil {
-		return nil, fmt.Errorf("to %v by %s: %w", to, hop.Address, err)
+		return nil, fmt.Errorf("connecting to %v through %s: %w", to, hop.Address, err)
 	}
 	return next, nil
 }

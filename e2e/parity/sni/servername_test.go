@@ -136,7 +136,7 @@ func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 				testutil.Eventually(t, s.Name+" to flush its log", func() (err error) {
 					b, err = os.ReadFile(filepath.Join(s.TempDir, "log"))
 					if err == nil && strings.Count(string(b), "\n") < len(want) {
-						err = fmt.Errorf("the log has only %q", b)
+						err = fmt.Errorf("log = %q, want %d lines", b, len(want))
 					}
 					return err
 				})

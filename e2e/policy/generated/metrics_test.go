@@ -79,7 +79,7 @@ func (s scrape) addWaypoint(t *testing.T, w *runningWaypoint) {
 	}
 	testutil.Eventually(t, "the waypoint's connections to close", func() error {
 		if _, open := w.server.ConnectionCounts(); open > 0 {
-			return fmt.Errorf("%d are open", open)
+			return fmt.Errorf("%d connections are open, want 0", open)
 		}
 		return nil
 	})

@@ -20,11 +20,11 @@ import (
 func diffFilterChains(istiod, ours []builder.Filter) (string, error) {
 	want, err := unpackFilters(istiod)
 	if err != nil {
-		return "", fmt.Errorf("istiod's: %w", err)
+		return "", fmt.Errorf("decoding istiod's filters: %w", err)
 	}
 	got, err := unpackFilters(ours)
 	if err != nil {
-		return "", fmt.Errorf("ours: %w", err)
+		return "", fmt.Errorf("decoding gowaypoint's filters: %w", err)
 	}
 	equal := len(want) == len(got)
 	for i := 0; equal && i < len(want); i++ {

@@ -64,7 +64,7 @@ spec:
 			}
 		}
 		if entry == nil || !tcp {
-			return fmt.Errorf("HTTP %v, TCP %v, of %d messages", entry, tcp, len(als.allMessages()))
+			return fmt.Errorf("got HTTP entry %v and TCP entry %v in %d messages, want both entries", entry, tcp, len(als.allMessages()))
 		}
 		return nil
 	})
@@ -92,6 +92,6 @@ spec:
 			}
 			return nil
 		}
-		return fmt.Errorf("not among %d", len(c.logRecords()))
+		return fmt.Errorf("none of the %d log entries matches the request", len(c.logRecords()))
 	})
 }

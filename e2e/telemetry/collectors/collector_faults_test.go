@@ -198,7 +198,7 @@ func testCollectorUnresponsive(t *testing.T, m *fake.Mesh, p *collectorProcess, 
 
 func checkEqual[T comparable](got, want T) error {
 	if got != want {
-		return fmt.Errorf("%+v, want %+v", got, want)
+		return fmt.Errorf("got %+v, want %+v", got, want)
 	}
 	return nil
 }

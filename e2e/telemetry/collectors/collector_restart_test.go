@@ -127,7 +127,7 @@ func TestCollectorRestartLosesNothing(t *testing.T) {
 		"access_log_entries_failed", "access_log_entries_dropped", "spans_failed", "spans_dropped",
 	} {
 		if !strings.Contains(metrics.String(), "waypoint_"+name+"_total 0\n") {
-			t.Errorf("waypoint_%s_total is not 0, want 0:\n%s", name, metrics.String())
+			t.Errorf("want waypoint_%s_total to be 0, got:\n%s", name, metrics.String())
 		}
 	}
 }

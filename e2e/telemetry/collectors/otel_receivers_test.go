@@ -185,7 +185,7 @@ func (c *collector) waitForTrace(t *testing.T, id pcommon.TraceID, n int) (list 
 			}
 		}
 		if len(list) != n {
-			return fmt.Errorf("got %d spans", len(list))
+			return fmt.Errorf("got %d spans, want %d", len(list), n)
 		}
 		return nil
 	})

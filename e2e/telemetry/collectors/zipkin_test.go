@@ -128,7 +128,7 @@ func checkRealZipkin(t *testing.T, patch, contentType string) {
 				by[s.LocalEndpoint.ServiceName+" "+s.Kind] = s
 			}
 			if len(spans) != 4 { // the test's root span and the three below
-				return fmt.Errorf("%d spans: %v", len(spans), spans)
+				return fmt.Errorf("got %d spans, want 4: %v", len(spans), spans)
 			}
 			return nil
 		})

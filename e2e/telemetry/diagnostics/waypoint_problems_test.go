@@ -109,7 +109,7 @@ func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	sentAt := time.Now()
 	testutil.Eventually(t, "the new cause", func() error {
 		if !log.hasLineWith("cause=endpoint_error") {
-			return fmt.Errorf("not among %s", log)
+			return fmt.Errorf("want a line with cause=endpoint_error in the log, got:\n%s", log)
 		}
 		return nil
 	})

@@ -168,14 +168,14 @@ func TestIstioDashboardQueriesReturnData(t *testing.T) {
 
 	// Both ports must have been scraped, and both must report the requests.
 	for _, job := range []string{istioScrapeJob, "envoy-stats"} {
-		if len(p.queryLabelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
-			t.Errorf("job %s has fewer than five response codes, want at least five", job)
+		if n := len(p.queryLabelSets(`sum by (response_code) (istio_requests_total{job="` + job + `"})`)); n < 5 {
+			t.Errorf("job %s has %d response codes, want at least 5", job, n)
 		}
 	}
 	if len(p.queryLabelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 ||
 		len(p.queryLabelSets(`istio_agent_go_goroutines{job="`+istioScrapeJob+
 			`",pod="waypoint-abc",namespace="default"}`)) != 1 {
-		t.Error("the agent's metrics are not exactly on port 15020, want them only there")
+		t.Error("the agent's metrics are missing from port 15020 or present on the proxy's port, want them only on 15020")
 	}
 
 	// least is the minimum number of queries per dashboard that must return

@@ -209,7 +209,7 @@ func (s *promServer) waitForScrapes(n int, since time.Time) {
 				}
 			}
 			if got < n {
-				return fmt.Errorf("%d of %d", got, n)
+				return fmt.Errorf("got %d scrapes, want at least %d", got, n)
 			}
 		}
 		if len(m) != len(s.scrapeJobNames) {

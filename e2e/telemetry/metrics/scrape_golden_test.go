@@ -104,7 +104,7 @@ func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	}
 	want := testutil.ReadFile(t, file)
 	if got := b.String(); got != want {
-		t.Errorf("not as %s (-want +got):\n%s", file, lineDiff(want, got))
+		t.Errorf("the scrape differs from %s (-want +got):\n%s", file, lineDiff(want, got))
 	}
 }
 

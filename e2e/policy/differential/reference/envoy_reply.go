@@ -28,7 +28,7 @@ func (c *Conn) readReply(head bool) (*Reply, error) {
 	}
 	fields := bytes.Fields(line)
 	if len(fields) < 2 {
-		return nil, fmt.Errorf("status line %q", line)
+		return nil, fmt.Errorf("malformed status line %q", line)
 	}
 	r := &Reply{headers: make(map[string]string, len(echoHeaders))}
 	if r.status, err = strconv.Atoi(string(fields[1])); err != nil {
