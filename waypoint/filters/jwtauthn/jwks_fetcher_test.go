@@ -25,6 +25,7 @@ type jwksServer struct {
 	*httptest.Server
 	body             atomic.Pointer[string] // an empty body causes status 503
 	requestCount     atomic.Int32
+	requireUserAgent atomic.Bool
 	unblockResponses atomic.Pointer[chan struct{}] // if set, responses wait until it is closed
 }
 
@@ -43,6 +44,10 @@ func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		}
+	}
+	if s.requireUserAgent.Load() && r.UserAgent() == "" {
+		w.WriteHeader(http.StatusForbidden)
+		return
 	}
 	if r.URL.RequestURI() != "/keys?a=1" || r.Host != "keys.example" {
 		http.NotFound(w, r)

@@ -1,7 +1,6 @@
 package jwtauthn
 
 import (
-	"net/http"
 	"testing"
 
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -11,13 +10,7 @@ import (
 // without a User-Agent. Envoy sends one.
 func TestJWKSFetchHasUserAgent(t *testing.T) {
 	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
-	s.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.UserAgent() == "" {
-			w.WriteHeader(http.StatusForbidden)
-			return
-		}
-		s.ServeHTTP(w, r)
-	})
+	s.requireUserAgent.Store(true)
 	w := newJWTFilterFixture(clusters)
 	f := w.buildFilter(t, remoteProviderJSON(""), "")
 	if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
