@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"compress/gzip"
 	"context"
 	"debug/buildinfo"
 	"encoding/json"
@@ -57,7 +58,7 @@ func (r *releaseBuilder) collectDocuments(ctx context.Context) ([]bundledFile, e
 		if err != nil {
 			return nil, err
 		}
-		packed, err := r.gzipBytes(page)
+		packed, err := r.gzipBytes(page, gzip.BestCompression) // as Debian requires
 		if err != nil {
 			return nil, err
 		}

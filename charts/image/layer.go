@@ -3,7 +3,6 @@ package main
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"fmt"
 	"io"
 	"path"
@@ -67,8 +66,10 @@ func buildLayer(binary []byte, o imageOptions) (v1.Layer, error) {
 		return nil, err
 	}
 	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(plain.Bytes())), nil }
+	// Level 9 takes six times as long, and saves only 0.4%.
+	const gzipLevel = 8
 	return tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer),
-		tarball.WithCompressionLevel(gzip.BestCompression), tarball.WithCompressedCaching)
+		tarball.WithCompressionLevel(gzipLevel), tarball.WithCompressedCaching)
 }
 
 // writeTar writes files to w as a tar archive, sorted by path and with parent
