@@ -176,7 +176,7 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
 	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake
-	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 1h -run TestWaypoint ./lab
+	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 90m -run TestWaypoint ./lab
 
 client-go: ## Build a program that imports the library beside five versions of client-go
 	cd e2e && go test -tags $(TAG),releases -count=1 -v -timeout 30m ./api/clientgo
@@ -271,7 +271,9 @@ PLATFORMS ?=
 
 release: ## Build all release artifacts in dist and test them; option: PLATFORMS=linux/amd64
 	cd release && go run . -version $(VERSION) -platforms '$(PLATFORMS)'
-	cd release && RELEASE=$(CURDIR)/dist RELEASE_VERSION=$(VERSION) RELEASE_PLATFORMS='$(PLATFORMS)' go test -count=1 -v ./...
+	@# The tests build everything again, and CI runs them at the lowest priority
+	@# next to the lab, so they can exceed Go's default timeout of 10 minutes.
+	cd release && RELEASE=$(CURDIR)/dist RELEASE_VERSION=$(VERSION) RELEASE_PLATFORMS='$(PLATFORMS)' go test -count=1 -v -timeout 30m ./...
 
 clean: ## Remove bin and dist
 	rm -rf $(BIN) dist

@@ -46,13 +46,19 @@ func TestReadmeQuickStart(t *testing.T) {
 	}
 	// Only needed if the test fails.
 	defer func() { _ = syscall.Kill(-demo.Process.Pid, syscall.SIGKILL) }()
+	running, exited := context.WithCancelCause(t.Context())
+	go func() {
+		_ = demo.Wait() // make always fails, because a signal stops it
+		text, _ := os.ReadFile(output.Name())
+		exited(fmt.Errorf("the demo exited with this output:\n%s", text))
+	}()
 	requests := regexp.MustCompile(
 		`(?m)^curl (?:-X (\w+) )?(http://127\.0\.0\.1:8080\S*) +# (\d+): (.*)$`).FindAllStringSubmatch(screen, -1)
 	if len(requests) != 2 {
 		t.Fatalf("the README has %d example requests, want 2", len(requests))
 	}
 	for _, r := range requests {
-		got := awaitResponse(t, r[1], r[2])
+		got := awaitResponse(running, t, r[1], r[2])
 		if !strings.HasPrefix(got, r[3]+" ") || (r[3] != "200" && !strings.Contains(got, r[4])) {
 			t.Errorf("response to %s = %s, want %v %v", r[0], got, r[3], r[4])
 		}
@@ -61,7 +67,11 @@ func TestReadmeQuickStart(t *testing.T) {
 	if err := syscall.Kill(-demo.Process.Pid, syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
-	_ = demo.Wait() // make exits because of the signal
+	select {
+	case <-running.Done():
+	case <-time.After(2 * time.Minute):
+		t.Fatalf("the demo is still running after Ctrl-C, want it stopped:\n%s", readFile(t, output.Name()))
+	}
 	if text := mustRun(t, "cat", output.Name()); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
 		t.Errorf("the demo's output has a panic or an error:\n%s", text)
 	}
@@ -108,10 +118,10 @@ func checkReadmeExamples(t *testing.T, readme, clone, bannerFile string) {
 
 // awaitResponse retries a request until it gets a response, and returns the
 // status followed by the start of the body.
-func awaitResponse(t *testing.T, method, url string) string {
+func awaitResponse(ctx context.Context, t *testing.T, method, url string) string {
 	t.Helper()
 	// Enough for a build with an empty cache.
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()
 	for {
 		r, err := http.NewRequestWithContext(ctx, method, url, http.NoBody)
@@ -121,7 +131,7 @@ func awaitResponse(t *testing.T, method, url string) string {
 		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			if ctx.Err() != nil {
-				t.Fatal(err)
+				t.Fatalf("no response from %s: %v", url, context.Cause(ctx))
 			}
 			time.Sleep(time.Millisecond)
 			continue
