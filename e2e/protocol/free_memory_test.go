@@ -116,11 +116,12 @@ func (p *restartingPod) upload(e *proxyTestEnv, account string, count int) *errg
 // waitForCount waits until n has reached want.
 func waitForCount(t *testing.T, what string, n *atomic.Int64, want int64) {
 	t.Helper()
-	for deadline := time.Now().Add(heavyTimeout); n.Load() < want; time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out with %d of %d %s received, want all", n.Load(), want, what)
+	testutil.Within(t, heavyTimeout, func() error {
+		if got := n.Load(); got < want {
+			return fmt.Errorf("received %d %s, want %d", got, what, want)
 		}
-	}
+		return nil
+	})
 }
 
 func TestConcurrentUploadsAreRetried(t *testing.T) {
