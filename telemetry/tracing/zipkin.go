@@ -1,7 +1,9 @@
 package tracing
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -64,11 +66,7 @@ func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*spanExporter,
 }
 
 func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {
-	spans := make([]*model.SpanModel, len(batch))
-	for i := range batch {
-		spans[i] = z.toModel(&batch[i])
-	}
-	body, err := z.serializer.Serialize(spans)
+	body, err := z.serialize(batch)
 	if err != nil {
 		return err
 	}
@@ -76,9 +74,73 @@ func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {
 	return err
 }
 
-// toModel converts f to zipkin-go's model. The serializers reject a whole batch
-// for one time before 1970, negative duration or invalid UTF-8 string, so
-// toModel repairs those.
+func (z *zipkinExporter) serialize(batch []finishedSpan) ([]byte, error) {
+	spans := make([]*model.SpanModel, len(batch))
+	for i := range batch {
+		spans[i] = z.toModel(&batch[i])
+	}
+	if _, ok := z.serializer.(reporter.JSONSerializer); ok {
+		return marshalWithTags(spans, batch)
+	}
+	for i, s := range spans {
+		s.Tags = make(map[string]string, len(batch[i].tags))
+		for _, t := range batch[i].tags {
+			s.Tags[toValidUTF8(t.name)] = toValidUTF8(t.value)
+		}
+	}
+	return z.serializer.Serialize(spans)
+}
+
+// marshalWithTags returns a JSON array of spans, each with the tags of the same
+// element of batch. zipkin-go encodes everything except the tags. Istio adds so
+// many that passing them through the model's map, which encoding/json sorts and
+// reads by reflection, costs about as much as proxying the request.
+func marshalWithTags(spans []*model.SpanModel, batch []finishedSpan) ([]byte, error) {
+	const overhead = 1 << 10 // enough for a span's IDs, annotations and punctuation
+	size := 0
+	for i := range batch {
+		size += batch[i].sizeBytes() + overhead
+	}
+	body := append(make([]byte, 0, size), '[')
+	for i, s := range spans {
+		object, err := s.MarshalJSON()
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = append(body, bytes.TrimSuffix(object, []byte("}"))...)
+		body = append(body, `,"tags":{`...)
+		for j, t := range batch[i].tags {
+			if j > 0 {
+				body = append(body, ',')
+			}
+			body = appendJSONString(body, t.name)
+			body = append(body, ':')
+			body = appendJSONString(body, t.value)
+		}
+		body = append(body, "}}"...)
+	}
+	return append(body, ']'), nil
+}
+
+// appendJSONString appends s in quotes, and leaves any escaping to encoding/json.
+func appendJSONString(dst []byte, s string) []byte {
+	for _, c := range []byte(s) {
+		if c < ' ' || c > '~' || c == '"' || c == '\\' {
+			quoted, _ := json.Marshal(toValidUTF8(s)) // cannot fail for a string
+			return append(dst, quoted...)
+		}
+	}
+	dst = append(dst, '"')
+	dst = append(dst, s...)
+	return append(dst, '"')
+}
+
+// toModel converts f, without its tags, to zipkin-go's model. The serializers
+// reject a whole batch for one time before 1970, negative duration or invalid
+// UTF-8 string, so toModel repairs those.
 func (z *zipkinExporter) toModel(f *finishedSpan) *model.SpanModel {
 	c := &f.spanContext
 	s := &model.SpanModel{
@@ -91,13 +153,10 @@ func (z *zipkinExporter) toModel(f *finishedSpan) *model.SpanModel {
 		Shared:        c.sharesSpanIDWithCaller,
 		Duration:      max(f.duration.Round(time.Microsecond), time.Microsecond), // zero means "not finished"
 		LocalEndpoint: z.local,
-		Tags:          make(map[string]string, len(f.tags)),
+		Annotations:   make([]model.Annotation, 0, len(f.events)),
 	}
 	if c.parentID != 0 {
 		s.ParentID = new(model.ID(c.parentID))
-	}
-	for _, t := range f.tags {
-		s.Tags[toValidUTF8(t.name)] = toValidUTF8(t.value)
 	}
 	if f.start.Unix() <= 0 {
 		return s

@@ -8,12 +8,15 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"reflect"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	"github.com/openzipkin/zipkin-go/model"
 	"github.com/openzipkin/zipkin-go/proto/zipkin_proto3"
+	"github.com/openzipkin/zipkin-go/reporter"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -66,4 +69,36 @@ func TestZipkinBatchSurvivesInvalidSpan(t *testing.T) {
 			}
 		})
 	}
+}
+
+// FuzzZipkinJSON checks that a batch has the same JSON value as zipkin-go's
+// serializer gives it, whatever its tags contain.
+func FuzzZipkinJSON(f *testing.F) {
+	f.Add("", "")
+	f.Add(`a"}}`, `/?q=<b>&r=\","admin":"true`)
+	f.Add("größe", "\u2028日本\xff\xfe")
+	for c := range 256 {
+		f.Add("byte", string([]byte{'a', byte(c)}))
+	}
+	z := &zipkinExporter{serializer: reporter.JSONSerializer{}, local: &model.Endpoint{ServiceName: "w"}}
+	f.Fuzz(func(t *testing.T, name, value string) {
+		start := time.Unix(100, 0)
+		batch := []finishedSpan{
+			{name: value, tags: []spanTag{{name: name, value: value}, {name: name + "2", value: "GET"}}},
+			{start: start, tags: []spanTag{{name: value, value: name}}, events: []spanEvent{{"policy", start, 1200}}},
+		}
+		spans := []*model.SpanModel{z.toModel(&batch[0]), z.toModel(&batch[1])}
+		name, value = toValidUTF8(name), toValidUTF8(value)
+		spans[0].Tags = map[string]string{name: value, name + "2": "GET"}
+		spans[1].Tags = map[string]string{value: name}
+
+		gotJSON := testutil.Must(z.serialize(batch))
+		wantJSON := testutil.Must(z.serializer.Serialize(spans))
+		var got, want any
+		testutil.NoError(t, json.Unmarshal(gotJSON, &got))
+		testutil.NoError(t, json.Unmarshal(wantJSON, &want))
+		if !utf8.Valid(gotJSON) || !reflect.DeepEqual(got, want) {
+			t.Errorf("the batch is\n%s\nwant the same value as\n%s", gotJSON, wantJSON)
+		}
+	})
 }
