@@ -94,3 +94,28 @@ func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 			spans[0].Name, spans[1].Name)
 	}
 }
+
+// The exporters do not remove repeated names.
+func TestTagNamesAreUnique(t *testing.T) {
+	p := NewProvider(testOptions(unreachableCollectorDialer))
+	defer closeProvider(t, p)
+	r := sampleTelemetryRecord()
+	r.GRPC = true
+	r.ResponseCode = 503
+	r.ResponseHeaders = headerMap{"grpc-status": "13", "grpc-message": "failed"}
+	standard, _ := newTracer(t, p, `{}`).buildTags(r)
+	var custom []string
+	for _, tag := range slices.Repeat(standard, 2) {
+		custom = append(custom, fmt.Sprintf(`{"tag":%q,"literal":{"value":"custom"}}`, tag.name))
+	}
+	tags, _ := newTracer(t, p, `{"custom_tags":[`+strings.Join(custom, ",")+`]}`).buildTags(r)
+	counts := map[string]int{}
+	for _, tag := range tags {
+		counts[tag.name]++
+	}
+	for _, tag := range standard {
+		if n := counts[tag.name]; n != 1 {
+			t.Errorf("tag %s appears %d times, want once", tag.name, n)
+		}
+	}
+}

@@ -92,11 +92,11 @@ func (z *zipkinExporter) serialize(batch []finishedSpan) ([]byte, error) {
 }
 
 // marshalWithTags returns a JSON array of spans, each with the tags of the same
-// element of batch. zipkin-go encodes everything except the tags. Istio adds so
-// many that passing them through the model's map, which encoding/json sorts and
-// reads by reflection, costs about as much as proxying the request.
+// element of batch, whose names must be unique. zipkin-go encodes everything
+// except the tags. A span in Istio has about 40, and they are expensive in the
+// model's map, which encoding/json sorts and reads by reflection.
 func marshalWithTags(spans []*model.SpanModel, batch []finishedSpan) ([]byte, error) {
-	const overhead = 1 << 10 // enough for a span's IDs, annotations and punctuation
+	const overhead = 1 << 10 // a typical span's IDs, annotations and punctuation
 	size := 0
 	for i := range batch {
 		size += batch[i].sizeBytes() + overhead
