@@ -19,6 +19,7 @@ type Releaser struct {
 	timeSpentInLastRelease time.Duration
 	releaseScheduled       bool
 	firstConfigLoaded      bool // a configuration has been loaded before
+	closed                 bool
 
 	largeUpdates int  // excludes the first configuration
 	gcScheduled  bool // a collection after an update is pending
@@ -96,7 +97,7 @@ func (r *Releaser) OnXDSConfigApplied(compileTime time.Duration, bytes int64) {
 func (r *Releaser) scheduleGCLocked() {
 	if !r.gcScheduled {
 		r.gcScheduled = true
-		time.AfterFunc(postUpdateGCDelay, func() {
+		r.after(postUpdateGCDelay, func() {
 			runtime.GC()
 			r.mu.Lock()
 			r.gcScheduled = false
@@ -105,7 +106,7 @@ func (r *Releaser) scheduleGCLocked() {
 	}
 	r.largeUpdates++
 	n := r.largeUpdates
-	time.AfterFunc(maxReleaseDelay, func() {
+	r.after(maxReleaseDelay, func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		if r.largeUpdates == n {
@@ -122,7 +123,7 @@ func (r *Releaser) scheduleReleaseLocked() {
 	}
 	r.releaseScheduled = true
 	pause := min(releaseDelayToDurationRatio*r.timeSpentInLastRelease, maxReleaseDelay)
-	time.AfterFunc(max(minReleaseDelay, pause-time.Since(r.lastReleaseAt)), func() {
+	r.after(max(minReleaseDelay, pause-time.Since(r.lastReleaseAt)), func() {
 		r.mu.Lock()
 		began := time.Now()
 		r.freedTunnels = 0
@@ -134,4 +135,24 @@ func (r *Releaser) scheduleReleaseLocked() {
 		r.timeSpentInLastRelease = time.Since(began)
 		r.mu.Unlock()
 	})
+}
+
+// after calls f in its own goroutine after delay, unless r is closed by then.
+func (r *Releaser) after(delay time.Duration, f func()) {
+	time.AfterFunc(delay, func() {
+		r.mu.Lock()
+		closed := r.closed
+		r.mu.Unlock()
+		if !closed {
+			f()
+		}
+	})
+}
+
+// Close cancels the collections that have not begun. They affect the whole
+// process, which may outlive the proxy.
+func (r *Releaser) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.closed = true
 }
