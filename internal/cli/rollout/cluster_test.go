@@ -78,8 +78,7 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 	for _, call := range c.forbidden {
 		delete(outputs, call)
 	}
-	dir := t.TempDir()
-	log = filepath.Join(dir, "calls")
+	log = filepath.Join(t.TempDir(), "calls")
 	top := strings.NewReplacer(c.edits...).Replace(`{"control":{"connected":true}` + c.top + `}`)
 	script := fmt.Sprintf(`echo "$*" >>%[1]s
 case "$*" in
@@ -87,8 +86,7 @@ case "$*" in
 annotate*|label*|patch*|wait*) ;;
 *) exec %[3]s "$@" ;;
 esac`, log, top, kubectltest.Fake(t, outputs).CommandLine())
-	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "kubectl"), []byte(script), 0o600))
-	return kubectl.Command{"sh", filepath.Join(dir, "kubectl")}, log
+	return kubectltest.Script(t, script), log
 }
 
 // traffic returns members of /top in which cart's counters grow with each call.

@@ -10,68 +10,38 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl/kubectltest"
 )
 
-// fakeKubectlOutput is the output of the fake kubectl for each resource kind.
-// The fake cluster has no TrafficExtension CRD and forbids reading Telemetries.
-var fakeKubectlOutput = map[string]string{
-	"namespace":                             `{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}`,
-	podKind:                                 `{"items":[{"kind":"Pod","metadata":{"name":"a"}}]}`,
-	gatewayKind:                             `{"items":[{"kind":"Gateway","metadata":{"name":"old"}}]}`,
-	"envoyfilters.networking.istio.io":      `{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}`,
-	"trafficextensions.extensions.istio.io": `error: the server doesn't have a resource type "trafficextensions"`,
-	"telemetries.telemetry.istio.io":        `Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden`,
-	"networkpolicies.networking.k8s.io":     `{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}`,
-}
+// restrictedKubectl is a script that responds to "get -o json KINDS". Its cluster
+// has no TrafficExtension CRD and forbids reading Telemetries. A call fails if
+// any of its kinds does.
+const restrictedKubectl = `case "$4" in
+*telemetries*) echo 'Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden' >&2; exit 1 ;;
+*trafficextensions*) echo "error: the server doesn't have a resource type \"trafficextensions\"" >&2; exit 1 ;;
+namespace) echo '{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}' ;;
+pods) echo '{"items":[{"kind":"Pod","metadata":{"name":"a"}}]}' ;;
+gateways.gateway.networking.k8s.io) echo '{"items":[{"kind":"Gateway","metadata":{"name":"old"}}]}' ;;
+envoyfilters.networking.istio.io) echo '{"items":[{"kind":"EnvoyFilter","metadata":{"name":"lua"}}]}' ;;
+networkpolicies.networking.k8s.io) echo '{"items":[{"kind":"NetworkPolicy","metadata":{"name":"web"}}]}' ;;
+*) echo '{"items":[]}' ;;
+esac`
 
-// TestMain runs the tests, unless a test has started this binary as a fake
-// kubectl.
-//
-// If the first argument is "get", the fake prints canned objects. If the
-// arguments are "said FILE WORD ARGS...", the fake appends ARGS to FILE, and
-// fails if ARGS contains WORD.
-func TestMain(m *testing.M) {
-	switch {
-	case len(os.Args) > 4 && os.Args[1] == "said":
-		os.Exit(recordCall(os.Args[2], os.Args[3], os.Args[4:]))
-	case len(os.Args) < 5 || os.Args[1] != "get": // get -o json KIND
-		os.Exit(m.Run())
-	}
-	output, ok := fakeKubectlOutput[os.Args[4]]
-	for kind := range strings.SplitSeq(os.Args[4], ",") { // A call fails if any of its kinds does.
-		if failure := fakeKubectlOutput[kind]; failure != "" && !strings.HasPrefix(failure, "{") {
-			output = failure
-			ok = true
-		}
-	}
-	switch {
-	case !ok:
-		fmt.Println(`{"items":[]}`)
-	case strings.HasPrefix(output, "{"):
-		fmt.Println(output)
-	default:
-		fmt.Fprintln(os.Stderr, output)
-		os.Exit(1)
-	}
-	os.Exit(0)
-}
-
-func recordCall(file, fails string, args []string) int {
-	// A path that the test chose.
-	f, err := os.OpenFile(file, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return 3
-	}
-	_, err = fmt.Fprintln(f, strings.Join(args, " "))
-	fmt.Println(args[0], "done") // output must not hide a later failure
-	if err != nil || f.Close() != nil || slices.Contains(args, fails) {
-		return 1
-	}
-	return 0
+// recordingKubectl returns a kubectl that appends its arguments to the file log,
+// and fails if one of them is failOn. It prints a line first, because output must
+// not hide a later failure.
+func recordingKubectl(t *testing.T, log, failOn string) kubectl.Command {
+	const script = `log=$1 fail_on=$2
+shift 2
+printf '%s\n' "$*" >>"$log"
+echo "$1 done"
+for arg; do [ "$arg" != "$fail_on" ] || exit 1; done`
+	return append(kubectltest.Script(t, script), log, failOn)
 }
 
 func TestReadNamespace(t *testing.T) {
-	sn, err := ReadNamespace(t.Context(), kubectl.Command{os.Args[0]}, installation.Options{Namespace: "shop"})
+	k := kubectltest.Script(t, restrictedKubectl)
+	sn, err := ReadNamespace(t.Context(), k, installation.Options{Namespace: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +87,7 @@ func TestRunStopsAtFirstFailedStep(t *testing.T) {
 			}
 		}
 		log := t.TempDir() + "/calls"
-		err := RunKubectlSteps(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
+		err := RunKubectlSteps(t.Context(), recordingKubectl(t, log, fails), marked, io.Discard, io.Discard)
 		calls, readErr := os.ReadFile(log)
 		if err == nil {
 			t.Errorf("with step %d failing: RunKubectlSteps() succeeded, want an error", i)

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -230,7 +229,7 @@ func TestRestoreSurvivesInterrupt(t *testing.T) {
 	cancel()
 	for failing, want := range map[string]string{"nothing": "The labels were restored", "service": `run "waypoint canary 0%"`} {
 		log := filepath.Join(t.TempDir(), "calls")
-		k := kubectl.Command{os.Args[0], "said", log, failing}
+		k := recordingKubectl(t, log, failing)
 		err := m.restore(interrupted, k, w, &diagnosis.FailureCount{}, io.Discard)
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("with %s failing: got error %v, want %q", failing, err, want)

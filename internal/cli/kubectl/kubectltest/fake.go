@@ -23,8 +23,14 @@ func Fake(t testing.TB, outputs map[string]string) kubectl.Command {
 		fmt.Fprintf(&script, "*%s) printf %%s %s ;;\n", query.ShellQuote(" "+args), query.ShellQuote(output))
 	}
 	script.WriteString(`*) echo 'Error from server (Forbidden): cannot get resource "this"' >&2; exit 1 ;; esac`)
+	return Script(t, script.String())
+}
+
+// Script returns a kubectl that runs the given shell script.
+func Script(t testing.TB, script string) kubectl.Command {
+	t.Helper()
 	path := filepath.Join(t.TempDir(), "kubectl")
-	if err := os.WriteFile(path, []byte(script.String()), 0o600); err != nil {
+	if err := os.WriteFile(path, []byte(script), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return kubectl.Command{"sh", path}
