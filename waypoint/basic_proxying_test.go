@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"golang.org/x/net/http2"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
@@ -38,12 +40,18 @@ const (
 	podV2IP                     = "10.244.0.3"
 )
 
+// sampleConfig is parsed only once, because hundreds of tests use it. They must
+// not modify it.
+var sampleConfig = sync.OnceValue(func() []proto.Message {
+	return adstest.ReadFiles("config/testdata/cds.json", "config/testdata/eds.json", "config/testdata/lds.json")
+})
+
 // newSampleMesh returns a test mesh with configuration recorded from a real
 // istiod: a GET-only policy and an HTTPRoute for /hello. It applies each edit
 // to the main_internal listener.
 func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *fakeMeshEnvironment {
 	m := newTestMesh(t)
-	m.ads.Set(adstest.ReadFiles(t, "config/testdata/cds.json", "config/testdata/eds.json", "config/testdata/lds.json")...)
+	m.ads.Set(sampleConfig()...)
 	if len(edit) > 0 {
 		m.editMainListener(edit...)
 	}
@@ -466,7 +474,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf(`greeting = %q, %v, want "220 who are you?"`, line, err)
 	}
-	m.ads.Set(adstest.ReadFiles(t, "config/testdata/lds.json")...) // restores the policy
+	m.ads.Set(adstest.ReadFiles("config/testdata/lds.json")...) // restores the policy
 	ended := make(chan error, 1)
 	go func() {
 		_, err := r.ReadByte()

@@ -264,7 +264,7 @@ func (s *serviceUnderTest) sendTestRequests(t *testing.T) map[string]string {
 // sample configuration.
 func (m *fakeMeshEnvironment) sampleListener(name string) *listenerv3.Listener {
 	m.t.Helper()
-	for _, sample := range adstest.ReadFiles(m.t, "config/testdata/lds.json") {
+	for _, sample := range adstest.ReadFiles("config/testdata/lds.json") {
 		if l := sample.(*listenerv3.Listener); l.GetName() == name {
 			return l
 		}

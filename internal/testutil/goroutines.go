@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"runtime"
 	"runtime/pprof"
 	"strings"
 )
@@ -18,6 +19,8 @@ func TrackGoroutines(start func(), ignore func(stack string) bool) (checkExited 
 	id := rand.Text()
 	pprof.Do(context.Background(), pprof.Labels("test", id), func(context.Context) { start() })
 	return func() error {
+		// A profile is expensive, so let goroutines that are about to exit do so.
+		runtime.Gosched()
 		var profile strings.Builder
 		if err := pprof.Lookup("goroutine").WriteTo(&profile, 1); err != nil {
 			return err

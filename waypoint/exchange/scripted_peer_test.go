@@ -82,8 +82,12 @@ func (p *scriptedPeer) takeEvents() (events []receivedStreamEvent) {
 		if p.resetEvent != nil && p.resetEvent.sinceStart == e.sinceStart && p.resetEvent.text != "reset NO_ERROR" {
 			continue // a reset may or may not overtake it
 		}
-		if e.text = commonHeadersPattern.ReplaceAllString(e.text, ""); e.isData {
-			e.text = strconv.Quote(abbreviateRepeatedChars(strings.ReplaceAll(e.text, "\r\n", "|")))
+		if e.isData {
+			e.text = abbreviateRepeatedChars(e.text) // first, because the pattern is slow on large bodies
+		}
+		e.text = commonHeadersPattern.ReplaceAllString(e.text, "")
+		if e.isData {
+			e.text = strconv.Quote(strings.ReplaceAll(e.text, "\r\n", "|"))
 		}
 		events = append(events, e)
 	}

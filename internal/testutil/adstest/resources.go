@@ -1,8 +1,8 @@
 package adstest
 
 import (
+	"fmt"
 	"os"
-	"testing"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -40,15 +40,16 @@ func PackBytes(typeURL, name string, value []byte) *discoveryv3.Resource {
 
 // ReadFiles returns the resources of DiscoveryResponses in JSON files. Each EDS
 // cluster is followed by an empty assignment, which a later file may replace,
-// because istiod also responds for a service without endpoints.
-func ReadFiles(t testing.TB, paths ...string) []proto.Message {
-	t.Helper()
+// because istiod also responds for a service without endpoints. It panics if a
+// file is missing or invalid.
+func ReadFiles(paths ...string) []proto.Message {
 	var all []proto.Message
 	for _, path := range paths {
-		text, err := os.ReadFile(path)
-		testutil.NoError(t, err)
+		text := testutil.Must(os.ReadFile(path))
 		var file discoveryv3.DiscoveryResponse
-		testutil.NoError(t, protojson.Unmarshal(text, &file))
+		if err := protojson.Unmarshal(text, &file); err != nil {
+			panic(fmt.Errorf("%s: %w", path, err))
+		}
 		for _, packed := range file.GetResources() {
 			m := testutil.Must(packed.UnmarshalNew())
 			all = append(all, m)

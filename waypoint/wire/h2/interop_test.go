@@ -48,8 +48,12 @@ type patternReader struct{ n, offset int }
 
 func (p *patternReader) Read(b []byte) (int, error) {
 	k := min(len(b), p.n-p.offset)
-	for i := range b[:k] {
+	const period = 256 << 3
+	for i := range min(k, period) {
 		b[i] = byte((p.offset + i) * 31 >> 3)
+	}
+	for filled := period; filled < k; filled *= 2 {
+		copy(b[filled:k], b[:filled])
 	}
 	p.offset += k
 	if p.offset == p.n {
