@@ -84,8 +84,8 @@ func (c *fakeCluster) kubectl(t *testing.T) (_ kubectl.Command, log string) {
 case "$*" in
 *" top") echo '%[2]s' | sed "s/#/$(grep -c ' top$' %[1]s)/g" ;;
 annotate*|label*|patch*|wait*) ;;
-*) exec %[3]s "$@" ;;
-esac`, log, top, kubectltest.Fake(t, outputs).CommandLine())
+*) %[3]s ;;
+esac`, log, top, kubectltest.CaseStatement(outputs))
 	return kubectltest.Script(t, script), log
 }
 

@@ -17,8 +17,8 @@ import (
 // has no TrafficExtension CRD and forbids reading Telemetries. A call fails if
 // any of its kinds does.
 const restrictedKubectl = `case "$4" in
-*telemetries*) echo 'Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden' >&2; exit 1 ;;
 *trafficextensions*) echo "error: the server doesn't have a resource type \"trafficextensions\"" >&2; exit 1 ;;
+*telemetries*) echo 'Error from server (Forbidden): telemetries.telemetry.istio.io is forbidden' >&2; exit 1 ;;
 namespace) echo '{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/use-waypoint":"old"}}}' ;;
 pods) echo '{"items":[{"kind":"Pod","metadata":{"name":"a"}}]}' ;;
 gateways.gateway.networking.k8s.io) echo '{"items":[{"kind":"Gateway","metadata":{"name":"old"}}]}' ;;

@@ -17,13 +17,18 @@ import (
 // permission.
 func Fake(t testing.TB, outputs map[string]string) kubectl.Command {
 	t.Helper()
+	return Script(t, CaseStatement(outputs))
+}
+
+// CaseStatement returns the shell code of [Fake], for use in a larger [Script].
+func CaseStatement(outputs map[string]string) string {
 	var script strings.Builder
 	script.WriteString("case \"$*\" in\n")
 	for args, output := range outputs {
 		fmt.Fprintf(&script, "*%s) printf %%s %s ;;\n", query.ShellQuote(" "+args), query.ShellQuote(output))
 	}
 	script.WriteString(`*) echo 'Error from server (Forbidden): cannot get resource "this"' >&2; exit 1 ;; esac`)
-	return Script(t, script.String())
+	return script.String()
 }
 
 // Script returns a kubectl that runs the given shell script.
