@@ -1,6 +1,7 @@
 package waypoint_test
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"net/http"
@@ -150,6 +151,9 @@ func TestMiddlewareCannotHideBrokenUpload(t *testing.T) {
 					entered <- struct{}{}
 					defer func() { left <- struct{}{} }()
 					replaceBody(r)
+					// If the request fails early, nothing reads the pipe.
+					body := r.Body
+					context.AfterFunc(t.Context(), func() { _ = body.Close() })
 					next.ServeHTTP(w, r)
 				}))
 			m.pushWasmPluginConfig("oci://gowaypoint.invalid/log", "")
