@@ -6,12 +6,25 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
+	"testing"
 	"time"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/wire/h2"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
+
+func TestFailedNewLeavesNoGoroutines(t *testing.T) {
+	checkExited := testutil.TrackGoroutines(func() {
+		if _, err := waypoint.New(waypoint.Config{Node: &corev3.Node{Id: "waypoint"}}); err == nil {
+			t.Fatal("New() without an xDS target succeeded, want an error")
+		}
+	}, endsWithConfig)
+	testutil.Eventually(t, "the proxy's goroutines to exit", checkExited)
+}
 
 // stopAndCheckForLeaks ends every test that starts a waypoint. It fails the test
 // unless all streams, budgets and goroutines have been returned.
