@@ -20,9 +20,9 @@ type spanTag struct {
 
 // buildTags returns the span tags for the request that the telemetry record r
 // describes. As in Envoy, custom tags override standard tags with the same
-// name, and the gRPC status tags override both. The result failed reports
-// whether an OpenTelemetry span should have the error status. Each name appears
-// once.
+// name, and the gRPC status tags override both, so each name appears once. The
+// result failed reports whether an OpenTelemetry span should have the error
+// status.
 func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
 	tags = make([]spanTag, 0, 24+len(t.customTags))
 	add := func(name, value string) { tags = append(tags, spanTag{name: name, value: value}) }

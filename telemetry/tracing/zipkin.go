@@ -92,9 +92,10 @@ func (z *zipkinExporter) serialize(batch []finishedSpan) ([]byte, error) {
 }
 
 // marshalWithTags returns a JSON array of spans, each with the tags of the same
-// element of batch, whose names must be unique. zipkin-go encodes everything
-// except the tags. A span in Istio has about 40, and they are expensive in the
-// model's map, which encoding/json sorts and reads by reflection.
+// element of batch. A span's tag names must be unique.
+//
+// zipkin-go encodes everything else. A span in Istio has about 40 tags, which are
+// expensive in the model's map: encoding/json sorts it and reads it by reflection.
 func marshalWithTags(spans []*model.SpanModel, batch []finishedSpan) ([]byte, error) {
 	const overhead = 1 << 10 // a typical span's IDs, annotations and punctuation
 	size := 0

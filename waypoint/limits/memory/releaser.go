@@ -149,8 +149,8 @@ func (r *Releaser) after(delay time.Duration, f func()) {
 	})
 }
 
-// Close cancels the collections that have not begun. They affect the whole
-// process, which may outlive the proxy.
+// Close cancels pending garbage collections and prevents new ones. They affect the
+// whole process, which may outlive the proxy.
 func (r *Releaser) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
