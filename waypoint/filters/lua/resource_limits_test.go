@@ -70,7 +70,9 @@ func TestExceededResourceLimitFailsRequest(t *testing.T) {
 					%s
 				end
 				envoy_on_request, envoy_on_response = run, run`, source))
-			if !strings.HasPrefix(source, "while true") {
+			if strings.HasPrefix(source, "while true") {
+				f.defaultScript.timeLimit = 100 * time.Millisecond // each phase spins for this long
+			} else {
 				f.defaultScript.timeLimit = time.Minute // another limit must apply, even on a slow machine
 			}
 			x := filtertest.New("GET", "/")
