@@ -17,3 +17,7 @@ func (s *Server) RetryBytes() int64 { return s.httpProxyDeps.RetryBudget.UsedByt
 // BufferBudget returns the object that tracks and limits the memory that the
 // server uses for buffered data. It is exported only for tests.
 func (s *Server) BufferBudget() *h2.MemoryBudget { return s.h2Options.Budget }
+
+// DisableForcedGC stops the server from collecting garbage after it has loaded a
+// configuration or closed many tunnels.
+func (s *Server) DisableForcedGC() { s.memoryReclaimer.Close() }

@@ -134,6 +134,11 @@ func (m *fakeMeshEnvironment) startWaypoint(drain ...waypoint.DrainOptions) {
 	m.stopWaypoint = stop
 	checkGoroutinesExited := testutil.TrackGoroutines(func() {
 		m.server = testutil.Must(waypoint.New(config))
+		// Each proxy would collect the heap of all tests, so the collector would
+		// never stop while they run in parallel.
+		if !testutil.IsIsolated() {
+			m.server.DisableForcedGC()
+		}
 		go func() { m.waypointExitErr <- m.server.Run(ctx) }()
 	}, endsWithConfig)
 	if m.beforeCertIssuedHook != nil {

@@ -51,6 +51,9 @@ func Isolate(t *testing.T, configure ...func(*exec.Cmd)) bool {
 	return true
 }
 
+// IsIsolated reports whether [Isolate] started this process.
+func IsIsolated() bool { return os.Getenv(isolatedEnv) != "" }
+
 // runPattern returns a value for -test.run that selects the named test, and
 // those of its subtests that the pattern selected selects.
 func runPattern(name, selected string) string {
