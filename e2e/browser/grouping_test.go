@@ -61,11 +61,16 @@ func TestUIGroupsDenialsAndShowsRules(t *testing.T) {
 // client that was denied for the same reason but sent another request.
 func TestRowsNameOnlyTheirOwnClient(t *testing.T) {
 	d := startDemo(t, filepath.Join("testdata", "two-rules.yaml"))
-	sendRequest(t, http.MethodPost, d.trafficURL+"/loans/1", http.Header{"X-Demo-As": {"library/desk"}})
-	sendRequest(t, http.MethodDelete, d.trafficURL+"/loans/all", http.Header{"X-Demo-As": {"library/crawler"}})
-	sendRequest(t, http.MethodPost, d.trafficURL+"/loans/2", http.Header{"X-Demo-As": {"library/desk"}})
 	ctx, _ := startBrowser(t)
 	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	send := func(method, path, client string) {
+		sendRequest(t, method, d.trafficURL+path, http.Header{"X-Demo-As": {client}})
+		// The proxy records a request after it responds, so the next one could overtake it.
+		waitForText(ctx, t, "#latest", path)
+	}
+	send(http.MethodPost, "/loans/1", "library/desk")
+	send(http.MethodDelete, "/loans/all", "library/crawler")
+	send(http.MethodPost, "/loans/2", "library/desk")
 	const want = "POST /loans/2 library/desk,DELETE /loans/all library/crawler,POST /loans/1 library/desk"
 	for tab, list := range map[string]string{"overview": "#latest", "requests": "#requests", "policies": "#denials"} {
 		openTab(ctx, t, tab)
