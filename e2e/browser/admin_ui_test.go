@@ -219,7 +219,7 @@ func TestServiceNamesAreEscaped(t *testing.T) {
 	sendRequest(t, http.MethodGet, d.trafficURL+"/"+url.PathEscape(name), nil)
 	sendRequest(t, http.MethodGet, d.trafficURL+"/hello",
 		http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
-	waitForText(ctx, t, "#requests", "/")
+	waitForScript(ctx, t, `document.querySelectorAll("#requests tr").length == 2`)
 	if images, err := chromedp.Run(ctx, chromedp.Evaluate[int](`document.images.length`)); err != nil || images != 0 {
 		t.Errorf("the page has %d images, %v, want no injected image", images, err)
 	}
