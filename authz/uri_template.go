@@ -83,12 +83,16 @@ func segmentLen(s string) int {
 	return len(s)
 }
 
+// segmentPunctuation is what RFC 3986 allows in a segment besides letters and
+// digits. The hyphen is first, so that the list can start a character class.
+const segmentPunctuation = "-._~%!$&'()*+,;:@="
+
 func isSegmentByte(c byte) bool {
 	switch {
 	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		return true
 	}
-	return strings.IndexByte("-._~%!$&'()*+,;:@=", c) >= 0
+	return strings.IndexByte(segmentPunctuation, c) >= 0
 }
 
 // ParseTemplate parses a URI path template. It enforces the same restrictions

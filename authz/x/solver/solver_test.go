@@ -1,0 +1,291 @@
+package solver
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// A dimension is an attribute with clauses on it, and values to try by brute force.
+type dimension struct {
+	clauses []authz.Clause
+	values  []string
+	set     func(*query.Query, string)
+}
+
+// words returns all concatenations of one to n parts.
+func words(n int, parts ...string) []string {
+	all := slices.Clone(parts)
+	if n > 1 {
+		for _, w := range words(n-1, parts...) {
+			for _, p := range parts {
+				all = append(all, w+p)
+			}
+		}
+	}
+	return all
+}
+
+func dimensions() []dimension {
+	path := func(p authz.Pattern) authz.Clause { return &authz.Path{Pattern: p} }
+	template := func(text string) authz.Clause { return &authz.URITemplate{Template: must(authz.ParseTemplate(text))} }
+	header := func(name string, p authz.Pattern) authz.Clause { return &authz.Header{Name: name, Pattern: p} }
+	peer := func(p authz.Pattern) authz.Clause { return &authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: p} }
+	ip := func(of authz.Address, r string) authz.Clause {
+		return &authz.IP{Of: of, Range: netip.MustParsePrefix(r)}
+	}
+	group := func(p authz.Pattern) authz.Clause {
+		one := &authz.ValueString{Pattern: p}
+		return &authz.MetadataIs{
+			Filter: "envoy.filters.http.jwt_authn",
+			Path:   []string{"payload", "org", "groups"},
+			Value:  authz.ValueAnyOf{&authz.ValueListHas{Element: one}, one},
+		}
+	}
+	return []dimension{
+		{
+			[]authz.Clause{
+				path(authz.Prefix("/a")), path(authz.Suffix("/b")), path(authz.Exact("/A/b").IgnoreCase()),
+				path(must(authz.Regex(`(/[ab]){2,3}`))), template("/*/b/**"), template("/a/**/b"),
+			},
+			append(words(3, "/a", "/b", "/["), "/", "/A/b", "/a/B", "/ab/b", "/a//b", "/a/b/"),
+			func(q *query.Query, v string) { q.Path = v },
+		},
+		{
+			[]authz.Clause{header("host", authz.Contains("h")), header(":authority", authz.Suffix(":80"))},
+			[]string{"h", "H", "q", "h:80", "H:80", "q:80"},
+			func(q *query.Query, v string) { q.Host = v },
+		},
+		{
+			[]authz.Clause{header(":method", authz.Exact("GET")), header(":method", authz.Prefix("g").IgnoreCase())},
+			[]string{"GET", "get", "PUT"},
+			func(q *query.Query, v string) { q.Method = v },
+		},
+		{
+			[]authz.Clause{
+				header("x-a", authz.Exact("")), header("X-A", authz.Prefix("é")), header("x-a", authz.Suffix(" b")),
+				&authz.Header{Name: "x-a", Test: authz.HeaderPresent},
+			},
+			[]string{"none", "", "é", "é b", "a b", "a"},
+			func(q *query.Query, v string) {
+				if v != "none" {
+					q.SetHeader("x-a", v)
+				}
+			},
+		},
+		{
+			[]authz.Clause{
+				peer(must(authz.Regex(".*/ns/a/.*"))), peer(must(authz.Regex("spiffe://.*/sa/b"))),
+				peer(authz.Exact("spiffe://td/ns/a/sa/b")), peer(must(authz.Regex(".+"))),
+			},
+			[]string{"", "td/ns/a/sa/b", "q/ns/a/sa/b", "td/ns/q/sa/b", "td/ns/a/sa/q", "td/ns/q/sa/q"},
+			func(q *query.Query, v string) { q.ClientIdentity = v },
+		},
+		{
+			[]authz.Clause{group(authz.Prefix("g")), group(authz.Exact("g1")), group(authz.Exact("Büro"))},
+			words(2, " ", "g ", "g1 ", "Büro "),
+			func(q *query.Query, v string) {
+				list := &value{texts: strings.Fields(v), isList: true}
+				q.Claims = withValue(map[string]any{"iss": "i"}, []string{"org", "groups"}, list)
+			},
+		},
+		{
+			[]authz.Clause{ip(authz.RemoteIP, "10.0.0.0/8"), ip(authz.DirectRemoteIP, "10.0.0.0/16"), ip(authz.SourceIP, "0.0.0.0/0")},
+			words(2, "9.0.0.1 ", "10.1.0.1 ", "10.0.0.1 ", "::1 ")[4:],
+			func(q *query.Query, v string) {
+				q.SourceIP = netip.MustParseAddr(strings.Fields(v)[0])
+				q.RemoteIP = netip.MustParseAddr(strings.Fields(v)[1])
+			},
+		},
+		{
+			[]authz.Clause{&authz.DestinationPort{From: 80, To: 81}, &authz.DestinationPort{From: 2, To: 65536}},
+			[]string{"1", "80", "81"},
+			func(q *query.Query, v string) { must(fmt.Sscan(v, &q.Port)) },
+		},
+	}
+}
+
+// The clauses are nested and ordered as in xDS, which is more than Istio's
+// policies can express. Each example must be real, and none may be missed.
+func TestAgreesWithBruteForce(t *testing.T) {
+	found := map[bool]int{}
+	for seed := range testutil.Scaled(600) {
+		r := rand.New(rand.NewPCG(uint64(seed), 1))
+		base := query.Query{Method: "GET", Path: "/", IsTCPConnection: seed%8 == 0}
+		universe := []query.Query{base}
+		var leaves []authz.Clause
+		all := dimensions()
+		for _, i := range r.Perm(len(all))[:1+r.IntN(3)] {
+			leaves = append(leaves, all[i].clauses...)
+			var product []query.Query
+			for _, v := range all[i].values {
+				for _, q := range universe {
+					all[i].set(&q, v)
+					product = append(product, q)
+				}
+			}
+			universe = product
+		}
+		var clause func(depth int) authz.Clause
+		clause = func(depth int) authz.Clause {
+			if depth == 0 {
+				return leaves[r.IntN(len(leaves))]
+			}
+			a, b := clause(depth-1), clause(r.IntN(depth))
+			return []authz.Clause{authz.And{a, b}, authz.Or{a, b}, &authz.Not{Clause: a}}[r.IntN(3)]
+		}
+		p := make([]authz.Policy, 6)
+		for i := range p {
+			p[i] = authz.Policy{Name: "p", Permissions: []authz.Clause{clause(3)}, Principals: []authz.Clause{clause(1)}}
+		}
+		var chains [2]authz.Chain
+		for i := range chains {
+			p[r.IntN(len(p))].Principals = []authz.Clause{clause(2)}
+			ordered := []authz.Rule{{Policy: p[1]}, {Action: authz.Deny, Policy: p[2]}, {Policy: p[3]}}
+			chains[i] = authz.Chain{
+				{Shadow: must(authz.Compile(authz.Deny, p[4:5])), Provider: "opa"},
+				{Enforced: must(authz.Compile(authz.Deny, p[:1]))},
+				{Enforced: must(authz.CompileOrdered(ordered))},
+				{Enforced: must(authz.Compile(authz.Allow, p[5:]))},
+			}[:2+r.IntN(3)]
+			chains[i][1].Enforced.UseTCPRules()
+		}
+		isStopped := func(q query.Query) bool {
+			request := must(q.ToAuthzRequest(pathnorm.Base))
+			a, b := chains[0].Decide(request), chains[1].Decide(request)
+			return a.Allowed && (!b.Allowed || (a.Custom == nil && b.Custom != nil))
+		}
+		s := New(Options{Default: base, Paths: pathnorm.Base})
+		examples := slices.Collect(s.Stopped(s.Gate(chains[0], View{}), s.Gate(chains[1], View{}), True))
+		if s.Err() != nil {
+			t.Fatalf("seed %d: %v", seed, s.Err())
+		}
+		for _, q := range examples {
+			if !isStopped(q) {
+				t.Fatalf("seed %d: the evaluator does not confirm %v", seed, &q)
+			}
+		}
+		if examples == nil {
+			if i := slices.IndexFunc(universe, isStopped); i >= 0 {
+				t.Fatalf("seed %d: the solver missed %v", seed, &universe[i])
+			}
+		}
+		found[examples != nil]++
+	}
+	if found[true] < found[false]/4 || found[false] < found[true]/4 {
+		t.Errorf("%d pairs differ and %d do not, want many of each", found[true], found[false])
+	}
+}
+
+// Random 3-SAT near its threshold needs far deeper backjumps than policies do.
+func TestSearchAgreesWithTruthTable(t *testing.T) {
+	const variables = 11
+	s := New(Options{})
+	for seed := range testutil.Scaled(1000) {
+		r := rand.New(rand.NewPCG(uint64(seed), 2))
+		var clauses []Formula
+		var excluded [1 << variables]bool
+		for range 52 {
+			var parts []Formula
+			mask, negated := 0, r.Int()
+			for _, i := range r.Perm(variables)[:3] {
+				mask |= 1 << i
+				parts = append(parts, Formula(1-2*(negated>>i&1))*s.Has(View{}, Header(fmt.Sprint(i))))
+			}
+			clauses = append(clauses, s.Or(parts...))
+			for row := range excluded {
+				excluded[row] = excluded[row] || row&mask == negated&mask
+			}
+		}
+		_, got := s.Solve(s.And(clauses...))
+		if want := slices.Contains(excluded[:], false); got != want || s.Err() != nil {
+			t.Fatalf("seed %d: satisfiable = %t (%v), want %t", seed, got, s.Err(), want)
+		}
+	}
+}
+
+func TestPathsAreThoseThatNormalizationKeeps(t *testing.T) {
+	paths := words(4, "/", ".", ";", "a", "%", "2f")
+	for c := range 256 {
+		paths = append(paths, fmt.Sprintf("%%%02x", c), fmt.Sprintf("a%%%02X", c))
+		if c > ' ' && c != '?' && c != '#' {
+			paths = append(paths, string(rune(c)))
+		}
+	}
+	for _, o := range []pathnorm.Options{pathnorm.None, pathnorm.Base, pathnorm.MergeSlashes, pathnorm.DecodeAndMergeSlashes} {
+		excluded := regexp.MustCompile("^(" + unnormalizedPaths(o) + ")$")
+		for _, p := range paths {
+			p = "/" + p
+			got, _, ok := pathnorm.Normalize(p, o)
+			if kept := ok && got == p; kept == excluded.MatchString(p) {
+				t.Errorf("%+v: %q becomes %q, but the solver's exclusion is %t", o, p, got, kept)
+			}
+		}
+	}
+}
+
+func TestIndependentListsAreNotMultiplied(t *testing.T) {
+	s := New(Options{Steps: 1})
+	var narrow, wide []Formula
+	for _, name := range words(3, "a", "b") {
+		narrow = append(narrow, s.Is(Header(name), words(3, "v1", "v2", "v3")...))
+		wide = append(wide, s.Matches(View{}, Header(name), new(authz.Prefix("v"))))
+	}
+	if q, ok := s.Solve(s.And(narrow...), -s.And(wide...)); ok || s.Err() != nil {
+		t.Errorf("got %v, %t, %v; want a proof that there is no request", &q, ok, s.Err())
+	}
+}
+
+func TestPuzzleStopsAtLimit(t *testing.T) {
+	s := New(Options{Steps: 1000})
+	holes := words(2, "a", "b", "c")
+	var goals []Formula
+	for i := range len(holes) + 1 {
+		goals = append(goals, s.Is(Header(fmt.Sprint(i)), holes...))
+		for j := range i {
+			for _, hole := range holes {
+				goals = append(goals, -s.And(s.Is(Header(fmt.Sprint(i)), hole), s.Is(Header(fmt.Sprint(j)), hole)))
+			}
+		}
+	}
+	if _, ok := s.Solve(goals...); ok || !errors.Is(s.Err(), ErrLimit) {
+		t.Errorf("got %t, %v; want %v", ok, s.Err(), ErrLimit)
+	}
+	if _, ok := s.Solve(goals[0]); !ok {
+		t.Error("an easy search failed after the puzzle")
+	}
+}
+
+func TestDeclinedClauseIsNoProof(t *testing.T) {
+	for _, c := range []authz.Clause{
+		&authz.Authenticated{},
+		&authz.Header{Name: "a", Test: authz.HeaderInRange, To: 5},
+		&authz.Header{Name: "a", Pattern: authz.AddressIn(netip.MustParsePrefix("10.0.0.0/8"))},
+		&authz.Path{Pattern: must(authz.Regex(`/a\b.*`))},
+		&authz.MetadataIs{Filter: "f", Path: []string{"k"}, Value: authz.ValueBool(true)},
+	} {
+		s := New(Options{})
+		policy := authz.Policy{Permissions: []authz.Clause{c}, Principals: []authz.Clause{authz.Always{}}}
+		s.Solve(s.AnyRule(must(authz.Compile(authz.Deny, []authz.Policy{policy})), View{}))
+		if s.Err() == nil {
+			t.Errorf("%+v: got no error", c)
+		}
+	}
+}
