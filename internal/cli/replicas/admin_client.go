@@ -60,7 +60,12 @@ func openURL(ctx context.Context, url string) (io.ReadCloser, error) {
 // Fetch sends a GET request to the admin endpoint at url and returns the
 // response body. A status other than 200 yields a [StatusError].
 func Fetch(ctx context.Context, url string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	return FetchWithin(ctx, url, requestTimeout)
+}
+
+// FetchWithin is like [Fetch], but may take up to timeout.
+func FetchWithin(ctx context.Context, url string, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	body, err := openURL(ctx, url)
 	if err != nil {

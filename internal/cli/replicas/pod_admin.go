@@ -2,7 +2,6 @@ package replicas
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
@@ -20,14 +19,7 @@ func ReadAdmin(
 	if err == nil {
 		defer tunnel.Close()
 		return read(func(path string) ([]byte, error) {
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			body, err := openURL(ctx, "http://"+tunnel.Address+"/"+path)
-			if err != nil {
-				return nil, err
-			}
-			defer func() { _ = body.Close() }()
-			return io.ReadAll(body)
+			return FetchWithin(ctx, "http://"+tunnel.Address+"/"+path, timeout)
 		})
 	}
 	if !kubectl.IsForbidden(err) {
