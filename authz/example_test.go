@@ -68,10 +68,10 @@ func ExampleCompile() {
 	// Output:
 	// true shop read-only 0
 	// rbac_access_denied_matched_policy[none]
-	// denied by ALLOW set: no policy matched
-	//   ns[shop]-policy[read-only]-rule[0] did not match
-	//     header :method: expected "GET" or "HEAD", got "DELETE"
-	//     path: expected prefix "/products/", got "/orders/7"
+	// ALLOW policies: no rule matches, so the request is denied
+	//    - shop/read-only, rules[0] does not match
+	//        method is "DELETE", expected "GET" or "HEAD"
+	//        path is "/orders/7", expected "/products/*"
 }
 
 // This example shows a server that enforces a directory of AuthorizationPolicy
@@ -196,13 +196,13 @@ func ExampleChain_Explain() {
 	}
 	fmt.Println(chain.Explain(&authz.Request{HTTP: true, Method: "POST", Path: "/cart"}))
 	// Output:
-	// denied: no ALLOW policy matched
-	// stage 1: allowed by DENY set: no policy matched
-	//     ns[shop]-policy[no-admin]-rule[0] did not match
-	//       path: expected prefix "/admin", got "/cart"
-	// stage 2: denied by ALLOW set: no policy matched
-	//     ns[shop]-policy[read]-rule[0] did not match
-	//       header :method: expected "GET", got "POST"
+	// DENY: the only ALLOW rule does not match
+	// 1. DENY policies: no rule matches, so the request is passed to the next step
+	//    - shop/no-admin, rules[0] does not match
+	//        path is "/cart", expected "/admin*"
+	// 2. ALLOW policies: no rule matches, so the request is denied
+	//    - shop/read, rules[0] does not match
+	//        method is "POST", expected "GET"
 }
 
 // This example explains only the most relevant policy of a large set, which is
@@ -229,10 +229,10 @@ func ExamplePolicySet_ExplainTop() {
 		FilterState: fakeClientIdentityState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:
-	// denied by ALLOW set: no policy matched
-	//   ns[shop]-policy[team0042]-rule[0] did not match (closest)
-	//     header :method: expected "GET", got "POST"
-	//   and 9999 more
+	// ALLOW policies: no rule matches, so the request is denied
+	//    - shop/team0042, rules[0] does not match (closest rule)
+	//        method is "POST", expected "GET"
+	//    … and 9999 more
 }
 
 // This example encodes an explanation as JSON for use by other programs.

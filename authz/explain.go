@@ -1,10 +1,6 @@
 package authz
 
-import (
-	"fmt"
-	"slices"
-	"strings"
-)
+import "slices"
 
 // An Explanation is a [Decision] together with the reasons why each policy did
 // or did not match. It quotes request attributes, including headers, so it is
@@ -45,6 +41,9 @@ type PolicyExplanation struct {
 	Source  Source `json:"source,omitzero"`
 	Action  Action `json:"action"`
 	Matched bool   `json:"matched"`
+	// Position is where the rule is written. It is zero unless the policies
+	// came from files.
+	Position Position `json:"position,omitzero"`
 	// Reasons lists the clauses that prevented a match, all of which would have
 	// to change for the policy to match. If the policy matched, Reasons lists
 	// the clauses that made it match. A policy that matches every request has
@@ -56,7 +55,8 @@ type PolicyExplanation struct {
 
 // A Reason describes one clause by its attribute, the expected value and the
 // actual value. If AnyOf is set, the Reason instead describes several
-// alternatives.
+// alternatives. The fields use the terms of Envoy's RBAC rules, and
+// [Reason.String] translates them.
 type Reason struct {
 	Attribute string `json:"attribute,omitempty"` // such as "header :method"
 	Wanted    string `json:"wanted,omitempty"`    // such as `"GET" or "HEAD"`
@@ -65,26 +65,6 @@ type Reason struct {
 	// alternatives: satisfying all reasons of any one alternative would have
 	// been sufficient. The closest alternative is first.
 	AnyOf [][]Reason `json:"anyOf,omitempty"`
-}
-
-// String describes why the clause did not match.
-func (r Reason) String() string {
-	if r.Attribute == "any" {
-		// istiod generates this clause for a policy without rules.
-		return "the rule can never match"
-	}
-	if r.AnyOf == nil {
-		return r.Attribute + ": expected " + r.Wanted + ", got " + r.Got
-	}
-	var all []string
-	for _, alternative := range r.AnyOf {
-		var parts []string
-		for _, part := range alternative {
-			parts = append(parts, part.String())
-		}
-		all = append(all, strings.Join(parts, "; "))
-	}
-	return "one of (" + strings.Join(all, ") or (") + ")"
 }
 
 // Explain returns the same decision as [PolicySet.Decide], together with its
@@ -145,21 +125,23 @@ func (e *requestEvaluator) explainPolicy(p *compiledPolicy) PolicyExplanation {
 		return e.explainMismatch(p)
 	}
 	return PolicyExplanation{
-		Policy:  p.name,
-		Source:  p.onMatch.Source,
-		Action:  p.onMatch.Action,
-		Matched: true,
-		Reasons: e.explainClauseResult(And{p.permissions, p.principals}, p.ambiguityMode, true),
+		Policy:   p.name,
+		Source:   p.onMatch.Source,
+		Position: e.policySet.positions[p.onMatch.Source],
+		Action:   p.onMatch.Action,
+		Matched:  true,
+		Reasons:  e.explainClauseResult(And{p.permissions, p.principals}, p.ambiguityMode, true),
 	}
 }
 
 // explainMismatch explains the policy p, which did not match.
 func (e *requestEvaluator) explainMismatch(p *compiledPolicy) PolicyExplanation {
 	return PolicyExplanation{
-		Policy:  p.name,
-		Source:  p.onMatch.Source,
-		Action:  p.onMatch.Action,
-		Reasons: e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true),
+		Policy:   p.name,
+		Source:   p.onMatch.Source,
+		Position: e.policySet.positions[p.onMatch.Source],
+		Action:   p.onMatch.Action,
+		Reasons:  e.mismatchReasons(And{p.permissions, p.principals}, p.ambiguityMode, true),
 	}
 }
 
@@ -197,61 +179,4 @@ func (e *requestEvaluator) requestValuesUsedByPolicies(policies []compiledPolicy
 		walk(policies[i].principals)
 	}
 	return all
-}
-
-// String formats the explanation as indented lines.
-func (x Explanation) String() string {
-	if len(x.Policies)+x.Omitted == 0 && x.Decision == (Decision{Allowed: true}) {
-		return "allowed: no policy is enforced\n"
-	}
-	var b strings.Builder
-	verdict := "denied"
-	if x.Decision.Allowed {
-		verdict = "allowed"
-	}
-	fmt.Fprintf(&b, "%s by %s set", verdict, x.Decision.Action)
-	if x.Decision.Policy != "" {
-		fmt.Fprintf(&b, ": policy %s matched", x.Decision.Policy)
-	} else {
-		b.WriteString(": no policy matched")
-	}
-	b.WriteByte('\n')
-	for i, p := range x.Policies {
-		name := p.Policy
-		if name == "" { // see CompileOrdered
-			name = "an unnamed DENY policy"
-		}
-		switch {
-		case p.Matched:
-			fmt.Fprintf(&b, "  %s matched\n", name)
-		case i == x.Nearest && len(x.Policies)+x.Omitted > 1:
-			fmt.Fprintf(&b, "  %s did not match (closest)\n", name)
-		default:
-			fmt.Fprintf(&b, "  %s did not match\n", name)
-		}
-		writeReasons(&b, p.Reasons, p.Matched, "    ")
-	}
-	if x.Omitted > 0 {
-		fmt.Fprintf(&b, "  and %d more\n", x.Omitted)
-	}
-	return b.String()
-}
-
-func writeReasons(b *strings.Builder, reasons []Reason, matched bool, indent string) {
-	for _, r := range reasons {
-		switch {
-		case r.AnyOf != nil:
-			fmt.Fprintf(b, "%sone of the following:\n", indent)
-			for _, alternative := range r.AnyOf {
-				fmt.Fprintf(b, "%s- ", indent)
-				var inner strings.Builder
-				writeReasons(&inner, alternative, matched, indent+"  ")
-				b.WriteString(strings.TrimPrefix(inner.String(), indent+"  "))
-			}
-		case matched:
-			fmt.Fprintf(b, "%s%s: %s matches %s\n", indent, r.Attribute, r.Got, r.Wanted)
-		default:
-			fmt.Fprintf(b, "%s%s\n", indent, r)
-		}
-	}
 }

@@ -53,68 +53,68 @@ func TestExplainPolicyReasons(t *testing.T) {
 	}{
 		{"what holds for all has no reason", Always{}, requestWithHeaders(), ``},
 		{"all of an And", And{a, b}, requestWithHeaders("a", "b"), `
-header a: "1" matches "1"
-header b: "1" matches "1"`},
+header a is "1"
+header b is "1"`},
 		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
-header b: "1" matches "1"`},
+header b is "1"`},
 		{"… of a long one too", newOrOfHeaderClauses(minIndexedOperands), requestWithHeaders("3", "4"), `
-header 3: "1" matches "1"`},
+header 3 is "1"`},
 		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
-header b: absent matches not "1"`},
+header b is none, which is not "1"`},
 		{"all of an Or, below Not", &Not{Or{exactMethodClause("PUT"), exactMethodClause("POST"), a}},
 			requestWithHeaders(), `
-header :method: "GET" matches not "PUT" and not "POST"
-header a: absent matches not "1"`},
+method is "GET", which is not "PUT" and not "POST"
+header a is none, which is not "1"`},
 
 		{"what fails of an And", And{a, b, c}, requestWithHeaders("b"), `
-header a: expected "1", got absent
-header c: expected "1", got absent`},
+header a is none, expected "1"
+header c is none, expected "1"`},
 		{"one attribute is one reason", And{exactMethodClause("PUT"), a, exactMethodClause("POST")},
 			requestWithHeaders(), `
-header :method: expected "PUT" and "POST", got "GET"
-header a: expected "1", got absent`},
+method is "GET", expected "PUT" and "POST"
+header a is none, expected "1"`},
 		{"the same clause twice", And{a, b, b}, requestWithHeaders(), `
-header a: expected "1", got absent
-header b: expected "1", got absent`},
+header a is none, expected "1"
+header b is none, expected "1"`},
 		{"a choice of values", Or{
 			exactMethodClause("PUT"), exactMethodClause("POST"), exactMethodClause("HEAD"),
 		}, requestWithHeaders(), `
-header :method: expected "PUT" or "POST" or "HEAD", got "GET"`},
+method is "GET", expected "PUT" or "POST" or "HEAD"`},
 		{"… a long one", methods, requestWithHeaders(), `
-header :method: expected "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9", got "GET"`},
+method is "GET", expected "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9"`},
 		{"what holds of an Or, below Not", &Not{Or{a, b, c}}, requestWithHeaders("a", "c"), `
-header a: expected not "1", got "1"
-header c: expected not "1", got "1"`},
+header a is "1", expected not "1"
+header c is "1", expected not "1"`},
 		{"any of an And, below Not", &Not{And{a, b}}, requestWithHeaders("a", "b"), `
-one of the following:
-- header a: expected not "1", got "1"
-- header b: expected not "1", got "1"`},
+any one of these would have to match:
+* header a is "1", expected not "1"
+* header b is "1", expected not "1"`},
 		{"two choices stay apart", And{Or{a, b}, Or{c, d}}, requestWithHeaders(), `
-one of the following:
-- header a: expected "1", got absent
-- header b: expected "1", got absent
-one of the following:
-- header c: expected "1", got absent
-- header d: expected "1", got absent`},
+any one of these would have to match:
+* header a is none, expected "1"
+* header b is none, expected "1"
+any one of these would have to match:
+* header c is none, expected "1"
+* header d is none, expected "1"`},
 		{"a choice in a choice", Or{d, And{a, Or{b, c}}}, requestWithHeaders(), `
-one of the following:
-- header d: expected "1", got absent
-- header a: expected "1", got absent
-  one of the following:
-  - header b: expected "1", got absent
-  - header c: expected "1", got absent`},
+any one of these would have to match:
+* header d is none, expected "1"
+* header a is none, expected "1"
+  any one of these would have to match:
+  * header b is none, expected "1"
+  * header c is none, expected "1"`},
 		{"… with nothing beside it", Or{Or{a, b}, c}, requestWithHeaders(), `
-one of the following:
-- one of the following:
-  - header a: expected "1", got absent
-  - header b: expected "1", got absent
-- header c: expected "1", got absent`},
+any one of these would have to match:
+* any one of these would have to match:
+  * header a is none, expected "1"
+  * header b is none, expected "1"
+* header c is none, expected "1"`},
 	} {
 		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow,
 			policyWithClauses("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
 		for _, line := range lines[2:] { // skip the decision and policy lines
-			got += "\n" + strings.TrimPrefix(line, "    ")
+			got += "\n" + strings.TrimPrefix(line, "       ")
 		}
 		if got != row.want {
 			t.Errorf("%s: reasons:%s\nwant:%s", row.name, got, row.want)
@@ -224,40 +224,40 @@ func TestExplanationString(t *testing.T) {
 		want        string
 	}{
 		{mustCompileSet(Allow).Explain(requestWithHeaders()), `
-denied by ALLOW set: no policy matched`},
+ALLOW policies: no rule matches, so the request is denied`},
 		{mustCompileSet(Deny).Explain(requestWithHeaders()), `
-allowed by DENY set: no policy matched`},
+DENY policies: no rule matches, so the request is passed to the next step`},
 		{mustCompileSet(Allow, p, q).Explain(requestWithHeaders("b")), `
-allowed by ALLOW set: policy q matched
-  p did not match
-    header a: expected "1", got absent
-  q matched
-    header b: "1" matches "1"`},
+ALLOW policies: a rule matches, so the request is allowed
+   - p does not match
+       header a is none, expected "1"
+   + q matches
+       header b is "1"`},
 		{mustCompileSet(Allow, p, q).Explain(requestWithHeaders()), `
-denied by ALLOW set: no policy matched
-  p did not match (closest)
-    header a: expected "1", got absent
-  q did not match
-    header b: expected "1", got absent`},
+ALLOW policies: no rule matches, so the request is denied
+   - p does not match (closest rule)
+       header a is none, expected "1"
+   - q does not match
+       header b is none, expected "1"`},
 		{mustCompileSet(Log, p, q).ExplainTop(requestWithHeaders(), 1), `
-allowed by LOG set: no policy matched
-  p did not match (closest)
-    header a: expected "1", got absent
-  and 1 more`},
+AUDIT policies: no rule matches
+   - p does not match (closest rule)
+       header a is none, expected "1"
+   … and 1 more`},
 		{nameless.Explain(requestWithHeaders()), `
-denied by DENY set: no policy matched
-  an unnamed DENY policy matched`},
+DENY policies: a rule matches, so the request is denied
+   + (unnamed) matches every request`},
 		{Chain{
 			{Shadow: mustCompileSet(Deny), Provider: "opa"},
 			{Enforced: mustCompileSet(Deny, policyWithClauses("all", Always{}))},
 			{Shadow: mustCompileSet(Allow), Enforced: mustCompileSet(Allow)},
 		}.Explain(requestWithHeaders()), `
-denied by all
-stage 1, CUSTOM rules for provider "opa": allowed by DENY set: no policy matched
-stage 2: denied by DENY set: policy all matched
-    all matched
-stage 3 (not reached), dry run: denied by ALLOW set: no policy matched
-stage 3 (not reached): denied by ALLOW set: no policy matched`},
+DENY: policy all matches
+1. CUSTOM policies: no rule matches, so no extension provider is called
+2. DENY policies: a rule matches, so the request is denied
+   + all matches every request
+3. ALLOW (dry run) policies: no rule matches, so the request would be denied (not evaluated: the request is already denied above)
+4. ALLOW policies: no rule matches, so the request is denied (not evaluated: the request is already denied above)`},
 	} {
 		if got, want := c.explanation.String(), c.want[1:]+"\n"; got != want {
 			t.Errorf("String() =\n%swant\n%s", got, want)

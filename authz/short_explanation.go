@@ -48,10 +48,11 @@ func (s *PolicySet) Why(r *Request, maxClauses int) Why {
 		w.Decision = p.onMatch
 		w.Looked = 1
 		w.Policy = PolicyExplanation{
-			Policy:  p.name,
-			Source:  p.onMatch.Source,
-			Action:  p.onMatch.Action,
-			Matched: true,
+			Policy:   p.name,
+			Source:   p.onMatch.Source,
+			Position: s.positions[p.onMatch.Source],
+			Action:   p.onMatch.Action,
+			Matched:  true,
 		}
 		if size, ok := p.countLeafClauses(maxClauses); ok {
 			w.Spent = size

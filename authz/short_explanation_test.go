@@ -69,13 +69,13 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 		chain     Chain
 		get, post string
 	}{
-		{nil, "allowed: no policy is enforced", "allowed: no policy is enforced"},
-		{Chain{{Shadow: deny}}, "allowed: no policy is enforced", "allowed: no policy is enforced"},
-		{Chain{{Enforced: allow}}, "allowed", "denied: no ALLOW policy matched"},
-		{Chain{{Enforced: deny}}, "denied by get", "allowed"},
+		{nil, "ALLOW: no ALLOW or DENY policy applies", "ALLOW: no ALLOW or DENY policy applies"},
+		{Chain{{Shadow: deny}}, "ALLOW: no ALLOW or DENY policy applies", "ALLOW: no ALLOW or DENY policy applies"},
+		{Chain{{Enforced: allow}}, "ALLOW: policy get matches", "DENY: the only ALLOW rule does not match"},
+		{Chain{{Enforced: deny}}, "DENY: policy get matches", "ALLOW: no DENY policy matches, and there is no ALLOW policy"},
 		{
 			Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}},
-			"allowed if the extension provider of get allows it", "denied: no ALLOW policy matched",
+			"ALLOW: policy get matches; an extension provider makes the final decision", "DENY: the only ALLOW rule does not match",
 		},
 	} {
 		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {
@@ -86,7 +86,7 @@ func TestExplanationStartsWithDecision(t *testing.T) {
 			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
 			mentionsProvider := strings.Contains(formatted, "extension provider")
 			if mentionsProvider != strings.Contains(want, "provider") ||
-				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
+				strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "ALLOW") {
 				t.Errorf("%s: explanation = %q, want it to agree with %q", method, formatted, want)
 			}
 		}
@@ -111,11 +111,11 @@ func TestReasonFormatting(t *testing.T) {
 		{claim(text("b")), "a", `"a"`},
 		{
 			Or{And{header("x-a"), header("x-b")}}, "",
-			`header x-a: expected "1", got absent; header x-b: expected "1", got absent`,
+			`header x-a is none, expected "1"; header x-b is none, expected "1"`,
 		},
 		{
 			Or{And{header("x-a"), header("x-b")}, header("x-c")}, "",
-			`one of (header x-c: expected "1", got absent) or (header x-a: expected "1", got absent; header x-b: expected "1", got absent)`,
+			`one of (header x-c is none, expected "1") or (header x-a is none, expected "1", header x-b is none, expected "1")`,
 		},
 	} {
 		s, err := structpb.NewStruct(map[string]any{"k": c.value})

@@ -17,6 +17,19 @@ type Source struct {
 // IsZero reports whether the source is unknown.
 func (s Source) IsZero() bool { return s == Source{} }
 
+// A Position is the place of a rule in a file.
+type Position struct {
+	File string `json:"file"`
+	Line int    `json:"line"` // starts at 1
+}
+
+// UsePositions makes explanations report where each rule is written. Call it
+// before the chain is first used, and do not modify positions afterward. Chains
+// that package policyfile reads from files already have this setting.
+func (c Chain) UsePositions(positions map[Source]Position) {
+	c.eachSet(func(s *PolicySet) { s.positions = positions })
+}
+
 // ParseSource parses the name that istiod gives a policy,
 // ns[<namespace>]-policy[<name>]-rule[<index>]. It returns false if name does
 // not have this format.

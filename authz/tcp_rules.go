@@ -31,6 +31,8 @@ func (s *PolicySet) forRequest(r *Request) *PolicySet {
 func (s *PolicySet) deriveTCPRules() *PolicySet {
 	tcp := newPolicySet(s.action, len(s.policies))
 	tcp.identityFromPeerCertificate = s.identityFromPeerCertificate
+	tcp.trustDomain = s.trustDomain
+	tcp.positions = s.positions
 	tcp.indexMode = s.indexMode
 	for _, p := range s.policies {
 		var remover httpClauseRemover

@@ -27,7 +27,7 @@ func TestRunReportsFailingCase(t *testing.T) {
 	for _, want := range []string{
 		"--- FAIL: TestRunReportsFailingCase/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts",
 		"POST /cart/1 from cluster.local/ns/web/sa/front",
-		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `expected "GET" or "HEAD", got "POST"`,
+		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `method is "POST", expected "GET" or "HEAD"`,
 		"not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
 	} {
 		if !strings.Contains(string(out), want) {

@@ -78,8 +78,8 @@ func ExampleOptions_Request() {
 	}
 	fmt.Print(policies.Explain(request))
 	// Output:
-	// denied: no ALLOW policy matched
-	// stage 1: denied by ALLOW set: no policy matched
-	//     ns[shop]-policy[read]-rule[0] did not match
-	//       path: expected prefix "/cart/", got "/admin"
+	// DENY: the only ALLOW rule does not match
+	// 1. ALLOW policies: no rule matches, so the request is denied
+	//    - shop/read, rules[0] does not match
+	//        path is "/admin", expected "/cart/*"
 }

@@ -67,7 +67,14 @@ func derivePathInterpretations(normalizedPath string) (ambiguousPathForms, bool)
 	return f, true
 }
 
+var bracketEscaper = strings.NewReplacer("[", "%5B", "]", "%5D")
+
 func (f *ambiguousPathForms) addRequired(normalizedPath, p string) {
+	// Brackets are the only characters that normalization leaves unescaped and
+	// that no wildcard of a template matches, so keep the client's spelling.
+	if !strings.ContainsAny(normalizedPath, "[]") {
+		p = bracketEscaper.Replace(p)
+	}
 	if p != normalizedPath && !slices.Contains(f.required, p) {
 		f.required = append(f.required, p)
 	}

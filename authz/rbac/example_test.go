@@ -37,7 +37,7 @@ func Example() {
 	// Output:
 	// GET true
 	// POST false
-	// denied by ALLOW set: no policy matched
-	//   ns[shop]-policy[read]-rule[0] did not match
-	//     header :method: expected "GET", got "POST"
+	// ALLOW policies: no rule matches, so the request is denied
+	//    - shop/read, rules[0] does not match
+	//        method is "POST", expected "GET"
 }

@@ -1,12 +1,10 @@
 package policytest
 
 import (
-	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
-	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // A MeshUnderTest is the mesh, as described by its manifests, against which
@@ -49,18 +47,4 @@ func (t *MeshUnderTest) Run(cases []Case) (*Result, error) {
 	}
 	out.Coverage = r.coverage.result()
 	return out, nil
-}
-
-// istioReason rewrites r, the reason why a clause did or did not match, so that
-// it uses AuthorizationPolicy terms instead of those of Envoy RBAC.
-func istioReason(r authz.Reason) authz.Reason {
-	// istiod compiles a policy without rules to a rule that matches nothing.
-	if r.Attribute == "any" {
-		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
-	}
-	return authz.Reason{
-		Attribute: reasontext.AttributeName(r.Attribute),
-		Wanted:    reasontext.FormatExpectedValue(r.Attribute, r.Wanted),
-		Got:       reasontext.FormatActualValue(r.Attribute, r.Got),
-	}
 }

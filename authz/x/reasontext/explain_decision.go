@@ -1,3 +1,7 @@
+// Package reasontext explains a decision in one line, for logs and reports, in
+// the wording of package notation.
+//
+// The API of this package may change in any release.
 package reasontext
 
 import (
@@ -8,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/internal/tie"
+	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 )
 
 // Explain returns a one-line explanation of a policy decision. It names the
@@ -98,7 +103,7 @@ func IsUnrelated(closest *authz.PolicyExplanation) bool { return tie.IsUnrelated
 
 // NoToken replaces the conditions on claims in the explanation for a request
 // without a verified JWT.
-const NoToken = "the request has no token"
+const NoToken = notation.NoToken
 
 // LacksToken reports whether r is a condition on a claim and the request has no
 // verified JWT. For a choice, it reports whether each alternative consists of
@@ -111,12 +116,17 @@ func LacksToken(r *authz.Reason) bool {
 			}
 		}
 	}
-	return r.AnyOf != nil || r.Got == absentToken
+	return r.AnyOf != nil || r.Got == notation.AbsentToken
 }
 
-// absentToken is the value that package authz reports for any claim of a
-// request without a token.
-const absentToken = "absent (no token)"
+// AttributeName calls [notation.AttributeName].
+func AttributeName(name string) string { return notation.AttributeName(name) }
+
+// FormatExpectedValue calls [notation.FormatExpectedValue].
+func FormatExpectedValue(name, text string) string { return notation.FormatExpectedValue(name, text) }
+
+// FormatActualValue calls [notation.FormatActualValue].
+func FormatActualValue(name, text string) string { return notation.FormatActualValue(name, text) }
 
 func appendOnce(parts []string, s string) []string {
 	if slices.Contains(parts, s) {
@@ -170,16 +180,7 @@ func (e explainer) describeMatch(reasons []authz.Reason) string {
 			continue
 		}
 		name, got, wanted := e.gotAndWant(r)
-		switch {
-		case got == UnknownAttributeValueText:
-			parts = append(parts, name+" is "+got+" and could be "+wanted)
-		case got == wanted:
-			parts = append(parts, name+" is "+got)
-		case strings.HasPrefix(wanted, "not "):
-			parts = append(parts, name+" is "+got+", which is "+wanted)
-		default:
-			parts = append(parts, name+" is "+got+", which matches "+wanted)
-		}
+		parts = append(parts, notation.Condition(name, got, wanted, true))
 	}
 	return joinReasons(parts)
 }
@@ -204,7 +205,7 @@ func (e explainer) describeMismatch(reasons []authz.Reason) string {
 			continue
 		}
 		name, got, wanted := e.gotAndWant(r)
-		parts = append(parts, name+" is "+got+", expected "+wanted)
+		parts = append(parts, notation.Condition(name, got, wanted, false))
 	}
 	return joinReasons(parts)
 }

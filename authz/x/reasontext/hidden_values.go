@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 	"github.com/gowaypoint/gowaypoint/authz/x/redact"
 )
 
@@ -18,7 +19,7 @@ func mayBeCredential(attribute string) bool {
 	if key, ok := strings.CutPrefix(attribute, "filter state "); ok {
 		return key != authz.PeerPrincipal && key != authz.PeerDirectRemoteIP
 	}
-	return strings.HasPrefix(attribute, "metadata ") && !strings.HasPrefix(attribute, claimAttributePrefix)
+	return strings.HasPrefix(attribute, "metadata ") && !strings.HasPrefix(attribute, notation.ClaimAttributePrefix)
 }
 
 // describeWithoutValues describes the condition r without the request's value
@@ -63,8 +64,8 @@ func maskValues(attribute, text string) string {
 	if !strings.ContainsAny(text, ";?#%@") {
 		return text
 	}
-	return matcherPattern().ReplaceAllStringFunc(text, func(part string) string {
-		m := matcherPattern().FindStringSubmatch(part)
+	return notation.MatcherPattern().ReplaceAllStringFunc(text, func(part string) string {
+		m := notation.MatcherPattern().FindStringSubmatch(part)
 		kind, value, suffix := m[1], m[2], m[3]
 		plain, err := strconv.Unquote(value)
 		switch {

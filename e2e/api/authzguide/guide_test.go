@@ -104,7 +104,7 @@ func TestGuideExamplesBuildAndRun(t *testing.T) {
 		writeFile(t, dir, "listeners.json", strings.ReplaceAll(listeners, "5000|http|helloworld.default", "80|http|cart.shop"))
 		_, script, _ := strings.Cut(string(testutil.Must(os.ReadFile("../../../"+page))), "```sh\n")
 		script, _, _ = strings.Cut(script, "```")
-		if got, want := runCommand(t, dir, "sh", "-c", script), `expected "GET", got "POST"`; !strings.Contains(got, want) {
+		if got, want := runCommand(t, dir, "sh", "-c", script), `method is "POST", expected "GET"`; !strings.Contains(got, want) {
 			t.Errorf("output = %q, want it to contain %q", got, want)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
+	"github.com/gowaypoint/gowaypoint/authz/x/notation"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
@@ -169,7 +169,13 @@ func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, 
 			r.RuleResults = append(r.RuleResults, p)
 		}
 		r.NumRulesNotShown = e.Omitted
-		r.Outcome = policyActionOutcome(&r, e)
+		r.Outcome = notation.Outcome{
+			Action:   r.Action,
+			Provider: r.ExtensionProvider,
+			DryRun:   r.IsDryRun,
+			Matched:  e.Decision.Policy != "",
+			Allowed:  e.Decision.Allowed,
+		}.String()
 		if r.IsDryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil &&
 			in.Enforced.Decision.Allowed {
 			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be allowed"
@@ -179,42 +185,6 @@ func (ac *proxyAuthzConfig) explainRulesOfRBACFilter(x *authz.ChainExplanation, 
 	add(in.Shadow, ac.authzChain[i].Shadow, true)
 	add(in.Enforced, ac.authzChain[i].Enforced, false)
 	return out
-}
-
-func policyActionOutcome(r *policyActionResult, e *authz.Explanation) string {
-	matched := e.Decision.Policy != ""
-	text := "no rule matches"
-	if matched {
-		text = "a rule matches"
-	}
-	switch {
-	case r.Action == "CUSTOM" && matched:
-		text += fmt.Sprintf(", so extension provider %q is called", r.ExtensionProvider)
-	case r.Action == "CUSTOM":
-		text += ", so no extension provider is called"
-	case r.IsDryRun && r.Action != "AUDIT":
-		text += ", so the request " + describePolicyActionEffect(e.Decision.Allowed, r.Action, "would be")
-	case r.Action == "AUDIT" && matched:
-		text += ", so the request is marked for logging"
-	case r.Action == "AUDIT":
-	default:
-		text += ", so the request " + describePolicyActionEffect(e.Decision.Allowed, r.Action, "is")
-	}
-	return text
-}
-
-// describePolicyActionEffect returns a phrase for how the policies of one
-// action affect a request: "is denied", "is allowed", or "is passed to the next
-// step". The last is used when no DENY policy matches. verb starts the phrase;
-// it is "is" for enforced policies and "would be" for a dry run.
-func describePolicyActionEffect(allowed bool, action, verb string) string {
-	switch {
-	case !allowed:
-		return verb + " denied"
-	case action == "DENY":
-		return verb + " passed to the next step"
-	}
-	return verb + " allowed"
 }
 
 func writeExplanation(w io.Writer, r *checkResult, all []proxyChainResult) {
@@ -355,21 +325,12 @@ func writePolicyActionResult(w io.Writer, n int, s *policyActionResult) {
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
 	if !s.ReachedByRequest {
-		fmt.Fprint(w, " (not evaluated: the request is already denied above)")
+		fmt.Fprint(w, notation.NotReached)
 	}
 	fmt.Fprintln(w)
 	for i := range s.RuleResults {
 		r := &s.RuleResults[i]
-		switch {
-		case r.Matched && len(r.Reasons) == 0:
-			fmt.Fprintf(w, "   + %s matches every request\n", r.shortString())
-		case r.Matched:
-			fmt.Fprintf(w, "   + %s matches\n", r.shortString())
-		case r.IsClosestToMatching:
-			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", r.shortString())
-		default:
-			fmt.Fprintf(w, "   - %s does not match\n", r.shortString())
-		}
+		fmt.Fprintf(w, "   %s\n", notation.Rule(r.shortString(), len(r.Reasons), r.Matched, r.IsClosestToMatching))
 		writeMatchReasons(w, r.Reasons, r.Matched, "       ")
 	}
 	if s.NumRulesNotShown > 0 {
@@ -385,7 +346,7 @@ func writeMatchReasons(w io.Writer, reasons []conditionResult, matched bool, ind
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
-			fmt.Fprintf(w, "%sany one of these would have to match:\n", indent)
+			fmt.Fprintln(w, indent+notation.Alternatives)
 			for _, alternative := range r.AnyOf {
 				fmt.Fprintf(w, "%s* ", indent)
 				var inner strings.Builder
@@ -394,21 +355,13 @@ func writeMatchReasons(w io.Writer, reasons []conditionResult, matched bool, ind
 			}
 			continue
 		}
-		switch {
-		case r.Attribute == noRulesPlaceholder:
-			fmt.Fprint(w, indent, noRulesMessage)
-		case !matched:
-			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
-		case r.ActualValue == reasontext.UnknownAttributeValueText:
-			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies require a known value)",
-				indent, r.Attribute, r.ActualValue, r.ExpectedValue)
-		case r.ActualValue == r.ExpectedValue:
-			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.ActualValue)
-		case strings.HasPrefix(r.ExpectedValue, "not "):
-			fmt.Fprintf(w, "%s%s is %s, which is %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
-		default:
-			fmt.Fprintf(w, "%s%s is %s, which matches %s", indent, r.Attribute, r.ActualValue, r.ExpectedValue)
+		text := notation.Condition(r.Attribute, r.ActualValue, r.ExpectedValue, matched)
+		if r.Attribute == noRulesPlaceholder {
+			text = notation.NoRules
+		} else if matched && r.ActualValue == notation.UnknownAttributeValueText {
+			text += ", so the condition is assumed to match (only ALLOW policies require a known value)"
 		}
+		fmt.Fprint(w, indent, text)
 		if len(r.RuleFieldPaths) > 0 {
 			fmt.Fprintf(w, "   [%s", strings.Join(r.RuleFieldPaths, ", "))
 			if r.Line > 0 {

@@ -1,24 +1,30 @@
-// Package reasontext translates the reasons that package authz reports in
-// Envoy's terms into the terms of AuthorizationPolicy: its field names and its
-// pattern notation, such as "/admin*" for a prefix.
+// Package notation holds the wording that the library, the commands and the
+// proxy use to explain a decision. It translates Envoy's terms into those of
+// AuthorizationPolicy: its field names and its pattern notation, such as
+// "/admin*" for a prefix.
 //
 // The API of this package may change in any release.
-package reasontext
+package notation
 
 import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
-// claimAttributePrefix starts the attribute of a verified JWT's claim.
-const claimAttributePrefix = "metadata envoy.filters.http.jwt_authn payload."
+// ClaimAttributePrefix starts the attribute of a verified JWT's claim.
+const ClaimAttributePrefix = "metadata envoy.filters.http.jwt_authn payload."
+
+const principalAttribute = "filter state io.istio.peer_principal"
+
+// AbsentToken is the value that package authz reports for any claim of a
+// request without a token.
+const AbsentToken = "absent (no token)"
 
 // AttributeName returns the user-facing name of the attribute of an
-// [authz.Reason], such as "method" for "header :method".
+// authz.Reason, such as "method" for "header :method".
 func AttributeName(name string) string {
 	switch name {
 	case "header :method":
@@ -27,7 +33,7 @@ func AttributeName(name string) string {
 		return "host"
 	case "header :scheme":
 		return "scheme"
-	case "filter state " + authz.PeerPrincipal:
+	case principalAttribute:
 		return "source principal"
 	case "source address", "direct remote address":
 		return "source IP"
@@ -40,7 +46,7 @@ func AttributeName(name string) string {
 	case "server name":
 		return "SNI"
 	}
-	if claim, ok := strings.CutPrefix(name, claimAttributePrefix); ok {
+	if claim, ok := strings.CutPrefix(name, ClaimAttributePrefix); ok {
 		switch claim {
 		case "iss":
 			return "JWT issuer"
@@ -62,7 +68,8 @@ func AttributeName(name string) string {
 const quotedStringExpr = `"(?:[^"\\]|\\.)*"`
 
 var (
-	matcherPattern = lazyregexp.New(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr +
+	// MatcherPattern captures the kind, the value and the suffix of a matcher.
+	MatcherPattern = lazyregexp.New(`(prefix |suffix |containing |regex |template )?(` + quotedStringExpr +
 		`|[^ "]\S*)( in any case)?`)
 	listMatcherPattern = lazyregexp.New(`a list with (` + quotedStringExpr + `|(?:prefix|suffix) ` +
 		quotedStringExpr + `|regex "\.\+")`)
@@ -82,8 +89,8 @@ func FormatExpectedValue(name, text string) string {
 	// A claim may be a string or a list of strings. Both are described in the
 	// same way.
 	text = listMatcherPattern().ReplaceAllString(text, "$1")
-	text = matcherPattern().ReplaceAllStringFunc(text, func(part string) string {
-		m := matcherPattern().FindStringSubmatch(part)
+	text = MatcherPattern().ReplaceAllStringFunc(text, func(part string) string {
+		m := MatcherPattern().FindStringSubmatch(part)
 		kind, value := strings.TrimSpace(m[1]), m[2]
 		if kind == "template" {
 			return strconv.Quote(formatPathTemplate(value))
@@ -92,7 +99,7 @@ func FormatExpectedValue(name, text string) string {
 		if err != nil || !strings.HasPrefix(value, `"`) {
 			return part
 		}
-		if name == "filter state "+authz.PeerPrincipal {
+		if name == principalAttribute {
 			return formatIdentityPattern(kind, plain)
 		}
 		return formatPattern(kind, plain)
@@ -193,11 +200,11 @@ func FormatActualValue(name, text string) string {
 		return value + " (ambiguous: it has two interpretations)"
 	}
 	switch {
-	case name == "filter state "+authz.PeerPrincipal && text == "absent":
+	case name == principalAttribute && text == "absent":
 		return "none (the client has no mTLS identity)"
-	case name == "filter state "+authz.PeerPrincipal:
+	case name == principalAttribute:
 		return strings.Replace(text, `"`+istioname.Scheme, `"`, 1)
-	case text == absentToken:
+	case text == AbsentToken:
 		return "none (" + NoToken + ")"
 	case text == "absent", text == "unknown",
 		text == `""` && (AttributeName(name) == "host" || AttributeName(name) == "SNI"):
