@@ -68,7 +68,7 @@ linters:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: authz is a library and must not import the proxy
         policy: # all of authz except the server guards and the tests, which run servers
-          files: ["${base-path}/authz/**", "!${base-path}/authz/{httpauthz,grpcauthz}/**", "!$test"]
+          files: ["${base-path}/authz/**", "!${base-path}/authz/{httpauthz,grpcauthz,authztest}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: google.golang.org/grpc

@@ -80,6 +80,6 @@ func ExampleOptions_Request() {
 	// Output:
 	// DENY: the only ALLOW rule does not match
 	// 1. ALLOW policies: no rule matches, so the request is denied
-	//    - shop/read, rules[0] does not match
+	//    - shop/read, rules[0] (policies/cart.yaml:7) does not match
 	//        path is "/admin", expected "/cart/*"
 }

@@ -14,7 +14,8 @@
 //
 // A [Target] is one filter chain of a waypoint, either for a service port or
 // for traffic to workloads. A waypoint ignores workload selectors, so a policy
-// applies to it only through targetRefs.
+// applies to it only through targetRefs. To enforce all policies of a Service in
+// your own server, use policyfile.Options.Compile.
 //
 // # Guarantees
 //

@@ -8,7 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
+	security "istio.io/api/security/v1beta1"
+
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
@@ -106,4 +109,26 @@ func ExampleOptions_Watch() {
 	// POST: false
 	// a mistake: false
 	// POST: true
+}
+
+// This example compiles a parsed policy. For an object p from Istio's client-go,
+// use p.Namespace, p.Name, p.Annotations and &p.Spec.
+func ExampleOptions_Compile() {
+	chain, err := policyfile.Options{For: "Service/shop/cart"}.Compile([]istio.Policy{{
+		Namespace: "shop",
+		Name:      "read",
+		Spec: &security.AuthorizationPolicy{Rules: []*security.Rule{
+			{To: []*security.Rule_To{{Operation: &security.Operation{Methods: []string{"GET"}}}}},
+		}},
+	}})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	fmt.Print(chain.Explain(&authz.Request{HTTP: true, Method: "POST", Path: "/cart"}))
+	// Output:
+	// DENY: the only ALLOW rule does not match
+	// 1. ALLOW policies: no rule matches, so the request is denied
+	//    - shop/read, rules[0] does not match
+	//        method is "POST", expected "GET"
 }

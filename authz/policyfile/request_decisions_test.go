@@ -186,3 +186,21 @@ func TestSourceIPIsTheClientUnlessForwarded(t *testing.T) {
 		}
 	}
 }
+
+func TestSetIdentityDoesNotGuess(t *testing.T) {
+	chain := parseSpecs(t, `action: DENY, rules: [{from: [{source: {namespaces: [web]}}]}]`)
+	for identity, want := range map[string]struct{ allowed, invalid bool }{
+		"web/front":          {},
+		"jobs/nightly":       {allowed: true},
+		"spiffe://web/front": {allowed: true},
+		"example.org/front":  {allowed: true},
+		"ns/web":             {invalid: true},
+		"deploy/web/front":   {invalid: true},
+	} {
+		r := newGetRequest("/")
+		err := r.SetIdentity(identity)
+		if got := chain.Decide(r).Allowed; got != want.allowed || (err != nil) != want.invalid {
+			t.Errorf("SetIdentity(%q) = %v, and allowed = %v, want %+v", identity, err, got, want)
+		}
+	}
+}

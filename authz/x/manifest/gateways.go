@@ -94,3 +94,16 @@ func isGatewayName(name string) bool {
 func IsGatewayServiceAccount(account string) bool {
 	return isGatewayName(strings.TrimSuffix(account, "-service-account"))
 }
+
+// IsLabeledAsWaypoint reports whether a Namespace, a Service or a workload names
+// gateway as its waypoint.
+func (s *Set) IsLabeledAsWaypoint(gateway istio.Object) bool {
+	is := func(w *istio.Object) bool { return w != nil && *w == gateway }
+	for namespace := range s.resources.namespaceLabels {
+		if is(s.resources.labeledWaypoint(namespace, nil)) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.Mesh.Services, func(o istio.Service) bool { return is(o.Waypoint) }) ||
+		slices.ContainsFunc(s.Mesh.Workloads, func(o istio.Workload) bool { return is(o.Waypoint) })
+}

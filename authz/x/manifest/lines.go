@@ -23,22 +23,25 @@ type fieldLineFinder struct {
 	mu                 sync.Mutex
 	cachedSpan         sourceSpan
 	lastParsedDocument *documentNode
+	jsonValues         []*documentNode // if cachedSpan is a JSON stream
 }
 
 func (f *fieldLineFinder) reparse(p *sourceSpan) *documentNode {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.lastParsedDocument == nil || &f.cachedSpan.data[0] != &p.data[0] ||
-		f.cachedSpan.jsonIndex != p.jsonIndex {
+	if f.lastParsedDocument == nil || &f.cachedSpan.data[0] != &p.data[0] {
 		// It already parsed without errors.
 		parser := documentParser{lineOffset: p.lineOffset, onError: func(int, string) {}}
 		f.cachedSpan = *p
 		f.lastParsedDocument = &documentNode{}
 		if !p.isJSON {
 			f.lastParsedDocument = parser.parseYAML(p.data)
-		} else if values, err := parseJSON(p.data); err == nil {
-			f.lastParsedDocument = values[p.jsonIndex]
+		} else {
+			f.jsonValues, _ = parseJSON(p.data)
 		}
+	}
+	if p.isJSON && p.jsonIndex < len(f.jsonValues) {
+		f.lastParsedDocument = f.jsonValues[p.jsonIndex]
 	}
 	if p.positionInKubeList > 0 {
 		return f.lastParsedDocument.memberValue("items").listItems[p.positionInKubeList-1]
