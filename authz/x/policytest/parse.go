@@ -335,7 +335,7 @@ func (p *testTableParser) parseClient(n *yaml.Node, at string) namedClientOrOper
 	if c, ok := p.clients[name]; ok {
 		return c
 	}
-	if name != "nobody" && !strings.Contains(name, "/") {
+	if account, _ := istioname.ParseClient(name); account.Name == "" && name != "nobody" && !strings.Contains(name, "/") {
 		known := slices.Sorted(maps.Keys(p.clients))
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")

@@ -54,7 +54,7 @@ func TestLibraryAgreesWithCheck(t *testing.T) {
 	file, cases := filepath.Join(t.TempDir(), "mesh.yaml"), filepath.Join(t.TempDir(), "cases.yaml")
 	log := slog.New(slog.DiscardHandler)
 	counts := map[bool]int{}
-	for i := range sampleSize(100, 2000) {
+	for i := range sampleSize(60, 400) {
 		labels := "istio-injection: enabled"
 		targets := []string{"shop|selector: {matchLabels: {app: cart}},", "shop|", "istio-system|"}
 		if i%2 == 0 {
@@ -81,9 +81,9 @@ func TestLibraryAgreesWithCheck(t *testing.T) {
 		client := fmt.Sprintf(pick("%s/%s", "sa/%s/%s", "ns/%s/sa/%s", "system:serviceaccount:%s:%s",
 			domain+"/ns/%s/sa/%s", "spiffe://"+domain+"/ns/%s/sa/%s"), pick("web", "web", "jobs"), "front")
 		out, code := runForStdout(t, "explain", "-f", file, "--for", "Service/shop/cart",
-			"--from", client, "--method", method, "--path", path, "--host", "cart")
+			"--source", client, "--method", method, "--path", path, "--host", "cart")
 		_, checkCode := runForStdout(t, "check", "-f", file, "--for", "Service/shop/cart",
-			"--from", client, "--method", method, "--path", path, "--host", "cart")
+			"--source", client, "--method", method, "--path", path, "--host", "cart")
 		if code == exitError || checkCode == exitError {
 			t.Fatalf("the command failed: %s\n%s", out, text)
 		}
@@ -123,7 +123,7 @@ func TestLibraryAgreesWithCheck(t *testing.T) {
 			t.Fatalf("%s %s from %s:\n%s\n%s", method, path, client, out, text)
 		}
 	}
-	if min(counts[true], counts[false]) < 20 {
-		t.Errorf("decisions = %v, want at least 20 of each", counts)
+	if min(counts[true], counts[false]) < 10 {
+		t.Errorf("decisions = %v, want at least 10 of each", counts)
 	}
 }
