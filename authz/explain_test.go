@@ -256,7 +256,8 @@ DENY: policy all matches
 1. CUSTOM policies: no rule matches, so no extension provider is called
 2. DENY policies: a rule matches, so the request is denied
    + all matches every request
-3. ALLOW (dry run) policies: no rule matches, so the request would be denied (not evaluated: the request is already denied above)
+3. ALLOW (dry run) policies: no rule matches, so the request would be denied` +
+			` (not evaluated: the request is already denied above)
 4. ALLOW policies: no rule matches, so the request is denied (not evaluated: the request is already denied above)`},
 	} {
 		if got, want := c.explanation.String(), c.want[1:]+"\n"; got != want {
