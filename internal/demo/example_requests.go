@@ -81,7 +81,10 @@ func (rf *exampleRequestFinder) findRequest(clientPod *manifests.Pod, wantAllowe
 	}
 	path := rf.pathMatchingRoute()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
-	if found, err := witness.Generate(rf.mesh.Policies,
+	own := slices.DeleteFunc(slices.Clone(rf.mesh.Policies), func(p istio.Policy) bool {
+		return !target.IsSelectedBy(p.Namespace, p.Spec)
+	})
+	if found, err := witness.Generate(own,
 		witness.Options{
 			Settings:        *rf.mesh.Target(rf.service),
 			RequestTemplate: tries[0],
