@@ -3,89 +3,152 @@
 package fake
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"log/slog"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protojson"
-
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
-	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
-	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
-	"github.com/gowaypoint/gowaypoint/xdsclient"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-// TestConformanceMatrix covers every field of AuthorizationPolicy with every
-// kind of value. It verifies that, on the configuration from a real istiod,
-// both a real Envoy and gowaypoint make the decisions that "waypoint
-// conformance" expects.
+// matrixPod stands in for the pod of the matrix's Deployment.
+const matrixPod = `apiVersion: v1
+kind: Pod
+metadata:
+  name: conformance-tcp
+  labels: {waypoint-conformance: tcp}
+  annotations: {ambient.istio.io/redirection: enabled}
+spec: {containers: [{name: app, image: echo, ports: [{containerPort: 8080}]}]}
+status: {podIP: 10.244.0.77}
+`
+
+const matrixPageIntro = `# Policy conformance results
+
+<!-- Generated. To update it, run: go test -C e2e -tags grpcnotrace,envoy ./fake -run TestConformanceMatrix -update -->
+
+These are the results of the
+[conformance matrix](../guides/verify-policy-enforcement.md#test-a-waypoint-implementation).
+Both proxies got their configuration from istiod's own code, in the [newest supported version](features.md).
+Envoy ran without Istio's own filters.
+
+"Proved" means that the loaded rules equal the policies. "Exercised" means that the proxy rightly allowed and denied the requests. The protocol rows count the same requests again.
+
+| Feature | Allowed | Denied | gowaypoint | Envoy |
+|---|--:|--:|---|---|
+`
+
+// TestConformanceMatrix verifies that Envoy and gowaypoint make every stored
+// decision of the matrix, on the configuration from a real istiod.
 func TestConformanceMatrix(t *testing.T) {
+	const reportEnvVar = "MATRIX_REPORT"
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n",
-		"default").Output()
+	if isTestingRealEnvoy() {
+		testutil.WriteFile(t, os.Getenv(reportEnvVar), runMatrix(t, binary))
+		return
+	}
+	_, err = envoy.Binary(t.Context()) // download while the network is available
 	testutil.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "report.json")
+	child := fixtureOnEnvoyCommand(t, "")
+	child.Args = []string{child.Args[0], "-test.run=^TestConformanceMatrix$"}
+	child.Env = append(child.Env, reportEnvVar+"="+file, "WAYPOINT_BINARY="+binary)
+	if out, err := child.CombinedOutput(); err != nil {
+		t.Fatalf("running the matrix on Envoy: %v\n%s", err, out)
+	}
+	theirs := checkMatrixReport(t, "Envoy", testutil.ReadFile(t, file))
+	ours := checkMatrixReport(t, "gowaypoint", runMatrix(t, binary))
+	if t.Failed() {
+		return
+	}
+	status := func(r *conformance.Row) string { return strings.TrimPrefix(string(r.Rules+", "+r.Traffic), ", ") }
+	page := matrixPageIntro
+	for i, r := range ours {
+		if r.Service == "" {
+			page += fmt.Sprintf("| %s | %d | %d | %s | %s |\n", r.Name, r.Allowed, r.Denied, status(r), status(theirs[i]))
+		}
+	}
+	golden.Check(t, "../../docs/reference/conformance-results.md", page+"\n"+conformance.MatrixOmissions+"\n")
+}
+
+func checkMatrixReport(t *testing.T, proxy, text string) []*conformance.Row {
+	var report conformance.Report
+	testutil.NoError(t, json.Unmarshal([]byte(text), &report))
+	for _, r := range report.Results {
+		if r.Outcome != conformance.OutcomeAsExpected || r.Varied || !r.Stored {
+			t.Errorf("%s: %s: %s: %s, want the stored decision", proxy, r.Service, r.Description,
+				cmp.Or(r.Explanation, "the evaluator's decision was expected"))
+		}
+	}
+	for _, r := range report.OmittedRequests {
+		if strings.Contains(r.Service, conformance.GeneratedResourceNamePrefix) {
+			t.Errorf("%s: %s was not fully tested: %s", proxy, r.Service, r.Reason)
+		}
+	}
+	for _, r := range report.Rules {
+		if r.Status != conformance.RulesProved {
+			t.Errorf("%s: got %+v, want a proof", proxy, r)
+		}
+	}
+	return report.Coverage
+}
+
+// runMatrix starts a mesh with the matrix, and returns the command's JSON report.
+func runMatrix(t *testing.T, binary string) string {
+	printed, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "waypoint", "-n", "default",
+		"--istio", istio.Newest.String()).Output()
+	testutil.NoError(t, err)
+	matrix, _, _ := strings.Cut(string(printed), "apiVersion: apps/v1")
 	n := 0 // assign cluster IPs like an API server
-	matrix := regexp.MustCompile(`spec: \{ports`).ReplaceAllStringFunc(string(written), func(string) string {
+	matrix = regexp.MustCompile(`(?m)^  ports:`).ReplaceAllStringFunc(matrix, func(line string) string {
 		n++
-		return fmt.Sprintf("spec: {clusterIP: 10.97.%d.%d, ports", n/250, n%250+1)
+		return fmt.Sprintf("  clusterIP: 10.97.%d.%d\n%s", n/250, n%250+1, line)
 	})
-	m := Start(t, Options{Manifests: matrix})
-
-	address := portalloc.ClaimLoopbackNetwork(t) + ".1"
-	r := &testmesh.XDSResources{}
-	for url, list := range map[string]any{
-		xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners,
-	} {
-		var all []json.RawMessage
-		for _, e := range m.Waypoint.XDSClient().Snapshot(url).Entries {
-			message, err := e.Accepted.Message()
-			testutil.NoError(t, err)
-			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
-			testutil.NoError(t, err)
-			all = append(all, json.RawMessage(strings.ReplaceAll(string(text), "0.0.0.0", address)))
-		}
-		text, err := json.Marshal(all)
-		testutil.NoError(t, err)
-		testutil.NoError(t, json.Unmarshal(text, list))
+	m := Start(t, Options{Manifests: matrix + matrixPod})
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	testutil.WriteFile(t, ca, string(m.ca.RootPEM)+string(testutil.Must(m.ca.KeyPEM())))
+	if m.envoy != nil { // connect from the address that a port forward has
+		route := exec.CommandContext(t.Context(), "ip", "route", "add", "local", waypointIP, "dev", "lo", "src", "127.0.0.1")
+		testutil.NoError(t, route.Run())
 	}
-	id, err := m.ca.Issue("default", "waypoint")
-	testutil.NoError(t, err)
-	bootstrap, err := testmesh.EnvoyBootstrap(r, id)
-	testutil.NoError(t, err)
-	theirs, err := envoy.Start(t.Context(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
-	testutil.NoError(t, err)
-	t.Cleanup(func() {
-		if err := theirs.Stop(); err != nil {
-			t.Error(err)
-		}
+	cmd := exec.CommandContext(t.Context(), binary, "conformance", "-f", "-", "-o", "json", "--from", "127.0.0.1",
+		"--waypoint", *m.hboneAddr.Load(), "--admin", adminAddress(t, m), "--ca-cert", ca, "--ca-key", ca,
+		"--probe", "Service/default/conformance-*", "--rate", "5000")
+	cmd.Stdin = strings.NewReader(baseManifests + "\n---\n" + matrix)
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
+	if len(out) == 0 { // otherwise the report shows what went wrong
+		t.Fatalf("waypoint conformance printed no report: %v", err)
+	}
+	return string(out)
+}
+
+// adminAddress returns the admin port of the proxy that serves the clients of m.
+func adminAddress(t *testing.T, m *Mesh) string {
+	if m.envoy != nil {
+		return m.envoy.process.AdminAddress()
+	}
+	a := admin.New(admin.DataSources{Proxy: m.Waypoint, LogLevel: new(slog.LevelVar)}, admin.Options{
+		AdminAddr:      "127.0.0.1:0",
+		StatusAddr:     "127.0.0.1:0",
+		HealthAddr:     "127.0.0.1:0",
+		PrometheusAddr: "127.0.0.1:0",
+		Logger:         slog.New(slog.DiscardHandler),
 	})
-
-	dir := t.TempDir()
-	key, err := m.ca.KeyPEM()
-	testutil.NoError(t, err)
-	for name, text := range map[string]string{
-		"mesh.yaml": baseManifests + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key),
-	} {
-		testutil.WriteFile(t, filepath.Join(dir, name), text)
-	}
-	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
-		t.Run(name, func(t *testing.T) {
-			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"),
-				"--waypoint", waypoint,
-				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe",
-				"Service/default/conformance-*",
-				"--limit", "20", "--rate", "2000").CombinedOutput()
-			if err != nil {
-				t.Errorf("waypoint conformance failed: %v\n%s", err, out)
-			}
-			t.Log(string(out[max(len(out)-200, 0):]))
-		})
-	}
+	testutil.NoError(t, a.Listen())
+	go func() { _ = a.Run(t.Context()) }() // runs until the test ends
+	t.Cleanup(a.Close)
+	return a.AdminAddr().String()
 }

@@ -298,9 +298,6 @@ func (mt *meshTest) testAccessLogsHaveNoErrors(_ context.Context, t *testing.T) 
 //     whether the client sends RST_STREAM before it closes the connection.
 //   - UC (upstream connection closed) with status 101 occurs when a server
 //     closes a WebSocket after the client did. Envoy logs the same.
-//   - DPE (downstream protocol error) with status 400 is caused by the
-//     malformed requests that `waypoint conformance` sends.
 func hasBenignResponseFlags(code, flags string) bool {
-	return flags == "-" || flags == "DC" || flags == "DR" || (code == "101" && flags == "UC") ||
-		(code == "400" && flags == "DPE")
+	return flags == "-" || flags == "DC" || flags == "DR" || (code == "101" && flags == "UC")
 }

@@ -52,8 +52,6 @@ var skippedDocCommands = map[string]string{
 	"kubectl create clusterrolebinding ": "testSwitchCommand runs it",
 	"waypoint canary ":                   "see waypoint apply",
 	"waypoint delete ":                   "see waypoint apply",
-	"waypoint conformance ": "testConformanceCommand runs it with the address of istiod, which is " +
-		"not a pod in the lab",
 }
 
 // toleratedExitStatusByCommand maps a documented command to the exit error that
@@ -155,6 +153,13 @@ func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, comm
 	}
 	if strings.HasPrefix(command, "waypoint top ") && !strings.Contains(command, "--once") {
 		command += " --once --interval 100ms"
+	}
+	if strings.HasPrefix(command, "waypoint conformance -n ") {
+		command += " --istiod 10.244.0.1:15012" // istiod is not a pod in the lab
+		want = "Result: passed"
+		if strings.Contains(command, "--probe") { // the matrix
+			command += " --strict"
+		}
 	}
 	has := strings.Contains
 	if docRequestPattern.MatchString(command) {

@@ -268,8 +268,8 @@ func (mt *meshTest) testConformanceCommand(ctx context.Context, t *testing.T) {
 	mt.applyManifestsWithCleanup(ctx, t, getOnlyPolicy)
 	mt.retryRequestUntilStatus(t, mt.waypointClient.HTTPClient(mt.httpVIP, true), http.MethodPost, http.StatusForbidden)
 	out, err := mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace)
-	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
-		t.Errorf("conformance without permission = %v, want an error about side effects:\n%s", err, out)
+	if err != nil || !strings.Contains(out, "0 different, 0 not checked\nNo requests were sent") {
+		t.Errorf("conformance without permission = %v, want a proof without requests:\n%s", err, out)
 	}
 	// istiod does not run as a real pod here.
 	out, err = mt.RunShellCommand(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012")

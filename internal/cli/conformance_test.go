@@ -110,3 +110,16 @@ esac`, home, list(""), testutil.Must(yaml.YAMLToJSON([]byte(edgeMesh(home)[0])))
 		}
 	}
 }
+
+func TestConformanceRejectsInvalidFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"-f none.yaml --limit -1":        "must not be negative",
+		"-f none.yaml --istio 1.20":      "must be 1.24 or later",
+		"matrix edge -n a --istio newer": "invalid Istio version",
+		`matrix edge -n a"b`:             "invalid namespace",
+	} {
+		if out, code := runCommand(t, strings.Fields("conformance "+args)...); code != 2 || !strings.Contains(out, want) {
+			t.Errorf("conformance %s exited with %d and printed %q, want 2 and %q", args, code, out, want)
+		}
+	}
+}

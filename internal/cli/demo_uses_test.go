@@ -82,7 +82,7 @@ func TestDemoConformanceCommand(t *testing.T) {
 	for name, c := range map[string]struct {
 		demo, extra []string
 		code        int
-		page        string // quotes the last line of the output
+		page        string // quotes the last three lines of the output
 	}{
 		"default": {page: "README.md"},
 		"own":     {demo: []string{examples + "policy.yaml", examples + "waypoint.yaml"}},
@@ -106,7 +106,7 @@ func TestDemoConformanceCommand(t *testing.T) {
 			if c.code == 0 && len(lines) > 24 {
 				t.Errorf("a passing run does not fit on a screen:\n%s", &out)
 			}
-			if c.page != "" && !strings.Contains(testutil.ReadFile(t, repoRoot+c.page), lines[len(lines)-1]) {
+			if c.page != "" && !strings.Contains(testutil.ReadFile(t, repoRoot+c.page), strings.Join(lines[len(lines)-3:], "\n")) {
 				t.Errorf("%s does not show this result:\n%s", c.page, &out)
 			}
 		})

@@ -87,5 +87,8 @@ func clusterObjects(m *manifests.Mesh) (all []object) {
 		add("security.istio.io/v1", "AuthorizationPolicy",
 			object{"namespace": p.Namespace, "name": p.Name, "annotations": p.Annotations}, p.Spec)
 	}
+	for _, a := range m.RequestAuthentications {
+		add("security.istio.io/v1", "RequestAuthentication", object{"namespace": a.Namespace, "name": a.Name}, a.Spec)
+	}
 	return all
 }

@@ -98,8 +98,8 @@ func (d *DecisionLog) waitForTapReports(results []Result) {
 	end := time.Now().Add(tapReportTimeout)
 	for i := range results {
 		r := &results[i]
-		if (r.Outcome == OutcomeNotTried && r.connReset) ||
-			(r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "") {
+		if (r.Outcome == OutcomeUnknown && r.connReset) ||
+			(r.Outcome == OutcomeAsExpected && r.MatchingAuthzPolicyName != "" && !r.mayReject) {
 			for d.lookup(&r.Request) == nil && time.Now().Before(end) {
 				time.Sleep(10 * time.Millisecond)
 			}
@@ -130,11 +130,11 @@ func (d *DecisionLog) UpdateResults(results []Result) {
 	for i := range results {
 		r := &results[i]
 		reported := d.lookup(&r.Request)
-		if reported != nil && r.Outcome == OutcomeNotTried && r.connReset && reported.Verdict == "denied" {
+		if reported != nil && r.Outcome == OutcomeUnknown && r.connReset && reported.Verdict == "denied" {
 			r.recordDenial()
 		}
 		if r.Outcome == OutcomeAsExpected && reported != nil && r.MatchingAuthzPolicyName != "" &&
-			reported.Policy != r.MatchingAuthzPolicyName {
+			!r.mayReject && reported.Policy != r.MatchingAuthzPolicyName {
 			r.Outcome = OutcomeMismatch
 			r.Explanation = fmt.Sprintf("the decision is correct, but it should have been made by %s and the waypoint reports %s",
 				r.MatchingAuthzPolicyName, cmp.Or(reported.Policy, "no policy"))

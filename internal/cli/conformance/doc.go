@@ -1,19 +1,16 @@
 // Package conformance verifies that a live waypoint enforces its
-// AuthorizationPolicies.
+// AuthorizationPolicies. It answers two questions, which a [Report] sums up.
 //
-//	plan, err := conformance.NewPlan(set, conformance.Options{Gateway: "shop/waypoint", Paths: []string{"/healthz"}})
-//	results, err := conformance.Run(ctx, plan, &conformance.Client{Waypoint: "10.0.0.7:15008", Issuer: issuer}, conformance.DefaultRequestsPerSecond)
-//	err = conformance.WriteText(os.Stdout, plan, results)
+// [CheckRules] proves that the RBAC filters in the waypoint's configuration dump
+// decide every request as the policies do.
 //
-// A [TestRequestPlan] contains requests that narrowly match or miss each rule
-// (see authz/x/witness), each with the decision that package authz expects.
-// [Run] sends the requests through the waypoint as ztunnel would: over HBONE,
-// with a certificate for the client identity that the policy names. The plan
-// also lists, with the reason, the requests that cannot be tested and those
-// that are not sent because an application could act on them.
+// [Run] tests whether the proxy obeys those filters. It sends the requests of a
+// [TestRequestPlan] as ztunnel would: over HBONE, with a certificate for the
+// client's identity. For the user's policies, [NewPlan] generates requests that
+// narrowly match or miss each rule (see authz/x/witness). For the Services of
+// [GenerateManifests], it takes the requests and their decisions from matrix.yaml.
 //
-// The package works with any waypoint that istiod configures, because it only
-// inspects responses and recognizes Envoy's response to a denied request. A
-// non-HTTP connection has no response; tcp_probes.go describes how a denial is
-// detected there.
+// The package works with any waypoint that istiod configures, because it
+// recognizes Envoy's responses. A non-HTTP connection has no response;
+// tcp_probes.go describes how a denial is detected there.
 package conformance

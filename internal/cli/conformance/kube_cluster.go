@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/internal/cli/installation"
 	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
 )
@@ -74,32 +75,37 @@ var configResourceKinds = []string{
 	"gateways.gateway.networking.k8s.io",
 }
 
-// ReadPolicyObjects returns the Kubernetes objects, as JSON, that determine the
-// policies that a waypoint in namespace must enforce. The notes describe
-// resources that could not be read.
-func (c *KubeCluster) ReadPolicyObjects(
+// ReadPolicies returns the objects that determine the policies that a waypoint in
+// namespace must enforce. The notes describe resources that could not be read,
+// and unreadable is the value for [RuleOptions].
+func (c *KubeCluster) ReadPolicies(
 	ctx context.Context, namespace string,
-) (objects [][]byte, notes []string, err error) {
+) (set *manifest.Set, notes []string, unreadable string, err error) {
+	var objects [][]byte
 	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
 		if err != nil {
 			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
-				return nil, nil, err
+				return nil, nil, "", err
 			}
 			notes = append(notes,
 				fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces that affect this waypoint are not considered",
 					kind, namespace))
+			if root := c.Istio(ctx).RootNamespace; strings.HasPrefix(kind, "authorizationpolicies") {
+				unreadable = "the policies in the root namespace " + root + " and in other namespaces cannot be listed"
+			}
 		}
 		objects = append(objects, b)
 	}
 	b, err := c.Kubectl.Run(ctx, "", "get", "namespaces", "-o", "json")
 	if err != nil {
 		if b, err = c.Kubectl.Run(ctx, "", "get", "namespace", namespace, "-o", "json"); err != nil {
-			return nil, nil, err
+			return nil, nil, "", err
 		}
 	}
 	objects = append(objects, b)
 	if istio := c.Istio(ctx); istio.MeshErr != nil {
+		unreadable = cmp.Or(unreadable, "the mesh configuration cannot be read")
 		notes = append(notes, fmt.Sprintf("%v; assuming the root namespace %s and the trust domain %s", istio.MeshErr,
 			istio.RootNamespace, istio.TrustDomain))
 		objects = append(objects, fmt.Appendf(nil, `{"rootNamespace": %q, "trustDomain": %q}`, istio.RootNamespace,
@@ -107,7 +113,12 @@ func (c *KubeCluster) ReadPolicyObjects(
 	} else {
 		objects = append(objects, istio.MeshConfigMap)
 	}
-	return objects, notes, nil
+	var sources []manifest.SourceFile
+	for i, o := range objects {
+		sources = append(sources, manifest.SourceFile{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
+	}
+	set, err = manifest.Read(sources, manifest.Options{Namespace: namespace})
+	return set, notes, unreadable, err
 }
 
 // ServiceAccounts returns the service accounts of all namespaces, as

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const testMeshYAML = `
@@ -39,17 +40,7 @@ spec:
 
 func mustPlan(t *testing.T, o Options) *TestRequestPlan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}},
-		manifest.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.Gateway = "shop/waypoint"
-	o.SourceIP = netip.MustParseAddr("127.0.0.1")
-	p, err := NewPlan(set, o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	_, p := planFor(t, testMeshYAML, o)
 	return p
 }
 
@@ -172,5 +163,57 @@ func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	}
 	if allowed == 0 {
 		t.Error("the plan has no allowed request, want at least one")
+	}
+}
+
+func planFor(t *testing.T, text string, o Options) (*manifest.Set, *TestRequestPlan) {
+	t.Helper()
+	set, err := manifest.Read([]manifest.SourceFile{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
+	testutil.NoError(t, err)
+	o.Gateway = "shop/waypoint"
+	o.SourceIP = netip.MustParseAddr("127.0.0.1")
+	p, err := NewPlan(set, o)
+	testutil.NoError(t, err)
+	return set, p
+}
+
+func TestPathPermitsUnsafeMethodsOnlyToBeDenied(t *testing.T) {
+	for field, want := range map[string]string{
+		"methods: [GET, POST]":   "DELETE PATCH PUT",
+		"notMethods: [PUT]":      "PUT",
+		`methods: ["P*", PURGE]`: "DELETE",
+	} {
+		text := strings.NewReplacer("methods: [GET]", field, "from: [{source: {namespaces: [web]}}], ", "").Replace(testMeshYAML)
+		_, p := planFor(t, text, Options{Paths: []string{"/healthz"}})
+		var methods []string
+		for _, r := range p.Requests {
+			if !slices.Contains([]string{"GET", "HEAD", "OPTIONS", "POST"}, r.Query.Method) {
+				methods = append(methods, r.Query.Method)
+			}
+		}
+		slices.Sort(methods)
+		if got := strings.Join(slices.Compact(methods), " "); got != want {
+			t.Errorf("%s: the plan has the unsafe methods %q, want %q", field, got, want)
+		}
+	}
+}
+
+func TestPlanOmitsHeadersThatPoliciesWouldNotSee(t *testing.T) {
+	const conditions = `rules: [{when: [{key: "request.headers[x-key]", values: ["Key *"]}]}, {when: [{key: "request.headers[x-role]", values: [a]}]}, `
+	_, p := planFor(t, strings.Replace(testMeshYAML, "rules: [", conditions, 1)+`---
+{apiVersion: security.istio.io/v1, kind: RequestAuthentication, metadata: {name: login, namespace: shop}, spec: {
+  targetRefs: [{kind: Service, group: "", name: probe}], jwtRules: [{issuer: a, outputClaimToHeaders: [{header: X-Role, claim: role}]}]}}`,
+		Options{ProbeServices: []string{"Service/shop/probe"}})
+	trimmed := false
+	for _, r := range p.Requests {
+		for _, h := range r.Query.Headers {
+			trimmed = trimmed || h.Value == "Key"
+			if h.Name == "x-role" || h.Value != strings.TrimSpace(h.Value) {
+				t.Errorf("the plan has the header %q", h)
+			}
+		}
+	}
+	if !trimmed {
+		t.Error(`the plan lacks the header value "Key"`)
 	}
 }
