@@ -80,6 +80,18 @@ func (a Audiences) Accept(audiences []string) bool {
 	})
 }
 
+// Spellings returns the audiences that [Audiences.Accept] takes for those in a,
+// starting with a itself.
+func (a Audiences) Spellings() []string {
+	all := slices.Clone(a)
+	for _, audience := range a {
+		for _, scheme := range []string{"", "http://", "https://"} {
+			all = append(all, scheme+normalize(audience), scheme+normalize(audience)+"/")
+		}
+	}
+	return all
+}
+
 func normalize(audience string) string {
 	rest, ok := strings.CutPrefix(audience, "http://")
 	if !ok {

@@ -76,6 +76,9 @@ type NamedMatch struct {
 	Negated bool
 }
 
+// treatsMissingAsEmpty reports whether h is a negated condition on a header's value.
+func (h *NamedMatch) treatsMissingAsEmpty() bool { return h.Negated && !h.isZero() && h.Regex != "*" }
+
 // A StringMatch is a condition on a string, in Istio's notation. The zero value
 // matches any string.
 type StringMatch struct {
@@ -111,8 +114,7 @@ func (m *Match) Matches(q *query.Query) bool {
 	}
 	for _, h := range m.Headers {
 		value, found := q.Header(h.Name)
-		// A negated condition on the value treats a missing header as empty.
-		found = found || (h.Negated && !h.isZero() && h.Regex != "*")
+		found = found || h.treatsMissingAsEmpty()
 		if h.Negated == (found && h.matches(value)) {
 			return false
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/solver"
 )
 
 // A waypoint enforces the policies of the Service that the client called, and a
@@ -123,9 +124,7 @@ func describeNewBypass(q *query.Query, was, is *evaluator) string {
 			return ""
 		}
 		isSame := func(o delivery) bool {
-			return o.request.String() == d.request.String() && (o.path.Backend == d.path.Backend ||
-				(is.Manifests.Service(o.path.Backend) == nil &&
-					was.Manifests.Service(d.path.Backend) == nil)) // renamed
+			return o.request.String() == d.request.String() && isSameBackend(was, is, o.path, d.path)
 		}
 		if result.Decision() == proxypath.Deny && !slices.ContainsFunc(was.deliveries(q), isSame) {
 			return fmt.Sprintf("%s sends it to %s, whose policies would deny it (%s) but do not apply on this path",
@@ -134,4 +133,60 @@ func describeNewBypass(q *query.Query, was, is *evaluator) string {
 		}
 	}
 	return ""
+}
+
+// isSameBackend reports whether two paths lead to the same Service, which may have
+// been renamed.
+func isSameBackend(was, is *evaluator, before, after *proxypath.ProxySequence) bool {
+	return before.Backend == after.Backend ||
+		(is.Manifests.Service(before.Backend) == nil && was.Manifests.Service(after.Backend) == nil)
+}
+
+// newBypasses is like [describeNewBypass] for all requests of f. It contrasts each
+// path that skips a waypoint with the same path through that waypoint.
+func (c *comparison) newBypasses(f *flow) (all []*contrast, err error) {
+	if !c.bypasses {
+		return nil, nil
+	}
+	s := c.solver
+	received := func(one *proxypath.Case) (v solver.View) {
+		for _, rule := range one.Rules {
+			v = rule.ApplyToView(v)
+		}
+		return v
+	}
+	old := map[string][]proxypath.Case{}
+	for _, one := range f.cases[0] {
+		if c.was.findsBypasses && c.was.bypassedWaypoint(c.was.plans[0].Destination, one.ProxySequence) != nil {
+			key := fmt.Sprint(received(&one))
+			old[key] = append(old[key], one)
+		}
+	}
+	for _, one := range f.cases[1] {
+		waypoint := c.is.bypassedWaypoint(c.is.plans[0].Destination, one.ProxySequence)
+		if waypoint == nil {
+			continue
+		}
+		var delivered []solver.Formula
+		for _, o := range old[fmt.Sprint(received(&one))] {
+			if isSameBackend(c.was, c.is, o.ProxySequence, one.ProxySequence) {
+				delivered = append(delivered, o.When)
+			}
+		}
+		if slices.Contains(delivered, one.When) || !c.isPossible(one.When, -s.Or(delivered...)) {
+			continue
+		}
+		skipped, _, err := c.is.model.Gate([]proxypath.Proxy{*waypoint}, 0, received(&one))
+		if err != nil {
+			return nil, err
+		}
+		guarded := one
+		guarded.Gate = s.Join(one.Gate, skipped)
+		all = append(all, &contrast{
+			flow:  f,
+			cases: [2]proxypath.Case{guarded, one},
+			when:  s.And(one.When, -s.Or(delivered...), -skipped.Passes(), s.Or(f.senders...)),
+		})
+	}
+	return all, nil
 }

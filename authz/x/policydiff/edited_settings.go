@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/mesh"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/solver"
 )
 
 // This file names the edited values of routes and RequestAuthentications.
@@ -133,31 +135,59 @@ func (e *editedSettings) usedBy(ev *evaluator, q *query.Query, gain int) (used [
 
 // nameSettings adds the edited settings that q uses to its change, unless the edits
 // of the policies explain that by themselves.
-func (s *valueSearch) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
+func (c *comparison) nameSettings(pair [2]AuthzOutcome, q *query.Query) {
 	gain := pair[1].permissiveness() - pair[0].permissiveness()
-	removed, added := s.settings[0].usedBy(s.was, q, -gain), s.settings[1].usedBy(s.is, q, gain)
-	// s.onlyPolicies may lack the provider of a new CUSTOM policy.
+	removed, added := c.edited[0].usedBy(c.was, q, -gain), c.edited[1].usedBy(c.is, q, gain)
+	// c.onlyPolicies may lack the provider of a new CUSTOM policy.
 	by := pair[1].DecidingRule
-	isNewProvider := by.Provider != "" && s.was.Manifests.Policy(by.Namespace, by.Name) == nil
+	isNewProvider := by.Provider != "" && c.was.Manifests.Policy(by.Namespace, by.Name) == nil
 	if len(removed)+len(added) == 0 || isNewProvider {
 		return
 	}
-	if s.onlyPolicies == nil {
+	if c.onlyPolicies == nil {
 		var edits []*PolicyEdit
-		for i, e := range s.PolicyEdits {
+		for i, e := range c.PolicyEdits {
 			if !e.AttachmentOnly { // a route can cause that
-				edits = append(edits, &s.PolicyEdits[i])
+				edits = append(edits, &c.PolicyEdits[i])
 			}
 		}
-		s.onlyPolicies = s.was.cloneWithPoliciesReplaced(edits, s.is.enforcedPolicies)
+		c.onlyPolicies = c.was.cloneWithPoliciesReplaced(edits, c.is.enforcedPolicies)
 	}
-	if isBypass := pair[0].equivalent(pair[1]); !isBypass && s.onlyPolicies.authorizeRequest(q).equivalent(pair[1]) {
+	if isBypass := pair[0].equivalent(pair[1]); !isBypass && c.onlyPolicies.authorizeRequest(q).equivalent(pair[1]) {
 		return
 	}
 	for _, v := range added {
-		s.name(EditedValues{"added", v.field, []string{v.printable(s.constants)}}, pair, q)
+		c.name(EditedValues{"added", v.field, []string{v.printable(c.requests.constants)}}, pair, q)
 	}
 	for _, v := range removed {
-		s.name(EditedValues{"removed", v.field, []string{v.printable(s.constants)}}, pair, q)
+		c.name(EditedValues{"removed", v.field, []string{v.printable(c.requests.constants)}}, pair, q)
+	}
+}
+
+// tryEditedSettings looks for a changed request that uses each edited setting of a side.
+func (c *comparison) tryEditedSettings(one *contrast, side int) {
+	s := c.solver
+	var regions []solver.Formula
+	for _, e := range c.edited[side].jwt {
+		token := s.HasToken(solver.View{})
+		if e.scope != "" {
+			token = s.Is(solver.Claim("iss"), e.scope)
+		}
+		regions = append(regions, token)
+		if e.field == jwtAudiences {
+			regions = append(regions, s.And(token, s.Is(solver.Claim("aud"), e.value)))
+		}
+	}
+	for _, path := range one.flow.cases[side] {
+		for _, rule := range path.Rules {
+			for _, e := range c.edited[side].routes[rule] {
+				regions = append(regions, s.And(proxypath.HostMatches(s, solver.View{}, e.scope), path.When))
+			}
+		}
+	}
+	for _, region := range slices.Compact(regions) {
+		for looser, changed := range one.changed {
+			c.addExample(looser, nil, region, one.when, changed)
+		}
 	}
 }

@@ -27,7 +27,7 @@ func TestCompareFixtures(t *testing.T) {
 func compareAndFormat(t *testing.T, before, after string) string {
 	t.Helper()
 	report, err := policydiff.Compare(parsePolicyRevisionFromYAML(t, before), parsePolicyRevisionFromYAML(t, after),
-		policydiff.Options{})
+		policydiff.Options{CountCoverage: true})
 	if err != nil {
 		return "error: " + err.Error() + "\n"
 	}

@@ -19,9 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/istioname"
 )
 
-// Package witness generates requests from policies alone. This file varies them
-// in everything else that can change a decision: the port, the token, the route
-// and the kind of client.
+// Where the solver is not enough, package witness generates requests from policies
+// alone. This file varies them in everything else that can change a decision: the
+// port, the token, the route and the kind of client.
 
 // GroupClients returns the identities of the workloads and gateways in both
 // sets, for [Options.Clients]. podMode is the option DefaultPodMode.
@@ -259,18 +259,9 @@ func (s *requestSet) varyPorts(o *Options) {
 // varyTokens adds a token for each rule, and one from an unknown issuer. A client
 // cannot send a header that a rule writes, so a request with such a header also
 // gets a token whose claim has the header's value.
-func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings, edited []setting) {
+func (s *requestSet) varyTokens(rules []jwtsim.JWTRuleSettings) {
 	if len(rules) == 0 {
 		return
-	}
-	for _, r := range rules { // a token has only the first audience of its rule
-		for i := 1; i < len(r.Audiences); i++ {
-			if slices.Contains(edited, setting{r.Issuer, jwtAudiences, r.Audiences[i]}) {
-				variant := r
-				variant.Audiences = r.Audiences[i:]
-				rules = append(slices.Clip(rules), variant)
-			}
-		}
 	}
 	for _, q := range s.seeds(true) {
 		if q.IsTCPConnection {

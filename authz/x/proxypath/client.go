@@ -70,7 +70,12 @@ func clientsKey(set *manifest.Set, all []client) string {
 // ClientKey returns a string that is equal for client identities whose requests
 // pass through the same proxies. podMode is the option DefaultPodMode.
 func ClientKey(set *manifest.Set, identity string, podMode istio.Mode) string {
-	o := Options{ClientIdentity: identity, DefaultPodMode: podMode}
+	return Options{DefaultPodMode: podMode}.ClientKey(set, identity)
+}
+
+// ClientKey is like the function [ClientKey], with all of the options.
+func (o Options) ClientKey(set *manifest.Set, identity string) string {
+	o.ClientIdentity = identity
 	return clientsKey(set, classifyClient(set, istio.Object{}, &o))
 }
 

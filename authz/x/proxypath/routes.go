@@ -19,11 +19,21 @@ type branch struct {
 
 // A fork is a proxy's choice of a route rule.
 type fork struct {
-	choose func(*query.Query) *mesh.Rule
+	hosts []manifest.VirtualHost
 	// rules lists the results of choose, including nil, and next has a branch
 	// for each.
 	rules []*mesh.Rule
 	next  []*branch
+}
+
+// choose returns the first of f.rules that a host selects for q, or nil.
+func (f *fork) choose(q *query.Query) *mesh.Rule {
+	for _, v := range f.hosts {
+		if rule := v.Select(q); rule != nil && v.Serves(q.Host) && slices.Contains(f.rules, rule) {
+			return rule
+		}
+	}
+	return nil
 }
 
 // appendPaths appends the paths that q takes, or all paths if q is nil.
@@ -56,11 +66,9 @@ func (c *Chains) For(q *query.Query) *Chains {
 }
 
 // addFork calls then once for each of rules and for nil, with a finder that
-// collects the paths of the requests for which choose returns that rule.
-func (f *pathFinder) addFork(
-	rules []*mesh.Rule, choose func(*query.Query) *mesh.Rule, then func(*pathFinder, *mesh.Rule),
-) {
-	k := fork{choose: choose, rules: append(slices.Clip(rules), nil)}
+// collects the paths of the requests for which hosts select that rule.
+func (f *pathFinder) addFork(rules []*mesh.Rule, hosts []manifest.VirtualHost, then func(*pathFinder, *mesh.Rule)) {
+	k := fork{hosts: hosts, rules: append(slices.Clip(rules), nil)}
 	for _, rule := range k.rules {
 		g := *f
 		g.out = &branch{}
@@ -104,14 +112,7 @@ func (f *pathFinder) routeAtGateway(then func(*pathFinder)) {
 			}
 		}
 	}
-	f.addFork(rules, func(q *query.Query) *mesh.Rule {
-		for _, v := range hosts {
-			if rule := v.Select(q); v.Serves(q.Host) && slices.Contains(rules, rule) {
-				return rule
-			}
-		}
-		return nil
-	}, func(g *pathFinder, rule *mesh.Rule) {
+	f.addFork(rules, hosts, func(g *pathFinder, rule *mesh.Rule) {
 		if rule != nil && len(g.backendsOf(rule)) == 1 {
 			to := g.backendsOf(rule)[0]
 			g.subset = g.manifests.Subset(to.Host, to.Subset)
@@ -148,7 +149,7 @@ func (f *pathFinder) routeInMesh(before []Proxy) {
 		return
 	}
 	f.foundPaths.Rules = append(f.foundPaths.Rules, table...)
-	f.addFork(table, table.Select, func(g *pathFinder, rule *mesh.Rule) {
+	f.addFork(table, []manifest.VirtualHost{{Host: "*", Table: table}}, func(g *pathFinder, rule *mesh.Rule) {
 		switch {
 		case rule == nil:
 			g.addSequence(ProxySequence{

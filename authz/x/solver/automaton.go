@@ -83,6 +83,7 @@ func (s *Solver) automaton(expr string) *automaton {
 		s.fail(err)
 		re = &syntax.Regexp{Op: syntax.OpNoMatch}
 	}
+	dropOuterAnchors(re, true, true)
 	a := &automaton{states: map[string]*state{}, classes: map[uint32]byteSet{}}
 	a.program, _ = syntax.Compile(re.Simplify()) // it never fails
 	if slices.ContainsFunc(a.program.Inst, func(in syntax.Inst) bool { return in.Op == syntax.InstEmptyWidth }) {
@@ -94,6 +95,22 @@ func (s *Solver) automaton(expr string) *automaton {
 	a.start = a.state([]uint32{uint32(a.program.Start)})
 	s.automata[expr] = a
 	return a
+}
+
+// dropOuterAnchors removes the anchors that a full match implies. first and last
+// say whether re is at the start and at the end of the whole expression.
+func dropOuterAnchors(re *syntax.Regexp, first, last bool) {
+	if (first && re.Op == syntax.OpBeginText) || (last && re.Op == syntax.OpEndText) {
+		re.Op = syntax.OpEmptyMatch
+	}
+	for i, sub := range re.Sub {
+		switch re.Op {
+		case syntax.OpConcat:
+			dropOuterAnchors(sub, first && i == 0, last && i == len(re.Sub)-1)
+		case syntax.OpCapture, syntax.OpAlternate, syntax.OpQuest:
+			dropOuterAnchors(sub, first, last)
+		}
+	}
 }
 
 // state returns the state that continues at the given instructions.

@@ -17,12 +17,15 @@ type Gate struct {
 	allow [][]Formula          // a request must match one rule of each list
 	ask   map[string][]Formula // the CUSTOM rules, by provider
 
-	passes Formula
-	key    string
+	passes, asks Formula
+	key          string
 }
 
 // Passes returns the condition that g does not deny a request.
 func (g *Gate) Passes() Formula { return g.passes }
+
+// Asks returns the condition that a CUSTOM rule of g matches.
+func (g *Gate) Asks() Formula { return g.asks }
 
 // Key returns a string that is equal for gates with the same rules.
 func (g *Gate) Key() string { return g.key }
@@ -76,16 +79,20 @@ func (s *Solver) Join(gates ...*Gate) *Gate {
 		parts = append(parts, s.Or(list...))
 	}
 	all.passes = s.And(append(parts, -s.Or(all.deny...))...)
+	all.asks = False
 	all.key = fmt.Sprint(all.passes)
 	for _, provider := range slices.Sorted(maps.Keys(all.ask)) {
-		all.key += fmt.Sprintf(" %q %d", provider, s.Or(all.ask[provider]...))
+		asks := s.Or(all.ask[provider]...)
+		all.asks = s.Or(all.asks, asks)
+		all.key += fmt.Sprintf(" %q %d", provider, asks)
 	}
 	return all
 }
 
 // A Difference is one way in which a gate may be stricter than another.
 type Difference struct {
-	// Goals describes the requests, for [Solver.Solve].
+	// Goals describes the requests, for [Solver.Solve]. The first is a rule, and the
+	// second says that no rule of that kind matches in the gate that lacks it.
 	Goals []Formula
 	// AllowedBy lists the other gate's ALLOW rules that may admit these requests.
 	// It is nil if Goals already names the rule.

@@ -63,7 +63,7 @@ func dimensions() []dimension {
 		{
 			[]authz.Clause{
 				path(authz.Prefix("/a")), path(authz.Suffix("/b")), path(authz.Exact("/A/b").IgnoreCase()),
-				path(must(authz.Regex(`(/[ab]){2,3}`))), template("/*/b/**"), template("/a/**/b"),
+				path(must(authz.Regex(`^(/[ab]){2,3}$`))), template("/*/b/**"), template("/a/**/b"),
 			},
 			append(words(3, "/a", "/b", "/["), "/", "/A/b", "/a/B", "/ab/b", "/a//b", "/a/b/"),
 			func(q *query.Query, v string) { q.Path = v },
@@ -286,6 +286,33 @@ func TestDeclinedClauseIsNoProof(t *testing.T) {
 		s.Solve(s.AnyRule(must(authz.Compile(authz.Deny, []authz.Policy{policy})), View{}))
 		if s.Err() == nil {
 			t.Errorf("%+v: got no error", c)
+		}
+	}
+}
+
+func TestDisjointTestsHaveNoCommonValue(t *testing.T) {
+	s := New(Options{})
+	var tests []Formula
+	for _, ns := range []string{"a", "ab", "ns", "sa"} {
+		for _, p := range []authz.Pattern{
+			must(authz.Regex(".*/ns/" + ns + "/.*")), must(authz.Regex(".*/ns/" + ns + ".*/.*")),
+			must(authz.Regex("spiffe://.+/ns/" + ns + "/(.+/|)sa/b(/.+)?")), must(authz.Regex(".*/ns/" + ns + "/.*|.*b")),
+			authz.Prefix("spiffe://td/ns/" + ns), authz.Prefix("spiffe://td/ns/" + ns + "/sa/b"),
+			authz.Exact("spiffe://td/ns/" + ns + "/sa/b.c"), authz.Exact("spiffe://td/ns/" + ns + "/sa/c"),
+		} {
+			tests = append(tests, s.Matches(View{}, Identity, &p))
+		}
+	}
+	for _, a := range tests {
+		for _, b := range tests {
+			if q, ok := s.Solve(a, b); ok && s.areDisjoint(s.node(a).test, s.node(b).test) {
+				t.Errorf("%s matches both %s and %s", q.ClientIdentity, s.node(a).test.expr, s.node(b).test.expr)
+			}
+		}
+	}
+	for i := range 3 {
+		if a, b := s.node(tests[2*i]).test, s.node(tests[16+2*i]).test; !s.areDisjoint(a, b) {
+			t.Errorf("%s and %s are not recognized as disjoint", a.expr, b.expr)
 		}
 	}
 }

@@ -67,6 +67,9 @@ func findWidening(before, after *manifest.Set) ([]widening, error) {
 			}
 		}
 	}
+	if all == nil && di.reachedLimit {
+		return nil, errors.New("cannot check whether access would widen: the search stopped at its limit")
+	}
 	return all, nil
 }
 

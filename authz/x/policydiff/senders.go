@@ -1,0 +1,132 @@
+package policydiff
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/solver"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
+)
+
+// The proxies on a request's path depend on its client and its port. This file
+// divides all clients and ports into classes that have the same paths.
+
+// A clientClass is a set of clients, with one identity that stands for them.
+type clientClass struct {
+	identity string
+	former   string // the client's old identity, if that changes
+	members  solver.Formula
+}
+
+func (c *comparison) clientClasses() []clientClass {
+	s := c.solver
+	// A known account takes precedence over what its namespace suggests.
+	type kind struct {
+		identity             string
+		accounts, namespaces []solver.Formula
+	}
+	var kinds []*kind
+	byKey := map[string]*kind{}
+	kindOf := func(identity string) *kind {
+		key := ""
+		for _, ev := range []*evaluator{c.was, c.is} {
+			key += ev.pathOptions.ClientKey(ev.Manifests, identity)
+		}
+		if byKey[key] == nil {
+			byKey[key] = &kind{identity: identity}
+			kinds = append(kinds, byKey[key])
+		}
+		return byKey[key]
+	}
+	stranger := kindOf(witness.Stranger(c.settings.TrustDomains[0]))
+	var accounts, namespaces []solver.Formula
+	for _, group := range slices.Concat(c.options.Clients, slices.Collect(slices.Chunk(c.namedGateways(), 1))) {
+		var members []solver.Formula
+		for _, identity := range group {
+			_, account, _ := strings.Cut(identity, "/")
+			members = append(members, s.Matches(solver.View{}, solver.Identity, new(authz.Suffix("/"+account))))
+		}
+		if members != nil {
+			k := kindOf(group[0])
+			k.accounts = append(k.accounts, s.Or(members...))
+			accounts = append(accounts, s.Or(members...))
+		}
+	}
+	for _, name := range slices.Concat(c.was.Manifests.Namespaces(), c.is.Manifests.Namespaces()) {
+		if k := kindOf(c.is.Manifests.Principal(name, "somebody")); k != stranger {
+			member := s.Matches(solver.View{}, solver.Identity, new(authz.Contains("/ns/"+name+"/sa/")))
+			k.namespaces = append(k.namespaces, member)
+			namespaces = append(namespaces, member)
+		}
+	}
+	hasIdentity := s.Has(solver.View{}, solver.Identity)
+	stranger.namespaces = []solver.Formula{s.And(hasIdentity, -s.Or(namespaces...))}
+	var all []clientClass
+	for _, k := range kinds {
+		members := s.Or(s.Or(k.accounts...), s.And(s.Or(k.namespaces...), -s.Or(accounts...)))
+		if _, account, ok := strings.Cut(c.options.SkipClient, "/"); ok {
+			members = s.And(members, -s.Matches(solver.View{}, solver.Identity, new(authz.Suffix("/"+account))))
+		}
+		all = append(all, clientClass{identity: k.identity, members: members})
+	}
+	for _, change := range c.options.AccountChanges {
+		all = append(all, clientClass{change.After, change.Before, s.Is(solver.Identity, istioname.Scheme+change.After)})
+	}
+	return append(all, clientClass{members: -hasIdentity})
+}
+
+// namedGateways returns identities in the policies that may belong to a gateway
+// that the input lacks. Package proxypath recognizes one by its name.
+func (c *comparison) namedGateways() (all []string) {
+	for _, r := range c.rules {
+		for _, field := range r.Constraints {
+			for _, value := range slices.Concat(field.Values, field.NotValues) {
+				if field.Attribute.Kind != dnf.Source || (!strings.Contains(value, "gateway") && !strings.Contains(value, "istio")) {
+					continue
+				}
+				if q, ok := c.solver.Solve(c.formula(solver.View{}, &r, field.With([]string{value}, nil))); ok {
+					all = append(all, istioname.TrimScheme(q.ClientIdentity))
+				}
+			}
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// ports returns the ports that clients can dial. If that is any port, it returns
+// those that the input names and one that stands for the rest, or else only 0.
+func (c *comparison) ports() []uint16 {
+	if c.options.Ports != nil {
+		return c.options.Ports
+	}
+	all := slices.Clone(c.options.ExtraPorts)
+	for _, r := range c.rules {
+		for _, field := range r.Constraints {
+			for _, value := range slices.Concat(field.Values, field.NotValues) {
+				if n, err := strconv.ParseUint(value, 10, 16); err == nil && n > 0 && field.Attribute.Kind == dnf.Port {
+					all = append(all, uint16(n))
+				}
+			}
+		}
+	}
+	if all == nil {
+		return []uint16{c.options.DefaultRequest.Port}
+	}
+	for _, plan := range []*proxypath.Chains{c.was.plans[0], c.is.plans[0]} {
+		all = append(all, plan.ListenerPorts()...)
+	}
+	slices.Sort(all)
+	other := uint16(80)
+	for _, port := range all {
+		if port == other {
+			other++
+		}
+	}
+	return append(slices.Compact(all), other)
+}
