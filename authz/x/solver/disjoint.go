@@ -8,7 +8,8 @@ import (
 )
 
 // Most rules of a large set are about different paths or clients. This file rules
-// them out in one pass, which would otherwise take a decision and an intersection each.
+// them out in one pass, which would otherwise take a decision and an evaluation of all
+// rules each.
 
 // accountPattern finds the namespace, and any account, in the expressions for an
 // identity that istiod generates.
@@ -41,22 +42,26 @@ func (s *Solver) areDisjoint(a, b *test) bool {
 }
 
 // refute assumes the negation of f if that follows from disjoint tests, and reports
-// whether it is assumed.
-func (s *Solver) refute(f Formula) bool {
+// whether it is assumed. Unless thorough is true, it intersects no patterns.
+func (s *Solver) refute(f Formula, thorough bool) bool {
 	s.steps -= 3
 	switch n := s.node(f); {
 	case n.assumed != 0:
 	case n.test != nil:
 		for _, other := range n.test.variable.required {
-			if f > 0 && other > 0 && s.areDisjoint(n.test, s.node(other).test) {
+			if f < 0 || other < 0 {
+				continue
+			}
+			if s.areDisjoint(n.test, s.node(other).test) || (thorough && s.choose(n.test.variable, []Formula{other, f}) == nil) {
 				s.assume(-f, other)
+				break
 			}
 		}
 	case f > 0:
-		if i := slices.IndexFunc(n.parts, s.refute); i >= 0 {
+		if i := slices.IndexFunc(n.parts, func(part Formula) bool { return s.refute(part, thorough) }); i >= 0 {
 			s.assume(-f, -n.parts[i])
 		}
-	case !slices.ContainsFunc(n.parts, func(part Formula) bool { return !s.refute(-part) }):
+	case !slices.ContainsFunc(n.parts, func(part Formula) bool { return !s.refute(-part, thorough) }):
 		s.assume(-f, n.parts...)
 	}
 	return s.isAssumed(-f)

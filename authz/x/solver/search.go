@@ -138,16 +138,19 @@ func (s *Solver) satisfy(f Formula) (conflict []Formula) {
 	if choice == -n.parts[0] {
 		i := slices.IndexFunc(n.parts, func(part Formula) bool { return s.isCompatible(-part) })
 		choice = -n.parts[max(i, 0)]
-		for j := 0; i < 0 && j < len(n.parts); j++ {
-			s.refute(-n.parts[j])
-		}
-		if s.isAssumed(-choice) || s.isAssumed(choice) {
-			return s.satisfy(f)
-		}
 	}
-	s.decisions = append(s.decisions, len(s.trail))
-	s.assume(choice)
-	s.node(choice).level = len(s.decisions)
+	if !s.isCompatible(choice) {
+		i := slices.IndexFunc(n.parts, func(part Formula) bool { return !s.refute(-part, false) && !s.refute(-part, true) })
+		if i < 0 {
+			return append([]Formula{f}, n.parts...)
+		}
+		choice = -n.parts[i]
+	}
+	if !s.isAssumed(choice) {
+		s.decisions = append(s.decisions, len(s.trail))
+		s.assume(choice)
+		s.node(choice).level = len(s.decisions)
+	}
 	return s.satisfy(choice)
 }
 
