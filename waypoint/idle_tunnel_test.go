@@ -3,11 +3,13 @@ package waypoint_test
 import (
 	"bufio"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/hbonepeer"
@@ -169,5 +171,64 @@ func TestIdleTunnelDetectsClientDisconnect(t *testing.T) {
 			}
 			return nil
 		})
+	}
+}
+
+// TestConnectionsCloseWhenServiceLeaves verifies that an HTTP/1.1 client learns
+// that it must reconnect before it sends another request.
+func TestConnectionsCloseWhenServiceLeaves(t *testing.T) {
+	t.Parallel()
+	if testutil.Isolate(t) {
+		return
+	}
+	m := newSampleMesh(t, removeRBACFilters)
+	arrived, finish := make(chan struct{}, 2), make(chan struct{})
+	m.startHTTPBackend(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.RawQuery == "streaming" {
+			w.(http.Flusher).Flush()
+		}
+		if r.URL.RawQuery != "" {
+			arrived <- struct{}{}
+			<-finish
+		}
+	}))
+	m.startWaypoint()
+	c := m.newHBONEClient("sleep")
+	conns := map[string]connTransport{}
+	for _, state := range []string{"unused", "suspended", "idle", "waiting", "streaming"} {
+		conns[state] = c.singleTunnelClient(t).Transport.(connTransport)
+		_ = conns[state].conn.SetDeadline(time.Now().Add(testutil.WaitLimit))
+	}
+	send := func(state, query string) {
+		fmt.Fprintf(conns[state].conn, "GET /hello%s HTTP/1.1\r\nHost: a\r\n\r\n", query)
+	}
+	receive := func(state string, wantClose bool) {
+		resp, err := http.ReadResponse(conns[state].in, nil)
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
+		if resp.StatusCode != http.StatusOK || resp.Close != wantClose {
+			t.Errorf("%s: status = %d with close = %t, want 200 and %t", state, resp.StatusCode, resp.Close, wantClose)
+		}
+	}
+	send("suspended", "")
+	receive("suspended", false)
+	waitForIdleTunnelGoroutinesExit(t)
+	m.pushConfigAndWait(t, func() { m.editMainListener(withUnrelatedRouteAdded()) }) // must close nothing
+	for _, state := range []string{"waiting", "streaming"} {
+		send(state, "?"+state)
+		<-arrived
+	}
+	testutil.Must(conns["streaming"].in.Peek(1))
+	send("idle", "")
+	receive("idle", false)
+
+	m.pushConfigAndWait(t, func() { m.editMainListener(withSampleServiceRemoved(t)) })
+	close(finish)
+	receive("waiting", true)
+	receive("streaming", false)
+	for state, c := range conns {
+		if _, err := c.in.ReadByte(); err != io.EOF {
+			t.Errorf("%s: ReadByte() = %v, want EOF", state, err)
+		}
 	}
 }

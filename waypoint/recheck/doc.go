@@ -19,5 +19,5 @@
 //
 // A request saves its headers, metadata and filter state in [Snapshots] after
 // each filter that can reject or change it. An idle tunnel is rechecked when
-// its next request arrives.
+// its next request arrives, unless its Service has left.
 package recheck

@@ -21,5 +21,9 @@ func (c *tunneledConn) awaitData() bool {
 // tunnel releases its goroutine, and returns the function that continues to
 // serve the tunnel.
 func (c *tunneledConn) Suspend() (resume func()) {
-	return func() { c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
+	return func() {
+		if !c.awaitData() { // an obsolete tunnel resumes without data
+			c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil)
+		}
+	}
 }

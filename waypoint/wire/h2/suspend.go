@@ -19,6 +19,8 @@ type idleHandlerState struct {
 	waitingForPeerData bool          // blocked in WaitOrSuspend
 	wasIdle            bool          // already waiting at the last SuspendIdle
 	suspendRequested   bool          // set by SuspendIdle
+	obsolete           bool          // the last result of TunnelOwner.IsObsolete
+	hasOwner           bool          // Stream.userData is a TunnelOwner
 	resumeHandler      func()        // non-nil while suspended
 	idleTimeout        time.Duration // set by SetIdleTimeout; 0 means none
 	// idleSinceUnixNanos is the time, in Unix nanoseconds, at which SuspendIdle
@@ -54,7 +56,15 @@ type SuspendableStreamHandler interface {
 func (t tunnel) WaitOrSuspend(handler SuspendableStreamHandler) (suspended bool) {
 	r := &t.recv
 	p := &r.handlerSuspension
-	wouldBlock := func() bool { return r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed }
+	// An obsolete tunnel ends instead of blocking, as if the peer had closed it.
+	wouldBlock := func() bool {
+		idle := r.bodyQueue.queuedBytes == 0 && !r.endStream && r.err == nil && !r.readClosed
+		if idle && p.obsolete {
+			r.readClosed = true
+			r.readShutdown = true
+		}
+		return idle && !p.obsolete
+	}
 	r.mu.Lock()
 	p.waitingForPeerData = true
 	p.wasIdle = false
@@ -90,6 +100,41 @@ func (t tunnel) SetIdleTimeout(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
 	t.recv.handlerSuspension.idleTimeout = after
+}
+
+// A TunnelOwner knows whether a tunnel can still serve its peer.
+type TunnelOwner interface{ IsObsolete() bool }
+
+// SetOwner makes the tunnel subject to [Conn.CloseObsoleteTunnels]. The owner
+// replaces the user data, and may be set only once.
+func (t tunnel) SetOwner(owner TunnelOwner) {
+	t.recv.mu.Lock()
+	defer t.recv.mu.Unlock()
+	t.userData = owner
+	t.recv.handlerSuspension.hasOwner = true
+}
+
+// CloseObsoleteTunnels ends the current or next wait in WaitOrSuspend of each
+// obsolete tunnel, as its idle timeout would. A suspended handler resumes, and
+// must call WaitOrSuspend again. Calls must not overlap.
+func (c *Conn) CloseObsoleteTunnels() {
+	c.mu.Lock()
+	list := slices.Collect(maps.Values(c.streams))
+	c.mu.Unlock()
+	for _, s := range list {
+		r := &s.recv
+		p := &r.handlerSuspension
+		r.mu.Lock()
+		hasOwner := p.hasOwner
+		r.mu.Unlock()
+		obsolete := hasOwner && s.userData.(TunnelOwner).IsObsolete()
+		r.mu.Lock()
+		p.obsolete = obsolete
+		r.mu.Unlock()
+		if obsolete {
+			s.wakeReader()
+		}
+	}
 }
 
 // scheduleIdleStreamCheck calls [Options.OnStreamHandlerIdle], unless it has
