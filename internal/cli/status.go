@@ -26,7 +26,9 @@ func statusCommand() *cobra.Command {
 		Short: "Check that a waypoint works",
 		Long: `Check that a waypoint works as your labels and policies specify. GATEWAY defaults
 to the namespace's only waypoint, to "waypoint", or to the one that the namespace
-uses, which may be shared. The checks cover every namespace that uses the waypoint:
+uses, which may be shared. If there is no such default, the command checks each of
+the namespace's waypoints, as -A does. The checks cover every namespace that uses
+the waypoint:
 
   gateway        istiod has programmed the Gateway, and spec.infrastructure
                  shadows none of its annotations
@@ -34,6 +36,7 @@ uses, which may be shared. The checks cover every namespace that uses the waypoi
   image          the pods run the requested image
   binding        Services or pods use the waypoint, and every label names a
                  waypoint that exists and accepts them
+  account        a service account's Services and workloads use its waypoint
   enrollment     their pods are in the ambient mesh
   ztunnel        ztunnel is ready on their nodes
   proxy          each replica responds and reports no problem
@@ -57,7 +60,7 @@ counts it. The JSON output has the keys "namespace", "gateway", "ok", "notChecke
 and "checks". Each check has a "name", a "result" (ok, warning or failed), a
 "message", and possibly a "hint" and "notChecked". "failingServices" lists any
 Services with recent failures and no successful request during the check. With -A,
-the list "waypoints" has these keys for each waypoint.
+the list "waypoints" has these keys for each waypoint, and "ok" covers them all.
 
 Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 		Example: `  waypoint status cart-waypoint -n shop
@@ -89,6 +92,13 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 			report, err := check(f.namespace, strings.Join(args, ""))
 			if err != nil {
 				return err
+			}
+			if len(report.Candidates) > 0 {
+				var targets []preflight.WaypointReport
+				for _, name := range report.Candidates {
+					targets = append(targets, preflight.WaypointReport{Namespace: f.namespace, Gateway: name})
+				}
+				return printAllStatuses(c, output, targets, check)
 			}
 			if output == "json" {
 				err = printJSON(c, report)
@@ -134,12 +144,13 @@ func printAllStatuses(c *cobra.Command, output string, targets []preflight.Waypo
 		}
 		summaries.WriteString(formatSummary(r))
 	}
+	ok := !slices.ContainsFunc(reports, func(r *rollout.StatusReport) bool { return !r.OK })
 	if output == "json" {
-		err = printJSON(c, map[string]any{"waypoints": reports})
+		err = printJSON(c, map[string]any{"ok": ok, "waypoints": reports})
 	} else {
 		_, err = io.WriteString(c.OutOrStdout(), details.String()+summaries.String())
 	}
-	if err == nil && slices.ContainsFunc(reports, func(r *rollout.StatusReport) bool { return !r.OK }) {
+	if err == nil && !ok {
 		return silentExitError(1)
 	}
 	return err
@@ -154,7 +165,8 @@ func awaitHealthyStatus(ctx context.Context, timeout time.Duration, log io.Write
 	deadline, last := time.Now().Add(timeout), ""
 	for {
 		report, err := fetchReport()
-		if err != nil || (report.OK && !report.RolloutInProgress) || !time.Now().Before(deadline) {
+		if err != nil || len(report.Candidates) > 0 || (report.OK && !report.RolloutInProgress) ||
+			!time.Now().Before(deadline) {
 			return report, err
 		}
 		reason := "pods are being replaced"

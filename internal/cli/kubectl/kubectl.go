@@ -37,6 +37,19 @@ func (c Command) CommandLine(args ...string) string {
 	return strings.Join(words, " ")
 }
 
+// WaypointCommandLine returns the shell command that runs "waypoint" with args
+// on the cluster that c selects.
+func (c Command) WaypointCommandLine(args ...string) string {
+	for n := len(c) - 2; n > 0 && (c[n] == "--context" || c[n] == "--kubeconfig"); n -= 2 {
+		args = slices.Concat(args, c[n:])
+		c = c[:n]
+	}
+	if len(c) > 0 && !slices.Equal(c, DefaultCommand) {
+		args = append(slices.Clip(args), "--kubectl", strings.Join(c, ","))
+	}
+	return Command{"waypoint"}.CommandLine(args...)
+}
+
 func (c Command) withArgs(args []string) []string { return append(c[:len(c):len(c)], args...) }
 
 // command returns the process for args, with its standard error going to stderr.

@@ -60,39 +60,60 @@ func podFindings(pod *replicas.Pod) (out []IncompatibleSetting) {
 // An overlay is a ConfigMap with patches for the Deployment that istiod
 // generates.
 type overlay struct {
-	Metadata struct{ Name, Namespace string }
+	Metadata struct{ Name, Namespace, CreationTimestamp string }
 	Data     struct{ Deployment string }
 }
 
-func (o *overlay) setsImage() bool {
+// image returns the image that o sets for the proxy, or "".
+func (o *overlay) image() string {
 	var patch struct {
 		Spec struct{ Template replicas.Pod }
 	}
 	// istiod deploys nothing with an invalid patch, so that one sets no image.
 	_ = yaml.Unmarshal([]byte(o.Data.Deployment), &patch)
-	return slices.ContainsFunc(patch.Spec.Template.Spec.Containers, func(c replicas.Container) bool {
-		return c.Name == replicas.ProxyContainer && c.Image != ""
-	})
+	for _, c := range patch.Spec.Template.Spec.Containers {
+		if c.Name == replicas.ProxyContainer {
+			return c.Image
+		}
+	}
+	return ""
 }
+
+// DefaultImage returns the image that a ConfigMap in istioNamespace sets for all
+// Gateways of a class, and that ConfigMap. The image is "" if there is none.
+func DefaultImage(
+	ctx context.Context, k kubectl.Command, class, istioNamespace string,
+) (image, source string, err error) {
+	var found struct{ Items []overlay }
+	err = k.Get(ctx, &found, "configmaps", "-n", istioNamespace, "-l", "gateway.istio.io/defaults-for-class="+class)
+	if len(found.Items) == 0 {
+		return "", "", err
+	}
+	// istiod uses only the oldest.
+	o := slices.MinFunc(found.Items, func(a, b overlay) int {
+		return strings.Compare(a.Metadata.CreationTimestamp, b.Metadata.CreationTimestamp)
+	})
+	return o.image(), o.name(), err
+}
+
+func (o *overlay) name() string { return "ConfigMap " + o.Metadata.Namespace + "/" + o.Metadata.Name }
 
 // findImageOverrides returns the ConfigMaps that set the image of the Gateway g
 // whatever its annotation says. If it cannot read some, it also returns an error.
 func findImageOverrides(
 	ctx context.Context, k kubectl.Command, g *envoyfilter.Gateway, istioNamespace string,
 ) (names []string, err error) {
-	var found struct{ Items []overlay }
-	err = k.Get(ctx, &found, "configmaps", "-n", istioNamespace, "-l",
-		"gateway.istio.io/defaults-for-class="+g.Spec.GatewayClassName)
+	image, source, err := DefaultImage(ctx, k, g.Spec.GatewayClassName, istioNamespace)
+	if image != "" {
+		names = append(names, source)
+	}
 	if name := g.Spec.Infrastructure.ParametersRef.Name; name != "" {
 		var own overlay
 		if ownErr := k.Get(ctx, &own, "configmap", name, "-n", g.Metadata.Namespace); ownErr != nil {
 			err = ownErr
 		}
-		found.Items = append(found.Items, own)
-	}
-	for _, o := range found.Items {
-		if o.setsImage() {
-			names = append(names, "ConfigMap "+o.Metadata.Namespace+"/"+o.Metadata.Name)
+		if own.image() != "" {
+			names = append(names, own.name())
 		}
 	}
 	return names, err

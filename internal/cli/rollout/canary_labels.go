@@ -24,6 +24,26 @@ func declaredCanary(o, namespace *kubeObject) (canary waypointRef, weight string
 	return canary, cmp.Or(weight, "0")
 }
 
+// isLabeledFor reports whether a label of o names w as its waypoint or canary.
+func (o *kubeObject) isLabeledFor(w waypointRef) bool {
+	own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel)
+	canary, _ := waypointFromLabels(o, canaryLabel, canaryNamespaceLabel)
+	return own == w || (canary == w && o.Kind != "Pod")
+}
+
+// shareOf reports whether w is the waypoint or the canary of o. The percentage
+// is 100 for the former.
+func (sn *Snapshot) shareOf(o *kubeObject, w waypointRef) (percent int, uses bool) {
+	if sn.effectiveWaypoint(o) == w {
+		return 100, true
+	}
+	if canary, weight := declaredCanary(o, &sn.Namespace); canary == w && o.Kind != "Pod" {
+		percent, _ = strconv.Atoi(weight) // Istio ignores an invalid weight, too
+		return percent, true
+	}
+	return 0, false
+}
+
 // object returns the object of s with the given key, or nil.
 func (s objectSet) object(key string) *kubeObject {
 	if s[key] == nil {

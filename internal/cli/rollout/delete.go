@@ -118,13 +118,13 @@ func (sn *Snapshot) detachFromWaypointSteps(
 ) (steps []KubectlStep, rest waypointRef) {
 	labels, annotations := jsonObject{}, jsonObject{}
 	if own, _ := waypointFromLabels(o, useWaypointLabel, waypointNamespaceLabel); own == deleted {
-		labels[useWaypointLabel] = waypointLabelBeforeRollout(o)
+		labels[useWaypointLabel] = sn.labelBeforeRollout(o)
 		if _, exists := o.Metadata.Labels[waypointNamespaceLabel]; exists {
 			labels[waypointNamespaceLabel] = nil // it referred to the deleted waypoint
 		}
-		if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
+		if _, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 			annotations[previousWaypointAnnotation] = nil
-			if old != "none" {
+			if old, ok := labels[useWaypointLabel].(string); ok && old != "none" {
 				rest = waypointRef{o.namespace(), old}
 			}
 		}

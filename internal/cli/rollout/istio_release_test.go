@@ -60,7 +60,7 @@ func TestApplyDependsOnRelease(t *testing.T) {
 	}{
 		{"1.27.9", "^1.27", 100, `"ISTIO_META_ISTIO_VERSION":"1.27.9"`},
 		{"", "^1.27", 100, "would not get the same patches"},
-		{"1.27.9", "^1", 100, "annotations:\n    sidecar.istio.io/proxyImage: a/b\n"},
+		{"1.27.9", "^1", 100, "annotations:\n    gowaypoint.io/service-accounts: cart\n    sidecar.istio.io/proxyImage: a/b\n"},
 		{"1.30.4", "^1", 50, "requires Istio 1.31 or later"},
 		{"1.31.0", "^1", 50, "kind: Gateway"},
 		{"", "^1", 50, "not checked: a canary gets no traffic"},

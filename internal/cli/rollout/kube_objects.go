@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -118,6 +119,27 @@ func (o *kubeObject) takes(traffic string) bool {
 func (o *kubeObject) isFinished() bool {
 	return o.Status.Phase == "Succeeded" || o.Status.Phase == "Failed"
 }
+
+// isLive reports whether o has neither finished nor been deleted.
+func (o *kubeObject) isLive() bool { return !o.isFinished() && o.Metadata.DeletionTimestamp == "" }
+
+func (o *kubeObject) isHeadless() bool { return o.Spec.ClusterIP == "None" }
+
+// destination returns the model's name for the Service or pod o. The pods of one
+// owner are one workload.
+func (o *kubeObject) destination() istio.Object {
+	d := istio.Object{Kind: o.Kind, Namespace: o.namespace(), Name: o.Metadata.Name}
+	if o.Kind == "Pod" {
+		d.Kind = "Workload"
+		if len(o.Metadata.Owners) > 0 {
+			d.Name = strings.TrimSuffix(o.Metadata.Owners[0].Name, "-"+o.Metadata.Labels["pod-template-hash"])
+		}
+	}
+	return d
+}
+
+// trafficType returns "service" for a Service and "workload" for a pod.
+func (o *kubeObject) trafficType() string { return strings.ToLower(o.destination().Kind) }
 
 // decode returns a new copy of the complete object.
 func (o *kubeObject) decode() (all jsonObject) {

@@ -71,7 +71,7 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 		has = maps.Clone(had)
 		maps.Copy(has, n.proxySettings(next))
 	}
-	if next.requestsEnvoy() && !old.requestsEnvoy() {
+	if c.cluster.requestsEnvoy(next) && !c.cluster.requestsEnvoy(old) {
 		maps.DeleteFunc(has, func(name, _ string) bool { return strings.HasPrefix(name, "GOWAYPOINT_") })
 		for _, e := range c.cluster.extensionsFor(m) {
 			if strings.Contains(e.specJSON(), goFilterURL) {
@@ -82,7 +82,7 @@ func (c *comparison) compareSettings(m relocation, old, next *kubeObject) {
 	for _, name := range slices.Sorted(maps.Keys(had)) {
 		// Envoy ignores gowaypoint's variables, and the version has its own check.
 		if has[name] != had[name] && name != envoyfilter.PinVariable &&
-			(!old.requestsEnvoy() || !strings.HasPrefix(name, "GOWAYPOINT_")) {
+			(!c.cluster.requestsEnvoy(old) || !strings.HasPrefix(name, "GOWAYPOINT_")) {
 			c.addLoss(affectsResponses(name), "the setting "+name+" of waypoint "+m.from.String(), m,
 				"give waypoint "+m.to.String()+" the same "+name+", for example in its annotation "+envoyfilter.PinAnnotation)
 		}

@@ -49,6 +49,11 @@ type Snapshot struct {
 	// readEnvoyFilters reads the EnvoyFilters of this namespace and of the root
 	// namespace.
 	readEnvoyFilters func() (envoyfilter.Set, error)
+	// readDefaultImage returns the image that a ConfigMap sets for all waypoints,
+	// and that ConfigMap. The image is "" if there is none or it cannot be read.
+	readDefaultImage func() (image, source string)
+	// readControllers reads the namespace's Deployments and similar objects.
+	readControllers func() ([]kubeObject, map[string]error)
 	// readOther returns the snapshot of any namespace, and reads it if necessary.
 	readOther func(namespace string) *Snapshot
 	// getObject reads one object from the namespace. It is used to follow the

@@ -37,7 +37,7 @@ func (sn *Snapshot) podLabelSteps(
 		}
 		switch {
 		case waypoint == "":
-			labels[useWaypointLabel] = waypointLabelBeforeRollout(p)
+			labels[useWaypointLabel] = sn.labelBeforeRollout(p)
 			if kept {
 				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
 			}
@@ -76,10 +76,15 @@ func (sn *Snapshot) detachPods(
 ) (steps, waits []KubectlStep, notes []string, err error) {
 	var pods []*kubeObject
 	var selectors []string
-	for i := range sn.Pods {
-		p := &sn.Pods[i]
-		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
-		if own != w || p.isFinished() || (account != "" && p.serviceAccount() != account) {
+	candidates := sn.membersOf(w, account).labeled
+	var unread []string
+	if g := sn.findGateway(w.name); w.namespace != sn.namespaceName() || g == nil || g.takes("workload") {
+		var templates []*kubeObject
+		templates, unread = sn.templatesWithoutPods()
+		candidates = append(candidates, templates...)
+	}
+	for _, p := range candidates {
+		if p.Kind != "Pod" || !p.isLabeledFor(w) || p.isFinished() || (account != "" && p.serviceAccount() != account) {
 			continue
 		}
 		pods = append(pods, p)
@@ -110,20 +115,32 @@ func (sn *Snapshot) detachPods(
 	if steps, notes, err = sn.podLabelSteps(pods, ""); restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
 	}
-	return steps, waits, notes, err
+	return steps, waits, append(notes, unread...), err
 }
 
-// podsToMove returns the pods of the service account that lack a label for the
-// waypoint w.
-func (sn *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObject) {
-	for i := range sn.Pods {
-		p := &sn.Pods[i]
-		own, _ := waypointFromLabels(p, useWaypointLabel, waypointNamespaceLabel)
-		if own != w && p.serviceAccount() == account && p.Metadata.Labels[gatewayNameLabel] == "" {
+// templatesWithoutPods returns the pod that each workload without pods would
+// create, and a note if some workloads could not be read.
+func (sn *Snapshot) templatesWithoutPods() (pods []*kubeObject, notes []string) {
+	controllers, unread := sn.readControllers()
+	if err := joinUnread(unread); err != nil {
+		addOnce(&notes, "not checked: workloads without pods (%s)", oneLine(err))
+	}
+	for _, c := range controllers {
+		template := objectAt(c.spec, "template")
+		if c.Kind == "CronJob" {
+			template = objectAt(c.spec, "jobTemplate", "spec", "template")
+		}
+		p := newKubeObject(mergePatch(template, jsonObject{"kind": "Pod", "metadata": pick(c.decode()["metadata"], "name", "namespace")}))
+		p.Metadata.Owners = []ownerReference{{APIVersion: c.APIVersion, Kind: c.Kind, Name: c.Metadata.Name}}
+		if !c.isGatewayService() && !slices.ContainsFunc(sn.Pods, func(other kubeObject) bool {
+			name := other.destination().Name
+			isOwned := name == c.Metadata.Name || (c.Kind == "CronJob" && strings.HasPrefix(name, c.Metadata.Name+"-"))
+			return isOwned && !other.isFinished()
+		}) {
 			pods = append(pods, p)
 		}
 	}
-	return pods
+	return pods, notes
 }
 
 // movePods returns the steps that send the traffic of pods to o's waypoint. At
@@ -131,11 +148,12 @@ func (sn *Snapshot) podsToMove(w waypointRef, account string) (pods []*kubeObjec
 func (sn *Snapshot) movePods(
 	pods []*kubeObject, o *DedicatedWaypointOptions,
 ) (steps []KubectlStep, notes []string, err error) {
+	w := waypointRef{sn.namespaceName(), o.WaypointName}
 	if o.TrafficPercent == 0 {
-		steps, waits, notes, err := sn.detachPods(waypointRef{sn.namespaceName(), o.WaypointName},
-			o.ServiceAccount, sn.PodWaitTimeout)
+		steps, waits, notes, err := sn.detachPods(w, o.ServiceAccount, sn.PodWaitTimeout)
 		return append(steps, waits...), notes, err
 	}
+	pods = slices.DeleteFunc(slices.Clone(pods), func(p *kubeObject) bool { return p.isLabeledFor(w) })
 	if steps, notes, err = sn.podLabelSteps(pods, o.WaypointName); restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is added to their pod templates")
 	}

@@ -89,7 +89,7 @@ func TestRolloutFailsIfPolicyCannotMoveToNewWaypoint(t *testing.T) {
 }
 
 func TestDeleteRestoresPodWaypoint(t *testing.T) {
-	sn := shopNamespaceState(t, "")
+	sn := shopNamespaceState(t, "", objectJSON(gatewayAPI, "Gateway", "old", `"gatewayClassName":"istio-waypoint"`))
 	sn.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
 	steps, _, err := Apply(sn, DedicatedWaypointOptions{ServiceAccount: "cart", TrafficType: "workload", TrafficPercent: 100})
 	got := mutatingCommands(steps)

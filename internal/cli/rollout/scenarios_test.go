@@ -40,6 +40,8 @@ type scenario struct {
 	version   string              // of istiod
 	forbidden map[string][]string // kinds by namespace
 	status    string              // the output of the last status command
+
+	defaultImage string
 }
 
 func (s *scenario) runAll(text string) string {
@@ -58,9 +60,10 @@ func (s *scenario) runAll(text string) string {
 //	label|annotate KIND NAMESPACE/NAME KEY=VALUE|KEY- ...
 //	remove KIND NAMESPACE/NAME
 //	forbid NAMESPACE KIND...                 "users" is the search of all namespaces
+//	default-image IMAGE
 //	istio VERSION|unknown
 //	status NAMESPACE [GATEWAY]               after the first, prints what has changed
-//	apply|canary GATEWAY PERCENT [FOR [IMAGE]]
+//	apply|canary GATEWAY PERCENT [FOR [IMAGE|keep]]
 //	delete|revert GATEWAY
 //
 // The last two lines act on namespace shop and service account cart. The prefix
@@ -71,6 +74,8 @@ func (s *scenario) run(args []string) string {
 		s.edit(args[0], args[1], args[2], args[3:])
 	case "forbid":
 		s.forbidden[args[1]] = args[2:]
+	case "default-image":
+		s.defaultImage = args[1]
 	case "istio":
 		s.version = args[1]
 	case "status":
@@ -175,6 +180,15 @@ func (s *scenario) namespace(name string) *Snapshot {
 			sn.addObjects([]kubeObject{*s.objects.object(key)})
 		}
 	}
+	sn.readDefaultImage = func() (string, string) { return s.defaultImage, "ConfigMap istio-system/gowaypoint" }
+	sn.readControllers = func() (all []kubeObject, _ map[string]error) {
+		for _, key := range slices.Sorted(maps.Keys(s.objects)) {
+			if strings.HasPrefix(key, "Deployment "+name+"/") {
+				all = append(all, *s.objects.object(key))
+			}
+		}
+		return all, nil
+	}
 	sn.getObject = func(resource, object string) (*kubeObject, error) {
 		kind, _, _ := strings.Cut(resource, ".")
 		if o := s.objects.object(objectKey(kind, name, object)); o != nil {
@@ -247,7 +261,8 @@ func (s *scenario) plan(args []string) (commands, outcome string) {
 		ServiceAccount: "cart",
 		WaypointName:   args[1],
 		TrafficType:    cmp.Or(args[3], "service"),
-		Image:          args[4],
+		Image:          strings.TrimPrefix(args[4], "keep"),
+		KeepImage:      args[4] == "keep",
 	}
 	o.TrafficPercent, _ = strconv.Atoi(args[2]) // delete has none
 	var steps []KubectlStep

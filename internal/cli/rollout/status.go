@@ -53,6 +53,9 @@ type StatusReport struct {
 	IdleServices []string `json:"-"`
 	// RolloutInProgress is true while pods are starting or terminating.
 	RolloutInProgress bool `json:"-"`
+	// Candidates lists the namespace's waypoints if none was named and none is
+	// the default. The caller should check each of them instead.
+	Candidates []string `json:"-"`
 
 	proxies []*proxyStatus
 	kubectl kubectl.Command // for the hints, which must select the same cluster
@@ -101,6 +104,9 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 	k, here := sn.kubectl, sn.chooseWaypoint(waypoint)
 	r := &StatusReport{Namespace: here.namespace, Gateway: here.name, OK: true, kubectl: k}
 	if !r.checkGateway(sn) {
+		if waypoint == "" {
+			r.Candidates = sn.waypointNames()
+		}
 		return r, nil
 	}
 	if waypoint == "" {
@@ -116,6 +122,7 @@ func (sn *Snapshot) status(ctx context.Context, waypoint string) (*StatusReport,
 	if err != nil {
 		r.addNotChecked("replicas", "the waypoint's pods", err)
 	} else {
+		w.defaultImage, w.defaultImageSource = sn.readDefaultImage()
 		r.checkWaypointPods(g, w)
 		proxies = readProxyStatuses(ctx, k, here.namespace, w.pods)
 	}
@@ -304,8 +311,13 @@ func (r *StatusReport) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
 	case g.isManualGateway() && annotated != "" && annotated != image:
 		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case !g.isManualGateway() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
-		hint := "If this persists, check istiod's log, and that the ConfigMap in the Gateway's parametersRef sets no image."
+	case annotated != "" && annotated != image && image == w.defaultImage && d.isRolledOut():
+		r.addCheck("image", Warning,
+			fmt.Sprintf("%s overrides the Gateway's image %s, which would return without it", w.defaultImageSource, annotated),
+			"Run: "+r.kubectl.CommandLine(g.command("annotate", proxyImageAnnotation+"-")...))
+	case !g.isManualGateway() && image != w.defaultImage && !d.usesImage(annotated) &&
+		(annotated != "" || g.Spec.Infrastructure == nil):
+		hint := "If this persists, check istiod's log, and that neither the class's default ConfigMap nor the Gateway's parametersRef sets an image."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."
 		}

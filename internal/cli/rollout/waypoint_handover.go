@@ -65,7 +65,7 @@ func (p *waypointCutoverPlan) addStepsForService(
 		// The waypoints swap roles, so the labels and the weight must change
 		// together.
 		record(&p.shiftCommands, patchStep(s, jsonObject{"metadata": jsonObject{
-			"labels":      jsonObject{useWaypointLabel: waypointLabelBeforeRollout(s), canaryLabel: newWaypoint.name},
+			"labels":      jsonObject{useWaypointLabel: sn.labelBeforeRollout(s), canaryLabel: newWaypoint.name},
 			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
 	case own != newWaypoint && (shared || percent != 0):

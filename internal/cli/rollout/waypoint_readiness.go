@@ -88,6 +88,8 @@ type waypointWorkload struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
 	kubectl    kubectl.Command // selects their cluster
+	// These are the results of Snapshot.readDefaultImage, if it was called.
+	defaultImage, defaultImageSource string
 }
 
 func readWaypointWorkload(ctx context.Context, k kubectl.Command, r waypointRef) (*waypointWorkload, error) {

@@ -1,0 +1,148 @@
+package rollout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// checkAccounts reports the Services and workloads that do not use the waypoint
+// of their service account, if they should or do use the report's waypoint.
+func (c *policyChecker) checkAccounts() {
+	sn, here := c.cluster, c.report.waypoint()
+	for _, name := range sn.waypointNames() {
+		w := waypointRef{sn.namespaceName(), name}
+		for _, account := range sn.accountsOf(w) {
+			m := sn.membersOf(w, account)
+			models := sync.OnceValues(func() ([2]*manifest.Set, error) { return c.strayModels(m.strays, w) })
+			seen := map[istio.Object]bool{}
+			for _, o := range slices.Concat(m.strays, m.optedOut) {
+				if d := o.destination(); !seen[d] && (w == here || (m.percent > 0 && sn.effectiveWaypoint(o) == here)) {
+					seen[d] = true
+					c.checkStray(o, w, account, &m, models)
+				}
+			}
+		}
+	}
+}
+
+// checkStray reports that o does not use the waypoint w of its account.
+func (c *policyChecker) checkStray(
+	o *kubeObject, w waypointRef, account string, m *membership, models func() ([2]*manifest.Set, error),
+) {
+	sn, r := c.cluster, c.report
+	g := sn.findGateway(w.name)
+	if !g.takes(o.trafficType()) || (g.isManualGateway() && (o.Kind == "Pod" || o.isHeadless())) {
+		return
+	}
+	claim := fmt.Sprintf("%s of service account %s does not use waypoint %s", o.destination(), account, w)
+	label, labeled := o.Metadata.Labels[useWaypointLabel]
+	if labeled {
+		claim += ", because it has the label " + useWaypointLabel + "=" + label
+	}
+	trafficType := ""
+	if o.isHeadless() {
+		trafficType = "all"
+	}
+	hint := "Run: " + sn.repairCommand(w, account, trafficType)
+	if m.percent == 0 {
+		hint = "This is expected after a rollback. Otherwise, run: " + sn.repairCommand(w, account, trafficType)
+	}
+	// "waypoint canary" moves the pods only at 100%.
+	awaitsCanary := o.Kind == "Pod" && m.percent%100 != 0 &&
+		!slices.ContainsFunc(m.pods, func(p *kubeObject) bool { return p.isLabeledFor(w) })
+	switch {
+	case sn.choosesWaypoint(o):
+		r.addPassedCheck("account", claim)
+	case o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job":
+		r.addCheck("account", Warning, claim, "A running Job cannot move. Add the label "+useWaypointLabel+"="+w.name+" to its manifest's pod template.")
+	case labeled, awaitsCanary, sn.isCompanion(o):
+		r.addCheck("account", Warning, claim, hint)
+	default:
+		if harm, err := c.harmOfStray(o, models); harm != "" {
+			r.addCheck("account", Failed, claim+": "+harm, hint)
+		} else if err != nil {
+			r.addNotChecked("account", claim+", which may matter", err)
+			r.Checks[len(r.Checks)-1].Hint = hint
+		} else {
+			r.addCheck("account", Warning, claim, hint)
+		}
+	}
+}
+
+// strayModels returns today's model, and one in which the strays use the waypoint
+// w. Each stray pod is a workload of its own, because its siblings may have moved.
+func (c *policyChecker) strayModels(strays []*kubeObject, w waypointRef) (models [2]*manifest.Set, err error) {
+	objects := maps.Clone(c.objects)
+	for _, o := range strays {
+		objects.apply(new(patchStep(o, jsonObject{"metadata": jsonObject{"ownerReferences": nil}})))
+	}
+	if models[0], err = c.model(objects); err != nil {
+		return models, err
+	}
+	for _, o := range strays {
+		if !c.cluster.choosesWaypoint(o) {
+			objects.useWaypoint(o, w)
+		}
+	}
+	models[1], err = c.model(objects)
+	return models, err
+}
+
+// harmOfStray describes how the clients of o are affected, given the result of
+// [policyChecker.strayModels]. It returns "" if they are not.
+func (c *policyChecker) harmOfStray(o *kubeObject, models func() ([2]*manifest.Set, error)) (string, error) {
+	pair, err := models()
+	if err != nil {
+		return "", err
+	}
+	actual, intended := pair[0], pair[1]
+	d := o.destination()
+	d.Name = o.Metadata.Name
+	isCalled := o.Kind == "Service" ||
+		slices.ContainsFunc(c.cluster.Services, func(s kubeObject) bool { return s.isHeadless() && s.selectsPod(o) })
+	if isCalled && isUnreachable(actual, d) && !isUnreachable(intended, d) {
+		return "it is unreachable, because its pods require that waypoint", nil
+	}
+	evades := func(change *policydiff.DecisionChange) bool {
+		// Pods that deny the waypoint itself are a reason to roll back.
+		options := pathOptions(intended, d, change.ExampleRequest.IsTCPConnection)
+		there, _ := evaluate(policydiff.PolicyRevision{Manifests: intended, Options: options}, &change.ExampleRequest)
+		return change.ChangeInPermissiveness() > 0 && there.deniedIdentity == ""
+	}
+	change, err := findChange(intended, actual, d, policydiff.TrafficTo(d, intended, actual), evades)
+	if change != nil {
+		return fmt.Sprintf("it allows %v, which is %s there (%s)", &change.ExampleRequest, change.Before.Decision, change.Before.DecidedBy), nil
+	}
+	if err == nil {
+		err = compareExtensions(intended, actual, d)
+	}
+	return "", err
+}
+
+// isUnreachable reports whether the pods of d deny, on every port, a client of
+// their own namespace that no policy names.
+func isUnreachable(set *manifest.Set, d istio.Object) bool {
+	ports := set.Ports(d)
+	if len(ports) == 0 {
+		ports = []istio.Port{{Number: 80}} // any port stands for the undeclared ones
+	}
+	evaluator := proxypath.Evaluator{Manifests: set}
+	for _, port := range ports {
+		q := &query.Query{IsTCPConnection: true, Port: port.Number, ClientIdentity: set.Principal(d.Namespace, "any-client")}
+		results, err := evaluator.Evaluate(pathOptions(set, d, true), q)
+		if err != nil || !slices.ContainsFunc(slices.Concat(results.Results...), func(p proxypath.ProxyResult) bool {
+			return p.Enforcer == istio.ByZtunnel && p.Decision() == proxypath.Deny
+		}) {
+			return false
+		}
+	}
+	return true
+}
