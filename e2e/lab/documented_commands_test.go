@@ -19,7 +19,8 @@ import (
 )
 
 // skippedDocCommands lists the commands in the documentation that this test
-// does not run. Each key is a command prefix, and its value is the reason.
+// does not run, unless the tutorial gives their output. Each key is a command
+// prefix, and its value is the reason.
 var skippedDocCommands = map[string]string{
 	"kind create cluster":                            "the lab is the cluster",
 	"kubectl apply --server-side -f https://github.": "the lab applies the same CRDs from the Go module",
@@ -79,9 +80,8 @@ func (mt *meshTest) testGettingStartedGuide(ctx context.Context, t *testing.T) {
 	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace shop --wait=false") })
 	ran := 0
 	for _, line := range extractDocCommands(page) {
-		// This command switches back to Envoy, which the lab does not have, so
-		// run the other pages first.
-		if strings.HasSuffix(line, "proxyImage-") {
+		// The other pages expect cart to use the namespace's waypoint.
+		if strings.HasPrefix(line, "waypoint apply ") {
 			ran += mt.runRemainingDocExamples(ctx, t, dir, extractDocCommands(page))
 		}
 		command, want, _ := strings.Cut(line, "    # ")
@@ -147,14 +147,14 @@ func (mt *meshTest) validateManifests(ctx context.Context, t *testing.T, dir, pa
 func (mt *meshTest) checkDocCommand(ctx context.Context, t *testing.T, dir, command, want string) int {
 	command = strings.TrimSpace(command)
 	want = strings.TrimSpace(want)
-	if reason := docCommandSkipReason(command); reason != "" {
+	if reason := docCommandSkipReason(command); reason != "" && want == "" {
 		t.Logf("NOT RUN: %s\n\t%s", command, reason)
 		return 0
 	}
 	if strings.HasPrefix(command, "waypoint top ") && !strings.Contains(command, "--once") {
 		command += " --once --interval 100ms"
 	}
-	if strings.HasPrefix(command, "waypoint conformance -n ") {
+	if strings.HasPrefix(command, "waypoint conformance ") && !strings.HasPrefix(command, "waypoint conformance matrix") {
 		command += " --istiod 10.244.0.1:15012" // istiod is not a pod in the lab
 		want = "Result: passed"
 		if strings.Contains(command, "--probe") { // the matrix
@@ -229,7 +229,7 @@ func (mt *meshTest) execDocCommand(ctx context.Context, dir, command string) (st
 	if err != nil {
 		return "", err
 	}
-	tunnels, err := mt.ClientViaWaypoint(ctx, "shop", clients[0].Name, waypointName)
+	tunnels, err := mt.MeshRoutedClient(ctx, "shop", clients[0].Name)
 	if err != nil {
 		return "", err
 	}

@@ -102,7 +102,8 @@ func TestWaypoint(t *testing.T) {
 		{"the printed kubectl commands work", mt.testPrintedCommands},
 	}
 	if isLongRun() {
-		steps = append(steps, step{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough})
+		steps = append(steps, step{"the hints repair a walkthrough for an older Istio", mt.testOldWalkthrough},
+			step{"an account's waypoint survives later changes", mt.testAccounts})
 	}
 	steps = append(steps, []step{
 		{"the API server accepts the chart's manifests", mt.testChartIsAccepted},

@@ -1,0 +1,203 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// accountFunctions add to stateFunctions. They act on the namespace $NS.
+const accountFunctions = `
+IMAGE=` + WaypointImage + ` NEXT=` + SlowWaypointImage + `
+k() { kubectl -n $NS "$@"; }
+w() { waypoint "$@" -n $NS; }
+own() { w apply --service-account "$@" --image $IMAGE --verify 0 --yes; }
+app() {
+	k create serviceaccount $1
+	object apps/v1 ${2:-Deployment} $1 "selector: {matchLabels: {app: $1}}, template: {metadata: {labels: {app: $1}},
+		spec: {serviceAccountName: $1, containers: [{name: main, image: '` + HelloV1Image + `'}]}}"
+	k rollout status ${2:-Deployment}/$1
+}
+expose() { object v1 Service $1 "selector: {app: $1}, ports: [{name: http, port: 80, targetPort: 5000}]$2"; }
+gateway() {
+	LABELS=", istio.io/waypoint-for: ${2:-service}" ANNOTATIONS="sidecar.istio.io/proxyImage: '$IMAGE'" \
+		object gateway.networking.k8s.io/v1 Gateway $1 \
+		"gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]"
+	k wait --for=create deployment/$1; k rollout status deployment/$1
+}
+enroll() { gateway waypoint $1; kubectl label namespace $NS istio.io/use-waypoint=waypoint; }
+guard() { policy read "$(on Gateway $1), $GET"; }
+printed() { eval "$("$@" | sed -n 's/.*[Rr]un: //p' | sort -u)"; }
+repair() { printed w status $1; w status $1 --wait 1m; }
+`
+
+// An accountTest has a namespace of its own, with a client and the Service cart.
+type accountTest struct {
+	*meshTest
+	ctx       context.Context
+	t         *testing.T
+	namespace string
+}
+
+func (mt *meshTest) newAccountTest(ctx context.Context, t *testing.T, namespace string) *accountTest {
+	a := &accountTest{mt, ctx, t, namespace}
+	t.Cleanup(func() { _, _ = mt.RunShellCommand(ctx, "kubectl delete namespace --wait=false "+namespace) })
+	a.run("kubectl create namespace $NS; kubectl label namespace $NS istio.io/dataplane-mode=ambient; app client; app cart; expose cart", 0)
+	return a
+}
+
+// run runs a script, which must exit with the given code and print the texts.
+func (a *accountTest) run(script string, code int, texts ...string) string {
+	a.t.Helper()
+	out, _ := a.RunShellCommand(a.ctx, "(NS="+a.namespace+"\n"+stateFunctions+accountFunctions+script+`); echo "exit code $?."`)
+	a.t.Logf("%s\n%s", script, lastBytes(out, 2500))
+	for _, want := range append(texts, fmt.Sprintf("exit code %d.", code)) {
+		if !strings.Contains(out, want) {
+			a.t.Fatalf("%s: the output does not contain %q", script, want)
+		}
+	}
+	return out
+}
+
+// client returns a client for a Service, or for pod/NAME.
+func (a *accountTest) client(target string, keep bool) *http.Client {
+	query := "service " + target + " -o jsonpath={.spec.clusterIP}:80"
+	if strings.HasPrefix(target, "pod/") {
+		query = target + " -o jsonpath={.status.podIP}:5000"
+	}
+	address, err := a.RunShellCommand(a.ctx, "kubectl get -n "+a.namespace+" "+query)
+	testutil.NoError(a.t, err)
+	pods, err := a.WaitForReadyPods(a.ctx, a.namespace, "app=client", 1, 0)
+	testutil.NoError(a.t, err)
+	dialer, err := a.MeshRoutedClient(a.ctx, a.namespace, pods[0].Name)
+	testutil.NoError(a.t, err)
+	a.t.Cleanup(dialer.Close)
+	return dialer.HTTPClient(strings.TrimSpace(address), keep)
+}
+
+// await waits until a GET and a POST to target get the wanted statuses.
+func (a *accountTest) await(target, want string) {
+	a.t.Helper()
+	client := a.client(target, false)
+	testutil.Within(a.t, 30*time.Second, func() error {
+		if got := fmt.Sprint(sendHello(client, http.MethodGet).status, sendHello(client, http.MethodPost).status); got != want {
+			return fmt.Errorf("GET and POST to %s: got %s, want %s", target, got, want)
+		}
+		return nil
+	})
+}
+
+// testAccounts makes later changes around the waypoints of service accounts.
+func (mt *meshTest) testAccounts(ctx context.Context, t *testing.T) {
+	for namespace, test := range map[string]func(*accountTest){
+		"later-service": (*accountTest).laterService,
+		"only-accounts": (*accountTest).onlyAccounts,
+		"stateful":      (*accountTest).statefulSet,
+		"new-account":   (*accountTest).newAccount,
+		"kept":          (*accountTest).keptConnections,
+		"default-image": (*accountTest).defaultImage,
+	} {
+		t.Run(namespace, func(t *testing.T) { test(mt.newAccountTest(ctx, t, namespace)) })
+	}
+}
+
+func (a *accountTest) laterService() {
+	a.run("own cart; guard cart-waypoint; service api", 0)
+	a.await("cart", enforced)
+	a.await("api", unenforced)
+	a.run("w status", 1, "/api of service account cart does not use", "it allows")
+	a.run("repair", 0)
+	a.await("api", enforced)
+
+	a.run(`pods ALLOW "principals: [cluster.local/ns/$NS/sa/cart-waypoint]"; service admin`, 0)
+	a.await("admin", "0 0")
+	a.run("w status", 1, "/admin of service account cart does not use", "unreachable")
+	a.run("repair", 0)
+	a.await("admin", enforced)
+	a.run("w delete cart-waypoint --yes", 2, "unsafe: ")
+}
+
+func (a *accountTest) onlyAccounts() {
+	a.run("enroll; guard waypoint; app pay; expose pay; own cart; own pay", 0)
+	a.run("w switch --image $NEXT --verify 0", 0, "run: waypoint switch cart-waypoint", "run: waypoint switch pay-waypoint")
+	a.run("w status cart-waypoint", 0, "running image: "+WaypointImage)
+	a.run("w canary 0% --service-account pay --yes; w status pay-waypoint --wait 30s; repair pay-waypoint", 0)
+	a.run("w delete waypoint --yes; w status", 0, "Waypoint only-accounts/cart-waypoint", "Waypoint only-accounts/pay-waypoint")
+	a.run("w switch --image $NEXT", 2, "has no default waypoint")
+	a.run("printed w switch --image $NEXT; w status pay-waypoint", 0, "running image: "+SlowWaypointImage)
+	a.run("w delete cart-waypoint --yes", 2, "unsafe: ")
+	a.await("cart", enforced)
+	a.await("pay", enforced)
+	a.run("guard waypoint; w status", 1)
+}
+
+func (a *accountTest) statefulSet() {
+	a.run(`enroll all; guard waypoint; app db StatefulSet; expose db ", clusterIP: None"; own db --for all; k rollout status statefulset/db`, 0)
+	a.await("pod/db-0", enforced)
+	a.run("guard waypoint", 0)
+	a.await("pod/db-0", unenforced)
+	a.run("w status db-waypoint", 1, "Workload stateful/db has moved")
+	a.run("w status", 1, "Workload stateful/db has moved")
+	a.run("repair db-waypoint", 0)
+	a.await("pod/db-0", enforced)
+	a.run("k scale statefulset/db --replicas 0; k wait --for=delete pod/db-0; own db --for all", 0, "left out: StatefulSet db has no pods")
+	a.run("w delete db-waypoint --yes; k scale statefulset/db --replicas 1; k rollout status statefulset/db", 0)
+	a.await("pod/db-0", enforced)
+}
+
+func (a *accountTest) newAccount() {
+	a.run(`enroll; own cart; guard cart-waypoint; k create serviceaccount basket
+		k set serviceaccount deployment/cart basket; k rollout status deployment/cart
+		own basket; w delete cart-waypoint --yes; w status basket-waypoint --wait 30s`, 0)
+	a.await("cart", enforced)
+	a.run("k delete authorizationpolicy read; w delete basket-waypoint --yes; w status --wait 30s", 0, "Service cart uses the waypoint")
+	a.await("cart", unenforced)
+}
+
+// keptConnections sends POSTs, which a client does not retry, between moves.
+func (a *accountTest) keptConnections() {
+	a.run("enroll; gateway other; guard other", 0)
+	clients := []*http.Client{a.client("cart", true), a.client("cart", true), a.client("cart", true)}
+	for i := range 5 {
+		waypoint, old, want := "waypoint", "other", unenforced
+		if i%2 == 1 {
+			waypoint, old = old, waypoint
+			want = enforced
+		}
+		a.run("k label service cart --overwrite istio.io/use-waypoint="+waypoint, 0)
+		a.run("while k exec deploy/"+old+" -- pilot-agent request GET config_dump?resource=dynamic_listeners | grep -q cart.$NS; do sleep 1; done", 0)
+		a.await("cart", want)
+		for _, client := range clients {
+			if r := sendHello(client, http.MethodPost); r.err != nil || !strings.HasSuffix(want, fmt.Sprint(r.status)) {
+				a.t.Errorf("POST after move %d: got %s, want the second status of %s", i, r, want)
+			}
+		}
+	}
+}
+
+func (a *accountTest) defaultImage() {
+	a.run("enroll; guard waypoint", 0)
+	page := testutil.ReadFile(a.t, "../../docs/getting-started/install.md")
+	configMap := docManifestPattern.FindStringSubmatch(page)[1]
+	const older = "kubectl -n istio-system %s configmap defaults"
+	a.run(fmt.Sprintf(older+"; "+older+" gateway.istio.io/defaults-for-class=istio-waypoint", "create", "label"), 0)
+	a.applyManifestsWithCleanup(a.ctx, a.t, strings.ReplaceAll(configMap, "registry.example/gowaypoint/waypoint:0.1.0", SlowWaypointImage))
+	a.run("w apply --service-account cart", 2, "--image is required")
+	a.run("w switch --image $NEXT --dry-run; w status --wait 30s", 0, "running image: "+WaypointImage)
+
+	a.run(fmt.Sprintf(older, "delete")+"; k wait deployment/waypoint --for=jsonpath={.spec.template.spec.containers[0].image}=$NEXT", 0)
+	a.run("w status --wait 2m", 0, "ConfigMap istio-system/gowaypoint overrides")
+	a.run("repair", 0, "annotated")
+	a.run("own cart", 2, "would have no effect")
+	if out := a.run("w apply --service-account cart --verify 0 --yes", 0); strings.Contains(out, "runs Envoy") {
+		a.t.Error("apply takes the default image for Envoy")
+	}
+	a.await("cart", enforced)
+}
