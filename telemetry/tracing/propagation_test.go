@@ -152,6 +152,8 @@ func TestExtractTraceContext(t *testing.T) {
 			"traceparent, not sampled", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-00"},
 			trace, span, "no",
 		},
+		{"random and sampled", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-03"}, trace, span, "yes"},
+		{"random, not sampled", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-02"}, trace, span, "no"},
 		{"a later version", w3c, headerMap{"traceparent": "cc-" + trace + "-" + span + "-01-what"}, trace, span, "yes"},
 		{"version 00 with more", w3c, headerMap{"traceparent": "00-" + trace + "-" + span + "-01-what"}, "", "", "-"},
 		{"version ff", w3c, headerMap{"traceparent": "ff-" + trace + "-" + span + "-01"}, "", "", "-"},

@@ -57,3 +57,20 @@ func TestAbandonedDialsAreLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestAbandonedTCPDialClosesItsTunnel(t *testing.T) {
+	runWithFakeKubernetesNode(t, compiled.Cluster{}, func(f *fakeKubernetesNode, h *Host) {
+		f.setTunnelBehavior(300*time.Millisecond, false)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
+		defer cancel()
+		if _, err := h.Connect(ctx, nil); err == nil {
+			f.t.Fatal("Connect() succeeded, want it canceled")
+		}
+		time.Sleep(time.Second)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if got, want := f.tunnels[0].closeDescription, "reset at 300ms"; got != want {
+			f.t.Errorf("the tunnel's end = %q, want %q", got, want)
+		}
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"syscall"
@@ -560,4 +561,15 @@ func TestLivenessLogIsRateLimited(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 	})
+}
+
+func TestDialTimeoutIsNoRecovery(t *testing.T) {
+	for _, err := range []error{os.ErrDeadlineExceeded, context.DeadlineExceeded, syscall.ETIMEDOUT} {
+		withLivenessFixture(t, compiled.Cluster{}, func(f *livenessFixture) {
+			f.setDialResult(time.Millisecond, &net.OpError{Op: "dial", Err: err})
+			if f.hostUnderTest.probeConnect() {
+				t.Errorf("a dial that failed with %q counts as a response", err)
+			}
+		})
+	}
 }
