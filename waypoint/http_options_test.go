@@ -296,8 +296,8 @@ func TestMirrorStreamsRequestBody(t *testing.T) {
 	_ = resp.Body.Close()
 	select {
 	case got := <-copies:
-		if got != "helloworld:5000-shadow one two three <nil>" {
-			t.Errorf("mirrored request = %q, want the whole body at helloworld:5000-shadow", got)
+		if got != "helloworld-shadow:5000 one two three <nil>" {
+			t.Errorf("mirrored request = %q, want the whole body at helloworld-shadow:5000", got)
 		}
 	case <-time.After(testutil.WaitLimit):
 		t.Fatal("timed out waiting for the mirrored request")

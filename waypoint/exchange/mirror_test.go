@@ -30,3 +30,16 @@ func TestSlowMirrorIsCanceled(t *testing.T) {
 		t.Errorf("the canceled mirror holds %d bytes, want 0", e.fwd.proxy.MemoryBudget.HeldBytes())
 	}
 }
+
+func TestShadowSuffixPrecedesPort(t *testing.T) {
+	for authority, want := range map[string]string{
+		"shop":      "shop-shadow",
+		"shop:8000": "shop-shadow:8000",
+		"[::1]":     "[::1]-shadow",
+		"[::1]:80":  "[::1]-shadow:80",
+	} {
+		if got := shadowAuthority(authority); got != want {
+			t.Errorf("shadowAuthority(%q) = %q, want %q", authority, got, want)
+		}
+	}
+}
