@@ -34,3 +34,15 @@ func TestTapColors(t *testing.T) {
 		}
 	}
 }
+
+func TestTapTellsMalformedRequestFromTCP(t *testing.T) {
+	for want, request := range map[string]tap.Request{
+		" HTTP :0 from : 400 ":   {Status: 400, Flags: "DPE"},
+		" HTTP :0 from : DPE ":   {Protocol: "HTTP/2", Flags: "DPE"},
+		" TCP :0 from : closed ": {},
+	} {
+		if got := formatTapLine(&admin.TapStreamMessage{Request: &request}, false, false); !strings.Contains(got, want) {
+			t.Errorf("the line is %q, want it to contain %q", got, want)
+		}
+	}
+}

@@ -108,6 +108,9 @@ func writeLogWarnings(w io.Writer, s *traffic.ReadStats) {
 		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, the policies of the called Service apply\n",
 			s.ReroutedRequests)
 	}
+	if s.InvalidRequests > 0 {
+		fmt.Fprintf(w, "note: malformed requests skipped because they reached no policy: %d\n", s.InvalidRequests)
+	}
 	if s.ApplicationLogLineCount > 0 {
 		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n",
 			s.ApplicationLogLineCount)
