@@ -2,6 +2,7 @@ package waypoint
 
 import (
 	"log/slog"
+	"maps"
 	"os"
 
 	"google.golang.org/protobuf/types/known/anypb"
@@ -38,6 +39,15 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.Unsupporte
 	compile := options.CompileAccessLogs
 	options.CompileAccessLogs = func(list []*accesslogv3.AccessLog) ([]filter.AccessLogger, []string, error) {
 		return compile(redirectLogsToDevNull(list))
+	}
+	// As in a running proxy, a Validator drops invalid settings, and makes the
+	// compiler validate the filter chains.
+	validator := config.NewResourceValidator()
+	res.Listeners = maps.Clone(res.Listeners)
+	for name, r := range res.Listeners {
+		if accepted, errs := validator.ValidateUpdate(config.TypeListener, name, r, config.Resource{}); len(errs) == 0 {
+			res.Listeners[name] = accepted
+		}
 	}
 	compiler := config.New(options)
 	_, report := compiler.Compile(res)

@@ -26,9 +26,11 @@ import (
 //	log        expected proxy log lines for failed requests, from msg on,
 //	           without request_id and times
 //	ours       why a stock Envoy cannot run the fixture; see TestFixturesOnEnvoy
-//	census     expected census entries for configuration that fails closed or
-//	           is held back, one per line; each must appear at some point,
+//	census     expected census entries for configuration that fails closed, is
+//	           dropped or is held back, one per line; each must appear at some point,
 //	           and any other such entry fails the test
+//	reported   one such entry; waits until the census and a NACK to istiod
+//	           contain it
 //
 // Sections run in order. A line in a requests section has the form
 //
@@ -169,6 +171,9 @@ func readFixture(path string) (*fixture, error) {
 					f.wantUnsupported = append(f.wantUnsupported, line)
 				}
 			}
+		case "reported":
+			f.wantUnsupported = append(f.wantUnsupported, strings.TrimSpace(body))
+			f.sections = append(f.sections, fixtureSection{name: name, text: strings.TrimSpace(body)})
 		case "log":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {

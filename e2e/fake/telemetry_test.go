@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
@@ -307,5 +309,52 @@ spec:
 	}
 	for _, p := range unsupportedConfigProblems(m.Waypoint.ConfigReport()) {
 		t.Errorf("unexpected unsupported configuration: %v", p)
+	}
+}
+
+func TestSpansAreExportedBesideInvalidSettings(t *testing.T) {
+	t.Parallel()
+	var exported atomic.Bool
+	collector := func(_ *Pod, l net.Listener) {
+		_ = http.Serve(l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			if body, _ := io.ReadAll(r.Body); r.URL.Path == "/v1/traces" && bytes.Contains(body, []byte("valid-tag")) {
+				exported.Store(true)
+			}
+		})) // returns when the listener closes
+	}
+	m := Start(t, Options{
+		Images: map[string]Image{"collector": collector},
+		MeshConfig: `extensionProviders:
+- name: otel
+  opentelemetry:
+    service: otel.default.svc.cluster.local
+    port: 4318
+    http: {path: /v1/traces, headers: [{name: x-key, value: a%20b}]}`,
+		Manifests: `
+apiVersion: v1
+kind: Service
+metadata: {name: otel, labels: {istio.io/use-waypoint: none}}
+spec: {clusterIP: 10.96.0.20, selector: {app: otel}, ports: [{name: http, port: 4318}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: otel, labels: {app: otel}, annotations: {ambient.istio.io/redirection: enabled}}
+spec: {containers: [{name: app, image: collector, ports: [{containerPort: 4318}]}]}
+status: {podIP: 10.244.0.20}
+---
+apiVersion: telemetry.istio.io/v1
+kind: Telemetry
+metadata: {name: tracing}
+spec:
+  tracing:
+  - providers: [{name: otel}]
+    randomSamplingPercentage: 100
+    customTags: {empty: {}, percent: {formatter: {value: 100%}}, team: {literal: {value: valid-tag}}}
+`,
+	})
+	m.RunFixtureLine(t, `GET echo:80/ x-request-id:"" => 200`)
+	testutil.WaitFor(t, "a span with the valid tag", exported.Load)
+	for _, setting := range []string{"timeout", "request_headers_to_add[0]", "custom_tags[percent]"} {
+		m.waitUntilReported(setting)
 	}
 }

@@ -126,11 +126,13 @@ func filterChainValidationErrors(r Resource) (problems []*ValidationError) {
 //
 // A listener is accepted even if some of its filter chains are invalid. The
 // compiler makes only those chains fail closed, so that the other chains become
-// active.
+// active. Invalid telemetry and tuning settings are dropped, and the compiler
+// reports them.
 func (va *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
 	// Normally only listeners are large.
 	if r.Fields != nil && typeURL != TypeListener {
-		r = Resource{Serialized: bytes.Join(r.Fields, nil)}
+		r.Serialized = bytes.Join(r.Fields, nil)
+		r.Fields = nil
 	}
 	ec := &errorCollector{needsWalk: va.needsWalk}
 	ec.onExtension = func(a *anypb.Any) bool {
@@ -155,6 +157,9 @@ func (va *Validator) ValidateUpdate(typeURL, name string, r, old Resource) (Reso
 			[]*ValidationError{{Reason: "not a valid " + messageNameFromURL(typeURL) + ": " + err.Error()}}
 	}
 	if len(ec.errs) > 0 {
+		if rest, changed := withoutInvalidSettings(typeURL, r); changed {
+			return va.ValidateUpdate(typeURL, name, rest, old)
+		}
 		return Resource{}, append(ec.errs, filterChainValidationErrors(r)...)
 	}
 	return r, nil

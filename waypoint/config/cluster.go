@@ -27,6 +27,7 @@ const defaultClusterConnectTimeout = 5 * time.Second
 // A compiledCluster is a compiled Cluster together with its endpoints.
 type compiledCluster struct {
 	serializedCluster []byte
+	droppedSettings   []Note // see [Resource]
 	settings          *clusterSettings
 	// cluster is the cluster built from base and inputs. It is nil until the
 	// endpoints have been compiled.
@@ -66,9 +67,11 @@ type clusterSettings struct {
 // previous result if the inputs are unchanged.
 func (co *compilation) compileCluster(name string) *compiled.Cluster {
 	c := co.updateCachedClusterSettings(name, co.resources.Clusters[name])
-	if c.cluster != nil && co.depsUnchanged(&c.dependencies) {
+	dropped := co.resources.Clusters[name].droppedSettings
+	if c.cluster != nil && slices.Equal(c.droppedSettings, dropped) && co.depsUnchanged(&c.dependencies) {
 		return c.cluster
 	}
+	c.droppedSettings = dropped
 	from := &depRecorder{compilation: co}
 	var cla *endpointv3.ClusterLoadAssignment
 	var large *lazyLoadAssignment

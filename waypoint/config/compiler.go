@@ -184,6 +184,7 @@ func (co *compilation) compileListeners() {
 			!slices.ContainsFunc(old.chains, func(ch *compiledChain) bool {
 				return !co.depsUnchanged(&ch.dependencies)
 			}) {
+			old.droppedSettings = r.droppedSettings
 			continue
 		}
 		co.listeners[name] = co.compileListener(name, r, old)

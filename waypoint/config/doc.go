@@ -36,8 +36,8 @@
 //   - cache.go records the inputs of each compiled part, so that the cost of a
 //     push is proportional to the change. previous.go finds the previous parts
 //     of a listener.
-//   - lastgood_routes.go and lastgood_cluster.go handle unsupported and invalid
-//     updates.
+//   - failure_scope.go and optional_settings.go limit the effect of a mistake.
+//     The lastgood files keep previous versions.
 //   - fields.go counts the fields that are set, and report.go builds the
 //     [Report].
 //
@@ -60,6 +60,7 @@
 //   - For any input, Compile does not panic and never produces a chain that
 //     serves traffic without one of its filters.
 //
-// A [Validator] rejects a resource that Envoy would reject. An invalid filter
-// chain is found during compilation, and does not affect the rest of its listener.
+// A [Validator] rejects a resource that Envoy would reject, unless dropping an
+// optional setting makes it valid. An invalid filter chain is found
+// during compilation, and does not affect the rest of its listener.
 package config

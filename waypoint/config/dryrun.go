@@ -8,7 +8,7 @@ import (
 )
 
 // addDryRunProbe inserts the filter that measures dry-run policies, if the chain
-// has any. It builds a new list, because other chains share the original one.
+// has any.
 func (c *chainCompiler) addDryRunProbe() {
 	chain := c.chainBeingBuilt.runtimeChain
 	prober := c.depRecorder.opt.DryRunProber
@@ -20,11 +20,11 @@ func (c *chainCompiler) addDryRunProbe() {
 			filters[i] = f.HTTPFilter
 		}
 		if p, i := prober.HTTPProbe(chain.Name, filters); p != nil {
-			chain.HTTP.Filters = slices.Insert(slices.Clip(chain.HTTP.Filters), i, compiled.NewFilter(p))
+			chain.HTTP.Filters = slices.Insert(chain.HTTP.Filters, i, compiled.NewFilter(p))
 		}
 	case chain.TCP != nil:
 		if p, i := prober.NetworkProbe(chain.Name, chain.NetworkFilters); p != nil {
-			chain.NetworkFilters = slices.Insert(slices.Clip(chain.NetworkFilters), i, p)
+			chain.NetworkFilters = slices.Insert(chain.NetworkFilters, i, p)
 		}
 	}
 }

@@ -137,10 +137,10 @@ func applyAutoSNI(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) 
 }
 
 func applyCommonHTTPOptions(out *compiled.Cluster, o *corev3.HttpProtocolOptions) {
-	out.IdleTimeout = xdsvalue.DurationOr(o.GetIdleTimeout(), out.IdleTimeout)
+	out.IdleTimeout = xdsvalue.Timeout(o.GetIdleTimeout(), out.IdleTimeout)
 	out.MaxConnectionDuration = o.GetMaxConnectionDuration().AsDuration()
 	out.MaxRequests = o.GetMaxRequestsPerConnection().GetValue()
-	out.MaxStreamDuration = o.GetMaxStreamDuration().AsDuration()
+	out.MaxStreamDuration = xdsvalue.Timeout(o.GetMaxStreamDuration(), 0)
 	out.Headers.MaxBytes = int(min(o.GetMaxResponseHeadersKb().GetValue(), maxResponseHeadersKiB)) << 10
 	out.Headers.MaxCount = int(o.GetMaxHeadersCount().GetValue())
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/xds/xdsvalue"
@@ -33,7 +31,8 @@ type compiledListener struct {
 	internalListener *compiled.InternalListener
 	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
 	stats            []*fieldStats
-	configWarnings   []string
+	notes            []Note
+	droppedSettings  []Note // see [Resource]
 	// matcherErr describes the leaves of the filter_chain_matcher that fail
 	// closed. The other leaves work.
 	matcherErr error
@@ -63,6 +62,7 @@ func (l *compiledListener) configErr() error {
 func (co *compilation) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
 	out := &compiledListener{
 		serializedProtoChunks: r.serializedChunks(),
+		droppedSettings:       r.droppedSettings,
 		wasPreviouslyValid:    old != nil && (old.wasPreviouslyValid || old.configErr() == nil),
 	}
 	l, chains, err := r.decodeListenerExceptChains()
@@ -92,9 +92,9 @@ func (co *compilation) compileListener(name string, r Resource, old *compiledLis
 	c.compileChains(chains)
 	c.compileDefaultChain()
 	logs, notes, err := c.comp.opt.compileAccessLogs(l.GetAccessLog())
-	out.configWarnings = notes
+	out.notes = textNotes(notes)
 	if err != nil {
-		out.configWarnings = append(out.configWarnings, "access_log: "+err.Error())
+		out.notes = append(out.notes, Note{Text: "access_log: " + err.Error()})
 	}
 	if l.GetInternalListener() == nil {
 		c.compileSocketListener(l)
@@ -122,9 +122,11 @@ func (c *listenerCompiler) compileAsTunnel(chain *rawChain) bool {
 	if err != nil || !isTunnelForwarder(c.listener, fc, c.decoder) {
 		return false
 	}
+	c.result.notes = c.comp.fieldCounter.dropInvalidSettings(fc.ProtoReflect(), "")
+	c.decoder = newAnyDecoder() // it has cached the filters with those settings
 	l := c.decoder.compileTunnelingListener(c.listener, fc, c.comp.opt.LocalPeerBaggageHeader)
 	c.result.stats = []*fieldStats{c.comp.fieldCounter.countFields(c.decoder, c.listener, fc)}
-	err = errors.Join(c.validateChain(0, chain.messageBytes()), checkUnsafeFields(c.result.stats...))
+	err = errors.Join(c.validateChain(0, marshalDecoded(fc)), checkUnsafeFields(c.result.stats...))
 	if err != nil && l.err == nil {
 		l.err = fmt.Errorf("listener %q: %w", l.listenerName, err)
 	}
@@ -179,11 +181,7 @@ func (c *listenerCompiler) compileDefaultChain() {
 	c.listener.DefaultFilterChain = nil // its fields are counted with the chain
 	ch := c.comp.compileChain(fc, c.previousListener.defaultChain())
 	ch.isDefault = true
-	var err error
-	if ch.serializedChain, err = proto.Marshal(fc); err != nil {
-		// A later invalid version then has no routes to fall back to.
-		ch.serializedChain = nil
-	}
+	ch.serializedChain = marshalDecoded(fc)
 	c.comp.applyFallbacks(ch, c.previousListener.defaultChain())
 	c.addChain(ch)
 }
@@ -290,7 +288,7 @@ const defaultListenerFiltersTimeout = 15 * time.Second
 func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLogger) {
 	out := &compiled.InternalListener{
 		Name:              l.GetName(),
-		InspectTimeout:    xdsvalue.DurationOr(l.GetListenerFiltersTimeout(), defaultListenerFiltersTimeout),
+		InspectTimeout:    xdsvalue.Timeout(l.GetListenerFiltersTimeout(), defaultListenerFiltersTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
 		AccessLogs:        logs,

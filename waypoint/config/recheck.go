@@ -156,7 +156,6 @@ func (c *chainCompiler) trackPerRouteFilterConfig(h *compiled.HTTPManager, rc *r
 		return
 	}
 	h.RecheckPlan = new(recheck.Plan)
-	h.Filters = slices.Clone(h.Filters)
 	for i, entry := range c.accessInfo {
 		name := h.Filters[i].Name()
 		off := slices.Contains(c.disabledFilters, name)
@@ -228,7 +227,5 @@ func hashLengthPrefixedBytes(h hash.Hash, b []byte) {
 }
 
 func hashMessage(h hash.Hash, m proto.Message) {
-	// The message was decoded from valid bytes, so encoding it cannot fail.
-	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	hashLengthPrefixedBytes(h, b)
+	hashLengthPrefixedBytes(h, marshalDecoded(m))
 }

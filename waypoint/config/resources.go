@@ -30,6 +30,7 @@ type Resource struct {
 	// Compiler has seen it. Compiled Configs do not refer to it.
 	Fields [][]byte
 
+	droppedSettings    []Note               // the invalid settings that a Validator has removed
 	lazyListener       *lazyDecodedListener // set by a Validator for a listener
 	lazyLoadAssignment *lazyLoadAssignment  // set by a Validator for a large assignment
 }

@@ -180,3 +180,16 @@ func TestUnsupportedTunnelHeaderIsReported(t *testing.T) {
 		}
 	}
 }
+
+func TestOptionalSettingsExist(t *testing.T) {
+	packages := ""
+	for file := range protoregistry.GlobalFiles.RangeFiles {
+		packages += " " + string(file.Package())
+	}
+	for name := range xdsfields.Load().Optional {
+		_, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
+		if err != nil && !strings.Contains(packages, " "+string(name)+".") {
+			t.Errorf("%s: no such field, message or package", name)
+		}
+	}
+}

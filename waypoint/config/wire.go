@@ -95,3 +95,10 @@ func protoFieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.
 	}
 	return out
 }
+
+// marshalDecoded serializes m, which cannot fail because m was decoded from valid
+// bytes. Equal messages have equal results.
+func marshalDecoded(m proto.Message) []byte {
+	b, _ := proto.MarshalOptions{Deterministic: true}.Marshal(m)
+	return b
+}

@@ -14,6 +14,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // Options holds the dependencies and settings of [Compile]. The zero value is
@@ -55,6 +56,29 @@ func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, erro
 		return nil, c.warnings, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
 	}
 	return cfg, c.warnings, nil
+}
+
+// Check returns the error that r by itself would cause in [Compile].
+func Check(r *routev3.Route, o Options) error {
+	_, err := newCompiler(o).compileRoute(r, "", nil, nil)
+	return err
+}
+
+// failureSetting is the key in typed_per_filter_config under which a result of
+// [Failing] has its reason, so that the reason survives serialization.
+const failureSetting = "\x00failure"
+
+// Failing returns a route that matches the same requests as r, and fails closed
+// with the text of reason.
+func Failing(r *routev3.Route, reason error) *routev3.Route {
+	text, _ := anypb.New(wrapperspb.Bytes([]byte(reason.Error()))) // any bytes can be encoded
+	return &routev3.Route{
+		Name:                 r.GetName(),
+		Match:                r.GetMatch(),
+		Metadata:             r.GetMetadata(),
+		Action:               &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: 500}},
+		TypedPerFilterConfig: map[string]*anypb.Any{failureSetting: text},
+	}
 }
 
 // compiler holds the state of one [Compile] call.
@@ -249,6 +273,16 @@ func (c *compiler) compileRoute(
 		VirtualHost:        host,
 		Operation:          r.GetDecorator().GetOperation(),
 		PropagateOperation: r.GetDecorator() != nil && xdsvalue.ValueOr(r.GetDecorator().GetPropagate(), true),
+	}
+	if out.PropagateOperation && !isSafeHeaderValue(out.Operation) {
+		c.warnIgnoredField(path+".decorator.operation", "is not sent in a header, because it has a line break or NUL")
+		out.PropagateOperation = false
+	}
+	if setting := r.GetTypedPerFilterConfig()[failureSetting]; setting != nil {
+		var reason wrapperspb.BytesValue
+		_ = setting.UnmarshalTo(&reason) // the route fails closed in any case
+		c.warnIgnoredField(path, string(reason.GetValue())+"; matching requests are rejected")
+		c.failRouteClosed(errors.New(string(reason.GetValue())))
 	}
 	c.checkFields(r.ProtoReflect(), path)
 	if err := c.compileMatch(&out.Match, r.GetMatch(), path+".match"); err != nil {

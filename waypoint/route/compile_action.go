@@ -28,7 +28,7 @@ func (c *compiler) compileRouteAction(
 ) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus:     503,
-		Timeout:            xdsvalue.DurationOr(a.GetTimeout(), defaultTimeout),
+		Timeout:            xdsvalue.Timeout(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite:      a.GetPrefixRewrite(),
 		pathMatchToRewrite: m,
 		AppendXFH:          a.GetAppendXForwardedHost(),
@@ -213,7 +213,7 @@ func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path stri
 		limit = stream.GetGrpcTimeoutHeaderMax()
 	}
 	f.UseGRPCTimeout = limit != nil
-	f.MaxGRPCTimeout = limit.AsDuration()
+	f.MaxGRPCTimeout = xdsvalue.Timeout(limit, 0)
 }
 
 // timeoutOverride converts a route timeout that overrides the connection
@@ -223,7 +223,7 @@ func timeoutOverride(d *durationpb.Duration) time.Duration {
 	if d == nil {
 		return 0
 	}
-	return cmp.Or(d.AsDuration(), -1)
+	return cmp.Or(xdsvalue.Timeout(d, 0), -1)
 }
 
 func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) error {

@@ -31,8 +31,8 @@ func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPoli
 		Conditions:        ParseRetryOn(p.GetRetryOn()),
 		MaxRetries:        xdsvalue.ValueOr(p.GetNumRetries(), 1),
 		MaxHostPicks:      1,
-		PerTryTimeout:     p.GetPerTryTimeout().AsDuration(),
-		PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
+		PerTryTimeout:     xdsvalue.Timeout(p.GetPerTryTimeout(), 0),
+		PerTryIdleTimeout: xdsvalue.Timeout(p.GetPerTryIdleTimeout(), 0),
 		BackoffBase:       defaultBackoff,
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
@@ -149,6 +149,10 @@ func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_
 				if a.GetValue() != "" {
 					h.CookieAttributes += "=" + a.GetValue()
 				}
+			}
+			if !isSafeHeaderValue(h.Cookie + h.CookiePath) {
+				c.warnIgnoredField(indexedField(path+".hash_policy", i), "ignored, because the cookie has a line break or NUL")
+				continue
 			}
 		case *routev3.RouteAction_HashPolicy_ConnectionProperties_:
 			h.SourceIP = s.ConnectionProperties.GetSourceIp()

@@ -55,10 +55,10 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 		}()
 	}
 	if choice != nil {
-		choice.ResponseHeaders.Apply(h, rec)
+		choice.ResponseHeaders.applyToResponse(h, rec)
 	}
 	for _, l := range r.headerSettingsInApplyOrder() {
-		l.ResponseHeaders.Apply(h, rec)
+		l.ResponseHeaders.applyToResponse(h, rec)
 	}
 }
 

@@ -42,22 +42,30 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	type reason struct{ name, details string }
 	parts := map[reason]int{}    // number of parts per reason
 	outIndex := map[reason]int{} // index in out per reason
-	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), u.listUnappliedResources()...) {
-		if x.TypeURL != typeURL || (!x.ServesLastGood && !x.ShouldReportToIstiod) {
-			continue
-		}
-		details := x.Reason + " (it fails closed)"
-		if x.ServesLastGood {
-			details = x.Reason + " (the last valid version stays active)"
-		}
-		key := reason{x.Name, x.Reason}
+	add := func(name, part, details string) {
+		key := reason{name, details}
 		parts[key]++
 		switch {
 		case parts[key] == 1:
 			outIndex[key] = len(out)
-			out = append(out, xdsclient.Rejection{Name: x.Name, Field: x.Resource, Reason: details})
+			out = append(out, xdsclient.Rejection{Name: name, Field: part, Reason: details})
 		case parts[key] <= maxNACKNames:
-			out[outIndex[key]].Field += "; " + x.Resource
+			out[outIndex[key]].Field += "; " + part
+		}
+	}
+	report := u.latestReport()
+	for _, x := range append(u.emptyConfigDelayer.describeDelayedConfig(), report.Unapplied...) {
+		switch {
+		case x.TypeURL != typeURL:
+		case x.ServesLastGood:
+			add(x.Name, x.Resource, x.Reason+" (the last valid version stays active)")
+		case x.ShouldReportToIstiod:
+			add(x.Name, x.Resource, x.Reason+" (it fails closed)")
+		}
+	}
+	for _, n := range report.Notes {
+		if n.Invalid && n.TypeURL == typeURL {
+			add(n.Name, n.Resource, n.Text+" (the other settings apply)")
 		}
 	}
 	for key, n := range parts {
@@ -68,12 +76,11 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	return out
 }
 
-// listUnappliedResources returns the parts of the most recently compiled
-// configuration that could not be applied.
-func (u *Updater) listUnappliedResources() []config.UnappliedResource {
+// latestReport returns the problems of the most recently compiled configuration.
+func (u *Updater) latestReport() *config.Report {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.compiler.ReportConfigProblems().Unapplied
+	return u.compiler.ReportConfigProblems()
 }
 
 // heldGracePeriod is how long a new plugin may delay its chain's update before

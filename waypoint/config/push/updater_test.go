@@ -145,7 +145,7 @@ func TestRejectedClusterKeepsLastVersion(t *testing.T) {
 		u.pushFirstConfig()
 		before := u.ActiveConfig.Load().Clusters[cartClusterName]
 		rejected := u.pushResource(xdsclient.TypeCluster, cartClusterName,
-			edsClusterJSON(cartClusterName, `, "connect_timeout": "-1s"`))
+			edsClusterJSON(cartClusterName, `, "lb_policy": "CLUSTER_PROVIDED"`))
 		if len(rejected) == 0 || rejected[0].Name != cartClusterName {
 			t.Errorf("rejections = %v, want %s rejected", rejected, cartClusterName)
 		}

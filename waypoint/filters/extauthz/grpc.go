@@ -26,7 +26,7 @@ const grpcCheckMethodPath = "/envoy.service.auth.v3.Authorization/Check"
 
 func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 	s, err := rpc.NewService(c)
-	return &grpcService{s, xdsvalue.DurationOr(c.GetTimeout(), defaultTimeout)}, wrapFieldError("grpc_service", err)
+	return &grpcService{s, xdsvalue.Timeout(c.GetTimeout(), defaultTimeout)}, wrapFieldError("grpc_service", err)
 }
 
 func (s *grpcService) clusterName() string { return s.Cluster }

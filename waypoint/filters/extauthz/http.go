@@ -49,7 +49,7 @@ func newHTTPService(c *authzv3.HttpService, o route.Options) (_ authzService, no
 	}
 	s := &httpService{
 		cluster:      uri.GetCluster(),
-		timeout:      xdsvalue.DurationOr(uri.GetTimeout(), defaultTimeout),
+		timeout:      xdsvalue.Timeout(uri.GetTimeout(), defaultTimeout),
 		pathPrefix:   c.GetPathPrefix(),
 		pathOverride: c.GetPathOverride(),
 	}

@@ -127,7 +127,7 @@ func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, err
 			text = string(raw)
 		}
 		var err error
-		m.Value, err = format.Compile(text, o)
+		m.Value, err = format.Compile(route.TranslateLegacyOperators(text), o)
 		return m, wrapHeaderError("append.header", m.Name, err)
 	}
 	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{

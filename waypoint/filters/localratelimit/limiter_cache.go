@@ -27,7 +27,7 @@ func (c *limiterCache) getOrCreateLimiterGroup(key string) *limitersByFilterChai
 // A limitersByFilterChain holds the rate limiters of one filter configuration,
 // with a separate limiter for each filter chain. Envoy limits each Service port
 // separately, because each filter chain has its own filter instance. This proxy
-// shares one filter instance among identical chains, so it needs a limiter per
+// keeps limiters across updates by their configuration, so it needs one per
 // chain for the same behavior.
 type limitersByFilterChain struct {
 	mu            sync.RWMutex

@@ -28,6 +28,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,7 +47,7 @@ import (
 // NewHTTPCompiler returns the compiler for the Lua HTTP filter.
 func NewHTTPCompiler(parts deps.Deps) filter.ConfigCompiler[filter.HTTPFilter] {
 	o := parts.WithDefaults()
-	scripts := &scriptCache{filterDeps: o}
+	scripts := &scriptCache{filterDeps: o, loadErrors: map[string]error{}}
 	stats := newScriptStats(o.Stats)
 	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTPFilter, error) {
 		f := &httpFilter{
@@ -95,7 +96,15 @@ func (r *routeConfig) ConfigWarnings() []string {
 type scriptCache struct {
 	filterDeps *deps.Deps
 	scripts    filter.WeakMap[scriptKey, loadedScript]
+
+	// loadErrors holds recent errors by source code. Each Service compiles its
+	// own filter, and a script can take loadTimeLimit to fail.
+	loadErrors map[string]error
+	mu         sync.Mutex // guards loadErrors
 }
+
+// maxLoadErrors is more than the number of scripts that one edit is likely to break.
+const maxLoadErrors = 8
 
 // A scriptKey identifies a loaded Lua script in a [scriptCache] by filter name
 // and source code. The filter name is "" for a per-route script.
@@ -114,7 +123,19 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*loadedScript, err
 	}
 	source := string(text)
 	return c.scripts.GetOrCreate(scriptKey{name, source}, func() (*loadedScript, error) {
-		return loadScript(source, c.filterDeps)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		if err := c.loadErrors[source]; err != nil {
+			return nil, err
+		}
+		script, err := loadScript(source, c.filterDeps)
+		if err != nil {
+			if len(c.loadErrors) == maxLoadErrors {
+				clear(c.loadErrors)
+			}
+			c.loadErrors[source] = err
+		}
+		return script, err
 	})
 }
 

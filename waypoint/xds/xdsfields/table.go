@@ -87,6 +87,9 @@ type Table struct {
 	failClosedPrefixes []string
 	// exemptPrefixes lists the exceptions to failClosedPrefixes.
 	exemptPrefixes []string
+	// Optional holds the full names of the fields, messages and packages that
+	// configure only telemetry or tuning.
+	Optional map[protoreflect.FullName]bool
 }
 
 // Load returns the table of supported xDS fields. It parses fields.txt on the
@@ -119,6 +122,7 @@ func (t *Table) RuleForField(fd protoreflect.FieldDescriptor) *Rule {
 //	field, field = VALUE | class | location or reason
 //	secure | prefix
 //	exempt | prefix
+//	optional | name
 //	whole | message | class | reason
 //
 // See [Rule.Path] for how the rules are keyed.
@@ -126,6 +130,7 @@ func parseFieldSupportTable(text string) (*Table, error) {
 	t := &Table{
 		Rules:              map[string]*Rule{},
 		ExtensionTypeRules: map[string]*Rule{},
+		Optional:           map[protoreflect.FullName]bool{},
 		MessageTypes:       map[string]bool{},
 	}
 	message := ""
@@ -144,6 +149,8 @@ func parseFieldSupportTable(text string) (*Table, error) {
 				strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
 		case strings.HasPrefix(line, "exempt |"):
 			t.exemptPrefixes = append(t.exemptPrefixes, strings.TrimSpace(strings.TrimPrefix(line, "exempt |")))
+		case strings.HasPrefix(line, "optional |"):
+			t.Optional[protoreflect.FullName(strings.TrimSpace(strings.TrimPrefix(line, "optional |")))] = true
 		case strings.HasPrefix(line, "whole |"):
 			err = t.addTypeRule(strings.TrimPrefix(line, "whole |"))
 		default:
@@ -241,8 +248,7 @@ func (t *Table) addFieldRule(r *Rule) error {
 // security sensitive, the rule is to fail closed. Otherwise the rule is to
 // ignore the field and report it.
 func (t *Table) RuleForUnknownField(message protoreflect.FullName, path string) *Rule {
-	matches := func(prefix string) bool { return strings.HasPrefix(string(message)+".", prefix) }
-	if slices.ContainsFunc(t.failClosedPrefixes, matches) && !slices.ContainsFunc(t.exemptPrefixes, matches) {
+	if t.CanAffectAccess(message) {
 		return &Rule{
 			Path:         path,
 			SupportLevel: FailClosed,
@@ -250,4 +256,18 @@ func (t *Table) RuleForUnknownField(message protoreflect.FullName, path string) 
 		}
 	}
 	return &Rule{Path: path, SupportLevel: IgnoredAndReported, Reason: "this field is not supported"}
+}
+
+// CanAffectAccess reports whether ignoring a field of the named message could
+// allow a request.
+func (t *Table) CanAffectAccess(message protoreflect.FullName) bool {
+	matches := func(prefix string) bool { return strings.HasPrefix(string(message)+".", prefix) }
+	return slices.ContainsFunc(t.failClosedPrefixes, matches) && !slices.ContainsFunc(t.exemptPrefixes, matches) &&
+		!t.IsOptional(message)
+}
+
+// IsOptional reports whether t.Optional has name, or a message or package that
+// contains it.
+func (t *Table) IsOptional(name protoreflect.FullName) bool {
+	return name != "" && (t.Optional[name] || t.IsOptional(name.Parent()))
 }

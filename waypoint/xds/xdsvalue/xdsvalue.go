@@ -37,6 +37,12 @@ func DurationOr(d *durationpb.Duration, def time.Duration) time.Duration {
 	return d.AsDuration()
 }
 
+// Timeout is like [DurationOr] for a limit that 0 disables. Envoy reads whole
+// milliseconds, so less than one disables it too.
+func Timeout(d *durationpb.Duration, def time.Duration) time.Duration {
+	return DurationOr(d, def).Truncate(time.Millisecond)
+}
+
 // Fraction returns the numerator and denominator of p. If p is nil, it returns
 // 0 and 100.
 func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {

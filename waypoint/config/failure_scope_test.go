@@ -1,0 +1,202 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/golden"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A yamlProxy describes the listener "l", its chains and the cluster "c". Each
+// string is YAML in flow style that ends with a comma, in which "@http." starts the
+// type of an HTTP filter.
+type yamlProxy struct {
+	listener, cluster string
+	chains            []yamlChain
+	resources         string
+}
+
+type yamlChain struct{ statPrefix, options, filters, router, routes, rds string }
+
+func oneChain(c yamlChain) yamlProxy { return yamlProxy{chains: []yamlChain{c}} }
+
+// pushTo validates p and compiles it with c.
+func (p yamlProxy) pushTo(t *testing.T, c *Compiler) (chains []*compiled.Chain, _ *Report) {
+	t.Helper()
+	text := `[` + p.resources + `{@envoy.config.cluster.v3.Cluster, ` + p.cluster + ` name: c},
+		{@envoy.config.listener.v3.Listener, ` + p.listener + ` name: l, internal_listener: {}, filter_chains: [`
+	for i, ch := range p.chains {
+		routes := `route_config: {virtual_hosts: [{name: v, domains: ["*"], routes: [` + ch.routes +
+			`{name: rest, match: {prefix: /}, route: {cluster: c}}]}]},`
+		text += fmt.Sprintf(`{name: s%d, filters: [{name: h, typed_config: {@%s, stat_prefix: %s, %s %s
+			http_filters: [%s {name: router, typed_config: {@http.router.v3.Router, %s}}]}}]},`,
+			i, typeHCM, cmp.Or(ch.statPrefix, "s"), ch.options, cmp.Or(ch.rds, routes), ch.filters, ch.router)
+	}
+	const prefix = `"@type": type.googleapis.com/`
+	text = strings.NewReplacer("@http.", prefix+"envoy.extensions.filters.http.", "@", prefix, "\t", " ").Replace(text)
+	var res Resources
+	testutil.NoError(t, addYAMLResources(&res, text+"]}]"))
+	for typeURL, name := range map[string]string{TypeListener: "l", TypeCluster: "c"} {
+		set := res.ByType(typeURL, false)
+		accepted, errs := NewResourceValidator().ValidateUpdate(typeURL, name, set[name], Resource{})
+		if len(errs) > 0 {
+			t.Fatalf("resource %s was rejected: %v", name, errs)
+		}
+		set[name] = accepted
+	}
+	_, report := c.Compile(res)
+	checkProblemReportIsComplete(t, c)
+	for _, ch := range c.listeners["l"].chains {
+		chains = append(chains, ch.runtimeChain)
+	}
+	return chains, report
+}
+
+func invalidNotes(r *Report) []Note {
+	return slices.DeleteFunc(slices.Clone(r.Notes), func(n Note) bool { return !n.Invalid })
+}
+
+func TestInvalidOptionalSettingIsDroppedAlone(t *testing.T) {
+	options := func(s string) yamlProxy { return oneChain(yamlChain{options: s + ","}) }
+	action := func(s string) yamlProxy {
+		return oneChain(yamlChain{routes: "{match: {path: /a}, route: {cluster: c, " + s + "}},"})
+	}
+	cluster := func(s string) yamlProxy { return yamlProxy{cluster: s + ",", chains: []yamlChain{{}}} }
+	listener := func(s string) yamlProxy { return yamlProxy{listener: s + ",", chains: []yamlChain{{}}} }
+	for _, c := range []struct {
+		place      func(string) yamlProxy
+		text, note string // the mistake is between bars
+	}{
+		{options, `tracing: {custom_tags: [|{tag: a},| {tag: b, literal: {value: b}}]}`, "tracing.custom_tags[0]"},
+		{options, `tracing: {|random_sampling: {value: 101},| verbose: true}`, "tracing.random_sampling"},
+		{options, `access_log: [{name: a}, |{name: b, filter: {}}|]`, "access_log[1]"},
+		{options, `|server_name: "a\n",| merge_slashes: true`, "server_name"},
+		{options, `http2_protocol_options: {|initial_stream_window_size: 1,| allow_connect: true}`, "window_size"},
+		{action, `retry_policy: {num_retries: 2, |retry_back_off: {base_interval: 0s}|}`, "retry_back_off"},
+		{action, `retry_policy: {|retry_back_off: {base_interval: 2s, max_interval: 1s}|}`, "retry_back_off"},
+		{action, `hash_policy: [|{header: {}},| {header: {header_name: a}}]`, "hash_policy[0]"},
+		{cluster, `outlier_detection: {|max_ejection_percent: 101,| consecutive_5xx: 2}`, "max_ejection_percent"},
+		{cluster, `|connect_timeout: 0s,| lb_policy: RANDOM`, "connect_timeout"},
+		{listener, `access_log: [|{name: b, filter: {}}|]`, "access_log[0]"},
+	} {
+		parts := strings.Split(c.text, "|")
+		valid, invalid := c.place(parts[0]+parts[2]), c.place(strings.Join(parts, ""))
+		result := func(c *Compiler) string {
+			hcm := decodeHCM(testutil.Must(decodeChain(c.listeners["l"].chains[0].source())))
+			return fmt.Sprint(dumpConfig(c.latestConfig), hcm, c.latestConfig.Clusters["c"].Outlier)
+		}
+		running := New(fakeOptions())
+		valid.pushTo(t, running)
+		want := result(running)
+		for _, compiler := range []*Compiler{running, New(fakeOptions())} {
+			_, report := invalid.pushTo(t, compiler)
+			if got := result(compiler); got != want {
+				t.Errorf("%s: the result differs from that without the mistake: %s", c.text, golden.Diff(got, want))
+			}
+			if n := invalidNotes(report); len(n) != 1 || !strings.Contains(n[0].Text, c.note+": ignored") {
+				t.Errorf("%s: notes = %v, want one for %s", c.text, n, c.note)
+			}
+			if _, report = valid.pushTo(t, compiler); len(invalidNotes(report)) > 0 {
+				t.Errorf("%s: notes after the fix = %v, want none", c.text, report.Notes)
+			}
+		}
+	}
+}
+
+const (
+	yamlPolicy        = `{name: p, typed_config: {@http.rbac.v3.RBAC}},`
+	yamlFault         = `{name: f, typed_config: {@http.fault.v3.HTTPFault}},`
+	yamlInvalidHeader = `request_headers_to_add: [{header: {key: a, value: "100%"}}]`
+)
+
+func TestMistakeThatCanAffectAccessFailsChain(t *testing.T) {
+	rules := `rules: {policies: {p: {principals: [{any: true}], permissions: [{url_path: {path: {safe_regex: {regex: "("}}}}]}}}`
+	for name, ch := range map[string]yamlChain{
+		"policy": {filters: `{name: p, typed_config: {@http.rbac.v3.RBAC, ` + rules + `}},`},
+		"route's policy": {filters: yamlPolicy, routes: `{match: {path: /a}, route: {cluster: c},
+			typed_per_filter_config: {p: {@http.rbac.v3.RBACPerRoute, rbac: {` + rules + `}}}},`},
+		"cluster's policy": {filters: yamlPolicy, routes: `{match: {path: /a}, ` + yamlInvalidHeader + `, route: {
+			weighted_clusters: {clusters: [{name: c, weight: 1, typed_per_filter_config: {p: {@http.rbac.v3.RBACPerRoute}}}]}}},`},
+		"match":        {routes: `{match: {safe_regex: {regex: "("}}, direct_response: {status: 403}},`},
+		"header limit": {options: `max_request_headers_kb: 0,`},
+		"optional type in a guard": {filters: `{name: j, typed_config: {@http.jwt_authn.v3.JwtAuthentication,
+			providers: {p: {remote_jwks: {http_uri: {uri: u, cluster: c}}}}}},`},
+	} {
+		for _, other := range []string{"", `tracing: {custom_tags: [{}]},`} {
+			ch.options += other
+			c := New(fakeOptions())
+			oneChain(yamlChain{}).pushTo(t, c)
+			if chains, _ := oneChain(ch).pushTo(t, c); chains[0].ConfigErr == nil {
+				t.Errorf("%s, beside %q: the chain serves, want it to fail closed", name, other)
+			}
+		}
+	}
+}
+
+// TestInvalidRouteAffectsOnlyItself edits routes at random. A valid route must
+// always be current. An invalid one must have its last valid version if it has kept
+// its kind of action since then, and must fail closed otherwise.
+func TestInvalidRouteAffectsOnlyItself(t *testing.T) {
+	t.Parallel()
+	const abort = `route: {cluster: c}, typed_per_filter_config: {f: {@http.fault.v3.HTTPFault, abort: {http_status: `
+	actions := []struct{ valid, invalid string }{
+		{`route: {cluster: c}`, `route: {cluster: c, regex_rewrite: {pattern: {regex: "("}}}`},
+		{`route: {cluster: other}`, `route: {cluster: other}, request_headers_to_remove: [host]`},
+		{valid: `route: {cluster_header: a}`},
+		{valid: `route: {cluster: c}, metadata: {filter_metadata: {a: {}}}`},
+		{valid: `route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}]}]}`},
+		{`redirect: {path_redirect: /b}`, `redirect: {path_redirect: "/b\n"}`},
+		{valid: `direct_response: {status: 403}`},
+		{valid: abort + `403}}}`},
+		{invalid: abort + `600}}}`},
+	}
+	r, c := rand.New(rand.NewPCG(1, 2)), New(fakeOptions())
+	var kinds [4]int
+	var want [4]string // the name of the version that serves
+	for step := range testutil.Scaled(300) {
+		ch := yamlChain{filters: yamlFault}
+		reports := map[bool]bool{} // by ServesLastGood
+		order := r.Perm(len(kinds))
+		for _, i := range order {
+			if k := r.IntN(2 * len(actions)); k < len(actions) && k != kinds[i] {
+				kinds[i] = k
+				want[i] = ""
+			}
+			a := actions[kinds[i]]
+			text := cmp.Or(a.invalid, a.valid+", "+yamlInvalidHeader)
+			if a.valid != "" && r.IntN(2) == 0 {
+				text = a.valid
+				want[i] = fmt.Sprint("v", step)
+			} else {
+				reports[want[i] != ""] = true
+			}
+			ch.routes += fmt.Sprintf("{name: v%d, match: {path: /%d}, %s},", step, i, text)
+		}
+		chains, report := oneChain(ch).pushTo(t, c)
+		testutil.NoError(t, chains[0].ConfigErr)
+		for at, i := range order {
+			got := chains[0].HTTP.Routes.VirtualHosts[0].Routes[at]
+			if fails := got.ConfigErr != nil; fails != (want[i] == "") || (!fails && got.Name != want[i]) {
+				t.Fatalf("route /%d has version %s and error %v, want version %q: %s", i, got.Name, got.ConfigErr, want[i], ch.routes)
+			}
+		}
+		unexpected := func(u UnappliedResource) bool { return !reports[u.ServesLastGood] || !u.ShouldReportToIstiod }
+		if len(report.Unapplied) != len(reports) || slices.ContainsFunc(report.Unapplied, unexpected) {
+			t.Fatalf("report = %+v for the routes %s", report.Unapplied, ch.routes)
+		}
+	}
+}
+
+func TestFailingRouteKeepsItsPolicy(t *testing.T) {
+	chains, _ := oneChain(yamlChain{filters: yamlPolicy, routes: `{match: {path: /a}, route: {cluster: c}, ` +
+		yamlInvalidHeader + `, typed_per_filter_config: {p: {@http.rbac.v3.RBACPerRoute}}},`}).pushTo(t, New(fakeOptions()))
+	if chains[0].HTTP.Routes.VirtualHosts[0].Routes[0].FilterConfig("p", nil) == nil {
+		t.Error("the route has lost its policy, which a filter that selects another route would bypass")
+	}
+}
