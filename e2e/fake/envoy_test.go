@@ -54,7 +54,12 @@ func TestFixturesOnEnvoy(t *testing.T) {
 // fixtureOnEnvoyCommand returns a command that runs this test binary on one
 // fixture against Envoy, in a new network namespace.
 func fixtureOnEnvoyCommand(t *testing.T, name string) *exec.Cmd {
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$", "-test.v")
+	return commandOnEnvoy(t, "-test.run=^TestFixtures$/^"+regexp.QuoteMeta(name)+"$", "-test.v")
+}
+
+// commandOnEnvoy is like fixtureOnEnvoyCommand for any test.
+func commandOnEnvoy(t *testing.T, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
 	// By default, Envoy uses a coarse clock, and its timers can fire a few
 	// milliseconds before the minimum duration that a fixture expects.
 	cmd.Env = append(os.Environ(), envoyRunEnvVar+"=1", "EVENT_PRECISE_TIMER=1")
