@@ -157,7 +157,7 @@ func (s *accountStory) checkAndRepair() {
 	if strings.Contains(out, "unsafe: ") || strings.Contains(out, "error: ") {
 		s.t.Fatalf("%sthe repair was rejected", s.log)
 	}
-	if optedOut && !slices.Contains(strays, "Service shop/cart") && !strings.Contains(out, "left out: "+metrics) {
+	if optedOut && !strings.Contains(out, "left out: "+metrics) {
 		s.t.Fatalf("%sthe repair overrides an explicit label", s.log)
 	}
 	if strays, harmed = s.truth(); harmed || len(strays) > 0 {

@@ -55,15 +55,19 @@ func (c *policyChecker) checkStray(
 	if m.percent == 0 {
 		hint = "This is expected after a rollback. Otherwise, run: " + sn.repairCommand(w, account, trafficType)
 	}
+	isJob := o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job"
+	if isJob { // its pod template is immutable
+		hint = "Add the label to the pod template in the Job's manifest, and run: " + sn.kubectl.CommandLine(
+			"label", "pods", "-n", w.namespace, "-l", "job-name="+o.Metadata.Owners[0].Name, "--overwrite", useWaypointLabel+"="+w.name)
+	}
 	// "waypoint canary" moves the pods only at 100%.
-	awaitsCanary := o.Kind == "Pod" && m.percent%100 != 0 &&
+	isHeldBack := m.percent%100 != 0 || (m.percent == 0 && slices.ContainsFunc(m.services, (*kubeObject).isRolledBack))
+	awaitsCanary := o.Kind == "Pod" && isHeldBack &&
 		!slices.ContainsFunc(m.pods, func(p *kubeObject) bool { return p.isLabeledFor(w) })
 	switch {
 	case sn.choosesWaypoint(o):
 		r.addPassedCheck("account", claim)
-	case o.Kind == "Pod" && len(o.Metadata.Owners) > 0 && o.Metadata.Owners[0].Kind == "Job":
-		r.addCheck("account", Warning, claim, "A running Job cannot move. Add the label "+useWaypointLabel+"="+w.name+" to its manifest's pod template.")
-	case labeled, awaitsCanary, sn.isCompanion(o):
+	case labeled, awaitsCanary, isJob && !sn.servesRequests(o), m.percent < 100 && sn.isCompanion(o):
 		r.addCheck("account", Warning, claim, hint)
 	default:
 		if harm, err := c.harmOfStray(o, models); harm != "" {
@@ -75,6 +79,13 @@ func (c *policyChecker) checkStray(
 			r.addCheck("account", Warning, claim, hint)
 		}
 	}
+}
+
+// servesRequests reports whether the pod p declares a port or has a Service.
+func (sn *Snapshot) servesRequests(p *kubeObject) bool {
+	containers, _ := lookupPath(p.decode(), "spec", "containers").([]any)
+	return slices.ContainsFunc(containers, func(c any) bool { return lookupPath(c, "ports") != nil }) ||
+		slices.ContainsFunc(sn.Services, func(s kubeObject) bool { return s.selectsPod(p) })
 }
 
 // strayModels returns today's model, and one in which the strays use the waypoint
