@@ -94,7 +94,10 @@ func (s *accountStory) change() {
 func (s *accountStory) truth() (strays []string, harmed bool) {
 	for key, o := range s.objects {
 		name, app := key, stringAt(o, "spec", "selector", "app")
-		if o["kind"] == "Pod" && s.trafficType == "all" {
+		if o["kind"] == "Service" && s.trafficType == "workload" {
+			continue
+		}
+		if o["kind"] == "Pod" && s.trafficType != "service" {
 			app = stringAt(o, "metadata", "labels", "app")
 			name = "Workload shop/" + app
 		}
@@ -157,7 +160,7 @@ func (s *accountStory) checkAndRepair() {
 	if strings.Contains(out, "unsafe: ") || strings.Contains(out, "error: ") {
 		s.t.Fatalf("%sthe repair was rejected", s.log)
 	}
-	if optedOut && !strings.Contains(out, "left out: "+metrics) {
+	if optedOut && s.trafficType != "workload" && !strings.Contains(out, "left out: "+metrics) {
 		s.t.Fatalf("%sthe repair overrides an explicit label", s.log)
 	}
 	if strays, harmed = s.truth(); harmed || len(strays) > 0 {
@@ -179,9 +182,9 @@ func TestLaterChanges(t *testing.T) {
 		}
 		s.runAll(testutil.ReadFile(t, "testdata/cluster.txt"))
 		s.gateway = s.pick("cart-waypoint", "custom")
-		s.trafficType = s.pick("service", "all")
+		s.trafficType = s.pick("service", "all", "workload")
 		s.inherits = s.random.IntN(2) == 0
-		s.locked = s.random.IntN(3) == 0
+		s.locked = s.random.IntN(3) == 0 && s.trafficType != "workload"
 		s.deploy("cart", "cart")
 		s.deploy("web", "web")
 		s.expose("web", "web")
