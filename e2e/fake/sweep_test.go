@@ -137,14 +137,16 @@ func (r *sweepRun) run(variants []variant, listed map[string]string) {
 			harmless[digest] = slices.Equal(o.ours, o.envoy) &&
 				len(o.rejections)+len(r.Waypoint.ConfigReport().Unapplied) == 0
 		}
+		// On a busy machine, a late update can make an edit look harmless.
+		suspect := !harmless[digest] || listed[v.id] != ""
 		got := ""
-		if !harmless[digest] {
+		if suspect {
 			got = r.examine(v)
 		}
 		if got != listed[v.id] {
 			r.errorf("%s => %s\n\t%s has %q", v.id, got, sweepDifferences, listed[v.id])
 		}
-		if i+1 < len(variants) && (!harmless[digest] || variants[i+1].before != v.before) {
+		if i+1 < len(variants) && (suspect || variants[i+1].before != v.before) {
 			r.apply(v.kind, v.before)
 			r.syncEnvoyOrReject()
 		}
