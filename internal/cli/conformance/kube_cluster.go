@@ -76,36 +76,43 @@ var configResourceKinds = []string{
 }
 
 // ReadPolicies returns the objects that determine the policies that a waypoint in
-// namespace must enforce. The notes describe resources that could not be read,
-// and unreadable is the value for [RuleOptions].
+// namespace must enforce. The notes describe resources that could not be read.
 func (c *KubeCluster) ReadPolicies(
 	ctx context.Context, namespace string,
-) (set *manifest.Set, notes []string, unreadable string, err error) {
+) (set *manifest.Set, notes []string, unreadable Unreadable, err error) {
 	var objects [][]byte
 	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
 		if err != nil {
 			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
-				return nil, nil, "", err
+				return nil, nil, unreadable, err
+			}
+			readable := namespace
+			if root := c.Istio(ctx).RootNamespace; strings.HasPrefix(kind, "authorizationpolicies") {
+				unreadable.Reason = "the policies in the root namespace " + root + " cannot be listed"
+				if inRoot, err := c.Kubectl.Run(ctx, "", "get", kind, "-n", root, "-o", "json"); err == nil {
+					unreadable = Unreadable{Reason: "the policies in its namespace cannot be listed", ExceptNamespace: namespace}
+					if root != namespace {
+						objects = append(objects, inRoot)
+						readable += " and in " + root
+					}
+				}
 			}
 			notes = append(notes,
 				fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces that affect this waypoint are not considered",
-					kind, namespace))
-			if root := c.Istio(ctx).RootNamespace; strings.HasPrefix(kind, "authorizationpolicies") {
-				unreadable = "the policies in the root namespace " + root + " and in other namespaces cannot be listed"
-			}
+					kind, readable))
 		}
 		objects = append(objects, b)
 	}
 	b, err := c.Kubectl.Run(ctx, "", "get", "namespaces", "-o", "json")
 	if err != nil {
 		if b, err = c.Kubectl.Run(ctx, "", "get", "namespace", namespace, "-o", "json"); err != nil {
-			return nil, nil, "", err
+			return nil, nil, unreadable, err
 		}
 	}
 	objects = append(objects, b)
 	if istio := c.Istio(ctx); istio.MeshErr != nil {
-		unreadable = cmp.Or(unreadable, "the mesh configuration cannot be read")
+		unreadable = Unreadable{Reason: "the mesh configuration cannot be read"}
 		notes = append(notes, fmt.Sprintf("%v; assuming the root namespace %s and the trust domain %s", istio.MeshErr,
 			istio.RootNamespace, istio.TrustDomain))
 		objects = append(objects, fmt.Appendf(nil, `{"rootNamespace": %q, "trustDomain": %q}`, istio.RootNamespace,

@@ -32,6 +32,7 @@ func TestVerdict(t *testing.T) {
 	unknown.Outcome = OutcomeUnknown
 	wrong.Outcome = OutcomeMismatch
 	failed.Outcome = OutcomeFailed
+	redirected := Result{Request: allowed.Request, Outcome: OutcomeUnknown, HTTPStatus: 302}
 	for name, c := range map[string]struct {
 		rules                 RuleStatus
 		results               []Result
@@ -47,6 +48,7 @@ func TestVerdict(t *testing.T) {
 		"nothing":         {RulesNotChecked, nil, "partial", RulesNotChecked, 2, 2, 2},
 		"one unknown":     {RulesProved, []Result{allowed, unknown}, "passed, but", RulesNotChecked, 0, 2, 1},
 		"all unknown":     {RulesProved, []Result{unknown}, "incomplete", RulesNotChecked, 2, 2, 1},
+		"only redirects":  {RulesProved, []Result{redirected}, "passed, but", RulesNotChecked, 0, 2, 1},
 		"no response":     {RulesProved, []Result{allowed, failed}, "incomplete", RulesNotChecked, 2, 2, 0},
 		"wrong rules":     {RulesDiffer, []Result{allowed, denied}, "failed", exercised, 1, 1, 0},
 		"wrong decisions": {RulesProved, []Result{allowed, wrong, failed}, "failed", RulesDiffer, 1, 1, 0},

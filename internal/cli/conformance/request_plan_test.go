@@ -217,3 +217,20 @@ func TestPlanOmitsHeadersThatPoliciesWouldNotSee(t *testing.T) {
 		t.Error(`the plan lacks the header value "Key"`)
 	}
 }
+
+func TestPathSendsNoDeleteThroughWrongRules(t *testing.T) {
+	const cart, probe = "Service/shop/cart", "Service/shop/probe"
+	for status, want := range map[RuleStatus][]string{RulesProved: {cart, probe}, RulesDiffer: {probe}} {
+		p := mustPlan(t, Options{Paths: []string{"/healthz"}, ProbeServices: []string{probe}})
+		p.OmitUnsafeRequests([]RuleResult{{Service: cart, Status: status}, {Service: probe, Status: status}})
+		var got []string
+		for _, r := range p.Requests {
+			if r.Query.Method == "DELETE" {
+				got = append(got, r.Service)
+			}
+		}
+		if got = slices.Compact(got); !slices.Equal(got, want) {
+			t.Errorf("%s: DELETE is sent to %q, want %q", status, got, want)
+		}
+	}
+}

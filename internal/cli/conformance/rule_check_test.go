@@ -158,6 +158,13 @@ metadata: {name: db}
 spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number: 5432, protocol: TCP}]}
 `
 	onEntry := rulePolicy("db", "targetRefs: [{kind: ServiceEntry, group: networking.istio.io, name: db}]")
+	udp := strings.Replace(entry, "TCP", "UDP", 1)
+	dryGet := strings.Replace(dryRun, "[{}]", "[{to: [{operation: {methods: [GET]}}]}]", 1)
+	stray := "---\n{apiVersion: v1, kind: Namespace, metadata: {name: web}}\n" + rulePolicy("stray, namespace: web", onCart)
+	const externalName = `---
+{apiVersion: v1, kind: Service, metadata: {name: alias},
+  spec: {type: ExternalName, externalName: a.example, selector: {app: a}, ports: [{port: 80}]}}`
+	const onlyCart = `^\[{[^}]*proved[^}]*}\]$`
 	foreign := []string{`"httpFilters": [`, `"httpFilters": [{"name": "envoy.filters.http.rbac", "typedConfig": {
   "@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
   "rules": {"action": "DENY", "policies": {"own": {"permissions": [{"any": true}], "principals": [{"any": true}]}}}}},`}
@@ -169,24 +176,32 @@ spec: {hosts: [a.example, b.example], resolution: DNS, ports: [{name: db, number
 		options                         RuleOptions
 		want                            string
 	}{
-		{name: "no policy", want: `^\[{Service/shop/cart 80 \[-\] proved +\[\]}\]$`},
+		{name: "no policy", want: `^\[{Service/shop/cart 80 \[-\] proved +\[\] \[\]}\]$`},
 		{name: "leftover policy", loaded: get, want: "differs .* allow less.*POST /.*closest rule, shop/get"},
 		{name: "old release", intended: get, loaded: strings.Replace(get, "GET", "GET, DELETE", 1), release: "1.24", want: "differs .*DELETE /.*allow, because shop/get"},
 		{name: "missing CUSTOM", intended: custom, want: "differs .*provider opa"},
 		{name: "other provider", intended: custom, loaded: strings.Replace(custom, "opa", "other", 1), want: "differs .*provider opa.*provider other"},
 		{name: "missing ext_authz", intended: custom, loaded: custom, replace: []string{".ExtAuthz", ".Other"}, want: "differs"},
-		{name: "dry run", intended: get + dryRun, loaded: get + dryRun, want: "proved .*shop/dry"},
-		{name: "missing dry run", intended: get + dryRun, loaded: get, want: `proved +\[shop/get rules\[0\]\]`},
+		{name: "dry run", intended: get + dryRun, loaded: get + dryRun, want: `proved .*shop/dry.* \[\]}`},
+		{name: "missing dry run", intended: get + dryRun, loaded: get, want: `proved +\[shop/get rules\[0\]\] \[shop/dry`},
+		{name: "dry run of an old release", intended: dryGet, loaded: dryGet, release: "1.24", want: `proved +\[shop/dry`},
+		{name: "correct rule beside a missing one", intended: get + account + dryRun, loaded: get + dryRun, want: `differs .*shop/account rules\[0\].*\] \[shop/dry rules\[0\]\]}`},
+		{name: "UDP", intended: udp, want: onlyCart},
+		{name: "UDP with a policy", intended: udp + onEntry, want: `db 5432 \[-\] not checked .*UDP`},
+		{name: "ExternalName", intended: externalName, want: onlyCart},
+		{name: "stray policy elsewhere", intended: stray, want: onlyCart},
+		{name: "--for with a typo", options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart", "Service/shop/typo"}}}, want: `proved .*typo 0 \[-\] not checked`},
+		{name: "unreadable elsewhere", loaded: get, options: RuleOptions{Unreadable: Unreadable{"forbidden", "shop"}}, want: "differs"},
 		{name: "missing policy that 1.24 ignores", intended: root, want: "differs"},
 		{name: "missing field that 1.24 lacks", intended: account, want: "differs"},
 		{name: "root namespace not in files", loaded: root, want: "not checked .*root namespace"},
-		{name: "unreadable", loaded: get, options: RuleOptions{Unreadable: "forbidden"}, want: "not checked forbidden"},
+		{name: "unreadable", loaded: get, options: RuleOptions{Unreadable: Unreadable{Reason: "forbidden"}}, want: "not checked forbidden"},
 		{name: "aliases", intended: front + aliases, loaded: front + aliases, want: "proved"},
 		{name: "missing alias", intended: front + aliases, loaded: front, want: "differs .*old.example"},
 		{name: "aliases only in dump", intended: front, loaded: front + aliases, replace: tls, want: "proved"},
 		{name: "ServiceEntry", intended: entry + onEntry, loaded: entry, want: `proved .*ServiceEntry/shop/db 5432 \[-\] differs .*TCP`},
 		{name: "missing host", intended: entry, loaded: entry, replace: []string{"b.example", "c.example"}, want: `db 5432 \[-\] differs.*c.example 0 \[-\] not checked`},
-		{name: "--for", intended: entry + onEntry, loaded: entry, options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart:80"}}}, want: `^\[{[^}]*proved[^}]*}\]$`},
+		{name: "--for", intended: entry + onEntry, loaded: entry, options: RuleOptions{Options: Options{Services: []string{"Service/shop/cart:80"}}}, want: onlyCart},
 		{name: "missing port", replace: []string{"|80|", "|81|"}, want: `cart 80 \[-\] differs the waypoint has no configuration`},
 		{name: "EnvoyFilter", intended: get, loaded: get, replace: foreign, want: "not checked .*EnvoyFilter"},
 		{name: "difference beside EnvoyFilter", intended: get, loaded: front, replace: foreign, want: "differs"},
