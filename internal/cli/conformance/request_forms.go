@@ -108,7 +108,13 @@ func (rp *serviceRequestPlanner) namesMethod(method string) bool {
 
 // isUncontrolled reports whether h would not reach the policies as it is.
 func (rp *serviceRequestPlanner) isUncontrolled(h query.Header) bool {
-	names := []string{"host", "connection", "upgrade", "te", "transfer-encoding", "content-length", "x-request-id"}
+	names := []string{
+		"host", "connection", "proxy-connection", "keep-alive", "upgrade", "te", "trailer", "transfer-encoding",
+		"content-length", "x-request-id", "x-envoy-internal", "x-forwarded-client-cert", TestRequestMarkerHeader,
+	}
+	if h.Value == "" {
+		names = append(names, "user-agent") // net/http omits an empty one
+	}
 	for _, a := range rp.authentications {
 		for _, rule := range a.Spec.GetJwtRules() {
 			names = append(names, rule.GetOutputPayloadToHeader())

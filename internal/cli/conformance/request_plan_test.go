@@ -234,3 +234,24 @@ func TestPathSendsNoDeleteThroughWrongRules(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanExpectsWhatThePoliciesWillSee(t *testing.T) {
+	// Each rule matches every request that a client can send.
+	for _, rule := range []string{
+		`to: [{operation: {hosts: ["*"]}}]`,
+		`when: [{key: "request.headers[x-forwarded-proto]", values: ["*"]}]`,
+		`when: [{key: "request.headers[x-request-id]", values: ["*"]}]`,
+		`when: [{key: "request.headers[keep-alive]", notValues: ["*"]}]`,
+	} {
+		text := testMeshYAML + rulePolicy("all, namespace: shop", onGateway+", rules: [{"+rule+"}]")
+		_, p := planFor(t, text, Options{ProbeServices: []string{"Service/shop/probe"}})
+		if len(p.Requests) == 0 {
+			t.Errorf("%s: no request was planned", rule)
+		}
+		for _, r := range p.Requests {
+			if r.Query.Host == "" || !r.ExpectAllowed {
+				t.Errorf("%s: planned to %s %s", rule, decisionName(r.ExpectAllowed), r.Description)
+			}
+		}
+	}
+}
