@@ -1,6 +1,7 @@
 package compressor
 
 import (
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -158,7 +159,8 @@ func (n *encodingNegotiation) selectEncoding(x *filter.Exchange, accept string) 
 		o := offer{strings.TrimSpace(name), 1}
 		if q, value, ok := strings.Cut(parameter, "="); ok && strings.EqualFold(strings.TrimSpace(q), "q") {
 			var err error
-			if o.weight, err = strconv.ParseFloat(strings.TrimSpace(value), 32); err != nil {
+			o.weight, err = strconv.ParseFloat(strings.TrimSpace(value), 32)
+			if err != nil || math.IsNaN(o.weight) {
 				continue
 			}
 		}

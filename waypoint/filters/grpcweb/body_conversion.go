@@ -1,6 +1,7 @@
 package grpcweb
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/binary"
 	"slices"
@@ -28,6 +29,10 @@ func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error)
 	alignedLen := len(p) / 4 * 4
 	if trailers != nil && alignedLen < len(p) {
 		return nil, invalidBase64Reply("grpc_base_64_decode_failed_bad_size")
+	}
+	// Go's decoder would skip line breaks, which shifts the groups of four.
+	if bytes.ContainsAny(p, "\r\n") {
+		return nil, invalidBase64Reply("grpc_base_64_decode_failed")
 	}
 	for text := p[:alignedLen]; len(text) > 0; {
 		n := len(text)
