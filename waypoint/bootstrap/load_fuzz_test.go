@@ -36,6 +36,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add(`{"concurrency": 2, "proxyMetadata": {"A": "b"}}`, "--serviceCluster x", "GOWAYPOINT_MAX_CONNECTION_AGE=1m")
 	f.Add(`discoveryAddress: istiod.istio-system.svc:15012`, "--log_output_level=default:debug",
 		"ISTIO_METAJSON_LABELS={}")
+	f.Add(`{proxyMetadata: {}, extraStatTags: []}`, "", "")
 	f.Add(`{"terminationDrainDuration": "-5s"}`, "--domain", "SECRET_TTL=x")
 	f.Add(`{"proxyStatsMatcher": {"inclusionRegexps": ["("]}}`, "", "ISTIO_CPU_LIMIT=-1")
 	f.Fuzz(func(t *testing.T, proxyConfig, flags, env string) {
@@ -54,4 +55,22 @@ func FuzzLoad(f *testing.F) {
 			t.Errorf("Load() = %v, %v, want either settings or an error", b, err)
 		}
 	})
+}
+
+func TestEmptyProxyConfigValues(t *testing.T) {
+	config := defaultProxyConfig()
+	for _, text := range []string{
+		`{proxyMetadata: {A: b}, caCertificatesPem: [a]}`,
+		`{proxyMetadata: {}, caCertificatesPem: []}`,
+	} {
+		if err := mergeProxyConfig(config, "test", []byte(text), new(settingReportList)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := config.GetProxyMetadata(); got["A"] != "b" {
+		t.Errorf("proxyMetadata = %v, want the earlier entry", got)
+	}
+	if got := config.GetCaCertificatesPem(); len(got) != 0 {
+		t.Errorf("caCertificatesPem = %q, want none", got)
+	}
 }

@@ -68,11 +68,11 @@ func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *
 		if fd == nil || string(present[name]) == "null" {
 			continue
 		}
-		if fd.HasPresence() && !from.Has(fd) {
+		if !from.Has(fd) { // an explicit zero or an empty list also overrides
 			to.Clear(fd)
 			continue
 		}
-		to.Set(fd, from.Get(fd)) // an explicit zero also overrides
+		to.Set(fd, from.Get(fd))
 	}
 	if len(metadata) > 0 {
 		merged := maps.Clone(metadata)
