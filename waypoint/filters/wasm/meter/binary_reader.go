@@ -35,7 +35,7 @@ func (r *binaryReader) readU32() uint32 {
 		c := r.readByte()
 		v |= uint64(c&0x7f) << shift
 		if c < 0x80 {
-			if v > 1<<32-1 {
+			if r.err != nil || v > 1<<32-1 {
 				break
 			}
 			return uint32(v)
