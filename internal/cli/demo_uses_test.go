@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
@@ -44,7 +45,12 @@ func TestDemoShowsSpans(t *testing.T) {
 	out := startCommand(t, "demo")
 	address, traces := bannerWords(t, out, "listen")[0], bannerWords(t, out, "traces")[0]
 	checkHTTPStatus(t, "GET", address+"/first", "200")
+	start := time.Now()
 	checkHTTPStatus(t, "POST", address+"/second", "403")
+	// The README reads the spans once, directly after its requests.
+	if text := awaitText(t, traces, " spans"); time.Since(start) < 3*time.Second && !strings.Contains(text, "/second") {
+		t.Errorf("/traces did not wait for the latest span:\n%s", text)
+	}
 	awaitText(t, traces+"?q=/first", "http.status_code: 200")
 	if text := awaitText(t, traces+"?q=/second", `method is "POST"`); strings.Contains(text, "/first") {
 		t.Errorf("the search shows another request:\n%s", text)
@@ -106,7 +112,10 @@ func TestDemoConformanceCommand(t *testing.T) {
 			if c.code == 0 && len(lines) > 24 {
 				t.Errorf("a passing run does not fit on a screen:\n%s", &out)
 			}
-			if c.page != "" && !strings.Contains(testutil.ReadFile(t, repoRoot+c.page), strings.Join(lines[len(lines)-3:], "\n")) {
+			// The number of generated requests may change, but not whether it is zero.
+			quote := regexp.QuoteMeta(strings.Join(lines[len(lines)-3:], "\n"))
+			quote = regexp.MustCompile(`[1-9]\d* (requests|decided)`).ReplaceAllString(quote, `[1-9]\d* $1`)
+			if c.page != "" && !regexp.MustCompile(quote).MatchString(testutil.ReadFile(t, repoRoot+c.page)) {
 				t.Errorf("%s does not show this result:\n%s", c.page, &out)
 			}
 		})

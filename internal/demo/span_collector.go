@@ -23,6 +23,9 @@ const (
 	keptSpans = 2000
 	// shownSpans is small because one span fills most of a screen.
 	shownSpans = 5
+	// maxSpanDelay is how long after a request /traces waits for its span. The
+	// waypoint exports once a second, and a request on a TCP port has no span.
+	maxSpanDelay = 3 * time.Second
 )
 
 // A spanCollector receives the waypoint's spans over OTLP/gRPC, and shows the
@@ -31,10 +34,12 @@ type spanCollector struct {
 	collectorv1.UnimplementedTraceServiceServer
 	listener net.Listener
 
-	mu           sync.Mutex
-	spanCount    int
-	lastSpanName string
-	spans        []string // oldest first
+	mu            sync.Mutex
+	spanCount     int
+	lastSpanName  string
+	spans         []string  // oldest first
+	lastRequest   time.Time // when the user's latest request started
+	lastSpanStart time.Time
 }
 
 // startCollector starts the server to which the waypoint sends its spans.
@@ -74,6 +79,7 @@ func (s *spanCollector) Export(
 		for _, scope := range r.GetScopeSpans() {
 			for _, span := range scope.GetSpans() {
 				s.spanCount++
+				s.lastSpanStart = time.Unix(0, int64(span.GetStartTimeUnixNano()))
 				s.lastSpanName = span.GetName()
 				s.spans = append(s.spans, formatSpan(span))
 			}
@@ -83,17 +89,36 @@ func (s *spanCollector) Export(
 	return &collectorv1.ExportTraceServiceResponse{}, nil
 }
 
+// expectSpan records that a request is about to be sent to the waypoint.
+func (s *spanCollector) expectSpan() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lastRequest = time.Now()
+}
+
+// awaitSpans returns the spans once that of the latest request has arrived or
+// is overdue, so that a script can send a request and then read its span.
+func (s *spanCollector) awaitSpans() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	request := s.lastRequest
+	for s.lastSpanStart.Before(request) && time.Since(request) < maxSpanDelay {
+		s.mu.Unlock()
+		time.Sleep(logPollInterval)
+		s.mu.Lock()
+	}
+	return slices.Clone(s.spans)
+}
+
 // serveSpans writes the latest spans that contain the query parameter q.
 func (s *spanCollector) serveSpans(w http.ResponseWriter, r *http.Request) {
-	s.mu.Lock()
-	spans := slices.Clone(s.spans)
-	s.mu.Unlock()
+	spans := s.awaitSpans()
 	search := r.FormValue("q")
 	spans = slices.DeleteFunc(spans, func(span string) bool { return !strings.Contains(span, search) })
 	shown := spans[max(0, len(spans)-shownSpans):]
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	fmt.Fprintf(w, "%s%d of %d spans, newest last. A span arrives up to a second after its request. To search, add ?q=TEXT.\n",
+	fmt.Fprintf(w, "%s%d of %d spans, newest last. To search, add ?q=TEXT.\n",
 		strings.Join(shown, ""), len(shown), len(spans))
 }
 
