@@ -4,6 +4,7 @@
 # it rotates daily.
 #
 #   FUZZTIME  Total duration in seconds (default 300).
+#   EACH      Duration of each target in seconds, in place of FUZZTIME.
 #   COUNT     Number of targets to run (default 1).
 #   PREFER    Package directories, separated by spaces. If any of them has a
 #             target, only their targets take part in the rotation.
@@ -39,7 +40,7 @@ else
 		chosen+=("${all[(TURN * ${COUNT:-1} + i) % ${#all[@]}]}")
 	done
 fi
-each=$((${FUZZTIME:-300} / ${#chosen[@]}))
+each=${EACH:-$((${FUZZTIME:-300} / ${#chosen[@]}))}
 echo "fuzzing ${#chosen[@]} of ${#all[@]} targets, ${each} s each:"
 printf '  %s\n' "${chosen[@]}"
 
@@ -50,6 +51,7 @@ trap 'rm -f "$output"' EXIT
 # Each test process gets 4 GiB of address space, of which Go reserves 2 GiB at
 # startup. A fuzzer that hangs is stopped two minutes after its time is up.
 bounded="bash -c 'ulimit -v 4194304; exec timeout --foreground -k 30 -s INT $((each + 120)) \"\$0\" \"\$@\"'"
+declare -a failed=()
 for target in "${chosen[@]}"; do
 	read -r dir name <<<"$target"
 	# Minimizing an input pauses fuzzing, so it gets 5 s instead of Go's 60 s.
@@ -66,7 +68,10 @@ for target in "${chosen[@]}"; do
 		if ! "${again[@]}" -exec "$bounded"; then
 			echo "FAILED: $target${input:+, with $dir/testdata/fuzz/$name/$input}"
 			echo "Commit that file with the fix, as a regression test."
-			exit 1
+			# A CI job's files are gone when it ends.
+			[ -z "$input" ] || cat "$dir/testdata/fuzz/$name/$input"
+			failed+=("$target")
+			continue
 		fi
 		echo "The failure did not reproduce and is ignored.${input:+ The input is $dir/testdata/fuzz/$name/$input}"
 	fi
@@ -80,3 +85,7 @@ for target in "${chosen[@]}"; do
 	done < <(find "$cache/$module/$dir/$name" -type f -size -3 -printf '%T@ %p\n' 2>/dev/null | sort -rn | cut -d' ' -f2-)
 	echo "$kept new inputs kept in $dir/testdata/fuzz/$name"
 done
+if [ ${#failed[@]} -gt 0 ]; then
+	printf 'FAILED: %s\n' "${failed[@]}"
+	exit 1
+fi

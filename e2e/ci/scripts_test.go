@@ -151,7 +151,7 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 
 func TestLongChecksResume(t *testing.T) {
 	r := newRepository(t)
-	const parts = 12
+	const parts = 14
 	for _, c := range []struct {
 		name, command string
 		code, calls   int

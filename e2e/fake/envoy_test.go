@@ -37,7 +37,11 @@ func TestFixturesOnEnvoy(t *testing.T) {
 		t.Fatal(err)
 	}
 	slots := make(chan bool, runtime.NumCPU())
-	for _, name := range selectedFixtures(t) {
+	names := selectedFixtures(t)
+	if len(names) == 0 {
+		t.Skipf("no fixture that can run on Envoy matches %q", os.Getenv(fixtureFilterEnvVar))
+	}
+	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			slots <- true
