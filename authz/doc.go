@@ -42,10 +42,11 @@
 // clause types may be added, so use field names in struct literals, and handle
 // an unknown [Clause] in type switches.
 //
-// A PolicySet, a Chain and all returned values are safe for concurrent use.
-// Decide retains no part of the Request, and calls its interfaces on the calling
-// goroutine. It allocates only reusable buffers for multi-valued attributes,
-// and once for the rules of [PolicySet.UseTCPRules].
+// Once configured, a [PolicySet], a [Chain] and all returned values are safe
+// for concurrent use. Decide retains no part of the Request, and calls its
+// interfaces on the calling goroutine. It allocates only reusable buffers for
+// multi-valued attributes, once for the rules of [PolicySet.UseTCPRules], and
+// as [Chain.UseTrustDomain] describes.
 //
 // Decisions equal Envoy's, except where Envoy would let an ambiguous request
 // pass. [Clause] lists these differences.

@@ -75,8 +75,8 @@
 //
 // # Limits
 //
-// The size of received messages is not limited, because istiod is trusted.
-// Resource TTLs, dynamic parameters (resource_name) and on-demand glob
-// collections (xdstp) are not supported. A resource that uses a TTL or dynamic
-// parameters is rejected by name.
+// A received message may have up to 2 GiB, which is protobuf's limit, because
+// istiod is trusted. Resource TTLs, dynamic parameters (resource_name) and
+// on-demand glob collections (xdstp) are not supported. A resource that uses a
+// TTL or dynamic parameters is rejected by name.
 package xdsclient

@@ -45,7 +45,8 @@ const (
 // Authentication is the JWT filter configuration generated from the
 // RequestAuthentication objects of a target. The filter rejects a request with
 // status 401 if it has an invalid token, or if it lacks the token for a rule
-// whose presence is REQUIRED. Any other request without a token is accepted.
+// whose presence is REQUIRED. A token for another audience gets 403. Any other
+// request without a token is accepted.
 type Authentication struct {
 	// Config is the configuration of the JWT filter, or nil if no tokens are
 	// checked.

@@ -26,7 +26,8 @@
 //     fields of a filter state object; and input matchers that count or hash.
 //   - Fields that are newer than the protobuf definitions in this build.
 //
-// All returned values are immutable and safe for concurrent use.
+// All returned values are safe for concurrent use, as [authz.PolicySet]
+// describes.
 //
 // # Matcher trees
 //

@@ -21,7 +21,7 @@
 //
 // The package adds two metrics about itself: waypoint_telemetry_series is the
 // number of label sets, and waypoint_telemetry_series_overflow_total counts the
-// label sets that exceeded the limit.
+// requests whose labels exceeded the limit.
 //
 // Idle series expire, and the number of series is limited so that a peer cannot
 // exhaust the proxy's memory by inventing label values. Requests beyond the

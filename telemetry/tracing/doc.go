@@ -4,7 +4,7 @@
 //	provider := tracing.NewProvider(tracing.Options{…}) // one per process; shares exporters
 //	tracer, unsupported, err := provider.Tracer(hcm.GetTracing(), idConfig) // one per HTTP connection manager
 //
-//	id, reason := tracer.Decide(headers, requestIDConfig) // samples, and records the decision in the ID
+//	id, reason := tracer.Decide(headers, requestID)       // samples, and records the decision in the ID
 //	span := tracer.Start(headers, reason)           // reads the caller's trace context
 //	span.Inject(upstreamHeaders)                    // makes the span the backend's parent
 //	span.Finish(&record, operation)                 // exports the span if it is sampled

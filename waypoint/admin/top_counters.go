@@ -11,11 +11,11 @@ import (
 // Plus returns a copy of t with the counters of other added. Its lists have one
 // entry for each thing that is counted.
 func (t TopResponse) Plus(other *TopResponse) *TopResponse {
-	t.RouteCounts = sum(t.RouteCounts, other.RouteCounts)
-	t.CallerCounts = sum(t.CallerCounts, other.CallerCounts)
-	t.Decisions = sum(t.Decisions, other.Decisions)
+	t.RouteCounts = routeCounting.sum(t.RouteCounts, other.RouteCounts)
+	t.CallerCounts = callerCounting.sum(t.CallerCounts, other.CallerCounts)
+	t.Decisions = decisionCounting.sum(t.Decisions, other.Decisions)
 	for i, list := range t.failureLists() {
-		*list = sum(*list, *other.failureLists()[i])
+		*list = failureCounting.sum(*list, *other.failureLists()[i])
 		slices.SortStableFunc(*list, func(a, b diagnosis.FailureCount) int {
 			return b.LastFailureAt.Compare(a.LastFailureAt)
 		})
@@ -28,12 +28,12 @@ func (t TopResponse) Plus(other *TopResponse) *TopResponse {
 // result of [TopResponse.Plus], the lists have the same order as those of t.
 func (t TopResponse) Minus(earlier *TopResponse) *TopResponse {
 	if t.CountingSince.Equal(earlier.CountingSince) {
-		t.RouteCounts = difference(t.RouteCounts, earlier.RouteCounts)
-		t.CallerCounts = difference(t.CallerCounts, earlier.CallerCounts)
+		t.RouteCounts = routeCounting.difference(t.RouteCounts, earlier.RouteCounts)
+		t.CallerCounts = callerCounting.difference(t.CallerCounts, earlier.CallerCounts)
 	}
-	t.Decisions = difference(t.Decisions, earlier.Decisions)
+	t.Decisions = decisionCounting.difference(t.Decisions, earlier.Decisions)
 	for i, list := range t.failureLists() {
-		*list = difference(*list, *earlier.failureLists()[i])
+		*list = failureCounting.difference(*list, *earlier.failureLists()[i])
 	}
 	return &t
 }
@@ -42,80 +42,130 @@ func (t *TopResponse) failureLists() []*[]diagnosis.FailureCount {
 	return []*[]diagnosis.FailureCount{&t.FailureCounts, &t.AppClientErrors, &t.Retried, &t.FailedOpen}
 }
 
-// countersOf returns what an entry of a list in a [TopResponse] counts, and its
-// counters.
-func countersOf(entry any) (key any, counters []*uint64) {
-	switch e := entry.(type) {
-	case *metrics.RouteCounts:
-		return e.RouteKey, []*uint64{&e.Requests, &e.Errors, &e.Denied, &e.Retries}
-	case *metrics.DurationCount:
-		return e.Micros, []*uint64{&e.Count}
-	case *metrics.CallerCounts:
-		return e.CallerKey, []*uint64{&e.Requests, &e.Errors, &e.Denied}
-	case *DecisionCount:
-		return [...]string{e.Policy, e.Action, e.Result, e.EnforcementMode}, []*uint64{&e.Decisions}
-	case *diagnosis.FailureCount:
-		return [...]string{e.Cause.String(), e.Cluster, e.Service, e.Route, e.FailureGroupID}, []*uint64{&e.Count}
-	}
-	panic("admin: the entry has no counters")
+// A counting describes the entries of one list in a [TopResponse].
+type counting[T any, K comparable] struct {
+	// key returns what an entry counts.
+	key func(entry T) K
+	// plus and minus combine two entries with the same key.
+	plus, minus func(entry, earlier T) T
 }
 
-// sum adds up the entries of lists that count the same thing. The details of the
-// result, such as the example of a failure, are those of the latest entry.
-func sum[T any](lists ...[]T) []T {
+var routeCounting = counting[metrics.RouteCounts, metrics.RouteKey]{
+	key: func(e metrics.RouteCounts) metrics.RouteKey { return e.RouteKey },
+	plus: func(e, total metrics.RouteCounts) metrics.RouteCounts {
+		total.Requests += e.Requests
+		total.Errors += e.Errors
+		total.Denied += e.Denied
+		total.Retries += e.Retries
+		total.Durations = durationCounting.sum(total.Durations, e.Durations)
+		slices.SortFunc(total.Durations, func(a, b metrics.DurationCount) int {
+			return cmp.Compare(a.Micros, b.Micros)
+		})
+		return total
+	},
+	minus: func(e, earlier metrics.RouteCounts) metrics.RouteCounts {
+		e.Requests = increase(e.Requests, earlier.Requests)
+		e.Errors = increase(e.Errors, earlier.Errors)
+		e.Denied = increase(e.Denied, earlier.Denied)
+		e.Retries = increase(e.Retries, earlier.Retries)
+		e.Durations = durationCounting.difference(e.Durations, earlier.Durations)
+		return e
+	},
+}
+
+var durationCounting = counting[metrics.DurationCount, uint64]{
+	key: func(e metrics.DurationCount) uint64 { return e.Micros },
+	plus: func(e, earlier metrics.DurationCount) metrics.DurationCount {
+		e.Count += earlier.Count
+		return e
+	},
+	minus: func(e, earlier metrics.DurationCount) metrics.DurationCount {
+		e.Count = increase(e.Count, earlier.Count)
+		return e
+	},
+}
+
+var callerCounting = counting[metrics.CallerCounts, metrics.CallerKey]{
+	key: func(e metrics.CallerCounts) metrics.CallerKey { return e.CallerKey },
+	plus: func(e, earlier metrics.CallerCounts) metrics.CallerCounts {
+		e.Requests += earlier.Requests
+		e.Errors += earlier.Errors
+		e.Denied += earlier.Denied
+		return e
+	},
+	minus: func(e, earlier metrics.CallerCounts) metrics.CallerCounts {
+		e.Requests = increase(e.Requests, earlier.Requests)
+		e.Errors = increase(e.Errors, earlier.Errors)
+		e.Denied = increase(e.Denied, earlier.Denied)
+		return e
+	},
+}
+
+var decisionCounting = counting[DecisionCount, [4]string]{
+	key: func(e DecisionCount) [4]string {
+		return [4]string{e.Policy, e.Action, e.Result, e.EnforcementMode}
+	},
+	plus: func(e, earlier DecisionCount) DecisionCount {
+		e.Decisions += earlier.Decisions
+		return e
+	},
+	minus: func(e, earlier DecisionCount) DecisionCount {
+		e.Decisions = increase(e.Decisions, earlier.Decisions)
+		return e
+	},
+}
+
+var failureCounting = counting[diagnosis.FailureCount, [5]string]{
+	key: func(e diagnosis.FailureCount) [5]string {
+		return [5]string{e.Cause.String(), e.Cluster, e.Service, e.Route, e.FailureGroupID}
+	},
+	plus: func(e, earlier diagnosis.FailureCount) diagnosis.FailureCount {
+		if earlier.LastFailureAt.After(e.LastFailureAt) { // keep the latest example
+			e, earlier = earlier, e
+		}
+		e.Count += earlier.Count
+		return e
+	},
+	minus: func(e, earlier diagnosis.FailureCount) diagnosis.FailureCount {
+		e.Count = increase(e.Count, earlier.Count)
+		return e
+	},
+}
+
+// increase returns the growth of a counter, which may have been reset.
+func increase(now, earlier uint64) uint64 {
+	if now < earlier {
+		return now
+	}
+	return now - earlier
+}
+
+// sum adds up the entries of lists that count the same thing.
+func (c counting[T, K]) sum(lists ...[]T) []T {
 	all := []T{}
-	index := map[any]int{}
+	index := map[K]int{}
 	for _, entry := range slices.Concat(lists...) {
-		key, counters := countersOf(&entry)
-		at, known := index[key]
-		if !known {
-			index[key] = len(all)
-			all = append(all, entry)
+		key := c.key(entry)
+		if at, known := index[key]; known {
+			all[at] = c.plus(entry, all[at])
 			continue
 		}
-		_, totals := countersOf(&all[at])
-		for i := range counters {
-			*counters[i] += *totals[i]
-			*totals[i] = *counters[i]
-		}
-		switch old := any(&all[at]).(type) {
-		case *metrics.RouteCounts:
-			old.Durations = sum(old.Durations, any(&entry).(*metrics.RouteCounts).Durations)
-			slices.SortFunc(old.Durations, func(a, b metrics.DurationCount) int {
-				return cmp.Compare(a.Micros, b.Micros)
-			})
-			continue
-		case *diagnosis.FailureCount:
-			if old.LastFailureAt.After(any(&entry).(*diagnosis.FailureCount).LastFailureAt) {
-				continue
-			}
-		}
-		all[at] = entry
+		index[key] = len(all)
+		all = append(all, entry)
 	}
 	return all
 }
 
 // difference returns the entries of now, less the counts in earlier.
-func difference[T any](now, earlier []T) []T {
-	before := map[any]*T{}
-	for _, entry := range sum(earlier) {
-		key, _ := countersOf(&entry)
-		before[key] = &entry
+func (c counting[T, K]) difference(now, earlier []T) []T {
+	before := map[K]T{}
+	for _, entry := range c.sum(earlier) {
+		before[c.key(entry)] = entry
 	}
-	now = sum(now)
-	for i := range now {
-		key, counters := countersOf(&now[i])
-		if before[key] == nil {
-			continue
-		}
-		_, old := countersOf(before[key])
-		for j := range counters {
-			if *old[j] <= *counters[j] {
-				*counters[j] -= *old[j]
-			}
-		}
-		if route, ok := any(&now[i]).(*metrics.RouteCounts); ok {
-			route.Durations = difference(route.Durations, any(before[key]).(*metrics.RouteCounts).Durations)
+	now = c.sum(now)
+	for i, entry := range now {
+		if old, known := before[c.key(entry)]; known {
+			now[i] = c.minus(entry, old)
 		}
 	}
 	return now

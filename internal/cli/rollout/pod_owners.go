@@ -112,7 +112,8 @@ func (sn *Snapshot) detachPods(
 			},
 		})
 	}
-	if steps, notes, err = sn.podLabelSteps(pods, ""); restartsPods(steps) {
+	steps, notes, err = sn.podLabelSteps(pods, "")
+	if restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is removed from their pod templates")
 	}
 	return steps, waits, append(notes, unread...), err
@@ -154,7 +155,8 @@ func (sn *Snapshot) movePods(
 		return append(steps, waits...), notes, err
 	}
 	pods = slices.DeleteFunc(slices.Clone(pods), func(p *kubeObject) bool { return p.isLabeledFor(w) })
-	if steps, notes, err = sn.podLabelSteps(pods, o.WaypointName); restartsPods(steps) {
+	steps, notes, err = sn.podLabelSteps(pods, o.WaypointName)
+	if restartsPods(steps) {
 		notes = append(notes, "the pods will restart because the label is added to their pod templates")
 	}
 	return steps, notes, err

@@ -25,10 +25,10 @@ func lintResult(rule string) CheckResult {
 // checkLint reports the findings about the policies that the waypoint enforces,
 // and about RequestAuthentications that select the pods behind it.
 func (c *policyChecker) checkLint(all []kubeObject) {
-	var o lint.Options
+	var options lint.Options
 	for _, rule := range lint.AllRuleDefinitions() {
 		if lintResult(rule.ID) == Passed {
-			o.DisabledRules = append(o.DisabledRules, rule.ID)
+			options.DisabledRules = append(options.DisabledRules, rule.ID)
 		}
 	}
 	byName := map[string]*kubeObject{}
@@ -36,15 +36,18 @@ func (c *policyChecker) checkLint(all []kubeObject) {
 	for i := range all {
 		o := &all[i]
 		byName[o.key()] = o
-		verifiesTokens = verifiesTokens || (o.Kind == "EnvoyFilter" && strings.Contains(o.specJSON(), "jwt_authn"))
+		verifiesTokens = verifiesTokens || mayAddJWTFilter(o)
 	}
-	for _, f := range lint.Check(c.set, o) {
-		p, result := byName[f.Object], lintResult(f.RuleID)
-		if p == nil || result == Passed || (!c.cluster.attachesTo(p, c.report.waypoint()) && !c.selectsBackend(p)) {
+	for _, f := range lint.Check(c.set, options) {
+		p := byName[f.Object]
+		result := lintResult(f.RuleID)
+		if p == nil || result == Passed {
 			continue
 		}
-		if p.Kind == "AuthorizationPolicy" && len(p.targetRefs()) == 0 {
-			continue // the pods enforce it
+		concernsWaypoint := c.cluster.attachesTo(p, c.report.waypoint()) || c.selectsBackend(p)
+		enforcedByPods := p.Kind == "AuthorizationPolicy" && len(p.targetRefs()) == 0
+		if !concernsWaypoint || enforcedByPods {
+			continue
 		}
 		// A RequestAuthentication that was not read, or a filter, may verify the tokens.
 		if p.isDryRun() || verifiesTokens || c.cluster.meshWideErr != nil {
@@ -55,6 +58,13 @@ func (c *policyChecker) checkLint(all []kubeObject) {
 	}
 }
 
+// mayAddJWTFilter reports whether o is an EnvoyFilter that mentions Envoy's JWT
+// filter. It searches the text because a patch can nest the filter at any depth.
+// A false match only turns a failure into a warning.
+func mayAddJWTFilter(o *kubeObject) bool {
+	return o.Kind == "EnvoyFilter" && strings.Contains(o.specJSON(), "jwt_authn")
+}
+
 // selectsBackend reports whether the selector of o matches a pod of a Service that
 // the waypoint serves. A resource without targets or a selector matches all.
 func (c *policyChecker) selectsBackend(o *kubeObject) bool {
@@ -63,10 +73,13 @@ func (c *policyChecker) selectsBackend(o *kubeObject) bool {
 		return false
 	}
 	return slices.ContainsFunc(n.Pods, func(p kubeObject) bool {
-		return mesh.Selects(selector, p.Metadata.Labels) && p.Metadata.Annotations[sidecarStatusAnnotation] == "" &&
-			slices.ContainsFunc(n.Services, func(s kubeObject) bool {
-				return s.selectsPod(&p) && n.effectiveWaypoint(&s) == c.report.waypoint()
-			})
+		hasSidecar := p.Metadata.Annotations[sidecarStatusAnnotation] != ""
+		if hasSidecar || !mesh.Selects(selector, p.Metadata.Labels) {
+			return false
+		}
+		return slices.ContainsFunc(n.Services, func(s kubeObject) bool {
+			return s.selectsPod(&p) && n.effectiveWaypoint(&s) == c.report.waypoint()
+		})
 	})
 }
 
@@ -76,10 +89,12 @@ func (c *policyChecker) checkSelector(o *kubeObject) {
 	r, selector := c.report, o.podSelector()
 	g, _ := c.cluster.gateway(r.waypoint())
 	const hint = "Replace the selector with targetRefs to the Gateway or the Service."
-	if len(selector) == 0 || (o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(25)) {
+	selectorApplies := o.Kind == "EnvoyFilter" && c.cluster.istio.OlderThan(25)
+	if len(selector) == 0 || selectorApplies {
 		return
 	}
-	if g != nil && o.namespace() == r.Namespace && mesh.Selects(selector, g.podLabels()) {
+	selectsWaypoint := g != nil && o.namespace() == r.Namespace && mesh.Selects(selector, g.podLabels())
+	if selectsWaypoint {
 		result := Failed
 		if o.Kind == "Telemetry" {
 			result = Warning

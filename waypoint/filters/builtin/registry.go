@@ -87,9 +87,9 @@ type Dependencies struct {
 	// strings.
 	FormatOptions format.Options
 	// Clusters provides connections to the external services that filters call.
-	// Node is the name by which those services know this proxy (node.cluster).
-	// Outages tracks which of the services are failing. Log receives the log
-	// output of scripts.
+	// NodeClusterName is the name by which those services know this proxy
+	// (node.cluster). OutageTracker tracks which of the services are failing.
+	// Log receives the log output of scripts.
 	Clusters        *cluster.Manager
 	NodeClusterName string
 	OutageTracker   *callout.OutageTracker

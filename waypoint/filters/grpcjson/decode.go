@@ -36,13 +36,13 @@ type jsonDecoder struct {
 
 var errNestingTooDeep = errors.New("message is nested too deeply")
 
-// encodeLargeBody converts a large JSON request body to protobuf wire format.
+// decodeLargeJSON converts a large JSON request body to protobuf wire format.
 // It converts the body in parts to limit memory use.
 //
 // If bind is true, fields that are also set by the URL's path or query are left
 // out of the result and decoded into m instead. The caller then merges them
 // with the values from the URL.
-func (c *transcodedCall) encodeLargeBody(
+func (c *transcodedCall) decodeLargeJSON(
 	body []byte, m proto.Message, bind bool, memory *filter.MemoryReservation,
 ) ([]byte, error) {
 	body = bytes.TrimSpace(body)

@@ -26,9 +26,9 @@ type jsonEncoder struct {
 
 var errMalformedProtobuf = errors.New("invalid protobuf encoding")
 
-// decodeLargeMessage converts a large protobuf response message to JSON, one
+// encodeLargeJSON converts a large protobuf response message to JSON, one
 // part at a time. wire holds the encoded message.
-func (c *transcodedCall) decodeLargeMessage(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
+func (c *transcodedCall) encodeLargeJSON(wire []byte, memory *filter.MemoryReservation) (text []byte, err error) {
 	e := &jsonEncoder{codec: c.codec, memoryReservation: memory}
 	// A part lacks the required fields of the others.
 	e.marshalOptions.AllowPartial = true

@@ -142,7 +142,7 @@ func (c *transcodedCall) appendMessage(
 		}
 	case len(body) > c.largeMessageBytes:
 		var err error
-		if large, err = c.encodeLargeBody(body, m, first, memory); err != nil {
+		if large, err = c.decodeLargeJSON(body, m, first, memory); err != nil {
 			return nil, err
 		}
 	case len(bytes.TrimSpace(body)) > 0:

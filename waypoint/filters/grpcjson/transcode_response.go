@@ -161,7 +161,7 @@ func (c *transcodedCall) decodeFrame(
 		return nil, "", filter.ErrNoMemory
 	}
 	if len(wire) > c.largeMessageBytes && !c.responseIsHTTPBody {
-		text, err := c.decodeLargeMessage(wire, memory)
+		text, err := c.encodeLargeJSON(wire, memory)
 		return text, jsonContentType, err
 	}
 	whole := dynamicpb.NewMessage(c.method.Output())

@@ -4,24 +4,25 @@
 // [message.TransportConn].
 //
 // The parser is strict. It rejects input that two HTTP implementations could
-// interpret differently with a [message.MalformedError], and never repairs it.
-// That includes a bare LF or CR, obs-fold, a space before a colon, a second
-// Host, Transfer-Encoding together with Content-Length, a repeated or
-// list-valued Content-Length, any transfer coding other than "chunked", and
-// chunk data that does not match its declared size. Envoy repairs many of these
-// cases, as noted at each check.
+// interpret differently with a [message.MalformedError]. That includes a bare
+// LF or CR, obs-fold, a space before a colon, a second Host, Transfer-Encoding
+// together with Content-Length, a repeated or list-valued Content-Length, any
+// transfer coding other than "chunked", and chunk data that does not match its
+// declared size. Envoy repairs many of these cases, as noted at each check.
+// This package repairs only responses that have obs-fold, or that use bare LFs
+// from the status line on.
 //
 // # Server
 //
 //	var c h1.ServerConn
 //	c.Reset(conn, h1.Options{})
 //	for {
-//		s, err := c.Next() // waits for the first byte of a request
+//		s, err := c.WaitForNextRequest() // waits for the first byte of a request
 //		if err != nil {
 //			break // io.EOF if the client closed the connection
 //		}
 //		serve(s) // ReadHead, Read, WriteHead, Write, CloseWrite
-//		if !c.Finish() {
+//		if !c.FinishRequest() {
 //			break // the connection has been closed
 //		}
 //	}
@@ -41,7 +42,7 @@
 //
 //	c := h1.NewClientConn(conn, h1.Options{})
 //	for c.Reusable() {
-//		s := c.Stream() // one exchange at a time
+//		s := c.NewStream() // one exchange at a time
 //		roundTrip(s)    // WriteHead, Write, CloseWrite, ReadHead, Read
 //	}
 //

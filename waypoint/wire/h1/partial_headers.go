@@ -44,7 +44,8 @@ func (c *ServerConn) HasPartialHeaders() bool { return c.partialHeaders != nil }
 
 // ReadMoreHeaderBytes reads the bytes that have arrived since HeadersReady
 // returned false, and blocks if there are none. It returns false if the
-// connection has ended or failed; Next or ReadHead then returns the error.
+// connection has ended or failed; WaitForNextRequest or ReadHead then returns
+// the error.
 func (c *ServerConn) ReadMoreHeaderBytes() bool {
 	c.restorePartialHeaders()
 	// Partial headers always fit the buffer.

@@ -47,8 +47,8 @@
 //   - Cookie headers are joined with "; " (RFC 9113, 8.2.3) at the position of
 //     the first one. Each one adds 32 bytes of overhead to the header list
 //     size.
-//   - If :authority is absent, the Host header becomes the authority. A Host
-//     header that differs from :authority is malformed.
+//   - If :authority is absent, the Host header becomes the authority. Otherwise,
+//     and for CONNECT, it is dropped. A second Host header is malformed.
 //   - Extended CONNECT (RFC 8441) is presented as GET with Upgrade, and its 200
 //     response as 101, so that policies and the HTTP/1.1 side see a single
 //     form. Envoy does the same.
@@ -60,5 +60,6 @@
 //
 // Locks are always acquired in this order: Conn.writer.mu (output buffer, HPACK
 // encoder, send windows), Conn.mu (the set of streams), and a stream's recv.mu
-// (receive state). No callback runs while a lock is held.
+// (receive state). Only the OnStreamEnd callback may run while a lock,
+// Conn.writer.mu, is held.
 package h2

@@ -21,7 +21,7 @@
 //   - The codec handles framing. Connection, Keep-Alive, Proxy-Connection,
 //     Transfer-Encoding and the headers that Connection lists are removed from
 //     a [Head] that is read, and ignored in a Head that is written.
-//     Content-Length is validated and kept.
+//     In HTTP/2, receiving one is an error. Content-Length is validated and kept.
 //   - An ambiguous message results in a [MalformedError]. The codec never
 //     guesses.
 //   - A request with Head.Upgrade set requests another protocol. After a 101
