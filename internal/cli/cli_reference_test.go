@@ -21,11 +21,11 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 
 - Without ` + "`-n`" + `, a command that reads a cluster uses the namespace of the kubeconfig context, and prints it. If
   the namespace ` + "`default`" + ` has the waypoint or the service account's pods, it uses that one and warns.
-  If both have it, or a lookup fails, a command that changes something exits with 2 instead.
+  If that namespace and the context's both have it, or a lookup fails,
+  a command that changes something exits with 2 instead.
   Commands that read only files never use the kubeconfig.
 - Name a waypoint (` + "`GATEWAY`) as `NAME`, `deploy/NAME` or `NAMESPACE/NAME`" + `.
 - ` + "`waypoint --help` omits `proxy`, `request` and `wait`" + `, which run inside the waypoint's pod.
-- Older flags still work: ` + "`--json` for `-o json`, `--client` for `--source`, and `switch --yes`" + `.
 - Write a Service as ` + "`NAMESPACE/NAME`, `Service/NAMESPACE/NAME`" + ` or its host name.
 - Write a client as ` + "`NAMESPACE/ACCOUNT`, and standard input as `-f -`" + `.
 

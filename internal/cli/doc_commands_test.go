@@ -43,9 +43,7 @@ var commandsTestedElsewhere = []struct{ prefix, test string }{
 	{"make image", "release/image_test.go"},
 	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},
 	{"make test", "CI"},
-	{"cd e2e && go test -tags envoy ./faults/silent", "make e2e"},
-	{"cd e2e && WAYPOINT_BINARY=", "make e2e, with all fixtures"},
-	{"cd e2e/fake && go test -c ", "make e2e builds the same"},
+	{"make fixture ", "make e2e, with all fixtures"},
 	{"cd e2e && go build -o /tmp/bench ", "make bench"},
 }
 

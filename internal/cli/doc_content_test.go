@@ -86,7 +86,9 @@ func TestReadmeMatchesBenchmarks(t *testing.T) {
 
 func TestReadmeCountsIstioTestsLikeReport(t *testing.T) {
 	report := testutil.ReadFile(t, repoRoot+"e2e/gatewayapi/reports/istio.md")
-	want := regexp.MustCompile(`passes \d+ `).FindString(report) + "of [Istio's"
+	total := regexp.MustCompile(`lists all (\d+) tests`).FindStringSubmatch(report)[1]
+	passed := regexp.MustCompile(`passes (\d+) tests`).FindStringSubmatch(report)[1]
+	want := "[Istio's " + total + " ambient integration tests](e2e/gatewayapi/reports/istio.md), it passes the " + passed
 	if !strings.Contains(testutil.ReadFile(t, repoRoot+"README.md"), want) {
 		t.Errorf("README.md does not say %q, as the report of Istio's tests does", want)
 	}

@@ -57,7 +57,7 @@ func AllRuleDefinitions() []RuleDefinition {
 		{"l7-on-tcp-port", Warning, "a rule uses HTTP attributes, but the policy also applies to a non-HTTP port"},
 		{"range-form", Warning, "a CIDR range has host bits set"},
 		{"all-addresses", Info, "a rule lists 0.0.0.0/0 without ::/0, or the reverse"},
-		{"ip-at-waypoint", Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see before Istio 1.30.8 and 1.31.4"},
+		{"ip-at-waypoint", Warning, "a rule matches on the client's IP address, which an Envoy waypoint cannot see with an older istiod"},
 		{"forwarded-address", Warning, "remoteIpBlocks trusts X-Forwarded-For, which clients can forge"},
 
 		{"request-principal-form", Error, "a request principal does not have the form ISSUER/SUBJECT"},

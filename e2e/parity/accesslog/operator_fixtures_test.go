@@ -201,7 +201,7 @@ func TestEachOperatorHasAFixture(t *testing.T) {
 	}
 	for _, name := range format.Operators() {
 		if !covered[name] && !slices.Contains(operatorsWithoutFixture, name) {
-			t.Errorf("%s has no fixture in %s: write %%%s%% there, and run the tests with -tags envoy -run "+
+			t.Errorf("%s has no fixture in %s: write %%%s%% there, and run the tests with -tags grpcnotrace,envoy -run "+
 				"TestAccessLogsMatchEnvoy -record", name, operatorFixtureFile, name)
 		}
 	}

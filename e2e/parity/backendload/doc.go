@@ -6,5 +6,5 @@
 // The tests run in their own network and mount namespaces, where
 // /etc/resolv.conf names the test's DNS server. To print all counts, run:
 //
-//	go test -tags envoy -v ./parity/backendload
+//	go test -tags grpcnotrace,envoy -v ./parity/backendload
 package backendload
