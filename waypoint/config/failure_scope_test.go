@@ -200,3 +200,18 @@ func TestFailingRouteKeepsItsPolicy(t *testing.T) {
 		t.Error("the route has lost its policy, which a filter that selects another route would bypass")
 	}
 }
+
+func TestInvalidRouteDoesNotKeepBackendExemption(t *testing.T) {
+	const start = `{match: {path: /a}, route: {weighted_clusters: {clusters: [{name: c, weight: 1, `
+	for old, wantFailure := range map[string]bool{
+		`typed_per_filter_config: {p: {@http.rbac.v3.RBACPerRoute}}`: true,
+		`request_headers_to_remove: [a]`:                             false,
+	} {
+		c := New(fakeOptions())
+		oneChain(yamlChain{filters: yamlPolicy, routes: start + old + `}]}}},`}).pushTo(t, c)
+		chains, _ := oneChain(yamlChain{filters: yamlPolicy, routes: start + yamlInvalidHeader + `}]}}},`}).pushTo(t, c)
+		if err := chains[0].HTTP.Routes.VirtualHosts[0].Routes[0].ConfigErr; (err != nil) != wantFailure {
+			t.Errorf("after %s: the route's error = %v, want an error: %v", old, err, wantFailure)
+		}
+	}
+}
