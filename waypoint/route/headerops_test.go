@@ -50,3 +50,23 @@ func TestLineBreakInSettingReachesNoHeader(t *testing.T) {
 			got.PropagateOperation, got.Forward.HashPolicies, c.warnings)
 	}
 }
+
+func TestUnusableValueRemovesClientHeader(t *testing.T) {
+	options := Options{Format: format.Options{Env: func(string) (string, bool) { return "ann\n", true }}}
+	for value, want := range map[string]string{
+		"ann":                             "ann",
+		"%ENVIRONMENT(USER)%":             "",
+		"%DOWNSTREAM_PEER_OTHERNAME_SAN%": "",
+		"%DYNAMIC_METADATA(a:b)%":         "admin", // Envoy skips an empty value too
+	} {
+		var r routev3.Route
+		testutil.NoError(t, protojson.Unmarshal([]byte(`{"match": {"prefix": "/"}, "route": {"cluster": "c"},
+			"request_headers_to_add": [{"append": false, "header": {"key": "x-user", "value": "`+value+`"}}]}`), &r))
+		var h message.Head
+		h.Fields.Append("x-user", "admin")
+		testutil.Must(newCompiler(options).compileRoute(&r, "", nil, nil)).RequestHeaders.Apply(&h, &telemetry.Record{})
+		if got, _ := h.Fields.Get("x-user"); got != want {
+			t.Errorf("after setting %s, x-user = %q, want %q", value, got, want)
+		}
+	}
+}
