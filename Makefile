@@ -201,7 +201,7 @@ istio-tests: ## Run Istio's ambient tests and update their page (requires root)
 	cd e2e/gatewayapi && go run ./integration/table -page reports/istio.md reports
 
 istio-releases: ## Run the fixtures with Istio 1.24, 1.27 and 1.31, and the lab with 1.27 (requires root and pip)
-	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run TestFixturesOnReleases ./fake
+	cd e2e && go test -tags $(TAG),envoy,releases -count=1 -v -timeout 2h -run OnReleases ./fake
 	cd e2e && GOWAYPOINT_LAB_ISTIO=1.27 GOWAYPOINT_LAB_ALL_STATES=1 go test -tags $(TAG),lab -count=1 -v -timeout 90m -run TestWaypoint ./lab
 
 client-go: ## Build a program that imports the library beside five versions of client-go

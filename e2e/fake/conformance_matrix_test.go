@@ -56,7 +56,7 @@ func TestConformanceMatrix(t *testing.T) {
 	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	if isTestingRealEnvoy() {
-		testutil.WriteFile(t, os.Getenv(reportEnvVar), runMatrix(t, binary))
+		testutil.WriteFile(t, os.Getenv(reportEnvVar), runMatrix(t, binary, istio.Newest.String()))
 		return
 	}
 	_, err = envoy.Binary(t.Context()) // download while the network is available
@@ -69,7 +69,7 @@ func TestConformanceMatrix(t *testing.T) {
 		t.Fatalf("running the matrix on Envoy: %v\n%s", err, out)
 	}
 	theirs := checkMatrixReport(t, "Envoy", testutil.ReadFile(t, file))
-	ours := checkMatrixReport(t, "gowaypoint", runMatrix(t, binary))
+	ours := checkMatrixReport(t, "gowaypoint", runMatrix(t, binary, istio.Newest.String()))
 	if t.Failed() {
 		return
 	}
@@ -105,10 +105,11 @@ func checkMatrixReport(t *testing.T, proxy, text string) []*conformance.Row {
 	return report.Coverage
 }
 
-// runMatrix starts a mesh with the matrix, and returns the command's JSON report.
-func runMatrix(t *testing.T, binary string) string {
+// runMatrix starts a mesh with the matrix for a release, and returns the command's
+// JSON report. The command is not told the release.
+func runMatrix(t *testing.T, binary, release string) string {
 	printed, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "waypoint", "-n", "default",
-		"--istio", istio.Newest.String()).Output()
+		"--istio", release).Output()
 	testutil.NoError(t, err)
 	matrix, _, _ := strings.Cut(string(printed), "apiVersion: apps/v1")
 	n := 0 // assign cluster IPs like an API server

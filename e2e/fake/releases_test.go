@@ -17,6 +17,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
@@ -207,6 +209,33 @@ func TestStoreXDS(t *testing.T) {
 			testutil.NoError(t, json.NewEncoder(z).Encode(stored))
 			testutil.NoError(t, z.Close())
 			testutil.NoError(t, os.WriteFile(storedXDSPath(release), file.Bytes(), 0o644))
+		})
+	}
+}
+
+// TestMatrixOnReleases verifies that each release accepts the matrix, and that its
+// rules raise no false alarm.
+func TestMatrixOnReleases(t *testing.T) {
+	binary := testutil.Must(proxyproc.WaypointBinary(t.Context(), t.TempDir()))
+	for _, release := range releases {
+		t.Run(release, func(t *testing.T) {
+			t.Setenv(releaseEnvVar, buildRelease(t, release))
+			var report conformance.Report
+			testutil.NoError(t, json.Unmarshal([]byte(runMatrix(t, binary, release)), &report))
+			t.Logf("%d ports, %d requests", len(report.Rules), len(report.Results))
+			if len(report.Rules) == 0 || conformance.Count(report.Results, conformance.OutcomeAsExpected) == 0 {
+				t.Error("nothing was checked")
+			}
+			for _, r := range report.Rules {
+				if r.Status != conformance.RulesProved {
+					t.Errorf("got %+v, want a proof", r)
+				}
+			}
+			for _, r := range report.Results {
+				if r.Outcome != conformance.OutcomeAsExpected {
+					t.Errorf("%s: %s: %s", r.Service, r.Description, r.Explanation)
+				}
+			}
 		})
 	}
 }
