@@ -152,7 +152,7 @@ linters:
             - pkg: golang.org/x/net/http2$
               desc: the data path uses its own HTTP/2 implementation (waypoint/wire/h2)
         messages:
-          files: ["${base-path}/waypoint/wire/{header,message}/**"]
+          files: ["${base-path}/waypoint/wire/{header,message}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: net/http

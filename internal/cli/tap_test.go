@@ -41,7 +41,8 @@ func TestTapTellsMalformedRequestFromTCP(t *testing.T) {
 		" HTTP :0 from : DPE ":   {Protocol: "HTTP/2", Flags: "DPE"},
 		" TCP :0 from : closed ": {},
 	} {
-		if got := formatTapLine(&admin.TapStreamMessage{Request: &request}, false, false); !strings.Contains(got, want) {
+		got := formatTapLine(&admin.TapStreamMessage{Request: &request}, false, false)
+		if !strings.Contains(got, want) {
 			t.Errorf("the line is %q, want it to contain %q", got, want)
 		}
 	}

@@ -16,7 +16,9 @@ func Gate(s *solver.Solver, v solver.View, rules []JWTRuleSettings) (g *solver.G
 	var known, accepted, removed, missing []solver.Formula
 	// As in RuleFor, a rule without an issuer comes last.
 	rules = slices.Clone(rules)
-	slices.SortStableFunc(rules, func(a, b JWTRuleSettings) int { return min(len(b.Issuer), 1) - min(len(a.Issuer), 1) })
+	slices.SortStableFunc(rules, func(a, b JWTRuleSettings) int {
+		return min(len(b.Issuer), 1) - min(len(a.Issuer), 1)
+	})
 	for _, r := range rules {
 		accepts := hasToken
 		if r.Issuer != "" {

@@ -86,7 +86,9 @@ func TestAgreesWithBruteForce(t *testing.T) {
 			after.prefix = []string{"/a", "/a/b", "/b"}[g.IntN(3)]
 			after.method = []string{"PUT", "GET"}[g.IntN(2)]
 		}
-		report := testutil.Must(policydiff.Compare(parsePolicyRevisionFromYAML(t, before.yaml()), parsePolicyRevisionFromYAML(t, after.yaml()),
+		was := parsePolicyRevisionFromYAML(t, before.yaml())
+		is := parsePolicyRevisionFromYAML(t, after.yaml())
+		report := testutil.Must(policydiff.Compare(was, is,
 			policydiff.Options{Ports: []uint16{80}, NameValues: true, FindBypasses: true}))
 		if report.Method != policydiff.Proved {
 			t.Fatalf("seed %d: not proved: %s", seed, report.WhySampled)

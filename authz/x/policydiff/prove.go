@@ -57,7 +57,8 @@ func (c *comparison) flows() ([]*flow, error) {
 					return nil, fmt.Errorf("%s: %w", []string{"before", "after"}[side], err)
 				}
 				for _, one := range f.cases[side] {
-					key += fmt.Sprintln(side, one.When, one.AppliesWhenText, one.Backend, one.BackendPort, describeCase(&one))
+					key += fmt.Sprintln(side, one.When, one.AppliesWhenText, one.Backend, one.BackendPort,
+						describeCase(&one))
 				}
 			}
 			if byKey[key] == nil {

@@ -75,7 +75,11 @@ func (c *comparison) clientClasses() []clientClass {
 		all = append(all, clientClass{identity: k.identity, members: members})
 	}
 	for _, change := range c.options.AccountChanges {
-		all = append(all, clientClass{change.After, change.Before, s.Is(solver.Identity, istioname.Scheme+change.After)})
+		all = append(all, clientClass{
+			identity: change.After,
+			former:   change.Before,
+			members:  s.Is(solver.Identity, istioname.Scheme+change.After),
+		})
 	}
 	return append(all, clientClass{members: -hasIdentity})
 }

@@ -52,7 +52,8 @@ func (s *Solver) refute(f Formula, thorough bool) bool {
 			if f < 0 || other < 0 {
 				continue
 			}
-			if s.areDisjoint(n.test, s.node(other).test) || (thorough && s.choose(n.test.variable, []Formula{other, f}) == nil) {
+			if s.areDisjoint(n.test, s.node(other).test) ||
+				(thorough && s.choose(n.test.variable, []Formula{other, f}) == nil) {
 				s.assume(-f, other)
 				break
 			}

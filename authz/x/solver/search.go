@@ -140,7 +140,9 @@ func (s *Solver) satisfy(f Formula) (conflict []Formula) {
 		choice = -n.parts[max(i, 0)]
 	}
 	if !s.isCompatible(choice) {
-		i := slices.IndexFunc(n.parts, func(part Formula) bool { return !s.refute(-part, false) && !s.refute(-part, true) })
+		i := slices.IndexFunc(n.parts, func(part Formula) bool {
+			return !s.refute(-part, false) && !s.refute(-part, true)
+		})
 		if i < 0 {
 			return append([]Formula{f}, n.parts...)
 		}

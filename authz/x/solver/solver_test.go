@@ -229,7 +229,9 @@ func TestPathsAreThoseThatNormalizationKeeps(t *testing.T) {
 			paths = append(paths, string(rune(c)))
 		}
 	}
-	for _, o := range []pathnorm.Options{pathnorm.None, pathnorm.Base, pathnorm.MergeSlashes, pathnorm.DecodeAndMergeSlashes} {
+	for _, o := range []pathnorm.Options{
+		pathnorm.None, pathnorm.Base, pathnorm.MergeSlashes, pathnorm.DecodeAndMergeSlashes,
+	} {
 		excluded := regexp.MustCompile("^(" + unnormalizedPaths(o) + ")$")
 		for _, p := range paths {
 			p = "/" + p

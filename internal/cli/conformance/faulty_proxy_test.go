@@ -184,7 +184,7 @@ func (p *faultyProxy) status(q query.Query, r *http.Request) int {
 }
 
 func (p *faultyProxy) accepts(token string) bool {
-	signed, err := jose.ParseSigned(token, []jose.SignatureAlgorithm{jose.RS256, jose.ES256})
+	signed, err := jose.ParseSignedCompact(token, []jose.SignatureAlgorithm{jose.RS256, jose.ES256})
 	var claims struct {
 		Iss      string
 		Exp, Nbf int64

@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"fmt"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -74,7 +75,7 @@ func TestMatrixFollowsTheMesh(t *testing.T) {
 		if !r.Stored {
 			changed = append(changed, decisionName(r.ExpectAllowed)+" "+r.Query.Path)
 		}
-		if r.Query.Method == "delete" || r.Feature == "ipBlocks" {
+		if r.Query.Method == strings.ToLower(http.MethodDelete) || r.Feature == "ipBlocks" {
 			t.Errorf("planned %s for %s, which Istio 1.24 does not enforce", r.Description, r.Service)
 		}
 	}

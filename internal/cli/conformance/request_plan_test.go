@@ -1,6 +1,7 @@
 package conformance
 
 import (
+	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -225,7 +226,7 @@ func TestPathSendsNoDeleteThroughWrongRules(t *testing.T) {
 		p.OmitUnsafeRequests([]RuleResult{{Service: cart, Status: status}, {Service: probe, Status: status}})
 		var got []string
 		for _, r := range p.Requests {
-			if r.Query.Method == "DELETE" {
+			if r.Query.Method == http.MethodDelete {
 				got = append(got, r.Service)
 			}
 		}

@@ -102,7 +102,8 @@ func TestRulesOfGeneratedPolicies(t *testing.T) {
 		loaded := g.Edit(intended)
 		release := releases[seed%len(releases)]
 		check := func(loaded []policygen.Policy) RuleResult {
-			return checkListeners(t, ruleMesh+policygen.YAML(intended), listenersOf(ruleMesh+policygen.YAML(loaded), release), RuleOptions{})[0]
+			listeners := listenersOf(ruleMesh+policygen.YAML(loaded), release)
+			return checkListeners(t, ruleMesh+policygen.YAML(intended), listeners, RuleOptions{})[0]
 		}
 		if got := check(intended); got.Status != RulesProved {
 			t.Fatalf("seed %d: got %+v for the correct rules of %s", seed, got, release)

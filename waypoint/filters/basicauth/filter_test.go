@@ -17,14 +17,14 @@ import (
 // empty password.
 const htpasswd = "# the team\nann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\r\n\nbob:{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=\n"
 
-func inlineSource(s string) *corev3.DataSource {
-	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
+func inlineUsers() *corev3.DataSource {
+	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: htpasswd}}
 }
 
 func basicAuthHeader(s string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(s)) }
 
 func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
-	config := &basicv3.BasicAuth{Users: inlineSource(htpasswd), ForwardUsernameHeader: "X-User"}
+	config := &basicv3.BasicAuth{Users: inlineUsers(), ForwardUsernameHeader: "X-User"}
 	for _, c := range []struct {
 		name, authorization string
 		change              func(*basicv3.BasicAuth)
@@ -89,7 +89,7 @@ func TestOnlyValidCredentialsAreAccepted(t *testing.T) {
 // still denies wrong credentials.
 func TestAllowMissingAdmitsAnonymousRequests(t *testing.T) {
 	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{
-		Users:               inlineSource(htpasswd),
+		Users:               inlineUsers(),
 		AllowMissing:        true,
 		EmitDynamicMetadata: true,
 	})
@@ -129,7 +129,7 @@ func TestUserListValidation(t *testing.T) {
 // does not let a second, unchecked one through, and that quotes in the request
 // path cannot terminate the realm.
 func TestRepeatedHeaderAndRealmEscaping(t *testing.T) {
-	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineSource(htpasswd)})
+	f := filtertest.MustCompile(t, NewHTTPCompiler(metrics.NewStats()), "basic", &basicv3.BasicAuth{Users: inlineUsers()})
 	x := filtertest.New("GET", `/?a="\`, "authorization: "+basicAuthHeader("ann:secret"),
 		"authorization: "+basicAuthHeader("root:"))
 	f.Request(x)

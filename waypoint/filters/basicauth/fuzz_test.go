@@ -18,7 +18,7 @@ func FuzzCredentials(f *testing.F) {
 	for _, credentials := range []string{"ann:secret", "bob:", "ann:", ":", "bob::"} {
 		f.Add(basicAuthHeader(credentials))
 	}
-	config := &basicv3.BasicAuth{Users: inlineSource(htpasswd), ForwardUsernameHeader: "x-user"}
+	config := &basicv3.BasicAuth{Users: inlineUsers(), ForwardUsernameHeader: "x-user"}
 	basicAuth := filtertest.MustCompile(f, NewHTTPCompiler(metrics.NewStats()), "basic", config)
 	passwords := map[string]string{"ann": "secret", "bob": ""}
 	f.Fuzz(func(t *testing.T, value string) {
