@@ -87,7 +87,8 @@ func (a *accountTest) await(target, want string) {
 	a.t.Helper()
 	client := a.client(target, false)
 	testutil.Within(a.t, 30*time.Second, func() error {
-		if got := fmt.Sprint(sendHello(client, http.MethodGet).status, sendHello(client, http.MethodPost).status); got != want {
+		got := fmt.Sprint(sendHello(client, http.MethodGet).status, sendHello(client, http.MethodPost).status)
+		if got != want {
 			return fmt.Errorf("GET and POST to %s: got %s, want %s", target, got, want)
 		}
 		return nil
