@@ -114,8 +114,11 @@ func TestPausedReceiveBufferKeepsItsSize(t *testing.T) {
 		t.Error("nothing is reserved for the data that is still queued")
 	}
 	testutil.Must(io.CopyN(io.Discard, struct{ io.Reader }{s}, 4<<20))
-	if got := kernelBufferSize(s); got != size {
-		t.Errorf("the buffer has %d bytes after a pause, want %d", got, size)
+	// Between reads, the kernel may make room for a segment that the window has
+	// already allowed; see recvBuffer.grow.
+	const segment = 64 << 10
+	if got := kernelBufferSize(s); got < size || got > size+segment {
+		t.Errorf("the buffer has %d bytes after a pause, want %d and at most one more segment", got, size)
 	}
 	TLSClient(s, nil).Reset(message.Cancel)
 	if got := budget.Usage(); got != (h2.BudgetUsage{}) {
