@@ -38,8 +38,8 @@ func TestFixturesOnEnvoy(t *testing.T) {
 	}
 	slots := make(chan bool, runtime.NumCPU())
 	names := selectedFixtures(t)
-	if len(names) == 0 {
-		t.Skipf("no fixture that can run on Envoy matches %q", os.Getenv(fixtureFilterEnvVar))
+	if filter := os.Getenv(fixtureFilterEnvVar); filter != "" && len(names) == 0 {
+		t.Fatalf("no fixture that can run on Envoy matches %q", filter)
 	}
 	for _, name := range names {
 		t.Run(name, func(t *testing.T) {
