@@ -101,9 +101,23 @@ func TestReceiveBufferStartsSmallUnderLoad(t *testing.T) {
 
 func TestPausedReceiveBufferKeepsItsSize(t *testing.T) {
 	t.Parallel()
+	t.Run("always locked", func(t *testing.T) { testPausedReceiveBuffer(t, 0) })
+	// Between reads, the kernel may make room for a segment that the window has
+	// already allowed; see recvBuffer.grow.
+	t.Run("locked during reads", func(t *testing.T) { testPausedReceiveBuffer(t, 64<<10) })
+}
+
+func testPausedReceiveBuffer(t *testing.T, kernelGrowth int) {
 	budget := h2.NewBudget(12 << 20) // enough for a buffer of 2 MiB
 	s := dialEndlessSender(t, budget)
 	readUntil(t, s, "the buffer has grown", func() bool { return kernelBufferSize(s) >= 1<<20 })
+	if !s.readState.locksBuffer {
+		t.Fatal("reads do not lock the grown buffer")
+	}
+	if kernelGrowth == 0 {
+		s.readState.locksBuffer = false
+		s.recvBuffer.set(unix.SO_BUF_LOCK, lockRecvBuffer)
+	}
 	size := kernelBufferSize(s)
 	testutil.WaitFor(t, "the buffer fills", func() bool { return s.recvBuffer.usedBytes() > 2*usualRecvBuffer })
 	budget.SetFreeMemory(-1)
@@ -114,11 +128,8 @@ func TestPausedReceiveBufferKeepsItsSize(t *testing.T) {
 		t.Error("nothing is reserved for the data that is still queued")
 	}
 	testutil.Must(io.CopyN(io.Discard, struct{ io.Reader }{s}, 4<<20))
-	// Between reads, the kernel may make room for a segment that the window has
-	// already allowed; see recvBuffer.grow.
-	const segment = 64 << 10
-	if got := kernelBufferSize(s); got < size || got > size+segment {
-		t.Errorf("the buffer has %d bytes after a pause, want %d and at most one more segment", got, size)
+	if got := kernelBufferSize(s); got < size || got > size+kernelGrowth {
+		t.Errorf("the buffer has %d bytes after a pause, want %d and at most %d more", got, size, kernelGrowth)
 	}
 	TLSClient(s, nil).Reset(message.Cancel)
 	if got := budget.Usage(); got != (h2.BudgetUsage{}) {
