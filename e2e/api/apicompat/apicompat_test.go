@@ -2,11 +2,8 @@ package apicompat
 
 import (
 	"bytes"
-	"go/importer"
 	"go/token"
 	"go/types"
-	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -29,11 +26,12 @@ const modulePathPrefix = "github.com/gowaypoint/gowaypoint/"
 // the test.
 func TestStableAPIIsBackwardCompatible(t *testing.T) {
 	releases := testutil.Glob(t, "testdata/*.txt")
-	current := loadStablePackages(t, "../../..")
+	l := &loader{files: token.NewFileSet(), checked: map[string]*types.Package{}}
+	current := l.loadStablePackages(t, "../../..")
 	for _, file := range releases {
 		commit := strings.TrimSuffix(filepath.Base(file), ".txt")
 		t.Run(commit, func(t *testing.T) {
-			found := incompatibleChanges(loadStablePackages(t, checkOutCommit(t, commit)), current)
+			found := incompatibleChanges(l.loadStablePackages(t, checkOutCommit(t, commit)), current)
 			known := readKnownIncompatibilities(t, file)
 			for _, change := range found {
 				if !slices.Contains(known, change) {
@@ -74,40 +72,6 @@ func isStablePackage(dir string) bool {
 	parts := strings.Split(dir, "/")
 	return slices.Contains([]string{"authz", "extend", "telemetry", "xdsclient"}, parts[0]) &&
 		!slices.Contains(parts, "internal") && !strings.HasPrefix(dir, "authz/x/")
-}
-
-// loadStablePackages compiles the stable packages of the checkout in root and
-// returns their types by directory.
-func loadStablePackages(t *testing.T, root string) map[string]*types.Package {
-	t.Helper()
-	args := []string{"list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}"}
-	for path := range strings.FieldsSeq(string(runCommand(t, root, nil, "go", "list", "./..."))) {
-		if isStablePackage(strings.TrimPrefix(path, modulePathPrefix)) {
-			args = append(args, path)
-		}
-	}
-	exports := map[string]string{}
-	for line := range strings.Lines(string(runCommand(t, root, nil, "go", args...))) {
-		path, file, _ := strings.Cut(strings.TrimSpace(line), " ")
-		exports[path] = file
-	}
-	reader := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(exports[path])
-	})
-	packages := map[string]*types.Package{}
-	for path := range exports {
-		dir, ok := strings.CutPrefix(path, modulePathPrefix)
-		if !ok || !isStablePackage(dir) {
-			continue
-		}
-		p, err := reader.Import(path)
-		testutil.NoError(t, err)
-		packages[dir] = p
-	}
-	if packages["authz"] == nil {
-		t.Fatalf("package authz not found in %s", root)
-	}
-	return packages
 }
 
 // checkOutCommit copies the files of commit to a temporary directory and
