@@ -2,7 +2,7 @@
 version: "2"
 run:
   allow-serial-runners: true # a second run on this machine waits rather than fails
-  timeout: 30m # the first run type-checks Envoy's API and, in e2e, Istio itself
+  timeout: 1h # CI lints only with the CPU time that the tests leave
 linters:
   enable:
     - bodyclose
