@@ -164,6 +164,8 @@ var templates = []template{
 	{"MeshConfig", "setting", `VALUE`, []string{`enableTracing: true`, `accessLogFile: /missing/directory/log`,
 		`meshMTLS: {minProtocolVersion: TLSV1_3}`, `meshMTLS: {cipherSuites: [ECDHE-RSA-AES256-GCM-SHA384]}`, `tlsDefaults: {ecdhCurves: [P-384]}`,
 		`defaultHttpRetryPolicy: {attempts: 2, backoff: 0s}`, `defaultConfig: {privateKeyProvider: {cryptomb: {pollDelay: 10ms}}}`,
+		`accessLogFile: /dev/null, accessLogFormat: "%TYPO%"`, `accessLogFile: /dev/null, accessLogFormat: "%REQ%"`,
+		`accessLogFile: /dev/null, accessLogFormat: "%CEL(1 +)%"`,
 		`defaultConfig: {connectionSettings: {http2InitialStreamWindowSize: 32768}}`,
 	}},
 }

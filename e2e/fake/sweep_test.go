@@ -42,8 +42,9 @@ const sweepDifferences = "testdata/sweep/differences.txt"
 
 // TestSweep changes one API field of a fixture at a time. If Istio accepts the
 // result, it goes to a running gowaypoint and a running Envoy. Their statuses may
-// differ only as sweepDifferences lists. The variable SWEEP selects variants with
-// a regular expression, such as "^zero Telemetry".
+// differ only as sweepDifferences lists, and istiod must learn of each value that
+// Envoy rejects. The variable SWEEP selects variants with a regular expression, such
+// as "^zero Telemetry".
 func TestSweep(t *testing.T) {
 	if isTestingRealEnvoy() {
 		runSweepShard(t)
@@ -207,10 +208,20 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	if slices.ContainsFunc(differences, isFailure) && len(predicted) == 0 {
 		differences = append(differences, "unpredicted")
 	}
+	if len(o.rejections) > 0 && !r.hasSentNACK() {
+		differences = append(differences, "unreported")
+	}
 	// These are the reasons that a reviewer of the list needs.
 	fmt.Printf("%s (%s): %q\n\tunapplied: %.300q\n\tnotes: %.300q\n\tEnvoy: %q\n",
 		v.id, how, differences, fmt.Sprint(report.Unapplied), fmt.Sprint(report.Notes), o.rejections)
 	return differences
+}
+
+// hasSentNACK reports whether gowaypoint has rejected the latest response of a type.
+func (r *sweepRun) hasSentNACK() bool {
+	return slices.ContainsFunc(sweepTypes, func(url string) bool {
+		return r.Waypoint.XDSClient().Stats(url).LastError != ""
+	})
 }
 
 // predictedFailures returns the hosts for which preflight finds in Envoy's dump

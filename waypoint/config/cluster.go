@@ -199,10 +199,12 @@ func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSe
 	cs.securityFailed = err != nil || c.GetTransportSocketMatcher() != nil
 
 	cs.defaultSocket = d.compileSocket(c.GetTransportSocket())
+	cs.reportNotes = append(cs.reportNotes, cs.defaultSocket.warnings...)
 	errs = append(errs, cs.defaultSocket.configErr)
 	cs.securityFailed = cs.securityFailed || cs.defaultSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
 		t := d.compileSocket(m.GetTransportSocket())
+		cs.reportNotes = append(cs.reportNotes, t.warnings...)
 		errs = append(errs, t.configErr)
 		cs.securityFailed = cs.securityFailed || t.configErr != nil
 		match := map[string]string{}

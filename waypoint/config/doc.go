@@ -39,7 +39,7 @@
 //   - failure_scope.go and optional_settings.go limit the effect of a mistake.
 //     The lastgood files keep previous versions.
 //   - fields.go counts the fields that are set, and report.go builds the
-//     [Report].
+//     [Report], with notes.go.
 //
 // # Guarantees
 //

@@ -83,6 +83,12 @@ func TestInvalidOptionalSettingIsDroppedAlone(t *testing.T) {
 		{action, `hash_policy: [|{header: {}},| {header: {header_name: a}}]`, "hash_policy[0]"},
 		{cluster, `outlier_detection: {|max_ejection_percent: 101,| consecutive_5xx: 2}`, "max_ejection_percent"},
 		{cluster, `|connect_timeout: 0s,| lb_policy: RANDOM`, "connect_timeout"},
+		{options, `|stream_idle_timeout: -1s,| request_timeout: 1s`, "stream_idle_timeout"},
+		{options, `common_http_protocol_options: {|idle_timeout: -0.5s,| max_headers_count: 9}`, "idle_timeout"},
+		{action, `|timeout: -1s,| idle_timeout: 1s`, "timeout"},
+		{action, `retry_policy: {num_retries: 2, |per_try_timeout: -1s|}`, "per_try_timeout"},
+		{cluster, `circuit_breakers: {thresholds: [{retry_budget: {|budget_interval: -1s|}}]}`, "budget_interval"},
+		{listener, `|listener_filters_timeout: -1s,| stat_prefix: a`, "listener_filters_timeout"},
 		{listener, `access_log: [|{name: b, filter: {}}|]`, "access_log[0]"},
 	} {
 		parts := strings.Split(c.text, "|")
@@ -125,6 +131,8 @@ func TestMistakeThatCanAffectAccessFailsChain(t *testing.T) {
 			weighted_clusters: {clusters: [{name: c, weight: 1, typed_per_filter_config: {p: {@http.rbac.v3.RBACPerRoute}}}]}}},`},
 		"match":        {routes: `{match: {safe_regex: {regex: "("}}, direct_response: {status: 403}},`},
 		"header limit": {options: `max_request_headers_kb: 0,`},
+		"negative duration in a guard": {filters: `{name: a, typed_config: {@http.ext_authz.v3.ExtAuthz,
+			failure_mode_allow: true, grpc_service: {envoy_grpc: {cluster_name: c}, timeout: -1s}}},`},
 		"optional type in a guard": {filters: `{name: j, typed_config: {@http.jwt_authn.v3.JwtAuthentication,
 			providers: {p: {remote_jwks: {http_uri: {uri: u, cluster: c}}}}}},`},
 	} {

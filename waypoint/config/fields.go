@@ -224,7 +224,7 @@ func (w *xdsFieldWalker) walkMessage(m protoreflect.Message) {
 		return
 	case *structpb.Struct, *structpb.Value, *structpb.ListValue:
 		return
-	case *matchersv3.RegexMatcher:
+	case *matchersv3.RegexMatcher, *durationpb.Duration:
 		if w.validator != nil {
 			w.validator.checkNested(m)
 		}

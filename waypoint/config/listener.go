@@ -32,7 +32,8 @@ type compiledListener struct {
 	ipRanges         []*compiledIPRange // the matcher's IP ranges, for reuse
 	stats            []*fieldStats
 	notes            []Note
-	droppedSettings  []Note // see [Resource]
+	droppedSettings  []Note   // see [Resource]
+	collectors       []string // of all chains, without duplicates
 	// matcherErr describes the leaves of the filter_chain_matcher that fail
 	// closed. The other leaves work.
 	matcherErr error
@@ -189,6 +190,9 @@ func (c *listenerCompiler) compileDefaultChain() {
 func (c *listenerCompiler) addChain(ch *compiledChain) {
 	ch.listener = c.result
 	c.result.chains = append(c.result.chains, ch)
+	if ch.collector != "" && !slices.Contains(c.result.collectors, ch.collector) {
+		c.result.collectors = append(c.result.collectors, ch.collector)
+	}
 	if ch.hasIssues {
 		c.result.chainsWithProblems = append(c.result.chainsWithProblems, ch)
 	}

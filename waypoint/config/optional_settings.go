@@ -19,16 +19,22 @@ import (
 )
 
 // dropInvalidSettings removes from m the invalid settings that fields.txt lists
-// as optional, and returns a note for each. Inner settings go first, so an invalid
-// tag does not disable tracing. prefix precedes the names of m's fields in notes.
+// as optional, and negative durations. It returns a note for each. Inner settings go
+// first, so an invalid tag does not disable tracing. prefix precedes the names of
+// m's fields in notes.
 func (c *xdsFieldCounter) dropInvalidSettings(m protoreflect.Message, prefix string) (notes []Note) {
 	switch x := m.Interface().(type) {
 	case *anypb.Any:
 		return c.dropInvalidSettingsOfAny(x, prefix)
 	case *corev3.HttpUri:
-		if x.GetTimeout() == nil { // optional for Istio, but required by Envoy
+		// The timeout is optional for Istio, but required by Envoy.
+		if x.GetTimeout() == nil || x.GetTimeout().AsDuration() < 0 {
+			problem := "must not be negative"
+			if x.GetTimeout() == nil {
+				problem = "value is required"
+			}
 			x.Timeout = durationpb.New(httpservice.DefaultTimeout)
-			text := fmt.Sprintf("%stimeout: value is required; using %v", prefix, httpservice.DefaultTimeout)
+			text := fmt.Sprintf("%stimeout: %s; using %v", prefix, problem, httpservice.DefaultTimeout)
 			return []Note{{Text: text, Invalid: true}}
 		}
 	}
@@ -40,7 +46,7 @@ func (c *xdsFieldCounter) dropInvalidSettings(m protoreflect.Message, prefix str
 			if inner, ok := v.Interface().(protoreflect.Message); ok {
 				notes = append(notes, c.dropInvalidSettings(inner, path+".")...)
 			}
-			if !c.fieldSupportTable.IsOptional(fd.FullName()) {
+			if !c.fieldSupportTable.IsOptional(fd.FullName()) && !isNegativeDuration(v) {
 				return true
 			}
 			err := c.checkSetting(m.New(), fd, v)
@@ -75,6 +81,15 @@ func (c *xdsFieldCounter) dropInvalidSettings(m protoreflect.Message, prefix str
 		}
 	})
 	return notes
+}
+
+func isNegativeDuration(v protoreflect.Value) bool {
+	m, ok := v.Interface().(protoreflect.Message)
+	if !ok {
+		return false
+	}
+	d, ok := m.Interface().(*durationpb.Duration)
+	return ok && d.AsDuration() < 0
 }
 
 // dropInvalidSettingsOfAny leaves an extension that can affect access unchanged,

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -28,6 +29,7 @@ type transportSocket struct {
 	// internal listener.
 	passthrough []string
 	secrets     []SecretRef
+	warnings    []string
 	// configErr, if non-nil, is the reason why the socket must not be used.
 	configErr error
 }
@@ -72,6 +74,7 @@ func (d *anyDecoder) compileSocket(ts *corev3.TransportSocket) *transportSocket 
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
 		t.layers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
+		t.warnings = identity.TLSWarnings(m.GetCommonTlsContext())
 		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.compileInternalUpstream(m)

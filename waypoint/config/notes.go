@@ -1,0 +1,81 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	tracev3 "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+)
+
+// A Note is an informational message in the compiler's [Report]. It states
+// that the proxy ignores a setting of an xDS resource, or uses a similar
+// setting instead, and that this is harmless.
+type Note struct {
+	Resource string `json:"resource"`
+	Text     string `json:"text"`
+	// SkippedPlugin is set if the note is about a plugin that does not run. That
+	// is not harmless, because the plugin may be a guard. It is Text without the
+	// plugin's place in the filter chain.
+	SkippedPlugin string `json:"-"`
+	// Invalid is true if Envoy would reject the setting, so istiod gets a NACK.
+	Invalid bool `json:"-"`
+	// TypeURL and Name identify the xDS resource.
+	TypeURL, Name string `json:"-"`
+}
+
+// strayPercentHint is part of package format's error for a malformed string.
+const strayPercentHint = "write %% for a percent sign"
+
+// mistakePhrases identify the warnings about values that Envoy rejects. Telemetry
+// and filters return warnings as text, in stable APIs. The sweep in e2e/fake fails
+// if Envoy rejects a value that is not recognized here.
+var mistakePhrases = []string{
+	strayPercentHint,
+	": operator %",
+	"prints nothing: ",
+	"this access log is disabled",
+	"local_jwks: all tokens will be rejected",
+	"unknown cipher suite",
+}
+
+// newNote returns the Note for a warning. A feature that only this proxy lacks is
+// not invalid.
+func newNote(text string) Note {
+	has := func(phrase string) bool { return strings.Contains(text, phrase) }
+	unsupported := has("is not supported") || has("are not supported")
+	return Note{Text: text, Invalid: !unsupported && slices.ContainsFunc(mistakePhrases, has)}
+}
+
+// textNotes returns a Note for each warning.
+func textNotes(texts []string) (notes []Note) {
+	for _, text := range texts {
+		notes = append(notes, newNote(text))
+	}
+	return notes
+}
+
+// collectorCluster returns the cluster that must exist for Envoy to accept the
+// tracing provider p, or "". Envoy looks up an OTLP collector only when it exports.
+func (d *anyDecoder) collectorCluster(p *tracev3.Tracing_Http) string {
+	if p.GetTypedConfig() == nil {
+		return ""
+	}
+	e, err := d.unpack(p.GetTypedConfig())
+	if m, ok := e.Message.(interface{ GetCollectorCluster() string }); ok && err == nil {
+		return m.GetCollectorCluster()
+	}
+	return ""
+}
+
+// missingCollectorNotes is not part of compiling l, because a cluster can arrive
+// without a change to the listener.
+func (c *Compiler) missingCollectorNotes(l *compiledListener) (notes []Note) {
+	for _, name := range l.collectors {
+		if c.clusters[name] == nil {
+			text := fmt.Sprintf("tracing.provider: spans are dropped because cluster %q does not exist", name)
+			notes = append(notes, Note{Text: text, Invalid: true})
+		}
+	}
+	return notes
+}

@@ -1,0 +1,55 @@
+package config
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/format"
+)
+
+func TestOnlyMistakesInFormatsAreInvalid(t *testing.T) {
+	for text, want := range map[string]bool{
+		"100%":                  true,
+		"%TYPO%":                true,
+		"%REQ%":                 true,
+		"%CEL(1 +)%":            true,
+		"%TLS_JA3_FINGERPRINT%": false,
+	} {
+		var notes []Note
+		report := func(warning string) { notes = append(notes, newNote(warning)) }
+		testutil.Must(format.Compile(text, format.Options{Partial: true, Report: report}))
+		if len(notes) != 1 || notes[0].Invalid != want {
+			t.Errorf("%s: notes = %+v, want one with Invalid = %v", text, notes, want)
+		}
+	}
+}
+
+func TestMissingCollectorIsReportedOnlyWhileItIsMissing(t *testing.T) {
+	ch := yamlChain{options: `tracing: {provider: {name: z, typed_config: {@envoy.config.trace.v3.ZipkinConfig,
+		collector_cluster: zipkin, collector_endpoint: /spans}}},`}
+	c := New(fakeOptions())
+	for _, want := range []int{1, 0, 1} {
+		p := yamlProxy{chains: []yamlChain{ch, ch}}
+		if want == 0 {
+			p.resources = `{@envoy.config.cluster.v3.Cluster, name: zipkin},`
+		}
+		if _, report := p.pushTo(t, c); len(invalidNotes(report)) != want {
+			t.Errorf("with %q: notes = %v, want %d", p.resources, report.Notes, want)
+		}
+	}
+}
+
+func TestUnavailableTLSParametersAreReported(t *testing.T) {
+	p := oneChain(yamlChain{})
+	p.cluster = `transport_socket: {name: tls, typed_config: {@envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext,
+		common_tls_context: {tls_params: {cipher_suites: ["[AES128-SHA|TYPO]", AES256-SHA], ecdh_curves: [P-256, P-224]}}}},`
+	_, report := p.pushTo(t, New(fakeOptions()))
+	n := report.Notes
+	if len(n) != 2 || !strings.Contains(n[0].Text, `"TYPO"`) || !strings.Contains(n[1].Text, `"P-224"`) {
+		t.Fatalf("notes = %v, want one for the cipher suite and one for the curve", n)
+	}
+	if !n[0].Invalid || n[1].Invalid {
+		t.Errorf("notes = %+v, want only the cipher suite to be invalid", n)
+	}
+}
