@@ -134,6 +134,17 @@ func (r *Request) httpRequest() *http.Request {
 	return req
 }
 
+// contentLength returns the header that net/http adds to r, or "" if it adds none.
+func (r *Request) contentLength() string {
+	switch m := r.Query.Method; {
+	case r.Body == "sized":
+		return "1"
+	case r.Body == "" && (m == http.MethodPost || m == http.MethodPut || m == http.MethodPatch):
+		return "0"
+	}
+	return ""
+}
+
 // deniedBody is what Envoy and compatible proxies respond when a policy denies a
 // request.
 const deniedBody = "RBAC: access denied"

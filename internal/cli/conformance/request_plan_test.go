@@ -256,3 +256,33 @@ func TestPlanExpectsWhatThePoliciesWillSee(t *testing.T) {
 		}
 	}
 }
+
+func TestPlanDescribesTheBytesThatAreSent(t *testing.T) {
+	for rule, allowedText := range map[string]string{
+		`when: [{key: "request.headers[content-length]", values: ["0"]}]`: "Content-Length: 0\r",
+		`when: [{key: "request.headers[content-length]", values: ["*"]}]`: "Content-Length: ",
+		`to: [{operation: {paths: ["//a%zz"]}}]`:                          "",
+		`to: [{operation: {paths: ["//a^b"]}}]`:                           "",
+	} {
+		text := testMeshYAML + rulePolicy("odd, namespace: shop", onGateway+", rules: [{"+rule+"}]")
+		_, p := planFor(t, text, Options{ProbeServices: []string{"Service/shop/probe"}})
+		if len(p.Requests) == 0 {
+			t.Errorf("%s: no request was planned", rule)
+		}
+		for _, r := range p.Requests {
+			if r.Query.IsTCPConnection || r.Service != "Service/shop/probe" {
+				continue
+			}
+			var wire strings.Builder
+			testutil.NoError(t, r.httpRequest().Write(&wire))
+			sent := wire.String()
+			if !strings.Contains(sent, r.Query.Path+" HTTP/1.1") {
+				t.Errorf("%s: %s is sent as %q", rule, r.Description, sent)
+			}
+			// The mesh has policies for other paths.
+			if allowedText != "" && r.Query.Path == "/" && r.ExpectAllowed != strings.Contains(sent, allowedText) {
+				t.Errorf("%s: planned to %s %q", rule, decisionName(r.ExpectAllowed), sent)
+			}
+		}
+	}
+}
