@@ -159,6 +159,7 @@ var templates = []template{
 	{"Telemetry", "spec", `VALUE`, []string{`metrics: []`,
 		`metrics: [{providers: [{name: prometheus}], overrides: [{tagOverrides: {a-b: {value: "request.headers['a'].split(',')[0]"}}}]}]`,
 		`accessLogging: [{providers: [{name: envoy}], filter: {expression: "[1,2].exists(x, x == response.code)"}}]`,
+		`accessLogging: [{providers: [{name: envoy}], filter: {expression: "request.url_path.matches('(?!health)')"}}]`,
 		`accessLogging: [{providers: [{name: stackdriver}]}]`, `metrics: [{providers: [{name: stackdriver}]}]`, `tracing: [{providers: [{name: envoy}]}]`,
 	}},
 	{"MeshConfig", "setting", `VALUE`, []string{`enableTracing: true`, `accessLogFile: /missing/directory/log`,
@@ -166,6 +167,7 @@ var templates = []template{
 		`defaultHttpRetryPolicy: {attempts: 2, backoff: 0s}`, `defaultConfig: {privateKeyProvider: {cryptomb: {pollDelay: 10ms}}}`,
 		`accessLogFile: /dev/null, accessLogFormat: "%TYPO%"`, `accessLogFile: /dev/null, accessLogFormat: "%REQ%"`,
 		`accessLogFile: /dev/null, accessLogFormat: "%CEL(1 +)%"`,
+		`meshMTLS: {cipherSuites: [ECDHE-RSA-AES256-GCM-SHA384, ECDHE-PSK-AES128-CBC-SHA]}`,
 		`defaultConfig: {connectionSettings: {http2InitialStreamWindowSize: 32768}}`,
 	}},
 }

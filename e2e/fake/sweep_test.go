@@ -80,7 +80,7 @@ func runSweepShard(t *testing.T) {
 			shard := slices.Index(load, slices.Min(load))
 			load[shard] += len(variants)
 			if shard == *sweepShard {
-				t.Run(s.name, func(t *testing.T) { s.start(t).run(variants, listed) })
+				t.Run(s.name, func(t *testing.T) { s.start(t, listed).run(variants, listed) })
 				fmt.Printf("shard %d has run %d variants, up to %s\n", shard, load[shard], s.name)
 			}
 		}
@@ -110,7 +110,7 @@ func sweepMeshConfig(text string) string {
 	return string(testutil.Must(yaml.Marshal(o)))
 }
 
-func (s *seed) start(t *testing.T) *sweepRun {
+func (s *seed) start(t *testing.T, listed map[string]string) *sweepRun {
 	core.NewConfigGenerator(nil).MeshConfigChanged(nil) // istiod caches the access log globally
 	o := Options{Manifests: s.manifests, MeshConfig: sweepMeshConfig(s.meshConfig), DNSRecords: s.dnsRecords}
 	r := &sweepRun{Mesh: Start(t, o)}
@@ -121,7 +121,11 @@ func (s *seed) start(t *testing.T) *sweepRun {
 	base := r.observe()
 	for i, status := range slices.Backward(base.ours) {
 		if status != base.envoy[i] {
-			fmt.Printf("%s: not comparing %.60q, which differs without an edit\n", s.name, r.probes[i].sourceText)
+			request, _, _ := strings.Cut(r.probes[i].sourceText, " => ")
+			id, got := "unedited "+s.name+" "+request, status+"/"+base.envoy[i]
+			if got != listed[id] || opensAccess(status, base.envoy[i]) {
+				r.errorf("%s => %s\n\t%s has %q", id, got, sweepDifferences, listed[id])
+			}
 			r.probes = slices.Delete(r.probes, i, i+1)
 		}
 	}
@@ -135,7 +139,7 @@ func (r *sweepRun) run(variants []variant, listed map[string]string) {
 		digest := r.digest()
 		if !harmless[digest] {
 			o := r.observe()
-			harmless[digest] = slices.Equal(o.ours, o.envoy) &&
+			harmless[digest] = slices.Equal(o.ours, o.envoy) && !r.hasSentNACK() &&
 				len(o.rejections)+len(r.Waypoint.ConfigReport().Unapplied) == 0
 		}
 		// On a busy machine, a late update can make an edit look harmless.
@@ -181,14 +185,12 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	r.apply(v.kind, v.after)
 	o := r.observe()
 	report := r.Waypoint.ConfigReport()
-	isDenial := regexp.MustCompile(`^(401|403|200\+7|200\+16)$`).MatchString
-	isSuccess := regexp.MustCompile(`^(2\d\d(\+0)?|data)$`).MatchString
 	for i, ours := range o.ours {
 		if ours == o.envoy[i] {
 			continue
 		}
 		differences = append(differences, fmt.Sprintf("%s %s/%s", how, ours, o.envoy[i]))
-		if isSuccess(ours) && isDenial(o.envoy[i]) {
+		if opensAccess(ours, o.envoy[i]) {
 			r.errorf("%s (%s): only Envoy denies %s", v.id, how, r.probes[i].sourceText)
 		}
 	}
@@ -208,13 +210,26 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	if slices.ContainsFunc(differences, isFailure) && len(predicted) == 0 {
 		differences = append(differences, "unpredicted")
 	}
-	if len(o.rejections) > 0 && !r.hasSentNACK() {
+	switch rejected, reported := len(o.rejections) > 0, r.hasSentNACK(); {
+	case rejected && !reported:
 		differences = append(differences, "unreported")
+	case reported && !rejected:
+		differences = append(differences, "overreported")
 	}
 	// These are the reasons that a reviewer of the list needs.
 	fmt.Printf("%s (%s): %q\n\tunapplied: %.300q\n\tnotes: %.300q\n\tEnvoy: %q\n",
 		v.id, how, differences, fmt.Sprint(report.Unapplied), fmt.Sprint(report.Notes), o.rejections)
 	return differences
+}
+
+// opensAccess reports whether only Envoy's status shows a denial. A 500, or gRPC's
+// code for it, is how gowaypoint fails closed.
+func opensAccess(ours, envoy string) bool {
+	denials := []string{"401", "403", "200+7", "200+16"}
+	if slices.Contains(denials, envoy) {
+		return !slices.Contains(append(denials, "500", "200+2", "closed"), ours)
+	}
+	return envoy == "closed" && (ours == "data" || ours == "silent")
 }
 
 // hasSentNACK reports whether gowaypoint has rejected the latest response of a type.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,7 +36,7 @@ var mistakePhrases = []string{
 	": operator %",
 	"prints nothing: ",
 	"this access log is disabled",
-	"local_jwks: all tokens will be rejected",
+	"extension_filter.expression: ",
 	"unknown cipher suite",
 }
 
@@ -44,7 +45,9 @@ var mistakePhrases = []string{
 func newNote(text string) Note {
 	has := func(phrase string) bool { return strings.Contains(text, phrase) }
 	unsupported := has("is not supported") || has("are not supported")
-	return Note{Text: text, Invalid: !unsupported && slices.ContainsFunc(mistakePhrases, has)}
+	isMistake := !unsupported && slices.ContainsFunc(mistakePhrases, has)
+	// Envoy also rejects a key set in which all keys are unsupported.
+	return Note{Text: text, Invalid: isMistake || has("local_jwks: all tokens will be rejected")}
 }
 
 // textNotes returns a Note for each warning.
@@ -62,7 +65,13 @@ func (d *anyDecoder) collectorCluster(p *tracev3.Tracing_Http) string {
 		return ""
 	}
 	e, err := d.unpack(p.GetTypedConfig())
-	if m, ok := e.Message.(interface{ GetCollectorCluster() string }); ok && err == nil {
+	if err != nil {
+		return ""
+	}
+	switch m := e.Message.(type) {
+	case *tracev3.ZipkinConfig:
+		return cmp.Or(m.GetCollectorService().GetHttpUri().GetCluster(), m.GetCollectorCluster())
+	case *tracev3.DatadogConfig:
 		return m.GetCollectorCluster()
 	}
 	return ""

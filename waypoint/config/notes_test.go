@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 func TestOnlyMistakesInFormatsAreInvalid(t *testing.T) {
 	for text, want := range map[string]bool{
 		"100%":                  true,
+		"100% is not supported": true,
 		"%TYPO%":                true,
 		"%REQ%":                 true,
 		"%CEL(1 +)%":            true,
@@ -51,5 +53,15 @@ func TestUnavailableTLSParametersAreReported(t *testing.T) {
 	}
 	if !n[0].Invalid || n[1].Invalid {
 		t.Errorf("notes = %+v, want only the cipher suite to be invalid", n)
+	}
+}
+
+func TestReportOmitsInvalidHeaderValue(t *testing.T) {
+	for _, value := range []string{"Bearer SECRET%", "SECRET%3d%3d", "a%2FSECRET%3D"} {
+		_, report := oneChain(yamlChain{routes: `{match: {path: /a}, route: {cluster: c},
+			request_headers_to_add: [{header: {key: authorization, value: "` + value + `"}}]},`}).pushTo(t, New(fakeOptions()))
+		if text := fmt.Sprint(report); strings.Contains(text, "SECRET") || !strings.Contains(text, strayPercentHint) {
+			t.Errorf("%s: report = %s, want the mistake without the value", value, text)
+		}
 	}
 }

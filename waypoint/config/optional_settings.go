@@ -141,7 +141,7 @@ func (c *xdsFieldCounter) checkSetting(
 			ec.addError("max_interval", "must not be less than base_interval")
 		}
 	case *corev3.HeaderValueOption:
-		// The error would quote the value, which is often a credential.
+		// The error can quote a part of the value, which is often a credential.
 		if _, err := format.Compile(x.GetHeader().GetValue(), format.Options{}); err != nil {
 			ec.addError("header.value", "invalid format operator; %s", strayPercentHint)
 		}
