@@ -114,7 +114,13 @@ func (s *seed) start(t *testing.T, listed map[string]string) *sweepRun {
 	core.NewConfigGenerator(nil).MeshConfigChanged(nil) // istiod caches the access log globally
 	o := Options{Manifests: s.manifests, MeshConfig: sweepMeshConfig(s.meshConfig), DNSRecords: s.dnsRecords}
 	r := &sweepRun{Mesh: Start(t, o)}
-	for _, line := range []string{"GET echo:80/", "GET echo-v1:80/", "GET echo:81/ h2", "TCP echo:90 send=ping end"} {
+	tcp := "TCP echo:90 send=ping end"
+	if strings.Contains(s.meshConfig, "envoyExtAuthzGrpc") {
+		// The provider allows the default client by its identity, which Envoy does
+		// not send. See policy-custom-grpc.txt.
+		tcp += " from=curl"
+	}
+	for _, line := range []string{"GET echo:80/", "GET echo-v1:80/", "GET echo:81/ h2", tcp} {
 		r.probes = append(r.probes, testutil.Must(parseRequest(line+` => recv=""`)))
 	}
 	r.probes = append(r.probes, s.probes...)
@@ -139,7 +145,7 @@ func (r *sweepRun) run(variants []variant, listed map[string]string) {
 		digest := r.digest()
 		if !harmless[digest] {
 			o := r.observe()
-			harmless[digest] = slices.Equal(o.ours, o.envoy) && !r.hasSentNACK() &&
+			harmless[digest] = slices.Equal(o.ours, o.envoy) && r.nacks() == "" &&
 				len(o.rejections)+len(r.Waypoint.ConfigReport().Unapplied) == 0
 		}
 		// On a busy machine, a late update can make an edit look harmless.
@@ -210,15 +216,15 @@ func (r *sweepRun) judge(v variant, how string) (differences []string) {
 	if slices.ContainsFunc(differences, isFailure) && len(predicted) == 0 {
 		differences = append(differences, "unpredicted")
 	}
-	switch rejected, reported := len(o.rejections) > 0, r.hasSentNACK(); {
+	switch rejected, reported := len(o.rejections) > 0, r.nacks() != ""; {
 	case rejected && !reported:
 		differences = append(differences, "unreported")
 	case reported && !rejected:
 		differences = append(differences, "overreported")
 	}
 	// These are the reasons that a reviewer of the list needs.
-	fmt.Printf("%s (%s): %q\n\tunapplied: %.300q\n\tnotes: %.300q\n\tEnvoy: %q\n",
-		v.id, how, differences, fmt.Sprint(report.Unapplied), fmt.Sprint(report.Notes), o.rejections)
+	fmt.Printf("%s (%s): %q\n\tunapplied: %.300q\n\tNACK: %.300q\n\tEnvoy: %q\n",
+		v.id, how, differences, fmt.Sprint(report.Unapplied), r.nacks(), o.rejections)
 	return differences
 }
 
@@ -232,11 +238,13 @@ func opensAccess(ours, envoy string) bool {
 	return envoy == "closed" && (ours == "data" || ours == "silent")
 }
 
-// hasSentNACK reports whether gowaypoint has rejected the latest response of a type.
-func (r *sweepRun) hasSentNACK() bool {
-	return slices.ContainsFunc(sweepTypes, func(url string) bool {
-		return r.Waypoint.XDSClient().Stats(url).LastError != ""
-	})
+// nacks returns gowaypoint's complaints about the latest response of each type.
+func (r *sweepRun) nacks() string {
+	var b strings.Builder
+	for _, url := range sweepTypes {
+		b.WriteString(r.Waypoint.XDSClient().Stats(url).LastError)
+	}
+	return b.String()
 }
 
 // predictedFailures returns the hosts for which preflight finds in Envoy's dump
