@@ -176,7 +176,7 @@ func findCause(t *testing.T, name, output string) string {
 	return "gowaypoint"
 }
 
-var logMismatch = regexp.MustCompile(`access log|the proxy's log does not have|the census never said`)
+var logMismatch = regexp.MustCompile(`access log|in the proxy's log|was never reported`)
 
 // failedLines returns the numbers of the request lines that got a wrong
 // response.
