@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -190,12 +192,16 @@ func runLong(t *testing.T, name string, test func(*testing.T)) {
 
 // interrupt sends the named signal to a switch whose new pod is ready, and checks
 // that Envoy returns.
-func (s *switchTest) interrupt(ctx context.Context, t *testing.T, signal string) {
+func (s *switchTest) interrupt(ctx context.Context, t *testing.T, name string) {
+	// Under nohup, the command would ignore SIGHUP, unless its parent handles it.
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
 	// With job control, the signal reaches the whole pipeline, as a terminal's does.
 	const script = `set -m; (waypoint switch -n swap --verify 1s --image %s 2>%s) &
 		until grep -qs "is ready" %[2]s; do sleep 0.1; done
 		kill -%s -- -$!; wait $!; code=$?; cat %[2]s; (exit $code)`
-	s.run(ctx, t, fmt.Sprintf(script, WaypointImage, stateDir+"/"+signal+".out", signal), "255", "interrupted", restored)
+	s.run(ctx, t, fmt.Sprintf(script, WaypointImage, stateDir+"/"+name+".out", name), "255", "interrupted", restored)
 	s.expect(ctx, t, "Envoy", "")
 }
 
