@@ -79,7 +79,9 @@ func (l *loader) check(t *testing.T, p listedPackage, byPath map[string]*types.P
 	}
 	config := types.Config{
 		IgnoreFuncBodies: true,
-		Importer:         importerFunc(func(path string) *types.Package { return byPath[cmp.Or(p.ImportMap[path], path)] }),
+		Importer: importerFunc(func(path string) *types.Package {
+			return byPath[cmp.Or(p.ImportMap[path], path)]
+		}),
 	}
 	checked, err := config.Check(p.ImportPath, l.files, files, nil)
 	testutil.NoError(t, err)
