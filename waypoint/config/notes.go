@@ -29,8 +29,8 @@ type Note struct {
 const strayPercentHint = "write %% for a percent sign"
 
 // mistakePhrases identify the warnings about values that Envoy rejects. Telemetry
-// and filters return warnings as text, in stable APIs. The sweep in e2e/fake fails
-// if Envoy rejects a value that is not recognized here.
+// and filters return warnings as text, in stable APIs. The sweep in e2e/fake
+// compares the result with Envoy's, but only for the values that it generates.
 var mistakePhrases = []string{
 	strayPercentHint,
 	": operator %",
