@@ -7,6 +7,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
 func TestOnlyMistakesInFormatsAreInvalid(t *testing.T) {
@@ -53,6 +56,28 @@ func TestUnavailableTLSParametersAreReported(t *testing.T) {
 	}
 	if !n[0].Invalid || n[1].Invalid {
 		t.Errorf("notes = %+v, want only the cipher suite to be invalid", n)
+	}
+}
+
+// The expected values are those of Envoy 1.40 with --mode validate.
+func TestOnlyCiphersThatEnvoyRejectsAreInvalid(t *testing.T) {
+	for entry, want := range map[string]bool{
+		"AES128-SHA:AES256-SHA":        false,
+		"!3DES":                        false,
+		"-AES256-SHA":                  false,
+		"ECDHE+AESGCM":                 false,
+		"@STRENGTH":                    false,
+		"HIGH":                         false,
+		"TLS_RSA_WITH_AES_128_CBC_SHA": false,
+		"AES128-SHA,AES256-SHA":        true,
+		"AES128-SHA AES256-SHA":        true,
+		"MD5":                          true,
+	} {
+		params := &tlsv3.TlsParameters{CipherSuites: []string{"AES128-SHA", entry}}
+		notes := textNotes(identity.TLSWarnings(&tlsv3.CommonTlsContext{TlsParams: params}))
+		if len(notes) != 1 || notes[0].Invalid != want {
+			t.Errorf("%s: notes = %+v, want one with Invalid = %v", entry, notes, want)
+		}
 	}
 }
 
