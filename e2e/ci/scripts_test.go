@@ -14,11 +14,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// fakeMake fails for the targets in FAIL, and appends to the file in EDIT.
+// fakeMake fails for the targets in FAIL, kills its caller for the target in KILL,
+// and appends to the file in EDIT.
 const fakeMake = `#!/bin/bash
 echo "$*" >>"$HOME/calls"
 echo "$CI" >"$HOME/ci"
 [ -z "$EDIT" ] || echo edited >>"$EDIT"
+[ "$1" != "$KILL" ] || kill -KILL $PPID
 for word; do [[ " $FAIL " != *" $word "* ]] || exit 2; done
 `
 
@@ -146,6 +148,25 @@ func TestRunReportsEveryFailingStep(t *testing.T) {
 	}
 	if out, code := r.run(".ci/run tset"); code != 2 {
 		t.Errorf("an unknown step exited with %d, want 2:\n%s", code, out)
+	}
+}
+
+func TestRunFailsIfABackgroundStepIsKilled(t *testing.T) {
+	out, code := newRepository(t).run("KILL=release .ci/run test release")
+	if code != 1 || !strings.Contains(out, "it was stopped") {
+		t.Errorf("exit code = %d, want 1 and a stopped step:\n%s", code, out)
+	}
+}
+
+func TestFuzzingContinuesAfterAFailure(t *testing.T) {
+	r := newRepository(t)
+	const fakeGo = "#!/bin/bash\n[[ $* != *FuzzBad* ]]\n"
+	testutil.NoError(t, os.WriteFile(filepath.Join(r.home, "go"), []byte(fakeGo), 0o700))
+	r.mustRun("mkdir e2e && cp '" + testutil.Must(filepath.Abs("../fuzz.sh")) + "' e2e")
+	r.mustRun(`printf 'func Fuzz%s(f *testing.F)\n' Bad Good >waypoint/fuzz_test.go`)
+	out, code := r.run("TARGETS=. e2e/fuzz.sh")
+	if want := "fuzz/FuzzGood\nFAILED: waypoint FuzzBad\n"; code != 1 || !strings.HasSuffix(out, want) {
+		t.Errorf("exit code = %d, want 1 and output that ends with %q:\n%s", code, want, out)
 	}
 }
 
