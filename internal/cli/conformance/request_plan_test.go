@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"slices"
 	"strings"
@@ -282,6 +283,37 @@ func TestPlanDescribesTheBytesThatAreSent(t *testing.T) {
 			// The mesh has policies for other paths.
 			if allowedText != "" && r.Query.Path == "/" && r.ExpectAllowed != strings.Contains(sent, allowedText) {
 				t.Errorf("%s: planned to %s %q", rule, decisionName(r.ExpectAllowed), sent)
+			}
+		}
+	}
+}
+
+func TestPlannedLengthIsWhatAServerReceives(t *testing.T) {
+	for _, http2 := range []bool{false, true} {
+		protocols := new(http.Protocols)
+		protocols.SetHTTP1(!http2)
+		protocols.SetUnencryptedHTTP2(http2)
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Received", r.RequestURI+","+r.Header.Get("Content-Length"))
+		}))
+		server.Config.Protocols = protocols
+		server.Start()
+		t.Cleanup(server.Close)
+		client := &http.Transport{Protocols: protocols}
+		t.Cleanup(client.CloseIdleConnections)
+		for _, method := range []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "PURGE"} {
+			for _, body := range []string{"", "sized", "chunked"} {
+				var r Request
+				r.Query.Host = server.Listener.Addr().String()
+				r.Query.Method = method
+				r.Query.Path = "//a%2fb"
+				r.Body = body
+				resp, err := client.RoundTrip(r.httpRequest())
+				testutil.NoError(t, err)
+				testutil.NoError(t, resp.Body.Close())
+				if got, want := resp.Header.Get("Received"), r.Query.Path+","+r.contentLength(); got != want {
+					t.Errorf("%s %s with body %q: path and length = %q, want %q", resp.Proto, method, body, got, want)
+				}
 			}
 		}
 	}
