@@ -223,7 +223,7 @@ bench: ## Benchmark against Envoy and HAProxy, and write BENCHMARKS.md; ARGS=-ch
 bench-full: ## Run bench with the supplementary scenarios too, and print the results
 	cd e2e && go run ./bench/cmd/bench -set full $(ARGS)
 
-bench-short: ## Run a few benchmark scenarios; fails on a regression of more than a third
+bench-short: ## Run a few benchmark scenarios; fails if one misses its target by over a third
 	cd e2e && go run ./bench/cmd/bench -set short -rounds 1 -seconds 3 -check -slack $(ARGS)
 
 bench-authz: ## Benchmark authz against Envoy, cedar-go and OPA, and write BENCHMARKS-authz.md

@@ -3,8 +3,9 @@ package bench
 import "fmt"
 
 // A PerformanceTarget is a limit that one of gowaypoint's benchmark results
-// should stay within. The limits are set a little worse than the results in
-// BENCHMARKS.md, so that a regression fails `make bench-short`.
+// should stay within. The limits are close to the best published results, so
+// that a regression fails `make bench-short`. Even a ratio depends on the host, so
+// confirm a miss by comparing two builds; see docs/contributing/performance.md.
 type PerformanceTarget struct {
 	// Description names the measurement in a failure.
 	Description string
