@@ -93,6 +93,8 @@ var commandBuilders = map[string]func(formatToken, Options) (compiledCommand, er
 	},
 }
 
+var errUnknownOperator = errors.New("unknown or not supported")
+
 // compileCommand compiles one command token. It returns an error if the command
 // is unknown or its argument is invalid.
 func compileCommand(p formatToken, o Options) (compiledCommand, error) {
@@ -136,7 +138,7 @@ func compileCommand(p formatToken, o Options) (compiledCommand, error) {
 		o.Report("%" + p.command + "% is not supported and prints nothing")
 		op = absentOperator
 	} else {
-		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
+		return compiledCommand{}, fmt.Errorf("%s is %w; remove it from the format", p.command, errUnknownOperator)
 	}
 	return op.compileWithMaxLength(p.maxOutputLength), nil
 }

@@ -20,8 +20,8 @@ type Line interface {
 // newline. omit_empty_values overrides o.OmitEmpty.
 //
 // The list of formatter extensions is ignored. An operator that an extension
-// would add is either built in (REQ_WITHOUT_QUERY, METADATA) or rejected by
-// name. json_format_options.sort_properties is also ignored, because Envoy
+// would add is either built in (such as CEL or METADATA) or unknown.
+// json_format_options.sort_properties is also ignored, because Envoy
 // sorts JSON keys either way.
 func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()

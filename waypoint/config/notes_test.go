@@ -82,7 +82,9 @@ func TestOnlyCiphersThatEnvoyRejectsAreInvalid(t *testing.T) {
 }
 
 func TestReportOmitsInvalidHeaderValue(t *testing.T) {
-	for _, value := range []string{"Bearer SECRET%", "SECRET%3d%3d", "a%2FSECRET%3D"} {
+	for _, value := range []string{
+		"Bearer SECRET%", "SECRET%3d%3d", "a%2FSECRET%3D", "ab%SECRET42%cd", "Basic %A9SECRET%C3", "!%A(SECRET)%",
+	} {
 		_, report := oneChain(yamlChain{routes: `{match: {path: /a}, route: {cluster: c},
 			request_headers_to_add: [{header: {key: authorization, value: "` + value + `"}}]},`}).pushTo(t, New(fakeOptions()))
 		if text := fmt.Sprint(report); strings.Contains(text, "SECRET") || !strings.Contains(text, strayPercentHint) {
