@@ -161,13 +161,14 @@ func serveRequestTarget(t *testing.T, source httpauthz.Source, target string) (i
 func FuzzPath(f *testing.F) {
 	for _, s := range []string{"/a/../admin", "/%2e%2e/admin", "//admin/", "/a%2f..%5Cadmin", "/admin;x", "/.//admin",
 		"/%25%32%66admin", "/a?/admin", "/%41dmin/..;/admin", "/x%3ay%40z",
-		"/caf%C3%A9", "/caf\xc3\xa9/", "/a%20b%3fx", "/%2561dmin%3Fx", "/a%%20b", "/b%5C..%5ca%20b"} {
+		"/caf%C3%A9", "/caf\xc3\xa9/", "/a%20b%3fx", "/%2561dmin%3Fx", "/a%%20b", "/b%5C..%5ca%20b",
+		"http://shop/admin", "http://u@shop:80//admin?a", "http:/admin", "http:admin", "http://shop?/admin", "*"} {
 		f.Add(s)
 	}
 	chain := loadPolicies(f, `DENY: {to: [{operation: {paths: [/admin, "/admin/*", "/x:y@z", "/café", "/a b"]}}]}`)
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
-		if err != nil || target[0] != '/' {
+		if err != nil {
 			return
 		}
 		r := httptest.NewRequest("GET", "/", nil)

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"net/netip"
 	"net/url"
@@ -244,7 +245,8 @@ func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 	wg.Wait()
 }
 
-// FuzzCompile verifies that no expression makes Compile or an evaluation panic.
+// FuzzCompile verifies that no expression makes Compile or an evaluation panic,
+// and that a result that is not text is valid JSON.
 func FuzzCompile(f *testing.F) {
 	for _, s := range []string{
 		"request.path", "1/0", "[1][2]", "request.headers.map(h, h + '!')", "timestamp('x')", "duration('1h') * 2",
@@ -253,14 +255,16 @@ func FuzzCompile(f *testing.F) {
 		f.Add(s)
 	}
 	env, recs := NewEnv(sampleNode(f)), sampleRecords(f)
-	f.Fuzz(func(_ *testing.T, s string) {
+	f.Fuzz(func(t *testing.T, s string) {
 		p, err := env.Compile(s)
 		if err != nil {
 			return
 		}
 		for _, r := range recs {
 			_ = p.Bool(r)
-			_, _, _ = p.AppendJSON(nil, r)
+			if out, text, ok := p.AppendJSON(nil, r); ok && !text && !json.Valid(out) {
+				t.Errorf("%s = %s, want valid JSON", s, out)
+			}
 		}
 	})
 }

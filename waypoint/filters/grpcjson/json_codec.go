@@ -20,7 +20,8 @@ import (
 	transcoderv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_json_transcoder/v3"
 )
 
-// maxMessageDepth limits the nesting of messages in a client's request.
+// maxMessageDepth limits the nesting of messages in a client's request. A large body
+// may have three times as many levels above each of its parts.
 const maxMessageDepth = 100
 
 // defaultLargeMessageBytes is the size in bytes above which a message is

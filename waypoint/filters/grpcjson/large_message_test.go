@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -28,7 +29,7 @@ import (
 // for a call to a test gRPC method. The transcoder converts large messages in
 // parts, and the method's messages contain every kind of field that it can
 // split in this way.
-func newTranscodedTestCall(t *testing.T, options, query string, partSize int) *transcodedCall {
+func newTranscodedTestCall(t testing.TB, options, query string, partSize int) *transcodedCall {
 	t.Helper()
 	file := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{
 		"name": "tree.proto", "package": "a", "syntax": "proto3", "dependency": ["google/protobuf/struct.proto"],
@@ -160,6 +161,65 @@ func TestIncrementalConversionMatchesSingleStep(t *testing.T) {
 			t.Fatalf("seed %d: decoded\n%s\nwant\n%s", seed, texts[1], texts[0])
 		}
 	}
+}
+
+// FuzzLargeBody verifies that the size of a body does not change its meaning:
+// converted in parts or in one step, it is rejected or yields the same message.
+// A part does not see the others, so a repeated map key or very deep nesting may be
+// rejected in only one way.
+func FuzzLargeBody(f *testing.F) {
+	for seed := range uint8(20) {
+		f.Add(jsonGenerator{rand.New(rand.NewPCG(uint64(seed), 0))}.randomTree(1), seed)
+	}
+	for _, body := range []string{
+		`{"children": [{"id": -0}, {"id": 1e2}, {"longText": "\\ud800"}], "unknown": [1]}`,
+		`{"id": 1, "id": 2, "left": null, "leaf": true, "extra": {"a": [null], "a": 1}}`,
+		`{"index": {"1": {"id": 1}, "2": {"tags": ["a"]}, "1": {}}, "notes": {"a": "b"}}`,
+		`{"notes": {"a": 123456789, "a": "b"}}`, `{"index": {"0": {"id": 1}, "-0": {}}}`, "{\"id\": 12345}\f",
+		`{"children": [null, {"id": 1}], "tags": [null, "abcdefgh"], "index": {"123456": null}}`,
+		`{"children": {"id": 123456}, "tags": "a single value", "leaf": "true"}`,
+		`{"extra": ` + strings.Repeat("[", 120) + strings.Repeat("]", 120) + "}",
+		strings.Repeat(`{"left":`, 120) + "{}" + strings.Repeat("}", 120),
+	} {
+		f.Add(body, uint8(0))
+	}
+	lenientInParts := regexp.MustCompile("duplicate map key|max recursion depth")
+	c := newTranscodedTestCall(f, "", "", 0)
+	f.Fuzz(func(t *testing.T, body string, partSize uint8) {
+		convert := func(body string, size int) (proto.Message, error) {
+			c.largeMessageBytes = size
+			frame, err := c.appendMessage(nil, []byte(body), "", true, unlimitedReservation())
+			if err != nil {
+				return nil, err
+			}
+			m := dynamicpb.NewMessage(c.method.Input())
+			testutil.NoError(t, proto.Unmarshal(frame[frameHeaderLen:], m))
+			return m, nil
+		}
+		want, wantErr := convert(body, len(body))
+		if wantErr != nil && lenientInParts.MatchString(wantErr.Error()) {
+			return
+		}
+		got, err := convert(body, 8+int(partSize))
+		if err != nil && wantErr == nil {
+			got, err = convert(withoutRepeatedKeys(t, body), 8+int(partSize))
+		}
+		if !proto.Equal(got, want) {
+			t.Errorf("%q: in parts = %v, %v; in one step = %v, %v", body, got, err, want, wantErr)
+		}
+	})
+}
+
+// withoutRepeatedKeys returns the JSON text unchanged, unless an object repeats a key.
+func withoutRepeatedKeys(t *testing.T, text string) string {
+	d := json.NewDecoder(strings.NewReader(strings.TrimSpace(text)))
+	d.UseNumber()
+	var tree any
+	testutil.NoError(t, d.Decode(&tree))
+	if unique := string(testutil.Must(json.Marshal(tree))); strings.Count(unique, ":") != strings.Count(text, ":") {
+		return unique
+	}
+	return text
 }
 
 func TestInvalidLargeBodyIsRejected(t *testing.T) {

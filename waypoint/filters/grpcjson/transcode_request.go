@@ -146,7 +146,7 @@ func (c *transcodedCall) appendMessage(
 			return nil, err
 		}
 	case len(bytes.TrimSpace(body)) > 0:
-		if err := c.parseJSON(body, m, c.requestBodyField); err != nil {
+		if err := c.parseJSON(bytes.TrimSpace(body), m, c.requestBodyField); err != nil {
 			return nil, err
 		}
 	}

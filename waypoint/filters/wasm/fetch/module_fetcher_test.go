@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
@@ -199,15 +200,29 @@ func TestOversizedModuleIsRejected(t *testing.T) {
 	}
 }
 
-// FuzzUnpack verifies that any downloaded bytes are either unpacked or
-// rejected, without a panic.
+// FuzzUnpack verifies that any downloaded bytes are either rejected or
+// unpacked within the size limit.
 func FuzzUnpack(f *testing.F) {
 	f.Add(emptyModule)
 	f.Add([]byte{0x1f, 0x8b, 8})
 	f.Add(append(make([]byte, 257), "ustar\x0000-------------------------"...))
-	f.Fuzz(func(_ *testing.T, b []byte) {
-		_, _ = extractModuleFromArchive(b, DefaultMaxModuleBytes)
-		_, _ = extractFromLayer(bytes.NewReader(b), DefaultMaxModuleBytes)
+	const limit = 2048
+	for _, size := range []int{8, limit, limit + 1} {
+		var b bytes.Buffer
+		compressed := gzip.NewWriter(&b)
+		archive := tar.NewWriter(compressed)
+		testutil.NoError(f, archive.AddFS(fstest.MapFS{"plugin.wasm": {Data: make([]byte, size)}}))
+		testutil.NoError(f, archive.Close())
+		testutil.NoError(f, compressed.Close())
+		f.Add(b.Bytes())
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if module, err := extractModuleFromArchive(b, limit); err == nil && len(module) > max(limit, len(b)) {
+			t.Errorf("the archive was unpacked to %d bytes, want at most %d", len(module), limit)
+		}
+		if module, err := extractFromLayer(bytes.NewReader(b), limit); err == nil && len(module) > limit {
+			t.Errorf("the layer was unpacked to %d bytes, want at most %d", len(module), limit)
+		}
 	})
 }
 
