@@ -21,6 +21,11 @@ func TestDiffCreditsEditsThatHideEachOther(t *testing.T) {
 	})
 }
 
+func TestAuditPolicyIsNotReportedAsAbsent(t *testing.T) {
+	files := filesFromManifests(sidecarMesh(), policyYAML("audit", cartSelector+", action: AUDIT, rules: [{}]"))
+	runCommandCases(t, []commandCase{{"match", files, "check ." + checkAdmin, exitOK, "no ALLOW or DENY policy applies"}})
+}
+
 func TestCustomPolicyIsDescribedAsSuch(t *testing.T) {
 	files := filesFromManifests(sidecarMesh(), policyYAML("login",
 		cartSelector+", action: CUSTOM, provider: {name: sso}, rules: [{to: [{operation: {hosts: [a.example]}}]}]"))
