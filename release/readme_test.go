@@ -147,7 +147,11 @@ func checkReadmeExamples(t *testing.T, readme, clone, bannerFile string) {
 		t.Fatalf("the README has %d examples of a trace, a metric and the library, want 3", len(examples))
 	}
 	for _, example := range examples {
-		awaitOutput(t, clone, example[1], example[2]) // spans are exported in the background
+		// A reader pastes the commands as one block, so they get no second try.
+		command, want := example[1], example[2]
+		if out, err := runInDir(t, clone, nil, "sh", "-c", command); err != nil || !strings.Contains(out, want) {
+			t.Errorf("%s printed %s (error: %v), want %s", command, out, err, want)
+		}
 	}
 	_, snippet, _ := strings.Cut(readme, "```go\n")
 	snippet, _, _ = strings.Cut(snippet, "```")
