@@ -126,6 +126,23 @@ func TestGitErrorSelectsEveryStep(t *testing.T) {
 	}
 }
 
+func TestOnlyCodeChangesSelectTheRaceDetector(t *testing.T) {
+	r := newRepository(t)
+	r.commit("xdsclient/client.go")
+	for line, want := range map[string]bool{
+		"// A comment.":       false,
+		"\t// A comment.":     false,
+		"\tn++ // A comment.": true,
+		"//go:build linux":    true,
+		"/* A comment. */ n":  true,
+	} {
+		out := r.mustRun("git checkout -q . && echo '" + line + "' >>xdsclient/client.go && BASE=HEAD .ci/concurrent")
+		if got := strings.Contains(out, "./xdsclient"); got != want {
+			t.Errorf("after adding %q: selected = %v, want %v", line, got, want)
+		}
+	}
+}
+
 func TestRunReportsEveryFailingStep(t *testing.T) {
 	r := newRepository(t)
 	out, code := r.run("ALL=1 FAIL='test race fuzz' .ci/run")
