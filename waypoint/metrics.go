@@ -233,7 +233,7 @@ func (s *Server) proxyMetrics() []promfunc.Metric {
 		{
 			Name: "memory_limit_bytes",
 			Type: gaugeMetricType,
-			Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's memory limit.",
+			Help: "Soft memory limit of the garbage collector: a share of GOMEMLIMIT or of the container's memory limit.",
 			Collect: func(emit promfunc.EmitFunc) {
 				// MaxInt64 means no limit.
 				if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 {

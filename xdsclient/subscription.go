@@ -44,7 +44,7 @@ type subscription struct {
 // A cacheEntry holds the accepted version of a resource, its latest rejected
 // version, or both.
 type cacheEntry struct {
-	accepted    *Resource // Value is the SHA-256 if digestOnly is set
+	accepted    *Resource // Value is the SHA-256 if hashesOnly is set
 	lastUpdated time.Time
 	failure     *Failure
 }
