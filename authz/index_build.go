@@ -25,7 +25,7 @@ type policyIndexBuilder struct {
 	lookupKeyExtractor *keyExtractor
 	pendingIndexes     []*policyLookupIndex
 	// conditions[i][j] lists the conditions that are necessary for member j of
-	// indexes[i] to match.
+	// pendingIndexes[i] to match.
 	conditions [][][]indexCondition
 	// slots maps each of the extractor's attributes to its index in
 	// PolicySet.attributes, or to -1 if the attribute is not indexed.

@@ -23,7 +23,7 @@ type Template struct {
 	text string
 	// pathPrefixTokens is matched against the start of the path. It consists of
 	// literals, which include their slashes, and "*" wildcards. multiSegment
-	// reports whether "**" follows it. suffix is the literal that must end the
+	// reports whether "**" follows it. literalSuffix is the literal that must end the
 	// path.
 	pathPrefixTokens []string
 	multiSegment     bool

@@ -92,7 +92,7 @@ type valueKey struct {
 // kept until the last of them expires, so its value never decreases.
 type metricValue struct {
 	histogram                // a counter uses only the sum
-	metricAndLabels valueKey // not exported if labels is droppedMetricMarker
+	metricAndLabels valueKey // not exported if renderedLabels is droppedMetricMarker
 	refCount        int      // series using the cell; guarded by Mesh.mu
 
 	exemplars atomic.Pointer[bucketExemplars] // nil until the first exemplar

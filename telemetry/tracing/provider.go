@@ -27,7 +27,7 @@ type Options struct {
 	// cluster. Dial is required if any tracing provider is configured.
 	Dial func(cluster string) (Dialer, error)
 	// ServiceName is the proxy's service name in Zipkin. It is node.cluster,
-	// which has the form "<service account>.<namespace>".
+	// which by default has the form "<app label or workload name>.<namespace>".
 	ServiceName string
 	// NodeID and Zone are the values of the span tags node_id and zone. An
 	// empty value omits the tag.

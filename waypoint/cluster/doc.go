@@ -14,7 +14,7 @@
 //
 // A connection may be tied to one server name that TLS has verified, or to one
 // client named in a PROXY header. Its [PoolKey] records this, and only requests
-// with an equal SNIAndClientPoolKey may use the connection.
+// with an equal PoolKey may use the connection.
 //
 // Endpoints may be DNS names. resolver.go performs the lookups, dns.go
 // refreshes configured names, dynamic_dns.go caches names chosen by clients,

@@ -24,7 +24,7 @@ type PickContext struct {
 	DynamicDNSHost string
 	DynamicDNSPort uint16
 	// TriedHosts lists the hosts used by earlier attempts of the same request
-	// (the previous_hosts retry predicate). Pick chooses again up to MaxRepicks
+	// (the previous_hosts retry predicate). PickHost chooses again up to MaxRepicks
 	// times to avoid them, and then accepts any host.
 	TriedHosts []*Host
 	MaxRepicks int
@@ -53,7 +53,7 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 // Ejected hosts count as unhealthy, and new hosts get less traffic during slow
 // start.
 //
-// Pick may wait for a DNS lookup, or for the first endpoints of a new cluster.
+// PickHost may wait for a DNS lookup, or for the first endpoints of a new cluster.
 // An error is either [ErrNoHealthyHost] or a *DNSNameError.
 func (c *Cluster) PickHost(p *PickContext) (*Host, error) {
 	s := c.snapshot.Load()

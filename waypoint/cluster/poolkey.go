@@ -13,8 +13,8 @@ import (
 
 // A PoolKey restricts the reuse of an upstream connection to requests for the
 // same TLS server name or from the same client address. A request may use only
-// a pooled connection whose SNIAndClientPoolKey equals its own. For most
-// clusters the SNIAndClientPoolKey is nil, and all requests share connections.
+// a pooled connection whose PoolKey equals its own. For most
+// clusters the PoolKey is nil, and all requests share connections.
 type PoolKey struct {
 	// ServerName is the host name that the client requested, in lowercase and
 	// without a port.

@@ -29,13 +29,13 @@ type filterOwnedBody struct {
 // has returned, it no longer accesses the request's state.
 type filterBodyReader struct {
 	unbufferedSource filter.BodySource // nil if the whole body is buffered
-	afterEachRead    func()            // called after each read from src
+	afterEachRead    func()            // called after each read from unbufferedSource
 	closed           atomic.Bool
-	sourceReadFailed atomic.Bool // src failed before Close was called
+	sourceReadFailed atomic.Bool // unbufferedSource failed before Close was called
 
 	mu sync.Mutex // held during Read
 	bodyFilterChain
-	bytesReadFromSource uint64 // bytes read from src
+	bytesReadFromSource uint64 // bytes read from unbufferedSource
 }
 
 // errReadAfterEnd is returned when a filter tries to read a body after the

@@ -210,7 +210,7 @@ type Callbacks interface {
 	SleepUnlessAborted(d time.Duration) bool
 	// OnAbort registers f to be called, from another goroutine, when the client
 	// disconnects or a timeout expires. A filter uses it while it blocks on
-	// anything other than Wait. OnAbort returns false and never calls f if the
+	// anything other than SleepUnlessAborted. OnAbort returns false and never calls f if the
 	// request has already been aborted.
 	//
 	// OnAbort(nil) unregisters the callback, but a call that has already been

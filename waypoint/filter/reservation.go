@@ -7,7 +7,7 @@ import "sync"
 type MemoryBudget interface {
 	// TryReserve reserves n bytes and reports whether they were available.
 	TryReserve(n int64) bool
-	// Release returns bytes that Hold has reserved.
+	// Release returns bytes that TryReserve has reserved.
 	Release(n int64)
 }
 

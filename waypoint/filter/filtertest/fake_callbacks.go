@@ -49,7 +49,7 @@ type FakeCallbacks struct {
 	// a filter has an OnAbort callback registered. If it is nil, the client
 	// stays connected.
 	ClientAbortSignal chan struct{}
-	// TotalWait is the sum of the durations passed to Wait, which does not
+	// TotalWait is the sum of the durations passed to SleepUnlessAborted, which does not
 	// actually sleep.
 	TotalWait time.Duration
 

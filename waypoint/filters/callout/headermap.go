@@ -13,7 +13,7 @@ import (
 // lower-case.
 type HeaderView struct {
 	Head *message.Head // nil for trailers
-	// If Fields is nil, there are no headers, and only Lines and Get may be
+	// If Fields is nil, there are no headers, and only ForEachHeader and Get may be
 	// called.
 	Fields *header.Fields
 	// AllowLengthChange allows changes to content-length, although it is a

@@ -28,7 +28,7 @@ var ErrAborted = errors.New("client disconnected")
 // on behalf of the request x, and returns its error. The function's context
 // expires after timeout, or never if timeout is 0. The context is canceled with
 // the cause [ErrAborted] when the request is aborted. If x has already been
-// aborted, Call returns ErrAborted without running the function.
+// aborted, CallExternalService returns ErrAborted without running the function.
 func CallExternalService(x *filter.Exchange, timeout time.Duration, call func(ctx context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)

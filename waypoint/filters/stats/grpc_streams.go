@@ -39,7 +39,7 @@ type grpcStream struct {
 	prev, next *grpcStream
 
 	messageCounts *filter.GRPCMessageCounts
-	// Generation of messages for this request.
+	// Generation of messageCounts for this request.
 	messageCountsGeneration             uint64
 	reportedRequests, reportedResponses uint64
 

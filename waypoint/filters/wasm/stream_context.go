@@ -38,7 +38,7 @@ type streamContext struct {
 	properties          map[string]string // set by proxy_set_property
 	storedPropertyBytes int               // see maxPropertyBytes
 	// bytesAddedByPlugin is the size of the headers and local replies that the
-	// plugin has added. memory reserves these bytes, and is nil until it is
+	// plugin has added. headerReservation reserves these bytes, and is nil until it is
 	// needed.
 	bytesAddedByPlugin int
 	headerReservation  *filter.MemoryReservation

@@ -39,7 +39,7 @@ const reservedFDs = 64
 var errOutOfFDs = errors.New(
 	"too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
 
-// NewReserve returns a Reserve based on the process's current file descriptor
+// NewReserve returns a ConnLimiter based on the process's current file descriptor
 // limit.
 func NewReserve(log *slog.Logger) *ConnLimiter {
 	cl := &ConnLimiter{fdLimit: openFileLimit(), log: log}

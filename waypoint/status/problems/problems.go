@@ -123,7 +123,7 @@ type problemKey struct {
 	reason, affectedScope string
 }
 
-// New returns a List that gets its problems from the given [CheckFunc]
+// New returns a Tracker that gets its problems from the given [CheckFunc]
 // functions, which it may call from any goroutine. The notifier wakes
 // [Tracker.Run].
 func New(log *slog.Logger, notifier Notifier, sources ...CheckFunc) *Tracker {

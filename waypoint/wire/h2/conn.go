@@ -15,7 +15,7 @@ import (
 // A Conn is an HTTP/2 connection. Its methods may be called from any goroutine.
 type Conn struct {
 	transport     io.ReadWriteCloser
-	bulkTransport LargeBodyTransport // rw, or nil without bulk support
+	bulkTransport LargeBodyTransport // transport, or nil without bulk support
 	opts          Options
 	isClient      bool
 	handler       func(*Stream)

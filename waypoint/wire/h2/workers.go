@@ -21,7 +21,7 @@ type WorkerPool struct {
 	// idleWorkers holds the idle workers in LIFO order, so that no more stacks
 	// stay grown than are needed.
 	idleWorkers   []chan task
-	minIdle       int // lowest len(idle) since the last trim
+	minIdle       int // lowest len(idleWorkers) since the last trim
 	trimScheduled bool
 	closed        bool
 

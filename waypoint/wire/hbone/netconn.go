@@ -82,7 +82,7 @@ func (c *netConnAdapter) OnReset(func(*message.ResetError)) {}
 
 // CanReadWithoutBlocking reports whether Read would return immediately with
 // data, EOF or an error. An HTTP/1.1 connection that has received unsolicited
-// data cannot be reused. Readable must not be called concurrently with Read.
+// data cannot be reused. CanReadWithoutBlocking must not be called concurrently with Read.
 func (c *netConnAdapter) CanReadWithoutBlocking() bool {
 	s, ok := c.Conn.(tcpLikeConn)
 	return !ok || h1.IsSocketReadable(s)

@@ -20,7 +20,7 @@ var (
 // An Error is a Lua error that a script raised or caused, or the reason why the
 // interpreter aborted the script.
 type Error struct {
-	// AbortReason is the argument of Abort, or nil for an error that scripts
+	// AbortReason is the argument of AbortScript, or nil for an error that scripts
 	// can catch.
 	AbortReason error
 	// IsUnsupportedFeature is true if the script used a feature of LuaJIT that

@@ -17,7 +17,7 @@ type Table struct {
 	// that a traversal can continue from it.
 	hashEntries []tableEntry
 	// hashIndex is an open-addressing hash table whose elements are positions
-	// in entries, plus one. It is nil if entries is short enough for a linear
+	// in hashEntries, plus one. It is nil if hashEntries is short enough for a linear
 	// search.
 	hashIndex       []int32
 	metatable       *Table
