@@ -22,8 +22,13 @@ func TestDiffCreditsEditsThatHideEachOther(t *testing.T) {
 }
 
 func TestAuditPolicyIsNotReportedAsAbsent(t *testing.T) {
-	files := filesFromManifests(sidecarMesh(), policyYAML("audit", cartSelector+", action: AUDIT, rules: [{}]"))
-	runCommandCases(t, []commandCase{{"match", files, "check ." + checkAdmin, exitOK, "no ALLOW or DENY policy applies"}})
+	files := filesFromManifests(sidecarMesh(), policyYAML("audit",
+		cartSelector+", action: AUDIT, rules: [{to: [{operation: {hosts: [a.example]}}]}]"))
+	const noVerdict = "no ALLOW or DENY policy applies"
+	runCommandCases(t, []commandCase{
+		{"match", files, "check . --host a.example" + checkAdmin, exitOK, noVerdict},
+		{"no match", files, "check . --host b.example" + checkAdmin, exitOK, noVerdict},
+	})
 }
 
 func TestCustomPolicyIsDescribedAsSuch(t *testing.T) {

@@ -172,7 +172,7 @@ func FuzzLargeBody(f *testing.F) {
 		f.Add(jsonGenerator{rand.New(rand.NewPCG(uint64(seed), 0))}.randomTree(1), seed)
 	}
 	for _, body := range []string{
-		`{"children": [{"id": -0}, {"id": 1e2}, {"longText": "\\ud800"}], "unknown": [1]}`,
+		`{"children": [{"id": -0}, {"id": 1e2}, {"longText": "\ud800"}], "unknown": [1]}`,
 		`{"id": 1, "id": 2, "left": null, "leaf": true, "extra": {"a": [null], "a": 1}}`,
 		`{"index": {"1": {"id": 1}, "2": {"tags": ["a"]}, "1": {}}, "notes": {"a": "b"}}`,
 		`{"notes": {"a": 123456789, "a": "b"}}`, `{"index": {"0": {"id": 1}, "-0": {}}}`, "{\"id\": 12345}\f",
