@@ -117,7 +117,10 @@ func TestLargeBodyWithGoServer(t *testing.T) {
 	if n != int64(largeBodySize()) || got != want {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
 	}
-	if size := s.recv.window.size; size > 4<<20 {
+	s.recv.mu.Lock()
+	size := s.recv.window.size
+	s.recv.mu.Unlock()
+	if size > 4<<20 {
 		t.Errorf("window = %d, want at most 4 MiB", size)
 	}
 	testutil.WaitFor(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
