@@ -199,6 +199,9 @@ func (d *anyDecoder) compileCommonClusterFields(c *clusterv3.Cluster) *clusterSe
 	cs.securityFailed = err != nil || c.GetTransportSocketMatcher() != nil
 
 	cs.defaultSocket = d.compileSocket(c.GetTransportSocket())
+	if len(c.GetTransportSocketMatches()) == 0 && cs.defaultSocket.configErr == nil {
+		cs.defaultSocket.configErr = cs.defaultSocket.handshakeErr // every endpoint uses this socket
+	}
 	cs.reportNotes = append(cs.reportNotes, cs.defaultSocket.warnings...)
 	errs = append(errs, cs.defaultSocket.configErr)
 	cs.securityFailed = cs.securityFailed || cs.defaultSocket.configErr != nil

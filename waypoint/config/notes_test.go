@@ -59,6 +59,38 @@ func TestUnavailableTLSParametersAreReported(t *testing.T) {
 	}
 }
 
+func TestUnusableTLSParametersFailClosed(t *testing.T) {
+	const endpoint = `load_assignment: {cluster_name: c, endpoints: [{lb_endpoints: [
+		{endpoint: {address: {socket_address: {address: 10.0.0.1, port_value: 80}}}}]}]},`
+	for params, unusable := range map[string]bool{
+		`cipher_suites: [HIGH]`:                    true,
+		`cipher_suites: ["AES128-SHA:AES256-SHA"]`: true,
+		`cipher_suites: [HIGH, AES128-SHA]`:        false,
+		`ecdh_curves: [P-224]`:                     true,
+
+		`tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_2`: true,
+		`tls_minimum_protocol_version: TLSv1_3, cipher_suites: [HIGH]`:                 false,
+	} {
+		socket := `transport_socket: {name: tls, typed_config: {@envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext,
+			common_tls_context: {tls_params: {` + params + `}}}},`
+		for _, c := range []struct {
+			name, cluster string
+			want          bool
+		}{
+			{"only socket", socket, unusable},
+			{"selected socket", endpoint + `transport_socket_matches: [{` + socket + ` name: m}],`, unusable},
+			{"unused socket", endpoint + `transport_socket_matches: [{` + socket + ` name: m, match: {a: b}}],`, false},
+		} {
+			p := oneChain(yamlChain{})
+			p.cluster = c.cluster
+			_, report := p.pushTo(t, New(fakeOptions()))
+			if failed := report.FailClosedResources; (len(failed) > 0) != c.want {
+				t.Errorf("%s with %s: failing closed: %v, want any: %v", c.name, params, failed, c.want)
+			}
+		}
+	}
+}
+
 // The expected values are those of Envoy 1.40 with --mode validate.
 func TestOnlyCiphersThatEnvoyRejectsAreInvalid(t *testing.T) {
 	for entry, want := range map[string]bool{

@@ -32,6 +32,9 @@ type transportSocket struct {
 	warnings    []string
 	// configErr, if non-nil, is the reason why the socket must not be used.
 	configErr error
+	// handshakeErr, if non-nil, is the reason why every TLS handshake would fail.
+	// It affects only the endpoints that select the socket.
+	handshakeErr error
 }
 
 // isInPassthroughMetadata reports whether namespace is listed in the transport
@@ -75,6 +78,7 @@ func (d *anyDecoder) compileSocket(ts *corev3.TransportSocket) *transportSocket 
 	case *tlsv3.UpstreamTlsContext:
 		t.layers = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: protoContentKey(m), Context: m}}}
 		t.warnings = identity.TLSWarnings(m.GetCommonTlsContext())
+		t.handshakeErr = identity.CheckClientParams(m.GetCommonTlsContext().GetTlsParams())
 		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.compileInternalUpstream(m)
