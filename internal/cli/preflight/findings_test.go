@@ -202,7 +202,16 @@ func TestKnownFailuresBlock(t *testing.T) {
 		return httpDumpJSON(pinnedVersion, `lua.v3.Lua "default_source_code": {"inline_string": "function envoy_on_request(h) `+body+` end"}`)
 	}
 	metadata := func(member string) string { return httpDumpJSON(`"PROXY_CONFIG": {"proxyMetadata": {` + member + `}}`) }
+	ciphers := func(list string) string {
+		return strings.TrimSuffix(httpDumpJSON(""), "]}") + `, {"@type": "type.googleapis.com/envoy.admin.v3.ClustersConfigDump",
+ "dynamic_active_clusters": [{"cluster": {"name": "inbound-vip|80|http|cart", "transport_socket": {"name": "tls",
+ "typed_config": {"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+ "common_tls_context": {"tls_params": {"cipher_suites": [` + list + `]}}}}}}]}]}`
+	}
 	for _, c := range []struct{ name, dump, want string }{
+		{"only a cipher rule", ciphers(`"HIGH"`), "blocks"},
+		{"cipher rule and suite", ciphers(`"HIGH", "AES128-SHA"`), "differs"},
+		{"only a cipher suite", ciphers(`"AES128-SHA"`), "unchanged"},
 		{"file access", script("io.open('a')"), "blocks"},
 		{"missing module", script("require('ffi')"), "blocks"},
 		{"failure after many warnings", script(strings.Repeat(`h:setHttp1ReasonPhrase('a')\n`, 30) + "os.execute('a')"), "blocks"},
