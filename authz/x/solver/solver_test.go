@@ -221,8 +221,10 @@ func TestSearchAgreesWithTruthTable(t *testing.T) {
 	}
 }
 
-func TestPathsAreThoseThatNormalizationKeeps(t *testing.T) {
-	paths := words(4, "/", ".", ";", "a", "%", "2f")
+// The solver must consider every result of normalization, and must know a path to send
+// for each path that it considers.
+func TestPathsAreThoseThatNormalizationProduces(t *testing.T) {
+	paths := words(4, "/", ".", ";", "a", "%", "2f", "%2e", "%32", `\`)
 	for c := range 256 {
 		paths = append(paths, fmt.Sprintf("%%%02x", c), fmt.Sprintf("a%%%02X", c))
 		if c > ' ' && c != '?' && c != '#' {
@@ -235,11 +237,25 @@ func TestPathsAreThoseThatNormalizationKeeps(t *testing.T) {
 		excluded := regexp.MustCompile("^(" + unnormalizedPaths(o) + ")$")
 		for _, p := range paths {
 			p = "/" + p
-			got, _, ok := pathnorm.Normalize(p, o)
-			if kept := ok && got == p; kept == excluded.MatchString(p) {
-				t.Errorf("%+v: %q becomes %q, but the solver's exclusion is %t", o, p, got, kept)
+			if got, _, ok := pathnorm.Normalize(p, o); ok && excluded.MatchString(got) {
+				t.Errorf("%+v: %q becomes %q, which the solver rules out", o, p, got)
+			}
+			if excluded.MatchString(p) {
+				continue
+			}
+			sent := pathToSend(p, o)
+			if got, _, ok := pathnorm.Normalize(sent, o); !ok || got != p {
+				t.Errorf("%+v: the solver sends %q for %q, but it becomes %q", o, sent, p, got)
 			}
 		}
+	}
+}
+
+func TestFindsDotSegmentWithParameters(t *testing.T) {
+	s := New(Options{Paths: pathnorm.Base})
+	q, ok := s.Solve(s.Matches(View{}, Path, new(authz.Prefix("/..;/"))))
+	if want := "/.%2e;/x"; !ok || q.Path != want {
+		t.Errorf("got %q, %t; want %q", q.Path, ok, want)
 	}
 }
 
