@@ -51,10 +51,15 @@ func (l *linter) checkMeshWideAllowAll(p *lintedPolicy) {
 	if len(p.targetRefs) > 0 {
 		where = "at every waypoint"
 	}
+	hint := "remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}"
+	c := l.prover()
+	if allowsAllTCP := c.isImpossible(-c.matchesRule(policyRule{p, rule}, forTCP)); !allowsAllTCP {
+		hint = "for a default deny, remove the rules but keep the policy, because removing the policy can allow TCP connections that it denies now"
+	}
 	l.reportFinding(p, "mesh-wide-allow-all", fmt.Sprintf("spec.rules[%d]", rule),
 		"this rule in the root namespace allows every request "+where+"; a request only has to match one ALLOW policy, "+
 			"so other ALLOW policies cannot restrict access",
-		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
+		hint)
 }
 
 // checkSidecarTCPDeny reports a DENY rule with HTTP attributes in a policy

@@ -8,10 +8,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// A broaderRuleFinder finds the policy rules that may make a given rule
-// redundant. Rule A makes rule B redundant if A matches every request that B
-// matches. With the index, each of thousands of rules is compared with only a
-// few others.
+// A broaderRuleFinder finds the policy rules that may evidently cover a given
+// rule; see ruleLooksCovered. It need not offer other rules that the solver could
+// prove to be broader. With the index, each of thousands of rules is compared with
+// only a few others.
 //
 // A rule is indexed by the values of its most distinctive field, such as its
 // paths. A rule with the path "/api/*" is then found by a search for "/api/v1";
@@ -175,7 +175,7 @@ func parseClientIdentityValue(
 		if !found {
 			account = v
 		}
-		return serviceAccountNamespace(v, r), account, true
+		return serviceAccountNamespace(v, r.Policy().Namespace), account, true
 	}
 	return "", "", false
 }

@@ -11,11 +11,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
-// TestIndexFindsEveryRuleThatMakesAnotherRedundant verifies that
-// broaderRuleFinder misses no rule that makes another rule redundant. It
-// generates random rules and compares all pairs. Whenever rule A matches every
-// request that rule B matches, a search for B must return A.
-func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
+// TestIndexFindsEveryEvidentCover generates random rules and compares all pairs.
+// Whenever rule A evidently covers rule B, a search for B must return A. The index
+// need not offer other pairs that the solver could prove.
+func TestIndexFindsEveryEvidentCover(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	pick := func(values ...string) []string {
 		var out []string
@@ -65,7 +64,7 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 		})
 	}
 	f := newBroaderRuleIndex(policies)
-	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
+	pr := newProver(istio.Target{TrustDomains: []string{"cluster.local", "old"}})
 	found, candidates := 0, 0
 	for _, p := range policies {
 		r := &p.expandedRules[0]
@@ -73,7 +72,7 @@ func TestIndexFindsEveryRuleThatMakesAnotherRedundant(t *testing.T) {
 		candidates += len(some)
 		for _, o := range policies {
 			b := &o.expandedRules[0]
-			if !pr.ruleSubsumes(b, r) {
+			if !pr.ruleLooksCovered(r, b) {
 				continue
 			}
 			found++

@@ -1,6 +1,7 @@
 package lint
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"testing"
 
@@ -11,18 +12,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/istioname"
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-// TestRuleOverlapAnalysisHasNoFalsePositives verifies that ruleComparer never
+// TestRuleOverlapAnalysisHasNoFalsePositives verifies that the prover never
 // claims a false relation between two random policy rules. It evaluates
 // requests that are generated from the values in the rules. If one rule is said
 // to cover another, it must match every request that the other matches. A rule
 // that is said to be contradictory must match no request.
 func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 	r := rand.New(rand.NewPCG(11, 12))
-	pr := newRuleOverlapAnalyzer(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
+	pr := newProver(istio.Target{TrustDomains: []string{"cluster.local", "old.example"}})
 	covered, contradictory := 0, 0
 	for range 500 {
 		p := istio.Policy{
@@ -43,9 +46,11 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			t.Fatalf("ExpandRules() returned %v alternatives, want 2", len(all))
 		}
 		a, b := &all[0], &all[1]
-		covers := pr.ruleSubsumes(a, b)
-		reason, _ := pr.findContradiction(b)
-		if !covers && reason == "" {
+		linted := &lintedPolicy{Policy: &manifest.Policy{Policy: p}, expandedRules: all}
+		second := policyRule{linted, 1}
+		covers := pr.rulesCover([]policyRule{{linted, 0}}, second, reach{})
+		reason := cmp.Or(pr.findEvidentContradiction(b), pr.findOtherContradiction(b, second))
+		if !covers && reason == nil {
 			continue
 		}
 		found, err := witness.Generate([]istio.Policy{p},
@@ -60,13 +65,17 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 			t.Fatalf("CompileMatcher() errors = %v, %v, want nil for both", errA, errB)
 		}
 		for i := range found.Queries {
+			id := found.Queries[i].ClientIdentity
+			if _, ok := istioname.ParsePrincipal(id); id != "" && !ok {
+				continue // see solver.Assumptions
+			}
 			q, err := found.Queries[i].ToAuthzRequest(pathnorm.Base)
 			testutil.NoError(t, err)
 			if covers && mb.Match(q) && !ma.Match(q) {
 				t.Fatalf("the first rule is reported to cover the second, but does not match %v\n%v\n%v",
 					&found.Queries[i], a.Constraints, b.Constraints)
 			}
-			if reason != "" && mb.Match(q) {
+			if reason != nil && mb.Match(q) {
 				t.Fatalf("the rule is reported as unmatchable (%s), but matches %v\n%v",
 					reason, &found.Queries[i], b.Constraints)
 			}
@@ -74,7 +83,7 @@ func TestRuleOverlapAnalysisHasNoFalsePositives(t *testing.T) {
 		if covers {
 			covered++
 		}
-		if reason != "" {
+		if reason != nil {
 			contradictory++
 		}
 	}
