@@ -205,6 +205,18 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, list valueList, field str
 			places[own] = append(places[own], i)
 		}
 	}
+	// isReportedInstead reports whether the value at j is a later equivalent of
+	// the one at i, and the index finds that too.
+	isReportedInstead := func(j, i int) bool {
+		if j < i {
+			return false
+		}
+		isOffered := false
+		index.eachCandidate(attribute, values[j], func(k valueKey) {
+			isOffered = isOffered || slices.Contains(places[k], i)
+		})
+		return isOffered && covers(values[i], values[j])
+	}
 	for i, v := range values {
 		by := len(values) // index of the first value that covers v
 		index.eachCandidate(attribute, v, func(k valueKey) {
@@ -212,8 +224,7 @@ func (l *linter) checkDuplicateValues(p *lintedPolicy, list valueList, field str
 				if j >= by {
 					break
 				}
-				// Of two equivalent values, only the later one is redundant.
-				if i != j && covers(values[j], v) && (i > j || !covers(v, values[j])) {
+				if i != j && covers(values[j], v) && !isReportedInstead(j, i) {
 					by = j
 				}
 			}

@@ -274,7 +274,8 @@ func TestRemovingRedundantRulesChangesNoDecision(t *testing.T) {
 	enforcers := generatedMeshEnforcers(t)
 	r := rand.New(rand.NewPCG(3, 4))
 	count := map[string]int{}
-	for range testutil.Scaled(100) {
+	const enoughForEachLintRule = 15
+	for range enoughForEachLintRule + testutil.Scaled(80) {
 		policies := generatePolicies(r)
 		set := readGenerated(t, policies)
 		var all []rulePosition
@@ -372,6 +373,8 @@ func TestFindingsAboutOverlap(t *testing.T) {
 			from(`requestPrincipals: ["https://sso.example/realms/*"]`), from(`requestPrincipals: ["https://sso.example/realms/guests/*"]`),
 		}, "", ""},
 		"issuers in one list":      {onCart, "DENY", []string{from(`requestPrincipals: ["sso/a/*", "sso/a/b/*"]`)}, "", ""},
+		"equivalent values":        {onCart, "DENY", []string{to(`hosts: [a.example, A.example]`)}, "info duplicate-value", ""},
+		"prefix before *":          {onCart, "DENY", []string{to(`paths: ["/*", "*"]`)}, "info duplicate-value", ""},
 		"only HTTP ports":          {onCart, "ALLOW", httpCoversWeb, "info perhaps-shadowed", ""},
 		"a TCP port":               {onDB, "ALLOW", httpCoversWeb, "", ""},
 		"unknown ports":            {unknown, "ALLOW", httpCoversWeb, "", ""},
