@@ -3,24 +3,35 @@ package lint
 import (
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
 // absentKind returns the kind of object whose absence, or whose lack of a label, f
 // rests on. It returns "" if f rests on something that the input has.
 func absentKind(f *Finding) string {
-	switch {
-	case f.looksMisspelled:
-	case f.RuleID == "selects-nothing", f.RuleID == "not-in-mesh":
+	if f.hasEvidence {
+		return ""
+	}
+	switch f.RuleID {
+	case "selects-nothing", "not-in-mesh":
 		return manifest.KindWorkload
-	case f.RuleID == "target-missing", f.RuleID == "target-without-waypoint" && !strings.Contains(f.Message, "use sidecars"):
+	case "target-missing", "target-without-waypoint":
 		return "Service"
-	case f.RuleID == "gateway-missing", f.RuleID == "waypoint-missing" && strings.Contains(f.Message, "does not exist"):
+	case "gateway-missing", "waypoint-missing":
 		return "Gateway"
-	case f.RuleID == "jwt-without-authentication":
+	case "jwt-without-authentication":
 		return "RequestAuthentication"
 	}
 	return ""
+}
+
+// recordEvidence notes what the findings from index first on rest on. They report
+// the pitfall t.
+func (l *linter) recordEvidence(first int, t istio.Pitfall) {
+	for i := first; i < len(l.findings); i++ {
+		l.findings[i].hasEvidence = !t.FromAbsence
+	}
 }
 
 // demoteAbsences makes notes of the findings that only a cluster can confirm. A chart,
@@ -35,7 +46,7 @@ func (l *linter) demoteAbsences() {
 			continue
 		}
 		f.Severity = Info
-		if f.Hint != "" && !strings.Contains(f.Hint, "--cluster") {
+		if f.Hint != "" && !f.hintNamesCluster {
 			f.Hint = strings.TrimSuffix(f.Hint, ".") + " (the input may be incomplete, so check with --cluster)"
 		}
 	}

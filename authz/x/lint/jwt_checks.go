@@ -66,7 +66,7 @@ func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, e
 			n := len(l.findings)
 			l.reportAuthn(ra, "target-missing", field, text, hint)
 			if len(l.findings) > n {
-				l.findings[n].looksMisspelled = hasSimilarName(o, existing[o.Kind])
+				l.findings[n].hasEvidence = hasSimilarName(o, existing[o.Kind])
 			}
 			return true
 		}
@@ -115,7 +115,9 @@ func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication)
 		default:
 			continue
 		}
+		first := len(l.findings)
 		l.reportAuthn(ra, t.ID, strings.TrimSuffix("spec."+t.Field, "."), t.Text, t.Fix)
+		l.recordEvidence(first, t)
 		return true
 	}
 	return false
