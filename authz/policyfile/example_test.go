@@ -112,15 +112,21 @@ func ExampleOptions_Watch() {
 }
 
 // This example compiles a parsed policy. For an object p from Istio's client-go,
-// use p.Namespace, p.Name, p.Annotations and &p.Spec.
+// use p.Namespace, p.Name, p.Annotations and &p.Spec. A cluster also has the
+// policies of other waypoints, so always set Waypoint.
 func ExampleOptions_Compile() {
-	chain, err := policyfile.Options{For: "Service/shop/cart"}.Compile([]istio.Policy{{
+	options := policyfile.Options{For: "Service/shop/cart", Waypoint: "shop/waypoint"}
+	chain, err := options.Compile([]istio.Policy{{
 		Namespace: "shop",
 		Name:      "read",
 		Spec: &security.AuthorizationPolicy{Rules: []*security.Rule{
 			{To: []*security.Rule_To{{Operation: &security.Operation{Methods: []string{"GET"}}}}},
 		}},
 	}})
+	if errors.Is(err, policyfile.ErrNoPolicy) {
+		fmt.Println("the Service is unprotected")
+		return
+	}
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -1,8 +1,11 @@
 package policyfile
 
 import (
+	"maps"
 	"path/filepath"
+	"slices"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/internal/lazyregexp"
 )
 
@@ -41,13 +44,22 @@ func (c *kustomizationChecker) roots() (all []rootKustomization) {
 var overlayDirPattern = lazyregexp.New(
 	`(^|/)(overlays?|envs?|environments|clusters)/[^/]+$|(^|[-/])(dev|development|local|test|qa|stage|staging|prod|production)(-[^/]*)?$`)
 
+// overlayDir returns the directory that holds k and its alternatives, or "" if the
+// name of k's directory is not that of an overlay.
+func (k *rootKustomization) overlayDir() string {
+	if dir := filepath.Dir(k.name); overlayDirPattern().MatchString(filepath.ToSlash(dir)) {
+		return filepath.Dir(dir)
+	}
+	return ""
+}
+
 // subjects returns what k deploys. Kustomizations with a common subject are
 // overlays, of which only one is applied. Others are applied side by side, even
 // if they share a policy.
 func (k *rootKustomization) subjects(contents map[string]fileContents) map[string]bool {
 	var subjects, applications, policies []string
-	if dir := filepath.Dir(k.name); overlayDirPattern().MatchString(filepath.ToSlash(dir)) {
-		subjects = append(subjects, filepath.Dir(dir))
+	if dir := k.overlayDir(); dir != "" {
+		subjects = append(subjects, dir)
 	}
 	for name := range k.includes {
 		applications = append(applications, contents[name].applications...)
@@ -62,29 +74,111 @@ func (k *rootKustomization) subjects(contents map[string]fileContents) map[strin
 	return setOf(append(subjects, applications...))
 }
 
-// doubtfulFiles maps the clean name of each file that a kustomization leaves
-// out, or that only some overlays include, to a message with the remedy.
-func (f *policyFilesSnapshot) doubtfulFiles(contents map[string]fileContents) map[string]string {
-	byDir := map[string]string{}
-	for _, name := range f.kustomizations {
-		byDir[filepath.Dir(name)] = name
-	}
-	enclosing := func(name string) string {
-		for name != filepath.Dir(name) && filepath.Base(name) != ".." {
-			name = filepath.Dir(name)
-			if k := byDir[name]; k != "" {
-				return k
-			}
+// services returns the Services that the files of k define or target, other than
+// the files in skip.
+func (k *rootKustomization) services(contents map[string]fileContents, skip map[string]bool) map[string]bool {
+	var services []string
+	for name := range k.includes {
+		if !skip[name] {
+			services = append(services, contents[name].services...)
+			services = append(services, contents[name].targets...)
 		}
-		return ""
 	}
+	return setOf(services)
+}
+
+// rootsThatDeploy returns the roots that define service or, if none does, those
+// that have a policy for it.
+func (f *policyFilesSnapshot) rootsThatDeploy(service string, contents map[string]fileContents) []rootKustomization {
+	var defining, targeting []rootKustomization
+	for _, k := range f.roots {
+		var defines, targets bool
+		for name := range k.includes {
+			defines = defines || slices.Contains(contents[name].services, service)
+			targets = targets || slices.Contains(contents[name].targets, service)
+		}
+		switch {
+		case f.isLeftOut(&k):
+		case defines:
+			defining = append(defining, k)
+		case targets:
+			targeting = append(targeting, k)
+		}
+	}
+	if defining != nil {
+		return defining
+	}
+	return targeting
+}
+
+// otherApplications returns the roots that are applied beside those that deploy
+// app, even if they share a base. Such a root has files of its own for another
+// Service, and none for app. The result maps the name of each to its subjects.
+func (f *policyFilesSnapshot) otherApplications(
+	app istio.Object, contents map[string]fileContents,
+) map[string]map[string]bool {
+	service := serviceKey(app.Kind, app.Namespace, app.Name)
+	deploying := f.rootsThatDeploy(service, contents)
+	if deploying == nil {
+		return nil
+	}
+	appFiles := map[string]bool{}
+	appDirs := map[string]bool{}
+	for _, k := range deploying {
+		maps.Copy(appFiles, k.includes)
+		appDirs[k.overlayDir()] = true
+	}
+	others := map[string]map[string]bool{}
+	for _, k := range f.roots {
+		dir := k.overlayDir()
+		isSiblingOverlay := dir != "" && appDirs[dir]
+		subjects := k.services(contents, appFiles)
+		if isSiblingOverlay || len(subjects) == 0 || subjects[service] {
+			continue
+		}
+		if dir != "" {
+			subjects[dir] = true
+		}
+		others[k.name] = subjects
+	}
+	return others
+}
+
+// enclosingKustomization returns the nearest kustomization in a directory that
+// contains the file or directory name, or "" if there is none.
+func (f *policyFilesSnapshot) enclosingKustomization(name string) string {
+	for name != filepath.Dir(name) && filepath.Base(name) != ".." {
+		name = filepath.Dir(name)
+		if k := f.kustomizationsByDir[name]; k != "" {
+			return k
+		}
+	}
+	return ""
+}
+
+// isLeftOut reports whether k is probably not applied, because another
+// kustomization would have to include it.
+func (f *policyFilesSnapshot) isLeftOut(k *rootKustomization) bool {
+	return f.enclosingKustomization(filepath.Dir(k.name)) != "" || (k.isComponent && len(f.roots) > 1)
+}
+
+// doubtfulFiles maps the clean name of each file that a kustomization leaves
+// out, or that only some overlays include, to a message with the remedy. others is
+// the result of otherApplications.
+func (f *policyFilesSnapshot) doubtfulFiles(
+	contents map[string]fileContents, others map[string]map[string]bool,
+) map[string]string {
 	overlays := map[string][]rootKustomization{} // by subject
 	used := map[string]bool{}
 	for _, k := range f.roots {
-		for subject := range k.subjects(contents) {
+		subjects, isOther := others[k.name]
+		if !isOther {
+			subjects = k.subjects(contents)
+		}
+		for subject := range subjects {
 			overlays[subject] = append(overlays[subject], k)
 		}
-		isLeftOut := enclosing(filepath.Dir(k.name)) != "" || (k.isComponent && len(f.roots) > 1)
+		isLeftOut := f.isLeftOut(&k)
 		for name := range k.includes {
 			used[name] = used[name] || !isLeftOut
 		}
@@ -96,7 +190,7 @@ func (f *policyFilesSnapshot) doubtfulFiles(contents map[string]fileContents) ma
 		case !source.FoundByDirectoryWalk: // The caller named it.
 		case isPartial[name]:
 			doubts[name] = name + ": only some overlays include the file: load one overlay and its bases"
-		case !used[name] && enclosing(name) != "":
+		case !used[name] && f.enclosingKustomization(name) != "":
 			doubts[name] = name + ": the kustomization leaves the file out: add it to the resources, or remove it"
 		}
 	}
